@@ -83,18 +83,18 @@ sim-many N:
 # For hundreds of seeds `TRANDB_PROFILE=checked` is faster: it takes longer to build.
 # Run groups, nodes and transactions in the simulated network with N seeds of each kind
 cluster-sim N="20" *NAME:
-    @just _simulate "simulation cluster_simulation" "$@"
+    @just _simulate "replication cluster_simulation" "$@"
 
 # The same without transactions, which takes half the time
 node-sim N="20" *NAME:
-    @just _simulate simulation "$@"
+    @just _simulate replication "$@"
 
 _simulate BINARIES N="20" *NAME:
     #!/usr/bin/env bash
     set -euo pipefail
     export TRANDB_SEEDS={{ N }} RUSTFLAGS="--cfg tokio_unstable"
     export CARGO_PROFILE_DEV_OPT_LEVEL=${CARGO_PROFILE_DEV_OPT_LEVEL:-1}
-    export RUSTC_WORKSPACE_WRAPPER={{ justfile_directory() }}/cluster/tests/simulation/rustc
+    export RUSTC_WORKSPACE_WRAPPER={{ justfile_directory() }}/simulation/rustc
     test=(cargo test --locked --profile "${TRANDB_PROFILE:-dev}" --workspace)
     for binary in {{ BINARIES }}; do
         "${test[@]}" --test "$binary" --no-run

@@ -15,7 +15,5 @@ pub mod limits;
 pub mod node;
 pub mod node_health;
 pub mod peer;
-#[cfg(simulation)]
-pub mod simulation;
 pub mod task;
 pub mod transport;

@@ -20,6 +20,7 @@ const RANKS: &[(&str, u32)] = &[
     ("trandb-cluster", 2),
     ("trandb-server", 3),
     ("trandb-cli", 3),
+    ("trandb-simulation", 3),
     ("trandb-bench", 4),
     ("trandb-planted", 4),
     ("trandb-integration-tests", 4),

@@ -39,7 +39,7 @@ const PRODUCT_DIRS: &[&str] = &[
 
 /// The test binaries that need the simulated network, each with its package.
 const SIMULATED_NETWORK_TESTS: &[(&str, &str)] = &[
-    ("trandb-cluster", "simulation"),
+    ("trandb-simulation", "replication"),
     ("trandb-integration-tests", "cluster_simulation"),
 ];
 

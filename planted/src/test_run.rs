@@ -118,7 +118,7 @@ impl TestBinary {
                 .env("CARGO_PROFILE_DEV_OPT_LEVEL", "1")
                 .env(
                     "RUSTC_WORKSPACE_WRAPPER",
-                    working_copy::repository_root().join("cluster/tests/simulation/rustc"),
+                    working_copy::repository_root().join("simulation/rustc"),
                 );
         }
         let output = command.output().context("cargo could not be started")?;

@@ -30,7 +30,7 @@
 //! - Voters change one replacement at a time, and a voter is never removed before its successor is
 //!   added. A new leader completes a change that its predecessor left unfinished.
 //!
-//! The tests in `tests/simulation` run whole groups in a simulated network and check the first five
+//! The tests in `simulation/tests` run whole groups in a simulated network and check the first five
 //! invariants.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -7,7 +7,7 @@
 //! The leader repeats this until it succeeds. A new leader finds the group in one of these states
 //! and continues from there; it completes an unfinished joint change on its own.
 //!
-//! The tests in `tests/simulation` kill leaders between the steps.
+//! The tests in `simulation/tests` kill leaders between the steps.
 
 use std::{collections::BTreeSet, time::Duration};
 

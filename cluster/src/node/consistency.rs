@@ -4,7 +4,7 @@
 //! fingerprints of all replicas at a few log indexes and compares those with equal indexes. Once
 //! two differ, every node reports the shard as diverged.
 //!
-//! Tests: below; `tests/simulation` compares whole states.
+//! Tests: below; `simulation/tests` compares whole states.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -24,7 +24,7 @@
 //! all share groups, lifecycle, peer_request
 //! ```
 //!
-//! Tests: beside each module; `tests/simulation` has whole nodes in a simulated network.
+//! Tests: beside each module; `simulation/tests` has whole nodes in a simulated network.
 
 use std::sync::{Arc, OnceLock};
 

@@ -14,7 +14,7 @@
 //! A read that arrives during a batch waits for the next one, since peers may have answered before
 //! it arrived. A batch that an unresponsive peer delays runs on beside the next.
 //!
-//! Tests: `tests/simulation`, with isolated leaders while other nodes write.
+//! Tests: `simulation/tests`, with isolated leaders while other nodes write.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -15,7 +15,7 @@
 //! 3. A replica that is added later has [another id](crate::group::ReplicaId). The
 //!    [slot](super::replica_slot) refuses messages to the deleted one.
 //!
-//! Tests: `tests/simulation`, where nodes join and are removed.
+//! Tests: `simulation/tests`, where nodes join and are removed.
 
 use std::{sync::Arc, time::Duration};
 

@@ -1,5 +1,5 @@
 //! Nodes over TCP on the loopback interface, in one process. Tests with faults are in
-//! `tests/simulation`.
+//! `simulation/tests`.
 
 use std::{
     num::{NonZeroU8, NonZeroU16},

@@ -7,7 +7,7 @@
 //! | locks of the shards | [`lock_contention`] | shards and keys that stay locked for a while |
 //! | limits of the server | [`Setup`](crate::scenario::Setup) | full memory, too many bytes in flight, short timeouts |
 //! | processes and containers of a cluster | [`nodes`] | crashes, pauses, stops, removals, broken and slow links |
-//! | hosts and links of a simulated cluster | `trandb_cluster::simulation::Fault` | the same, at times drawn from the seed |
+//! | hosts and links of a simulated cluster | `trandb_simulation::Fault` | the same, at times drawn from the seed |
 //! | two-phase commits of a simulated cluster | `runner::simulated_cluster::Failpoint` | crashes, pauses, isolation and repeated commands at a given stage |
 //!
 //! The same effect has the same name everywhere: a node crashes, pauses, stops or is isolated, a

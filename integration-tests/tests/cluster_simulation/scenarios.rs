@@ -1,6 +1,5 @@
 //! Faults at critical stages of a transaction, which random seeds rarely hit.
 
-use trandb_cluster::simulation::Fault;
 use trandb_integration_tests::{
     campaign::{is_single_run, search_with_shrink_time},
     counts::Counts,
@@ -11,6 +10,7 @@ use trandb_integration_tests::{
     seed::{Seed, Seeds},
     workloads,
 };
+use trandb_simulation::Fault;
 
 use crate::seeds::SHRINK_TIME;
 

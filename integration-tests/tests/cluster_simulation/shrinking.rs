@@ -1,12 +1,12 @@
 //! Shrinking of cluster plans.
 
-use trandb_cluster::simulation::Fault;
 use trandb_integration_tests::{
     runner::simulated_cluster::{ClusterPlan, CommitStage, Failpoint, FaultAction, adapt_scenario},
     scenario::{Scenario, shrink},
     seed::Seed,
     workloads,
 };
+use trandb_simulation::Fault;
 
 /// The scenario is not run. It counts as failing while it contains one fault, one failpoint and a
 /// step.

@@ -11,7 +11,7 @@
 //! first response. openraft does not purge entries that are being sent; after the error it purges
 //! them and sends a snapshot.
 //!
-//! Tested with whole groups in `tests/simulation`.
+//! Tested with whole groups in `simulation/tests`.
 
 use std::time::Duration;
 

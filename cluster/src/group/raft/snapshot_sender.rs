@@ -19,7 +19,7 @@
 //! recorded position until it grows too long. Then the replica needs another snapshot anyway, and
 //! this one is cancelled.
 //!
-//! Whole groups are tested in `tests/simulation`.
+//! Whole groups are tested in `simulation/tests`.
 
 use std::time::Duration;
 

@@ -7,7 +7,7 @@
 //! openraft gets a snapshot that consists of metadata alone. A replica that needs the state gets
 //! the current one (`snapshot_sender`).
 //!
-//! Tested with whole groups in `tests/simulation`.
+//! Tested with whole groups in `simulation/tests`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

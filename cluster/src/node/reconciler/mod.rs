@@ -4,7 +4,7 @@
 //! desires. Then it hands over to the preferred leader. A leader that should leave the group hands
 //! over first, and its successor removes it. [`next_step`] decides each change.
 //!
-//! Tests: `next_step`; `tests/simulation`, with nodes that crash in between.
+//! Tests: `next_step`; `simulation/tests`, with nodes that crash in between.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 

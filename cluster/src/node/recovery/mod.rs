@@ -33,7 +33,7 @@
 //!   one.
 //! - Data that is not known to be lost is kept until the group goes on without it.
 //!
-//! Tests: `quorum_loss`; `tests/simulation`; `integration-tests/tests/cluster` with processes.
+//! Tests: `quorum_loss`; `simulation/tests`; `integration-tests/tests/cluster` with processes.
 
 mod automatic;
 mod epochs;

@@ -10,13 +10,13 @@ use tokio::{
     sync::oneshot,
     time::{Instant, sleep},
 };
-use trandb_cluster::simulation::spawn;
 use trandb_common::{Key, TransactionId, limits::LOCK_WAIT_MAX, wire::ListedKey};
 use trandb_engine::{Command, LogTime, ReadReply, Reply, ShardId, TransactionStatus};
 use trandb_server::{
     ClusterAdmin, Shards,
     shards::{ListQuery, ShardError, Unresolved},
 };
+use trandb_simulation::spawn;
 
 use super::process::SharedCluster;
 

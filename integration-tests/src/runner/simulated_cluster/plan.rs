@@ -3,7 +3,7 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use trandb_cluster::simulation::{Fault, FaultKind, draw_faults};
+use trandb_simulation::{Fault, FaultKind, draw_faults};
 
 use super::failpoints::{CommitStage, Failpoint, FaultAction};
 use crate::{

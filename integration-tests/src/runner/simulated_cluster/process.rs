@@ -22,15 +22,15 @@ use trandb_cluster::{
     cluster_map::NodeInfo,
     group,
     node::{Config, ExitReason, Node, RecoveryMode},
-    simulation::{
-        AdminAction, AtomicCommitment, SimulatedListener, SimulatedNetwork, host_name,
-        peer_address, run_admin_actions, spawn, start_node, with_seed,
-    },
 };
 use trandb_engine::{Command, LogTime, Reply, ShardId};
 use trandb_server::{
     App, Database, Shards, http::Phase, replicated::ReplicatedShards,
     transactions::TransactionContext,
+};
+use trandb_simulation::{
+    AdminAction, AtomicCommitment, SimulatedListener, SimulatedNetwork, host_name, peer_address,
+    run_admin_actions, spawn, start_node, with_seed,
 };
 
 use super::{

@@ -12,11 +12,11 @@ use std::{
 };
 
 use tokio::sync::watch;
-use trandb_cluster::simulation::{
+use trandb_engine::{LogTime, Shard, ShardId};
+use trandb_simulation::{
     AdminAction, Fault, Invariants, ProcessFault, find_divergence, find_membership_divergence,
     host_name, network, replica_hosts, with_seed,
 };
-use trandb_engine::{LogTime, Shard, ShardId};
 use turmoil::Sim;
 
 use super::{

@@ -1,0 +1,59 @@
+//! Administration of simulated nodes. A test outside of the simulated processes cannot await
+//! anything, so a task in each process carries out its requests.
+
+use std::time::Duration;
+
+use tokio::{sync::mpsc, time::Instant};
+use trandb_engine::ShardId;
+
+use super::{SimulatedNetwork, host_name, spawn};
+use trandb_cluster::node::Node;
+
+/// The timeout of an action, the search for a leader included.
+const ACTION_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// An operator's request to a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AdminAction {
+    /// Makes the node of another host the leader of a shard.
+    TransferLeader {
+        /// The shard.
+        shard: ShardId,
+        /// The host of the new leader.
+        to: usize,
+    },
+    /// Removes the node of a host from the cluster.
+    Remove {
+        /// The host.
+        host: usize,
+    },
+    /// Drops applied entries from the logs of the node's replicas.
+    CompactLogs,
+}
+
+/// Runs each action once. An action may fail, for example without a leader.
+pub async fn run_admin_actions(
+    node: Node<SimulatedNetwork>,
+    mut actions: mpsc::UnboundedReceiver<AdminAction>,
+) {
+    while let Some(action) = actions.recv().await {
+        let node = node.clone();
+        spawn(async move {
+            let deadline = Instant::now() + ACTION_TIMEOUT;
+            let done = match action {
+                AdminAction::TransferLeader { shard, to } => {
+                    let to = host_name(to);
+                    node.transfer_leadership(Some(shard), &to, deadline).await
+                }
+                AdminAction::Remove { host } => {
+                    node.remove_member(&host_name(host), deadline).await
+                }
+                AdminAction::CompactLogs => {
+                    node.compact_logs().await;
+                    Ok(())
+                }
+            };
+            tracing::debug!(?action, ?done, "administrative action");
+        });
+    }
+}

@@ -1,0 +1,109 @@
+//! Convergence: without faults all nodes become ready, and all replicas of a shard become equal.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use trandb_cluster::{
+    cluster_map::ClusterMap,
+    group::Role,
+    ids::NodeId,
+    node::{GroupStatus, Node, NodeStatus},
+    peer::network::Network,
+};
+use trandb_engine::ShardId;
+
+fn statuses<'a, N: Network>(
+    nodes: impl Iterator<Item = (usize, &'a Node<N>)>,
+) -> impl Iterator<Item = (usize, &'a Node<N>, NodeStatus)> {
+    nodes.filter_map(|(host, node)| Some((host, node, node.status()?)))
+}
+
+/// The hosts of the shard's voters, the leader first. The leader of the latest term counts; without
+/// a leader the list is empty.
+pub fn replica_hosts<'a, N: Network>(
+    nodes: impl Iterator<Item = (usize, &'a Node<N>)>,
+    shard: ShardId,
+) -> Vec<usize> {
+    let all: Vec<(usize, NodeStatus)> = statuses(nodes)
+        .map(|(host, _, status)| (host, status))
+        .collect();
+    let leaders = all.iter().filter_map(|(host, status)| {
+        let of_it = |group: &&GroupStatus| group.shard == Some(shard);
+        let group = status.groups.iter().find(of_it)?;
+        (group.role == Some(Role::Leader)).then_some((group.term, *host, &group.voters))
+    });
+    let Some((_, leader, voters)) = leaders.max_by_key(|(term, host, _)| (*term, *host)) else {
+        return Vec::new();
+    };
+    let votes = |node: &NodeId| voters.iter().any(|set| set.contains(node));
+    let others = all
+        .iter()
+        .filter(|(host, status)| *host != leader && votes(&status.me.node));
+    std::iter::once(leader)
+        .chain(others.map(|(host, _)| *host))
+        .collect()
+}
+
+/// Finds a member that is missing or not ready, or a group without its desired voters. Returns
+/// `None` if `hosts` nodes agree.
+pub fn find_membership_divergence<'a, N: Network>(
+    nodes: impl Iterator<Item = (usize, &'a Node<N>)> + Clone,
+    hosts: usize,
+) -> Option<String> {
+    let maps = nodes.clone().filter_map(|(_, node)| node.map());
+    let all: Vec<(usize, NodeStatus)> = statuses(nodes)
+        .map(|(host, _, status)| (host, status))
+        .collect();
+    if all.len() != hosts {
+        return Some(format!("{} of {hosts} nodes are members", all.len()));
+    }
+    let map = maps.max_by_key(ClusterMap::version)?;
+    let alive: BTreeSet<NodeId> = all.iter().map(|(_, status)| status.me.node).collect();
+    if map.node_ids() != alive {
+        return Some(format!(
+            "members and live nodes differ: {:?}, {alive:?}",
+            map.members()
+        ));
+    }
+    for (host, status) in &all {
+        let is_as_desired = |group: &GroupStatus| {
+            let placement = match group.shard {
+                Some(shard) => map.placement(shard),
+                None => Some(map.meta_placement()),
+            };
+            placement.is_some_and(|placement| group.voters == [placement.voters.clone()])
+        };
+        if !status.ready || !status.groups.iter().all(is_as_desired) {
+            return Some(format!("host {host} is not ready: {status:?}"));
+        }
+    }
+    None
+}
+
+/// Finds a difference between nodes or replicas. Returns `None` if `hosts` nodes are ready and the
+/// replicas of each shard are equal.
+pub fn find_divergence<'a, N: Network>(
+    nodes: impl Iterator<Item = (usize, &'a Node<N>)> + Clone,
+    hosts: usize,
+) -> Option<String> {
+    if let Some(divergence) = find_membership_divergence(nodes.clone(), hosts) {
+        return Some(divergence);
+    }
+    let mut version = None;
+    let mut first: BTreeMap<ShardId, Option<u64>> = BTreeMap::new();
+    for (host, node, status) in statuses(nodes) {
+        if *version.get_or_insert(status.map_version) != status.map_version {
+            return Some(format!("host {host} has another map"));
+        }
+        if let Some(lagging) = status.groups.iter().find(|group| group.lag > 0) {
+            return Some(format!("host {host} lags: {lagging:?}"));
+        }
+        let held = status.groups.iter().filter(|group| group.role.is_some());
+        for shard in held.filter_map(|group| group.shard) {
+            let digest = node.replica(shard, |_, shard| shard.digest());
+            if *first.entry(shard).or_insert(digest) != digest {
+                return Some(format!("host {host} has another state of {shard}"));
+            }
+        }
+    }
+    None
+}

@@ -1,0 +1,151 @@
+//! Invariants of all nodes, one in each file. The test module `detects_bugs` shows that each one
+//! notices its violation.
+//!
+//! | invariant | checked | module |
+//! |---|---|---|
+//! | one cluster, and no reused node id | after each tick | `unique_node_ids` |
+//! | at most one leader per term | after each tick | `election_safety` |
+//! | replicas keep their term and applied entries | after each tick | `persistent_state` |
+//! | logs match | after each tick, for applied entries | `log_matching` |
+//! | replicas with the same applied entries are equal | after each tick | `state_machine_safety` |
+//! | no lock without a prepared attempt | after each tick | `no_orphaned_locks` |
+//! | one decision per transaction | at each reply of a shard | `atomic_commitment` |
+//! | all nodes are ready and equal | after the faults | `convergence` |
+//!
+//! Tests add invariants of client histories: durability, linearizability, no unwritten values.
+
+use std::collections::BTreeMap;
+
+use trandb_cluster::{
+    group::{LogPosition, Progress, Role, Status},
+    ids::{Epoch, NodeId},
+    node::Node,
+    peer::network::Network,
+};
+use trandb_engine::{Shard, ShardId};
+
+mod atomic_commitment;
+mod convergence;
+mod election_safety;
+mod log_matching;
+mod no_orphaned_locks;
+mod persistent_state;
+mod state_machine_safety;
+mod unique_node_ids;
+
+pub use self::{
+    atomic_commitment::AtomicCommitment,
+    convergence::{find_divergence, find_membership_divergence, replica_hosts},
+    election_safety::ElectionSafety,
+    log_matching::LogMatching,
+    no_orphaned_locks::find_orphaned_locks,
+    persistent_state::PersistentState,
+    state_machine_safety::StateMachineSafety,
+    unique_node_ids::UniqueNodeIds,
+};
+
+/// The events of a tick.
+#[derive(Debug, Default)]
+pub struct TickReport {
+    /// Descriptions of processes that became members.
+    pub new_members: Vec<String>,
+    /// The number of new leaders.
+    pub elections: usize,
+    /// The number of replicas that received a snapshot.
+    pub snapshots: usize,
+}
+
+/// The last applied entry and the last index of a replica's log.
+type LogExtent = (Option<LogPosition>, Option<u64>);
+
+/// The invariants of all nodes, with the state that they compare between ticks.
+#[derive(Debug, Default)]
+pub struct Invariants {
+    unique_node_ids: UniqueNodeIds,
+    election_safety: ElectionSafety,
+    persistent_state: PersistentState,
+    shard_logs: BTreeMap<(ShardId, Epoch), (LogMatching, StateMachineSafety)>,
+    log_extents: BTreeMap<(NodeId, ShardId, Epoch), LogExtent>,
+    /// The last checked progress of each process.
+    progress: BTreeMap<u64, Vec<Progress>>,
+}
+
+impl Invariants {
+    /// Checks all live nodes. Each comes with its host and the number of its process. `check` gets
+    /// each replica that has applied new entries.
+    ///
+    /// # Errors
+    ///
+    /// An invariant is violated.
+    pub fn check_tick<'a, N: Network>(
+        &mut self,
+        nodes: impl Iterator<Item = (usize, u64, &'a Node<N>)>,
+        mut check: impl FnMut(NodeId, &Shard) -> Result<(), String>,
+    ) -> Result<TickReport, String> {
+        let mut report = TickReport::default();
+        for (host, process, node) in nodes {
+            let progress = node.progress();
+            // Most ticks change nothing at most nodes.
+            if progress.as_ref() == self.progress.get(&process) {
+                continue;
+            }
+            for replica in progress.iter().flatten() {
+                self.persistent_state.check(replica)?;
+            }
+            self.progress.extend(progress.map(|now| (process, now)));
+            let Some(status) = node.status() else {
+                continue;
+            };
+            let me = status.me.node;
+            if self.unique_node_ids.check(status.me, process)? {
+                let member = format!("host {host}, process {process}, is node {me}");
+                report.new_members.push(member);
+            }
+            for group in &status.groups {
+                if group.role == Some(Role::Leader) {
+                    let is_new =
+                        self.election_safety
+                            .check(group.group, group.epoch, group.term, me)?;
+                    report.elections += usize::from(is_new);
+                }
+                if let Some(shard) = group.shard {
+                    let looked = node.replica(shard, |status, state| {
+                        self.check_replica((me, shard), status, state, &mut check)
+                    });
+                    report.snapshots += usize::from(looked.unwrap_or(Ok(false))?);
+                }
+            }
+        }
+        Ok(report)
+    }
+
+    /// Checks a replica. Returns whether it received a snapshot.
+    fn check_replica(
+        &mut self,
+        (me, shard): (NodeId, ShardId),
+        status: &Status,
+        state: &Shard,
+        check: &mut impl FnMut(NodeId, &Shard) -> Result<(), String>,
+    ) -> Result<bool, String> {
+        let now = (status.last_applied, status.last_index);
+        let before = self.log_extents.insert((me, shard, status.epoch), now);
+        let (had_applied, had) = before.unwrap_or_default();
+        // Only a snapshot moves the purged part beyond the end of the log.
+        let purged = status.last_purged.map(|purged| purged.index);
+        let by_snapshot = purged.is_some_and(|purged| had.is_none_or(|had| purged > had));
+        if let Some(applied) = status
+            .last_applied
+            .filter(|_| status.last_applied != had_applied)
+        {
+            let replicated = self.shard_logs.entry((shard, status.epoch));
+            let (log_matching, state_machine_safety) = replicated.or_default();
+            log_matching.check(me, applied)?;
+            state_machine_safety.check(me, applied, state.digest())?;
+            if let Some(violation) = find_orphaned_locks(state) {
+                return Err(format!("shard {} at node {me}: {violation}", shard.0));
+            }
+            check(me, state)?;
+        }
+        Ok(by_snapshot)
+    }
+}

@@ -1,0 +1,107 @@
+//! Deterministic simulation of clusters. The crate is empty without `--cfg simulation`
+//! (`just cluster-sim`), which lets nodes draw their random numbers from a seed.
+//!
+//! [`network`] builds a network in which everything follows from a seed, [`start_node`] starts a
+//! node on one of its hosts. [`Fault`] disturbs links and processes, [`Invariants`] checks all
+//! nodes after every tick, and [`for_each_seed`] runs many seeds.
+
+#![cfg(simulation)]
+
+use std::time::Duration;
+
+use openraft_rt::deterministic_rng::DeterministicRng;
+use openraft_rt_tokio::TokioRuntime;
+use trandb_cluster::{
+    node::{Config, InvalidConfig, Node},
+    task,
+};
+use turmoil::Builder;
+
+mod admin;
+mod connection;
+mod fault;
+mod invariants;
+mod seeds;
+
+pub use admin::{AdminAction, run_admin_actions};
+pub use connection::{SimulatedListener, SimulatedNetwork, sent_totals};
+pub use fault::{Fault, FaultKind, ProcessFault, draw_faults};
+pub use invariants::{
+    AtomicCommitment, ElectionSafety, Invariants, LogMatching, PersistentState, StateMachineSafety,
+    TickReport, UniqueNodeIds, find_divergence, find_membership_divergence, find_orphaned_locks,
+    replica_hosts,
+};
+pub use seeds::{env_number, for_each_seed};
+
+/// The step of simulated time.
+pub const TICK: Duration = Duration::from_millis(2);
+
+/// The port of every host for its peers.
+pub const PEER_PORT: u16 = 8081;
+
+/// The shortest latency of a message.
+const LATENCY_MIN: Duration = Duration::from_millis(1);
+
+/// The longest latency of a message without faults.
+pub const LATENCY_MAX: Duration = Duration::from_millis(10);
+
+/// The name of a host in the simulated network. Hosts count from 1.
+pub fn host_name(host: usize) -> String {
+    format!("n{host}")
+}
+
+/// The address of a host for its peers.
+pub fn peer_address(host: usize) -> String {
+    format!("{}:{PEER_PORT}", host_name(host))
+}
+
+/// Aligns the ids of tokio's tasks, so that each run starts with the same remainder. Task ids are
+/// counted per process. tokio keeps the tasks of a runtime in several lists by the remainder of
+/// their ids, and drops them list by list when a simulated process ends.
+fn align_task_ids() {
+    const LISTS: u64 = 4;
+    let runtime = tokio::runtime::Builder::new_current_thread().build();
+    let runtime = runtime.expect("a runtime without drivers");
+    runtime.block_on(async {
+        let id = || tokio::spawn(async {}).id().to_string();
+        while !id().parse().is_ok_and(|id: u64| id.is_multiple_of(LISTS)) {}
+    });
+}
+
+/// Builds a network in which everything follows from `seed`. A process can run one at a time.
+pub fn network(seed: u64) -> Builder {
+    align_task_ids();
+    let mut builder = Builder::new();
+    builder
+        .simulation_duration(Duration::from_hours(1))
+        .tick_duration(TICK)
+        .min_message_latency(LATENCY_MIN)
+        .max_message_latency(LATENCY_MAX)
+        .tcp_capacity(4_096)
+        .rng_seed(seed);
+    builder
+}
+
+/// Runs a simulated process whose random numbers, and those of its tasks, follow from `seed`.
+pub async fn with_seed<T>(seed: u64, process: impl Future<Output = T>) -> T {
+    DeterministicRng::<TokioRuntime>::scope(seed, process).await
+}
+
+/// Spawns a task like `tokio::spawn`, with random numbers from its own seed. It needs
+/// [`with_seed`].
+pub fn spawn(task: impl Future<Output = ()> + Send + 'static) {
+    task::spawn(task);
+}
+
+/// Starts a node in the simulated network. The generic code of nodes is compiled here once instead
+/// of in each test binary, which saves minutes.
+///
+/// # Errors
+///
+/// The same as [`Node::start`].
+pub fn start_node(
+    config: Config,
+    listener: SimulatedListener,
+) -> Result<Node<SimulatedNetwork>, InvalidConfig> {
+    Node::start(config, SimulatedNetwork, listener)
+}

@@ -1,0 +1,452 @@
+//! Runs a plan: first with faults, then without, until all nodes are ready and equal.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    panic::{self, AssertUnwindSafe},
+    sync::Arc,
+    time::Duration,
+};
+
+use trandb_cluster::{
+    cluster_map::{ClusterMap, MemberState},
+    node::NodeStatus,
+};
+use trandb_engine::{ReadReply, ShardId, route};
+use trandb_simulation::{
+    AdminAction, Fault, Invariants, ProcessFault, find_divergence, find_membership_divergence,
+    host_name, network, replica_hosts,
+};
+use turmoil::Sim;
+
+use super::{
+    super::invariants::{durability, no_invented_values, no_refused_writes},
+    host::{self, NodeCounts, Shared, World},
+};
+
+mod changes;
+
+pub(crate) use changes::Change;
+
+/// The interval of checks that take longer than a tick.
+const CHECK_INTERVAL_TICKS: usize = 10;
+
+/// The time limit for agreement after the last fault.
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(40);
+
+/// The pause of the clients before a quorum loss.
+const PAUSE_BEFORE_LOSS: Duration = Duration::from_secs(1);
+
+/// The isolation of a node that is treated as dead but survives, in milliseconds.
+const ISOLATION_MS: u64 = 6_000;
+
+/// The downtime of the other nodes after a quorum loss.
+const RESTART_DELAY: Duration = Duration::from_millis(1_500);
+
+/// The loss of every group's quorum, followed by a recovery from one node. The clients are paused
+/// before it, so that the survivor has all acknowledged writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct QuorumLoss {
+    pub(crate) at_ms: u64,
+    /// The host that recovers the cluster.
+    pub(crate) survivor: usize,
+    /// A host that is only isolated for a while, but treated as dead. All other processes crash and
+    /// restart.
+    pub(crate) isolated: Option<usize>,
+}
+
+/// The cluster, the load and the faults of a run.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct NodesPlan {
+    pub(crate) seed: u64,
+    /// The number of hosts. The initial members are the first ones.
+    pub(crate) hosts: usize,
+    pub(crate) founders: usize,
+    /// When the other nodes start.
+    pub(crate) newcomers_ms: u64,
+    pub(crate) shards: u16,
+    /// The desired number of voters of each shard.
+    pub(crate) replicas: u8,
+    /// The number in each process.
+    pub(crate) clients: u64,
+    pub(crate) keys: u64,
+    /// The average pause between two requests of a client.
+    pub(crate) pause_ms: u64,
+    pub(crate) value_bytes: usize,
+    pub(crate) log_compact_at_bytes: usize,
+    /// Faults with their times in milliseconds. Faults of a leader refer to the first shard.
+    pub(crate) faults: Vec<(u64, Fault)>,
+    /// When all faults end.
+    pub(crate) faults_end_ms: u64,
+    /// When a host's first process shuts down as planned, and its host.
+    pub(crate) stops: Option<(u64, usize)>,
+    /// Whether processes may also crash during the bootstrap, one at a time.
+    pub(crate) crashes_founders: bool,
+    /// Whether processes may crash during partitions. The plan must leave every shard a live
+    /// majority.
+    pub(crate) crashes_during_partitions: bool,
+    /// When an extra process starts under the name of another host, and that host.
+    pub(crate) duplicate_name: Option<(u64, usize)>,
+    /// The time after which an unresponsive node is marked as dead.
+    pub(crate) dead_after_ms: u64,
+    /// Quorum losses, one after another.
+    pub(crate) quorum_losses: Vec<QuorumLoss>,
+    /// Removed members: the time, the host, and the downtime in milliseconds before a new process
+    /// starts there, if any.
+    pub(crate) removals: Vec<(u64, usize, Option<u64>)>,
+    /// Consecutive membership changes. With any of them only the initial members start by
+    /// themselves.
+    pub(crate) changes: Vec<Change>,
+}
+
+impl NodesPlan {
+    /// A plan without faults.
+    pub(crate) fn fault_free(seed: u64) -> Self {
+        Self {
+            seed,
+            hosts: 3,
+            founders: 3,
+            newcomers_ms: 0,
+            shards: 2,
+            replicas: 3,
+            clients: 2,
+            keys: 4,
+            pause_ms: 20,
+            value_bytes: 40,
+            log_compact_at_bytes: 20_000,
+            faults: Vec::new(),
+            faults_end_ms: 4_000,
+            stops: None,
+            crashes_founders: false,
+            crashes_during_partitions: false,
+            duplicate_name: None,
+            dead_after_ms: if seed.is_multiple_of(2) {
+                2_000
+            } else {
+                30_000
+            },
+            quorum_losses: Vec::new(),
+            removals: Vec::new(),
+            changes: Vec::new(),
+        }
+    }
+
+    /// When the first process of `host` starts.
+    pub(crate) fn start_ms(&self, host: usize) -> u64 {
+        match self.duplicate_name {
+            Some((begins_ms, _)) if host > self.hosts => begins_ms,
+            _ if host > self.founders => self.newcomers_ms,
+            _ => 0,
+        }
+    }
+
+    /// The host whose name the process on `host` uses. It differs only for the duplicate.
+    pub(crate) fn name_host(&self, host: usize) -> usize {
+        let of = self.duplicate_name.map_or(host, |(_, of)| of);
+        if host > self.hosts { of } else { host }
+    }
+}
+
+/// The result of a run.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Outcome {
+    /// A hash, equal for equal runs.
+    pub(crate) trace: u64,
+    pub(crate) counts: NodeCounts,
+    /// The time of the last write through each host.
+    pub(crate) last_written: BTreeMap<usize, Duration>,
+    /// The first violation.
+    pub(crate) violation: Option<String>,
+}
+
+struct Run<'a> {
+    sim: Sim<'a>,
+    plan: Arc<NodesPlan>,
+    world: Shared,
+    faults: VecDeque<(u64, Fault)>,
+    /// Pending quorum losses.
+    quorum_losses: VecDeque<QuorumLoss>,
+    /// Times and hosts of pending restarts.
+    restarts: Vec<(Duration, usize)>,
+    /// The hosts of the expected members, after the membership changes so far.
+    members: BTreeSet<usize>,
+    invariants: Invariants,
+}
+
+/// Runs `plan` to its end, or to the first violation.
+pub(crate) fn run(plan: &NodesPlan) -> Outcome {
+    let world = Shared::default();
+    let mut run = Run::new(plan, &world);
+    let played = panic::catch_unwind(AssertUnwindSafe(|| run.play()));
+    let violation = if let Ok(played) = played {
+        played.err()
+    } else {
+        // After a panic the runtime is broken: dropping it would abort this process.
+        std::mem::forget(run);
+        Some("a panic, see above".to_owned())
+    };
+    let mut world = world.lock();
+    // The remaining nodes must be dropped outside of their runtime.
+    world.nodes.clear();
+    Outcome {
+        trace: world.trace.hash(),
+        counts: world.counts.clone(),
+        last_written: world.last_written.clone(),
+        violation: violation.map(|violation| {
+            let lines: Vec<&str> = world.trace.lines().map(String::as_str).collect();
+            format!("{}\n\n{violation}", lines.join("\n"))
+        }),
+    }
+}
+
+impl Run<'_> {
+    fn new(plan: &NodesPlan, world: &Shared) -> Self {
+        let plan = Arc::new(plan.clone());
+        let mut sim = network(plan.seed).build();
+        let duplicate = usize::from(plan.duplicate_name.is_some());
+        for host in 1..=plan.hosts + duplicate {
+            let (plan, world) = (Arc::clone(&plan), world.clone());
+            sim.host(host_name(host), move || {
+                host::run(host, Arc::clone(&plan), world.clone())
+            });
+        }
+        if !plan.changes.is_empty() {
+            for host in plan.founders + 1..=plan.hosts {
+                // The host starts when it joins.
+                sim.crash(host_name(host));
+            }
+        }
+        Self {
+            sim,
+            faults: plan.faults.iter().copied().collect(),
+            quorum_losses: plan.quorum_losses.iter().copied().collect(),
+            members: (1..=plan.founders).collect(),
+            plan,
+            world: world.clone(),
+            restarts: Vec::new(),
+            invariants: Invariants::default(),
+        }
+    }
+
+    fn play(&mut self) -> Result<(), String> {
+        if !self.plan.changes.is_empty() {
+            self.play_changes()?;
+        }
+        while self.sim.elapsed() < Duration::from_millis(self.plan.faults_end_ms) {
+            self.inject();
+            self.lose_quorum();
+            self.tick()?;
+        }
+        Fault::heal_all(&mut self.sim, self.plan.hosts);
+        {
+            let mut world = self.world.lock();
+            world.clients_paused = true;
+            world.trace.add(format_args!("faults end"));
+        }
+        if let Some((_, host)) = self.plan.stops {
+            self.sim.bounce(host_name(host));
+        }
+        let end = self.sim.elapsed() + CONVERGENCE_TIMEOUT;
+        loop {
+            for _ in 0..CHECK_INTERVAL_TICKS {
+                self.tick()?;
+            }
+            let divergence = {
+                let world = self.world.lock();
+                find_divergence(world.members(), self.expected(&world))
+            };
+            match divergence {
+                None => break,
+                Some(divergence) if self.sim.elapsed() > end => {
+                    return Err(format!("no agreement after the last fault: {divergence}"));
+                }
+                Some(_) => {}
+            }
+        }
+        check_converged(&self.world.lock(), self.plan.shards)
+    }
+
+    /// The expected number of members at the end.
+    fn expected(&self, world: &World) -> usize {
+        if self.plan.changes.is_empty() {
+            world.expected_members(&self.plan)
+        } else {
+            self.members.len()
+        }
+    }
+
+    fn compact_logs(&self) {
+        let world = self.world.lock();
+        for host in 1..=self.plan.hosts {
+            world.send_admin_action(host, AdminAction::CompactLogs);
+        }
+    }
+
+    fn tick(&mut self) -> Result<(), String> {
+        let now = self.sim.elapsed();
+        let removed = std::mem::take(&mut self.world.lock().removed);
+        for (host, back_ms) in removed {
+            self.restarts
+                .push((now + Duration::from_millis(back_ms), host));
+        }
+        let due = self.restarts.extract_if(.., |(at, _)| *at <= now);
+        for (_, host) in due.collect::<Vec<_>>() {
+            self.sim.bounce(host_name(host));
+        }
+        let step = self.sim.step();
+        step.map_err(|error| format!("a process failed: {error}"))?;
+        let mut world = self.world.lock();
+        let violation = world.history.take_violation();
+        if let Some(violation) = violation.or(world.violation.take()) {
+            return Err(violation);
+        }
+        let nodes = world.nodes.iter();
+        let nodes = nodes.map(|(host, (process, node))| (*host, *process, node));
+        let report = self.invariants.check_tick(nodes, |node, shard| {
+            durability::check(node, shard, &world.history)?;
+            no_invented_values::check(node, shard, &world.history)?;
+            no_refused_writes::check(node, shard, &world.history)
+        })?;
+        if now.as_millis().is_multiple_of(500) {
+            let mut maps = world.nodes.values().filter_map(|(_, node)| node.map());
+            let is_dead = |map: ClusterMap| {
+                map.members()
+                    .values()
+                    .any(|one| one.state == MemberState::Dead)
+            };
+            world.counts.presumed_dead |= maps.any(is_dead);
+        }
+        world.counts.members += report.new_members.len();
+        world.counts.elections += report.elections;
+        world.counts.snapshots += report.snapshots;
+        for line in report.new_members {
+            world.trace.add(format_args!("{line}"));
+        }
+        Ok(())
+    }
+
+    fn inject(&mut self) {
+        let now = self.sim.elapsed();
+        while let Some((at, fault)) = self.faults.front().copied()
+            && Duration::from_millis(at) <= now
+        {
+            self.faults.pop_front();
+            self.world
+                .lock()
+                .trace
+                .add(format_args!("{now:?} {fault:?}"));
+            self.inject_one(fault);
+        }
+    }
+
+    fn lose_quorum(&mut self) {
+        let Some(loss) = self.quorum_losses.front().copied() else {
+            return;
+        };
+        let (at, now) = (Duration::from_millis(loss.at_ms), self.sim.elapsed());
+        if now + PAUSE_BEFORE_LOSS < at {
+            return;
+        }
+        {
+            let mut world = self.world.lock();
+            world.clients_paused = true;
+            // The survivor needs every acknowledged write.
+            let is_diverged = || find_divergence(world.members(), self.plan.hosts).is_some();
+            if now < at || is_diverged() {
+                return;
+            }
+            world.survivor = Some(loss.survivor);
+            world.trace.add(format_args!("{now:?} {loss:?}"));
+        }
+        self.quorum_losses.pop_front();
+        if let Some(host) = loss.isolated {
+            self.inject_one(Fault::Isolate { host });
+            let now = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
+            self.faults.push_front((now + ISOLATION_MS, Fault::Heal));
+        }
+        let is_alive = |host: &usize| *host == loss.survivor || Some(*host) == loss.isolated;
+        for host in (1..=self.plan.hosts).filter(|host| !is_alive(host)) {
+            {
+                let mut world = self.world.lock();
+                world.trace.add(format_args!("{now:?} {host} crashes"));
+                world.nodes.remove(&host);
+                world.counts.crashes += 1;
+            }
+            self.sim.crash(host_name(host));
+            self.restarts.push((now + RESTART_DELAY, host));
+        }
+    }
+
+    fn inject_one(&mut self, fault: Fault) {
+        let hosts = replica_hosts(self.world.lock().nodes(), ShardId(0));
+        match fault.apply_to_links(&mut self.sim, self.plan.hosts, &hosts) {
+            Some(ProcessFault::Crash { host, back_ms }) => self.crash(host, back_ms),
+            Some(ProcessFault::TransferLeader) => {
+                if let [leader, to, ..] = hosts[..] {
+                    let shard = ShardId(0);
+                    self.world
+                        .lock()
+                        .send_admin_action(leader, AdminAction::TransferLeader { shard, to });
+                }
+            }
+            Some(ProcessFault::CompactLogs) => self.compact_logs(),
+            Some(other) => panic!("unsupported fault: {other:?}"),
+            None => {}
+        }
+    }
+
+    /// Crashes a process if no other one is missing. Without a quorum nothing is guaranteed.
+    fn crash(&mut self, host: usize, back_ms: u64) {
+        {
+            let mut world = self.world.lock();
+            if !world.nodes.contains_key(&host) || world.nodes.len() < 3 {
+                return;
+            }
+            let is_whole = find_membership_divergence(world.members(), world.nodes.len()).is_none();
+            if !is_whole && !self.plan.crashes_during_partitions {
+                let founds = self.plan.crashes_founders
+                    && world.nodes.len() == self.plan.founders
+                    && world
+                        .nodes
+                        .values()
+                        .all(|(_, node)| node.status().is_none());
+                if !founds {
+                    return;
+                }
+            }
+            world.nodes.remove(&host);
+            world.counts.crashes += 1;
+        }
+        self.sim.crash(host_name(host));
+        let at = self.sim.elapsed() + Duration::from_millis(back_ms);
+        self.restarts.push((at, host));
+    }
+}
+
+/// Checks equal nodes: each key has the last version that a client has seen, or a later one.
+fn check_converged(world: &World, shards: u16) -> Result<(), String> {
+    let count = std::num::NonZeroU16::new(shards).expect("some");
+    for (host, node) in world.members() {
+        for key in world.history.keys() {
+            let shard = route(key, count);
+            let holds = |status: &NodeStatus| {
+                let mut groups = status.groups.iter();
+                groups.any(|group| group.shard == Some(shard) && group.role.is_some())
+            };
+            if !node.status().as_ref().is_some_and(holds) {
+                continue;
+            }
+            let read = node.replica(shard, |_, shard| shard.read(key));
+            let Some(ReadReply::Done(found)) = read else {
+                return Err(format!("{key} is locked at host {host}"));
+            };
+            let has = found.map_or(0, |found| found.version.counter);
+            let floor = world.history.floor(key);
+            if has < floor {
+                return Err(format!(
+                    "lost: version {floor} of {key} was acknowledged or read, host {host} has {has}"
+                ));
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,167 @@
+//! The membership changes of a plan, one after another.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use trandb_simulation::{AdminAction, find_membership_divergence, host_name};
+
+use super::{CHECK_INTERVAL_TICKS, CONVERGENCE_TIMEOUT, Run};
+
+/// The interval at which an unsuccessful removal is repeated.
+const REPEAT_REMOVAL: Duration = Duration::from_secs(2);
+
+/// A membership change, or a condition for the next one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Change {
+    /// Starts a node on an unused host, which joins the cluster.
+    Join { host: usize },
+    /// Removes a live node. Other nodes take over its replicas, then its process ends.
+    Leave { host: usize },
+    /// Crashes a process forever, and removes its node afterwards.
+    Die { host: usize, removed_after_ms: u64 },
+    /// Crashes a process, and starts another one under the same name.
+    Restart { host: usize, back_ms: u64 },
+    /// Drops all applied entries from the logs, so that lagging replicas need a snapshot.
+    CompactLogs,
+    /// Waits until every shard has its desired voters.
+    Settle,
+    /// Waits for a fixed time.
+    Pause { ms: u64 },
+}
+
+impl Run<'_> {
+    /// Runs all changes, or up to the first violation.
+    pub(super) fn play_changes(&mut self) -> Result<(), String> {
+        self.settle()?;
+        for change in self.plan.changes.clone() {
+            let now = self.sim.elapsed();
+            self.world
+                .lock()
+                .trace
+                .add(format_args!("{now:?} {change:?}"));
+            self.play_change(change)?;
+        }
+        self.settle()
+    }
+
+    fn play_change(&mut self, change: Change) -> Result<(), String> {
+        match change {
+            Change::Join { host } => {
+                self.until(|run| {
+                    let is_taken = run.world.lock().nodes.contains_key(&host);
+                    is_taken.then(|| format!("the removed node of host {host} has not ended"))
+                })?;
+                self.members.insert(host);
+                self.sim.bounce(host_name(host));
+            }
+            Change::Leave { host } => {
+                self.until(|run| {
+                    let has_joined = run.named_members().contains(&host);
+                    (!has_joined).then(|| format!("host {host} has not joined"))
+                })?;
+                self.remove(host)?;
+            }
+            Change::Die {
+                host,
+                removed_after_ms,
+            } => {
+                self.settle()?;
+                self.end_process(host);
+                self.pause(removed_after_ms)?;
+                self.remove(host)?;
+                self.settle()?;
+            }
+            Change::Restart { host, back_ms } => {
+                self.settle()?;
+                self.end_process(host);
+                self.pause(back_ms)?;
+                self.sim.bounce(host_name(host));
+                // The removal of another node before this point would cost the quorum.
+                self.settle()?;
+            }
+            Change::CompactLogs => self.compact_logs(),
+            Change::Settle => self.settle()?,
+            Change::Pause { ms } => self.pause(ms)?,
+        }
+        Ok(())
+    }
+
+    fn end_process(&mut self, host: usize) {
+        {
+            let mut world = self.world.lock();
+            world.nodes.remove(&host);
+            world.counts.crashes += 1;
+        }
+        self.sim.crash(host_name(host));
+    }
+
+    /// Asks other members to remove the node of a host until the map confirms it.
+    fn remove(&mut self, host: usize) -> Result<(), String> {
+        self.members.remove(&host);
+        let mut next_request = self.sim.elapsed();
+        self.until(|run| {
+            let members = run.named_members();
+            if !members.contains(&host) {
+                return None;
+            }
+            let now = run.sim.elapsed();
+            if now >= next_request {
+                next_request = now + REPEAT_REMOVAL;
+                let world = run.world.lock();
+                let is_alive = |by: &&usize| **by != host && world.nodes.contains_key(by);
+                if let Some(by) = members.iter().find(is_alive) {
+                    world.send_admin_action(*by, AdminAction::Remove { host });
+                }
+            }
+            Some(format!("host {host} is not removed"))
+        })
+    }
+
+    /// The hosts whose names are in the newest map.
+    fn named_members(&self) -> BTreeSet<usize> {
+        let world = self.world.lock();
+        let statuses = world.nodes().filter_map(|(_, node)| node.status());
+        let newest = statuses.max_by_key(|status| status.map_version);
+        let members = newest.map_or_else(Vec::new, |newest| newest.members);
+        let is_named = |host: &usize| {
+            let name = host_name(*host);
+            members.iter().any(|member| member.info.name == name)
+        };
+        (1..=self.plan.hosts).filter(is_named).collect()
+    }
+
+    /// Waits until all members are ready and every group has its desired voters.
+    fn settle(&mut self) -> Result<(), String> {
+        self.until(|run| {
+            let world = run.world.lock();
+            find_membership_divergence(world.members(), run.members.len())
+        })
+    }
+
+    fn pause(&mut self, ms: u64) -> Result<(), String> {
+        let end = self.sim.elapsed() + Duration::from_millis(ms);
+        while self.sim.elapsed() < end {
+            self.inject();
+            self.tick()?;
+        }
+        Ok(())
+    }
+
+    /// Waits until `missing` returns `None`. Fails with its last result after
+    /// [`CONVERGENCE_TIMEOUT`].
+    fn until(
+        &mut self,
+        mut missing: impl FnMut(&mut Self) -> Option<String>,
+    ) -> Result<(), String> {
+        let end = self.sim.elapsed() + CONVERGENCE_TIMEOUT;
+        while let Some(missing) = missing(self) {
+            if self.sim.elapsed() > end {
+                return Err(format!("the membership does not settle: {missing}"));
+            }
+            for _ in 0..CHECK_INTERVAL_TICKS {
+                self.inject();
+                self.tick()?;
+            }
+        }
+        Ok(())
+    }
+}
