@@ -83,36 +83,11 @@ sim-many N:
 # For hundreds of seeds `TRANDB_PROFILE=checked` is faster: it takes longer to build.
 # Run groups, nodes and transactions in the simulated network with N seeds of each kind
 cluster-sim N="20" *NAME:
-    @just _simulate "replication cluster_simulation" "$@"
+    @TRANDB_SEEDS={{ N }} simulation/run "replication cluster_simulation" {{ NAME }}
 
 # The same without transactions, which takes half the time
 node-sim N="20" *NAME:
-    @just _simulate replication "$@"
-
-_simulate BINARIES N="20" *NAME:
-    #!/usr/bin/env bash
-    set -euo pipefail
-    export TRANDB_SEEDS={{ N }} RUSTFLAGS="--cfg tokio_unstable"
-    export CARGO_PROFILE_DEV_OPT_LEVEL=${CARGO_PROFILE_DEV_OPT_LEVEL:-1}
-    export RUSTC_WORKSPACE_WRAPPER={{ justfile_directory() }}/simulation/rustc
-    test=(cargo test --locked --profile "${TRANDB_PROFILE:-dev}" --workspace)
-    for binary in {{ BINARIES }}; do
-        "${test[@]}" --test "$binary" --no-run
-    done
-    # Each binary has one thread, and so a core of its own. All of its output comes when it has ended.
-    logs=$(mktemp -d)
-    trap 'rm -rf "$logs"' EXIT
-    declare -A running
-    for binary in {{ BINARIES }}; do
-        "${test[@]}" --test "$binary" -- --nocapture --test-threads 1 {{ NAME }} >"$logs/$binary" 2>&1 &
-        running[$binary]=$!
-    done
-    failed=0
-    for binary in {{ BINARIES }}; do
-        wait "${running[$binary]}" || failed=1
-        cat "$logs/$binary"
-    done
-    exit $failed
+    @TRANDB_SEEDS={{ N }} simulation/run replication {{ NAME }}
 
 # Run groups of replicas in the simulated network with one SEED, and print its plan
 cluster-sim-seed SEED:
