@@ -199,6 +199,13 @@ impl ProcessCluster {
 
     /// Removes a node through another one, and waits until its process exits.
     pub async fn remove(&mut self, number: usize) {
+        self.request_removal(number).await;
+        let (status, log) = self.wait_for_exit(number).await;
+        assert!(status.success(), "removed node exited with {status}: {log}");
+    }
+
+    /// Asks the next node to remove this one, and waits until the removal is decided.
+    pub async fn request_removal(&self, number: usize) {
         let other = (number + 1) % self.members.len();
         let request = Request::post(format!("/cluster/remove?member=n{}", number + 1), "");
         let request = request.header("content-type", "application/json");
@@ -210,8 +217,6 @@ impl ProcessCluster {
             status == 202 || status == 404
         })
         .await;
-        let (status, log) = self.wait_for_exit(number).await;
-        assert!(status.success(), "removed node exited with {status}: {log}");
     }
 
     /// Client address of a node.

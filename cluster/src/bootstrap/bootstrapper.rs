@@ -268,19 +268,23 @@ impl Bootstrapper {
         &mut self,
         responses: &BTreeMap<String, Option<BootstrapResponse>>,
     ) -> NextStep {
-        let member = responses
+        let members: Vec<_> = responses
             .iter()
-            .find_map(|(addr, response)| match response {
+            .filter_map(|(addr, response)| match response {
                 Some(BootstrapResponse::Member {
                     name_owner: owner, ..
                 }) => Some((addr, *owner)),
                 _ => None,
-            });
+            })
+            .collect();
         if discovered_clusters(responses).len() > 1 {
             // An operator has to choose the cluster.
             return NextStep::Discover;
         }
-        if let Some((addr, owner)) = member {
+        if !members.is_empty() {
+            // Members take turns: a removed or isolated one may never learn the leader.
+            let turn = usize::try_from(self.round).unwrap_or(0);
+            let (addr, owner) = members[turn % members.len()];
             return NextStep::Join {
                 addr: addr.clone(),
                 predecessor: owner.unwrap_or(NodeId::NONE),

@@ -610,18 +610,34 @@ fn unjoined_node_joins_discovered_cluster() {
     assert_eq!(next, expected);
 }
 
+fn member_of(cluster: u128) -> BootstrapResponse {
+    BootstrapResponse::Member {
+        incarnation: IncarnationId(cluster),
+        name: "c".to_owned(),
+        cluster: ClusterId(cluster),
+        name_owner: None,
+        owner_removed: false,
+        health: NodeHealth::default(),
+    }
+}
+
+#[test]
+fn joining_node_asks_each_member_in_turn() {
+    let all = responses([None, Some(member_of(5)), Some(member_of(5))]);
+    let mut node = Bootstrapper::new(IncarnationId(1), node_info(0), 3, cluster_config());
+    let asked = [(); 2].map(|()| {
+        let (round, _) = node.begin_round();
+        match node.end_round(round, &all, IncarnationId(99)) {
+            NextStep::Join { addr, .. } => addr,
+            other => panic!("{other:?}"),
+        }
+    });
+    assert_ne!(asked[0], asked[1]);
+}
+
 #[test]
 fn node_joins_neither_of_two_clusters() {
-    let member = |cluster| {
-        Some(BootstrapResponse::Member {
-            incarnation: IncarnationId(cluster),
-            name: "c".to_owned(),
-            cluster: ClusterId(cluster),
-            name_owner: None,
-            owner_removed: false,
-            health: NodeHealth::default(),
-        })
-    };
+    let member = |cluster| Some(member_of(cluster));
     assert_eq!(
         initiator_step_after([None, member(5), member(6)]),
         NextStep::Discover

@@ -81,6 +81,9 @@ pub enum ChangeError {
     /// Another change is in progress. Nothing changed.
     #[error("another change is in progress")]
     InProgress,
+    /// Too few of the new voters respond, so the group would lose its quorum. Nothing changed.
+    #[error("no majority of the new voters responds")]
+    NoLiveMajority,
     /// The change is invalid. Nothing changed.
     #[error("refused: {0}")]
     Refused(String),

@@ -128,7 +128,7 @@ pub trait Group: Send + Sync + 'static {
     ) -> impl Future<Output = Result<(), ChangeError>> + Send;
 
     /// Removes voters and promotes learners in one joint change. Removed nodes, learners included,
-    /// are no longer members.
+    /// are no longer members. The change begins only after a majority of the new voters responded.
     ///
     /// `expected` is the [position](Membership::position) of the membership that the change is
     /// based on.

@@ -1,13 +1,13 @@
 //! Changes of a group's membership, and queries of openraft's view of it.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use openraft::{
     ChangeMembers, Instant as _, Precondition, ServerState,
     async_runtime::WatchReceiver as _,
     errors::{ChangeMembershipError, ClientWriteError, RaftError},
 };
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::{
     group::{ChangeError, LogPosition, ReplicaId, ReplicaIdScheme, StateMachine, Status},
@@ -20,6 +20,9 @@ use super::{
     Inner, RaftGroup, leader_address,
     types::{LeaderTerm, TypeConfig, log_id},
 };
+
+/// Interval between two checks for the responses to a heartbeat.
+const RESPONSE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 impl<S: StateMachine> RaftGroup<S> {
     /// The voters that this replica knows of: one set, or two during a joint change.
@@ -87,6 +90,9 @@ impl<S: StateMachine> Inner<S> {
         deadline: Instant,
     ) -> Result<(), ChangeError> {
         let change = async {
+            let voters = self.status().membership.voters.pop().unwrap_or_default();
+            self.confirm_live_majority(&(&(&voters - &remove) | &add))
+                .await?;
             let _guard = self.membership_lock.lock().await;
             let status = self.status();
             let membership = &status.membership;
@@ -112,6 +118,38 @@ impl<S: StateMachine> Inner<S> {
             self.change_membership(&status, changes, false).await
         };
         unknown_after_timeout(timeout_at(deadline, change).await)
+    }
+
+    /// Waits until a majority of `voters` has responded to a message sent after this call.
+    ///
+    /// A membership takes effect when it is appended. Without a live majority it would never
+    /// commit, and no later change could undo it.
+    async fn confirm_live_majority(&self, voters: &BTreeSet<NodeId>) -> Result<(), ChangeError> {
+        let began = Instant::now();
+        let sent = self.raft.trigger().heartbeat().await;
+        sent.map_err(|_| ChangeError::Unknown("the replica has stopped"))?;
+        while began.elapsed() < LEADER_CONTACT_TIMEOUT {
+            let live = self.responders_since(began);
+            let live = live.ok_or_else(|| ChangeError::NotLeader {
+                leader: self.other_leader(),
+            })?;
+            if 2 * live.intersection(voters).count() > voters.len() {
+                return Ok(());
+            }
+            sleep(RESPONSE_POLL_INTERVAL).await;
+        }
+        Err(ChangeError::NoLiveMajority)
+    }
+
+    /// This node, and the members that have acknowledged a message sent at `since` or later.
+    /// Returns `None` if this replica does not lead.
+    fn responders_since(&self, since: Instant) -> Option<BTreeSet<NodeId>> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let responders = metrics.heartbeat.as_ref()?.iter().filter_map(|(id, sent)| {
+            (sent.as_ref()?.elapsed() <= since.elapsed()).then_some(id.node)
+        });
+        Some(responders.chain([self.id.node]).collect())
     }
 
     pub(super) async fn transfer_leadership(&self, to: NodeId) -> Result<(), ChangeError> {

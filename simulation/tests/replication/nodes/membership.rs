@@ -110,10 +110,12 @@ fn draw_changes(rng: &mut Rng, founders: usize, replicas: u8) -> Vec<Change> {
             changes.push(Change::CompactLogs);
         }
         if members.len() >= 3 && replicas >= 3 && rng.bool() {
-            let hosts: Vec<usize> = members.iter().copied().collect();
+            let mut hosts: Vec<usize> = members.iter().copied().collect();
+            rng.shuffle(&mut hosts);
             changes.push(Change::Restart {
-                host: *rng.choice(&hosts).expect("some"),
+                host: hosts[0],
                 back_ms: rng.u64(50..3_000),
+                leaving: rng.bool().then(|| members.take(&hosts[1])).flatten(),
             });
         }
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use trandb_simulation::Fault;
 
-use super::run::{NodesPlan, Outcome, QuorumLoss, run};
+use super::run::{Change, NodesPlan, Outcome, QuorumLoss, run};
 
 /// The seeds of each scenario.
 const SEEDS: std::ops::Range<u64> = 1..3;
@@ -273,6 +273,26 @@ fn a_cluster_shrinks_to_one_node() {
         assert_eq!(counts.removed, 2, "{counts:?}");
         let late = Duration::from_secs(11);
         assert!(outcome.last_written[&3] > late, "{outcome:?}");
+    }
+}
+
+/// The two remaining voters would have no majority, so the removed node must keep its votes until
+/// the crashed one is replaced.
+#[test]
+fn removal_during_downtime_keeps_the_quorum() {
+    for (seed, host, leaving) in [(1, 1, 2), (2, 2, 3), (3, 3, 1)] {
+        let plan = NodesPlan {
+            changes: vec![Change::Restart {
+                host,
+                back_ms: 4_000,
+                leaving: Some(leaving),
+            }],
+            clients: 1,
+            faults_end_ms: 12_000,
+            ..NodesPlan::fault_free(seed)
+        };
+        let counts = run_without_violation(&plan).counts;
+        assert_eq!((counts.crashes, counts.removed), (1, 1), "{counts:?}");
     }
 }
 

@@ -18,8 +18,13 @@ pub(crate) enum Change {
     Leave { host: usize },
     /// Crashes a process forever, and removes its node afterwards.
     Die { host: usize, removed_after_ms: u64 },
-    /// Crashes a process, and starts another one under the same name.
-    Restart { host: usize, back_ms: u64 },
+    /// Crashes a process, and starts another one under the same name. The live node of
+    /// `leaving` is removed during the downtime.
+    Restart {
+        host: usize,
+        back_ms: u64,
+        leaving: Option<usize>,
+    },
     /// Drops all applied entries from the logs, so that lagging replicas need a snapshot.
     CompactLogs,
     /// Waits until every shard has its desired voters.
@@ -70,13 +75,26 @@ impl Run<'_> {
                 self.remove(host)?;
                 self.settle()?;
             }
-            Change::Restart { host, back_ms } => {
+            Change::Restart {
+                host,
+                back_ms,
+                leaving,
+            } => {
                 self.settle()?;
                 self.end_process(host);
+                if let Some(leaving) = leaving {
+                    self.remove(leaving)?;
+                }
                 self.pause(back_ms)?;
                 self.sim.bounce(host_name(host));
-                // The removal of another node before this point would cost the quorum.
-                self.settle()?;
+                // Until then a removal of this name would hit the crashed node.
+                self.until(|run| {
+                    let world = run.world.lock();
+                    let status = world.nodes.get(&host).and_then(|(_, node)| node.status());
+                    status
+                        .is_none()
+                        .then(|| format!("host {host} has not joined again"))
+                })?;
             }
             Change::CompactLogs => self.compact_logs(),
             Change::Settle => self.settle()?,
