@@ -54,7 +54,7 @@ A script has one operation a line:
     delete KEY           delete a key; it need not have a value
     # ...                a comment
 
-A word with spaces, quotes or a leading # or @ stands in double quotes, as a JSON string:
+A word with spaces, quotes or a leading # or @ needs double quotes, as a JSON string:
     put greeting \"two words, a \\\"quote\\\" and a newline\\n\"
 
 Text that begins with { is JSON instead, the body of POST /transactions:
@@ -396,7 +396,7 @@ fn time_limit(text: &str) -> Result<Duration, String> {
     let limit = humantime::parse_duration(text)
         .map_err(|error| format!("{error}; a time looks like 500ms, 10s or 1m"))?;
     if limit.is_zero() {
-        return Err("it must be longer than nothing".to_owned());
+        return Err("the time must not be zero".to_owned());
     }
     Ok(limit)
 }

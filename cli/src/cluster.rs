@@ -29,18 +29,18 @@ pub(crate) async fn status(session: &Session) -> Result<(), Failure> {
         )
     })?;
     if !status.ready {
-        let what = "the node that answers is no voter in some group, or a group has no leader";
+        let what = "the responding node is not ready: it is not a voter yet, a group has no leader, or replicas differ";
         let has_no_leader = |group: &GroupStatus| group.leader.is_none();
         let is_lost = status.groups.iter().any(has_no_leader) && !status.members.iter().all(is_up);
         let remedy = if is_lost {
-            ": start the members again that are not up; if those had the only copies, see \
+            ": restart the members that are down; if they had the only copies, see \
              `trandb cluster recover --help`"
         } else {
             ""
         };
         Err(Failure::new(Exit::RetryLater, format!("{what}{remedy}")))
     } else if !status.members.iter().all(is_up) {
-        let what = "not all members are there";
+        let what = "some members are down";
         Err(Failure::new(Exit::RetryLater, what))
     } else {
         Ok(())
@@ -84,8 +84,8 @@ pub(crate) async fn remove(session: &Session, remove: &Remove) -> Result<(), Fai
     let is_member = status.members.iter().any(|member| member.name == *name);
     if is_member && left < copies && !yes {
         let what = format!(
-            "without {} there are {left} nodes that are up, and so {left} instead of {copies} copies \
-             of the data: say --yes if that is what you want",
+            "removing {} leaves {left} instead of {copies} copies of the data on live nodes: \
+             confirm with --yes",
             escape::message(name)
         );
         return Err(Failure::new(Exit::Refused, what));
@@ -116,13 +116,13 @@ pub(crate) async fn recover(session: &Session, recover: &Recover) -> Result<(), 
     if !yes && !runs_alone {
         let dead: Vec<_> = dead.iter().map(|name| escape::message(name)).collect();
         let what = if dead.is_empty() {
-            "each group without a majority goes on with what is left of it, and what its other copies alone had \
-             is lost then: say --yes if it is to be given up"
+            "each group without a majority continues from a surviving replica, and loses the \
+             writes that this replica lacks: confirm with --yes"
                 .to_owned()
         } else {
             format!(
-                "what {} alone had is lost then, and while one of them lives it may go on by itself: \
-                 say --yes if all of them are dead and will not come back",
+                "writes that only {} had will be lost, and a node that still runs may keep accepting \
+                 writes: confirm with --yes that these nodes are permanently dead",
                 dead.join(", ")
             )
         };
@@ -136,7 +136,7 @@ pub(crate) async fn recover(session: &Session, recover: &Recover) -> Result<(), 
         return output.finish();
     }
     if groups.is_empty() {
-        output.write(b"No group needs it: each has a leader, or can elect one.\n")?;
+        output.write(b"No group needs recovery: each has a leader, or can elect one.\n")?;
     }
     let names = Names::new(&status);
     for group in &groups {
@@ -148,7 +148,7 @@ pub(crate) async fn recover(session: &Session, recover: &Recover) -> Result<(), 
         let of = if group.empty {
             "starts empty, since no replica was left, at"
         } else {
-            "goes on with what is left of it at"
+            "continues from its replica at"
         };
         let line = format!("{what} {of} {by}, in epoch {}\n", group.epoch);
         output.write(line.as_bytes())?;
@@ -186,7 +186,7 @@ fn show(
 fn summary(status: &ClusterStatus) -> String {
     let names = Names::new(status);
     let (Some(cluster), Some(node)) = (&status.cluster, status.node) else {
-        return "The node that answers has not found its cluster yet.".to_owned();
+        return "The responding node has not joined its cluster yet.".to_owned();
     };
     let me = names.of(node);
     let trouble = status.groups.iter().filter(|group| !group.ready).count();
@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn trouble_catches_the_eye() {
+    fn problems_are_highlighted() {
         let status = in_trouble();
         assert_eq!(
             summary(&status),
@@ -407,14 +407,14 @@ shard 0  NOBODY    12  (node 9) n1       itself 4              NO LEADER
     }
 
     #[test]
-    fn who_looks_for_its_cluster_says_so() {
+    fn joining_node_is_reported() {
         let status = status(serde_json::json!({
             "clustered": true, "ready": false, "cluster": null, "node": null, "map_version": 0,
             "members": [], "groups": [],
         }));
         assert_eq!(
             summary(&status),
-            "The node that answers has not found its cluster yet."
+            "The responding node has not joined its cluster yet."
         );
     }
 }

@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_not_utf8_are_shown_one_by_one() {
+    fn invalid_utf8_is_escaped_bytewise() {
         assert_eq!(line(b"\xff\xc3(\xe2\x82"), r"\xff\xc3(\xe2\x82");
     }
 

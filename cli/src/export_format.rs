@@ -52,15 +52,13 @@ pub enum InvalidRecord {
         reason: String,
     },
     /// A key alone.
-    #[error("neither `text` nor `value` is there")]
+    #[error("the object has neither `text` nor `value`")]
     NoValue,
     /// A key with `text` and `value`.
-    #[error("`text` and `value` are both there: only one of them can be the key's value")]
+    #[error("the object has both `text` and `value`: keep one of them")]
     TwoValues,
     /// Base64 in another spelling than the one that is written.
-    #[error(
-        "`value` is not base64 (standard alphabet, padded; plain text stands under `text`): {0}"
-    )]
+    #[error("`value` is not base64 (standard alphabet, padded; plain text belongs in `text`): {0}")]
     NotBase64(#[from] base64::DecodeError),
     /// More bytes than a value may have.
     #[error(transparent)]
@@ -136,8 +134,7 @@ pub fn parse(text: &[u8]) -> Result<(Record, usize), InvalidRecord> {
         return Err(InvalidRecord::Syntax {
             line: 1,
             column: 1,
-            reason: "an array in the place of an object: jq -c '.[]' writes its objects alone"
-                .to_owned(),
+            reason: "expected an object, found an array: split it with jq -c '.[]'".to_owned(),
         });
     }
     let mut records = serde_json::Deserializer::from_slice(text).into_iter::<Fields>();
@@ -216,7 +213,7 @@ mod tests {
         assert_eq!(error(r#"{"text":"a"}"#), "column 12: missing field `key`");
         assert_eq!(
             error(r#"{"key":"a"}"#),
-            "neither `text` nor `value` is there"
+            "the object has neither `text` nor `value`"
         );
         assert!(error(r#"{"key":"a","text":"","value":""}"#).contains("both there"));
         assert!(error(r#"{"key":"a","vlaue":""}"#).contains("unknown field `vlaue`"));
@@ -318,7 +315,7 @@ mod tests {
         }
 
         #[test]
-        fn the_length_is_foretold(text: String) {
+        fn predicted_length_is_exact(text: String) {
             let quotes = 2;
             let mut json = Vec::new();
             json::append(&mut json, &text).expect("JSON");

@@ -135,10 +135,7 @@ impl Failure {
 
     /// Creates the failure of an internal error.
     pub(crate) fn internal(error: &dyn StdError) -> Self {
-        Self::new(
-            Exit::OutcomeUnknown,
-            format!("a fault of this command's own: {error}"),
-        )
+        Self::new(Exit::OutcomeUnknown, format!("internal error: {error}"))
     }
 
     fn with_cause(mut self, cause: String) -> Self {

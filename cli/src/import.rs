@@ -180,9 +180,9 @@ impl Run {
         let unwritten = self.unwritten.first_key_value();
         let line = unwritten.map_or(self.next_line, |(_number, line)| *line);
         if line == 1 {
-            return "begin again with the first line".to_owned();
+            return "start over from the first line".to_owned();
         }
-        format!("every line before {line} is done: --from-line {line} goes on there")
+        format!("every line before {line} is done: --from-line {line} resumes there")
     }
 
     fn summary(&self) -> Summary {

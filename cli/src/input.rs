@@ -142,7 +142,7 @@ impl<R: Read> Records<R> {
                 Ok((record, length)) => return Ok(Some(self.take(record, length))),
                 Err(InvalidRecord::Truncated) if self.unparsed().len() > RECORD_BYTES_MAX => {
                     let message = format!(
-                        "the object is longer than {RECORD_BYTES_MAX} bytes, which no key and value need"
+                        "the object is longer than {RECORD_BYTES_MAX} bytes, more than any key and value need"
                     );
                     return Err(Failure::new(Exit::Refused, message).at_line(self.line));
                 }

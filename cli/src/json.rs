@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_visible_is_escaped() {
+    fn invisible_characters_are_escaped() {
         assert_eq!(
             json("é\u{7f}a\u{9b}\u{202e}z"),
             r#""é\u007fa\u009b\u202ez""#
@@ -73,7 +73,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_comes_back_and_is_visible_on_its_way(text: String) {
+        fn escaped_text_is_visible_and_round_trips(text: String) {
             let json = json(&text);
             prop_assert!(json.chars().all(is_visible));
             prop_assert_eq!(serde_json::from_str::<String>(&json).expect("JSON"), text);

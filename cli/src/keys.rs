@@ -123,7 +123,8 @@ pub(crate) fn read_value(source: impl Read, name: &str) -> Result<Vec<u8>, Failu
         .read_to_end(&mut bytes)
         .map_err(|error| cannot_read(name, &error))?;
     if read > VALUE_BYTES_MAX {
-        let message = format!("{name} has more than {VALUE_BYTES_MAX} bytes, the most of a value");
+        let message =
+            format!("{name} has more than {VALUE_BYTES_MAX} bytes, the limit for a value");
         return Err(Failure::new(Exit::Refused, message));
     }
     Ok(bytes)
@@ -183,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_is_read_no_further_than_its_limit() {
+    fn reading_stops_at_the_value_limit() {
         let endless = io::repeat(0);
         let error = read_value(endless, "x").expect_err("too large");
         assert_eq!(error.exit, Exit::Refused);

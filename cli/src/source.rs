@@ -42,7 +42,7 @@ impl Source {
         let file = file.map_err(|error| cannot_read(&name, &error))?;
         if file.is_terminal() {
             // Without this line the command would seem to hang.
-            progress::say(b"reading what you type, until Ctrl-D on a line of its own\n");
+            progress::say(b"reading from the terminal until Ctrl-D on a line of its own\n");
         }
         Ok(Self { file, name })
     }

@@ -69,7 +69,7 @@ async fn run(
     let wrong = done.wrong_total.or(found).filter(|sum| *sum != load.total);
     if let Some(wrong) = wrong {
         let message = format!(
-            "the total is {wrong}, and was {} at the beginning: money was lost or made",
+            "the total is {wrong}, and was {} at the beginning: money was lost or created",
             load.total
         );
         return Err(Failure::new(Exit::NotAtomic, message));
@@ -106,7 +106,7 @@ impl Accounts {
 
     fn stay(&self) -> String {
         format!(
-            "the accounts stay under {:?}: --replace begins anew with them",
+            "the accounts stay under {:?}: --replace deletes them and starts over",
             self.prefix
         )
     }
@@ -122,7 +122,7 @@ impl Accounts {
                     Exit::Refused,
                     format!("{:?} is there already", listed.key),
                 )
-                .with_hint("--prefix takes other keys, --replace deletes those with the prefix")),
+                .with_hint("choose another --prefix, or delete these keys with --replace")),
             };
         }
         let there: Vec<Key> = listing

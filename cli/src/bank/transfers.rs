@@ -230,7 +230,7 @@ async fn transfer(accounts: &Accounts, counts: &Counts) -> Result<bool, Ended> {
 }
 
 fn no_account(from: &Key, to: &Key) -> Failure {
-    let message = format!("{from:?} or {to:?} is no account any more");
+    let message = format!("{from:?} or {to:?} is no longer an account");
     Failure::new(Exit::Refused, message)
         .with_hint("does another program write keys with this prefix?")
 }

@@ -38,7 +38,7 @@ pub(crate) async fn txn(session: &Session, options: &Txn) -> Result<(), Failure>
     let (id, body) = understand(&text)?;
     let id = match (options.id, id) {
         (Some(_), Some(_)) => {
-            let message = "the transaction has an id of its own already: leave --id out";
+            let message = "the transaction already has an id: omit --id";
             return Err(Failure::new(Exit::Refused, message));
         }
         (id, other) => id.or(other).unwrap_or_else(|| session.client.new_id()),
@@ -81,7 +81,7 @@ async fn abort(session: &Session, id: TransactionId) -> Failure {
         ),
         Ok(TransactionStatus::InProgress) | Err(_) => interrupted(
             Outcome::Unknown,
-            "interrupted: whether the transaction happened is not known",
+            "interrupted: the outcome of the transaction is unknown",
         )
         .with_hint(again(id)),
     }
@@ -114,12 +114,12 @@ fn understand(text: &str) -> Result<(Option<TransactionId>, TransactionBody), Fa
         .map_err(|error| refused(format!("the JSON is not a transaction: {error}")))?;
     if request.timeout_ms.is_some() {
         return Err(refused(
-            "`timeout_ms` is not taken from the JSON: --timeout says how long".to_owned(),
+            "`timeout_ms` is not read from the JSON: use --timeout".to_owned(),
         ));
     }
     if !request.acknowledged.is_empty() {
         return Err(refused(
-            "`acknowledged` is not for a single transaction: leave it out".to_owned(),
+            "`acknowledged` does not apply to a single transaction: omit it".to_owned(),
         ));
     }
     let body = request.check();

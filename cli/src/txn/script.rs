@@ -95,11 +95,11 @@ fn illegal(error: &InvalidTransaction, lines: &Lines) -> Failure {
     let line = error.place().and_then(|place| lines.of(place));
     match (error, line) {
         (InvalidTransaction::Empty, _) => {
-            refused("there is no operation").with_hint(format!("write one a line: {OPERATIONS}"))
+            refused("there is no operation").with_hint(format!("write one per line: {OPERATIONS}"))
         }
         (InvalidTransaction::DuplicateKey { key, .. }, Some(line)) => {
             let message = format!(
-                "{key:?} is checked, read or written twice: a key stands once among the checks, \
+                "{key:?} is checked, read or written twice: a key may appear once among the checks, \
                  once among the gets and once among the puts and deletes"
             );
             refused(message).at_line(line)
@@ -179,14 +179,14 @@ fn miscounted(name: &str, count: usize) -> Failure {
     };
     let words = if count == 1 { "word" } else { "words" };
     refused(format!("{count} {words} behind {name:?}")).with_hint(format!(
-        "write {form}; a word with spaces stands in double quotes: \"two words\""
+        "write {form}; a word with spaces needs double quotes: \"two words\""
     ))
 }
 
 fn key(word: &Word) -> Result<Key, Failure> {
     if let Word::File(_) = word {
         let failure = refused("a key is not read from a file");
-        return Err(failure.with_hint("a key that begins with @ stands in quotes: \"@name\""));
+        return Err(failure.with_hint("a key that begins with @ needs quotes: \"@name\""));
     }
     Key::new(word.text()).map_err(|error| refused(error.to_string()))
 }
@@ -196,7 +196,7 @@ fn value(word: &Word) -> Result<Value, Failure> {
         Word::Bare(text) | Word::Quoted(text) => text.clone().into_bytes(),
         Word::File(name) => {
             let Source { file, name } = Source::file(Path::new(name)).map_err(|failure| {
-                failure.with_hint("a value that begins with @ stands in quotes: \"@name\"")
+                failure.with_hint("a value that begins with @ needs quotes: \"@name\"")
             })?;
             read_value(file, &name)?
         }
@@ -233,7 +233,7 @@ fn words(line: &str) -> Result<Vec<Word>, Failure> {
             (false, false) => Word::Bare(text),
         });
         if !(behind.is_empty() || behind.starts_with(char::is_whitespace)) {
-            return Err(refused("a word goes on behind its closing quote")
+            return Err(refused("text follows a closing quote")
                 .with_hint("put a space between two words, and \\\" for a quote within one"));
         }
         rest = behind.trim_start();
@@ -247,11 +247,11 @@ fn string(text: &str) -> Result<(String, &str), Failure> {
     match strings.next() {
         Some(Ok(string)) => Ok((string, &text[strings.byte_offset()..])),
         Some(Err(error)) if !error.is_eof() => Err(refused(format!(
-            "the text in quotes is no JSON string: {error}"
+            "the text in quotes is not a JSON string: {error}"
         ))
         .with_hint("in quotes \\ begins an escape: \\\\ \\\" \\n \\t \\u00e9")),
         _ => Err(refused("the quotes are not closed")
-            .with_hint("a text in quotes ends in its line; a newline in it is written \\n")),
+            .with_hint("quoted text must end on the same line; write a newline as \\n")),
     }
 }
 
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quoted_word_is_never_a_keyword_nor_a_file() {
+    fn quoted_words_are_literal() {
         let text = "check \"absent\" absent\nput \"#\" \"@file\"\nput check get";
         let operations = operations(text);
         assert_eq!(operations.checks[0].key.as_str(), "absent");
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_understood_is_named_with_its_line_and_what_to_write_instead() {
+    fn syntax_errors_name_line_and_remedy() {
         for (text, line, parts) in [
             (
                 "chek a absent",
@@ -384,7 +384,7 @@ mod tests {
         }
 
         #[test]
-        fn nothing_makes_it_panic(text: String) {
+        fn parser_never_panics(text: String) {
             let _ = parse(&text);
         }
     }

@@ -15,7 +15,7 @@ fn bank(fake: &Fake, more: &[&str]) -> Ran {
 }
 
 #[test]
-fn the_total_stays_and_nothing_else_does() {
+fn total_is_constant_and_accounts_deleted() {
     let fake = Fake::with([("other", &b"1"[..])]);
     let printed = bank(&fake, &["--transfers", "50"]).ok();
     for part in [
@@ -31,7 +31,7 @@ fn the_total_stays_and_nothing_else_does() {
 }
 
 #[test]
-fn with_json_and_keep_the_accounts_stay_and_hold_the_total() {
+fn kept_accounts_hold_the_total() {
     let fake = Fake::start();
     let printed = bank(
         &fake,
@@ -53,18 +53,18 @@ fn with_json_and_keep_the_accounts_stay_and_hold_the_total() {
 }
 
 #[test]
-fn transactions_that_are_torn_are_found_out() {
+fn torn_transactions_are_detected() {
     let fake = Fake::start();
     fake.tear_transactions(7);
     let ran = bank(&fake, &["--duration", "1m"]);
     let printed = String::from_utf8(ran.stdout.clone()).expect("UTF-8");
     assert!(printed.contains("total              5,000  "), "{printed}");
     let stderr = ran.fails_with(8);
-    assert!(stderr.contains("money was lost or made"), "{stderr}");
+    assert!(stderr.contains("money was lost or created"), "{stderr}");
 }
 
 #[test]
-fn keys_that_are_there_are_not_touched_unless_that_is_asked_for() {
+fn existing_keys_need_replace() {
     let fake = Fake::with([("bank/999", &b"mine"[..])]);
     let stderr = bank(&fake, &["--transfers", "1"]).fails_with(4);
     assert!(
@@ -95,7 +95,7 @@ fn bad_arguments_are_2() {
 }
 
 #[test]
-fn no_server_is_5() {
+fn no_server_exits_with_5() {
     let stderr = trandb_at(&no_server(), &["bank", "--retries", "0"]).fails_with(5);
     assert!(stderr.contains("is the server running there?"), "{stderr}");
 }
@@ -114,7 +114,7 @@ fn in_the_middle(fake: &Fake, what: impl FnOnce(&std::process::Child)) -> Ran {
 }
 
 #[test]
-fn a_server_that_refuses_in_the_middle_ends_it_and_says_what_stays() {
+fn refusal_reports_remaining_accounts() {
     let fake = Fake::start();
     let full = Problem::new(ErrorCode::MemoryFull, "as told");
     let ran = in_the_middle(&fake, |_| fake.answer_transactions(answer_with(&full)));
@@ -128,7 +128,7 @@ fn a_server_that_refuses_in_the_middle_ends_it_and_says_what_stays() {
 }
 
 #[test]
-fn ctrl_c_ends_it_with_the_proof_and_without_the_accounts() {
+fn interrupt_audits_and_deletes_accounts() {
     let fake = Fake::start();
     let ran = in_the_middle(&fake, interrupt);
     let printed = String::from_utf8(ran.stdout.clone()).expect("UTF-8");

@@ -25,7 +25,7 @@ fn cluster(ready: bool) -> ClusterStatus {
 }
 
 #[test]
-fn status_shows_all_and_says_by_its_exit_code_whether_it_is_well() {
+fn status_exit_code_reflects_health() {
     let fake = Fake::start();
     fake.set_cluster(cluster(true));
     let text = trandb_at(&fake.url(), &["cluster", "status"]).ok();
@@ -67,7 +67,7 @@ shard 0  n1         2  n1      -       well
 }
 
 #[test]
-fn members_are_a_line_each() {
+fn members_print_one_per_line() {
     let fake = Fake::start();
     fake.set_cluster(cluster(true));
     let text = trandb_at(&fake.url(), &["cluster", "members"]).ok();
@@ -93,7 +93,7 @@ fn a_server_alone_is_no_cluster() {
 }
 
 #[test]
-fn a_member_is_removed_and_not_lightly_if_copies_get_fewer() {
+fn losing_copies_needs_confirmation() {
     let fake = Fake::start();
     fake.set_cluster(cluster(true));
     let refused = trandb_at(&fake.url(), &["cluster", "remove", "n1"]).fails_with(4);
@@ -116,23 +116,23 @@ fn a_member_is_removed_and_not_lightly_if_copies_get_fewer() {
 }
 
 #[test]
-fn groups_are_recovered_and_not_lightly() {
+fn recovery_needs_confirmation() {
     let fake = Fake::start();
     fake.set_cluster(cluster(true));
     let recover = |more: &[&str]| trandb_at(&fake.url(), &[&["cluster", "recover"], more].concat());
     let refused = recover(&["n1", "n 2"]).fails_with(4);
-    assert!(refused.contains("what n1, n 2 alone had"), "{refused}");
+    assert!(refused.contains("only n1, n 2 had"), "{refused}");
     assert!(refused.contains("--yes"), "{refused}");
     assert_eq!(fake.requests(), ["GET /cluster "], "nothing was done");
     let refused = recover(&[]).fails_with(4);
     assert!(
-        refused.contains("its other copies alone had is lost"),
+        refused.contains("writes that this replica lacks"),
         "{refused}"
     );
     let text = recover(&["n1", "n 2", "--yes"]).ok();
     assert_eq!(
         text,
-        "the members' group goes on with what is left of it at n1, in epoch 2\n\
+        "the members' group continues from its replica at n1, in epoch 2\n\
          shard 3 starts empty, since no replica was left, at (node 99), in epoch 2\n"
     );
     let text = recover(&["n1", "--yes"]).ok();
@@ -144,7 +144,7 @@ fn groups_are_recovered_and_not_lightly() {
 }
 
 #[test]
-fn a_member_is_let_lead() {
+fn leadership_is_transferred() {
     let fake = Fake::start();
     let text = trandb_at(&fake.url(), &["cluster", "transfer", "n1", "--shard", "3"]).ok();
     assert_eq!(text, "n1 leads shard 3\n");

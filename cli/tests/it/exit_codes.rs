@@ -15,7 +15,7 @@ fn refusing(method: &str, code: ErrorCode) -> Fake {
 }
 
 #[test]
-fn a_key_without_a_value_is_1() {
+fn key_without_a_value_exits_with_1() {
     let fake = Fake::start();
     let ran = trandb_at(&fake.url(), &["get", "a\nb"]);
     assert_eq!(ran.stdout, b"");
@@ -23,7 +23,7 @@ fn a_key_without_a_value_is_1() {
 }
 
 #[test]
-fn a_condition_that_does_not_hold_is_3_and_says_what_holds() {
+fn failed_condition_exits_with_3() {
     let fake = Fake::with([("a", &b"1"[..])]);
     let url = fake.url();
     let version = fake.version("a").expect("it has one").to_string();
@@ -45,7 +45,7 @@ fn a_condition_that_does_not_hold_is_3_and_says_what_holds() {
 }
 
 #[test]
-fn what_the_server_refuses_for_good_is_4() {
+fn permanent_refusal_exits_with_4() {
     for code in [ErrorCode::MemoryFull, ErrorCode::InvalidHeader] {
         let fake = refusing("PUT", code);
         let stderr = trandb_at(&fake.url(), &["put", "a", "2"]).fails_with(4);
@@ -54,7 +54,7 @@ fn what_the_server_refuses_for_good_is_4() {
 }
 
 #[test]
-fn a_server_that_asks_to_come_back_is_5() {
+fn retryable_refusal_exits_with_5() {
     let fake = refusing("PUT", ErrorCode::LockTimeout);
     let arguments = ["put", "a", "2", "--retries", "0"];
     let stderr = trandb_at(&fake.url(), &arguments).fails_with(5);
@@ -66,7 +66,7 @@ fn a_server_that_asks_to_come_back_is_5() {
 }
 
 #[test]
-fn no_server_is_5() {
+fn no_server_exits_with_5() {
     let url = no_server();
     for arguments in [
         &["get", "a"][..],
@@ -85,7 +85,7 @@ fn no_server_is_5() {
 }
 
 #[test]
-fn a_write_without_an_answer_is_6() {
+fn write_without_an_answer_exits_with_6() {
     let stderr = trandb_at(&server_that_hangs_up(), &["put", "a", "1"]).fails_with(6);
     assert!(stderr.contains("unknown"), "{stderr}");
     let stderr = trandb_at(&server_that_hangs_up(), &["delete", "a"]).fails_with(6);
@@ -95,7 +95,7 @@ fn a_write_without_an_answer_is_6() {
 }
 
 #[test]
-fn an_error_of_a_proxy_says_nothing_of_a_write_and_lets_a_read_be_tried_again() {
+fn proxy_errors_leave_writes_unknown() {
     let fake = Fake::start();
     for method in ["GET", "PUT"] {
         let page = ResponseTemplate::new(502).set_body_raw("<h1>bad gateway</h1>", "text/html");
@@ -106,12 +106,12 @@ fn an_error_of_a_proxy_says_nothing_of_a_write_and_lets_a_read_be_tried_again() 
 }
 
 #[test]
-fn a_read_without_an_answer_is_5() {
+fn read_without_an_answer_exits_with_5() {
     trandb_at(&server_that_hangs_up(), &["get", "a", "--retries", "0"]).fails_with(5);
 }
 
 #[test]
-fn a_local_file_is_7() {
+fn local_file_exits_with_7() {
     let fake = Fake::start();
     let stderr = trandb_at(&fake.url(), &["put", "a", "--file", "no/such/file"]).fails_with(7);
     assert!(stderr.contains(r#"cannot read "no/such/file""#), "{stderr}");
@@ -121,7 +121,7 @@ fn a_local_file_is_7() {
 }
 
 #[test]
-fn with_json_the_error_is_the_servers_problem_and_the_exit_code() {
+fn json_error_has_problem_and_exit_code() {
     let fake = Fake::start();
     let problem = Problem::new(ErrorCode::ValueTooLarge, "as told").with_limit(1, Some(2));
     fake.fail("PUT", "a", &problem);
@@ -134,7 +134,7 @@ fn with_json_the_error_is_the_servers_problem_and_the_exit_code() {
 }
 
 #[test]
-fn with_json_an_error_without_an_answer_has_the_same_fields() {
+fn local_json_errors_have_equal_fields() {
     let arguments = ["put", "a", "1", "--json", "--retries", "0"];
     for (url, code, outcome, retryable, exit_code) in [
         (no_server(), "unreachable", "not_committed", true, 5),
@@ -160,7 +160,7 @@ fn with_json_an_error_without_an_answer_has_the_same_fields() {
 }
 
 #[test]
-fn control_characters_of_a_server_or_a_file_reach_no_terminal() {
+fn errors_escape_control_characters() {
     let fake = Fake::start();
     let problem = Problem::new(
         ErrorCode::InvalidKey,

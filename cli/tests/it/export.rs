@@ -60,7 +60,7 @@ fn an_export_imported_elsewhere_is_the_same_store() {
 }
 
 #[test]
-fn lines_are_in_the_order_of_keys_however_slowly_some_values_come() {
+fn slow_values_keep_key_order() {
     let names: Vec<String> = (0..300).map(|i| format!("k/{i:03}")).collect();
     let fake = Fake::with(names.iter().map(|name| (name.as_str(), name.as_bytes())));
     fake.delay("k/000", Duration::from_millis(200));
@@ -79,7 +79,7 @@ fn lines_are_in_the_order_of_keys_however_slowly_some_values_come() {
 }
 
 #[test]
-fn a_key_that_vanishes_is_left_out_and_counted() {
+fn deleted_keys_are_skipped_and_counted() {
     let fake = Fake::with([("a", &b"1"[..]), ("b", b"2"), ("c", b"3")]);
     fake.fail(
         "GET",
@@ -103,7 +103,7 @@ fn a_key_that_vanishes_is_left_out_and_counted() {
 }
 
 #[test]
-fn a_failure_in_the_middle_says_how_far_it_came() {
+fn failure_reports_progress() {
     let fake = Fake::with([("a", &b"1"[..]), ("b", b"2"), ("c", b"3")]);
     fake.fail(
         "GET",
@@ -124,7 +124,7 @@ fn a_failure_in_the_middle_says_how_far_it_came() {
 }
 
 #[test]
-fn ctrl_c_ends_it_with_whole_lines() {
+fn interrupt_leaves_whole_lines() {
     let fake = Fake::with([("a", &b"1"[..]), ("b", b"2")]);
     fake.delay("b", Duration::from_mins(1));
     let mut command = command_at(&fake.url(), &["export", "--timeout", "60s"]);

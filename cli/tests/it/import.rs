@@ -45,7 +45,7 @@ fn every_line_is_written_once() {
 }
 
 #[test]
-fn of_lines_with_the_same_key_the_last_wins() {
+fn last_duplicate_key_wins() {
     let fake = Fake::start();
     let text: String = (0..200).map(|i| line("same", &i.to_string())).collect();
     trandb_fed(&fake.url(), &["import"], text.as_bytes()).ok();
@@ -54,7 +54,7 @@ fn of_lines_with_the_same_key_the_last_wins() {
 }
 
 #[test]
-fn lines_with_the_same_key_wait_for_each_other() {
+fn duplicate_keys_are_written_sequentially() {
     let fake = Fake::start();
     let delay = Duration::from_millis(50);
     fake.delay("same", delay);
@@ -66,7 +66,7 @@ fn lines_with_the_same_key_wait_for_each_other() {
 }
 
 #[test]
-fn to_go_on_far_behind_the_end_is_refused() {
+fn resuming_beyond_the_end_is_refused() {
     let fake = Fake::start();
     let import = ["import", "--from-line", "99"];
     let stderr = trandb_fed(&fake.url(), &import, lines(3).as_bytes()).fails_with(4);
@@ -75,7 +75,7 @@ fn to_go_on_far_behind_the_end_is_refused() {
 }
 
 #[test]
-fn a_line_that_is_none_ends_it_and_says_where_to_go_on() {
+fn malformed_line_reports_resume_point() {
     let fake = Fake::start();
     let (before, after) = (lines(3), line("after", ""));
     let text = format!("{before}\n{{\"key\":\"bad\",\"vlaue\":\"\"}}\n{after}");
@@ -107,7 +107,7 @@ fn a_line_that_is_none_ends_it_and_says_where_to_go_on() {
 }
 
 #[test]
-fn what_a_line_lacks_or_has_too_much_is_named() {
+fn missing_and_surplus_fields_are_named() {
     let fake = Fake::start();
     for (text, why) in [
         ("{\"key\":\"a\"}\n", "neither `text` nor `value`"),
@@ -132,7 +132,7 @@ fn what_a_line_lacks_or_has_too_much_is_named() {
 }
 
 #[test]
-fn a_file_cut_in_a_line_is_imported_up_to_there() {
+fn truncated_file_imports_complete_lines() {
     let fake = Fake::start();
     let text = lines(10);
     let stderr = trandb_fed(&fake.url(), &["import"], &text.as_bytes()[..text.len() - 5]);
@@ -185,7 +185,7 @@ fn legacy_encodings_are_refused_with_their_line() {
 }
 
 #[test]
-fn a_server_that_refuses_ends_it_with_the_line_and_the_reason() {
+fn refusal_reports_line_and_reason() {
     let fake = Fake::start();
     fake.fail(
         "PUT",
@@ -209,7 +209,7 @@ fn a_server_that_refuses_ends_it_with_the_line_and_the_reason() {
 }
 
 #[test]
-fn a_server_that_is_away_is_5_and_one_that_goes_away_is_6() {
+fn unreachable_and_lost_servers_differ() {
     let text = lines(100);
     let arguments = ["import", "--retries", "0"];
     let stderr = trandb_fed(&no_server(), &arguments, text.as_bytes()).fails_with(5);
@@ -241,11 +241,11 @@ fn an_unknown_outcome_is_reported_before_a_refusal() {
         (&2.into(), &"unknown".into())
     );
     let hint = error["hint"].as_str().expect("a hint");
-    assert_eq!(hint, "begin again with the first line");
+    assert_eq!(hint, "start over from the first line");
 }
 
 #[test]
-fn with_if_absent_what_is_there_stays_and_is_counted() {
+fn if_absent_keeps_existing_values() {
     let fake = Fake::with([("k/0002", &b"kept"[..])]);
     let ran = trandb_fed(&fake.url(), &["import", "--if-absent"], lines(3).as_bytes());
     let summary = "imported 2 keys, 1 kept its value: ";
@@ -279,7 +279,7 @@ fn nothing_to_import_is_no_error() {
 }
 
 #[test]
-fn lines_of_a_slow_pipe_do_not_wait_for_more() {
+fn slow_pipe_is_imported_promptly() {
     use std::{io::Write, process::Stdio};
     let fake = Fake::start();
     let mut command = command_at(&fake.url(), &["import"]);
@@ -296,7 +296,7 @@ fn lines_of_a_slow_pipe_do_not_wait_for_more() {
 }
 
 #[test]
-fn ctrl_c_waits_for_what_is_on_its_way_and_says_where_to_go_on() {
+fn interrupt_drains_and_reports_resume_point() {
     use std::{io::Write, process::Stdio};
     let fake = Fake::start();
     fake.delay("k/0003", Duration::from_millis(300));
@@ -312,5 +312,5 @@ fn ctrl_c_waits_for_what_is_on_its_way_and_says_where_to_go_on() {
     let stderr = Ran::from(child.wait_with_output().expect("it ends")).fails_with(130);
     assert!(stderr.starts_with("imported 3 keys: "), "{stderr}");
     assert!(stderr.contains("error: interrupted\n"), "{stderr}");
-    assert!(stderr.contains("--from-line 4 goes on there"), "{stderr}");
+    assert!(stderr.contains("--from-line 4 resumes there"), "{stderr}");
 }

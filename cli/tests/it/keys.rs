@@ -10,7 +10,7 @@ use crate::{
 };
 
 #[test]
-fn bytes_come_back_as_they_went() {
+fn bytes_round_trip() {
     let fake = Fake::start();
     let folder = tempfile::tempdir().expect("a folder");
     let bytes: Vec<u8> = (0..=255).cycle().take(100_000).collect();
@@ -30,7 +30,7 @@ fn bytes_come_back_as_they_went() {
 }
 
 #[test]
-fn a_file_that_is_too_large_is_refused_before_it_is_sent() {
+fn oversized_file_is_refused_locally() {
     let fake = Fake::start();
     let stderr = trandb_fed(
         &fake.url(),
@@ -46,7 +46,7 @@ fn a_file_that_is_too_large_is_refused_before_it_is_sent() {
 }
 
 #[test]
-fn put_says_the_version_unless_it_is_to_be_quiet() {
+fn put_prints_version_unless_quiet() {
     let fake = Fake::start();
     let url = fake.url();
     let written = json_of(&trandb_at(&url, &["put", "a", "1", "--json"]).ok());
@@ -154,7 +154,7 @@ fn limits_are_shown() {
 }
 
 #[test]
-fn status_is_0_when_ready_and_5_when_not() {
+fn status_exit_code_reflects_readiness() {
     let fake = Fake::start();
     assert_eq!(trandb_at(&fake.url(), &["status"]).ok(), "ready\n");
     fake.set_not_ready();

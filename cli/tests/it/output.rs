@@ -30,7 +30,7 @@ fn names_in(folder: &Path) -> Vec<String> {
 }
 
 #[test]
-fn a_file_is_replaced_when_everything_is_there_and_not_before() {
+fn file_is_replaced_only_when_complete() {
     let fake = Fake::with([("a", &b"1"[..]), ("b", b"2")]);
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("out");
@@ -61,7 +61,7 @@ fn a_file_is_replaced_when_everything_is_there_and_not_before() {
 }
 
 #[test]
-fn a_replaced_file_keeps_its_permissions_and_a_link_stays_one() {
+fn replacement_keeps_permissions_and_links() {
     let fake = Fake::with([("a", &b"1"[..])]);
     let folder = tempfile::tempdir().expect("a folder");
     let (target, link) = (folder.path().join("target"), folder.path().join("link"));
@@ -78,7 +78,7 @@ fn a_replaced_file_keeps_its_permissions_and_a_link_stays_one() {
 }
 
 #[test]
-fn a_new_file_is_as_open_as_any_other() {
+fn new_file_has_default_permissions() {
     let fake = Fake::with([("a", &b"1"[..])]);
     let folder = tempfile::tempdir().expect("a folder");
     let (ours, other) = (folder.path().join("ours"), folder.path().join("other"));
@@ -90,7 +90,7 @@ fn a_new_file_is_as_open_as_any_other() {
 }
 
 #[test]
-fn a_full_disk_is_7() {
+fn full_disk_exits_with_7() {
     let fake = Fake::with([("a", &b"1"[..])]);
     let full = || {
         OpenOptions::new()
@@ -141,7 +141,7 @@ fn a_full_disk_is_7() {
 
 /// A device or a pipe is written to directly.
 #[test]
-fn a_device_that_is_full_in_the_middle_of_an_export_is_told_how_far_it_came() {
+fn full_device_reports_export_progress() {
     let names: Vec<String> = (0..2_000).map(|i| format!("{i:0>100}")).collect();
     let fake = Fake::with(names.iter().map(|name| (name.as_str(), &b"v"[..])));
     let arguments = ["export", "--output", "/dev/full"];
@@ -151,7 +151,7 @@ fn a_device_that_is_full_in_the_middle_of_an_export_is_told_how_far_it_came() {
 }
 
 #[test]
-fn whoever_stops_reading_hears_nothing_of_it() {
+fn closed_pipe_is_silent() {
     let names: Vec<String> = (0..20_000).map(|i| format!("{i:0>100}")).collect();
     let fake = Fake::with(names.iter().map(|name| (name.as_str(), &b"v"[..])));
     for command in ["list", "export"] {

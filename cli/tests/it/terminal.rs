@@ -43,7 +43,7 @@ fn hostile() -> Fake {
 }
 
 #[test]
-fn a_value_is_escaped_unless_raw_is_asked_for() {
+fn values_are_escaped_unless_raw() {
     let fake = hostile();
     let key = fake.entries().into_keys().next().expect("one");
     let shown = on_terminal(&fake, &["get", &key]);
@@ -57,7 +57,7 @@ fn a_value_is_escaped_unless_raw_is_asked_for() {
 }
 
 #[test]
-fn text_of_several_lines_is_shown_as_it_is() {
+fn multiline_text_is_not_escaped() {
     let fake = Fake::with([("a", "Łódź\n\t日本\\".as_bytes())]);
     let shown = on_terminal(&fake, &["get", "a"]);
     assert_eq!(
@@ -67,7 +67,7 @@ fn text_of_several_lines_is_shown_as_it_is() {
 }
 
 #[test]
-fn no_control_character_of_a_key_or_value_gets_through() {
+fn control_characters_never_reach_the_terminal() {
     let fake = hostile();
     let key = fake.entries().into_keys().next().expect("one");
     for arguments in [
@@ -97,7 +97,7 @@ fn no_control_character_of_a_key_or_value_gets_through() {
 }
 
 #[test]
-fn an_import_draws_a_bar_on_a_terminal_and_takes_it_away() {
+fn import_draws_and_clears_progress_bar() {
     let fake = Fake::start();
     // Long enough to draw the bar on a busy machine.
     fake.delay("b", Duration::from_secs(2));

@@ -22,7 +22,7 @@ fn txn(fake: &Fake, script: &str) -> Ran {
 }
 
 #[test]
-fn everything_happens_and_is_printed() {
+fn all_operations_run_and_print() {
     let fake = filled();
     let version = fake.version("a").expect("it has one");
     let script = format!(
@@ -59,7 +59,7 @@ fn with_json_the_result_is_an_object() {
 }
 
 #[test]
-fn the_body_of_the_interface_is_understood_as_well() {
+fn json_transactions_are_accepted() {
     let fake = filled();
     let body = format!(
         r#"  {{"id":"{ID}","checks":[{{"key":"c","version":null}}],"reads":[{{"key":"a"}}],
@@ -90,7 +90,7 @@ fn scripts_and_json_may_have_byte_order_marks() {
 }
 
 #[test]
-fn a_check_that_fails_is_3_names_what_holds_and_nothing_is_written() {
+fn failed_check_writes_nothing() {
     let fake = filled();
     let ran = txn(
         &fake,
@@ -117,7 +117,7 @@ fn a_check_that_fails_is_3_names_what_holds_and_nothing_is_written() {
 }
 
 #[test]
-fn what_is_not_understood_is_4_with_its_line_and_nothing_is_sent() {
+fn syntax_error_sends_nothing() {
     let fake = filled();
     for (script, parts) in [
         (
@@ -148,7 +148,7 @@ fn what_is_not_understood_is_4_with_its_line_and_nothing_is_sent() {
 }
 
 #[test]
-fn no_server_is_5_and_one_that_never_answers_is_6_with_the_id_to_go_on_with() {
+fn unanswered_transaction_reports_its_id() {
     let arguments = ["txn", "--retries", "0", "--id", ID];
     trandb_fed(&no_server(), &arguments, b"put a 1").fails_with(5);
     let arguments = ["txn", "--timeout", "300ms", "--id", ID];
@@ -157,7 +157,7 @@ fn no_server_is_5_and_one_that_never_answers_is_6_with_the_id_to_go_on_with() {
 }
 
 #[test]
-fn what_the_server_says_of_the_outcome_is_the_exit_code() {
+fn exit_code_reflects_the_outcome() {
     for (code, exit) in [(ErrorCode::IdReused, 4), (ErrorCode::LockTimeout, 5)] {
         let fake = filled();
         fake.answer_transactions(answer_with(&Problem::new(code, "as told")));
@@ -168,7 +168,7 @@ fn what_the_server_says_of_the_outcome_is_the_exit_code() {
 }
 
 #[test]
-fn ctrl_c_has_the_transaction_aborted_and_says_so() {
+fn interrupt_aborts_the_transaction() {
     let fake = filled();
     let slow = ResponseTemplate::new(200).set_delay(Duration::from_mins(1));
     fake.answer_transactions(slow);

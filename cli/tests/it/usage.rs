@@ -15,7 +15,7 @@ fn help_lists_every_exit_code() {
 }
 
 #[test]
-fn what_is_illegal_is_refused_before_anything_is_sent() {
+fn illegal_arguments_send_nothing() {
     let fake = Fake::start();
     let long_key = "k".repeat(1025);
     let cases: &[(&[&str], &str)] = &[
