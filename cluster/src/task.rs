@@ -15,3 +15,20 @@ pub fn spawn(task: impl Future<Output = ()> + Send + 'static) {
 
     DeterministicRng::<TokioRuntime>::spawn(task);
 }
+
+/// Runs long work on a thread of its own, so that it blocks no other task. The simulator has no
+/// threads.
+#[cfg(not(simulation))]
+pub(crate) async fn run_blocking<R: Send + 'static>(
+    work: impl FnOnce() -> R + Send + 'static,
+) -> R {
+    match tokio::task::spawn_blocking(work).await {
+        Ok(result) => result,
+        Err(error) => std::panic::resume_unwind(error.into_panic()),
+    }
+}
+
+#[cfg(simulation)]
+pub(crate) async fn run_blocking<R>(work: impl FnOnce() -> R) -> R {
+    work()
+}

@@ -45,12 +45,12 @@ pub fn decode(text: &str) -> Result<Cow<'_, str>, InvalidKey> {
     if !contains(text, b'%') {
         return Ok(Cow::Borrowed(text));
     }
-    // The library passes malformed escapes through. That would give a key a second spelling, which
-    // could bypass the rules of a proxy.
+    // The library passes malformed escapes through. They are rejected, since a proxy might read
+    // them as another key.
     if text
         .split('%')
         .skip(1)
-        .any(|rest| !starts_with_two_digits(rest.as_bytes()))
+        .any(|rest| !starts_with_two_hex_digits(rest.as_bytes()))
     {
         return Err(InvalidKey::BadEscape);
     }
@@ -71,7 +71,7 @@ pub fn contains(text: &str, wanted: u8) -> bool {
     found
 }
 
-fn starts_with_two_digits(rest: &[u8]) -> bool {
+fn starts_with_two_hex_digits(rest: &[u8]) -> bool {
     matches!(rest, [a, b, ..] if a.is_ascii_hexdigit() && b.is_ascii_hexdigit())
 }
 

@@ -18,7 +18,7 @@ pub(crate) enum Layer {
 enum Budget {
     /// Share of the time that remains after the `Once` layers.
     Weight(u64),
-    /// Runs once if this many seconds are available.
+    /// Takes this many seconds. Runs if it fits, with earlier such layers, into a third of the total.
     Once(u64),
 }
 
@@ -48,15 +48,15 @@ pub(crate) fn allocate(seconds: u64) -> Vec<Share> {
     let third = seconds / 3;
     let mut left = third;
     let mut shares: Vec<Share> = Vec::new();
-    for (layer, name, part) in LAYERS {
-        let seconds = match part {
+    for (layer, name, budget) in LAYERS {
+        let seconds = match budget {
             Budget::Weight(_) => Ok(0),
             Budget::Once(needs) if *needs <= left => {
                 left -= needs;
                 Ok(*needs)
             }
             Budget::Once(needs) => Err(format!(
-                "too little time: it needs {needs} s of a third of the whole, where {left} s are left"
+                "too little time: it needs {needs} s, but only {left} s remain for layers that run once"
             )),
         };
         let (layer, name) = (*layer, *name);
@@ -67,9 +67,9 @@ pub(crate) fn allocate(seconds: u64) -> Vec<Share> {
         });
     }
     let rest = seconds - (third - left);
-    let weights: u64 = LAYERS.iter().map(|(_, _, part)| part.weight()).sum();
-    for (share, (_, _, part)) in shares.iter_mut().zip(LAYERS) {
-        if let Budget::Weight(weight) = part {
+    let weights: u64 = LAYERS.iter().map(|(_, _, budget)| budget.weight()).sum();
+    for (share, (_, _, budget)) in shares.iter_mut().zip(LAYERS) {
+        if let Budget::Weight(weight) = budget {
             share.seconds = Ok((rest * weight / weights).max(1));
         }
     }
@@ -118,16 +118,16 @@ mod tests {
         assert_eq!(seconds_of(&shares, Layer::Simulation), Some(20));
         assert_eq!(seconds_of(&shares, Layer::Step), Some(4));
         let containers = shares.last().expect("layers");
-        let reason = containers.seconds.clone().expect_err("120 s of 20");
+        let reason = containers.seconds.clone().expect_err("too little time");
         assert!(
-            reason.contains("120 s") && reason.contains("20 s"),
+            reason.contains("120 s") && reason.contains("only 20 s"),
             "{reason}"
         );
         assert!(allocate(0).iter().all(|share| share.seconds != Ok(0)));
     }
 
     #[test]
-    fn one_time_layers_need_a_third() {
+    fn once_layers_fit_into_a_third() {
         assert_eq!(seconds_of(&allocate(179), Layer::Contract), None);
         assert_eq!(seconds_of(&allocate(180), Layer::Contract), Some(60));
         assert_eq!(seconds_of(&allocate(539), Layer::Containers), None);

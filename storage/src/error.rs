@@ -72,9 +72,9 @@ pub enum OpenError {
     Damaged {
         /// The file.
         path: String,
-        /// Where its first invalid byte range begins.
+        /// The start of its first invalid byte range.
         offset: u64,
-        /// What was found.
+        /// A description of the damage.
         detail: String,
     },
     /// A file that other files refer to is absent.
@@ -91,7 +91,7 @@ pub enum OpenError {
     /// Any other error of the system.
     #[error("cannot {action} {path}: {cause}")]
     Io {
-        /// What was tried, e.g. `read`.
+        /// The failed operation, e.g. `read`.
         action: &'static str,
         /// The file.
         path: String,
@@ -134,7 +134,7 @@ pub struct DiskFull;
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("cannot {action} {path}: {cause}")]
 pub struct JournalFailed {
-    /// What was tried, e.g. `sync`.
+    /// The failed operation, e.g. `sync`.
     pub action: &'static str,
     /// The file.
     pub path: String,

@@ -37,7 +37,7 @@ pub const DURATION_MAX: Duration = Duration::from_mins(10);
 /// Time to wait for missing responses after the last request.
 pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The time at which requests are sent.
+/// The pacing of requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LoopMode {
     /// After the responses to the previous requests of the connection.
@@ -66,7 +66,7 @@ pub struct Load {
 /// The servers that receive a load.
 #[derive(Clone, Copy, Debug)]
 pub enum Targets<'a> {
-    /// Servers with the same keys. Connections are assigned to them in turn.
+    /// Servers that each accept any key. Connections are assigned to them in turn.
     AnyNode(&'a [SocketAddr]),
     /// The leader of each shard, by shard number. Connections are assigned to them in turn, and
     /// only send keys of that shard.

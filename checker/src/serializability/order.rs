@@ -12,7 +12,7 @@ use super::graph::{Builder, EdgeKind, index};
 use super::{Consistency, Transaction};
 use crate::history::Outcome;
 
-/// Adds the edges that a consistency level requires between transactions that happened.
+/// Adds the edges that a consistency level requires between committed transactions.
 pub(super) fn add_edges<M>(
     builder: &mut Builder,
     transactions: &[Transaction<M>],
@@ -40,7 +40,7 @@ fn add_processes<M>(builder: &mut Builder, transactions: &[Transaction<M>], happ
     }
 }
 
-/// Returns the transactions that happened, sorted by call.
+/// Returns the committed transactions in the order of their ids, which is that of their calls.
 pub(super) fn in_call_order<M>(transactions: &[Transaction<M>], happened: &[bool]) -> Vec<u32> {
     let mut nodes: Vec<u32> = (0..index(transactions.len()))
         .filter(|&node| happened[node as usize])
@@ -127,8 +127,7 @@ mod tests {
                         }
                     }
                 }
-                // The edges of this graph pass only through auxiliary nodes, never through other
-                // transactions.
+                // `to` is reachable exactly if `from` succeeded and returned before `to` was called.
                 for (to, &(other, _, _)) in intervals.iter().enumerate() {
                     prop_assert_eq!(reached[to], known && call + length < other, "{} {}", from, to);
                 }

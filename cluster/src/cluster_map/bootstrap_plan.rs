@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::NodeInfo;
 use crate::ids::{ClusterId, Epoch, NodeId};
 
-/// Identifies one start of a process: a random number, never 0.
+/// Identifies one start of a process: a random number. No process has the default, 0.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -20,14 +20,14 @@ pub struct ClusterConfig {
     pub shards: NonZeroU16,
     /// The number of voters in each shard, if there are that many nodes.
     pub replicas: NonZeroU8,
-    /// The first epoch in the versions of values. It must never have been used before.
+    /// The first epoch in the versions of values. No earlier cluster may have used it.
     pub version_epoch: u64,
     /// Memory for transaction outcomes in each shard, in bytes.
     pub outcome_bytes: u64,
 }
 
 impl ClusterConfig {
-    /// The version epoch of a group that is in `epoch`.
+    /// The epoch in the versions of a group's values. It grows with the group's `epoch`.
     pub(crate) fn version_epoch_at(&self, epoch: Epoch) -> u64 {
         self.version_epoch.wrapping_add(epoch.0 - Epoch::FIRST.0)
     }
@@ -76,7 +76,7 @@ impl BootstrapPlan {
         all.find_map(|(node, member)| (member.incarnation == incarnation).then_some(node))
     }
 
-    /// The member that proposes the plan and collects the pledges.
+    /// The member that proposes the plan and collects the others' pledges to join no other one.
     pub(crate) fn initiator(&self) -> Option<&InitialMember> {
         self.members.first()
     }

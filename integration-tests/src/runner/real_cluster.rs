@@ -1,6 +1,6 @@
 //! Runs on clusters of processes or containers.
 //!
-//! These runs do not repeat; only the history is checked. A single node fails at a time, and the
+//! These runs are not deterministic; only the history is checked. A single node fails at a time, and the
 //! next one only after all are ready again, so acknowledged writes must survive. Limits and shard
 //! faults of a scenario do not apply.
 
@@ -44,7 +44,7 @@ impl<C: TestCluster> ClusterFixture<C> {
     }
 }
 
-/// Removes the parts of a scenario that do not apply to a cluster.
+/// Adjusts a scenario's timing to a real cluster, and removes the parts that do not apply to one.
 #[must_use]
 pub fn adapt_scenario(scenario: Scenario) -> Scenario {
     /// Longer than an election.
@@ -112,21 +112,21 @@ async fn inject_node_fault(
 ) {
     let mut rng = scenario.seed.rng("failure of a node");
     let faults = cluster.supported_faults();
-    // One value beyond the faults selects a run without one.
+    // The index `faults.len()` means no fault.
     let selected = rng.usize(..=faults.len());
     let node = rng.usize(..cluster.len());
     let after = Duration::from_millis(rng.u64(..200));
-    let pause = Duration::from_millis(rng.u64(..1_500));
+    let duration = Duration::from_millis(rng.u64(..1_500));
     let Some(&fault) = faults.get(selected) else {
         return;
     };
     sleep(after).await;
     instrumentation.tally.count(fault.name());
-    let what = format_args!("{fault:?} of node {node} for {pause:?}");
+    let what = format_args!("{fault:?} of node {node}");
     instrumentation.trace.log("fault", what);
     cluster.inject(node, fault).await;
     if !matches!(fault, NodeFault::Stop | NodeFault::Remove) {
-        sleep(pause).await;
+        sleep(duration).await;
     }
     cluster.end_fault(node, fault).await;
     let ended = format_args!("{fault:?} is over");

@@ -11,7 +11,7 @@ pub(super) const COMPARE_AND_SET: Workload = Workload {
     steps: 5..=60,
     generator: |rng| {
         let keys = numbered_keys(rng.usize(1..=3));
-        let deletes = rng.u32(0..=30);
+        let delete_percent = rng.u32(0..=30);
         Box::new(move |rng, id| {
             let key = pick_key(rng, &keys).clone();
             let condition = match rng.u32(..10) {
@@ -20,7 +20,7 @@ pub(super) const COMPARE_AND_SET: Workload = Workload {
                 _ => Condition::LastSeen,
             };
             match rng.u32(..100) {
-                drawn if drawn < deletes => Call::Delete { key, condition },
+                drawn if drawn < delete_percent => Call::Delete { key, condition },
                 drawn if drawn % 3 == 0 => Call::Get { key },
                 _ => Call::Put {
                     key,

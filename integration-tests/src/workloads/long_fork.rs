@@ -13,12 +13,12 @@ pub(super) const LONG_FORK: Workload = Workload {
     clients: 3..=6,
     steps: 6..=25,
     generator: |rng| {
-        let per_group = rng.usize(3..=8);
+        let steps_per_group = rng.usize(3..=8);
         Box::new(move |rng, id| {
-            let group = id.step / per_group;
+            let group = id.step / steps_per_group;
             let key = |number: usize| format!("g{group}/{number}");
             // The first clients each write one key of the group, in their first step on it.
-            if id.step.is_multiple_of(per_group) && id.client < GROUP_SIZE {
+            if id.step.is_multiple_of(steps_per_group) && id.client < GROUP_SIZE {
                 let (key, content) = (key(id.client), Content::new(id, rng.usize(..20)));
                 return if rng.bool() {
                     let condition = Condition::None;

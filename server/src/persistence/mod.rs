@@ -67,7 +67,7 @@ impl fmt::Debug for ShardLog {
     }
 }
 
-/// How a command is applied.
+/// The way to apply a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Application {
     /// [`Shard::apply`].
@@ -238,7 +238,7 @@ struct Before {
     bytes: (u64, u64),
 }
 
-/// What a command has changed.
+/// The effect of a command.
 enum Change {
     None,
     /// Log time alone.

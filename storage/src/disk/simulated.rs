@@ -62,7 +62,7 @@ struct Folder {
 
 #[derive(Clone, Default)]
 struct Content {
-    /// What a read returns, as from the page cache.
+    /// The content that reads return, as from the page cache.
     cache: Vec<u8>,
     disk: Vec<u8>,
     /// Sectors that the next sync writes.

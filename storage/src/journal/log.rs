@@ -28,7 +28,7 @@ impl OpenSegment {
 /// The current segment, and the records that are being written.
 pub(super) struct Log {
     pub(super) segment: OpenSegment,
-    /// Where the next frame begins.
+    /// The start of the next frame.
     offset: usize,
     /// Offset up to which the segment is synced.
     synced: usize,
@@ -52,7 +52,7 @@ struct Batch {
     bytes: Vec<u8>,
     /// Bytes before this offset are written.
     written: usize,
-    /// Where the first record begins that no frame holds a part of.
+    /// The start of the first record that is not in a frame yet, not even in part.
     next_record: usize,
 }
 

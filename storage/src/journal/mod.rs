@@ -40,7 +40,7 @@ pub enum Fsync {
     Never,
 }
 
-/// What calls [`Journal::step`].
+/// The caller of [`Journal::step`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Drive {
     /// Threads of the journal.
@@ -60,7 +60,7 @@ pub struct JournalOptions {
     /// Length of the log beyond which snapshots become due. The size of the latest snapshots
     /// replaces it where that is larger.
     pub log_bytes: u64,
-    /// What calls [`Journal::step`].
+    /// The caller of [`Journal::step`].
     pub drive: Drive,
 }
 

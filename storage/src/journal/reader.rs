@@ -55,13 +55,13 @@ struct Segment {
     synced: usize,
 }
 
-/// How far a segment is filled.
+/// The used part of a segment.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct UsedSegment {
     pub(super) header: SegmentHeader,
     /// Position of its first frame.
     pub(super) position: u64,
-    /// Where its last frame ends.
+    /// The end of its last frame.
     pub(super) end: usize,
     /// No unfinished write follows the last frame.
     pub(super) clean: bool,

@@ -42,11 +42,11 @@ pub(super) struct Segments {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct FullSegment {
     pub(super) number: u64,
-    /// Where the next segment begins.
+    /// The start of the next segment.
     pub(super) end: u64,
 }
 
-/// What keeps the set of files as it should be.
+/// A maintenance step on the segment files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Task {
     /// Prepare an empty segment, from the file of an old one if there is any.

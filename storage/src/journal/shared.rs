@@ -74,7 +74,7 @@ struct Buffer {
     waiting: usize,
     /// The writer sleeps until so many records wait.
     wake_at: usize,
-    /// Records that wait soon after a sync, if those who waited for it all write again.
+    /// The records expected soon after a sync, if all of its writers write again.
     expected: usize,
     /// The writer has something else to do than to write new records.
     writer_called: bool,

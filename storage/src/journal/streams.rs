@@ -1,4 +1,4 @@
-//! Which records each stream still needs.
+//! The records that each stream still needs.
 
 use std::collections::BTreeMap;
 
@@ -16,9 +16,9 @@ pub(super) struct Stream {
     pub(super) released: u64,
     /// A snapshot at `released` or later must exist.
     pub(super) has_snapshot: bool,
-    /// Where the first needed record begins, or earlier.
+    /// A lower bound for the start of the first needed record.
     needed: Option<u64>,
-    /// Where the stream's last record ends.
+    /// The end of the stream's last record.
     end: u64,
 }
 

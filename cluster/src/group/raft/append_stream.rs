@@ -6,10 +6,9 @@
 //! costs no latency: the commit index only makes followers apply what the leader has applied
 //! already.
 //!
-//! The log is pinned from the first entry that the replica has not acknowledged. The stream ends
-//! with an error when the log has grown too long for the pin, or when entries are purged before the
-//! first response. openraft does not purge entries that are being sent; after the error it purges
-//! them and sends a snapshot.
+//! After each acknowledgement a pin protects the later entries from being purged, up to a size
+//! limit. openraft postpones the purge of entries that are in flight. So if such a purge is due, the
+//! stream ends with an error: openraft then purges the entries and sends a snapshot.
 //!
 //! Tested with whole groups in `simulation/tests`.
 
@@ -48,7 +47,7 @@ pub(super) fn send_appends<'s, S: StateMachine, T: Transport>(
         let request = next_request(&mut requests).await?;
         let before = request.prev_log_id;
         let first = request.entries.first();
-        // A request without entries cannot miss any.
+        // No purge affects a request without entries.
         let first = first.map_or(u64::MAX, |entry| entry.log_id().index());
         let last = request.entries.last().map(RaftEntry::log_id).or(before);
         let log = &peer.local.log;

@@ -15,7 +15,7 @@ use super::{
     types::{StoredMembership, position},
 };
 
-/// The claim that a replica leads in a term of which it has applied an entry. The claim holds as
+/// The claim that a replica leads a term and has applied an entry of it. The claim holds as
 /// long as a majority's latest vote is for this replica in this term.
 #[derive(Debug, Clone)]
 pub struct Leadership {
@@ -50,7 +50,7 @@ impl Leadership {
         self.term
     }
 
-    /// All other voters, which is more than a majority needs.
+    /// The other voters.
     pub fn voters(&self) -> impl Iterator<Item = Voter> {
         let voters = self.membership.voter_ids();
         let others = voters.filter(|voter| *voter != self.id);
@@ -83,10 +83,10 @@ impl<S: StateMachine> Inner<S> {
         peer_address(Some(leader), Some(at.clone()))
     }
 
-    /// Must be called after the reads that the confirmation is for have arrived.
+    /// Returns this replica's claim. It covers only reads that arrived before this call.
     #[allow(clippy::significant_drop_tightening)]
     pub(super) fn leadership(&self) -> Result<Leadership, ReadError> {
-        // Taken first: Raft cannot proceed while the metrics are borrowed.
+        // Read before the metrics, whose borrow blocks Raft.
         let applied = self.state_machine.with(|applied| applied.last_applied);
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -111,7 +111,7 @@ impl<S: StateMachine> Inner<S> {
                 term,
                 membership: Arc::clone(membership),
             }),
-            // The leader is new, or has been deposed.
+            // The leader has applied no entry of its term yet, or has been deposed.
             _ => Err(ReadError::NoMajority),
         }
     }

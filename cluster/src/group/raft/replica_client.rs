@@ -209,20 +209,3 @@ impl<S: StateMachine, T: Transport> ReplicaClient<S, T> {
             .await
     }
 }
-
-/// Runs long work on a thread of its own, so that it blocks no other task. The simulator has no
-/// threads.
-#[cfg(not(simulation))]
-pub(super) async fn run_blocking<R: Send + 'static>(
-    work: impl FnOnce() -> R + Send + 'static,
-) -> R {
-    match tokio::task::spawn_blocking(work).await {
-        Ok(result) => result,
-        Err(error) => std::panic::resume_unwind(error.into_panic()),
-    }
-}
-
-#[cfg(simulation)]
-pub(super) async fn run_blocking<R>(work: impl FnOnce() -> R) -> R {
-    work()
-}

@@ -12,12 +12,12 @@ use tokio::{
 use crate::{
     group::{Role, StateMachine},
     limits::SNAPSHOT_IDLE_TIMEOUT,
+    task::run_blocking,
     transport::Refusal,
 };
 
 use super::{
     Inner,
-    replica_client::run_blocking,
     rpc::{ChunkHeader, ChunkResponse},
     rpc_handler::shutting_down,
     snapshot_permits::SnapshotPermit,

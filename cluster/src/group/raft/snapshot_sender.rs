@@ -35,11 +35,12 @@ use crate::{
     group::StateMachine,
     limits::{SNAPSHOT_CHUNK_TIMEOUT, SNAPSHOT_OFFER_TIMEOUT},
     task,
+    task::run_blocking,
     transport::Transport,
 };
 
 use super::{
-    replica_client::{ReplicaClient, rpc_error, run_blocking},
+    replica_client::{ReplicaClient, rpc_error},
     rpc::{ChunkHeader, ChunkResponse, RaftRequest},
     snapshot_permits::SnapshotPermit,
     state_machine_store::StateMachineStore,

@@ -25,11 +25,11 @@ use openraft::{
 use crate::{
     group::{ReplicaId, StateMachine},
     limits::APPLY_BATCH_MAX,
+    task::run_blocking,
 };
 
 use super::{
     fingerprints::FingerprintHistory,
-    replica_client::run_blocking,
     types::{EntryOf, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig},
 };
 

@@ -59,7 +59,7 @@ impl<S: StateMachine> RaftGroup<S> {
 impl<S: StateMachine> Inner<S> {
     #[allow(clippy::significant_drop_tightening)]
     pub(super) fn status(&self) -> Status {
-        // Taken first: Raft cannot proceed while the metrics are borrowed.
+        // Read before the metrics, whose borrow blocks Raft.
         let applied = self.state_machine.with(|applied| applied.last_applied);
         let log_bytes = self.log.bytes();
         let metrics = self.raft.metrics();
