@@ -105,6 +105,8 @@ pub enum BootstrapRequest {
     },
     /// Asks the receiver's cluster for membership.
     Register(Registration),
+    /// Asks for the receiver's node id.
+    Identify,
 }
 
 /// The response to a [`BootstrapRequest`].
@@ -153,6 +155,8 @@ pub enum BootstrapResponse {
     /// The result is unknown; repeat the request. To `Pledge` it also means that a member of the
     /// plan is unreachable at its advertised address.
     TryAgain,
+    /// To `Identify`: the receiver's node id.
+    Identity(NodeId),
 }
 
 /// A node that belongs to no cluster yet.

@@ -84,6 +84,14 @@ impl<N: Network> BootstrapClient<N> {
         }
     }
 
+    /// Returns the member that runs at `addr` now, or `None` if no member responds.
+    pub(super) async fn identify(&self, addr: String) -> Option<Address> {
+        match self.send(&addr, &BootstrapRequest::Identify).await? {
+            BootstrapResponse::Identity(node) => Some(Address { node, addr }),
+            _ => None,
+        }
+    }
+
     /// Whether this incarnation answers at `addr`. A member that others cannot reach would never
     /// get a vote.
     pub(super) async fn is_reachable(&self, incarnation: IncarnationId, addr: &str) -> bool {

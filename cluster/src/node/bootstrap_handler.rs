@@ -59,6 +59,10 @@ impl<N: Network> BootstrapHandler<N> {
                 Some(groups) => self.register(groups, registration).await,
                 None => BootstrapResponse::TryAgain,
             },
+            BootstrapRequest::Identify => match groups {
+                Some(groups) => BootstrapResponse::Identity(groups.node),
+                None => BootstrapResponse::TryAgain,
+            },
         };
         Ok(encode(&response))
     }

@@ -9,6 +9,7 @@ use crate::{
     bootstrap::BootstrapResponse,
     cluster_map::ClusterMap,
     peer::{MemberId, Peers, network::Network},
+    transport::Address,
 };
 
 use super::{
@@ -38,12 +39,13 @@ pub(super) fn find_eviction(me: MemberId, response: &BootstrapResponse) -> Optio
 }
 
 /// Asks the process to exit if no group needs this evicted node any more. Returns whether that is
-/// so.
+/// so. `informants` are the members that have reported the eviction.
 pub(super) async fn try_exit<N: Network>(
     groups: &Groups,
     peers: &Peers<N>,
     lifecycle: &Lifecycle,
     reason: ExitReason,
+    informants: &[Address],
 ) -> bool {
     if lifecycle.evict() {
         if let ExitReason::Superseded(by) = reason {
@@ -53,7 +55,7 @@ pub(super) async fn try_exit<N: Network>(
         }
     }
     // The meta group no longer sends map changes here, and retiring replicas needs the placements.
-    if let Some(map) = fetch_newest_map(groups, peers).await {
+    if let Some(map) = fetch_newest_map(peers, informants).await {
         groups.set_newer_map(map);
     }
     let may_exit = replica_retirement::may_exit(groups, peers).await;
@@ -63,10 +65,9 @@ pub(super) async fn try_exit<N: Network>(
     may_exit
 }
 
-/// Fetches the cluster maps of all other members and returns the newest.
-async fn fetch_newest_map<N: Network>(groups: &Groups, peers: &Peers<N>) -> Option<ClusterMap> {
-    let others = groups.other_members();
-    let maps = peer_request::send_to_all(peers, &others, &PeerRequest::ClusterMap).await;
+/// Fetches the cluster maps of `members` and returns the newest.
+async fn fetch_newest_map<N: Network>(peers: &Peers<N>, members: &[Address]) -> Option<ClusterMap> {
+    let maps = peer_request::send_to_all(peers, members, &PeerRequest::ClusterMap).await;
     let maps = maps.into_iter().map(|(_, map): (_, ClusterMap)| map);
     maps.max_by_key(ClusterMap::revision)
 }

@@ -220,6 +220,7 @@ impl<N: Network> MemberBuilder<N> {
         let peer_memory = Arc::new(PeerMemory::default());
         let prober = Prober {
             me,
+            seeds: self.config.seeds.clone(),
             groups: Arc::clone(groups),
             peers: Arc::clone(&self.peers),
             client: Arc::clone(&self.client),

@@ -13,8 +13,10 @@ use tokio::{sync::watch, time::Instant};
 use crate::{
     bootstrap::BootstrapResponse,
     clock::Clock,
+    group::Group as _,
     ids::NodeId,
     peer::{MemberId, Peers, network::Network},
+    transport::Address,
 };
 
 use super::{
@@ -33,6 +35,8 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// Probes all other members until the node stops, or is evicted and no longer needed.
 pub(super) struct Prober<N: Network> {
     pub(super) me: MemberId,
+    /// The peer addresses that this node was started with.
+    pub(super) seeds: Vec<String>,
     pub(super) groups: Arc<Groups>,
     pub(super) peers: Arc<Peers<N>>,
     pub(super) client: Arc<BootstrapClient<N>>,
@@ -43,42 +47,71 @@ pub(super) struct Prober<N: Network> {
     pub(super) suspects: watch::Sender<BTreeSet<NodeId>>,
 }
 
-type Responses = Vec<(NodeId, Option<BootstrapResponse>)>;
+type Responses = Vec<(Address, Option<BootstrapResponse>)>;
 
 impl<N: Network> Prober<N> {
     pub(super) async fn run(mut self) {
         while self.lifecycle.next_round(PROBE_INTERVAL).await {
-            let responses = self.probe_members().await;
+            let mut responses = self.probe(self.groups.other_members()).await;
             let now = Instant::now();
             self.record(now, &responses);
             liveness::update_map(&self.groups, self.detector.liveness(now)).await;
-            let mut responses = responses
-                .iter()
-                .filter_map(|(_, response)| response.as_ref());
-            let eviction = responses.find_map(|response| find_eviction(self.me, response));
-            if let Some(reason) = eviction
-                && try_exit(&self.groups, &self.peers, &self.lifecycle, reason).await
-            {
+            // Without a leader the map may be outdated, and name only members that are gone.
+            if !self.groups.meta_group().status().leader_is_active {
+                responses.extend(self.probe(self.seeds_outside_map()).await);
+            }
+            if self.exit_if_evicted(responses).await {
                 return;
             }
         }
     }
 
-    async fn probe_members(&self) -> Responses {
+    async fn probe(&self, targets: Vec<Address>) -> Responses {
         let request = self.client.discover_request();
-        let members = self.groups.other_members().into_iter();
-        let probes = members.map(async |member| {
-            let response = self.client.send(&member.addr, &request).await;
-            (member.node, response)
+        let probes = targets.into_iter().map(async |target| {
+            let response = self.client.send(&target.addr, &request).await;
+            (target, response)
         });
         join_all(probes).await
+    }
+
+    fn seeds_outside_map(&self) -> Vec<Address> {
+        let members = self.groups.other_members();
+        let is_known = |addr: &String| {
+            *addr == self.groups.info.peer_addr || members.iter().any(|member| member.addr == *addr)
+        };
+        let unknown = self.seeds.iter().filter(|addr| !is_known(addr)).cloned();
+        let node = NodeId::NONE;
+        unknown.map(|addr| Address { node, addr }).collect()
+    }
+
+    /// Returns whether this node is evicted and no longer needed.
+    async fn exit_if_evicted(&self, responses: Responses) -> bool {
+        let evictions = responses
+            .into_iter()
+            .filter_map(|(from, response)| Some((from.addr, find_eviction(self.me, &response?)?)));
+        let (addresses, reasons): (Vec<_>, Vec<_>) = evictions.unzip();
+        let Some(reason) = reasons.into_iter().next() else {
+            return false;
+        };
+        // A member that has restarted has another id than this node's map says.
+        let informants = addresses.into_iter().map(|addr| self.client.identify(addr));
+        let informants: Vec<_> = join_all(informants).await.into_iter().flatten().collect();
+        try_exit(
+            &self.groups,
+            &self.peers,
+            &self.lifecycle,
+            reason,
+            &informants,
+        )
+        .await
     }
 
     /// Records one round of probes that ended at `now`.
     fn record(&mut self, now: Instant, responses: &Responses) {
         let health: Vec<_> = responses
             .iter()
-            .map(|(node, response)| (*node, member_health(self.me.cluster, response.as_ref())))
+            .map(|(from, response)| (from.node, member_health(self.me.cluster, response.as_ref())))
             .collect();
         let results = health.iter();
         let results = results.map(|(node, health)| (*node, health.is_some()));

@@ -296,6 +296,21 @@ fn removal_during_downtime_keeps_the_quorum() {
     }
 }
 
+/// A removed node gets no more changes of the map. In these runs all members that it knows restart
+/// or leave before it has ended.
+#[test]
+fn removed_node_with_outdated_map_exits() {
+    for seed in [
+        557_534_841_532,
+        403_418_221_458,
+        931_276_225_476,
+        435_955_214_677,
+        418_664_398_539,
+    ] {
+        run_without_violation(&NodesPlan::with_membership_changes(seed));
+    }
+}
+
 #[test]
 fn node_runs_repeat_exactly_per_seed() {
     for seed in [1_001, 1_002] {
