@@ -172,12 +172,18 @@ impl Comparison<'_> {
         })
     }
 
-    /// Returns the members that leave when `new` becomes a voter: those that the map has replaced
-    /// or removed, or else one voter that is no longer desired, or none. Returns `None` if only the
-    /// leader could leave, which must hand over first.
+    /// Returns the members that leave when `new` becomes a voter: the former members without a
+    /// vote, and at most one voter, so that the group keeps its number of live voters. That voter
+    /// is a former member, or else one that is no longer desired. Returns `None` if only the leader
+    /// could leave, which must hand over first.
     fn members_to_replace(&self, new: NodeId) -> Option<BTreeSet<NodeId>> {
-        let mut old = self.former_members(new);
-        if old.iter().any(|node| self.membership.is_voter(*node)) {
+        let former = self.former_members(new).into_iter();
+        let (voters, mut old): (BTreeSet<_>, _) =
+            former.partition(|node| self.membership.is_voter(*node));
+        // A predecessor has ended and leaves first. The leader leaves last.
+        let order = |node: &NodeId| (self.successor_of(*node).is_none(), *node == self.leader);
+        if let Some(voter) = voters.into_iter().min_by_key(order) {
+            old.insert(voter);
             return Some(old);
         }
         let mut surplus = self.surplus_voters();
@@ -195,14 +201,23 @@ impl Comparison<'_> {
     /// node is reserved for its own successor, if that is desired here.
     fn former_members(&self, new: NodeId) -> BTreeSet<NodeId> {
         let is_reserved = |node: NodeId| {
-            let mut successors = self.map.members().values();
-            let successor = successors.find(|member| member.predecessors.contains(&node));
-            successor.is_some_and(|member| member.node != new && self.desired.contains(member.node))
+            let successor = self.successor_of(node);
+            successor.is_some_and(|successor| successor != new && self.desired.contains(successor))
         };
         let members = self.membership.members.keys().copied();
         members
             .filter(|node| self.is_former(*node) && !is_reserved(*node))
             .collect()
+    }
+
+    /// The member that has taken the name of `node`.
+    fn successor_of(&self, node: NodeId) -> Option<NodeId> {
+        let mut members = self.map.members().values();
+        Some(
+            members
+                .find(|member| member.predecessors.contains(&node))?
+                .node,
+        )
     }
 
     fn is_former(&self, node: NodeId) -> bool {
@@ -434,6 +449,18 @@ mod tests {
         let (shard, desired) = (membership([1, 2, 3], &[]), desired([1, 3, 4], 1));
         let step = next_step(&leader(1, &shard), &map, &desired, &BTreeSet::new());
         assert_eq!(step, Some(replace([2], 4, "d")));
+    }
+
+    #[test]
+    fn removed_voters_leave_one_at_a_time() {
+        let mut map = initial_map();
+        register(&mut map, "b");
+        remove(&mut map, 1);
+        remove(&mut map, 3);
+        // Without both removed nodes, the crashed node 2 would have half of the votes.
+        let (shard, desired) = (membership([1, 2, 3], &[]), desired([4, 6], 4));
+        let step = next_step(&leader(1, &shard), &map, &desired, &BTreeSet::new());
+        assert_eq!(step, Some(replace([3], 4, "d")));
     }
 
     #[test]
