@@ -215,14 +215,14 @@ mod tests {
             error(r#"{"key":"a"}"#),
             "the object has neither `text` nor `value`"
         );
-        assert!(error(r#"{"key":"a","text":"","value":""}"#).contains("both there"));
+        assert!(error(r#"{"key":"a","text":"","value":""}"#).contains("has both"));
         assert!(error(r#"{"key":"a","vlaue":""}"#).contains("unknown field `vlaue`"));
         assert!(error(r#"{"key":"a","key":"b","text":""}"#).contains("duplicate field `key`"));
         assert!(error(r#"{"key":"a","text":1}"#).contains("invalid type"));
         for other in ["null", "[]", "1", "x"] {
             assert!(error(other).starts_with("column"), "{other}");
         }
-        assert!(error(r#"["a","text"]"#).contains("column 1: an array"));
+        assert!(error(r#"["a","text"]"#).contains("column 1: expected an object"));
         assert!(error(r#"{"key":"a","text":"","value":null}"#).contains("invalid type: null"));
     }
 

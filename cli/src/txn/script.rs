@@ -94,9 +94,8 @@ pub(crate) fn parse(text: &str) -> Result<TransactionBody, Failure> {
 fn illegal(error: &InvalidTransaction, lines: &Lines) -> Failure {
     let line = error.place().and_then(|place| lines.of(place));
     match (error, line) {
-        (InvalidTransaction::Empty, _) => {
-            refused("there is no operation").with_hint(format!("write one per line: {OPERATIONS}"))
-        }
+        (InvalidTransaction::Empty, _) => refused("there is not an operation")
+            .with_hint(format!("write one per line: {OPERATIONS}")),
         (InvalidTransaction::DuplicateKey { key, .. }, Some(line)) => {
             let message = format!(
                 "{key:?} is checked, read or written twice: a key may appear once among the checks, \
@@ -133,7 +132,7 @@ fn add(
             let version = match version {
                 Word::Bare(absent) if absent == "absent" => None,
                 version => Some(version.text().parse().map_err(|_| {
-                    refused(format!("{:?} is no version", version.text())).with_hint(
+                    refused(format!("{:?} is not a version", version.text())).with_hint(
                         "a version is text as put and get --json print it, such as e1-2f; absent \
                          says that the key has no value",
                     )
@@ -167,7 +166,8 @@ fn add(
 }
 
 fn no_operation(name: &str) -> Failure {
-    refused(format!("{name:?} is no operation")).with_hint(format!("write one of: {OPERATIONS}"))
+    refused(format!("{name:?} is not an operation"))
+        .with_hint(format!("write one of: {OPERATIONS}"))
 }
 
 fn miscounted(name: &str, count: usize) -> Failure {
@@ -178,7 +178,7 @@ fn miscounted(name: &str, count: usize) -> Failure {
         _ => "delete KEY",
     };
     let words = if count == 1 { "word" } else { "words" };
-    refused(format!("{count} {words} behind {name:?}")).with_hint(format!(
+    refused(format!("{count} {words} after {name:?}")).with_hint(format!(
         "write {form}; a word with spaces needs double quotes: \"two words\""
     ))
 }
@@ -322,7 +322,7 @@ mod tests {
         assert_eq!(operations.writes[0].key().as_str(), "#");
         let value = operations.writes[0].value().expect("a put");
         assert_eq!(value.as_bytes(), b"@file");
-        assert!(failure("check a \"absent\"").contains("is no version"));
+        assert!(failure("check a \"absent\"").contains("is not a version"));
     }
 
     #[test]
@@ -331,30 +331,30 @@ mod tests {
             (
                 "chek a absent",
                 1,
-                &["\\\"chek\\\" is no operation", "check KEY absent"][..],
+                &["\\\"chek\\\" is not an operation", "check KEY absent"][..],
             ),
             (
                 "get a\n\nput a",
                 3,
-                &["1 word behind \\\"put\\\"", "put KEY VALUE"],
+                &["1 word after \\\"put\\\"", "put KEY VALUE"],
             ),
             (
                 "put a two words",
                 1,
-                &["3 words behind", "in double quotes"],
+                &["3 words after", "needs double quotes"],
             ),
-            ("get", 1, &["0 words behind", "get KEY"]),
-            ("delete a b", 1, &["2 words behind", "delete KEY"]),
-            ("check a 7", 1, &["\\\"7\\\" is no version", "absent"]),
+            ("get", 1, &["0 words after", "get KEY"]),
+            ("delete a b", 1, &["2 words after", "delete KEY"]),
+            ("check a 7", 1, &["\\\"7\\\" is not a version", "absent"]),
             ("get ..", 1, &["are not keys"]),
             ("put a \"b", 1, &["not closed", "\\\\n"]),
-            ("put a \"b\\x\"", 1, &["no JSON string", "escape"]),
+            ("put a \"b\\x\"", 1, &["not a JSON string", "escape"]),
             ("put a \"b\"c", 1, &["closing quote", "space"]),
             ("put a b\"c\"", 1, &["a quote in the middle", "whole word"]),
             (
                 "put a @no/such/file",
                 1,
-                &["cannot read \\\"no/such/file\\\"", "in quotes"],
+                &["cannot read \\\"no/such/file\\\"", "needs quotes"],
             ),
             ("put @\"a\" b", 1, &["a key is not read from a file"]),
             ("# one\nput a 1\ndelete a", 3, &["twice"]),
@@ -366,7 +366,7 @@ mod tests {
                 assert!(shown.contains(part), "{text}: {part} in {shown}");
             }
         }
-        assert!(failure("# nothing").contains("there is no operation"));
+        assert!(failure("# nothing").contains("there is not an operation"));
         let many: Vec<String> = (0..2000).map(|n| format!("get k{n}")).collect();
         let many = many.join("\n");
         assert!(failure(&many).contains("at most 1024"));

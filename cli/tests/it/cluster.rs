@@ -136,7 +136,7 @@ fn recovery_needs_confirmation() {
          shard 3 starts empty, since no replica was left, at (node 99), in epoch 2\n"
     );
     let text = recover(&["n1", "--yes"]).ok();
-    assert!(text.starts_with("No group needs it"), "{text}");
+    assert!(text.starts_with("No group needs recovery"), "{text}");
     let text = recover(&["n1", "--yes", "--json"]).ok();
     assert_eq!(json_of(&text), json!([]));
     let refused = recover(&["n9", "--yes"]).fails_with(3);

@@ -111,10 +111,7 @@ fn missing_and_surplus_fields_are_named() {
     let fake = Fake::start();
     for (text, why) in [
         ("{\"key\":\"a\"}\n", "neither `text` nor `value`"),
-        (
-            "{\"key\":\"a\",\"text\":\"\",\"value\":\"\"}\n",
-            "both there",
-        ),
+        ("{\"key\":\"a\",\"text\":\"\",\"value\":\"\"}\n", "has both"),
         ("{\"key\":\"a\",\"value\":\"YQ\"}\n", "not base64"),
         ("{\"key\":\"a\",\"te", "in the middle of an object"),
         ("{\"key\":\"..\",\"text\":\"\"}\n", "are not keys"),
@@ -214,7 +211,7 @@ fn unreachable_and_lost_servers_differ() {
     let arguments = ["import", "--retries", "0"];
     let stderr = trandb_fed(&no_server(), &arguments, text.as_bytes()).fails_with(5);
     assert!(stderr.starts_with("imported 0 keys: "), "{stderr}");
-    assert!(stderr.contains("begin again with the first"), "{stderr}");
+    assert!(stderr.contains("start over"), "{stderr}");
     trandb_fed(&server_that_hangs_up(), &arguments, text.as_bytes()).fails_with(6);
 }
 

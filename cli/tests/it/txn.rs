@@ -122,9 +122,9 @@ fn syntax_error_sends_nothing() {
     for (script, parts) in [
         (
             "put a 1\nput b",
-            &["line 2: 1 word behind \"put\"", "put KEY VALUE"][..],
+            &["line 2: 1 word after \"put\"", "put KEY VALUE"][..],
         ),
-        ("", &["there is no operation", "get KEY"]),
+        ("", &["there is not an operation", "get KEY"]),
         ("{\"writes\":[{\"op\":\"put\"}]}", &["missing field `key`"]),
         (
             "{\"writes\":[{\"op\":\"delete\",\"key\":\"\"}]}",

@@ -36,7 +36,7 @@ fn illegal_arguments_send_nothing() {
         (&["import", "--concurrency", "65"], "not in"),
         (&["import", "--from-line", "0"], "not in"),
         (&["status", "--timeout", "10"], "looks like 500ms"),
-        (&["status", "--timeout", "0s"], "longer than nothing"),
+        (&["status", "--timeout", "0s"], "must not be zero"),
         (&["status", "--retries", "-1"], "unexpected argument"),
         (&["serve"], "unrecognized subcommand"),
         (&[], "Usage"),
