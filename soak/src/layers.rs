@@ -33,7 +33,7 @@ const SCHEDULES: u64 = 1_000;
 
 /// Seeds per test in one round of simulated clusters. A single seed would print its whole trace;
 /// many would overrun the layer's time.
-const CLUSTER_SEEDS: u64 = 2;
+const CLUSTER_SEEDS: u64 = 5;
 
 /// Schemathesis examples per operation.
 const EXAMPLES: u64 = 50;
@@ -197,9 +197,12 @@ pub(crate) fn find_failures(soak: &SoakRun, layer: Layer, seconds: u64) -> Layer
             run_rounds(soak, "step", seconds, round, count_passed_tests, unit)
         }
         Layer::Cluster => {
+            let first = soak.layer_seed("cluster").nth(0);
             let round = |seed: Seed| {
+                // Scenarios have fixed seeds, so one round of them is enough.
+                let filter = if seed == first { "" } else { " seeds::" };
                 let command =
-                    ShellCommand::new(&format!("just cluster-sim {CLUSTER_SEEDS} seeds::"));
+                    ShellCommand::new(&format!("just cluster-sim {CLUSTER_SEEDS}{filter}"));
                 command.with("TRANDB_SEED", seed.0)
             };
             let unit = "seeds of simulated clusters".to_owned();
