@@ -112,14 +112,11 @@ impl TestBinary {
             .env("CARGO_BUILD_BUILD_DIR", working_copy::build_dir())
             .stderr(Stdio::piped());
         if test.uses_simulated_network() {
-            // The settings of `just cluster-sim`.
-            command
-                .env("RUSTFLAGS", "--cfg tokio_unstable")
-                .env("CARGO_PROFILE_DEV_OPT_LEVEL", "1")
-                .env(
-                    "RUSTC_WORKSPACE_WRAPPER",
-                    working_copy::repository_root().join("simulation/rustc"),
-                );
+            // The settings of `just cluster-sim`, but unoptimized: one test is faster than its build.
+            command.env("RUSTFLAGS", "--cfg tokio_unstable").env(
+                "RUSTC_WORKSPACE_WRAPPER",
+                working_copy::repository_root().join("simulation/rustc"),
+            );
         }
         let output = command.output().context("cargo could not be started")?;
         if !output.status.success() {

@@ -1,9 +1,9 @@
 //! Deterministic simulation of clusters. The crate is empty without `--cfg simulation`
 //! (`just cluster-sim`), which lets nodes draw their random numbers from a seed.
 //!
-//! [`network`] builds a network in which everything follows from a seed, [`start_node`] starts a
-//! node on one of its hosts. [`Fault`] disturbs links and processes, [`Invariants`] checks all
-//! nodes after every tick, and [`for_each_seed`] runs many seeds.
+//! `network` builds a network in which everything follows from a seed, `start_node` starts a
+//! node on one of its hosts. `Fault` disturbs links and processes, `Invariants` checks all
+//! nodes after every tick, and `for_each_seed` runs many seeds.
 
 #![cfg(simulation)]
 
