@@ -12,7 +12,7 @@ use crate::{
     cluster_map::{ClusterMap, Placement},
     group::Group as _,
     ids::{Epoch, GroupId, NodeId},
-    limits::PEER_REQUEST_TIMEOUT,
+    limits::{LEADER_CONTACT_TIMEOUT, PEER_REQUEST_TIMEOUT},
     node::{
         admin::Admin,
         admin_command::{AdminCommand, AdminError},
@@ -33,6 +33,9 @@ use super::{
 
 /// Time between two checks for a leader of the meta group, or for the answer of a new member.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Time in which the last messages of a dead node arrive.
+const IN_FLIGHT_ALLOWANCE: Duration = Duration::from_millis(200);
 
 /// A group that was restarted from one replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,6 +70,8 @@ pub(in crate::node) async fn recover<N: Network>(
         recovered: Vec::new(),
     };
     let members = groups.map(ClusterMap::node_ids);
+    // A group that has just lost its majority still reports an active leader, and would be skipped.
+    sleep(IN_FLIGHT_ALLOWANCE + LEADER_CONTACT_TIMEOUT).await;
     let summaries = collect_summaries(groups, peers).await;
     if let Some(alive) = recovery
         .dead

@@ -310,8 +310,6 @@ async fn recover_when_survivor(
         let is_left = |left: &mut usize| *left == host;
         let goes_on = world.lock().survivor.take_if(is_left);
         if goes_on.is_some() {
-            // Isolated leaders need this time to notice that they have no quorum.
-            sleep(Duration::from_millis(500)).await;
             let recovered = recover_and_verify(&node, &plan, &world).await;
             // A panic in a simulated process would end the whole simulation.
             world.lock().violation = recovered.err();
