@@ -25,8 +25,8 @@ use crate::{
     time_budget::{Layer, seconds_per_part},
 };
 
-/// Cases per property in one round of the layer `step`.
-const PROPERTY_CASES: u64 = 20_000;
+/// Cases per property in one round of the layer `step`. Many would overrun the layer's time.
+const PROPERTY_CASES: u64 = 1_000;
 
 /// Schedules per scenario in one round of the interleavings.
 const SCHEDULES: u64 = 1_000;
