@@ -258,8 +258,13 @@ impl Run {
         let response =
             CheckedResponse::from_response(&method, self.app.handle(request).await).await;
         let slack = Duration::from_secs(1);
+        let restarts = step
+            .payload
+            .pieces()
+            .filter(|piece| piece.restarts_timeout());
+        let extension: Duration = restarts.map(|_| BODY_TIMEOUT).sum();
         assert!(
-            begun.elapsed() < BODY_TIMEOUT + slack,
+            begun.elapsed() < BODY_TIMEOUT + extension + slack,
             "the server waited too long"
         );
         if let Expected::Exactly(status, code) = expected {
@@ -585,6 +590,11 @@ impl Header<'_> {
 }
 
 impl Piece<'_> {
+    /// Whether the piece is enough progress to restart the timeout of the body.
+    fn restarts_timeout(&self) -> bool {
+        matches!(self, Self::Large)
+    }
+
     fn size(&self) -> usize {
         match self {
             Self::Bytes(bytes) => bytes.len(),
@@ -644,6 +654,9 @@ impl Payload<'_> {
         let (mut bytes, mut seconds) = (0, 0);
         for piece in self.pieces() {
             bytes += piece.size();
+            if piece.restarts_timeout() {
+                seconds = 0;
+            }
             if let Piece::Pause(pause) = piece {
                 seconds += u64::from(*pause);
             }
