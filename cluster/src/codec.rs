@@ -1,4 +1,4 @@
-//! Encodes messages between nodes in [postcard]'s format.
+//! Encodes messages between nodes, and records on disk, in [postcard]'s format.
 
 use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
@@ -23,4 +23,29 @@ pub(crate) fn decode<T: DeserializeOwned>(body: &[u8]) -> Option<T> {
 pub(crate) fn decode_prefix<T: DeserializeOwned>(body: &Bytes) -> Option<(T, Bytes)> {
     let (message, rest) = postcard::take_from_bytes(body).ok()?;
     Some((message, body.slice_ref(rest)))
+}
+
+/// The first byte of the records that this release writes.
+const RECORD_FORMAT: u8 = 1;
+
+/// The reason why a record with a valid checksum cannot be read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidRecord {
+    /// The record has an unknown format, or is of an unknown kind.
+    #[error("a newer release of TranDB has written it: start that release")]
+    Newer,
+    /// The record contradicts the earlier ones.
+    #[error("its content is invalid")]
+    Malformed,
+}
+
+/// Encodes a record for the disk.
+pub(crate) fn encode_record(record: &impl Serialize) -> Bytes {
+    encode(&(RECORD_FORMAT, record))
+}
+
+/// Decodes a record whose checksum is valid.
+pub(crate) fn decode_record<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, InvalidRecord> {
+    let body = bytes.strip_prefix(&[RECORD_FORMAT]);
+    body.and_then(decode).ok_or(InvalidRecord::Newer)
 }

@@ -5,10 +5,10 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use trandb_engine::ShardId;
 
-/// A node: one run of a process. The id is never reused.
+/// A node: one data directory, or one run of a process that has none. The id is never reused.
 ///
-/// A restarted process has lost its memory, and with it all votes and acknowledgements. So it joins
-/// as another node.
+/// A process that starts without data has lost all votes and acknowledgements. So it joins as another
+/// node.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]

@@ -15,5 +15,6 @@ pub mod limits;
 pub mod node;
 pub mod node_health;
 pub mod peer;
+pub mod protocol;
 pub mod task;
 pub mod transport;

@@ -139,6 +139,9 @@ const _: () = assert!(COMMAND_BYTES_MAX <= PENDING_PROPOSAL_BYTES_MAX);
 /// Size of a snapshot chunk, in bytes.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 1024 * 1024;
 
+/// Size of a chunk in a snapshot file, in bytes. Writes of the shard wait while one is copied.
+pub const DISK_CHUNK_BYTES: usize = 64 * 1024;
+
 /// Time for a replica to answer whether it can receive a snapshot.
 pub const SNAPSHOT_OFFER_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -155,6 +158,17 @@ const _: () = assert!(
     "a chunk may exceed its size by one item, at most by a prepared transaction"
 );
 const _: () = assert!(SNAPSHOT_CHUNK_TIMEOUT.as_secs() < SNAPSHOT_IDLE_TIMEOUT.as_secs());
+
+// A full disk. Each kind of record leaves a part of the journal's last segment to more important ones.
+
+/// The part of a segment that writes of values leave, for deletes and the ends of transactions.
+pub const VALUE_RESERVE_DIVISOR: u64 = 8;
+
+/// The part that a leader's other commands leave, for the entries of other leaders.
+pub const COMMAND_RESERVE_DIVISOR: u64 = 32;
+
+/// The part that the entries of other leaders leave, for elections. Reads need a leader.
+pub const FOLLOWER_RESERVE_DIVISOR: u64 = 64;
 
 // Leaders and reads.
 

@@ -3,6 +3,8 @@
 use serde::{Deserialize, Serialize};
 use trandb_engine::LogTime;
 
+use crate::protocol::ProtocolVersion;
+
 /// Health of a member.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeHealth {
@@ -10,6 +12,12 @@ pub struct NodeHealth {
     pub time: LogTime,
     /// Memory of its shards.
     pub memory: MemoryUsage,
+    /// Whether its disk is full.
+    pub disk_full: bool,
+    /// The latest version that it lets the cluster rise to.
+    pub offered_version: ProtocolVersion,
+    /// The cluster's version in its map.
+    pub cluster_version: ProtocolVersion,
 }
 
 /// Memory of a node's shards, in bytes.

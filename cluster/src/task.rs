@@ -24,6 +24,8 @@ pub(crate) async fn run_blocking<R: Send + 'static>(
 ) -> R {
     match tokio::task::spawn_blocking(work).await {
         Ok(result) => result,
+        // The runtime is shutting down.
+        Err(error) if error.is_cancelled() => std::future::pending().await,
         Err(error) => std::panic::resume_unwind(error.into_panic()),
     }
 }

@@ -112,6 +112,9 @@ pub enum Refusal {
     /// The node is shutting down.
     #[error("the node is shutting down")]
     ShuttingDown,
+    /// The node has no room for the entries.
+    #[error("the node's disk is full")]
+    DiskFull,
 }
 
 impl Refusal {

@@ -5,9 +5,11 @@ use std::{
     collections::BTreeMap,
     future::Future,
     net::{Ipv4Addr, SocketAddr},
+    path::PathBuf,
     time::Duration,
 };
 
+use tempfile::TempDir;
 use tokio::sync::watch;
 
 use crate::{
@@ -53,6 +55,10 @@ pub struct ProcessCluster {
     peers: String,
     /// Rules of the proxies between the nodes, if there are any.
     link_rules: Option<watch::Sender<LinkRules>>,
+    /// The parent of the data directories, if the nodes have any.
+    folder: Option<TempDir>,
+    /// The binary of the next starts, if it is not the one built with the tests.
+    binary: Option<PathBuf>,
 }
 
 /// Address and flags of a node, whether it runs or not.
@@ -103,6 +109,48 @@ impl ProcessCluster {
 
     /// Like [`start`](Self::start), with additional flags for each node.
     pub async fn start_with_node_flags(count: usize, flags: impl Fn(usize) -> Vec<String>) -> Self {
+        let mut cluster = Self::new(count, flags);
+        cluster.ensure_ready().await;
+        cluster
+    }
+
+    /// Like [`start_with`](Self::start_with), with a data directory for each node.
+    pub async fn start_on_disk(count: usize, flags: &[&str]) -> Self {
+        let mut cluster = Self::on_disk(count, flags);
+        cluster.ensure_ready().await;
+        cluster
+    }
+
+    /// Like [`start_on_disk`](Self::start_on_disk), but starts no node yet.
+    pub fn on_disk(count: usize, flags: &[&str]) -> Self {
+        let mut cluster = Self::new(count, |_| {
+            flags.iter().map(|flag| (*flag).to_owned()).collect()
+        });
+        cluster.folder = Some(tempfile::tempdir().expect("a folder"));
+        for number in 0..count {
+            let flag = format!("--data-dir={}", cluster.directory(number).display());
+            cluster.members[number].flags.push(flag);
+        }
+        cluster
+    }
+
+    /// The data directory of a node.
+    pub fn directory(&self, number: usize) -> PathBuf {
+        let folder = self.folder.as_ref().expect("a cluster on disk");
+        folder.path().join(format!("n{}", number + 1))
+    }
+
+    /// Sets the binary of the next starts; `None` for the one built with the tests.
+    pub fn set_binary(&mut self, binary: Option<PathBuf>) {
+        self.binary = binary;
+    }
+
+    /// Removes a flag without a value from the next starts of a node.
+    pub fn remove_flag(&mut self, number: usize, flag: &str) {
+        self.members[number].flags.retain(|other| other != flag);
+    }
+
+    fn new(count: usize, flags: impl Fn(usize) -> Vec<String>) -> Self {
         let addresses = free_addresses(2 * count);
         let (clients, peers) = addresses.split_at(count);
         let all: Vec<String> = peers.iter().map(ToString::to_string).collect();
@@ -114,16 +162,13 @@ impl ProcessCluster {
             member.flags.extend(flags(number));
             member
         };
-        let mut cluster = Self {
+        Self {
             members: (0..count).map(member).collect(),
             peers: all.clone(),
             link_rules: None,
-        };
-        for number in 0..count {
-            cluster.start_node(number);
+            folder: None,
+            binary: None,
         }
-        cluster.ensure_ready().await;
-        cluster
     }
 
     /// Starts `count` nodes connected by proxies, which can block and delay messages.
@@ -158,6 +203,8 @@ impl ProcessCluster {
             members: (0..count).map(member).collect(),
             peers: peers_flag.clone(),
             link_rules: Some(rules),
+            folder: None,
+            binary: None,
         };
         cluster.ensure_ready().await;
         cluster
@@ -232,13 +279,24 @@ impl ProcessCluster {
 
     /// Starts a node.
     pub fn start_node(&mut self, number: usize) {
-        let process = ServerProcess::start(&self.flags(number));
+        let process = match &self.binary {
+            Some(binary) => ServerProcess::start_binary(binary, &self.flags(number)),
+            None => ServerProcess::start(&self.flags(number)),
+        };
         self.members[number].process = Some(process);
     }
 
     /// Kills a node with SIGKILL.
     pub fn kill(&mut self, number: usize) {
         self.members[number].process = None;
+    }
+
+    /// Kills all nodes at once.
+    pub fn kill_all(&mut self) {
+        let all = 0..self.members.len();
+        all.clone()
+            .for_each(|number| self.signal(number, Signal::SIGKILL));
+        all.for_each(|number| self.kill(number));
     }
 
     /// Sends a signal to a node if it is running.
@@ -311,6 +369,13 @@ impl TestCluster for ProcessCluster {
         ];
         match self.link_rules {
             Some(_) => BEHIND_PROXIES,
+            None if self.folder.is_some() => &[
+                NodeFault::Crash,
+                NodeFault::CrashAll,
+                NodeFault::Crash,
+                NodeFault::CrashAll,
+                NodeFault::Stop,
+            ],
             None => KINDS,
         }
     }
@@ -329,6 +394,7 @@ impl TestCluster for ProcessCluster {
     async fn inject(&mut self, number: usize, fault: NodeFault) {
         match fault {
             NodeFault::Crash => self.kill(number),
+            NodeFault::CrashAll => self.kill_all(),
             NodeFault::Pause => self.signal(number, Signal::SIGSTOP),
             NodeFault::Stop => {
                 let status = self.stop(number).await;
@@ -360,6 +426,7 @@ impl TestCluster for ProcessCluster {
     async fn end_fault(&mut self, number: usize, fault: NodeFault) {
         match fault {
             NodeFault::Crash | NodeFault::Stop | NodeFault::Remove => self.start_node(number),
+            NodeFault::CrashAll => self.ensure_ready().await,
             NodeFault::Pause => self.signal(number, Signal::SIGCONT),
             NodeFault::Isolate | NodeFault::Partition | NodeFault::Mute | NodeFault::Slow => {
                 self.set_link_rules(&[], &[]).await;

@@ -48,7 +48,8 @@ impl ServerProcess {
         Self::start_binary(&assert_up_to_date(binary, "just image"), flags)
     }
 
-    fn start_binary(binary: &Path, flags: &[&str]) -> Self {
+    /// Like [`start`](Self::start), with any binary.
+    pub fn start_binary(binary: &Path, flags: &[&str]) -> Self {
         let listen: &[&str] = if flags.contains(&"--listen") {
             &[]
         } else {
@@ -217,7 +218,13 @@ fn assert_up_to_date(binary: PathBuf, build: &str) -> PathBuf {
     let remedy = format!("build it with `{build}`");
     let built = modified_at(&binary)
         .unwrap_or_else(|| panic!("{} is not there: {remedy}", binary.display()));
-    for source in ["common/src", "engine/src", "storage/src", "server/src"] {
+    for source in [
+        "common/src",
+        "engine/src",
+        "storage/src",
+        "cluster/src",
+        "server/src",
+    ] {
         if let Some(newer) = newer_file(&workspace_root().join(source), built) {
             panic!(
                 "{} is older than {}: {remedy}",

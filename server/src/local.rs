@@ -14,11 +14,11 @@ use trandb_common::{Key, TransactionId, limits::OUTCOME_BYTES_MAX, wire::ListedK
 use trandb_engine::{
     AttemptId, Command, LogTime, ReadReply, Reply, Shard, ShardId, TransactionStatus,
 };
-use trandb_storage::{JournalFailed, Position, Reservation};
+use trandb_storage::{JournalFailed, JournalStats, Position, Reservation};
 
 use crate::{
     memory::MemoryBudget,
-    persistence::{Application, LogStats, LogTail, OpenedShards, ShardLog, SnapshotTask},
+    persistence::{Application, LogTail, OpenedShards, ShardLog, SnapshotTask},
     shards::{ListQuery, ShardError, Shards, Unresolved},
     sync::{
         Instant, LOCK_SPIN_TRIES, Notify, RwLock, RwLockReadGuard, RwLockWriteGuard, timeout_at,
@@ -375,8 +375,8 @@ impl Shards for LocalShards {
         self.memory.used()
     }
 
-    fn log_stats(&self) -> Option<LogStats> {
-        self.log.as_ref().map(ShardLog::stats)
+    fn log_stats(&self) -> Option<JournalStats> {
+        self.log.as_ref().map(|log| log.journal().stats())
     }
 
     fn lock_released(&self, shard: ShardId) -> impl Future<Output = ()> + Send {

@@ -21,6 +21,7 @@ use trandb_common::{
     },
 };
 use trandb_engine::{Command, LogTime, ReadReply, Reply, ShardId, TransactionStatus};
+use trandb_storage::JournalStats;
 
 use crate::{
     cluster_admin::{AdminError, ClusterAdmin},
@@ -94,6 +95,7 @@ impl From<RequestError> for ShardError {
             | RequestError::Overloaded
             | RequestError::TooLarge { .. } => Self::Unavailable,
             RequestError::MemoryFull { limit, used } => Self::MemoryFull { limit, used },
+            RequestError::DiskFull => Self::DiskFull,
             RequestError::Unknown => Self::Unknown,
         }
     }
@@ -193,6 +195,10 @@ impl<N: Network> Shards for ReplicatedShards<N> {
 
     fn stored_bytes(&self) -> u64 {
         self.node.memory().used
+    }
+
+    fn log_stats(&self) -> Option<JournalStats> {
+        self.node.journal_stats()
     }
 
     fn cluster_admin(&self) -> Option<&dyn ClusterAdmin> {

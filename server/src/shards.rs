@@ -9,9 +9,9 @@ use std::{future::Future, num::NonZeroU16};
 pub use trandb_cluster::node::{ListQuery, Unresolved};
 use trandb_common::{Key, TransactionId, wire::ListedKey};
 use trandb_engine::{Command, LogTime, ReadReply, Reply, ShardId, TransactionStatus};
-use trandb_storage::DiskFull;
+use trandb_storage::{DiskFull, JournalStats};
 
-use crate::{cluster_admin::ClusterAdmin, persistence::LogStats, sync::Instant};
+use crate::{cluster_admin::ClusterAdmin, sync::Instant};
 
 /// The error of an operation at a shard. Only after [`Unknown`](Self::Unknown) may the command have
 /// changed anything.
@@ -148,7 +148,7 @@ pub trait Shards: Send + Sync + 'static {
     }
 
     /// Returns figures about the log on disk, or `None` if the data is in memory only.
-    fn log_stats(&self) -> Option<LogStats> {
+    fn log_stats(&self) -> Option<JournalStats> {
         None
     }
 

@@ -12,19 +12,21 @@ use std::time::Duration;
 use openraft_rt::deterministic_rng::DeterministicRng;
 use openraft_rt_tokio::TokioRuntime;
 use trandb_cluster::{
-    node::{Config, InvalidConfig, Node},
+    node::{Config, InvalidConfig, Node, StoredNode},
     task,
 };
 use turmoil::Builder;
 
 mod admin;
 mod connection;
+mod disk;
 mod fault;
 mod invariants;
 mod seeds;
 
 pub use admin::{AdminAction, run_admin_actions};
 pub use connection::{SimulatedListener, SimulatedNetwork, sent_totals};
+pub use disk::load_node;
 pub use fault::{Fault, FaultKind, ProcessFault, draw_faults};
 pub use invariants::{
     AtomicCommitment, ElectionSafety, Invariants, LogMatching, PersistentState, StateMachineSafety,
@@ -100,8 +102,9 @@ pub fn spawn(task: impl Future<Output = ()> + Send + 'static) {
 ///
 /// The same as [`Node::start`].
 pub fn start_node(
+    stored: Option<StoredNode>,
     config: Config,
     listener: SimulatedListener,
 ) -> Result<Node<SimulatedNetwork>, InvalidConfig> {
-    Node::start(config, SimulatedNetwork, listener)
+    Node::start_from(stored, config, SimulatedNetwork, listener)
 }

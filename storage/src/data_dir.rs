@@ -101,6 +101,11 @@ impl DataDir {
         })
     }
 
+    /// Returns the path, for messages.
+    pub fn path(&self) -> String {
+        self.disk().path("")
+    }
+
     /// Returns a property of the directory, e.g. the id of its cluster.
     pub fn property(&self, name: &str) -> Option<String> {
         self.properties().get(name).cloned()

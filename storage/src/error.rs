@@ -65,10 +65,7 @@ pub enum OpenError {
         bytes: u64,
     },
     /// Bytes that had been written durably are different or absent now.
-    #[error(
-        "{path} is damaged at byte {offset}: {detail}. The data cannot be read completely. Restore \
-         the data directory from a backup, or start with an empty one"
-    )]
+    #[error("{path} is damaged at byte {offset}: {detail}")]
     Damaged {
         /// The file.
         path: String,
@@ -78,10 +75,7 @@ pub enum OpenError {
         detail: String,
     },
     /// A file that other files refer to is absent.
-    #[error(
-        "{path} is missing: {detail}. Restore the data directory from a backup, or start with an \
-         empty one"
-    )]
+    #[error("{path} is missing: {detail}")]
     Missing {
         /// The file, or the folder that should hold it.
         path: String,
@@ -101,6 +95,11 @@ pub enum OpenError {
 }
 
 impl OpenError {
+    /// Whether stored data is lost. The message then names no remedy, which depends on the other copies.
+    pub fn is_damage(&self) -> bool {
+        matches!(self, Self::Damaged { .. } | Self::Missing { .. })
+    }
+
     pub(crate) fn io(action: &'static str, path: String, cause: io::Error) -> Self {
         Self::Io {
             action,

@@ -41,6 +41,8 @@ pub struct SnapshotWriter {
     shared: Arc<Shared>,
     stream: StreamId,
     position: u64,
+    /// The records before this position become durable before the snapshot.
+    depends_on: u64,
     file: Box<dyn DiskFile>,
     /// Removed from the disk on drop.
     temporary: Option<String>,
@@ -67,6 +69,7 @@ impl SnapshotWriter {
         let mut writer = Self {
             stream,
             position: position.0,
+            depends_on: position.0,
             file,
             temporary: Some(name),
             seed,
@@ -98,6 +101,11 @@ impl SnapshotWriter {
         Ok(())
     }
 
+    /// Lets [`finish`](Self::finish) sync the journal up to a later position than the snapshot's own.
+    pub fn depend_on(&mut self, position: Position) {
+        self.depends_on = self.depends_on.max(position.0);
+    }
+
     /// Makes the snapshot durable, and only then deletes the stream's older one and releases the
     /// records that it replaces. The journal is synced up to the snapshot's position first, so that
     /// all streams are restored to the same point.
@@ -107,7 +115,7 @@ impl SnapshotWriter {
         self.buffer.extend(self.chunks.to_le_bytes());
         self.write_buffer()?;
         self.file.sync_data().map_err(|e| self.error(e))?;
-        if !self.shared.sync_through(self.position)? {
+        if !self.shared.sync_through(self.depends_on)? {
             return Err(self.error(io::ErrorKind::StorageFull.into()));
         }
 

@@ -3,6 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde::{Deserialize, Serialize};
+
 use crate::{
     cluster_map::{NameOwner, NodeInfo},
     ids::{ClusterId, NodeId},
@@ -14,7 +16,18 @@ use super::{
     InitialMember, UnjoinedNode,
 };
 
-/// The commitment of an incarnation.
+/// The promise of an incarnation that is not free. It must survive a restart.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Commitment {
+    /// The incarnation.
+    pub me: InitialMember,
+    /// The plan that it is pledged to, or that its cluster was created from.
+    pub plan: BootstrapPlan,
+    /// Its node id, if it is a member.
+    pub node: Option<NodeId>,
+}
+
+/// The state of an incarnation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum BootstrapState {
     /// No commitment.
@@ -85,6 +98,33 @@ impl Bootstrapper {
             state: BootstrapState::Free,
             round: 0,
         }
+    }
+
+    /// Continues an incarnation after a restart.
+    pub fn resume(&mut self, Commitment { me, plan, node }: Commitment) {
+        self.state = match node {
+            Some(node) => BootstrapState::Member { plan, node },
+            None => BootstrapState::Pledged {
+                plan,
+                pledges: [me.incarnation].into(),
+                abandoned: false,
+            },
+        };
+        self.me = me;
+    }
+
+    /// The promise of this incarnation; `None` if it is free.
+    pub fn commitment(&self) -> Option<Commitment> {
+        let (plan, node) = match &self.state {
+            BootstrapState::Free => return None,
+            BootstrapState::Pledged { plan, .. } => (plan, None),
+            BootstrapState::Member { plan, node } => (plan, Some(*node)),
+        };
+        Some(Commitment {
+            me: self.me.clone(),
+            plan: plan.clone(),
+            node,
+        })
     }
 
     /// The current incarnation.

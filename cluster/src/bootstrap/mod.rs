@@ -27,6 +27,9 @@
 //! An incarnation is *free* at first. Then it is either *pledged* to one plan, and never to
 //! another, or a *member* of one cluster forever. A plan lists its members by name and incarnation.
 //!
+//! A node with a data directory stores its [`Commitment`] before any other node learns of it. Its restart
+//! continues the incarnation, and is a mere pause to the others.
+//!
 //! # Why there is never more than one cluster
 //!
 //! 1. Only the initiator of a plan creates the cluster, and only after every incarnation in the
@@ -66,7 +69,8 @@
 //!   Before a proposal and before a pledge every node calls all members of the plan back. If one is
 //!   unreachable, the request counts as lost.
 //! - The initiator has created the cluster, and a majority of the other nodes ends before they hear
-//!   of it: the cluster has lost its quorum. Restart the initiator.
+//!   of it: the cluster has lost its quorum. Restart the initiator. Nodes with data directories
+//!   only have to start again.
 
 use serde::{Deserialize, Serialize};
 use trandb_engine::LogTime;
@@ -75,6 +79,7 @@ use crate::{
     cluster_map::Registration,
     ids::{ClusterId, NodeId},
     node_health::NodeHealth,
+    protocol::ProtocolVersion,
 };
 
 mod bootstrapper;
@@ -82,7 +87,7 @@ mod bootstrapper;
 mod tests;
 
 pub use crate::cluster_map::{BootstrapPlan, ClusterConfig, IncarnationId, InitialMember};
-pub use bootstrapper::{Bootstrapper, NextStep, discovered_clusters};
+pub use bootstrapper::{Bootstrapper, Commitment, NextStep, discovered_clusters};
 
 /// A request between nodes that may not know each other's ids yet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -157,6 +162,8 @@ pub enum BootstrapResponse {
     TryAgain,
     /// To `Identify`: the receiver's node id.
     Identity(NodeId),
+    /// To `Register`: the sender does not speak this version, which is the cluster's.
+    UnsupportedProtocol(ProtocolVersion),
 }
 
 /// A node that belongs to no cluster yet.

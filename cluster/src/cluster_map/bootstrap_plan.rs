@@ -5,9 +5,12 @@ use std::num::{NonZeroU8, NonZeroU16};
 use serde::{Deserialize, Serialize};
 
 use super::NodeInfo;
-use crate::ids::{ClusterId, Epoch, NodeId};
+use crate::{
+    ids::{ClusterId, Epoch, NodeId},
+    protocol::ProtocolVersion,
+};
 
-/// Identifies one start of a process: a random number. No process has the default, 0.
+/// Identifies one start of a process without data: a random number. No process has the default, 0.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -24,6 +27,8 @@ pub struct ClusterConfig {
     pub version_epoch: u64,
     /// Memory for transaction outcomes in each shard, in bytes.
     pub outcome_bytes: u64,
+    /// The version of the protocol that the cluster begins with.
+    pub protocol: ProtocolVersion,
 }
 
 impl ClusterConfig {

@@ -5,12 +5,13 @@
 //!
 //! Members are known by their configured *name*. The initial members bring the first names, and
 //! each registration under a new name adds another one until it is removed. A process that restarts
-//! under its name gets a new node id and replaces its predecessor.
+//! without its data gets a new node id and replaces its predecessor.
 //!
 //! | command | unknown name | same incarnation | name has another owner | otherwise |
 //! |---|---|---|---|---|
 //! | `Register` | a new member, or `Full` | `Registered`, no change | `WrongPredecessor` | a new node id; the predecessor is dead |
 //! | `Leave` | | | no change | the member has left |
+//! | `Return` | | | no change | the member is up |
 //! | `SetLiveness` | | | no change | the member is dead, or up again |
 //! | `Remove` | | | no change | `Removed`, or `LastMember` |
 //!
@@ -24,7 +25,7 @@
 //!
 //! # Invariants
 //!
-//! - A node id belongs to one start of one process, and is never reused.
+//! - A node id belongs to one incarnation, and is never reused.
 //! - Repeated registrations of one start return the same node id until another start replaces it.
 //! - A delayed command changes nothing after the name has a new owner or was removed: it names the
 //!   node that it replaces or changes.
@@ -46,9 +47,10 @@ use serde::{Deserialize, Serialize};
 use trandb_engine::ShardId;
 
 use crate::{
-    group::StateMachine,
+    group::{StateLifecycle, StateMachine},
     ids::{Epoch, NodeId},
     limits::{MEMBERS_MAX, NODE_TEXT_BYTES_MAX, PREDECESSORS_MAX, REMOVED_MEMBERS_MAX},
+    protocol::{ProtocolVersion, VersionRange},
     transport::Address,
 };
 
@@ -116,6 +118,20 @@ pub enum MapCommand {
         /// The node whose replica continues.
         survivor: NodeId,
     },
+    /// Marks a node that has restarted with its data as up.
+    Return {
+        /// The node.
+        node: NodeId,
+        /// Its client address and zone may have changed.
+        info: NodeInfo,
+    },
+    /// Raises the version of the protocol.
+    RaiseProtocol {
+        /// The new version.
+        to: ProtocolVersion,
+        /// The members that offer it. The command changes nothing if there are others.
+        members: BTreeSet<NodeId>,
+    },
 }
 
 /// A request for a node id.
@@ -127,6 +143,8 @@ pub struct Registration {
     pub predecessor: NodeId,
     /// The node's name and addresses.
     pub info: NodeInfo,
+    /// The versions of the protocol that it speaks.
+    pub versions: VersionRange,
 }
 
 /// The result of a command.
@@ -150,6 +168,8 @@ pub enum MapReply {
     StaleEpoch(Epoch),
     /// The command is done, or its node is no member any more.
     Ack,
+    /// No change: the node does not speak this version, which is the cluster's.
+    UnsupportedProtocol(ProtocolVersion),
 }
 
 /// The last known state of a member.
@@ -206,6 +226,7 @@ pub struct NameOwner {
 pub struct ClusterMap {
     plan: BootstrapPlan,
     version: u64,
+    protocol: ProtocolVersion,
     /// The highest assigned node id.
     last_node_id: NodeId,
     members: BTreeMap<String, Member>,
@@ -239,6 +260,7 @@ impl ClusterMap {
         };
         let mut map = Self {
             version: 1,
+            protocol: plan.config.protocol,
             last_node_id: NodeId(members.len() as u64),
             members,
             removed: BTreeMap::new(),
@@ -263,6 +285,11 @@ impl ClusterMap {
     /// Incremented by each change.
     pub fn version(&self) -> u64 {
         self.version
+    }
+
+    /// The cluster's version of the protocol.
+    pub fn protocol(&self) -> ProtocolVersion {
+        self.protocol
     }
 
     /// Orders maps across epochs of the meta group: changes of an earlier epoch may have been lost.
@@ -352,7 +379,11 @@ impl ClusterMap {
             incarnation,
             predecessor: supersedes,
             info,
+            versions,
         } = register;
+        if !versions.contains(self.protocol) {
+            return MapReply::UnsupportedProtocol(self.protocol);
+        }
         if !info.is_valid() {
             return MapReply::Invalid;
         }
@@ -403,6 +434,24 @@ impl ClusterMap {
         if let Some(member) = member.filter(|member| member.state != MemberState::Left) {
             member.state = MemberState::Left;
             self.place_groups();
+            self.version += 1;
+        }
+        MapReply::Ack
+    }
+
+    fn mark_returned(&mut self, node: NodeId, info: &NodeInfo) -> MapReply {
+        let member = self.members.get_mut(&info.name);
+        if let Some(member) = member.filter(|member| member.node == node) {
+            (member.state, member.info) = (MemberState::Up, info.clone());
+            self.place_groups();
+            self.version += 1;
+        }
+        MapReply::Ack
+    }
+
+    fn raise_protocol(&mut self, to: ProtocolVersion, members: &BTreeSet<NodeId>) -> MapReply {
+        if to > self.protocol && self.node_ids().is_subset(members) {
+            self.protocol = to;
             self.version += 1;
         }
         MapReply::Ack
@@ -498,6 +547,16 @@ impl ClusterMap {
     }
 }
 
+impl StateLifecycle<ClusterMap> for BootstrapPlan {
+    fn empty(&self, _: Epoch) -> ClusterMap {
+        ClusterMap::new(self)
+    }
+
+    fn begin_epoch(&self, map: &mut ClusterMap, epoch: Epoch, survivor: NodeId) {
+        map.begin_epoch(epoch, survivor);
+    }
+}
+
 impl StateMachine for ClusterMap {
     type Command = MapCommand;
     type Reply = MapReply;
@@ -511,6 +570,8 @@ impl StateMachine for ClusterMap {
             MapCommand::Register(register) => self.register(register),
             MapCommand::Leave { node } => self.leave(*node),
             MapCommand::SetLiveness { node, dead } => self.set_liveness(*node, *dead),
+            MapCommand::Return { node, info } => self.mark_returned(*node, info),
+            MapCommand::RaiseProtocol { to, members } => self.raise_protocol(*to, members),
             MapCommand::Remove { node } => self.remove(*node),
             MapCommand::Recover {
                 shard,
@@ -524,7 +585,10 @@ impl StateMachine for ClusterMap {
         /// The size of a command without its texts.
         const COMMAND_BYTES: usize = 256;
         match command {
-            MapCommand::Register(Registration { info, .. }) => {
+            MapCommand::RaiseProtocol { members, .. } => {
+                COMMAND_BYTES + size_of::<NodeId>() * members.len()
+            }
+            MapCommand::Register(Registration { info, .. }) | MapCommand::Return { info, .. } => {
                 let NodeInfo {
                     name,
                     peer_addr,

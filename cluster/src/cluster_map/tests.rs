@@ -25,6 +25,7 @@ fn bootstrap_plan() -> BootstrapPlan {
             replicas: NonZeroU8::new(3).expect("not 0"),
             version_epoch: 5,
             outcome_bytes: 1_000,
+            protocol: crate::protocol::SUPPORTED.newest,
         },
         members: [(11, "a"), (12, "b"), (13, "c")].map(member).to_vec(),
     }
@@ -36,6 +37,7 @@ pub(crate) fn initial_map() -> ClusterMap {
 
 pub(crate) fn register(incarnation: u128, name: &str, supersedes: u64) -> MapCommand {
     MapCommand::Register(Registration {
+        versions: crate::protocol::SUPPORTED,
         incarnation: IncarnationId(incarnation),
         predecessor: NodeId(supersedes),
         info: node_info(name),

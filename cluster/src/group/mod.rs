@@ -9,9 +9,11 @@
 //! [`Group`] is the interface. [`RaftGroup`] implements it with the crate `openraft`, whose types
 //! never leave this module. [`replace_member`] replaces a dead node with a new one.
 //!
-//! # The log lives in memory
+//! # Restarts
 //!
-//! Nothing is written to disk. A restarted process has forgotten its votes and acknowledgements,
+//! With a [`GroupStore`] a replica survives its process: a [`Replay`] rebuilds it.
+//!
+//! Without one, a restarted process has forgotten its votes and acknowledgements,
 //! which Raft forbids a member to do. It therefore returns as a new member, with a new [`NodeId`]
 //! and an empty log, and replaces its predecessor. The transport refuses messages that are
 //! addressed to the predecessor.
@@ -21,7 +23,7 @@
 //! - A term has at most one leader.
 //! - Replicas that have applied the same index have equal states.
 //! - A reply means that a majority stores the command. It is lost only if a majority of the voters
-//!   fails within the time of one replacement.
+//!   loses its data within the time of one replacement.
 //! - [`ProposeError::not_committed`] means that no replica will ever apply the command.
 //! - After [`Group::read_barrier`] the state contains every write that was acknowledged before the
 //!   call.
@@ -50,13 +52,17 @@ mod replica_id;
 mod state_machine;
 mod status;
 
+pub use crate::codec::InvalidRecord;
 pub use error::{ChangeError, ProposeError, ReadError};
 #[cfg(simulation)]
 pub use raft::Progress;
-pub use raft::{Leadership, RaftGroup, Settings, SnapshotPermits, Voter, target_created};
+pub use raft::{
+    GroupStore, Leadership, RaftGroup, Replay, ReplayError, ReplicaState, Settings, SlotState,
+    SnapshotPermits, Voter, target_created,
+};
 pub use replace_member::replace_member;
 pub use replica_id::{ReplicaId, ReplicaIdScheme};
-pub use state_machine::StateMachine;
+pub use state_machine::{StateLifecycle, StateMachine};
 pub use status::{LogPosition, Membership, Role, Status};
 
 /// A replica of a replicated state machine.

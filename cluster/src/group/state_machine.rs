@@ -8,6 +8,17 @@ use trandb_engine::{
     SnapshotRestorer,
 };
 
+use crate::ids::{Epoch, NodeId};
+
+/// The steps in the life of a state that are no commands. A replay repeats them.
+pub trait StateLifecycle<S>: Sync {
+    /// The state of an empty replica in `epoch`.
+    fn empty(&self, epoch: Epoch) -> S;
+
+    /// Changes the state at `survivor`, which restarts its group in `epoch`.
+    fn begin_epoch(&self, state: &mut S, epoch: Epoch, survivor: NodeId);
+}
+
 /// A deterministic state machine: its state and the command alone determine the next state.
 ///
 /// A replica that lacks purged entries gets a snapshot. The snapshot is produced in chunks while
@@ -30,6 +41,11 @@ pub trait StateMachine: Sized + Send + Sync + 'static {
 
     /// The approximate size of a command in memory and on the wire, in bytes.
     fn command_bytes(command: &Self::Command) -> usize;
+
+    /// Whether a replica syncs the command before it acknowledges it, even under a lazy `--fsync`.
+    fn needs_sync(_command: &Self::Command) -> bool {
+        true
+    }
 
     /// Called on a restored state before it replaces `old`. Takes over what is not replicated, such
     /// as the subscribers to changes.

@@ -16,21 +16,28 @@ use crate::{
     transport::{Address, Request, Transport as _},
 };
 
-use super::peer_request::NODE_EPOCH;
+use super::{disk::NodeDisk, peer_request::NODE_EPOCH};
 
 /// Sends bootstrap requests as the current incarnation of this node.
 pub(super) struct BootstrapClient<N: Network> {
     pub(super) info: NodeInfo,
     peers: Arc<Peers<N>>,
     bootstrapper: Mutex<Bootstrapper>,
+    disk: Option<Arc<NodeDisk>>,
 }
 
 impl<N: Network> BootstrapClient<N> {
-    pub(super) fn new(info: NodeInfo, peers: Arc<Peers<N>>, bootstrapper: Bootstrapper) -> Self {
+    pub(super) fn new(
+        info: NodeInfo,
+        peers: Arc<Peers<N>>,
+        bootstrapper: Bootstrapper,
+        disk: Option<Arc<NodeDisk>>,
+    ) -> Self {
         Self {
             info,
             peers,
             bootstrapper: Mutex::new(bootstrapper),
+            disk,
         }
     }
 
@@ -39,6 +46,19 @@ impl<N: Network> BootstrapClient<N> {
         self.bootstrapper
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Takes a step that may change the commitment. A new one is stored under the lock, so that no
+    /// response shows it earlier. That blocks for the disk, about twice in the life of a node.
+    pub(super) fn commit<R>(&self, step: impl FnOnce(&mut Bootstrapper) -> R) -> R {
+        let mut bootstrapper = self.bootstrapper();
+        let before = bootstrapper.commitment();
+        let result = step(&mut bootstrapper);
+        let after = bootstrapper.commitment();
+        if let Some(disk) = self.disk.as_ref().filter(|_| after != before) {
+            disk.store_commitment(after.as_ref());
+        }
+        result
     }
 
     /// Sends a request to the node at `addr`. Returns `None` without a response.

@@ -9,22 +9,27 @@ use tokio::time::Instant;
 use crate::{
     bootstrap::{BootstrapRequest, BootstrapResponse},
     clock::Clock,
-    cluster_map::{MapCommand, MapReply, Registration},
+    cluster_map::{ClusterMap, MapCommand, MapReply, Registration},
     codec::{decode, encode},
     group::{Group as _, ProposeError},
     limits::PEER_REQUEST_TIMEOUT,
     node_health::NodeHealth,
     peer::network::Network,
+    protocol::ProtocolVersion,
     transport::Refusal,
 };
 
-use super::{bootstrap_client::BootstrapClient, groups::Groups, memory::LocalMemory};
+use super::{
+    bootstrap_client::BootstrapClient, disk::NodeDisk, groups::Groups, memory::LocalMemory,
+};
 
 /// Answers bootstrap requests.
 pub(super) struct BootstrapHandler<N: Network> {
     pub(super) client: Arc<BootstrapClient<N>>,
     pub(super) clock: Clock,
     pub(super) memory: Arc<LocalMemory>,
+    pub(super) disk: Option<Arc<NodeDisk>>,
+    pub(super) offered_version: ProtocolVersion,
 }
 
 impl<N: Network> BootstrapHandler<N> {
@@ -42,6 +47,14 @@ impl<N: Network> BootstrapHandler<N> {
                 let health = NodeHealth {
                     time: self.clock.now(),
                     memory: self.memory.usage(),
+                    disk_full: self
+                        .disk
+                        .as_ref()
+                        .is_some_and(|disk| disk.journal().is_disk_full()),
+                    offered_version: self.offered_version,
+                    cluster_version: groups
+                        .map(|groups| groups.map(ClusterMap::protocol))
+                        .unwrap_or_default(),
                 };
                 self.client
                     .bootstrapper()
@@ -50,7 +63,7 @@ impl<N: Network> BootstrapHandler<N> {
             BootstrapRequest::Pledge { to, plan } => {
                 let unreachable = self.client.unreachable_members(&plan.members).await;
                 if unreachable.is_empty() {
-                    self.client.bootstrapper().handle_pledge(to, plan)
+                    self.client.commit(|node| node.handle_pledge(to, plan))
                 } else {
                     BootstrapResponse::TryAgain
                 }
@@ -83,6 +96,9 @@ impl<N: Network> BootstrapHandler<N> {
                 time: self.clock.now(),
             },
             Ok(MapReply::WrongPredecessor(owner)) => BootstrapResponse::WrongPredecessor(owner),
+            Ok(MapReply::UnsupportedProtocol(version)) => {
+                BootstrapResponse::UnsupportedProtocol(version)
+            }
             Ok(MapReply::Full) => BootstrapResponse::Full,
             Ok(MapReply::Invalid) => BootstrapResponse::Invalid,
             Err(ProposeError::NotLeader {

@@ -17,7 +17,8 @@ pub struct Config {
     /// Number of initial members, this node included. The same on all of them.
     pub bootstrap_expect: usize,
     /// Configuration of the cluster that this node may bootstrap, with at most [`SHARDS_MAX`]
-    /// shards. Its `version_epoch` must never have been used before.
+    /// shards. Its `version_epoch` must never have been used before. Its `protocol` is also the latest
+    /// version that this node lets an existing cluster rise to.
     pub cluster: ClusterConfig,
     /// Memory for the data of all shards, in bytes. Beyond it, leaders refuse writes to every shard
     /// in which this node votes.

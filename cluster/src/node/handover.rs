@@ -1,4 +1,4 @@
-//! Leaves the cluster when the node stops: other voters take over its leaderships.
+//! Leaves the cluster when the node stops: other voters take over its leaderships. Announces its return.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -8,7 +8,7 @@ use crate::{
     cluster_map::{MapCommand, MemberState},
     group::{Group as _, ProposeError, RaftGroup, Role, StateMachine},
     ids::NodeId,
-    limits::{DRAIN_TIMEOUT, HANDOVER_TIMEOUT},
+    limits::{DRAIN_TIMEOUT, HANDOVER_TIMEOUT, PEER_REQUEST_TIMEOUT},
     peer::{Peers, network::Network},
 };
 
@@ -40,6 +40,19 @@ async fn announce_leave<N: Network>(groups: &Groups, peers: &Peers<N>, deadline:
         let _: Option<bool> =
             peer_request::send(peers, &leader, &PeerRequest::Leave, deadline).await;
     }
+}
+
+/// Writes to the cluster map that this node is up again. Returns whether that has happened.
+pub(super) async fn announce_return<N: Network>(groups: &Groups, peers: &Peers<N>) -> bool {
+    let (node, info) = (groups.node, groups.info.clone());
+    let Some(leader) = groups.meta_group().other_leader() else {
+        return groups
+            .propose_map_change(MapCommand::Return { node, info })
+            .await
+            .is_ok();
+    };
+    let deadline = Instant::now() + PEER_REQUEST_TIMEOUT;
+    peer_request::send(peers, &leader, &PeerRequest::Return(info), deadline).await == Some(true)
 }
 
 /// Transfers the leadership of every group that this node leads, if another voter is up.

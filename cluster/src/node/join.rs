@@ -8,19 +8,22 @@ use futures_util::future::join_all;
 use tokio::time::sleep;
 
 use crate::{
-    bootstrap::{BootstrapPlan, BootstrapRequest, BootstrapResponse, IncarnationId, NextStep},
+    bootstrap::{
+        BootstrapPlan, BootstrapRequest, BootstrapResponse, Commitment, IncarnationId, NextStep,
+    },
     clock::Clock,
     cluster_map::Registration,
-    ids::NodeId,
+    ids::{ClusterId, NodeId},
     limits::REGISTER_ATTEMPTS_MAX,
     peer::network::Network,
+    protocol::SUPPORTED,
 };
 
 use super::{
     bootstrap_client::{BootstrapClient, member_health},
     config::Config,
     join_progress::{JoinProgress, Responses},
-    lifecycle::Lifecycle,
+    lifecycle::{ExitReason, Lifecycle},
 };
 
 /// Time between two rounds of requests.
@@ -38,6 +41,19 @@ impl<N: Network> Joiner<N> {
     /// Runs until this node is a member. Returns the plan that its cluster was created from, and
     /// the id of this node. Returns `None` if the node stops before.
     pub(super) async fn run(&self) -> Option<(BootstrapPlan, NodeId)> {
+        let commitment = self.client.bootstrapper().commitment();
+        if let Some(Commitment {
+            plan,
+            node: Some(node),
+            ..
+        }) = commitment
+        {
+            let checked = self.check_peers(plan.cluster).await;
+            checked
+                .map_err(|reason| self.lifecycle.request_exit(reason))
+                .ok()?;
+            return Some((plan, node));
+        }
         let mut progress = JoinProgress::new();
         while !self.lifecycle.is_stopping() {
             let (round, responses) = self.begin_round().await;
@@ -57,6 +73,38 @@ impl<N: Network> Joiner<N> {
             sleep(ROUND_INTERVAL).await;
         }
         None
+    }
+
+    /// Checks that a member which has restarted with its data may take part, and fetches the time. No
+    /// seed has to respond: all of them may be starting.
+    async fn check_peers(&self, ours: ClusterId) -> Result<(), ExitReason> {
+        let (_, responses) = self.begin_round().await;
+        let mut own = BTreeSet::from([self.client.bootstrapper().incarnation()]);
+        let mut foreign = Vec::new();
+        for response in responses.into_values().flatten() {
+            let BootstrapResponse::Member {
+                incarnation,
+                cluster,
+                health,
+                ..
+            } = response
+            else {
+                continue;
+            };
+            if cluster != ours {
+                foreign.push(cluster);
+            } else if health.cluster_version > SUPPORTED.newest {
+                return Err(ExitReason::UnsupportedProtocol(health.cluster_version));
+            } else {
+                own.insert(incarnation);
+                self.clock.advance_to(health.time);
+            }
+        }
+        // A single stranger among the seeds must not keep the members from starting.
+        match foreign.get(own.len()) {
+            Some(&theirs) => Err(ExitReason::OtherCluster { ours, theirs }),
+            None => Ok(()),
+        }
     }
 
     fn new_incarnation(&self) -> IncarnationId {
@@ -87,8 +135,7 @@ impl<N: Network> Joiner<N> {
         let fresh = self.new_incarnation();
         let next = self
             .client
-            .bootstrapper()
-            .end_round(round, responses, fresh);
+            .commit(|node| node.end_round(round, responses, fresh));
         if let NextStep::Member { plan, .. } = &next {
             let responses = responses.values();
             let members =
@@ -118,7 +165,6 @@ impl<N: Network> Joiner<N> {
             }
         });
         let responses = join_all(sent).await;
-        let mut bootstrapper = self.client.bootstrapper();
         for (incarnation, response) in responses {
             let pledged = match response {
                 Some(BootstrapResponse::Pledged) => true,
@@ -127,8 +173,9 @@ impl<N: Network> Joiner<N> {
                 _ => continue,
             };
             let fresh = self.new_incarnation();
-            let next =
-                bootstrapper.handle_pledge_response(plan.cluster, incarnation, pledged, fresh);
+            let next = self.client.commit(|node| {
+                node.handle_pledge_response(plan.cluster, incarnation, pledged, fresh)
+            });
             if matches!(next, NextStep::Member { .. }) {
                 return next;
             }
@@ -143,11 +190,13 @@ impl<N: Network> Joiner<N> {
                 incarnation,
                 predecessor,
                 info: self.config.info.clone(),
+                versions: SUPPORTED,
             });
             match self.client.send(&addr, &request).await {
                 Some(BootstrapResponse::Registered { node, plan, time }) => {
-                    let mut bootstrapper = self.client.bootstrapper();
-                    let next = bootstrapper.handle_registered(incarnation, node, plan);
+                    let next = self
+                        .client
+                        .commit(|joining| joining.handle_registered(incarnation, node, plan));
                     if matches!(next, NextStep::Member { .. }) {
                         self.clock.advance_to(time);
                     }
@@ -155,6 +204,11 @@ impl<N: Network> Joiner<N> {
                 }
                 Some(BootstrapResponse::WrongPredecessor(owner)) => predecessor = owner,
                 Some(BootstrapResponse::NotLeader(leader)) => addr = leader,
+                Some(BootstrapResponse::UnsupportedProtocol(version)) => {
+                    self.lifecycle
+                        .request_exit(ExitReason::UnsupportedProtocol(version));
+                    return NextStep::Discover;
+                }
                 response => {
                     self.log_refusal(response.as_ref());
                     return NextStep::Discover;

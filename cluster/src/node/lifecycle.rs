@@ -8,7 +8,10 @@ use std::{
 
 use tokio::{sync::watch, time::sleep};
 
-use crate::ids::{GroupId, NodeId};
+use crate::{
+    ids::{ClusterId, GroupId, NodeId},
+    protocol::ProtocolVersion,
+};
 
 /// A phase of a node. Phases may be skipped, but never come back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,8 +36,17 @@ pub enum ExitReason {
     /// It was removed from the cluster, and other nodes hold its shards.
     Removed,
     /// Its replica of this group has failed while the group goes on elsewhere. The node is still a
-    /// member: a process restarted under its name replaces it and gets a new replica.
+    /// member: a process without data under its name replaces it and gets a new replica.
     ReplicaFailed(GroupId),
+    /// This release does not speak the cluster's version of the protocol.
+    UnsupportedProtocol(ProtocolVersion),
+    /// Most of its seeds belong to another cluster than its data directory.
+    OtherCluster {
+        /// The cluster of the directory.
+        ours: ClusterId,
+        /// The cluster of the seeds.
+        theirs: ClusterId,
+    },
 }
 
 /// The lifecycle of a node, shared by all of its tasks.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 use trandb_engine::{Command, ShardId};
 
 use crate::{
@@ -64,6 +64,9 @@ impl LocalShards {
             return Err(RouteError::NotLeader(None));
         }
         self.admission.check(group, command)?;
+        let space = timeout_at(deadline, self.admission.reserve_disk(group, command)).await;
+        let space = space.map_err(|_| RouteError::Failed(RequestError::Unavailable))?;
+        let _space = space.map_err(|_| RouteError::Failed(RequestError::DiskFull))?;
         let reply = group.propose(command.clone(), deadline).await?;
         Ok(ShardResponse::Executed(reply))
     }

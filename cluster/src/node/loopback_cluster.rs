@@ -41,6 +41,7 @@ pub(super) async fn cluster() -> Vec<Node> {
                 replicas: NonZeroU8::new(3).expect("not 0"),
                 version_epoch: 1,
                 outcome_bytes: 1_000_000,
+                protocol: crate::protocol::SUPPORTED.newest,
             },
             memory_limit: u64::MAX,
             settings: Settings::default(),

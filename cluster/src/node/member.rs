@@ -11,7 +11,9 @@ use trandb_engine::ShardId;
 use crate::{
     clock::Clock,
     cluster_map::BootstrapPlan,
-    group::{ChangeError, Group as _, ReplicaId, SnapshotPermits},
+    group::{
+        ChangeError, Group as _, RaftGroup, ReplicaId, SlotState, SnapshotPermits, StateMachine,
+    },
     ids::{Epoch, NodeId},
     limits::MEMBERSHIP_CHANGES_MAX,
     peer::{MemberId, Peers, network::Network},
@@ -22,8 +24,10 @@ use super::{
     admin::Admin,
     admission::AdmissionControl,
     bootstrap_client::BootstrapClient,
+    catch_up::CatchUp,
     config::Config,
     consistency::ConsistencyCheck,
+    disk::{NodeDisk, StoredGroups},
     failure_detector::FailureDetector,
     groups::Groups,
     lifecycle::Lifecycle,
@@ -39,6 +43,7 @@ use super::{
     replica_slot::ReplicaSlot,
     replica_watchdog::ReplicaWatchdog,
     router::Router,
+    snapshot_scheduler::SnapshotScheduler,
     status::StatusReporter,
 };
 
@@ -60,11 +65,12 @@ pub(super) struct MemberBuilder<N: Network> {
     pub(super) lifecycle: Arc<Lifecycle>,
     pub(super) clock: Clock,
     pub(super) memory: Arc<LocalMemory>,
+    pub(super) disk: Option<Arc<NodeDisk>>,
 }
 
 impl<N: Network> MemberBuilder<N> {
     /// Starts the replicas and loops of the member `node`, in the cluster that was created from
-    /// `plan`.
+    /// `plan`. `stored` has its groups if it has restarted with its data.
     ///
     /// # Errors
     ///
@@ -73,8 +79,11 @@ impl<N: Network> MemberBuilder<N> {
         self,
         plan: BootstrapPlan,
         node: NodeId,
+        stored: Option<StoredGroups>,
     ) -> Result<Member<N>, ChangeError> {
-        if node == NodeId(1) {
+        let has_restarted = stored.is_some();
+        let stored = stored.unwrap_or_else(|| StoredGroups::new(&plan, &self.config.settings));
+        if node == NodeId(1) && !has_restarted {
             // This node has initiated the cluster, so no other one could tell it the time.
             self.clock.advance_to((self.config.wall_clock)());
         }
@@ -88,9 +97,48 @@ impl<N: Network> MemberBuilder<N> {
             peers: Arc::clone(&self.peers),
             memory: Arc::clone(&self.memory),
             snapshot_permits: SnapshotPermits::default(),
+            stores: self
+                .disk
+                .as_ref()
+                .map(|disk| stored.stores(disk.journal()))
+                .unwrap_or_default(),
         });
-        let groups = Arc::new(self.start_groups(&factory, node).await?);
-        Ok(self.start_services(me, groups, factory))
+        let groups = Arc::new(self.start_groups(&factory, node, stored).await?);
+        // The cluster's time stands still while all nodes are down.
+        for replica in groups.replicas() {
+            self.clock
+                .advance_to(replica.read_with(|replica| replica.shard().clock()));
+        }
+        self.spawn_snapshot_scheduler(&groups, &factory);
+        let has_caught_up = self.spawn_catch_up(&groups, has_restarted);
+        Ok(self.start_services(me, groups, factory, has_caught_up))
+    }
+
+    fn spawn_snapshot_scheduler(&self, groups: &Arc<Groups>, factory: &ReplicaFactory<N>) {
+        if let Some(disk) = &self.disk {
+            let scheduler = SnapshotScheduler {
+                groups: Arc::clone(groups),
+                journal: Arc::clone(disk.journal()),
+                stores: factory.stores.clone(),
+                lifecycle: Arc::clone(&self.lifecycle),
+            };
+            task::spawn(scheduler.run());
+        }
+    }
+
+    /// Returns the flag that is set once the node has caught up.
+    fn spawn_catch_up(&self, groups: &Arc<Groups>, has_restarted: bool) -> Arc<AtomicBool> {
+        let is_done = Arc::new(AtomicBool::new(!has_restarted));
+        if has_restarted {
+            let catch_up = CatchUp {
+                groups: Arc::clone(groups),
+                peers: Arc::clone(&self.peers),
+                lifecycle: Arc::clone(&self.lifecycle),
+                is_done: Arc::clone(&is_done),
+            };
+            task::spawn(catch_up.run());
+        }
+        is_done
     }
 
     fn start_services(
@@ -98,21 +146,19 @@ impl<N: Network> MemberBuilder<N> {
         me: MemberId,
         groups: Arc<Groups>,
         factory: Arc<ReplicaFactory<N>>,
+        has_caught_up: Arc<AtomicBool>,
     ) -> Member<N> {
         let read_index = self.spawn_read_index(&groups);
         let creations = self.spawn_replica_creator(&groups, &factory);
         let (suspects_sender, suspects) = watch::channel(BTreeSet::new());
         self.spawn_reconciler(&groups, suspects.clone());
-        let peer_memory = self.spawn_prober(me, &groups, suspects_sender);
+        let admission = self.spawn_prober(me, &groups, suspects_sender);
         let diverged = self.spawn_consistency_check(&groups);
         self.spawn_replica_loops(&groups, factory);
         let local_shards = Arc::new(LocalShards {
             groups: Arc::clone(&groups),
             lifecycle: Arc::clone(&self.lifecycle),
-            admission: AdmissionControl {
-                local_memory: Arc::clone(&self.memory),
-                peer_memory,
-            },
+            admission,
             read_index,
         });
         Member {
@@ -134,6 +180,7 @@ impl<N: Network> MemberBuilder<N> {
                 suspects,
                 diverged,
                 has_been_ready: AtomicBool::new(false),
+                has_caught_up,
             },
             groups,
             local_shards,
@@ -145,6 +192,7 @@ impl<N: Network> MemberBuilder<N> {
         &self,
         factory: &ReplicaFactory<N>,
         node: NodeId,
+        stored: StoredGroups,
     ) -> Result<Groups, ChangeError> {
         let plan = &factory.plan;
         let is_initial = plan.node_id(self.client.bootstrapper().incarnation()) == Some(node);
@@ -152,22 +200,35 @@ impl<N: Network> MemberBuilder<N> {
             .members_with_ids()
             .map(|(node, member)| (node, member.info.peer_addr.clone()))
             .collect();
-        let meta = factory.start_meta(Epoch::FIRST, node).await?;
+        let meta = match stored.meta.replica {
+            Some(replica) => factory.resume_meta(replica).await?,
+            None => factory.start_meta(Epoch::FIRST, node).await?,
+        };
         // Every initial member sets the same voters before it answers any message of the groups.
         // That is as if each log began with this membership. Other nodes get their replicas when
         // leaders add them.
-        if is_initial {
-            meta.initialize(voters.clone()).await?;
+        if is_initial && meta.epoch() == Epoch::FIRST {
+            initialize_once(&meta, &voters).await?;
         }
+        let first = ReplicaId::first(node);
+        // A recovery without any data begins a later epoch with its survivor alone.
+        let survivor = BTreeMap::from([(node, self.config.info.peer_addr.clone())]);
         let mut shards = Vec::new();
-        for shard in (0..plan.config.shards.get()).map(ShardId) {
-            if !is_initial {
-                shards.push(ReplicaSlot::empty());
-                continue;
+        for (shard, stored) in (0..).map(ShardId).zip(stored.shards) {
+            let replica = match stored.replica {
+                Some(replica) => factory.resume_shard(shard, replica).await?,
+                None if is_initial && stored.slot == SlotState::UNUSED => {
+                    factory.start_shard(shard, Epoch::FIRST, first).await?
+                }
+                None => {
+                    shards.push(ReplicaSlot::vacant(stored.slot));
+                    continue;
+                }
+            };
+            if replica.id() == first {
+                let is_first_epoch = replica.epoch() == Epoch::FIRST;
+                initialize_once(&replica, if is_first_epoch { &voters } else { &survivor }).await?;
             }
-            let id = ReplicaId::first(node);
-            let replica = factory.start_shard(shard, Epoch::FIRST, id).await?;
-            replica.initialize(voters.clone()).await?;
             shards.push(ReplicaSlot::with(replica));
         }
         Ok(Groups::new(node, self.config.info.clone(), meta, shards))
@@ -210,13 +271,14 @@ impl<N: Network> MemberBuilder<N> {
         reconciler.spawn();
     }
 
-    /// Returns the memory of the other members, which the prober keeps up to date.
+    /// Returns the admission control, which the prober keeps up to date.
     fn spawn_prober(
         &self,
         me: MemberId,
         groups: &Arc<Groups>,
         suspects: watch::Sender<BTreeSet<NodeId>>,
-    ) -> Arc<PeerMemory> {
+    ) -> AdmissionControl {
+        let (full_disks_sender, full_disks) = watch::channel(BTreeSet::new());
         let peer_memory = Arc::new(PeerMemory::default());
         let prober = Prober {
             me,
@@ -227,11 +289,17 @@ impl<N: Network> MemberBuilder<N> {
             lifecycle: Arc::clone(&self.lifecycle),
             clock: self.clock.clone(),
             peer_memory: Arc::clone(&peer_memory),
+            full_disks: full_disks_sender,
+            offered_version: self.config.cluster.protocol,
             detector: FailureDetector::new(self.config.dead_after),
             suspects,
         };
         task::spawn(prober.run());
-        peer_memory
+        AdmissionControl {
+            local_memory: Arc::clone(&self.memory),
+            peer_memory,
+            full_disks,
+        }
     }
 
     /// Spawns the consistency check. Returns the shards whose replicas differ.
@@ -275,4 +343,15 @@ impl<N: Network> MemberBuilder<N> {
         task::spawn(epoch_follower.run());
         task::spawn(recovery.run());
     }
+}
+
+/// Writes the first membership, unless an earlier process has done so.
+async fn initialize_once<S: StateMachine>(
+    replica: &RaftGroup<S>,
+    voters: &BTreeMap<NodeId, String>,
+) -> Result<(), ChangeError> {
+    if replica.last_position().is_some() {
+        return Ok(());
+    }
+    replica.initialize(voters.clone()).await
 }

@@ -18,9 +18,10 @@
 //! Node ──> join ──> member, which starts          request_handler <── other nodes
 //!            for callers    router ──> local_shards ──> admission, read_index
 //!                           admin, status
-//!            in background  prober ──> failure_detector, liveness, eviction
+//!            in background  prober ──> failure_detector, liveness, eviction, upgrade
 //!                           reconciler, recovery, consistency
 //!                           replica_creation, replica_retirement, replica_watchdog
+//!            with a disk    catch_up, snapshot_scheduler
 //! all share groups, lifecycle, peer_request
 //! ```
 //!
@@ -30,6 +31,7 @@ use std::sync::{Arc, OnceLock};
 
 use tokio::time::{Instant, timeout_at};
 use trandb_engine::ShardId;
+use trandb_storage::JournalStats;
 
 use crate::{
     bootstrap::{Bootstrapper, IncarnationId},
@@ -41,6 +43,7 @@ use crate::{
         Identity, Listener, MemberId, Peers,
         network::{Accept, Network, Tcp},
     },
+    protocol::ProtocolVersion,
     task,
 };
 
@@ -49,8 +52,10 @@ mod admin_command;
 mod admission;
 mod bootstrap_client;
 mod bootstrap_handler;
+mod catch_up;
 mod config;
 mod consistency;
+mod disk;
 mod eviction;
 mod failure_detector;
 mod groups;
@@ -79,10 +84,13 @@ mod report;
 mod request_handler;
 mod router;
 mod shard_request;
+mod snapshot_scheduler;
 mod status;
+mod upgrade;
 
 pub use admin_command::AdminError;
 pub use config::{Config, InvalidConfig, RecoveryMode};
+pub use disk::{LoadError, StoredNode, is_node_directory};
 pub use lifecycle::ExitReason;
 pub use recovery::RecoveredGroup;
 pub use router::Router;
@@ -91,6 +99,7 @@ pub use status::{GroupStatus, MemberStatus, NodeStatus};
 
 use bootstrap_client::BootstrapClient;
 use bootstrap_handler::BootstrapHandler;
+use disk::{NodeDisk, StoredGroups};
 use groups::Groups;
 use join::Joiner;
 use lifecycle::{Lifecycle, Phase};
@@ -105,48 +114,85 @@ pub struct Node<N: Network = Tcp> {
     clock: Clock,
     memory: Arc<LocalMemory>,
     lifecycle: Arc<Lifecycle>,
+    disk: Option<Arc<NodeDisk>>,
     /// Set when the node joins its cluster.
     member: Arc<OnceLock<Member<N>>>,
 }
 
 impl<N: Network> Node<N> {
-    /// Starts a node. It listens for peers and joins its cluster in the background. Needs a Tokio
+    /// Starts a node in memory. It listens for peers and joins its cluster in the background. Needs a Tokio
     /// runtime.
     ///
     /// # Errors
     ///
     /// The configuration is invalid.
     pub fn start<A: Accept>(config: Config, network: N, accept: A) -> Result<Self, InvalidConfig> {
+        Self::start_from(None, config, network, accept)
+    }
+
+    /// Like [`start`](Self::start), with the content of a data directory if there is one.
+    ///
+    /// # Errors
+    ///
+    /// The configuration is invalid.
+    pub fn start_from<A: Accept>(
+        stored: Option<StoredNode>,
+        config: Config,
+        network: N,
+        accept: A,
+    ) -> Result<Self, InvalidConfig> {
         config.check()?;
+        let (disk, commitment, groups) = match stored {
+            Some(stored) => (
+                Some(Arc::new(stored.disk)),
+                stored.commitment,
+                stored.groups,
+            ),
+            None => (None, None, None),
+        };
         let identity = Identity::unassigned();
         let node = Self {
             peers: Arc::new(Peers::new(network, identity.clone())),
             clock: Clock::unset(),
             memory: Arc::new(LocalMemory::new(config.memory_limit)),
             lifecycle: Arc::new(Lifecycle::new()),
+            disk: disk.clone(),
             member: Arc::default(),
         };
-        let bootstrapper = Bootstrapper::new(
+        let mut bootstrapper = Bootstrapper::new(
             IncarnationId((config.random)()),
             config.info.clone(),
             config.bootstrap_expect,
             config.cluster,
         );
+        if let Some(commitment) = commitment {
+            bootstrapper.resume(commitment);
+        }
         let (info, peers) = (config.info.clone(), Arc::clone(&node.peers));
-        let client = Arc::new(BootstrapClient::new(info, peers, bootstrapper));
+        let client = Arc::new(BootstrapClient::new(info, peers, bootstrapper, disk));
         let listener = Listener::new(accept, identity.clone());
-        task::spawn(node.clone().serve(listener, Arc::clone(&client)));
-        task::spawn(node.clone().join(config, client, identity));
+        task::spawn(
+            node.clone()
+                .serve(listener, Arc::clone(&client), config.cluster.protocol),
+        );
+        task::spawn(node.clone().join(config, client, identity, groups));
         Ok(node)
     }
 
     /// Answers the requests of other nodes until this one closes.
-    async fn serve<A: Accept>(self, listener: Listener<A>, client: Arc<BootstrapClient<N>>) {
+    async fn serve<A: Accept>(
+        self,
+        listener: Listener<A>,
+        client: Arc<BootstrapClient<N>>,
+        offered_version: ProtocolVersion,
+    ) {
         let handler = RequestHandler {
             bootstrap: BootstrapHandler {
                 client,
                 clock: self.clock,
                 memory: self.memory,
+                disk: self.disk,
+                offered_version,
             },
             member: self.member,
         };
@@ -160,7 +206,13 @@ impl<N: Network> Node<N> {
     }
 
     /// Joins a cluster and starts to take part in it.
-    async fn join(self, config: Config, client: Arc<BootstrapClient<N>>, identity: Identity) {
+    async fn join(
+        self,
+        config: Config,
+        client: Arc<BootstrapClient<N>>,
+        identity: Identity,
+        stored: Option<StoredGroups>,
+    ) {
         let joiner = Joiner {
             config: config.clone(),
             client: Arc::clone(&client),
@@ -178,8 +230,9 @@ impl<N: Network> Node<N> {
             lifecycle: Arc::clone(&self.lifecycle),
             clock: self.clock,
             memory: self.memory,
+            disk: self.disk,
         };
-        let member = match builder.start(plan, node).await {
+        let member = match builder.start(plan, node, stored).await {
             Ok(member) => member,
             Err(error) => {
                 tracing::error!(%error, "cannot take part in the cluster");
@@ -215,6 +268,11 @@ impl<N: Network> Node<N> {
         self.memory.usage()
     }
 
+    /// Figures about the data directory, if there is one.
+    pub fn journal_stats(&self) -> Option<JournalStats> {
+        Some(self.disk.as_ref()?.journal().stats())
+    }
+
     /// Status of this node and its cluster; `None` until the node joins.
     pub fn status(&self) -> Option<NodeStatus> {
         Some(self.member.get()?.status.status())
@@ -244,6 +302,9 @@ impl<N: Network> Node<N> {
         }
         self.lifecycle.reached(Phase::Closed).await;
         self.peers.shut_down(deadline).await;
+        if let Some(disk) = &self.disk {
+            disk.close().await;
+        }
     }
 
     /// Removes the member `name` from the cluster. Returns once that is decided: other nodes then

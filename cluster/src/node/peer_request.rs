@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use trandb_engine::ShardId;
 
 use crate::{
+    cluster_map::NodeInfo,
     codec::{decode, encode},
     group::LogPosition,
     ids::{Epoch, GroupId, NodeId},
@@ -50,6 +51,8 @@ pub(super) enum PeerRequest {
     /// Restarts the meta group in this epoch with the receiver as its only voter. The response is
     /// whether that happened.
     BeginMetaEpoch(Epoch),
+    /// Announces that the sender has restarted with its data. The response is whether the cluster map says so.
+    Return(NodeInfo),
 }
 
 /// The replica of the sender whose membership is in question.

@@ -13,9 +13,11 @@ use tokio::{sync::watch, time::Instant};
 use crate::{
     bootstrap::BootstrapResponse,
     clock::Clock,
+    cluster_map::ClusterMap,
     group::Group as _,
     ids::NodeId,
     peer::{MemberId, Peers, network::Network},
+    protocol::{ProtocolVersion, SUPPORTED},
     transport::Address,
 };
 
@@ -24,9 +26,10 @@ use super::{
     eviction::{find_eviction, try_exit},
     failure_detector::FailureDetector,
     groups::Groups,
-    lifecycle::Lifecycle,
+    lifecycle::{ExitReason, Lifecycle},
     liveness,
     memory::PeerMemory,
+    upgrade,
 };
 
 /// Time between two rounds of probes.
@@ -43,6 +46,9 @@ pub(super) struct Prober<N: Network> {
     pub(super) lifecycle: Arc<Lifecycle>,
     pub(super) clock: Clock,
     pub(super) peer_memory: Arc<PeerMemory>,
+    /// The responsive members whose disks are full.
+    pub(super) full_disks: watch::Sender<BTreeSet<NodeId>>,
+    pub(super) offered_version: ProtocolVersion,
     pub(super) detector: FailureDetector,
     pub(super) suspects: watch::Sender<BTreeSet<NodeId>>,
 }
@@ -53,6 +59,7 @@ impl<N: Network> Prober<N> {
     pub(super) async fn run(mut self) {
         while self.lifecycle.next_round(PROBE_INTERVAL).await {
             let mut responses = self.probe(self.groups.other_members()).await;
+            self.update_protocol(&responses).await;
             let now = Instant::now();
             self.record(now, &responses);
             liveness::update_map(&self.groups, self.detector.liveness(now)).await;
@@ -73,6 +80,25 @@ impl<N: Network> Prober<N> {
             (target, response)
         });
         join_all(probes).await
+    }
+
+    async fn update_protocol(&self, responses: &Responses) {
+        // The version may have risen while this node was downgraded.
+        let version = self.groups.map(ClusterMap::protocol);
+        if version > SUPPORTED.newest {
+            self.lifecycle
+                .request_exit(ExitReason::UnsupportedProtocol(version));
+        }
+        let offers = responses.iter().filter_map(|(from, response)| {
+            Some((
+                from.node,
+                member_health(self.me.cluster, response.as_ref())?.offered_version,
+            ))
+        });
+        let offers = offers
+            .chain([(self.me.node, self.offered_version)])
+            .collect();
+        upgrade::raise_protocol(&self.groups, &offers).await;
     }
 
     fn seeds_outside_map(&self) -> Vec<Address> {
@@ -121,6 +147,11 @@ impl<N: Network> Prober<N> {
         let memory = memory.map(|(node, health)| (*node, health.map(|health| health.memory)));
         self.peer_memory.update(memory, &suspects);
         self.suspects.send_replace(suspects);
+        let full = health
+            .iter()
+            .filter(|(_, health)| health.is_some_and(|health| health.disk_full));
+        self.full_disks
+            .send_replace(full.map(|(node, _)| *node).collect());
         for (_, health) in health {
             if let Some(health) = health {
                 self.clock.advance_to(health.time);

@@ -7,8 +7,8 @@ use trandb_engine::{Command, InvalidSnapshot, Reply, Shard, SnapshotCursor, Snap
 
 use crate::{
     cluster_map::ClusterConfig,
-    group::{Group as _, RaftGroup, StateMachine},
-    ids::Epoch,
+    group::{Group as _, RaftGroup, StateLifecycle, StateMachine},
+    ids::{Epoch, NodeId},
 };
 
 use super::memory::LocalMemory;
@@ -16,7 +16,7 @@ use super::memory::LocalMemory;
 /// The state machine of a shard's group.
 pub(crate) struct Replica {
     shard: Shard,
-    /// `None` for a restored snapshot that is not installed yet.
+    /// `None` for a restored snapshot that is not installed yet, and during a replay.
     context: Option<ReplicaContext>,
 }
 
@@ -29,29 +29,34 @@ struct ReplicaContext {
     shard_count: u64,
 }
 
-impl Replica {
-    /// Creates an empty replica of a group that is in `epoch`.
-    pub(super) fn new(config: &ClusterConfig, epoch: Epoch, memory: Arc<LocalMemory>) -> Self {
-        let versions = config.version_epoch_at(epoch);
-        let shard = Shard::with_outcome_budget(versions, config.outcome_bytes).with_fingerprint();
-        memory.adjust(0, shard.bytes());
-        let context = ReplicaContext {
-            lock_released: Arc::default(),
-            memory,
-            shard_count: config.shards.get().into(),
-        };
-        Self {
+impl StateLifecycle<Replica> for ClusterConfig {
+    fn empty(&self, epoch: Epoch) -> Replica {
+        let versions = self.version_epoch_at(epoch);
+        let shard = Shard::with_outcome_budget(versions, self.outcome_bytes).with_fingerprint();
+        Replica {
             shard,
-            context: Some(context),
+            context: None,
         }
     }
 
-    /// Begins a new version epoch after data may have been lost.
-    pub(super) fn begin_epoch(&mut self, versions: u64) {
-        self.shard.begin_epoch(versions);
-        if let Some(context) = &self.context {
+    /// Begins a new version epoch, since data may have been lost.
+    fn begin_epoch(&self, replica: &mut Replica, epoch: Epoch, _: NodeId) {
+        replica.shard.begin_epoch(self.version_epoch_at(epoch));
+        if let Some(context) = &replica.context {
             context.lock_released.notify_waiters();
         }
+    }
+}
+
+impl Replica {
+    /// Makes the replica a part of its node, whose memory it counts against from now on.
+    pub(super) fn attach(&mut self, config: &ClusterConfig, memory: Arc<LocalMemory>) {
+        memory.adjust(0, self.shard.bytes());
+        self.context = Some(ReplicaContext {
+            lock_released: Arc::default(),
+            memory,
+            shard_count: config.shards.get().into(),
+        });
     }
 
     pub(super) fn shard(&self) -> &Shard {
@@ -83,10 +88,16 @@ impl Replica {
     }
 }
 
-/// Stops a replica and frees its memory.
+/// Stops a replica, and frees its memory and its snapshot file.
 pub(super) async fn delete_replica(replica: &RaftGroup<Replica>) {
     replica.shutdown().await;
     replica.read_with(Replica::close);
+    if let Some(store) = replica.store() {
+        store.delete_replica(replica.epoch());
+        if let Err(error) = store.write_empty_snapshot().await {
+            tracing::warn!(%error, "a deleted replica keeps its disk space until the next snapshot");
+        }
+    }
 }
 
 impl StateMachine for Replica {
@@ -108,6 +119,16 @@ impl StateMachine for Replica {
 
     fn command_bytes(command: &Command) -> usize {
         Shard::command_bytes(command)
+    }
+
+    /// Groups lose their unsynced entries independently. So the steps of two-phase commit are synced:
+    /// otherwise a crash could keep a transaction in one shard and undo it in another.
+    fn needs_sync(command: &Command) -> bool {
+        match command {
+            Command::Put { .. } | Command::Delete { .. } | Command::Forget(_) => false,
+            Command::Commit(commit) => !commit.participants.is_empty(),
+            _ => true,
+        }
     }
 
     fn inherit_local_state(&mut self, old: &Self) {
@@ -177,8 +198,11 @@ mod tests {
             replicas: NonZeroU8::MIN,
             version_epoch: 1,
             outcome_bytes: 1_000_000,
+            protocol: crate::protocol::SUPPORTED.newest,
         };
-        Replica::new(&config, Epoch::FIRST, Arc::clone(memory))
+        let mut replica = config.empty(Epoch::FIRST);
+        replica.attach(&config, Arc::clone(memory));
+        replica
     }
 
     fn put(key: &str) -> Command {

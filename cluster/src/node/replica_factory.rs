@@ -7,7 +7,8 @@ use trandb_engine::ShardId;
 use crate::{
     cluster_map::{BootstrapPlan, ClusterMap},
     group::{
-        ChangeError, Group as _, RaftGroup, ReplicaId, Settings, SnapshotPermits, StateMachine,
+        ChangeError, Group as _, GroupStore, RaftGroup, ReplicaId, ReplicaState, Settings,
+        SnapshotPermits, StateLifecycle, StateMachine,
     },
     ids::{Epoch, GroupId, NodeId},
     peer::{Peers, network::Network},
@@ -25,25 +26,47 @@ pub(super) struct ReplicaFactory<N: Network> {
     /// Limits the snapshots of all shards together. The meta group has its own permits: its state
     /// is small, and every other group depends on it.
     pub(super) snapshot_permits: SnapshotPermits,
+    /// The streams of all groups, by id; empty without a data directory.
+    pub(super) stores: Vec<Arc<GroupStore>>,
 }
 
 impl<N: Network> ReplicaFactory<N> {
+    /// The stream of a group on disk, if there is one.
+    pub(super) fn store(&self, group: GroupId) -> Option<&Arc<GroupStore>> {
+        self.stores.get(usize::from(group.0))
+    }
+
+    fn create<S: StateMachine>(
+        &self,
+        group: GroupId,
+        epoch: Epoch,
+        id: ReplicaId,
+        lifecycle: &impl StateLifecycle<S>,
+    ) -> ReplicaState<S> {
+        if let Some(store) = self.store(group) {
+            store.create_replica(epoch, id);
+        }
+        ReplicaState::new(group, epoch, id, lifecycle.empty(epoch), &self.settings)
+    }
+
     /// Starts a replica of the meta group with the cluster's first map.
     pub(super) async fn start_meta(
         &self,
         epoch: Epoch,
         node: NodeId,
     ) -> Result<RaftGroup<ClusterMap>, ChangeError> {
-        RaftGroup::start(
-            GroupId::META,
-            epoch,
-            ReplicaId::first(node),
-            ClusterMap::new(&self.plan),
-            Arc::clone(&self.peers),
-            SnapshotPermits::default(),
-            &self.settings,
-        )
-        .await
+        let replica = self.create(GroupId::META, epoch, ReplicaId::first(node), &self.plan);
+        self.resume_meta(replica).await
+    }
+
+    /// Starts an existing replica of the meta group.
+    pub(super) async fn resume_meta(
+        &self,
+        replica: ReplicaState<ClusterMap>,
+    ) -> Result<RaftGroup<ClusterMap>, ChangeError> {
+        let store = self.store(GroupId::META).cloned();
+        let (peers, permits) = (Arc::clone(&self.peers), SnapshotPermits::default());
+        RaftGroup::start_from(replica, store, peers, permits, &self.settings).await
     }
 
     /// Starts an empty replica of a shard.
@@ -53,30 +76,35 @@ impl<N: Network> ReplicaFactory<N> {
         epoch: Epoch,
         id: ReplicaId,
     ) -> Result<RaftGroup<Replica>, ChangeError> {
-        RaftGroup::start(
-            GroupId::of_shard(shard),
-            epoch,
-            id,
-            Replica::new(&self.plan.config, epoch, Arc::clone(&self.memory)),
-            Arc::clone(&self.peers),
-            self.snapshot_permits.clone(),
-            &self.settings,
-        )
-        .await
+        let replica = self.create(GroupId::of_shard(shard), epoch, id, &self.plan.config);
+        self.resume_shard(shard, replica).await
     }
 
-    /// Stops a replica and restarts it as the only voter of its group, after `change`. `addr` is
+    /// Starts an existing replica of a shard.
+    pub(super) async fn resume_shard(
+        &self,
+        shard: ShardId,
+        replica: ReplicaState<Replica>,
+    ) -> Result<RaftGroup<Replica>, ChangeError> {
+        replica
+            .update_local_state(|state| state.attach(&self.plan.config, Arc::clone(&self.memory)));
+        let store = self.store(GroupId::of_shard(shard)).cloned();
+        let (peers, permits) = (Arc::clone(&self.peers), self.snapshot_permits.clone());
+        RaftGroup::start_from(replica, store, peers, permits, &self.settings).await
+    }
+
+    /// Stops a replica and restarts it as the only voter of its group. `addr` is
     /// the peer address of this node.
     pub(super) async fn restart_as_sole_voter<S: StateMachine>(
         &self,
         old: &RaftGroup<S>,
         epoch: Epoch,
         addr: &str,
-        change: impl FnOnce(&mut S),
+        lifecycle: &impl StateLifecycle<S>,
     ) -> Result<RaftGroup<S>, ChangeError> {
         old.shutdown().await;
         let (addr, peers) = (addr.to_owned(), Arc::clone(&self.peers));
-        old.restart_as_sole_voter(epoch, addr, change, peers, &self.settings)
+        old.restart_as_sole_voter(epoch, addr, lifecycle, peers, &self.settings)
             .await
     }
 }

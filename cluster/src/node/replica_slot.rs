@@ -12,7 +12,7 @@ use std::sync::{
 use tokio::sync::{Mutex, MutexGuard};
 
 use crate::{
-    group::{LogPosition, RaftGroup, StateMachine},
+    group::{LogPosition, RaftGroup, SlotState, StateMachine},
     ids::Epoch,
     transport::{Address, Refusal},
 };
@@ -59,6 +59,18 @@ impl<S: StateMachine> ReplicaSlot<S> {
             replacing: Mutex::default(),
             latest_peer_epoch: AtomicU64::new(0),
             last_responder: RwLock::new(None),
+        }
+    }
+
+    /// Creates a slot without a replica, as the disk has it.
+    pub(super) fn vacant(stored: SlotState) -> Self {
+        Self {
+            content: RwLock::new(Content {
+                epoch: stored.epoch,
+                latest_created: stored.latest.map(|id| id.created),
+                replica: None,
+            }),
+            ..Self::empty()
         }
     }
 

@@ -14,6 +14,7 @@ impl NodeStatus {
     pub fn report(&self) -> wire::ClusterReport {
         wire::ClusterReport {
             status: cluster_status(self),
+            protocol_version: Some(self.protocol.0),
             fingerprints: self.groups.iter().filter_map(shard_fingerprint).collect(),
         }
     }

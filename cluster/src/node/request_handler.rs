@@ -97,6 +97,10 @@ async fn handle_peer_request<N: Network>(
             let leave = MapCommand::Leave { node: from };
             encode(&groups.propose_map_change(leave).await.is_ok())
         }
+        PeerRequest::Return(info) => {
+            let returned = MapCommand::Return { node: from, info };
+            encode(&Box::pin(groups.propose_map_change(returned)).await.is_ok())
+        }
         PeerRequest::Admin(command) => encode(&Box::pin(member.admin.run_locally(&command)).await),
         PeerRequest::CheckMembership(query) => {
             let read_index = &member.local_shards.read_index;

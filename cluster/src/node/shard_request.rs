@@ -38,6 +38,9 @@ pub enum RequestError {
     /// [`Router::execute`](crate::node::Router::execute) returns this.
     #[error("the outcome of the command is unknown: it may still be applied")]
     Unknown,
+    /// The disk of the leader or of another voter is full. Nothing changed.
+    #[error("a disk is full")]
+    DiskFull,
 }
 
 impl RequestError {
@@ -47,6 +50,7 @@ impl RequestError {
         match self {
             Self::Unavailable
             | Self::Overloaded
+            | Self::DiskFull
             | Self::TooLarge { .. }
             | Self::MemoryFull { .. } => true,
             Self::Unknown => false,

@@ -16,6 +16,7 @@ use crate::{
     group::{Group as _, RaftGroup, Role, StateMachine, Status},
     ids::{Epoch, GroupId, NodeId},
     peer::MemberId,
+    protocol::ProtocolVersion,
 };
 
 use super::{groups::Groups, lifecycle::Lifecycle, replica::Replica, replica_slot::ReplicaSlot};
@@ -27,6 +28,8 @@ pub struct NodeStatus {
     pub me: MemberId,
     /// Version of the cluster map. It grows with each change.
     pub map_version: u64,
+    /// The cluster's version of the protocol.
+    pub protocol: ProtocolVersion,
     /// All members, ordered by name.
     pub members: Vec<MemberStatus>,
     /// The meta group, then the shards.
@@ -93,6 +96,8 @@ pub(super) struct StatusReporter {
     pub(super) diverged: watch::Receiver<BTreeSet<ShardId>>,
     /// Whether the node was ready at some time.
     pub(super) has_been_ready: AtomicBool,
+    /// Unset while a node that has restarted with its data catches up.
+    pub(super) has_caught_up: Arc<AtomicBool>,
 }
 
 impl StatusReporter {
@@ -110,9 +115,10 @@ impl StatusReporter {
         NodeStatus {
             me: self.me,
             map_version,
+            protocol: self.groups.map(ClusterMap::protocol),
             members,
             evicted,
-            ready: !evicted && self.is_ready(&groups),
+            ready: !evicted && self.has_caught_up.load(Ordering::Relaxed) && self.is_ready(&groups),
             groups,
         }
     }

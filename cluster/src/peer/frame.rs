@@ -33,8 +33,8 @@ use crate::{
     transport::Refusal,
 };
 
-/// The version of the peer protocol.
-pub const VERSION: u16 = 1;
+/// The version of the framing. The bodies of requests have [versions](crate::protocol) of their own.
+pub const VERSION: u16 = 2;
 
 /// Size of a frame's length field.
 pub const LENGTH_BYTES: usize = 4;

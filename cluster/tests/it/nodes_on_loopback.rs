@@ -49,6 +49,7 @@ fn config(name: &str, addr: &str, seeds: &[String]) -> Config {
             replicas: NonZeroU8::new(3).expect("not 0"),
             version_epoch: 1,
             outcome_bytes: 1_000_000,
+            protocol: trandb_cluster::protocol::SUPPORTED.newest,
         },
         memory_limit: 100_000_000,
         settings: Settings::default(),

@@ -18,7 +18,7 @@ pub struct ClusterStatus {
     /// found its cluster.
     #[cfg_attr(feature = "openapi", schema(required))]
     pub cluster: Option<String>,
-    /// This node's id in the cluster. A node gets a new one at every start.
+    /// This node's id in the cluster. A node gets a new one at every start without data.
     #[cfg_attr(feature = "openapi", schema(required))]
     pub node: Option<u64>,
     /// The version of the cluster map. Grows with every change of the members.
@@ -109,6 +109,9 @@ pub struct ClusterReport {
     /// The fingerprint of each shard that this node replicates; empty without a cluster.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub fingerprints: Vec<ShardFingerprint>,
+    /// The version of the protocol between the nodes; absent without a cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub protocol_version: Option<u16>,
 }
 
 impl From<ClusterStatus> for ClusterReport {
@@ -117,6 +120,7 @@ impl From<ClusterStatus> for ClusterReport {
         Self {
             status,
             fingerprints: Vec::new(),
+            protocol_version: None,
         }
     }
 }

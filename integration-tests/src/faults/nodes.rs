@@ -1,11 +1,13 @@
-//! Faults of a single node in a cluster of processes or containers.
+//! Faults of nodes in a cluster of processes or containers.
 
-/// A fault of one node. `Crash`, `Stop` and `Remove` are followed by a restart; all others end
+/// A fault of nodes. Crashes, `Stop` and `Remove` are followed by a restart; all others end
 /// after a while.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NodeFault {
     /// Kills the node.
     Crash,
+    /// Kills all nodes at once.
+    CrashAll,
     /// Suspends the process. It resumes without noticing the gap.
     Pause,
     /// Stops the node gracefully.
@@ -27,6 +29,7 @@ impl NodeFault {
     pub fn name(self) -> &'static str {
         match self {
             Self::Crash => "node crashed",
+            Self::CrashAll => "all nodes crashed",
             Self::Pause => "node paused",
             Self::Stop => "node stopped",
             Self::Remove => "node removed",

@@ -1,7 +1,7 @@
 //! Runs on clusters of processes or containers.
 //!
-//! These runs are not deterministic; only the history is checked. A single node fails at a time, and the
-//! next one only after all are ready again, so acknowledged writes must survive. Limits and shard
+//! These runs are not deterministic; only the history is checked. There is one fault at a time, and the
+//! next one only after all nodes are ready again, so acknowledged writes must survive. Limits and shard
 //! faults of a scenario do not apply.
 
 use std::{cell::RefCell, time::Duration};

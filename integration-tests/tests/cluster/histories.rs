@@ -40,6 +40,15 @@ fn histories_of_five_nodes_are_legal() {
     );
 }
 
+#[test]
+fn histories_of_nodes_on_disk_are_legal() {
+    let name = "cluster histories::histories_of_nodes_on_disk_are_legal";
+    assert_legal(
+        name,
+        &ClusterFixture::start(ProcessCluster::start_on_disk(3, &[])),
+    );
+}
+
 fn assert_legal(name: &str, fixture: &ClusterFixture<ProcessCluster>) {
     let counts = search_without_shrinking(
         name,

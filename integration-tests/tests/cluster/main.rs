@@ -3,6 +3,7 @@
 //! `TRANDB_SEEDS` sets the number of histories, and `TRANDB_SEED` selects one (`docs/testing.md`).
 
 mod availability;
+mod disks;
 mod growth;
 mod histories;
 mod memory;

@@ -52,6 +52,13 @@ impl BackgroundWriters {
         }
     }
 
+    /// Waits until some more writes are acknowledged.
+    pub(crate) async fn wait_for_progress(&self) {
+        let count = || self.acknowledged.load(Ordering::Relaxed);
+        let target = count() + 5 * WRITERS;
+        eventually("writes go on", async || count() >= target).await;
+    }
+
     /// Stops the clients, and verifies all acknowledged writes.
     pub(crate) async fn stop_and_verify(self, cluster: &ProcessCluster) {
         eventually("enough writes are acknowledged", async || {

@@ -225,7 +225,11 @@ impl TestCluster for ContainerCluster {
             NodeFault::Crash => self.kill(number).await,
             NodeFault::Stop => self.stop(number).await,
             NodeFault::Isolate => self.disconnect(number).await,
-            NodeFault::Remove | NodeFault::Partition | NodeFault::Mute | NodeFault::Slow => {
+            NodeFault::CrashAll
+            | NodeFault::Remove
+            | NodeFault::Partition
+            | NodeFault::Mute
+            | NodeFault::Slow => {
                 unreachable!("not supported for containers")
             }
             NodeFault::Pause => {
@@ -238,7 +242,11 @@ impl TestCluster for ContainerCluster {
     async fn end_fault(&mut self, number: usize, fault: NodeFault) {
         match fault {
             NodeFault::Crash | NodeFault::Stop => self.start_node(number).await,
-            NodeFault::Remove | NodeFault::Partition | NodeFault::Mute | NodeFault::Slow => {
+            NodeFault::CrashAll
+            | NodeFault::Remove
+            | NodeFault::Partition
+            | NodeFault::Mute
+            | NodeFault::Slow => {
                 unreachable!("not supported for containers")
             }
             NodeFault::Isolate => self.connect(number).await,

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use trandb_integration_tests::{ports::free_port, process::run_to_exit, raw_http::Request};
+use trandb_integration_tests::{process::run_to_exit, raw_http::Request};
 
 use crate::server::DurableServer;
 
@@ -55,16 +55,19 @@ async fn unusable_directories_are_refused() {
 }
 
 #[tokio::test]
-async fn cluster_node_has_no_directory() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let folder = folder.path().to_str().expect("UTF-8");
-    let peer = format!("127.0.0.1:{}", free_port());
-    let node = ["--name", "n1", "--peers", &peer, "--data-dir", folder];
+async fn cluster_node_refuses_a_servers_directory() {
+    let mut server = DurableServer::start(&[]);
+    server.stop().await;
+    let directory = server.directory().to_str().expect("UTF-8");
+    let node = [
+        "--name=n1",
+        "--bootstrap-expect=1",
+        "--advertise=n1:8080",
+        "--data-dir",
+        directory,
+    ];
     let message = refusal(&node).await;
-    assert!(
-        message.contains("--data-dir keeps the data of a single server"),
-        "{message}"
-    );
+    assert!(message.contains("belongs to a single server"), "{message}");
 }
 
 #[tokio::test]

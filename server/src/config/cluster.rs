@@ -43,7 +43,7 @@ pub struct ClusterFlags {
         value_parser = clap::value_parser!(u8).range(1..=9))]
     pub replicas: Option<u8>,
 
-    /// The node's unique name; a restarted node replaces the member of the same name
+    /// The node's unique name; a node that starts without data replaces the member of the same name
     #[arg(long, env = "TRANDB_NAME", value_name = "NAME")]
     pub name: Option<String>,
 
@@ -78,6 +78,12 @@ pub struct ClusterFlags {
     #[arg(long, env = "TRANDB_RECOVERY", value_name = "WHEN",
         value_parser = recovery_mode())]
     pub recovery: Option<RecoveryMode>,
+
+    /// Keep the cluster at its protocol version, so that the previous release can come back
+    ///
+    /// The version rises once all nodes run a release with a later one, and none has this flag.
+    #[arg(long, env = "TRANDB_HOLD_VERSION", value_parser = clap::builder::FalseyValueParser::new())]
+    pub hold_version: bool,
 }
 
 /// Parses the values of `--recovery`.
@@ -149,8 +155,8 @@ impl ClusterFlags {
         if peers.is_empty() && expect.is_none() {
             anyhow::ensure!(
                 *self == Self::default(),
-                "--name, --zone, --replicas, --dead-after, --recovery, --advertise, --peer-listen \
-                 and --peer-advertise configure a cluster node: add --peers with \
+                "--name, --zone, --replicas, --dead-after, --recovery, --hold-version, --advertise, \
+                 --peer-listen and --peer-advertise configure a cluster node: add --peers with \
                  the addresses of the other nodes, or omit them"
             );
             return Ok(None);

@@ -46,7 +46,7 @@ impl DataFlags {
     /// # Errors
     ///
     /// Fails if the flags contradict each other. The message names the remedy.
-    pub fn directory(&self, is_clustered: bool) -> anyhow::Result<Option<(&Path, Fsync)>> {
+    pub fn directory(&self) -> anyhow::Result<Option<(&Path, Fsync)>> {
         let Some(path) = &self.data_dir else {
             anyhow::ensure!(
                 self.fsync.is_none(),
@@ -54,11 +54,6 @@ impl DataFlags {
             );
             return Ok(None);
         };
-        anyhow::ensure!(
-            !is_clustered,
-            "--data-dir keeps the data of a single server only: omit it for a cluster node, whose \
-             data is replicated"
-        );
         let fsync = self.fsync.unwrap_or(FsyncPolicy::Always);
         Ok(Some((path, fsync.into())))
     }
@@ -75,27 +70,21 @@ mod tests {
             fsync: None,
         };
         let path = Path::new("data");
-        let directory = flags.directory(false).expect("legal");
+        let directory = flags.directory().expect("legal");
         assert_eq!(directory, Some((path, Fsync::Always)));
         flags.fsync = Some(FsyncPolicy::EverySecond);
-        let directory = flags.directory(false).expect("legal");
+        let directory = flags.directory().expect("legal");
         assert_eq!(directory, Some((path, Fsync::EverySecond)));
-        assert_eq!(DataFlags::default().directory(true).expect("legal"), None);
+        assert_eq!(DataFlags::default().directory().expect("legal"), None);
     }
 
     #[test]
     fn contradictions_are_rejected_with_a_remedy() {
-        let clustered = DataFlags {
-            data_dir: Some("data".into()),
-            fsync: None,
-        };
-        let error = clustered.directory(true).expect_err("clustered");
-        assert!(error.to_string().contains("omit it"), "{error}");
         let lonely = DataFlags {
             data_dir: None,
             fsync: Some(FsyncPolicy::Never),
         };
-        let error = lonely.directory(false).expect_err("no directory");
+        let error = lonely.directory().expect_err("no directory");
         assert!(error.to_string().contains("--data-dir"), "{error}");
     }
 }

@@ -16,9 +16,10 @@ use prometheus_client::{
     registry::{Registry, Unit},
 };
 use trandb_common::wire::cluster::{ClusterReport, GroupStatus, MemberState, ReplicaRole};
+use trandb_storage::JournalStats;
 
 use super::Inner;
-use crate::{Shards, memory, persistence::LogStats};
+use crate::{Shards, memory};
 
 #[utoipa::path(
     get, path = "/metrics", tag = "operation", operation_id = "metrics",
@@ -90,12 +91,12 @@ fn register_capacity<S: Shards>(inner: &Inner<S>, registry: &mut Registry) {
 }
 
 /// Registers the state of the log on disk.
-fn register_log(log: &LogStats, registry: &mut Registry) {
+fn register_log(log: &JournalStats, registry: &mut Registry) {
     registry.register_with_unit(
         "log",
         "Size of the log on disk without snapshots",
         Unit::Bytes,
-        ConstGauge::new(log.bytes),
+        ConstGauge::new(log.log_bytes),
     );
     registry.register(
         "log_syncs",
@@ -157,6 +158,15 @@ fn register_cluster(report: &ClusterReport, registry: &mut Registry) {
         "Whether the node is a ready member of its cluster",
         u32::from(cluster.ready),
     );
+    if let Some(version) = report.protocol_version {
+        let help = "Version of the protocol between the nodes";
+        register_gauge(
+            registry,
+            "cluster_protocol_version",
+            help,
+            u32::from(version),
+        );
+    }
     let members = Family::<[(&str, &str); 1], Gauge>::default();
     for (state, name) in [
         (MemberState::Up, "up"),

@@ -20,12 +20,7 @@ mod tail;
 #[cfg(all(test, not(shuttle)))]
 mod tests;
 
-use std::{
-    cell::RefCell,
-    fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::{Duration, Instant},
-};
+use std::{cell::RefCell, fmt, sync::Arc};
 
 use trandb_engine::{Command, Forget, HomeDecision, Reply, Shard, ShardId};
 use trandb_storage::{DiskFull, Fsync, Journal, JournalFailed, Position, Reservation, StreamId};
@@ -33,7 +28,7 @@ use trandb_storage::{DiskFull, Fsync, Journal, JournalFailed, Position, Reservat
 use self::record::Record;
 pub(crate) use self::tail::LogTail;
 pub use self::{
-    recovery::{OpenedShards, open, open_directory},
+    recovery::{OpenedShards, is_single_server_directory, open, open_directory},
     snapshots::SnapshotTask,
 };
 
@@ -44,19 +39,6 @@ pub struct ShardLog {
     /// Whether replies wait until the disk has their records.
     replies_wait: bool,
     segment_bytes: usize,
-    /// The end of the last snapshot of any shard, or the start of the process.
-    last_snapshot: Arc<Mutex<Instant>>,
-}
-
-/// Figures about the log on disk.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct LogStats {
-    /// The size of the log without snapshots, in bytes.
-    pub bytes: u64,
-    /// The number of syncs since the start of the process.
-    pub syncs: u64,
-    /// The time since the last snapshot of any shard, or since the start of the process.
-    pub snapshot_age: Duration,
 }
 
 impl fmt::Debug for ShardLog {
@@ -108,21 +90,6 @@ impl ShardLog {
             journal,
             replies_wait: fsync == Fsync::Always,
             segment_bytes: usize::try_from(segment_bytes).expect("it fits into memory"),
-            last_snapshot: Arc::new(Mutex::new(Instant::now())),
-        }
-    }
-
-    fn last_snapshot(&self) -> MutexGuard<'_, Instant> {
-        let last = self.last_snapshot.lock();
-        last.unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(crate) fn stats(&self) -> LogStats {
-        let journal = self.journal.stats();
-        LogStats {
-            bytes: journal.log_bytes,
-            syncs: journal.syncs,
-            snapshot_age: self.last_snapshot().elapsed(),
         }
     }
 

@@ -24,6 +24,11 @@ use super::{ShardLog, record::Record};
 /// The property of a data directory that holds the number of shards.
 const SHARDS: &str = "shards";
 
+/// Whether a single server has used the directory.
+pub fn is_single_server_directory(directory: &DataDir) -> bool {
+    directory.property(SHARDS).is_some()
+}
+
 /// The shards of a data directory.
 pub struct OpenedShards {
     /// All shards. Their next versions are above all that were ever used.
@@ -81,6 +86,11 @@ pub fn open_directory(
     epoch: u64,
     outcome_bytes: impl FnOnce(NonZeroU16) -> u64,
 ) -> anyhow::Result<OpenedShards> {
+    anyhow::ensure!(
+        !trandb_cluster::node::is_node_directory(directory),
+        "{} belongs to a cluster node: start it with its --name and --peers, or choose an empty directory",
+        directory.path()
+    );
     let count = shard_count(directory, count)?;
     let (fsync, segment_bytes) = (options.fsync, options.segment_bytes);
     let (journal, recovery) = Journal::open(directory, options)?;

@@ -1,11 +1,7 @@
 //! Snapshots in the background. They replace the records before them, so that the log stays short
 //! and a restart fast.
 
-use std::{
-    future::pending,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{future::pending, sync::Arc, time::Duration};
 
 use tokio::{task::spawn_blocking, time::sleep};
 use tracing::{debug, warn};
@@ -90,9 +86,7 @@ impl SnapshotTask {
                 .shard
                 .next_chunk(&mut cursor, CHUNK_BYTES);
             let Some(chunk) = chunk else {
-                run_blocking(move || writer.finish()).await?;
-                *self.log.last_snapshot() = Instant::now();
-                return Ok(());
+                return run_blocking(move || writer.finish()).await;
             };
             writer = run_blocking(move || writer.write_chunk(&chunk).map(|()| writer)).await?;
         }

@@ -71,6 +71,11 @@ pub struct Invariants {
 }
 
 impl Invariants {
+    /// Announces that a node has crashed, and may restart from its disk.
+    pub fn expect_replay(&mut self, node: NodeId) {
+        self.persistent_state.expect_replay(node);
+    }
+
     /// Checks all live nodes. Each comes with its host and the number of its process. `check` gets
     /// each replica that has applied new entries.
     ///

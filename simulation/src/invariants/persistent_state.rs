@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use trandb_cluster::{
     group::{LogPosition, Progress, ReplicaId},
-    ids::{Epoch, GroupId},
+    ids::{Epoch, GroupId, NodeId},
 };
 
 /// The latest term and applied entry of each replica.
@@ -13,6 +13,13 @@ use trandb_cluster::{
 pub struct PersistentState(BTreeMap<(GroupId, Epoch, ReplicaId), (u64, Option<LogPosition>)>);
 
 impl PersistentState {
+    /// Allows the replicas of a node that restarts from disk to apply their last entries again.
+    pub fn expect_replay(&mut self, node: NodeId) {
+        for (_, (_, applied)) in self.0.iter_mut().filter(|((.., id), _)| id.node == node) {
+            *applied = None;
+        }
+    }
+
     /// Compares a replica with its earlier state.
     ///
     /// # Errors

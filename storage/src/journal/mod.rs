@@ -4,6 +4,7 @@ use std::{
     fmt,
     sync::Arc,
     thread::{self, JoinHandle},
+    time::Duration,
 };
 
 use crate::{DataDir, DiskFull, JournalFailed, OpenError, SnapshotError, SnapshotWriter};
@@ -101,6 +102,8 @@ pub struct JournalStats {
     pub snapshot_bytes: u64,
     /// Calls of `fdatasync` on the log since the start.
     pub syncs: u64,
+    /// Time since the last snapshot of any stream, or since the start.
+    pub snapshot_age: Duration,
 }
 
 impl Journal {
@@ -274,6 +277,27 @@ impl Journal {
         position: Position,
     ) -> Result<SnapshotWriter, SnapshotError> {
         SnapshotWriter::create(Arc::clone(&self.shared), stream, position)
+    }
+
+    /// Returns the directory.
+    pub fn directory(&self) -> &DataDir {
+        &self.shared.directory
+    }
+
+    /// Returns the settings.
+    pub fn options(&self) -> &JournalOptions {
+        &self.shared.options
+    }
+
+    /// Returns whether the disk has no room for another segment. The current one may still have some.
+    pub fn is_disk_full(&self) -> bool {
+        self.shared.is_disk_full()
+    }
+
+    /// Fails the journal, because a snapshot that later records depend on was not written.
+    pub fn fail(&self, cause: SnapshotError) {
+        self.shared
+            .fail("write", "snapshots", std::io::Error::other(cause));
     }
 
     /// Returns figures for monitoring.

@@ -6,6 +6,7 @@ use std::{
         Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
+    time::Instant,
 };
 
 use tokio::sync::watch;
@@ -49,6 +50,8 @@ pub(crate) struct Shared {
     allocated_until: AtomicU64,
     disk_full: AtomicBool,
     syncs: AtomicU64,
+    /// The end of the last snapshot, or the start of the journal.
+    last_snapshot: Mutex<Instant>,
 
     /// Position up to which a sync was asked for.
     sync_until: AtomicU64,
@@ -117,6 +120,7 @@ impl Shared {
             allocated_until: AtomicU64::new(end),
             disk_full: AtomicBool::new(false),
             syncs: AtomicU64::new(0),
+            last_snapshot: Mutex::new(Instant::now()),
             sync_until: AtomicU64::new(0),
             progress: watch::Sender::new(()),
             snapshot_due: watch::Sender::new(None),
@@ -197,6 +201,7 @@ impl Shared {
             log_bytes: (files * self.segment_bytes) as u64,
             snapshot_bytes: segments.snapshots_bytes(),
             syncs: self.syncs.load(Ordering::Relaxed),
+            snapshot_age: lock(&self.last_snapshot).elapsed(),
         }
     }
 
@@ -235,7 +240,7 @@ impl Shared {
     }
 
     /// Records the first failure, which is final, and returns it.
-    fn fail(&self, action: &'static str, name: &str, cause: io::Error) -> JournalFailed {
+    pub(super) fn fail(&self, action: &'static str, name: &str, cause: io::Error) -> JournalFailed {
         let error = self.error(action, name, cause);
         let failure = self.failure.get_or_init(|| error).clone();
         self.progress.send_replace(());

@@ -1,6 +1,6 @@
 //! The log of a replica, kept in memory as commands.
 //!
-//! The log does not survive its process and need not: a restarted process gets a new [`ReplicaId`].
+//! With a data directory each change is also written to [disk](super::disk), under the log's lock.
 //!
 //! The log is compacted when it has grown large. A [`LogPin`] keeps the entries that a responsive
 //! replica still needs, or that must follow a snapshot on its way. Without them the replica would
@@ -15,22 +15,30 @@ use std::{
     collections::{BTreeSet, VecDeque},
     io,
     ops::{Bound, RangeBounds},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
 };
 
 use openraft::{
-    LogState, OptionalSend, RaftLogReader,
+    EntryPayload, LogIdOptionExt as _, LogState, OptionalSend, RaftLogReader,
     entry::RaftEntry,
     storage::{IOFlushed, RaftLogStorage},
 };
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
+use trandb_storage::Position;
 
 use crate::{
     group::{LogPosition, ReplicaId, StateMachine},
     limits::APPEND_BYTES_MAX,
 };
 
-use super::types::{EntryOf, LogId, TypeConfig, VoteOf, position};
+use super::{
+    disk::{
+        log_writer::{Durability, LogWriter},
+        record::{Applied, Record, ReplicaHeader, store_entry},
+        store::GroupStore,
+    },
+    types::{EntryOf, LogId, SnapshotMeta, TypeConfig, VoteOf, position},
+};
 
 /// Size of an entry without a command.
 const EMPTY_ENTRY_BYTES: usize = 128;
@@ -40,6 +48,8 @@ pub(super) struct Log<S: StateMachine>(Arc<Shared<S>>);
 
 struct Shared<S: StateMachine> {
     inner: Mutex<Inner<S>>,
+    /// Unset without a data directory, and during a replay.
+    writer: OnceLock<LogWriter>,
     /// Notified when the log should be compacted.
     compaction_due: Notify,
     compact_at_bytes: usize,
@@ -63,6 +73,8 @@ struct Inner<S: StateMachine> {
     pins_created: u64,
     vote: Option<VoteOf>,
     committed: Option<LogId>,
+    /// Whether a crash may have dropped entries that the replica had acknowledged.
+    abstains: bool,
 }
 
 impl<S: StateMachine> Clone for Log<S> {
@@ -73,12 +85,29 @@ impl<S: StateMachine> Clone for Log<S> {
 
 fn entry_bytes<S: StateMachine>(entry: &EntryOf<S>) -> usize {
     match &entry.payload {
-        openraft::EntryPayload::Normal(proposal) => S::command_bytes(&proposal.0),
+        EntryPayload::Normal(proposal) => S::command_bytes(&proposal.0),
         _ => EMPTY_ENTRY_BYTES,
     }
 }
 
+fn needs_sync<S: StateMachine>(entry: &EntryOf<S>) -> bool {
+    match &entry.payload {
+        EntryPayload::Normal(proposal) => S::needs_sync(&proposal.0),
+        _ => true,
+    }
+}
+
 impl<S: StateMachine> Inner<S> {
+    fn push(&mut self, entry: EntryOf<S>) -> io::Result<()> {
+        let begins = self.entries.is_empty() && self.purged.is_none();
+        if entry.log_id().index() != self.next_index() && !begins {
+            return Err(io::Error::other("a gap in the log"));
+        }
+        self.bytes += entry_bytes::<S>(&entry);
+        self.entries.push_back(entry);
+        Ok(())
+    }
+
     /// The index of the first entry, or of the next one if the log is empty.
     fn first_index(&self) -> u64 {
         match self.entries.front() {
@@ -126,9 +155,11 @@ impl<S: StateMachine> Log<S> {
             pins_created: 0,
             vote: None,
             committed: None,
+            abstains: false,
         };
         Self(Arc::new(Shared {
             inner: Mutex::new(inner),
+            writer: OnceLock::new(),
             compaction_due: Notify::new(),
             compact_at_bytes,
             purge_planned: Notify::new(),
@@ -144,6 +175,88 @@ impl<S: StateMachine> Log<S> {
         log.lock().purged = inner.last_id();
         log.lock().committed = inner.last_id();
         (log, inner.entries.iter().cloned().collect())
+    }
+
+    /// Writes all further changes to `store`, whose records have led to this log.
+    pub(super) fn attach(&self, store: Arc<GroupStore>) {
+        self.0.writer.get_or_init(|| LogWriter::spawn(store));
+    }
+
+    /// The stream on disk, if there is one.
+    pub(super) fn store(&self) -> Option<&Arc<GroupStore>> {
+        Some(&self.0.writer.get()?.store)
+    }
+
+    /// Appends a record that needs no report: a later vote or entry makes it durable.
+    fn record(&self, record: &Record<()>) {
+        if let Some(store) = self.store() {
+            store.append(record);
+        }
+    }
+
+    /// Returns the end of the journal, and the log at that position without the entries in the snapshot `meta`.
+    pub(super) fn snapshot_header(
+        &self,
+        store: &GroupStore,
+        meta: &SnapshotMeta,
+    ) -> (Position, ReplicaHeader<S::Command>) {
+        let inner = self.lock();
+        let unapplied = inner
+            .entries
+            .range(inner.count_before(meta.last_log_id.next_index())..);
+        let header = ReplicaHeader {
+            applied: Applied::new(meta),
+            vote: inner.vote.map(Into::into),
+            abstains: inner.abstains,
+            entries: unapplied.map(store_entry::<S>).collect(),
+        };
+        (store.journal().end(), header)
+    }
+
+    pub(super) fn replay_vote(&self, vote: VoteOf) {
+        self.lock().vote = Some(vote);
+    }
+
+    pub(super) fn replay_entry(&self, entry: EntryOf<S>) -> io::Result<()> {
+        self.lock().push(entry)
+    }
+
+    /// Whether the replica [abstains](super::disk) from elections.
+    pub(super) fn abstains(&self) -> bool {
+        self.lock().abstains
+    }
+
+    pub(super) fn set_abstains(&self, abstains: bool) {
+        let mut inner = self.lock();
+        inner.abstains = abstains;
+        self.record(&Record::Abstain(abstains));
+    }
+
+    /// The entries from index `from` up to, but without, index `to`.
+    pub(super) fn entries(&self, from: u64, to: u64) -> Vec<EntryOf<S>> {
+        let inner = self.lock();
+        let (from, to) = (inner.count_before(from), inner.count_before(to));
+        inner.entries.range(from..to.max(from)).cloned().collect()
+    }
+
+    /// Drops the entries from `index` on.
+    pub(super) fn truncate_from(&self, index: u64) {
+        let mut inner = self.lock();
+        let kept = inner.count_before(index);
+        let dropped = inner.entries.split_off(kept);
+        inner.subtract_bytes(&dropped);
+        self.record(&Record::Truncate(index));
+    }
+
+    /// Drops the entries up to `last` from memory. On disk a snapshot file replaces them later.
+    pub(super) fn purge_through(&self, last: LogId) {
+        let mut inner = self.lock();
+        let dropped = inner.count_before(last.index() + 1);
+        let kept = inner.entries.split_off(dropped);
+        let dropped = std::mem::replace(&mut inner.entries, kept);
+        inner.subtract_bytes(&dropped);
+        // An installed snapshot may lie beyond the end of the log.
+        inner.purged = inner.purged.max(Some(last));
     }
 
     /// The position of the last entry, even if it was purged.
@@ -271,7 +384,6 @@ impl<S: StateMachine> RaftLogReader<TypeConfig<S>> for Log<S> {
         &mut self,
         range: R,
     ) -> Result<Vec<EntryOf<S>>, io::Error> {
-        let inner = self.lock();
         let from = match range.start_bound() {
             Bound::Included(index) => *index,
             Bound::Excluded(index) => index + 1,
@@ -282,8 +394,7 @@ impl<S: StateMachine> RaftLogReader<TypeConfig<S>> for Log<S> {
             Bound::Excluded(index) => *index,
             Bound::Unbounded => u64::MAX,
         };
-        let (from, to) = (inner.count_before(from), inner.count_before(to));
-        Ok(inner.entries.range(from..to.max(from)).cloned().collect())
+        Ok(self.entries(from, to))
     }
 
     async fn read_vote(&mut self) -> Result<Option<VoteOf>, io::Error> {
@@ -323,8 +434,19 @@ impl<S: StateMachine> RaftLogStorage<TypeConfig<S>> for Log<S> {
     }
 
     async fn save_vote(&mut self, vote: &VoteOf) -> Result<(), io::Error> {
-        self.lock().vote = Some(*vote);
-        Ok(())
+        let (report, synced) = oneshot::channel();
+        {
+            let mut inner = self.lock();
+            inner.vote = Some(*vote);
+            let Some(writer) = self.0.writer.get() else {
+                return Ok(());
+            };
+            let record = Record::<()>::Vote((*vote).into());
+            writer.write(&record, Durability::Synced, |result| {
+                let _ = report.send(result);
+            });
+        }
+        synced.await.map_err(io::Error::other)?
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
@@ -345,41 +467,39 @@ impl<S: StateMachine> RaftLogStorage<TypeConfig<S>> for Log<S> {
         I: IntoIterator<Item = EntryOf<S>> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let compaction_due = {
-            let mut inner = self.lock();
-            for entry in entries {
-                let begins = inner.entries.is_empty() && inner.purged.is_none();
-                if entry.log_id().index() != inner.next_index() && !begins {
-                    return Err(io::Error::other("a gap in the log"));
-                }
-                inner.bytes += entry_bytes::<S>(&entry);
-                inner.entries.push_back(entry);
-            }
-            inner.bytes >= self.0.compact_at_bytes
-        };
-        done.io_completed(Ok(()));
-        if compaction_due {
+        let mut inner = self.lock();
+        let before = inner.entries.len();
+        for entry in entries {
+            inner.push(entry)?;
+        }
+        if let Some(writer) = self.0.writer.get() {
+            let appended = || inner.entries.range(before..);
+            let durability = if appended().any(needs_sync::<S>) {
+                Durability::Synced
+            } else {
+                Durability::ByPolicy
+            };
+            let record = Record::Append {
+                committed: inner.committed.as_ref().map(position),
+                entries: appended().map(store_entry::<S>).collect(),
+            };
+            writer.write(&record, durability, |result| done.io_completed(result));
+        } else {
+            done.io_completed(Ok(()));
+        }
+        if inner.bytes >= self.0.compact_at_bytes {
             self.0.compaction_due.notify_one();
         }
         Ok(())
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {
-        let mut inner = self.lock();
-        let kept = inner.count_before(last.map_or(0, |id| id.index() + 1));
-        let dropped = inner.entries.split_off(kept);
-        inner.subtract_bytes(&dropped);
+        self.truncate_from(last.next_index());
         Ok(())
     }
 
     async fn purge(&mut self, upto: LogId) -> Result<(), io::Error> {
-        let mut inner = self.lock();
-        let dropped = inner.count_before(upto.index() + 1);
-        let kept = inner.entries.split_off(dropped);
-        let dropped = std::mem::replace(&mut inner.entries, kept);
-        inner.subtract_bytes(&dropped);
-        // After an installed snapshot the log starts anew.
-        inner.purged = inner.purged.max(Some(upto));
+        self.purge_through(upto);
         Ok(())
     }
 }
@@ -390,19 +510,21 @@ mod tests {
 
     use futures_util::FutureExt as _;
     use openraft::{
-        EntryPayload, StorageError,
+        StorageError,
         testing::log::{StoreBuilder, Suite},
     };
     use trandb_common::{Key, Value};
     use trandb_engine::{Command, Condition, Shard};
+    use trandb_storage::{DataDir, Journal, JournalOptions, disk::SimulatedDisk};
 
     use super::*;
     use crate::{
+        group::SlotState,
         group::raft::{
             state_machine_store::StateMachineStore,
             types::{Proposal, log_id},
         },
-        ids::NodeId,
+        ids::{GroupId, NodeId},
     };
 
     impl From<u64> for ReplicaId {
@@ -411,7 +533,10 @@ mod tests {
         }
     }
 
-    struct Builder;
+    /// Builds logs in memory, or on a simulated disk.
+    struct Builder {
+        on_disk: bool,
+    }
 
     impl StoreBuilder<TypeConfig<Shard>, Log<Shard>, StateMachineStore<Shard>> for Builder {
         async fn build(
@@ -419,16 +544,31 @@ mod tests {
         ) -> Result<((), Log<Shard>, StateMachineStore<Shard>), StorageError<TypeConfig<Shard>>>
         {
             let log = Log::new(usize::MAX, usize::MAX);
+            if self.on_disk {
+                let directory = DataDir::on_disk(Arc::new(SimulatedDisk::new(1))).expect("empty");
+                let options = JournalOptions {
+                    segment_bytes: 4_096,
+                    ..JournalOptions::default()
+                };
+                let (journal, _) = Journal::open(&directory, options).expect("empty");
+                log.attach(Arc::new(GroupStore::new(
+                    Arc::new(journal),
+                    GroupId(1),
+                    SlotState::UNUSED,
+                )));
+            }
             Ok(((), log, StateMachineStore::new(Shard::new(1))))
         }
     }
 
     #[tokio::test]
     async fn storage_passes_the_openraft_suite() {
-        let tested = Suite::test_all(Builder).await;
-        // The last test of the suite installs a snapshot without its state.
-        let last = tested.expect_err("no state").to_string();
-        assert!(last.contains("a snapshot without its state"), "{last}");
+        for on_disk in [false, true] {
+            let tested = Suite::test_all(Builder { on_disk }).await;
+            // The last test of the suite installs a snapshot without its state.
+            let last = tested.expect_err("no state").to_string();
+            assert!(last.contains("a snapshot without its state"), "{last}");
+        }
     }
 
     fn at(index: u64) -> LogId {

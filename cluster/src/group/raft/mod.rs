@@ -4,12 +4,14 @@
 //! core. It calls other replicas with a [`ReplicaClientFactory`] and answers them in
 //! [`rpc_handler`].
 //!
-//! openraft offers options that bend Raft's rules, such as a log that may shrink or a leadership
-//! that survives a restart. None of them is used.
+//! With a data directory both are also written to [`disk`].
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, atomic::AtomicUsize},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicUsize, Ordering},
+    },
 };
 
 use bytes::Bytes;
@@ -23,6 +25,7 @@ use tokio::{
     sync::{Mutex, Notify, mpsc, oneshot},
     time::{Instant, timeout_at},
 };
+use trandb_storage::SnapshotError;
 
 use crate::{
     ids::{Epoch, GroupId, NodeId},
@@ -31,7 +34,7 @@ use crate::{
 
 use super::{
     ChangeError, Group, LogPosition, ProposeError, ReadError, ReplicaId, ReplicaIdScheme,
-    StateMachine, Status,
+    StateLifecycle, StateMachine, Status,
 };
 
 use self::{
@@ -45,6 +48,7 @@ use self::{
 };
 
 mod append_stream;
+mod disk;
 mod fingerprints;
 mod leader_contact;
 mod leadership;
@@ -54,17 +58,25 @@ mod membership;
 mod proposals;
 mod read_barrier;
 mod replica_client;
+mod replica_state;
 mod rpc;
 mod rpc_handler;
 mod settings;
 mod snapshot_permits;
 mod snapshot_receiver;
 mod snapshot_sender;
+mod snapshot_writer;
 mod state_machine_store;
 mod status;
 mod types;
 
+pub use disk::{
+    record::SlotState,
+    replay::{Replay, ReplayError},
+    store::GroupStore,
+};
 pub use leadership::{Leadership, Voter};
+pub use replica_state::ReplicaState;
 pub use settings::Settings;
 pub use snapshot_permits::SnapshotPermits;
 #[cfg(simulation)]
@@ -107,6 +119,13 @@ struct Inner<S: StateMachine> {
     membership_lock: Mutex<()>,
     /// Held while a snapshot is installed.
     install_lock: Arc<Mutex<()>>,
+    shut_down: AtomicBool,
+}
+
+impl<S: StateMachine> Inner<S> {
+    fn is_shut_down(&self) -> bool {
+        self.shut_down.load(Ordering::SeqCst)
+    }
 }
 
 fn peer_address(id: Option<ReplicaId>, addr: Option<String>) -> Option<Address> {
@@ -123,7 +142,7 @@ pub fn target_created(request: &Request) -> Option<LogPosition> {
 }
 
 impl<S: StateMachine> RaftGroup<S> {
-    /// Starts a replica with an empty log, which waits to be initialized or to be added to its
+    /// Starts a replica with an empty log in memory, which waits to be initialized or to be added to its
     /// group. `state` must be equal on all replicas of the group. `permits` are shared by all
     /// groups of the node that may have large states.
     ///
@@ -139,16 +158,15 @@ impl<S: StateMachine> RaftGroup<S> {
         permits: SnapshotPermits,
         settings: &Settings,
     ) -> Result<Self, ChangeError> {
-        let log = Log::new(settings.log_compact_at_bytes, settings.log_pinned_bytes_max);
-        let storage = (log, StateMachineStore::new(state));
-        Self::start_raft(storage, (group, epoch, id), transport, permits, settings).await
+        let replica = ReplicaState::new(group, epoch, id, state, settings);
+        Self::start_from(replica, None, transport, permits, settings).await
     }
 
     /// Restarts this stopped replica as the sole voter of its group in a new `epoch`, after a
     /// majority was lost forever.
     ///
     /// The new replica applies its whole log, including entries that were never acknowledged, and
-    /// then `change`. Its log continues at the same index, so a replica that joins later gets a
+    /// then begins the epoch. Its log continues at the same index, so a replica that joins later gets a
     /// snapshot. `me` is its peer address.
     ///
     /// The log must not be empty. Messages of replicas of earlier epochs must be refused from now
@@ -161,37 +179,54 @@ impl<S: StateMachine> RaftGroup<S> {
         &self,
         epoch: Epoch,
         me: String,
-        change: impl FnOnce(&mut S),
+        lifecycle: &impl StateLifecycle<S>,
         transport: Arc<T>,
         settings: &Settings,
     ) -> Result<Self, ChangeError> {
         let Inner { group, id, .. } = *self.inner;
-        let (log, unapplied) = self.inner.log.take_over();
-        let machine = self
-            .inner
-            .state_machine
-            .take_over(&unapplied, (id, me), change);
+        let stopped = ReplicaState {
+            group,
+            epoch: self.inner.epoch,
+            id,
+            log: self.inner.log.clone(),
+            machine: self.inner.state_machine.clone(),
+        };
+        let store = self.store().cloned();
+        if let Some(store) = &store {
+            store.recover_replica(epoch, me.clone());
+        }
+        let replica = stopped.take_over(epoch, me, lifecycle);
         let permits = self.inner.snapshot_permits.clone();
-        Self::start_raft(
-            (log, machine),
-            (group, epoch, id),
-            transport,
-            permits,
-            settings,
-        )
-        .await
+        Self::start_from(replica, store, transport, permits, settings).await
     }
 
-    async fn start_raft<T: Transport>(
-        (log, machine): (Log<S>, StateMachineStore<S>),
-        (group, epoch, id): (GroupId, Epoch, ReplicaId),
+    /// Starts a replica. The records in `store`, if there is one, must have led to its state.
+    ///
+    /// # Errors
+    ///
+    /// The settings are invalid.
+    pub async fn start_from<T: Transport>(
+        ReplicaState {
+            group,
+            epoch,
+            id,
+            log,
+            machine,
+        }: ReplicaState<S>,
+        store: Option<Arc<GroupStore>>,
         transport: Arc<T>,
         permits: SnapshotPermits,
         settings: &Settings,
     ) -> Result<Self, ChangeError> {
         let refused = |error: &dyn std::error::Error| ChangeError::Refused(error.to_string());
-        let config = settings.openraft_config(group).validate();
-        let config = config.map_err(|error| refused(&error))?;
+        let config = openraft::Config {
+            enable_elect: !log.abstains(),
+            ..settings.openraft_config(group)
+        };
+        let config = config.validate().map_err(|error| refused(&error))?;
+        if let Some(store) = store {
+            log.attach(store);
+        }
         let network = ReplicaClientFactory(Arc::new(LocalReplica {
             transport,
             group,
@@ -221,6 +256,7 @@ impl<S: StateMachine> RaftGroup<S> {
             leader_contact: LeaderContact::default(),
             membership_lock: Mutex::new(()),
             install_lock: Arc::default(),
+            shut_down: AtomicBool::new(false),
         });
         Runtime::spawn(batcher);
         Runtime::spawn(maintenance::compact_log_when_due(Arc::clone(&inner)));
@@ -237,6 +273,36 @@ impl<S: StateMachine> RaftGroup<S> {
     /// The id of this replica.
     pub fn id(&self) -> ReplicaId {
         self.inner.id
+    }
+
+    /// The group's stream on disk, if there is one.
+    pub fn store(&self) -> Option<&Arc<GroupStore>> {
+        self.inner.log.store()
+    }
+
+    /// Writes a snapshot file, which shortens the journal. Returns `false` if that is not possible now.
+    ///
+    /// # Errors
+    ///
+    /// The previous file and the records after it remain.
+    pub async fn write_snapshot(&self) -> Result<bool, SnapshotError> {
+        // A failed replica may have applied half of a command.
+        if self.stop_reason().is_some() {
+            return Ok(false);
+        }
+        self.inner.write_snapshot().await
+    }
+
+    /// Whether this replica neither votes nor campaigns, because a crash may have shortened its log.
+    pub fn abstains(&self) -> bool {
+        self.inner.log.abstains()
+    }
+
+    /// Lets this replica take part in elections again. It must hold every committed entry that it has
+    /// ever acknowledged.
+    pub fn end_abstention(&self) {
+        self.inner.log.set_abstains(false);
+        self.inner.raft.runtime_config().elect(true);
     }
 
     /// Changes the state without the group's knowledge.
@@ -438,10 +504,16 @@ impl<S: StateMachine> Group for RaftGroup<S> {
         if let Err(error) = self.inner.raft.shutdown().await {
             tracing::error!(group = %self.inner.group, %error, "failed to shut down a replica");
         }
-        // openraft does not wait for a snapshot that is being sent.
-        self.inner.state_machine.detach();
+        self.inner.shut_down.store(true, Ordering::SeqCst);
         // Releases the permit, so that another replica of the node can receive a snapshot.
         *self.inner.incoming_snapshot.lock().await = None;
+        // No snapshot file of this replica may appear after the records of its successor.
+        let _lock = match self.store() {
+            Some(store) => Some(store.lock_snapshots().await),
+            None => None,
+        };
+        // openraft does not wait for a snapshot that is being sent.
+        self.inner.state_machine.detach();
         // Wakes the background tasks, which then find that the replica has stopped.
         self.inner.snapshot_started.notify_one();
         self.inner.log.wake_compaction();

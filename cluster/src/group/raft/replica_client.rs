@@ -30,8 +30,8 @@ use super::{
     log::Log,
     rpc::{AppendResponseOf, RaftRequest, VoteResponseOf},
     snapshot_permits::{SnapshotPermit, SnapshotPermits},
-    state_machine_store::StateMachineStore,
-    types::{Snapshot, TypeConfig, VoteOf},
+    state_machine_store::{ReceivedState, Snapshot, StateMachineStore},
+    types::{TypeConfig, VoteOf},
 };
 
 /// Creates a client for each other replica.
@@ -131,6 +131,7 @@ pub(super) fn rpc_error<S: StateMachine>(error: TransportError) -> RPCError<Type
             | Refusal::WrongEpoch { .. }
             | Refusal::WrongVersion { .. }
             | Refusal::UnknownGroup
+            | Refusal::DiskFull
             | Refusal::ShuttingDown,
         ) => Unreachable::from_string(error).into(),
         _ => NetworkError::from_string(error).into(),
@@ -138,7 +139,7 @@ pub(super) fn rpc_error<S: StateMachine>(error: TransportError) -> RPCError<Type
 }
 
 impl<S: StateMachine, T: Transport> RaftNetworkV2<TypeConfig<S>> for ReplicaClient<S, T> {
-    type SnapshotData = Option<S>;
+    type SnapshotData = Option<ReceivedState<S>>;
 
     async fn append_entries(
         &mut self,

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use openraft::EntryPayload;
 
 use crate::{
     codec::{decode_prefix, encode},
     group::StateMachine,
+    limits::FOLLOWER_RESERVE_DIVISOR,
     transport::Refusal,
 };
 
@@ -20,7 +22,25 @@ pub(super) async fn handle_rpc<S: StateMachine>(
     let (request, chunk) = decode_prefix::<RaftRequest<S>>(&body).ok_or(Refusal::Malformed)?;
     let raft = &inner.raft;
     let response = match request {
+        RaftRequest::Vote(_) | RaftRequest::PreVote(_) | RaftRequest::TransferLeader(_)
+            if inner.log.abstains() =>
+        {
+            return Err(Refusal::Busy);
+        }
         RaftRequest::Append(request) => {
+            let has_commands = || {
+                request
+                    .entries
+                    .iter()
+                    .any(|entry| matches!(entry.payload, EntryPayload::Normal(_)))
+            };
+            let _space = match inner.log.store() {
+                Some(store) if has_commands() => {
+                    let space = store.reserve(body.len(), FOLLOWER_RESERVE_DIVISOR).await;
+                    Some(space.map_err(|_| Refusal::DiskFull)?)
+                }
+                _ => None,
+            };
             let response = raft.append_entries(request).await.map_err(shutting_down)?;
             if response.is_success() || response.is_conflict() {
                 inner.leader_contact.record();

@@ -58,7 +58,8 @@ impl Settings {
             election_timeout_max: millis(self.election_max),
             enable_pre_vote: Some(true),
             enable_leader_restore: Some(false),
-            allow_log_reversion: Some(false),
+            // A crash under a lazy `--fsync` shortens a follower's log. The follower then abstains.
+            allow_log_reversion: Some(true),
             // Compaction depends on bytes, not on the number of entries, and is done in
             // `maintenance`.
             snapshot_policy: SnapshotPolicy::Never,

@@ -1,4 +1,7 @@
 //! Receives a snapshot in chunks and installs it.
+//!
+//! With a data directory each chunk is written to a snapshot file as it arrives, so that the
+//! installation waits for a single sync.
 
 use std::{sync::Arc, time::Duration};
 
@@ -18,10 +21,12 @@ use crate::{
 
 use super::{
     Inner,
+    disk::store::SnapshotFile,
     rpc::{ChunkHeader, ChunkResponse},
     rpc_handler::shutting_down,
     snapshot_permits::SnapshotPermit,
-    types::{Snapshot, SnapshotMeta, TypeConfig, VoteOf, position},
+    state_machine_store::{ReceivedState, Snapshot},
+    types::{SnapshotMeta, TypeConfig, VoteOf, position},
 };
 
 /// Interval between two checks for a stalled snapshot.
@@ -32,6 +37,7 @@ pub(super) struct IncomingSnapshot<S: StateMachine> {
     vote: VoteOf,
     meta: SnapshotMeta,
     restorer: S::Restorer,
+    file: Option<SnapshotFile>,
     /// The number of the next chunk.
     next_chunk: u64,
     /// The arrival time of the last chunk.
@@ -40,15 +46,39 @@ pub(super) struct IncomingSnapshot<S: StateMachine> {
 }
 
 impl<S: StateMachine> IncomingSnapshot<S> {
-    fn begin(header: &ChunkHeader, permit: SnapshotPermit) -> Self {
-        Self {
+    /// Returns `None` if the node is busy with another snapshot, or cannot write this one.
+    async fn begin(inner: &Inner<S>, header: &ChunkHeader) -> Option<Self> {
+        let permit = inner.snapshot_permits.try_acquire_receive()?;
+        let mut file = None;
+        if let Some(store) = inner.log.store() {
+            let lock = store
+                .try_lock_snapshots()
+                .filter(|_| !inner.is_shut_down())?;
+            let begun = store.begin_snapshot(lock, inner.log.snapshot_header(store, &header.meta));
+            file = Some(
+                begun
+                    .await
+                    .inspect_err(|error| tracing::warn!(%error, "cannot receive a snapshot"))
+                    .ok()?,
+            );
+        }
+        Some(Self {
             vote: header.vote,
             meta: header.meta.clone(),
             restorer: S::Restorer::default(),
+            file,
             next_chunk: 0,
             last_chunk_at: Instant::now(),
             _permit: permit,
+        })
+    }
+
+    /// Adds a chunk, and returns the state after the last one. Blocks for the disk.
+    fn add_chunk(&mut self, chunk: &[u8]) -> Result<Option<S>, String> {
+        if let Some(file) = &mut self.file {
+            file.write_chunk(chunk).map_err(|error| error.to_string())?;
         }
+        S::restore_chunk(&mut self.restorer, chunk).map_err(|error| error.to_string())
     }
 
     fn expects(&self, header: &ChunkHeader) -> bool {
@@ -71,8 +101,8 @@ pub(super) async fn receive_chunk<S: StateMachine>(
     if header.number == 0 {
         // Releases the permit before it is acquired again.
         *incoming = None;
-        if let Some(permit) = inner.snapshot_permits.try_acquire_receive() {
-            *incoming = Some(IncomingSnapshot::begin(&header, permit));
+        *incoming = IncomingSnapshot::begin(inner, &header).await;
+        if incoming.is_some() {
             inner.snapshot_started.notify_one();
         }
     }
@@ -81,7 +111,7 @@ pub(super) async fn receive_chunk<S: StateMachine>(
         return Ok(ChunkResponse::Rejected);
     };
     let (mut receiving, restored) = run_blocking(move || {
-        let restored = S::restore_chunk(&mut receiving.restorer, &chunk);
+        let restored = receiving.add_chunk(&chunk);
         (receiving, restored)
     })
     .await;
@@ -94,13 +124,16 @@ pub(super) async fn receive_chunk<S: StateMachine>(
             return Ok(ChunkResponse::Continue);
         }
         Err(error) => {
-            tracing::warn!(%error, "received an invalid snapshot");
+            tracing::warn!(%error, "cannot receive a snapshot");
             return Ok(ChunkResponse::Rejected);
         }
     };
     let snapshot = Snapshot::<S> {
         meta: header.meta,
-        snapshot: Some(state),
+        snapshot: Some(ReceivedState {
+            state,
+            file: receiving.file.take(),
+        }),
     };
     let response = install_snapshot(inner, header.vote, snapshot).await?;
     Ok(ChunkResponse::Finished(response))

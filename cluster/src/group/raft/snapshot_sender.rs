@@ -140,7 +140,7 @@ impl<S: StateMachine, T: Transport> ReplicaClient<S, T> {
 
 /// Ends the latest snapshot, even if its sender is dropped halfway. The sender still holds its
 /// permit then, so no other snapshot has begun.
-struct EndSnapshotOnDrop<'a, S: StateMachine>(&'a StateMachineStore<S>);
+pub(super) struct EndSnapshotOnDrop<'a, S: StateMachine>(pub(super) &'a StateMachineStore<S>);
 
 impl<S: StateMachine> Drop for EndSnapshotOnDrop<'_, S> {
     fn drop(&mut self) {

@@ -29,9 +29,21 @@ use crate::{
 };
 
 use super::{
+    disk::store::SnapshotFile,
     fingerprints::FingerprintHistory,
-    types::{EntryOf, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig},
+    types::{EntryOf, LeaderTerm, LogId, SnapshotMeta, StoredMembership, TypeConfig},
 };
+
+/// A snapshot with its state, or with its metadata alone.
+pub(super) type Snapshot<S> =
+    openraft::Snapshot<LeaderTerm, ReplicaId, String, Option<ReceivedState<S>>>;
+
+/// A state that the leader has sent.
+pub(super) struct ReceivedState<S> {
+    pub(super) state: S,
+    /// Its copy on disk, which becomes valid when the state is installed.
+    pub(super) file: Option<SnapshotFile>,
+}
 
 /// The state with its position in the log.
 pub(super) struct AppliedState<S> {
@@ -119,6 +131,21 @@ impl<S: StateMachine> StateMachineStore<S> {
         }
     }
 
+    /// Sets the log position of a state that was loaded from disk.
+    pub(super) fn set_applied(&self, meta: &SnapshotMeta) {
+        let mut applied = self.write();
+        applied.last_applied = meta.last_log_id;
+        applied.membership = meta.last_membership.clone();
+    }
+
+    /// Applies committed entries that were read from disk.
+    pub(super) fn replay(&self, entries: &[EntryOf<S>]) {
+        let mut applied = self.write();
+        for entry in entries {
+            let _ = applied.apply(entry);
+        }
+    }
+
     /// Reads the state. No entry is applied meanwhile.
     pub(super) fn with<R>(&self, read: impl FnOnce(&AppliedState<S>) -> R) -> R {
         // If applying an entry panics, openraft stops the replica, and no read passes the barrier
@@ -167,7 +194,7 @@ impl<S: StateMachine> StateMachineStore<S> {
     }
 }
 
-fn snapshot_meta<S>(applied: &AppliedState<S>) -> SnapshotMeta {
+pub(super) fn snapshot_meta<S>(applied: &AppliedState<S>) -> SnapshotMeta {
     SnapshotMeta {
         last_log_id: applied.last_applied,
         last_membership: applied.membership.clone(),
@@ -178,7 +205,7 @@ fn snapshot_meta<S>(applied: &AppliedState<S>) -> SnapshotMeta {
 pub(super) struct MetadataSnapshotBuilder<S: StateMachine>(StateMachineStore<S>);
 
 impl<S: StateMachine> RaftSnapshotBuilder<TypeConfig<S>> for MetadataSnapshotBuilder<S> {
-    type SnapshotData = Option<S>;
+    type SnapshotData = Option<ReceivedState<S>>;
 
     async fn build_snapshot(&mut self) -> Result<Snapshot<S>, io::Error> {
         Ok(Snapshot::<S> {
@@ -189,7 +216,7 @@ impl<S: StateMachine> RaftSnapshotBuilder<TypeConfig<S>> for MetadataSnapshotBui
 }
 
 impl<S: StateMachine> RaftStateMachine<TypeConfig<S>> for StateMachineStore<S> {
-    type SnapshotData = Option<S>;
+    type SnapshotData = Option<ReceivedState<S>>;
     type SnapshotBuilder = MetadataSnapshotBuilder<S>;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
@@ -223,9 +250,15 @@ impl<S: StateMachine> RaftStateMachine<TypeConfig<S>> for StateMachineStore<S> {
     async fn install_snapshot(
         &mut self,
         meta: &SnapshotMeta,
-        snapshot: Option<S>,
+        snapshot: Option<ReceivedState<S>>,
     ) -> Result<(), io::Error> {
-        let state = snapshot.ok_or_else(|| io::Error::other("a snapshot without its state"))?;
+        let ReceivedState { state, file } =
+            snapshot.ok_or_else(|| io::Error::other("a snapshot without its state"))?;
+        // Held until the state is replaced, so that no snapshot of the old one follows on disk.
+        let _lock = match file {
+            Some(file) => Some(file.finish().await.map_err(io::Error::other)?),
+            None => None,
+        };
         let old = self.update(|applied| {
             let mut state = state;
             state.inherit_local_state(&applied.state);

@@ -48,7 +48,8 @@ impl<S: StateMachine> RaftGroup<S> {
             group: self.inner.group,
             epoch: self.inner.epoch,
             id: self.inner.id,
-            term: metrics.current_term,
+            // Unlike `current_term`, the vote is reported only once it is stored.
+            term: metrics.vote.leader_id.term,
             is_leader: metrics.state == ServerState::Leader,
             last_index: metrics.last_log_index,
             last_applied: self.inner.state_machine.with(last_applied),

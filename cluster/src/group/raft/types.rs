@@ -56,9 +56,6 @@ pub(super) type VoteOf = Vote<leader_id_std::LeaderId<u64, ReplicaId>>;
 pub(super) type StoredMembership = openraft::StoredMembership<LeaderTerm, ReplicaId, String>;
 pub(super) type SnapshotMeta = openraft::SnapshotMeta<LeaderTerm, ReplicaId, String>;
 
-/// A snapshot with its state, or with its metadata alone.
-pub(super) type Snapshot<S> = openraft::Snapshot<LeaderTerm, ReplicaId, String, Option<S>>;
-
 pub(super) fn position(id: &LogId) -> LogPosition {
     LogPosition {
         term: id.committed_leader_id().term,

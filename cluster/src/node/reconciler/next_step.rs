@@ -268,6 +268,7 @@ mod tests {
                 replicas: NonZeroU8::new(5).expect("not 0"),
                 version_epoch: 1,
                 outcome_bytes: 1,
+                protocol: crate::protocol::SUPPORTED.newest,
             },
             members: (1..).zip(["a", "b", "c", "d", "e"]).map(member).collect(),
         })
@@ -275,6 +276,7 @@ mod tests {
 
     fn register(map: &mut ClusterMap, name: &str) {
         let _ = map.apply(&MapCommand::Register(Registration {
+            versions: crate::protocol::SUPPORTED,
             incarnation: IncarnationId(100 + u128::from(map.last_node_id().0)),
             predecessor: map.members()[name].node,
             info: node_info(name),
@@ -490,6 +492,7 @@ mod tests {
         let surplus = membership([1, 2, 3, 4, 5], &[0]);
         assert_eq!(step(&surplus, &map), Some(Step::Remove(ids([0]))));
         let _ = map.apply(&MapCommand::Register(Registration {
+            versions: crate::protocol::SUPPORTED,
             incarnation: IncarnationId(300),
             predecessor: NodeId::NONE,
             info: node_info("f"),

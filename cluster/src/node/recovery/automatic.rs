@@ -27,7 +27,8 @@ pub(in crate::node) struct AutomaticRecovery<N: Network> {
 
 impl<N: Network> AutomaticRecovery<N> {
     pub(in crate::node) async fn run(self) {
-        if self.mode == RecoveryMode::Manual {
+        let may_abstain = self.groups.meta_group().store().is_some();
+        if self.mode == RecoveryMode::Manual && !may_abstain {
             return;
         }
         while self.lifecycle.next_round(POLL_INTERVAL).await {

@@ -9,9 +9,8 @@ use tokio::time::{Instant, sleep};
 use trandb_engine::ShardId;
 
 use crate::{
-    cluster_map::ClusterMap,
     group::{ChangeError, Group as _, RaftGroup, ReplicaId, StateMachine},
-    ids::{Epoch, NodeId},
+    ids::{Epoch, GroupId, NodeId},
     limits::PEER_REQUEST_TIMEOUT,
     node::{
         groups::Groups,
@@ -60,7 +59,7 @@ impl<N: Network> EpochFollower<N> {
                 if survivor == self.groups.node {
                     self.restart_shard(shard, slot, epoch).await;
                 } else if slot.latest_peer_epoch() >= epoch || !has_data() {
-                    discard_shard_replica(shard, slot, epoch).await;
+                    self.discard_shard_replica(shard, slot, epoch).await;
                 }
             }
         }
@@ -89,11 +88,8 @@ impl<N: Network> EpochFollower<N> {
             %epoch,
             "the meta group has lost its majority: restarting it from this node's replica"
         );
-        let (node, addr) = (groups.node, &groups.info.peer_addr);
-        let begin_epoch = |map: &mut ClusterMap| map.begin_epoch(epoch, node);
-        let new = self
-            .factory
-            .restart_as_sole_voter(&old, epoch, addr, begin_epoch);
+        let (factory, addr) = (&self.factory, &groups.info.peer_addr);
+        let new = factory.restart_as_sole_voter(&old, epoch, addr, &factory.plan);
         install(&fence, epoch, new.await);
     }
 
@@ -123,11 +119,9 @@ impl<N: Network> EpochFollower<N> {
         );
         let new = match old {
             Some(old) if old.has_log() => {
-                let versions = self.factory.plan.config.version_epoch_at(epoch);
-                let addr = &self.groups.info.peer_addr;
-                let begin_epoch = |replica: &mut Replica| replica.begin_epoch(versions);
-                self.factory
-                    .restart_as_sole_voter(&old, epoch, addr, begin_epoch)
+                let (factory, addr) = (&self.factory, &self.groups.info.peer_addr);
+                factory
+                    .restart_as_sole_voter(&old, epoch, addr, &factory.plan.config)
                     .await
             }
             old => {
@@ -152,19 +146,27 @@ impl<N: Network> EpochFollower<N> {
         new.initialize([voter].into()).await?;
         Ok(new)
     }
-}
 
-/// Deletes the replica of a shard that another node has restarted.
-async fn discard_shard_replica(shard: ShardId, slot: &ReplicaSlot<Replica>, epoch: Epoch) {
-    let fence = slot.fence().await;
-    if slot.epoch() >= epoch {
-        return;
-    }
-    let old = slot.replica();
-    fence.replace(epoch, None);
-    if let Some(old) = old {
-        tracing::warn!(%shard, %epoch, "another node has restarted the shard");
-        delete_replica(&old).await;
+    /// Deletes the replica of a shard that another node has restarted.
+    async fn discard_shard_replica(
+        &self,
+        shard: ShardId,
+        slot: &ReplicaSlot<Replica>,
+        epoch: Epoch,
+    ) {
+        let fence = slot.fence().await;
+        if slot.epoch() >= epoch {
+            return;
+        }
+        let old = slot.replica();
+        fence.replace(epoch, None);
+        if let Some(old) = old {
+            tracing::warn!(%shard, %epoch, "another node has restarted the shard");
+            delete_replica(&old).await;
+        }
+        if let Some(store) = self.factory.store(GroupId::of_shard(shard)) {
+            store.delete_replica(epoch);
+        }
     }
 }
 

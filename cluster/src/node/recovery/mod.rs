@@ -19,6 +19,9 @@
 //! The state of the meta group is the map itself. So it restarts without step 2, and only by an
 //! operator.
 //!
+//! A shard also loses its quorum if most voters crash under a lazy `--fsync`, and abstain. It is then
+//! recovered in every mode, once all members answer: no missing replica can hold more.
+//!
 //! # Data loss
 //!
 //! Writes that a majority had acknowledged and the survivor had not received are lost. The versions
@@ -46,4 +49,4 @@ pub use manual::RecoveredGroup;
 pub(super) use automatic::AutomaticRecovery;
 pub(super) use epochs::{EpochFollower, begin_meta_epoch};
 pub(super) use manual::recover;
-pub(super) use summaries::{is_led_elsewhere, replica_summaries};
+pub(super) use summaries::{is_led_elsewhere, leaders_log_ends, replica_summaries};

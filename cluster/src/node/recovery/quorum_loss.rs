@@ -26,6 +26,8 @@ pub(in crate::node) struct ReplicaSummary {
     /// The creation of the replica, which tells it from earlier ones of the same node.
     pub(super) created: LogPosition,
     pub(super) voters: Vec<BTreeSet<ReplicaId>>,
+    /// Whether the replica takes no part in elections.
+    pub(super) abstains: bool,
 }
 
 /// The replicas that are left of a group.
@@ -58,8 +60,8 @@ pub(super) fn find_survivors<'a>(
     };
     let is_about_to_begin =
         most_complete.epoch < placement.epoch && summaries.contains_key(&placement.survivor);
-    let could_elect =
-        most_complete.epoch >= placement.epoch && could_elect_leader(most_complete, summaries);
+    let could_elect = most_complete.epoch >= placement.epoch
+        && has_majority(most_complete, summaries, |replica| !replica.abstains);
     if is_led || is_about_to_begin || could_elect {
         Survivors::Sufficient
     } else {
@@ -67,19 +69,41 @@ pub(super) fn find_survivors<'a>(
     }
 }
 
-/// Whether a majority of each set of voters that `latest` knows is left in its epoch.
-fn could_elect_leader(
+/// Whether a majority of each set of voters that `latest` knows is left in its epoch, and `counts`.
+fn has_majority(
     latest: &ReplicaSummary,
     summaries: &BTreeMap<NodeId, &ReplicaSummary>,
+    counts: impl Fn(&ReplicaSummary) -> bool,
 ) -> bool {
     let is_left = |voter: &&ReplicaId| {
         summaries.get(&voter.node).is_some_and(|replica| {
             let is_the_voter = replica.created == voter.created;
-            is_the_voter && replica.epoch == latest.epoch && replica.last.is_some()
+            is_the_voter
+                && replica.epoch == latest.epoch
+                && replica.last.is_some()
+                && counts(replica)
         })
     };
     let mut sets = latest.voters.iter();
     sets.all(|voters| 2 * voters.iter().filter(is_left).count() > voters.len())
+}
+
+/// Whether only abstentions keep a group from electing a leader, and no leader is left that could end them.
+fn is_blocked_by_abstentions(
+    survivors: &Survivors<'_>,
+    summaries: &BTreeMap<NodeId, &ReplicaSummary>,
+) -> bool {
+    let Survivors::MostComplete(_, latest) = survivors else {
+        return false;
+    };
+    let current = || {
+        summaries
+            .values()
+            .filter(|replica| replica.epoch == latest.epoch)
+    };
+    has_majority(latest, summaries, |_| true)
+        && current().any(|replica| replica.abstains)
+        && !current().any(|replica| replica.is_leader)
 }
 
 /// Returns a node that does not answer and may hold newer data than the survivors. Nodes that are
@@ -148,6 +172,7 @@ pub(super) fn plan_automatic_recovery(
 ) -> Option<(Epoch, NodeId)> {
     let survivors = find_survivors(placement, summaries);
     let is_allowed = match mode {
+        _ if is_blocked_by_abstentions(&survivors, summaries) => true,
         RecoveryMode::Manual => false,
         RecoveryMode::AutoIfLeader => {
             matches!(survivors, Survivors::MostComplete(_, replica) if replica.is_leader)
@@ -197,6 +222,7 @@ mod tests {
     /// A replica with the voters 1, 2 and 3, no leader, and a log that ends at `index`.
     fn replica(index: u64) -> ReplicaSummary {
         ReplicaSummary {
+            abstains: false,
             epoch: Epoch(1),
             last: Some(LogPosition { term: 1, index }),
             leader: None,

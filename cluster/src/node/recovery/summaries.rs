@@ -23,6 +23,7 @@ impl ReplicaSummary {
             is_leader: false,
             created: LogPosition::default(),
             voters: Vec::new(),
+            abstains: false,
         }
     }
 
@@ -35,6 +36,7 @@ impl ReplicaSummary {
             is_leader: status.role == Role::Leader,
             created: group.id().created,
             voters: group.voters(),
+            abstains: group.abstains(),
         }
     }
 }
@@ -83,4 +85,21 @@ pub(in crate::node) async fn is_led_elsewhere<N: Network>(
     let summaries = summaries_of_group(&summaries, group);
     let mut others = summaries.iter().filter(|(node, _)| **node != groups.node);
     others.any(|(node, replica)| replica.leader == Some(*node))
+}
+
+/// Fetches the end of the log of each group that a responding member leads, in each epoch.
+pub(in crate::node) async fn leaders_log_ends<N: Network>(
+    groups: &Groups,
+    peers: &Peers<N>,
+) -> BTreeMap<(GroupId, Epoch), LogPosition> {
+    let mut ends = BTreeMap::new();
+    for replicas in collect_summaries(groups, peers).await.into_values() {
+        for (group, replica) in (0..).map(GroupId).zip(replicas) {
+            if let Some(last) = replica.last.filter(|_| replica.is_leader) {
+                let end = ends.entry((group, replica.epoch)).or_insert(last);
+                *end = last.max(*end);
+            }
+        }
+    }
+    ends
 }

@@ -235,6 +235,7 @@ fn node_config(host: usize, incarnation: u64, context: &RunContext) -> Config {
             replicas: NonZeroU8::new(plan.replicas).unwrap_or(NonZeroU8::MIN),
             version_epoch: scenario.setup.epoch,
             outcome_bytes: trandb_common::limits::OUTCOME_BYTES_MAX,
+            protocol: trandb_cluster::protocol::SUPPORTED.newest,
         },
         memory_limit: scenario.setup.memory_bytes_max,
         // In half of the runs an isolated node is soon considered dead.
@@ -293,7 +294,7 @@ async fn run_process(
         ..
     } = &*context;
     let listener = SimulatedListener::bind().await?;
-    let node = start_node(node_config(host, incarnation, &context), listener)?;
+    let node = start_node(None, node_config(host, incarnation, &context), listener)?;
     let replicated = ReplicatedShards::new(node.clone(), shard_count(scenario));
     let open = replicated.open();
     spawn(async move {

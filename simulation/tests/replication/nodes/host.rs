@@ -15,14 +15,15 @@ use trandb_cluster::{
     bootstrap::ClusterConfig,
     cluster_map::NodeInfo,
     group::Settings,
-    node::{Config, ExitReason, ListQuery, Node, RecoveryMode, Router},
+    node::{Config, ExitReason, ListQuery, LoadError, Node, RecoveryMode, Router, StoredNode},
 };
 use trandb_common::{Key, Value};
 use trandb_engine::{Command, Condition, LogTime, ReadReply, Reply, ShardId, route};
 use trandb_simulation::{
-    AdminAction, SimulatedListener, SimulatedNetwork, host_name, peer_address, run_admin_actions,
-    spawn, start_node, with_seed,
+    AdminAction, SimulatedListener, SimulatedNetwork, host_name, load_node, peer_address,
+    run_admin_actions, spawn, start_node, with_seed,
 };
+use trandb_storage::disk::{Disk as _, SimulatedDisk};
 
 use super::{
     super::{invariants::History, world::Trace},
@@ -52,6 +53,8 @@ pub(crate) struct NodeCounts {
     pub(crate) presumed_dead: bool,
     /// Groups that were recovered after the loss of their quorum.
     pub(crate) recovered: usize,
+    /// Disks that were replaced, because a start found damage.
+    pub(crate) damaged: usize,
 }
 
 impl NodeCounts {
@@ -68,6 +71,7 @@ impl NodeCounts {
         self.removed += other.removed;
         self.presumed_dead |= other.presumed_dead;
         self.recovered += other.recovered;
+        self.damaged += other.damaged;
     }
 
     /// The events that must occur in enough seeds.
@@ -89,11 +93,13 @@ impl NodeCounts {
 
 #[derive(Default)]
 pub(crate) struct World {
-    /// The live processes by host, with the number of each process.
+    /// The live processes by host, each with its number, or with that of the first one on its disk.
     pub(crate) nodes: BTreeMap<usize, (u64, Node<SimulatedNetwork>)>,
     /// The channels for administrative actions, by host.
     admin_actions: BTreeMap<usize, mpsc::UnboundedSender<AdminAction>>,
     pub(crate) processes_started: u64,
+    /// The disks by host, each with the number of its first process.
+    pub(crate) disks: BTreeMap<usize, (u64, SimulatedDisk)>,
     /// Hosts of stopped, removed members that will start again, with the downtime in milliseconds.
     pub(crate) removed: Vec<(usize, u64)>,
     pub(crate) history: History,
@@ -191,6 +197,7 @@ fn config(host: usize, process: u64, plan: &NodesPlan) -> Config {
             replicas: NonZeroU8::new(plan.replicas).expect("some"),
             version_epoch: 1,
             outcome_bytes: 1_000_000,
+            protocol: trandb_cluster::protocol::SUPPORTED.newest,
         },
         memory_limit: u64::MAX,
         dead_after: Duration::from_millis(plan.dead_after_ms),
@@ -210,6 +217,57 @@ fn config(host: usize, process: u64, plan: &NodesPlan) -> Config {
     }
 }
 
+/// Loads the disk of a host, as a power cut has left it. Returns the number of its first process, too.
+async fn load_disk(
+    host: usize,
+    process: u64,
+    plan: &NodesPlan,
+    world: &Shared,
+) -> Result<(u64, Option<StoredNode>), LoadError> {
+    let Some(disks) = &plan.disks else {
+        return Ok((process, None));
+    };
+    let seed = plan.seed ^ (process << 24);
+    loop {
+        let new = (process, SimulatedDisk::new(seed));
+        let (first, disk) = world.lock().disks.entry(host).or_insert(new).clone();
+        disk.crash();
+        let cut_at = disks
+            .cut_at_operation
+            .filter(|(at, _)| *at == host && first == process);
+        if let Some((_, operation)) = cut_at {
+            disk.crash_at(operation);
+        }
+        if disks.rot {
+            flip_bit_of_snapshot(&disk, &mut fastrand::Rng::with_seed(seed));
+        }
+        match load_node(&disk, disks.fsync, &config(host, process, plan), seed) {
+            Err(LoadError::Disk(error)) if disks.rot && error.is_damage() => {
+                let mut world = world.lock();
+                world.counts.damaged += 1;
+                world.disks.remove(&host);
+            }
+            // The run is about to end this process.
+            Err(_) if cut_at.is_some() => std::future::pending().await,
+            loaded => return Ok((first, Some(loaded?))),
+        }
+    }
+}
+
+fn flip_bit_of_snapshot(disk: &SimulatedDisk, rng: &mut fastrand::Rng) {
+    let Some(name) = rng.choice(disk.list("snapshots").unwrap_or_default()) else {
+        return;
+    };
+    let name = format!("snapshots/{name}");
+    let size = disk
+        .open(&name)
+        .and_then(|file| file.size())
+        .expect("listed");
+    if let Some(offset) = rng.choice(0..usize::try_from(size).expect("small")) {
+        disk.flip_bit(&name, offset, rng.usize(..8));
+    }
+}
+
 async fn run_process(
     host: usize,
     process: u64,
@@ -217,11 +275,12 @@ async fn run_process(
     world: Shared,
 ) -> turmoil::Result {
     let listener = SimulatedListener::bind().await?;
-    let node = start_node(config(host, process, &plan), listener)?;
+    let (first_process, stored) = load_disk(host, process, &plan, &world).await?;
+    let node = start_node(stored, config(host, process, &plan), listener)?;
     let (action, actions) = mpsc::unbounded_channel();
     {
         let mut world = world.lock();
-        world.nodes.insert(host, (process, node.clone()));
+        world.nodes.insert(host, (first_process, node.clone()));
         world.admin_actions.insert(host, action);
     }
     spawn(run_admin_actions(node.clone(), actions));
@@ -283,14 +342,13 @@ async fn run_process(
     match node.exit_reason().await {
         ExitReason::Superseded(_) => std::future::pending().await,
         ExitReason::Removed => {}
-        ExitReason::ReplicaFailed(group) => {
-            return Err(format!("a replica of group {group} has failed").into());
-        }
+        reason => return Err(format!("the node must exit: {reason:?}").into()),
     }
     node.stop(Instant::now() + Duration::from_secs(1)).await;
     let mut world = world.lock();
     world.trace.add(format_args!("{host} was removed"));
     world.counts.removed += 1;
+    world.disks.remove(&host);
     world.nodes.remove(&host);
     let mut removals = plan.removals.iter();
     let back_ms = removals.find_map(|(_, removed, back_ms)| back_ms.filter(|_| *removed == host));

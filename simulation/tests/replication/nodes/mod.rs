@@ -1,6 +1,7 @@
 //! Whole nodes in the simulated network. They use the real peer protocol, bootstrap their cluster
 //! and replace each other.
 
+mod disks;
 mod host;
 mod membership;
 mod run;

@@ -24,8 +24,10 @@ use super::{
 };
 
 mod changes;
+mod power_cuts;
 
 pub(crate) use changes::Change;
+pub(crate) use power_cuts::DiskPlan;
 
 /// The interval of checks that take longer than a tick.
 const CHECK_INTERVAL_TICKS: usize = 10;
@@ -96,6 +98,8 @@ pub(crate) struct NodesPlan {
     /// Consecutive membership changes. With any of them only the initial members start by
     /// themselves.
     pub(crate) changes: Vec<Change>,
+    /// `None` for nodes in memory.
+    pub(crate) disks: Option<DiskPlan>,
 }
 
 impl NodesPlan {
@@ -127,6 +131,7 @@ impl NodesPlan {
             quorum_losses: Vec::new(),
             removals: Vec::new(),
             changes: Vec::new(),
+            disks: None,
         }
     }
 
@@ -154,6 +159,8 @@ pub(crate) struct Outcome {
     pub(crate) counts: NodeCounts,
     /// The time of the last write through each host.
     pub(crate) last_written: BTreeMap<usize, Duration>,
+    /// The number of writes, syncs and renames on the disk of each host.
+    pub(crate) disk_operations: BTreeMap<usize, u64>,
     /// The first violation.
     pub(crate) violation: Option<String>,
 }
@@ -170,6 +177,8 @@ struct Run<'a> {
     /// The hosts of the expected members, after the membership changes so far.
     members: BTreeSet<usize>,
     invariants: Invariants,
+    /// The plan of the disks, without the power cuts that are over.
+    disks: DiskPlan,
 }
 
 /// Runs `plan` to its end, or to the first violation.
@@ -190,6 +199,11 @@ pub(crate) fn run(plan: &NodesPlan) -> Outcome {
     Outcome {
         trace: world.trace.hash(),
         counts: world.counts.clone(),
+        disk_operations: world
+            .disks
+            .iter()
+            .map(|(host, (_, disk))| (*host, disk.operations()))
+            .collect(),
         last_written: world.last_written.clone(),
         violation: violation.map(|violation| {
             let lines: Vec<&str> = world.trace.lines().map(String::as_str).collect();
@@ -220,6 +234,7 @@ impl Run<'_> {
             faults: plan.faults.iter().copied().collect(),
             quorum_losses: plan.quorum_losses.iter().copied().collect(),
             members: (1..=plan.founders).collect(),
+            disks: plan.disks.clone().unwrap_or_default(),
             plan,
             world: world.clone(),
             restarts: Vec::new(),
@@ -294,6 +309,7 @@ impl Run<'_> {
         }
         let step = self.sim.step();
         step.map_err(|error| format!("a process failed: {error}"))?;
+        self.cut_power_if_due();
         let mut world = self.world.lock();
         let violation = world.history.take_violation();
         if let Some(violation) = violation.or(world.violation.take()) {
@@ -368,10 +384,9 @@ impl Run<'_> {
             {
                 let mut world = self.world.lock();
                 world.trace.add(format_args!("{now:?} {host} crashes"));
-                world.nodes.remove(&host);
-                world.counts.crashes += 1;
+                world.disks.remove(&host);
             }
-            self.sim.crash(host_name(host));
+            self.end_process(host);
             self.restarts.push((now + RESTART_DELAY, host));
         }
     }
@@ -394,10 +409,25 @@ impl Run<'_> {
         }
     }
 
+    fn end_process(&mut self, host: usize) {
+        {
+            let mut world = self.world.lock();
+            let status = world
+                .nodes
+                .remove(&host)
+                .and_then(|(_, node)| node.status());
+            if let Some(status) = status.filter(|_| self.plan.disks.is_some()) {
+                self.invariants.expect_replay(status.me.node);
+            }
+            world.counts.crashes += 1;
+        }
+        self.sim.crash(host_name(host));
+    }
+
     /// Crashes a process if no other one is missing. Without a quorum nothing is guaranteed.
     fn crash(&mut self, host: usize, back_ms: u64) {
         {
-            let mut world = self.world.lock();
+            let world = self.world.lock();
             if !world.nodes.contains_key(&host) || world.nodes.len() < 3 {
                 return;
             }
@@ -413,10 +443,8 @@ impl Run<'_> {
                     return;
                 }
             }
-            world.nodes.remove(&host);
-            world.counts.crashes += 1;
         }
-        self.sim.crash(host_name(host));
+        self.end_process(host);
         let at = self.sim.elapsed() + Duration::from_millis(back_ms);
         self.restarts.push((at, host));
     }

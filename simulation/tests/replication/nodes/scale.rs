@@ -64,6 +64,7 @@ fn config(host: usize, shards: u16) -> Config {
             replicas: NonZeroU8::new(3).expect("some"),
             version_epoch: 1,
             outcome_bytes: 1_000_000,
+            protocol: trandb_cluster::protocol::SUPPORTED.newest,
         },
         memory_limit: u64::MAX,
         settings: Settings::default(),
@@ -103,7 +104,7 @@ fn measure(hosts: usize, shards: u16) -> Figures {
                     sleep(Duration::from_millis(10)).await;
                 }
                 let listener = SimulatedListener::bind().await?;
-                let node = start_node(config(host, shards), listener)?;
+                let node = start_node(None, config(host, shards), listener)?;
                 let (asked, mut numbers) = mpsc::unbounded_channel();
                 nodes
                     .lock()

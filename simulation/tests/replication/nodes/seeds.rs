@@ -73,7 +73,7 @@ impl NodesPlan {
 
 /// Runs many seeds, and panics at the first violation. Returns the events of all runs, and whether
 /// the seeds were enough for every event to occur.
-fn hold(test: &str, plan_of: impl Fn(u64) -> NodesPlan) -> (NodeCounts, bool) {
+pub(super) fn hold(test: &str, plan_of: impl Fn(u64) -> NodesPlan) -> (NodeCounts, bool) {
     let mut total = NodeCounts::default();
     let command = |seed| command(test, seed);
     let all_must_occur = for_each_seed(SEEDS, command, |seed, alone| {

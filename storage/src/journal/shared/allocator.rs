@@ -2,7 +2,7 @@
 
 use std::{
     sync::{MutexGuard, PoisonError, atomic::Ordering},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use super::{
@@ -57,6 +57,7 @@ impl Shared {
             segments.snapshots.insert(stream, (position, bytes))
         };
         self.release(stream, position, true);
+        *lock(&self.last_snapshot) = Instant::now();
         older.map(|(position, _)| position)
     }
 

@@ -71,6 +71,7 @@ impl Run<'_> {
             } => {
                 self.settle()?;
                 self.end_process(host);
+                self.world.lock().disks.remove(&host);
                 self.pause(removed_after_ms)?;
                 self.remove(host)?;
                 self.settle()?;
@@ -101,15 +102,6 @@ impl Run<'_> {
             Change::Pause { ms } => self.pause(ms)?,
         }
         Ok(())
-    }
-
-    fn end_process(&mut self, host: usize) {
-        {
-            let mut world = self.world.lock();
-            world.nodes.remove(&host);
-            world.counts.crashes += 1;
-        }
-        self.sim.crash(host_name(host));
     }
 
     /// Asks other members to remove the node of a host until the map confirms it.

@@ -1,0 +1,143 @@
+//! Rebuilds a replica from its snapshot file and the later records.
+//!
+//! Committed entries are applied and purged on the way, so a replay takes no more memory than the
+//! running replica. A snapshot that came from the leader is ahead of its position in the journal.
+//! Entries that it contains are skipped.
+
+use openraft::LogIdOptionExt as _;
+use trandb_storage::{OpenError, SnapshotReader};
+
+use crate::{
+    codec::{InvalidRecord, decode_record},
+    group::{
+        Settings, StateLifecycle, StateMachine,
+        raft::{
+            replica_state::ReplicaState,
+            types::{LogId, log_id},
+        },
+    },
+    ids::GroupId,
+};
+
+use super::record::{Entry, Record, SlotState, SnapshotHeader, load_entry};
+
+/// The reason why a replica cannot be rebuilt.
+#[derive(Debug, thiserror::Error)]
+pub enum ReplayError {
+    /// A file is unreadable.
+    #[error(transparent)]
+    Disk(#[from] OpenError),
+    /// A file is intact, but its content is not understood.
+    #[error(transparent)]
+    Record(#[from] InvalidRecord),
+}
+
+/// The slot of a group, as far as its stream is replayed.
+pub struct Replay<S: StateMachine> {
+    group: GroupId,
+    settings: Settings,
+    /// The slot.
+    pub slot: SlotState,
+    /// Its replica.
+    pub replica: Option<ReplicaState<S>>,
+}
+
+impl<S: StateMachine> Replay<S> {
+    /// Begins with an empty stream.
+    pub fn new(group: GroupId, settings: &Settings) -> Self {
+        Self {
+            group,
+            settings: settings.clone(),
+            slot: SlotState::UNUSED,
+            replica: None,
+        }
+    }
+
+    /// Loads the stream's snapshot. Blocks for the disk.
+    pub fn load_snapshot(&mut self, mut file: SnapshotReader) -> Result<(), ReplayError> {
+        let mut next_chunk =
+            || Ok::<_, ReplayError>(file.next_chunk()?.ok_or(InvalidRecord::Malformed)?);
+        let header: SnapshotHeader<S::Command> = decode_record(&next_chunk()?)?;
+        self.slot = header.slot;
+        let (Some(id), Some(stored)) = (header.slot.latest, header.replica) else {
+            return Ok(());
+        };
+        let mut restorer = S::Restorer::default();
+        let state = loop {
+            let restored = S::restore_chunk(&mut restorer, &next_chunk()?);
+            if let Some(state) = restored.map_err(|_| InvalidRecord::Newer)? {
+                break state;
+            }
+        };
+        let replica = ReplicaState::new(self.group, self.slot.epoch, id, state, &self.settings);
+        let meta = stored.applied.load()?;
+        replica.machine.set_applied(&meta);
+        if let Some(last) = meta.last_log_id {
+            replica.log.purge_through(last);
+        }
+        if let Some(vote) = stored.vote {
+            replica.log.replay_vote(vote.into());
+        }
+        replica.log.set_abstains(stored.abstains);
+        self.append(&replica, stored.entries, None)?;
+        self.replica = Some(replica);
+        Ok(())
+    }
+
+    /// Applies the stream's next record.
+    pub fn apply(
+        &mut self,
+        record: &[u8],
+        lifecycle: &impl StateLifecycle<S>,
+    ) -> Result<(), InvalidRecord> {
+        match (decode_record(record)?, &self.replica) {
+            (Record::Slot(slot), _) => {
+                self.slot = slot;
+                self.replica = slot.latest.filter(|_| slot.is_occupied).map(|id| {
+                    let state = lifecycle.empty(slot.epoch);
+                    ReplicaState::new(self.group, slot.epoch, id, state, &self.settings)
+                });
+            }
+            (_, None) => return Err(InvalidRecord::Malformed),
+            (Record::Vote(vote), Some(replica)) => replica.log.replay_vote(vote.into()),
+            (Record::Append { committed, entries }, Some(replica)) => {
+                self.append(replica, entries, committed.map(log_id))?;
+            }
+            (Record::Truncate(index), Some(replica)) => replica.log.truncate_from(index),
+            (Record::Abstain(abstains), Some(replica)) => replica.log.set_abstains(abstains),
+            (Record::Recover { epoch, addr }, Some(replica)) => {
+                self.slot.epoch = epoch;
+                self.replica = Some(replica.take_over(epoch, addr, lifecycle));
+            }
+        }
+        Ok(())
+    }
+
+    fn append(
+        &self,
+        replica: &ReplicaState<S>,
+        entries: Vec<Entry<S::Command>>,
+        committed: Option<LogId>,
+    ) -> Result<(), InvalidRecord> {
+        let ReplicaState { log, machine, .. } = replica;
+        let unapplied = machine.with(|applied| applied.last_applied.next_index());
+        for entry in entries {
+            let entry = load_entry::<S>(entry)?;
+            if entry.log_id.index() >= unapplied {
+                log.replay_entry(entry)
+                    .map_err(|_| InvalidRecord::Malformed)?;
+            }
+        }
+        let entries = log.entries(unapplied, committed.next_index());
+        machine.replay(&entries);
+        if let Some(applied) = entries.last()
+            && log.bytes() >= self.settings.log_compact_at_bytes
+            && let Some(last) =
+                log.plan_purge(self.settings.log_retain_bytes, applied.log_id.index(), 0)
+            && let Some(last) = log.entries(last, last + 1).first()
+        {
+            log.purge_through(last.log_id);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,190 @@
+//! The stream of a group in the node's journal, and its snapshot files.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use serde::Serialize;
+use tokio::sync::OwnedMutexGuard;
+use trandb_storage::{
+    DiskFull, Journal, Position, Reservation, SnapshotError, SnapshotWriter, StreamId,
+};
+
+use crate::{
+    codec::encode_record,
+    group::ReplicaId,
+    ids::{Epoch, GroupId},
+    task::run_blocking,
+};
+
+use super::record::{Record, ReplicaHeader, SlotState, SnapshotHeader};
+
+/// The stream of a group. It outlives the replicas, which use it one after another.
+///
+/// Changes of the slot need no sync. A crash undoes them only together with all later records, and a
+/// replica promises nothing before it has synced a vote.
+pub struct GroupStore {
+    journal: Arc<Journal>,
+    stream: StreamId,
+    slot: Mutex<SlotState>,
+    snapshot_lock: Arc<tokio::sync::Mutex<()>>,
+}
+
+/// The right to write the group's next snapshot file.
+pub(crate) type SnapshotLock = OwnedMutexGuard<()>;
+
+impl GroupStore {
+    /// Continues the stream of `group`, whose records have led to `slot`.
+    pub fn new(journal: Arc<Journal>, group: GroupId, slot: SlotState) -> Self {
+        Self {
+            journal,
+            stream: StreamId(group.0.into()),
+            slot: Mutex::new(slot),
+            snapshot_lock: Arc::default(),
+        }
+    }
+
+    pub(crate) fn journal(&self) -> &Arc<Journal> {
+        &self.journal
+    }
+
+    fn slot(&self) -> MutexGuard<'_, SlotState> {
+        self.slot.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn append<C: Serialize>(&self, record: &Record<C>) -> Position {
+        self.journal.append(self.stream, &encode_record(record))
+    }
+
+    /// Reserves space for records of `bytes`, if a segment divided by `reserve_divisor` remains.
+    pub(crate) async fn reserve(
+        &self,
+        bytes: usize,
+        reserve_divisor: u64,
+    ) -> Result<Reservation<'_>, DiskFull> {
+        let left = self.journal.options().segment_bytes / reserve_divisor;
+        let left = usize::try_from(left).unwrap_or(usize::MAX);
+        match self.journal.try_reserve(bytes, left) {
+            Some(space) => Ok(space),
+            // Boxed because it is rare: its future would enlarge that of every request.
+            None => Box::pin(self.journal.reserve(bytes, left)).await,
+        }
+    }
+
+    /// Records that an empty replica replaces the previous one, which has stopped.
+    pub fn create_replica(&self, epoch: Epoch, id: ReplicaId) {
+        let mut slot = self.slot();
+        *slot = SlotState {
+            epoch,
+            latest: Some(id),
+            is_occupied: true,
+        };
+        self.append(&Record::<()>::Slot(*slot));
+    }
+
+    /// Records that the slot is in `epoch` and has no replica. The previous one has stopped.
+    pub fn delete_replica(&self, epoch: Epoch) {
+        let mut slot = self.slot();
+        let latest = slot.latest.filter(|_| slot.epoch == epoch);
+        *slot = SlotState {
+            epoch,
+            latest,
+            is_occupied: false,
+        };
+        self.append(&Record::<()>::Slot(*slot));
+    }
+
+    /// Records that the replica continues as the sole voter of `epoch`.
+    pub(crate) fn recover_replica(&self, epoch: Epoch, addr: String) {
+        let mut slot = self.slot();
+        slot.epoch = epoch;
+        self.append(&Record::<()>::Recover { epoch, addr });
+    }
+
+    /// Writes the snapshot of a slot without a replica, which frees the space of a deleted one. Returns
+    /// `false` if the slot has a replica.
+    pub async fn write_empty_snapshot(&self) -> Result<bool, SnapshotError> {
+        let lock = self.lock_snapshots().await;
+        // Read first: a change of the slot in between is then replayed, which changes nothing.
+        let position = self.journal.end();
+        let slot = *self.slot();
+        if slot.is_occupied {
+            return Ok(false);
+        }
+        let header = SnapshotHeader::<()> {
+            slot,
+            replica: None,
+        };
+        self.create_file(lock, position, encode_record(&header))
+            .await?
+            .finish()
+            .await?;
+        Ok(true)
+    }
+
+    pub(crate) async fn lock_snapshots(&self) -> SnapshotLock {
+        Arc::clone(&self.snapshot_lock).lock_owned().await
+    }
+
+    pub(crate) fn try_lock_snapshots(&self) -> Option<SnapshotLock> {
+        Arc::clone(&self.snapshot_lock).try_lock_owned().ok()
+    }
+
+    /// Begins a snapshot file that replaces the records before `position`.
+    pub(crate) async fn begin_snapshot<C: Serialize>(
+        &self,
+        lock: SnapshotLock,
+        (position, replica): (Position, ReplicaHeader<C>),
+    ) -> Result<SnapshotFile, SnapshotError> {
+        let header = SnapshotHeader {
+            slot: *self.slot(),
+            replica: Some(replica),
+        };
+        self.create_file(lock, position, encode_record(&header))
+            .await
+    }
+
+    async fn create_file(
+        &self,
+        lock: SnapshotLock,
+        position: Position,
+        header: Bytes,
+    ) -> Result<SnapshotFile, SnapshotError> {
+        let (journal, stream) = (Arc::clone(&self.journal), self.stream);
+        run_blocking(move || {
+            let mut writer = journal.begin_snapshot(stream, position)?;
+            writer.write_chunk(&header)?;
+            Ok(SnapshotFile {
+                writer,
+                journal,
+                lock,
+            })
+        })
+        .await
+    }
+}
+
+/// A snapshot file that is being written. Dropped unfinished, it is deleted.
+pub(crate) struct SnapshotFile {
+    writer: SnapshotWriter,
+    journal: Arc<Journal>,
+    lock: SnapshotLock,
+}
+
+impl SnapshotFile {
+    /// Writes a chunk of the state. Blocks for the disk.
+    pub(crate) fn write_chunk(&mut self, chunk: &[u8]) -> Result<(), SnapshotError> {
+        self.writer.write_chunk(chunk)
+    }
+
+    /// Makes the file durable, after all records so far. A received state is ahead of the file's position,
+    /// and is valid only with the vote and the truncation that precede its installation.
+    pub(crate) async fn finish(self) -> Result<SnapshotLock, SnapshotError> {
+        let Self {
+            mut writer,
+            journal,
+            lock,
+        } = self;
+        writer.depend_on(journal.end());
+        run_blocking(move || writer.finish().map(|()| lock)).await
+    }
+}

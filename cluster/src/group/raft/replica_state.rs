@@ -1,0 +1,71 @@
+//! The log and the state of a replica, without a running Raft.
+
+use crate::{
+    group::{ReplicaId, StateLifecycle, StateMachine},
+    ids::{Epoch, GroupId},
+};
+
+use super::{
+    disk::{record::Record, store::GroupStore},
+    log::Log,
+    settings::Settings,
+    state_machine_store::StateMachineStore,
+};
+
+/// The log and the state from which a replica starts.
+pub struct ReplicaState<S: StateMachine> {
+    pub(super) group: GroupId,
+    pub(super) epoch: Epoch,
+    pub(super) id: ReplicaId,
+    pub(super) log: Log<S>,
+    pub(super) machine: StateMachineStore<S>,
+}
+
+impl<S: StateMachine> ReplicaState<S> {
+    /// Creates a replica with an empty log. `state` must be equal on all replicas of the group.
+    pub fn new(group: GroupId, epoch: Epoch, id: ReplicaId, state: S, settings: &Settings) -> Self {
+        Self {
+            group,
+            epoch,
+            id,
+            log: Log::new(settings.log_compact_at_bytes, settings.log_pinned_bytes_max),
+            machine: StateMachineStore::new(state),
+        }
+    }
+
+    /// Changes the part of the state that is not replicated.
+    pub fn update_local_state(&self, change: impl FnOnce(&mut S)) {
+        let changed = self.machine.update(|applied| change(&mut applied.state));
+        changed.expect("a replica that has not started owns its state");
+    }
+
+    /// Lets the replica abstain, because a crash may have shortened its log.
+    pub fn abstain(&self, store: &GroupStore) {
+        // A replica acknowledges nothing before it has synced a leader's first entry.
+        if self.log.last_position().is_none_or(|last| last.term == 0) {
+            return;
+        }
+        store.append(&Record::<()>::Abstain(true));
+        self.log.set_abstains(true);
+    }
+
+    /// Returns the successor of this replica as the sole voter of `epoch`, at the peer address `addr`.
+    pub(super) fn take_over(
+        &self,
+        epoch: Epoch,
+        addr: String,
+        lifecycle: &impl StateLifecycle<S>,
+    ) -> Self {
+        let Self { group, id, .. } = *self;
+        let (log, unapplied) = self.log.take_over();
+        let begin_epoch = |state: &mut S| lifecycle.begin_epoch(state, epoch, id.node);
+        let machine = self.machine.take_over(&unapplied, (id, addr), begin_epoch);
+        Self {
+            group,
+            epoch,
+            id,
+            log,
+            machine,
+        }
+    }
+}

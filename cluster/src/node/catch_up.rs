@@ -1,0 +1,92 @@
+//! Brings a node back that has restarted with its data. The node is not ready until then.
+//!
+//! A replica has caught up once it has applied the log that a leader had after the restart. The leader's
+//! term must not be behind the replica's own. That log contains every entry that the replica has ever
+//! helped to commit, so the replica may then end its [abstention](RaftGroup::abstains).
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use crate::{
+    group::{Group as _, LogPosition, RaftGroup, StateMachine},
+    ids::{Epoch, GroupId},
+    peer::{Peers, network::Network},
+};
+
+use super::{
+    groups::Groups, handover, lifecycle::Lifecycle, recovery::leaders_log_ends,
+    replica_slot::ReplicaSlot,
+};
+
+/// Time between two checks.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Waits until all replicas have caught up, and then marks this node as up in the cluster map.
+pub(super) struct CatchUp<N: Network> {
+    pub(super) groups: Arc<Groups>,
+    pub(super) peers: Arc<Peers<N>>,
+    pub(super) lifecycle: Arc<Lifecycle>,
+    pub(super) is_done: Arc<AtomicBool>,
+}
+
+type LogEnds = BTreeMap<(GroupId, Epoch), LogPosition>;
+
+impl<N: Network> CatchUp<N> {
+    pub(super) async fn run(self) {
+        let mut targets = LogEnds::new();
+        while self.lifecycle.next_round(POLL_INTERVAL).await {
+            // A target stays within its term: under constant writes a moving one would never be reached.
+            for (group, end) in leaders_log_ends(&self.groups, &self.peers).await {
+                if targets
+                    .get(&group)
+                    .is_none_or(|target| target.term < end.term)
+                {
+                    targets.insert(group, end);
+                }
+            }
+            let mut all = check_slot(GroupId::META, &self.groups.meta, &targets).await;
+            for (shard, slot) in self.groups.shards() {
+                all &= check_slot(GroupId::of_shard(shard), slot, &targets).await;
+            }
+            if all
+                && !self.lifecycle.is_stopping()
+                && handover::announce_return(&self.groups, &self.peers).await
+            {
+                tracing::info!("this node has caught up");
+                self.is_done.store(true, Ordering::Relaxed);
+                return;
+            }
+        }
+    }
+}
+
+/// Returns whether the slot has no replica that lags. Ends the abstention of one that has caught up.
+async fn check_slot<S: StateMachine>(
+    group: GroupId,
+    slot: &ReplicaSlot<S>,
+    targets: &LogEnds,
+) -> bool {
+    let has_caught_up = |replica: &RaftGroup<S>| {
+        let status = replica.status();
+        let target = targets.get(&(group, status.epoch));
+        target.is_some_and(|target| {
+            target.term >= status.term && status.last_applied >= Some(*target)
+        })
+    };
+    let may_vote_again = |replica: &RaftGroup<S>| replica.abstains() && has_caught_up(replica);
+    if slot.replica().as_ref().is_some_and(may_vote_again) {
+        // Under the fence the replica is not deleted, so its record cannot follow the deletion.
+        let _fence = slot.fence().await;
+        if let Some(replica) = slot.replica().filter(may_vote_again) {
+            replica.end_abstention();
+        }
+    }
+    slot.replica()
+        .is_none_or(|replica| !replica.abstains() && has_caught_up(&replica))
+}

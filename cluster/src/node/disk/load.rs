@@ -1,0 +1,209 @@
+//! Loads a node from its data directory.
+
+use std::sync::Arc;
+
+use trandb_engine::ShardId;
+use trandb_storage::{DataDir, Fsync, Journal, JournalOptions, OpenError, Recovery, StreamId};
+
+use crate::{
+    bootstrap::Commitment,
+    cluster_map::{BootstrapPlan, ClusterMap, NodeInfo},
+    codec::{InvalidRecord, decode_record},
+    group::{GroupStore, Replay, ReplayError, Settings},
+    ids::GroupId,
+    node::{config::Config, replica::Replica},
+};
+
+use super::{COMMITMENT_STREAM, ENTRIES, NodeDisk, SYNCED, UNSYNCED};
+
+/// The reason why a node cannot use its data directory.
+#[derive(Debug, thiserror::Error)]
+pub enum LoadError {
+    /// A file cannot be read or written.
+    #[error(transparent)]
+    Disk(#[from] OpenError),
+    /// The files are intact, but their content is not understood.
+    #[error("cannot load {path}: {cause}")]
+    Record {
+        /// The directory.
+        path: String,
+        /// The defect of the first such record.
+        cause: InvalidRecord,
+    },
+    /// The directory belongs to a node with another name or peer address.
+    #[error(
+        "{path} belongs to the node {name} at {peer_addr}: start it with `--name {name} \
+         --peer-advertise {peer_addr}`, or choose an empty directory"
+    )]
+    OtherNode {
+        /// The directory.
+        path: String,
+        /// The name of its node.
+        name: String,
+        /// The peer address of its node.
+        peer_addr: String,
+    },
+}
+
+/// Whether a cluster node has used the directory.
+pub fn is_node_directory(directory: &DataDir) -> bool {
+    directory.property(ENTRIES).is_some()
+}
+
+/// The content of a node's data directory.
+pub struct StoredNode {
+    pub(in crate::node) disk: NodeDisk,
+    pub(in crate::node) commitment: Option<Commitment>,
+    /// `None` unless the node is a member.
+    pub(in crate::node) groups: Option<StoredGroups>,
+}
+
+/// The slots of all groups.
+pub(in crate::node) struct StoredGroups {
+    pub(in crate::node) meta: Replay<ClusterMap>,
+    pub(in crate::node) shards: Vec<Replay<Replica>>,
+}
+
+impl StoredNode {
+    /// Loads the node of a directory, which may be new. Blocks for the disk.
+    pub fn load(
+        directory: &DataDir,
+        options: JournalOptions,
+        config: &Config,
+    ) -> Result<Self, LoadError> {
+        let path = directory.path();
+        let in_directory = |error| match error {
+            ReplayError::Disk(error) => LoadError::Disk(error),
+            ReplayError::Record(cause) => LoadError::Record {
+                path: path.clone(),
+                cause,
+            },
+        };
+        let (journal, recovery) = Journal::open(directory, options)?;
+        let journal = Arc::new(journal);
+        let commitment = load_commitment(&recovery).map_err(in_directory)?;
+        let mut groups = None;
+        if let Some(Commitment { me, plan, node }) = &commitment {
+            check_owner(&path, &me.info, &config.info)?;
+            groups = node.map(|_| StoredGroups::new(plan, &config.settings));
+        }
+        if let (Some(groups), Some(commitment)) = (&mut groups, &commitment) {
+            groups
+                .replay(recovery, &commitment.plan)
+                .map_err(in_directory)?;
+            if directory.property(ENTRIES).as_deref() != Some(SYNCED) {
+                groups.abstain(&journal)?;
+            }
+        } else if journal.end().0 > 0 {
+            return Err(LoadError::Disk(OpenError::Missing {
+                path: format!("{path}/snapshots/{}-0.snapshot", COMMITMENT_STREAM.0),
+                detail: "it names the node that has written the log".to_owned(),
+            }));
+        }
+        let entries = if journal.options().fsync == Fsync::Always {
+            SYNCED
+        } else {
+            UNSYNCED
+        };
+        let marked = directory.set_property(ENTRIES, entries);
+        marked.map_err(|cause| OpenError::Io {
+            action: "write to",
+            path,
+            cause,
+        })?;
+        Ok(Self {
+            disk: NodeDisk { journal },
+            commitment,
+            groups,
+        })
+    }
+
+    /// The journal. The process must end when it [fails](Journal::failed).
+    pub fn journal(&self) -> &Arc<Journal> {
+        self.disk.journal()
+    }
+}
+
+fn load_commitment(recovery: &Recovery) -> Result<Option<Commitment>, ReplayError> {
+    if !recovery.snapshots().contains(&COMMITMENT_STREAM) {
+        return Ok(None);
+    }
+    let chunk = recovery.open_snapshot(COMMITMENT_STREAM)?.next_chunk()?;
+    Ok(decode_record(&chunk.ok_or(InvalidRecord::Malformed)?)?)
+}
+
+/// The peer address cannot change, because the logs of all groups contain it.
+fn check_owner(path: &str, owner: &NodeInfo, me: &NodeInfo) -> Result<(), LoadError> {
+    if (&owner.name, &owner.peer_addr) == (&me.name, &me.peer_addr) {
+        return Ok(());
+    }
+    Err(LoadError::OtherNode {
+        path: path.to_owned(),
+        name: owner.name.clone(),
+        peer_addr: owner.peer_addr.clone(),
+    })
+}
+
+impl StoredGroups {
+    /// Creates the unused slots of a new member.
+    pub(in crate::node) fn new(plan: &BootstrapPlan, settings: &Settings) -> Self {
+        let shards = (0..plan.config.shards.get()).map(ShardId);
+        Self {
+            meta: Replay::new(GroupId::META, settings),
+            shards: shards
+                .map(|shard| Replay::new(GroupId::of_shard(shard), settings))
+                .collect(),
+        }
+    }
+
+    /// Continues the streams of all groups, in the order of their ids.
+    pub(in crate::node) fn stores(&self, journal: &Arc<Journal>) -> Vec<Arc<GroupStore>> {
+        let slots =
+            std::iter::once(self.meta.slot).chain(self.shards.iter().map(|shard| shard.slot));
+        let store =
+            |(group, slot)| Arc::new(GroupStore::new(Arc::clone(journal), GroupId(group), slot));
+        (0..).zip(slots).map(store).collect()
+    }
+
+    /// The shard of a stream, or `None` for the meta group.
+    fn shard(&mut self, stream: StreamId) -> Result<Option<&mut Replay<Replica>>, InvalidRecord> {
+        let Some(shard) = stream.0.checked_sub(1) else {
+            return Ok(None);
+        };
+        let shard = usize::try_from(shard)
+            .ok()
+            .and_then(|shard| self.shards.get_mut(shard));
+        shard.map(Some).ok_or(InvalidRecord::Malformed)
+    }
+
+    fn replay(&mut self, mut recovery: Recovery, plan: &BootstrapPlan) -> Result<(), ReplayError> {
+        let streams = recovery.snapshots().into_iter();
+        for stream in streams.filter(|stream| *stream != COMMITMENT_STREAM) {
+            let file = recovery.open_snapshot(stream)?;
+            match self.shard(stream)? {
+                Some(shard) => shard.load_snapshot(file)?,
+                None => self.meta.load_snapshot(file)?,
+            }
+        }
+        while let Some(record) = recovery.next_record()? {
+            match self.shard(record.stream)? {
+                Some(shard) => shard.apply(record.bytes, &plan.config)?,
+                None => self.meta.apply(record.bytes, plan)?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Lets the replicas of shards abstain, durably. The meta group syncs all of its entries.
+    fn abstain(&self, journal: &Arc<Journal>) -> Result<(), OpenError> {
+        tracing::warn!(
+            "a crash may have dropped unsynced entries: this node votes again once it has caught up"
+        );
+        for (shard, store) in self.shards.iter().zip(&self.stores(journal)[1..]) {
+            if let Some(replica) = &shard.replica {
+                replica.abstain(store);
+            }
+        }
+        journal.sync_first_records()
+    }
+}

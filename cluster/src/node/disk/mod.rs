@@ -1,0 +1,57 @@
+//! The data directory of a node.
+//!
+//! Each group has the stream of its id in the journal. The stream of [`GroupId::NODE`] has no records:
+//! its snapshot file holds the node's [`Commitment`].
+
+use std::sync::Arc;
+
+use trandb_storage::{Journal, StreamId};
+
+use crate::{bootstrap::Commitment, codec::encode_record, ids::GroupId};
+
+mod load;
+
+pub(super) use load::StoredGroups;
+pub use load::{LoadError, StoredNode, is_node_directory};
+
+const COMMITMENT_STREAM: StreamId = StreamId(GroupId::NODE.0 as u64);
+
+/// The property of a node's directory that says whether acknowledged entries may be unsynced.
+const ENTRIES: &str = "entries";
+const SYNCED: &str = "synced";
+const UNSYNCED: &str = "unsynced";
+
+/// The data directory of a running node.
+pub(super) struct NodeDisk {
+    journal: Arc<Journal>,
+}
+
+impl NodeDisk {
+    pub(super) fn journal(&self) -> &Arc<Journal> {
+        &self.journal
+    }
+
+    /// Stores the commitment durably, or fails the journal. Blocks for the disk.
+    pub(super) fn store_commitment(&self, commitment: Option<&Commitment>) {
+        let file = self
+            .journal
+            .begin_snapshot(COMMITMENT_STREAM, self.journal.end());
+        let stored = file.and_then(|mut file| {
+            file.write_chunk(&encode_record(&commitment))?;
+            file.finish()
+        });
+        if let Err(error) = stored {
+            self.journal.fail(error);
+        }
+    }
+
+    /// Syncs all records after the replicas have stopped, so that they need not abstain at the next start.
+    pub(super) async fn close(&self) {
+        // The owner of the journal reports its failure.
+        if self.journal.close().await.is_ok()
+            && let Err(error) = self.journal.directory().set_property(ENTRIES, SYNCED)
+        {
+            tracing::warn!(%error, "the next start will take this stop for a crash");
+        }
+    }
+}

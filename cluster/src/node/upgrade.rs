@@ -1,0 +1,30 @@
+//! Raises the cluster's [version of the protocol](crate::protocol).
+
+use std::collections::BTreeMap;
+
+use crate::{
+    cluster_map::{ClusterMap, MapCommand},
+    ids::NodeId,
+    protocol::ProtocolVersion,
+};
+
+use super::groups::Groups;
+
+/// Raises the version to the lowest of `offers`, if this node leads the meta group and all members
+/// have made one.
+pub(super) async fn raise_protocol(groups: &Groups, offers: &BTreeMap<NodeId, ProtocolVersion>) {
+    let Some(&to) = offers.values().min() else {
+        return;
+    };
+    let members = offers.keys().copied().collect();
+    let is_due = |map: &ClusterMap| to > map.protocol() && map.node_ids().is_subset(&members);
+    if groups.meta_group().is_leader() && groups.map(is_due) {
+        // After an error the next round tries again.
+        let _ = groups
+            .propose_map_change(MapCommand::RaiseProtocol { to, members })
+            .await;
+        if groups.map(ClusterMap::protocol) == to {
+            tracing::info!(version = %to, "the protocol version has risen: older releases can no longer join");
+        }
+    }
+}

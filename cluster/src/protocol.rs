@@ -1,0 +1,49 @@
+//! Versions of the protocol between nodes, for upgrades without a stop.
+//!
+//! A release speaks a [range](SUPPORTED) of versions, which overlaps that of the release before it. The
+//! cluster has one version, in its map. No node sends a message or proposes a command of a later version.
+//! The leader of the meta group raises the version once every member offers a later one. It never falls.
+//!
+//! A new version only adds variants at the ends of enums, so that all earlier encodings stay valid.
+//!
+//! | version | adds |
+//! |---|---|
+//! | 1 | |
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// A version of the protocol.
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+pub struct ProtocolVersion(pub u16);
+
+impl fmt::Display for ProtocolVersion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// Consecutive versions.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct VersionRange {
+    /// The first version.
+    pub oldest: ProtocolVersion,
+    /// The last version.
+    pub newest: ProtocolVersion,
+}
+
+/// The versions that this release speaks.
+pub const SUPPORTED: VersionRange = VersionRange {
+    oldest: ProtocolVersion(1),
+    newest: ProtocolVersion(1),
+};
+
+impl VersionRange {
+    /// Whether the range contains `version`.
+    pub fn contains(self, version: ProtocolVersion) -> bool {
+        (self.oldest..=self.newest).contains(&version)
+    }
+}

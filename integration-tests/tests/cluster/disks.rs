@@ -1,0 +1,131 @@
+//! Nodes with data directories: crashes, and directories that a node must refuse.
+
+use std::{fs, process::Command};
+
+use trandb_integration_tests::{cluster::ProcessCluster, eventually, process::run_to_exit};
+
+use crate::{
+    availability::{cluster_status, read, write},
+    writers::BackgroundWriters,
+};
+
+async fn refusal(flags: &[&str]) -> String {
+    let exit = run_to_exit(flags, &[]).await;
+    assert_eq!(exit.code, Some(1), "{}", exit.stderr);
+    exit.stderr.lines().last().expect("a message").to_owned()
+}
+
+/// Runs the shell command that a message recommends.
+fn follow_advice(message: &str) {
+    let command = message.split('`').nth(1).expect(message);
+    let status = Command::new("sh").args(["-c", command]).status();
+    assert!(status.expect("a shell").success(), "{command}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn crash_of_all_nodes_loses_nothing() {
+    let mut cluster = ProcessCluster::start_on_disk(3, &[]).await;
+    let before = cluster_status(&cluster, 2).await;
+    let writers = BackgroundWriters::start(&cluster);
+    for _ in 0..2 {
+        writers.wait_for_progress().await;
+        cluster.kill_all();
+        cluster.ensure_ready().await;
+    }
+    writers.stop_and_verify(&cluster).await;
+    let after = cluster_status(&cluster, 2).await;
+    assert_eq!(
+        (&after["cluster"], &after["node"]),
+        (&before["cluster"], &before["node"])
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lazy_cluster_changes_epoch_only_after_crashes() {
+    let mut cluster = ProcessCluster::start_on_disk(3, &["--fsync=never", "--shards=1"]).await;
+    write(&cluster, 0, "k", "kept").await;
+    for number in 0..3 {
+        assert!(cluster.stop(number).await.success());
+    }
+    for epoch in [1, 2] {
+        cluster.ensure_ready().await;
+        assert_eq!(read(&cluster, 1, "k").await, (200, "kept".to_owned()));
+        assert_eq!(
+            cluster_status(&cluster, 0).await["groups"][1]["epoch"],
+            epoch
+        );
+        cluster.kill_all();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn damaged_node_is_rebuilt_from_its_peers() {
+    let mut cluster = ProcessCluster::start_on_disk(3, &["--shards=1"]).await;
+    write(&cluster, 2, "k", "kept").await;
+    cluster.stop(2).await;
+    let log = fs::read_dir(cluster.directory(2).join("log")).expect("a log");
+    let segment = log
+        .map(|entry| entry.expect("readable").path())
+        .min()
+        .expect("a segment");
+    let mut bytes = fs::read(&segment).expect("readable");
+    let address = bytes.windows(9).position(|bytes| bytes == b"127.0.0.1");
+    bytes[address.expect("a membership")] ^= 1;
+    fs::write(&segment, bytes).expect("writable");
+
+    let message = refusal(&cluster.flags(2)).await;
+    assert!(
+        message.contains(&format!("{} is damaged at byte", segment.display())),
+        "{message}"
+    );
+    follow_advice(&message);
+    cluster.ensure_ready().await;
+    assert_eq!(cluster_status(&cluster, 2).await["node"], 4);
+    cluster.kill_all();
+    cluster.start_node(1);
+    cluster.start_node(2);
+    assert_eq!(read(&cluster, 2, "k").await, (200, "kept".to_owned()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn foreign_directories_are_refused() {
+    let mut cluster = ProcessCluster::start_on_disk(3, &["--shards=1"]).await;
+    cluster.kill_all();
+    let old = cluster.directory(0).with_extension("old");
+    fs::rename(cluster.directory(0), &old).expect("a directory");
+    for number in [1, 2] {
+        fs::remove_dir_all(cluster.directory(number)).expect("a directory");
+    }
+    cluster.ensure_ready().await;
+    cluster.kill(0);
+    let old = format!("--data-dir={}", old.display());
+    let with_old = |number| {
+        let mut flags = cluster.flags(number);
+        *flags.last_mut().expect("the directory") = &old;
+        flags
+    };
+    for (flags, cause) in [
+        (with_old(0), "belongs to cluster"),
+        (with_old(1), "belongs to the node n1"),
+        (
+            vec![&old, "--listen=127.0.0.1:0"],
+            "belongs to a cluster node",
+        ),
+    ] {
+        let message = refusal(&flags).await;
+        assert!(message.contains(cause), "{message}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stopped_node_returns_as_itself() {
+    let mut cluster = ProcessCluster::start_on_disk(3, &["--shards=1"]).await;
+    assert!(cluster.stop(1).await.success());
+    write(&cluster, 0, "k", "meanwhile").await;
+    cluster.ensure_ready().await;
+    eventually("the member is up again", async || {
+        let member = &cluster_status(&cluster, 0).await["members"][1];
+        member["state"] == "up" && member["node"] == 2
+    })
+    .await;
+}

@@ -1,0 +1,169 @@
+//! The life of a process that is a node of a cluster.
+
+use std::{future::pending, path::Path, sync::Arc};
+
+use anyhow::{Context as _, anyhow};
+use tokio::{net::TcpListener, time::Instant};
+use tracing::info;
+use trandb_cluster::{
+    bootstrap::ClusterConfig,
+    group,
+    node::{self, ExitReason, Node, StoredNode},
+    peer::network::Tcp,
+    protocol::SUPPORTED,
+};
+use trandb_engine::LogTime;
+use trandb_server::{
+    Config, Database,
+    config::{ByteLimits, MemberConfig},
+    local::{new_epoch, outcome_bytes, wall_clock},
+    persistence,
+    replicated::ReplicatedShards,
+    transactions::TransactionContext,
+};
+use trandb_storage::{DataDir, Fsync, JournalOptions};
+
+use super::{disk, serving::serve_database};
+
+pub(super) async fn serve_cluster_node(
+    config: &Config,
+    limits: ByteLimits,
+    member: MemberConfig,
+    directory: Option<(&Path, Fsync)>,
+) -> anyhow::Result<()> {
+    let (peer_listen, name) = (member.peer_listen, member.info.name.clone());
+    let node_config = node_config(config, limits, member);
+    let stored = directory.map(|(path, fsync)| {
+        let refill = "the node then rebuilds itself from its peers";
+        load(path, fsync, &node_config).map_err(|error| disk::with_remedy(error, path, refill))
+    });
+    let stored = stored.transpose()?;
+    let listener = TcpListener::bind(peer_listen)
+        .await
+        .with_context(|| format!("cannot listen for peers on {peer_listen}"))?;
+    info!(address = %listener.local_addr()?, name, "listening for peers");
+    let node = Node::start_from(stored, node_config, Tcp, listener)?;
+    let shards = ReplicatedShards::new(node.clone(), config.shards());
+    let open = shards.open();
+    let opened = async move {
+        match open.await {
+            Ok(is_open) => {
+                if is_open {
+                    info!("joined the cluster");
+                }
+                pending().await
+            }
+            Err(error) => anyhow::Error::from(error),
+        }
+    };
+    let failed = async {
+        match exit_error(
+            node.exit_reason().await,
+            &name,
+            directory.map(|(path, _)| path),
+        ) {
+            Some(error) => error,
+            None => pending().await,
+        }
+    };
+    let removed = async {
+        match node.exit_reason().await {
+            ExitReason::Removed if directory.is_some() => info!(
+                "shutting down: removed from the cluster. To join again, start with an empty data directory"
+            ),
+            ExitReason::Removed => info!("shutting down: removed from the cluster"),
+            _ => pending().await,
+        }
+    };
+    let fatal = async {
+        tokio::select! {
+            error = opened => error,
+            error = failed => error,
+        }
+    };
+    let context = TransactionContext::with_clock(new_epoch(), node.clock());
+    let database = Database::new(shards, context);
+    let served = serve_database(config, limits, database, removed, fatal).await;
+    node.stop(Instant::now() + config.drain_timeout).await;
+    served
+}
+
+/// Loads the data directory. Blocks this thread, which has nothing else to do yet.
+fn load(path: &Path, fsync: Fsync, config: &node::Config) -> anyhow::Result<StoredNode> {
+    let directory = DataDir::open(path)?;
+    anyhow::ensure!(
+        !persistence::is_single_server_directory(&directory),
+        "{} belongs to a single server: choose an empty directory, and move the data with \
+         `trandb backup` and `trandb restore`",
+        path.display()
+    );
+    let began = Instant::now();
+    info!(path = %path.display(), "loading data");
+    let options = JournalOptions {
+        fsync,
+        ..JournalOptions::default()
+    };
+    let stored = StoredNode::load(&directory, options, config)?;
+    info!(milliseconds = began.elapsed().as_millis(), "data loaded");
+    tokio::spawn(disk::exit_on_failure(Arc::clone(stored.journal())));
+    Ok(stored)
+}
+
+/// Returns the message for the operator, or `None` if the exit is no failure.
+fn exit_error(reason: ExitReason, name: &str, directory: Option<&Path>) -> Option<anyhow::Error> {
+    let start_empty = match directory.map(disk::set_aside_command) {
+        Some(command) => format!("set the data aside with `{command}` and restart this server"),
+        None => "restart this server".to_owned(),
+    };
+    Some(match reason {
+        ExitReason::Removed => return None,
+        ExitReason::Superseded(by) => anyhow!(
+            "node {by} has replaced this one: was another server started with --name {name}?"
+        ),
+        ExitReason::ReplicaFailed(group) => anyhow!(
+            "the replica of group {group} has failed, see the log above: {start_empty} to get a new one"
+        ),
+        ExitReason::UnsupportedProtocol(version) => anyhow!(
+            "the cluster has protocol version {version}, and this release speaks {} to {}: start the \
+             release that the other nodes run",
+            SUPPORTED.oldest,
+            SUPPORTED.newest
+        ),
+        ExitReason::OtherCluster { ours, theirs } => anyhow!(
+            "the data directory belongs to cluster {ours}, and the peers to cluster {theirs}: correct \
+             --data-dir or --peers. To join the peers, {start_empty}"
+        ),
+    })
+}
+
+fn node_config(config: &Config, limits: ByteLimits, member: MemberConfig) -> node::Config {
+    node::Config {
+        info: member.info,
+        seeds: member.peers,
+        // Never reached, so the node joins an existing cluster.
+        bootstrap_expect: member.bootstrap_expect.map_or(usize::MAX, usize::from),
+        cluster: ClusterConfig {
+            shards: config.shards(),
+            replicas: member.replicas,
+            version_epoch: new_epoch(),
+            outcome_bytes: outcome_bytes(limits.memory_limit, config.shards()),
+            protocol: if config.cluster.hold_version {
+                SUPPORTED.oldest
+            } else {
+                SUPPORTED.newest
+            },
+        },
+        memory_limit: limits.memory_limit,
+        settings: group::Settings::default(),
+        dead_after: member.dead_after,
+        recovery: member.recovery,
+        random: Arc::new(random_id),
+        wall_clock: Arc::new(|| LogTime(wall_clock())),
+    }
+}
+
+/// Returns a random number that is never repeated.
+fn random_id() -> u128 {
+    let low = getrandom::u64().unwrap_or_else(|_| u64::from(std::process::id()));
+    u128::from(new_epoch()) << 64 | u128::from(low)
+}

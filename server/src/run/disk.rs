@@ -1,0 +1,44 @@
+//! Failures of the data directory, and their remedies.
+
+use std::{io::Write as _, path::Path, sync::Arc};
+
+use trandb_cluster::node::LoadError;
+use trandb_server::logging;
+use trandb_storage::{Journal, OpenError};
+
+/// The exit code after a failure of the disk: `EX_IOERR` of `sysexits.h`.
+const EXIT_DISK_FAILED: i32 = 74;
+
+/// Ends the process at once if the journal fails: the disk no longer has what is in memory.
+pub(super) async fn exit_on_failure(journal: Arc<Journal>) {
+    let error = journal.failed().await;
+    let _ = writeln!(
+        std::io::stderr(),
+        "trandb-server: {error}. The data is safe up to the last successful sync: check the disk, \
+         then start the server again"
+    );
+    logging::flush();
+    std::process::exit(EXIT_DISK_FAILED);
+}
+
+/// Returns a shell command that moves the content of the directory aside. The directory itself stays,
+/// since it may be a mount point.
+pub(super) fn set_aside_command(directory: &Path) -> String {
+    let path = directory.display().to_string().replace('\'', r"'\''");
+    format!(
+        "(cd '{path}' && mkdir -p lost+found && mv FORMAT log snapshots $(mktemp -d lost+found/XXXXXX))"
+    )
+}
+
+/// Adds the remedy to an error that reports lost data. `refill` says how the data comes back.
+pub(super) fn with_remedy(error: anyhow::Error, directory: &Path, refill: &str) -> anyhow::Error {
+    let cause = match error.downcast_ref() {
+        Some(LoadError::Disk(cause)) => Some(cause),
+        _ => error.downcast_ref::<OpenError>(),
+    };
+    if !cause.is_some_and(OpenError::is_damage) {
+        return error;
+    }
+    let command = set_aside_command(directory);
+    anyhow::anyhow!("{error:#}. Set the data aside with `{command}` and start again; {refill}")
+}

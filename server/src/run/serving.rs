@@ -1,0 +1,76 @@
+//! Serves clients, from the first connection to the end of the drain.
+
+use anyhow::Context as _;
+use tokio::net::TcpListener;
+use tracing::{info, warn};
+use trandb_common::wire::Limits;
+use trandb_server::{
+    App, Config, Database, Shards, config::ByteLimits, connection, http::Settings, logging,
+};
+
+use super::signals::TerminationSignals;
+
+/// Serves until a signal arrives, `shutdown` completes, or `fatal` returns an error.
+pub(super) async fn serve_database<S: Shards>(
+    config: &Config,
+    limits: ByteLimits,
+    database: Database<S>,
+    shutdown: impl Future<Output = ()>,
+    fatal: impl Future<Output = anyhow::Error>,
+) -> anyhow::Result<()> {
+    let api_limits = Limits::new(
+        limits.memory_limit,
+        limits.in_flight_limit,
+        config.connections_max as usize,
+    );
+    let shards = database.shards().count();
+    let app = App::new(
+        database,
+        Settings {
+            limits: api_limits,
+            body_timeout: config.body_timeout,
+        },
+    );
+
+    let mut signals = TerminationSignals::new()?;
+    // Bound last, so that every connection is served.
+    let listener = TcpListener::bind(config.listen).await.with_context(|| {
+        let listen = config.listen;
+        format!("cannot listen on {listen}; use --listen to choose another address")
+    })?;
+    let address = listener.local_addr()?;
+    info!(
+        %address,
+        shards,
+        memory_limit = limits.memory_limit,
+        in_flight_limit = limits.in_flight_limit,
+        version = env!("CARGO_PKG_VERSION"),
+        "ready"
+    );
+    let stop = async {
+        tokio::select! {
+            signal = signals.next() => info!(signal, "signal received"),
+            () = shutdown => {}
+        }
+        tokio::spawn(async move {
+            let signal = signals.next().await;
+            warn!(signal, "second signal: exiting without draining");
+            logging::flush();
+            std::process::exit(1);
+        });
+    };
+    let resolver = app.clone();
+    tokio::spawn(async move { resolver.database().run_resolver().await });
+    let cut_off = tokio::select! {
+        cut_off = connection::serve(listener, app, config.into(), stop) => cut_off,
+        error = fatal => return Err(error),
+    };
+    match cut_off {
+        0 => info!("all requests are finished"),
+        cut_off => warn!(
+            cut_off,
+            "the drain timeout has expired: unfinished requests are cut off"
+        ),
+    }
+    Ok(())
+}
