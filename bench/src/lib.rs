@@ -6,8 +6,8 @@
 //! - [`workload`], [`protocol`] and [`load`] define, encode and send requests.
 //! - [`process`], [`servers`] and [`baseline`] start the measured servers.
 //! - [`compare`], [`stats`] and [`report`] turn measurements into ratios and verdicts.
-//! - [`goals`], [`transactions`], [`cluster`], [`shards`], [`instructions`] and [`checker`] are the
-//!   benchmarks.
+//! - [`goals`], [`transactions`], [`cluster`], [`disk`], [`shards`], [`instructions`] and
+//!   [`checker`] are the benchmarks.
 
 #![expect(
     clippy::cast_precision_loss,
@@ -18,6 +18,7 @@ pub mod baseline;
 pub mod checker;
 pub mod cluster;
 pub mod compare;
+pub mod disk;
 pub mod goals;
 pub mod instructions;
 pub mod load;

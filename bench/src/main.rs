@@ -11,7 +11,7 @@ use trandb_bench::{
     baseline::Baseline,
     checker, cluster,
     compare::Settings,
-    goals,
+    disk, goals,
     load::{self, Load, LoopMode},
     process,
     protocol::Protocol,
@@ -54,6 +54,17 @@ enum Command {
     ///
     /// Debian package: etcd-server
     Cluster(ClusterArguments),
+    /// Measure with a data directory: writes, starts, snapshots and backups
+    ///
+    /// Writes are compared with 64 clients, regardless of --connections.
+    ///
+    /// Debian packages: redis-server etcd-server
+    Disk {
+        #[command(flatten)]
+        disk: disk::Arguments,
+        #[command(flatten)]
+        measure: MeasureArguments,
+    },
     /// Compare 1, 4, 16, 64 and 256 shards, in process and over HTTP
     ///
     /// The server's default number of shards is based on these measurements.
@@ -221,6 +232,12 @@ fn run(command: Command) -> anyhow::Result<bool> {
             ..
         }
         | Command::Cluster(arguments) => measure_cluster(arguments),
+        Command::Disk {
+            disk,
+            measure: arguments,
+        } => measure(arguments, |launcher, settings| {
+            disk::measure(launcher, settings, &disk)
+        }),
         Command::Shards(arguments) => measure(arguments, shards::measure),
         Command::Transactions(arguments) => measure(arguments, transactions::measure),
     }

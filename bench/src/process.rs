@@ -7,6 +7,7 @@
 use std::{
     fs::File,
     net::{SocketAddr, TcpListener, TcpStream},
+    path::{Path, PathBuf},
     process::{Child, Command, Stdio},
     sync::{LazyLock, Mutex},
     time::{Duration, Instant},
@@ -28,6 +29,9 @@ const START_TIMEOUT: Duration = Duration::from_secs(30);
 const STOP_TIMEOUT: Duration = Duration::from_mins(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
+/// Short, because the duration of a start is measured.
+const START_POLL_INTERVAL: Duration = Duration::from_millis(5);
+
 /// All running children.
 static CHILDREN: Mutex<Vec<Pid>> = Mutex::new(Vec::new());
 
@@ -35,6 +39,39 @@ fn children() -> std::sync::MutexGuard<'static, Vec<Pid>> {
     CHILDREN
         .lock()
         .unwrap_or_else(std::sync::PoisonError::into_inner)
+}
+
+/// The path of every [`Directory`].
+static DIRECTORIES: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
+
+fn directories() -> std::sync::MutexGuard<'static, Vec<PathBuf>> {
+    DIRECTORIES
+        .lock()
+        .unwrap_or_else(std::sync::PoisonError::into_inner)
+}
+
+/// A temporary directory for the data of a server. It is deleted on drop, SIGINT and SIGTERM.
+pub struct Directory(tempfile::TempDir);
+
+impl Directory {
+    /// Creates an empty directory in `parent`.
+    pub fn new(parent: &Path) -> anyhow::Result<Self> {
+        let directory = tempfile::TempDir::with_prefix_in("trandb-bench-", parent)
+            .with_context(|| format!("cannot create a directory in {}", parent.display()))?;
+        directories().push(directory.path().to_owned());
+        Ok(Self(directory))
+    }
+
+    /// Returns the path.
+    pub fn path(&self) -> &Path {
+        self.0.path()
+    }
+}
+
+impl Drop for Directory {
+    fn drop(&mut self) {
+        directories().retain(|path| path != self.path());
+    }
 }
 
 /// Determined before any thread is pinned, because a pinned thread sees only its own cores.
@@ -61,7 +98,8 @@ pub fn pin(cores: &[usize]) -> anyhow::Result<()> {
         .with_context(|| format!("cannot pin the thread to cores {cores:?}"))
 }
 
-/// Starts a thread that waits for SIGINT or SIGTERM, then kills all children and exits.
+/// Starts a thread that waits for SIGINT or SIGTERM, then kills all children, deletes every
+/// [`Directory`] and exits.
 pub fn kill_children_on_signals() -> anyhow::Result<()> {
     use tokio::signal::unix::{SignalKind, signal};
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -75,9 +113,14 @@ pub fn kill_children_on_signals() -> anyhow::Result<()> {
         runtime.block_on(async {
             tokio::select! { biased; _ = interrupt.recv() => (), _ = terminate.recv() => () }
         });
-        for &child in children().iter() {
+        // Locked until the exit, so that no other child starts.
+        let children = children();
+        for &child in children.iter() {
             // Fails if the child has already exited.
             let _ = kill(child, Signal::SIGKILL);
+        }
+        for directory in directories().iter() {
+            let _ = std::fs::remove_dir_all(directory);
         }
         std::process::exit(130);
     });
@@ -115,6 +158,18 @@ impl Process {
     pub fn start_on(
         cores: &[usize],
         name: &str,
+        command: Command,
+        address: SocketAddr,
+    ) -> anyhow::Result<Self> {
+        let mut process = Self::spawn(cores, name, command, address)?;
+        process.wait_until_ready(START_TIMEOUT, || Ok(TcpStream::connect(address)?))?;
+        Ok(process)
+    }
+
+    /// Like [`Self::start_on`], but does not wait for the server.
+    pub fn spawn(
+        cores: &[usize],
+        name: &str,
         mut command: Command,
         address: SocketAddr,
     ) -> anyhow::Result<Self> {
@@ -130,19 +185,26 @@ impl Process {
         let child = spawned.with_context(|| format!("cannot start {name}: {command:?}"))?;
         list.push(pid_of(&child));
         drop(list);
-        let mut process = Self {
+        Ok(Self {
             child,
             log,
             name: name.to_owned(),
             address,
-        };
-        process.wait_until_listening()?;
-        Ok(process)
+        })
     }
 
-    fn wait_until_listening(&mut self) -> anyhow::Result<()> {
+    /// Repeats `probe` until it succeeds.
+    ///
+    /// # Errors
+    ///
+    /// The server exits, or `probe` still fails after `timeout`.
+    pub fn wait_until_ready<T>(
+        &mut self,
+        timeout: Duration,
+        probe: impl Fn() -> anyhow::Result<T>,
+    ) -> anyhow::Result<()> {
         let start = Instant::now();
-        while TcpStream::connect(self.address).is_err() {
+        while let Err(error) = probe() {
             if let Some(status) = self.child.try_wait()? {
                 bail!(
                     "{} exited during startup ({status}): {}",
@@ -150,15 +212,15 @@ impl Process {
                     self.last_output()
                 );
             }
-            if start.elapsed() > START_TIMEOUT {
+            if start.elapsed() > timeout {
                 bail!(
-                    "{} does not listen on {} after {START_TIMEOUT:?}: {}",
+                    "{} is not ready on {} after {timeout:?} ({error:#}): {}",
                     self.name,
                     self.address,
                     self.last_output()
                 );
             }
-            sleep(POLL_INTERVAL);
+            sleep(START_POLL_INTERVAL);
         }
         Ok(())
     }
@@ -190,6 +252,17 @@ impl Process {
     pub fn resident_bytes(&self) -> anyhow::Result<u64> {
         let pages = self.proc()?.statm()?;
         Ok(pages.resident * procfs::page_size())
+    }
+
+    /// Returns the peak resident memory in bytes, since the start or the previous call.
+    pub fn take_peak_resident_bytes(&self) -> anyhow::Result<u64> {
+        let process = self.proc()?;
+        let kibibytes = process.status()?.vmhwm;
+        let kibibytes = kibibytes.with_context(|| format!("{} has exited", self.name))?;
+        process
+            .clear_refs(procfs::process::ClearRefs::PeakRSS)
+            .context("cannot reset the peak of resident memory")?;
+        Ok(kibibytes * 1024)
     }
 
     fn proc(&self) -> anyhow::Result<procfs::process::Process> {

@@ -21,6 +21,7 @@ use crate::{
     load::Targets,
     process::{CLIENT_CORE, Process, SERVER_CORE, free_address},
     protocol::{CONSTANT_BODY, Protocol},
+    report::Report,
 };
 
 /// A third-party server to compare with.
@@ -64,6 +65,16 @@ impl Peer {
     /// Returns the path of the program, or `None` if it is not installed.
     pub fn find(self) -> Option<PathBuf> {
         find_program(self.program_and_package().0)
+    }
+
+    /// Like [`Self::find`], but notes a missing program in the report.
+    pub fn find_or_skip(self, report: &mut Report) -> Option<PathBuf> {
+        let path = self.find();
+        if path.is_none() {
+            let (program, package) = self.program_and_package();
+            report.add_skipped(format!("{program} is not installed (Debian: {package})"));
+        }
+        path
     }
 }
 
@@ -164,12 +175,18 @@ impl Server {
         self.processes[0].resident_bytes()
     }
 
+    /// Returns the peak resident memory of the first process in bytes, since the start or the
+    /// previous call.
+    pub fn take_peak_resident_bytes(&self) -> anyhow::Result<u64> {
+        self.processes[0].take_peak_resident_bytes()
+    }
+
     /// Stops all processes with SIGTERM and waits until they have exited.
     pub fn stop(self) -> anyhow::Result<()> {
         self.processes.into_iter().try_for_each(Process::stop)
     }
 
-    fn from_process(process: Process, protocol: Protocol) -> Self {
+    pub(crate) fn from_process(process: Process, protocol: Protocol) -> Self {
         Self {
             name: process.name().to_owned(),
             addresses: vec![process.address],

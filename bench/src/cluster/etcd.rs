@@ -1,7 +1,6 @@
 //! A cluster of three etcd nodes. Clients connect to its leader.
 //!
-//! The data is in memory if possible and never synced to disk, so that the comparison shows the
-//! cost of consensus.
+//! By default the data is never synced to disk, so that the comparison shows the cost of consensus.
 
 use std::{
     net::SocketAddr,
@@ -30,6 +29,7 @@ pub(super) struct EtcdCluster {
     clients: Vec<SocketAddr>,
     peers: Vec<SocketAddr>,
     directory: PathBuf,
+    syncs: bool,
 }
 
 impl EtcdCluster {
@@ -41,7 +41,16 @@ impl EtcdCluster {
             clients,
             peers,
             directory: directory.to_owned(),
+            syncs: false,
         })
+    }
+
+    /// Enables etcd's normal syncs.
+    pub(super) fn with_syncs(self) -> Self {
+        Self {
+            syncs: true,
+            ..self
+        }
     }
 
     /// Starts all nodes and waits for a leader.
@@ -74,7 +83,10 @@ impl EtcdCluster {
             .args(["--listen-peer-urls", &peer])
             .args(["--initial-advertise-peer-urls", &peer])
             .args(["--initial-cluster", &all.join(",")])
-            .args(["--log-level", "error", "--unsafe-no-fsync"]);
+            .args(["--log-level", "error"]);
+        if !self.syncs {
+            command.arg("--unsafe-no-fsync");
+        }
         command
     }
 

@@ -13,7 +13,7 @@ mod failover;
 mod nodes;
 mod replacement;
 
-use std::{num::NonZeroU16, time::Duration};
+use std::{num::NonZeroU16, path::Path, time::Duration};
 
 use anyhow::Context;
 
@@ -21,7 +21,7 @@ use self::nodes::Nodes;
 use crate::{
     compare::{Comparison, Ratio, Row, Settings, Side},
     goals::compare,
-    process::sleep,
+    process::{Directory, sleep},
     report::Report,
     servers::{Peer, Server, ServerLauncher},
     stats::{Goal, Quartiles},
@@ -95,9 +95,7 @@ fn compare_with_etcd(
     if cases().all(is_skipped) {
         return Ok(());
     }
-    let Some(program) = Peer::Etcd.find() else {
-        let (program, package) = Peer::Etcd.program_and_package();
-        report.add_skipped(format!("{program} is not installed (Debian: {package})"));
+    let Some(program) = Peer::Etcd.find_or_skip(report) else {
         return Ok(());
     };
     let etcd_cluster = etcd::EtcdCluster::new(launcher.scratch_path())?;
@@ -108,6 +106,45 @@ fn compare_with_etcd(
     compare_reads_and_writes(settings, (cluster, &etcd), report, |operation| {
         Goal::AtLeast(if operation == "writes" { 2.0 } else { 1.5 })
     })
+}
+
+/// Compares synced writes with etcd. All data directories are in `parent`.
+pub(crate) fn compare_on_disk(
+    launcher: &ServerLauncher,
+    settings: &Settings,
+    parent: &Path,
+    report: &mut Report,
+) -> anyhow::Result<()> {
+    let cases = [false, true].map(|at_leaders| {
+        let name = case_name(
+            "synced writes",
+            etcd::NAME,
+            settings.connections,
+            at_leaders,
+        );
+        (name, at_leaders)
+    });
+    if cases.iter().all(|(name, _)| settings.skips(name)) {
+        return Ok(());
+    }
+    let Some(program) = Peer::Etcd.find_or_skip(report) else {
+        return Ok(());
+    };
+    let directory = Directory::new(parent)?;
+    let mut cluster = Nodes::start_on_disk(launcher, directory.path())?.into_server()?;
+    let etcd = etcd::EtcdCluster::new(directory.path())?
+        .with_syncs()
+        .start(&program)?;
+    settings.fill(&cluster)?;
+    settings.fill(&etcd)?;
+    let load = settings.load(Mix::puts(settings.keys), 1);
+    let goal = Goal::AtLeast(2.5);
+    for (name, at_leaders) in cases {
+        let leaders = at_leaders.then(|| nodes::leaders(cluster.address()));
+        cluster.set_leaders(leaders.transpose()?);
+        compare(report, settings, &name, goal, [&cluster, &etcd], load)?;
+    }
+    Ok(())
 }
 
 /// Returns all compared cases: the operation, the number of clients, and whether they connect to

@@ -4,7 +4,7 @@ use std::{
     io::{Read, Write},
     net::{SocketAddr, TcpListener, TcpStream},
     num::NonZeroU16,
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::Command,
     time::{Duration, Instant},
 };
@@ -45,6 +45,27 @@ struct Node {
 impl Nodes {
     /// Starts all nodes with additional flags, and waits until they are ready.
     pub(super) fn start(launcher: &ServerLauncher, flags: &[&str]) -> anyhow::Result<Self> {
+        Self::start_with(launcher, |_| {
+            flags.iter().map(ToString::to_string).collect()
+        })
+    }
+
+    /// Starts all nodes with data directories in `directory`, and waits until they are ready.
+    pub(super) fn start_on_disk(
+        launcher: &ServerLauncher,
+        directory: &Path,
+    ) -> anyhow::Result<Self> {
+        let directory = directory.to_str().context("the path is not UTF-8")?;
+        Self::start_with(launcher, |name| {
+            vec!["--data-dir".to_owned(), format!("{directory}/{name}")]
+        })
+    }
+
+    /// Starts all nodes. `flags` maps the name of a node to its additional flags.
+    fn start_with(
+        launcher: &ServerLauncher,
+        flags: impl Fn(&str) -> Vec<String>,
+    ) -> anyhow::Result<Self> {
         let addresses = free_addresses(2 * NODES)?;
         let (clients, peers) = addresses.split_at(NODES);
         let peer_list: Vec<String> = peers.iter().map(ToString::to_string).collect();
@@ -64,9 +85,7 @@ impl Nodes {
                 .into_iter()
                 .flat_map(|(flag, value)| [flag.to_owned(), value]);
             Node {
-                flags: own_flags
-                    .chain(flags.iter().map(ToString::to_string))
-                    .collect(),
+                flags: own_flags.chain(flags(&name)).collect(),
                 address: clients[number],
                 process: None,
                 name,
