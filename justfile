@@ -111,6 +111,21 @@ interleavings *NAME:
     # It was built for scheduled locks, and serves no request.
     rm -f {{ target_dir }}/debug/trandb-server
 
+# Upgrade a cluster under load from the release at COMMIT, downgrade it, and upgrade it again
+upgrade-test COMMIT:
+    rm -rf {{ target_dir }}/previous/source && mkdir -p {{ target_dir }}/previous/source
+    git archive {{ COMMIT }} | tar -x --touch -C {{ target_dir }}/previous/source
+    cd {{ target_dir }}/previous/source && cargo build --locked -p trandb-server --target-dir ..
+    cargo build --workspace --test cluster --bin trandb-server
+    TRANDB_PREVIOUS=$(realpath {{ target_dir }}/previous/debug/trandb-server) \
+        cargo test --workspace --test cluster -- --ignored --nocapture previous_release
+
+# Fail if a program that uses the client, common or checker of COMMIT would no longer compile
+semver COMMIT="f0f30a5":
+    command -v cargo-semver-checks >/dev/null || cargo install --locked --version 0.51.0 cargo-semver-checks
+    cargo semver-checks --baseline-rev {{ COMMIT }} --release-type minor --default-features \
+        -p trandb-client -p trandb-common -p trandb-checker
+
 # Break common and engine in some hundred small ways; fails where their tests do not notice
 mutants *FLAGS:
     command -v cargo-mutants >/dev/null || cargo install --locked --version 27.1.0 cargo-mutants
@@ -151,7 +166,7 @@ planted *ARGUMENTS:
     cargo build --workspace --bin trandb-planted
     {{ target_dir }}/debug/trandb-planted "$@"
 
-# Measure against the goals that need nothing installed; `just bench transactions`, `checker`, `cluster`
+# Measure against the goals that need nothing installed; `just bench transactions`, `checker`, `cluster`, `disk`
 bench *FLAGS: _bench-build
     {{ target_dir }}/release/trandb-bench "$@"
 

@@ -12,6 +12,9 @@ services:
     build:
       context: ..
       dockerfile: docker/Dockerfile
+    environment:
+      TRANDB_DATA_DIR: /data
+    volumes: ["data:/data"]
     ports:
       # Loopback only: TranDB has no authentication. Publish it to a network that you trust.
       - "127.0.0.1:8080:8080"
@@ -21,3 +24,6 @@ services:
     # The server takes three quarters of this for data and then answers 507 to writes.
     mem_limit: 1g
     restart: unless-stopped
+
+volumes:
+  data:

@@ -16,13 +16,13 @@ x-node: &node
   security_opt: ["no-new-privileges:true"]
   # The server takes three quarters of this for data and then answers 507 to writes.
   mem_limit: 1g
-  # A node that comes back takes the place of its predecessor. One that was removed ends with 0, and
-  # should not come back.
+  # A node that was removed ends with 0, and should not come back.
   restart: on-failure
 
 x-environment: &environment
   TRANDB_PEERS: n1:8081,n2:8081,n3:8081
   TRANDB_BOOTSTRAP_EXPECT: "3"
+  TRANDB_DATA_DIR: /data
   TRANDB_PEER_LISTEN: 0.0.0.0:8081
 
 services:
@@ -33,6 +33,7 @@ services:
       TRANDB_NAME: n1
       TRANDB_ADVERTISE: 127.0.0.1:8080
       TRANDB_PEER_ADVERTISE: n1:8081
+    volumes: ["n1:/data"]
     ports:
       # Loopback only: TranDB has no authentication. Publish it to a network that you trust.
       - "127.0.0.1:8080:8080"
@@ -43,6 +44,7 @@ services:
       TRANDB_NAME: n2
       TRANDB_ADVERTISE: 127.0.0.1:8090
       TRANDB_PEER_ADVERTISE: n2:8081
+    volumes: ["n2:/data"]
     ports:
       - "127.0.0.1:8090:8080"
   n3:
@@ -52,5 +54,11 @@ services:
       TRANDB_NAME: n3
       TRANDB_ADVERTISE: 127.0.0.1:8100
       TRANDB_PEER_ADVERTISE: n3:8081
+    volumes: ["n3:/data"]
     ports:
       - "127.0.0.1:8100:8080"
+
+volumes:
+  n1:
+  n2:
+  n3:

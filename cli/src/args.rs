@@ -44,6 +44,12 @@ free. The input is UTF-8, or UTF-16 with a byte-order mark, and may be compresse
 Objects of the same key are written in their order. Import stops at the first object that is invalid
 or cannot be written, waits for requests in flight, and names the line to resume from.";
 
+const BACKUP_HELP: &str = "\
+Examples:
+  trandb backup monday.backup                the file appears when it is complete and verified
+  trandb backup - | aws s3 cp - s3://bucket/monday.backup
+  trandb backup verify monday.backup         needs no server";
+
 const TXN_HELP: &str = "\
 A script has one operation a line:
     check KEY VERSION    nothing happens unless the key has this version
@@ -154,6 +160,14 @@ pub(crate) enum Command {
     /// Put keys and values from JSON, as export writes it
     #[command(after_help = IMPORT_HELP)]
     Import(Import),
+    /// Save all keys and values at one moment, while writes go on
+    #[command(after_help = BACKUP_HELP)]
+    Backup(Backup),
+    /// Write a backup into an empty server or cluster of any size
+    ///
+    /// Each range of keys is one transaction. The keys get new versions. Keep other clients away until
+    /// the restore is complete.
+    Restore(Restore),
     /// Check, read and write many keys in one transaction
     ///
     /// Prints the new versions and the values read.
@@ -390,6 +404,34 @@ pub(crate) struct Concurrency {
     #[arg(long = "concurrency", short = 'c', value_name = "COUNT", default_value = "32",
           value_parser = clap::value_parser!(u16).range(1..=CONCURRENCY_MAX))]
     pub(crate) requests: u16,
+}
+
+#[derive(Debug, Args)]
+#[command(subcommand_negates_reqs = true, disable_help_subcommand = true)]
+pub(crate) struct Backup {
+    /// File to write, or - for standard output
+    #[arg(required = true)]
+    pub(crate) file: Option<PathBuf>,
+    #[command(subcommand)]
+    pub(crate) command: Option<BackupCommand>,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum BackupCommand {
+    /// Check that a backup is complete and undamaged: exit code 0 or 4
+    Verify {
+        /// File to read, or - for standard input
+        file: PathBuf,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Restore {
+    /// File to read, or - for standard input
+    pub(crate) file: PathBuf,
+    /// Continue an interrupted restore of the same backup
+    #[arg(long)]
+    pub(crate) resume: bool,
 }
 
 fn time_limit(text: &str) -> Result<Duration, String> {

@@ -133,6 +133,29 @@ impl Failure {
         }
     }
 
+    /// Creates the failure of a read that the server has refused.
+    pub(crate) fn from_problem(problem: Problem) -> Self {
+        let exit = if problem.retryable {
+            Exit::RetryLater
+        } else {
+            Exit::Refused
+        };
+        let failure = Self::new(exit, problem.detail.as_str());
+        Self {
+            problem: Some(Box::new(problem)),
+            ..failure
+        }
+    }
+
+    /// Creates the failure of a read whose connection has failed.
+    pub(crate) fn from_connection(doing: String, error: &reqwest::Error) -> Self {
+        Self {
+            cause: causes(error),
+            hint: error.is_connect().then(|| CONNECT_HINT.to_owned()),
+            ..Self::new(Exit::RetryLater, doing)
+        }
+    }
+
     /// Creates the failure of an internal error.
     pub(crate) fn internal(error: &dyn StdError) -> Self {
         Self::new(Exit::OutcomeUnknown, format!("internal error: {error}"))
@@ -277,10 +300,12 @@ fn causes(error: &dyn StdError) -> Option<String> {
     (!causes.is_empty()).then(|| causes.join(": "))
 }
 
+const CONNECT_HINT: &str =
+    "is the server running there? --endpoint or TRANDB_ENDPOINT says where it is";
+
 fn hint(error: &trandb_client::Error) -> Option<String> {
     if error.is_connect() {
-        let hint = "is the server running there? --endpoint or TRANDB_ENDPOINT says where it is";
-        return Some(hint.to_owned());
+        return Some(CONNECT_HINT.to_owned());
     }
     if !error.is_conflict() {
         return None;

@@ -1,4 +1,4 @@
-//! The `trandb` command: keys, transactions, export and import from a shell.
+//! The `trandb` command: keys, transactions, backups, export and import from a shell.
 //!
 //! It adds arguments, text and exit codes to the client library, which decides about retries and
 //! outcomes.
@@ -16,6 +16,7 @@
 //! and the fuzz target `import_lines`.
 
 mod args;
+mod backup;
 mod bank;
 mod cluster;
 mod escape;
@@ -69,6 +70,8 @@ fn run(global: &Global, command: Command) -> Result<(), Failure> {
             Command::List(list) => keys::list(&session, &list).await,
             Command::Export(options) => export::export(&session, &options).await,
             Command::Import(options) => import::import(&session, &options).await,
+            Command::Backup(options) => backup::run(global, &options).await,
+            Command::Restore(options) => backup::restore(&session, &options).await,
             Command::Txn(options) => txn::txn(&session, &options).await,
             Command::Bank(options) => bank::bank(&session, &options).await,
             Command::Cluster(Cluster::Status) => cluster::status(&session).await,

@@ -9,6 +9,7 @@
 //! | version | adds |
 //! |---|---|
 //! | 1 | |
+//! | 2 | the commands and pages of backups |
 
 use std::fmt;
 
@@ -35,10 +36,13 @@ pub struct VersionRange {
     pub newest: ProtocolVersion,
 }
 
+/// The first version with backups.
+pub const BACKUPS: ProtocolVersion = ProtocolVersion(2);
+
 /// The versions that this release speaks.
 pub const SUPPORTED: VersionRange = VersionRange {
     oldest: ProtocolVersion(1),
-    newest: ProtocolVersion(1),
+    newest: BACKUPS,
 };
 
 impl VersionRange {

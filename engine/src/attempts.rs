@@ -143,6 +143,12 @@ impl Attempts {
             .map(|prepared| prepared.in_doubt)
     }
 
+    /// A prepared attempt that writes.
+    pub(crate) fn any_writer(&self) -> Option<AttemptId> {
+        let mut all = self.prepared.iter();
+        all.find_map(|(attempt, prepared)| (!prepared.writes.is_empty()).then_some(*attempt))
+    }
+
     /// The number of prepared attempts.
     pub(crate) fn prepared_count(&self) -> usize {
         self.prepared.len()

@@ -38,6 +38,34 @@ pub enum Command {
     Finalize(Finalize),
     /// Home: drops outcomes that are no longer needed.
     Forget(Forget),
+    /// A step of a backup.
+    Backup(Backup),
+}
+
+/// A step of a backup, which reads all shards at one moment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Backup {
+    /// The attempt to take the backup.
+    pub attempt: AttemptId,
+    /// The step.
+    pub step: BackupStep,
+    /// The end of the lease: the shard ends the backup by itself once its log time is later.
+    pub expires: LogTime,
+    /// The proposer's time.
+    pub now: LogTime,
+}
+
+/// The steps of a [`Backup`], in their order. Each may be repeated.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum BackupStep {
+    /// Blocks new writes. Replies: [`Ack`](Reply::Ack) if the entries stand still,
+    /// [`Busy`](Reply::Busy) while prepared writes remain, or [`Refused`](Reply::Refused).
+    Lock,
+    /// Keeps a view of the entries, lets writes go on, and renews the lease. Replies:
+    /// [`Finalized`](Reply::Finalized), or [`Refused`](Reply::Refused) if the lease has expired.
+    Read,
+    /// Drops the lock or the view. Reply: [`Finalized`](Reply::Finalized).
+    End,
 }
 
 impl Command {

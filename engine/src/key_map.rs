@@ -25,6 +25,8 @@ pub(crate) struct KeyMap {
     sorted_keys: SortedKeys,
     hasher: FixedState,
     undo_log: UndoLog<Key, Slot>,
+    /// A second undo log, so that snapshots go on during a backup.
+    backup: Option<(SnapshotHandle, UndoLog<Key, Slot>)>,
 }
 
 impl KeyMap {
@@ -37,6 +39,7 @@ impl KeyMap {
             sorted_keys: SortedKeys::default(),
             hasher: FixedState::with_seed(seed),
             undo_log: UndoLog::default(),
+            backup: None,
         }
     }
 
@@ -60,6 +63,7 @@ impl KeyMap {
 
     /// Sets the entry of `key` and returns the previous value.
     pub(crate) fn insert(&mut self, key: &Key, value: Value, counter: u64) -> Option<Value> {
+        self.record_for_backup(key);
         let hash = self.hash(key);
         let Self {
             slots,
@@ -67,6 +71,7 @@ impl KeyMap {
             sorted_keys,
             hasher,
             undo_log,
+            ..
         } = self;
         let entry = index.entry(
             hash,
@@ -97,6 +102,7 @@ impl KeyMap {
 
     /// Removes the entry of `key` and returns its value.
     pub(crate) fn remove(&mut self, key: &Key) -> Option<Value> {
+        self.record_for_backup(key);
         let hash = self.hash(key);
         let slots = &self.slots;
         let found = self
@@ -161,12 +167,16 @@ impl KeyMap {
 
     /// The memory of the before-images, in bytes.
     pub(crate) fn undo_bytes(&self) -> u64 {
-        self.undo_log.bytes()
+        self.undo_log.bytes() + self.backup.as_ref().map_or(0, |(_, log)| log.bytes())
     }
 
     /// Whether a change of `key` would record a before-image.
     pub(crate) fn would_record(&self, key: &Key) -> bool {
         self.undo_log.would_record(key)
+            || self
+                .backup
+                .as_ref()
+                .is_some_and(|(_, log)| log.would_record(key))
     }
 
     /// The entries after `after` as they were when the snapshot began, in byte order. Returns
@@ -176,9 +186,44 @@ impl KeyMap {
         handle: &SnapshotHandle,
         after: Option<&Key>,
     ) -> Option<impl Iterator<Item = &Slot>> {
+        self.iter_undone(&self.undo_log, handle, after)
+    }
+
+    /// Keeps a view of the current entries for a backup.
+    pub(crate) fn begin_backup(&mut self) {
+        let (handle, log) = self.backup.insert(Default::default());
+        log.begin_snapshot(handle);
+    }
+
+    pub(crate) fn end_backup(&mut self) {
+        self.backup = None;
+    }
+
+    fn record_for_backup(&mut self, key: &Key) {
+        let old = self.backup.as_ref().and_then(|_| self.find(key));
+        if let Some((_, log)) = &mut self.backup {
+            log.record(key, || Some(self.slots[old?.index()].clone()));
+        }
+    }
+
+    /// The entries after `after` as they were when the backup began, in byte order.
+    pub(crate) fn iter_at_backup(
+        &self,
+        after: Option<&Key>,
+    ) -> Option<impl Iterator<Item = &Slot>> {
+        let (handle, log) = self.backup.as_ref()?;
+        self.iter_undone(log, handle, after)
+    }
+
+    fn iter_undone<'a>(
+        &'a self,
+        log: &'a UndoLog<Key, Slot>,
+        handle: &SnapshotHandle,
+        after: Option<&Key>,
+    ) -> Option<impl Iterator<Item = &'a Slot>> {
         let now = self.iter_from(after.map_or("", Key::as_str), after.is_none());
         let now = now.map(|slot| (&slot.key, slot));
-        let entries = self.undo_log.iter_at_snapshot(handle, after, now)?;
+        let entries = log.iter_at_snapshot(handle, after, now)?;
         Some(entries.map(|(_, slot)| slot))
     }
 }

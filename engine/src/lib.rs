@@ -58,9 +58,9 @@ mod transaction;
 mod undo_log;
 
 pub use command::{
-    Command, Commit, Decision, Finalize, FinalizedPart, Forget, HomeDecision, InDoubtAttempt,
-    PartVersions, Prepare, ReadReply, Refusal, Reply, Resolve, ResolveScope, TransactionStatus,
-    UnfinalizedCommit, VersionedValue,
+    Backup, BackupStep, Command, Commit, Decision, Finalize, FinalizedPart, Forget, HomeDecision,
+    InDoubtAttempt, PartVersions, Prepare, ReadReply, Refusal, Reply, Resolve, ResolveScope,
+    TransactionStatus, UnfinalizedCommit, VersionedValue,
 };
 pub use condition::{Condition, Tags};
 pub use coordinator::Coordinator;
@@ -71,7 +71,7 @@ pub use protocol::{
 };
 pub use resolver::Resolver;
 pub use route::{ShardId, route};
-pub use shard::{InvalidSnapshot, Shard, SnapshotCursor, SnapshotRestorer};
+pub use shard::{BackupPage, InvalidSnapshot, Shard, SnapshotCursor, SnapshotRestorer};
 pub use trandb_common::{
     InvalidTransaction, TransactionId,
     transaction::{Check, Operations, Write},

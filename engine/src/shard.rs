@@ -32,13 +32,15 @@ use crate::{
     outcomes::{Outcomes, record_bytes},
 };
 
+mod backup;
 mod fingerprint;
 mod home;
 mod participant;
 mod snapshot;
 
+pub use self::backup::BackupPage;
 pub use self::snapshot::{InvalidSnapshot, SnapshotCursor, SnapshotRestorer};
-use self::{fingerprint::Fingerprint, home::RecordOutcome};
+use self::{backup::BackupLease, fingerprint::Fingerprint, home::RecordOutcome};
 
 /// The state of one shard.
 ///
@@ -52,6 +54,7 @@ pub struct Shard {
     locks: LockTable,
     attempts: Attempts,
     outcomes: Outcomes,
+    backup: Option<BackupLease>,
     /// The memory of the entries, in bytes.
     bytes: u64,
     /// The fingerprint of the entries; `None` if it is not maintained.
@@ -108,6 +111,7 @@ impl Shard {
             locks: LockTable::default(),
             attempts: Attempts::default(),
             outcomes: Outcomes::new(budget),
+            backup: None,
             bytes: 0,
             fingerprint: None,
         }
@@ -178,7 +182,7 @@ impl Shard {
         self.bytes + self.attempts.bytes() + self.outcomes.bytes() + self.snapshot_bytes()
     }
 
-    /// The share of [`bytes`](Self::bytes) that is held only for a running snapshot.
+    /// The share of [`bytes`](Self::bytes) that is held only for a running snapshot or backup.
     pub fn snapshot_bytes(&self) -> u64 {
         self.entries.undo_bytes() + self.outcomes.undo_bytes()
     }
@@ -200,7 +204,8 @@ impl Shard {
             | Command::Commit(_)
             | Command::Resolve(_)
             | Command::Finalize(_)
-            | Command::Forget(_) => 0,
+            | Command::Forget(_)
+            | Command::Backup(_) => 0,
         }
     }
 
@@ -322,6 +327,10 @@ impl Shard {
                 self.advance_clock(forget.now);
                 reply
             }
+            Command::Backup(backup) => {
+                self.advance_clock(backup.now);
+                self.backup(backup)
+            }
         }
     }
 
@@ -347,6 +356,7 @@ impl Shard {
             .remove_expired(self.clock, EXPIRED_PER_COMMAND_MAX);
         self.outcomes
             .remove_expired(self.clock, EXPIRED_PER_COMMAND_MAX);
+        self.end_expired_backup();
     }
 
     fn put(&mut self, key: &Key, value: &Value, condition: &Condition) -> Reply {
@@ -409,7 +419,7 @@ impl Shard {
 
     /// Checks whether a plain write of the key is allowed.
     fn check_write(&self, key: &Key, condition: &Condition) -> Result<(), Reply> {
-        if let Some(holder) = self.locks.holder(key) {
+        if let Some(holder) = self.locks.holder(key).or_else(|| self.backup_lock()) {
             return Err(Reply::Locked(holder));
         }
         // Most writes have no condition and need no lookup.
@@ -480,6 +490,7 @@ impl PartialEq for Shard {
         (self.epoch, self.counter, self.clock) == (other.epoch, other.counter, other.clock)
             && self.locks == other.locks
             && self.attempts == other.attempts
+            && self.backup == other.backup
             && self.outcomes == other.outcomes
             && entries(self) == entries(other)
     }
@@ -493,6 +504,7 @@ impl Hash for Shard {
         self.locks.hash(state);
         self.attempts.hash(state);
         self.outcomes.hash(state);
+        self.backup.hash(state);
         for entry in self.entries.iter_from("", true) {
             (&entry.key, &entry.value, entry.counter).hash(state);
         }

@@ -19,7 +19,7 @@ pub(crate) trait MemorySize {
 }
 
 /// The owner of a snapshot. Dropping the handle ends the snapshot.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct SnapshotHandle(Arc<()>);
 
 /// The changes of a map since a snapshot began. Supports one snapshot at a time: a new one replaces

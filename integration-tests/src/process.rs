@@ -187,6 +187,26 @@ pub async fn run_to_exit(arguments: &[&str], variables: &[(&str, &str)]) -> Proc
     exited
 }
 
+/// Runs the command `trandb` against `endpoint`, with `input` on its standard input.
+pub fn run_cli(endpoint: SocketAddr, arguments: &[&str], input: impl Into<Stdio>) -> ProcessOutput {
+    let binary = binary_of_same_profile().with_file_name("trandb");
+    let output = command(
+        &binary,
+        &[("TRANDB_ENDPOINT", &format!("http://{endpoint}"))],
+    )
+    .args(["--timeout=1m", "--retries=20"])
+    .args(arguments)
+    .stdin(input)
+    .output()
+    .expect("`cargo build --workspace` has built the command");
+    let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
+    ProcessOutput {
+        code: output.status.code(),
+        stdout: text(&output.stdout),
+        stderr: text(&output.stderr),
+    }
+}
+
 /// Creates a command without inherited `TRANDB_*` variables.
 fn command(binary: &Path, variables: &[(&str, &str)]) -> Command {
     let mut command = Command::new(binary);

@@ -338,6 +338,10 @@ fn parse_response(bytes: &[u8], to_head: bool) -> io::Result<Option<(Response, u
     }
     let body_bytes = if to_head || matches!(response.status, 100..=199 | 204 | 304) {
         0
+    } else if response.header("transfer-encoding") == Some("chunked") {
+        let used = parse_chunks(&bytes[head_bytes..], &mut response.body)
+            .map_err(|error| invalid(error.to_string()))?;
+        return Ok(used.map(|used| (response, head_bytes + used)));
     } else {
         let length = response
             .header("content-length")
@@ -349,6 +353,27 @@ fn parse_response(bytes: &[u8], to_head: bool) -> io::Result<Option<(Response, u
     };
     response.body = body.to_vec();
     Ok(Some((response, head_bytes + body_bytes)))
+}
+
+/// Decodes a chunked body without trailers. Returns its encoded length, or `None` if it is incomplete.
+fn parse_chunks(
+    bytes: &[u8],
+    body: &mut Vec<u8>,
+) -> Result<Option<usize>, httparse::InvalidChunkSize> {
+    let mut used = 0;
+    while let httparse::Status::Complete((line, size)) = httparse::parse_chunk_size(&bytes[used..])?
+    {
+        let size = usize::try_from(size).map_err(|_| httparse::InvalidChunkSize)?;
+        let Some(chunk) = bytes[used + line..].get(..size + "\r\n".len()) else {
+            break;
+        };
+        body.extend(&chunk[..size]);
+        used += line + chunk.len();
+        if size == 0 {
+            return Ok(Some(used));
+        }
+    }
+    Ok(None)
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ const RANKS: &[(&str, u32)] = &[
     ("trandb-common", 0),
     ("trandb-engine", 1),
     ("trandb-storage", 1),
+    ("trandb-backup", 1),
     ("trandb-checker", 0),
     ("trandb-client", 2),
     ("trandb-cluster", 2),

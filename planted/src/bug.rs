@@ -35,6 +35,7 @@ const PRODUCT_DIRS: &[&str] = &[
     "common/src/",
     "engine/src/",
     "server/src/",
+    "storage/src/",
 ];
 
 /// The test binaries that need the simulated network, each with its package.

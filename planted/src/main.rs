@@ -80,6 +80,16 @@ fn select_bugs(mut bugs: Vec<Bug>, arguments: &Arguments) -> anyhow::Result<Vec<
     if !arguments.names.is_empty() {
         bugs.retain(|bug| arguments.names.contains(&bug.name));
     }
+    // Bugs in the same crate follow each other, so that the crates below it are not built again.
+    bugs.sort_by_cached_key(|bug| {
+        let files = bug
+            .patched_files(working_copy::repository_root())
+            .unwrap_or_default();
+        (
+            bug.found_by.uses_simulated_network(),
+            files.into_iter().next().map(|(path, _)| path),
+        )
+    });
     Ok(bugs)
 }
 

@@ -16,6 +16,7 @@ use trandb_common::{
 use trandb_engine::{Command, Condition, ReadReply, Reply, ShardId, VersionedValue, route};
 
 use crate::{
+    backup::{BackupError, BackupReader},
     cluster_admin::ClusterAdmin,
     shards::{ListQuery, ShardError, Shards},
     sync::{Instant, timeout_at},
@@ -216,6 +217,11 @@ impl<S: Shards> Database<S> {
         let full = keys.len() == listing.limit;
         let next = keys.last().filter(|_| full).map(|last| last.key.clone());
         Ok(ListPage { keys, next })
+    }
+
+    /// Fixes one moment of all shards, and returns the reader of its entries.
+    pub async fn begin_backup(&self) -> Result<BackupReader<S>, BackupError> {
+        BackupReader::begin(&self.shards, self.transactions.context()).await
     }
 
     /// Runs a transaction atomically.

@@ -9,6 +9,7 @@
 //!   http          parsing requests, building responses
 //!     database        routing keys to shards, waiting for locked keys
 //!       transactions      two-phase commit over several shards
+//!       backup            one moment of all shards, as a stream
 //!         shards              the interface of the shards
 //!           local                 one process: a lock and a function call
 //!             persistence           a log of the commands and snapshots on disk
@@ -17,6 +18,7 @@
 //!
 //! [`App`] is the whole service without sockets, which tests and simulations call directly.
 
+pub mod backup;
 pub mod cluster_admin;
 pub mod config;
 pub mod connection;

@@ -12,7 +12,7 @@ use std::{num::NonZeroU16, sync::Arc, time::Duration};
 
 use trandb_common::{Key, TransactionId, limits::OUTCOME_BYTES_MAX, wire::ListedKey};
 use trandb_engine::{
-    AttemptId, Command, LogTime, ReadReply, Reply, Shard, ShardId, TransactionStatus,
+    AttemptId, BackupPage, Command, LogTime, ReadReply, Reply, Shard, ShardId, TransactionStatus,
 };
 use trandb_storage::{JournalFailed, JournalStats, Position, Reservation};
 
@@ -362,6 +362,20 @@ impl Shards for LocalShards {
             in_doubt: shard.in_doubt(since, limit),
             unfinalized: shard.unfinalized(since, limit),
         })
+    }
+
+    async fn backup_page(
+        &self,
+        shard: ShardId,
+        attempt: AttemptId,
+        after: Option<&Key>,
+        deadline: Instant,
+    ) -> Result<Option<BackupPage>, ShardError> {
+        Ok(self
+            .read_lock(shard, deadline)
+            .await?
+            .shard
+            .backup_page(attempt, after))
     }
 
     async fn wait_durable(&self) -> Result<(), ShardError> {

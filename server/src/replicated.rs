@@ -20,7 +20,9 @@ use trandb_common::{
         cluster::{ClusterReport, ClusterStatus, RecoveredGroup},
     },
 };
-use trandb_engine::{Command, LogTime, ReadReply, Reply, ShardId, TransactionStatus};
+use trandb_engine::{
+    AttemptId, BackupPage, Command, LogTime, ReadReply, Reply, ShardId, TransactionStatus,
+};
 use trandb_storage::JournalStats;
 
 use crate::{
@@ -170,6 +172,19 @@ impl<N: Network> Shards for ReplicatedShards<N> {
     ) -> Result<Unresolved, ShardError> {
         let unresolved = self.router()?.unresolved(shard, since, limit, deadline);
         Ok(unresolved.await?)
+    }
+
+    async fn backup_page(
+        &self,
+        shard: ShardId,
+        attempt: AttemptId,
+        after: Option<&Key>,
+        deadline: Instant,
+    ) -> Result<Option<BackupPage>, ShardError> {
+        Ok(self
+            .router()?
+            .backup_page(shard, attempt, after, deadline)
+            .await?)
     }
 
     fn lock_released(&self, shard: ShardId) -> impl Future<Output = ()> + Send {

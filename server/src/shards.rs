@@ -8,7 +8,9 @@ use std::{future::Future, num::NonZeroU16};
 
 pub use trandb_cluster::node::{ListQuery, Unresolved};
 use trandb_common::{Key, TransactionId, wire::ListedKey};
-use trandb_engine::{Command, LogTime, ReadReply, Reply, ShardId, TransactionStatus};
+use trandb_engine::{
+    AttemptId, BackupPage, Command, LogTime, ReadReply, Reply, ShardId, TransactionStatus,
+};
 use trandb_storage::{DiskFull, JournalStats};
 
 use crate::{cluster_admin::ClusterAdmin, sync::Instant};
@@ -131,6 +133,15 @@ pub trait Shards: Send + Sync + 'static {
         limit: usize,
         deadline: Instant,
     ) -> impl Future<Output = Result<Unresolved, ShardError>> + Send;
+
+    /// Returns a [page of a backup](trandb_engine::Shard::backup_page).
+    fn backup_page(
+        &self,
+        shard: ShardId,
+        attempt: AttemptId,
+        after: Option<&Key>,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<Option<BackupPage>, ShardError>> + Send;
 
     /// Completes when a transaction may have released keys of `shard` since the call. All waiters
     /// wake at once, and each tries again.

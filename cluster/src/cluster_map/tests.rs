@@ -392,3 +392,21 @@ proptest! {
         let _ = ClusterMap::restore_chunk(&mut (), &bytes);
     }
 }
+
+#[test]
+fn protocol_rises_only_with_all_members() {
+    let mut map = initial_map();
+    let (first, later) = (map.protocol(), ProtocolVersion(99));
+    for (to, members, expected) in [
+        (later, ids([1, 2]), first),
+        (later, ids([1, 2, 3]), later),
+        (first, ids([1, 2, 3]), later),
+    ] {
+        map.apply(&MapCommand::RaiseProtocol { to, members });
+        assert_eq!(map.protocol(), expected);
+    }
+    assert_eq!(
+        map.apply(&register(20, "b", 2)),
+        MapReply::UnsupportedProtocol(later)
+    );
+}

@@ -117,7 +117,7 @@ impl StateMachine for Shard {
                     .map(|check| ITEM_BYTES + check.key.as_bytes().len())
                     .sum(),
             },
-            Command::Finalize(_) => 0,
+            Command::Finalize(_) | Command::Backup(_) => 0,
             Command::Forget(forget) => {
                 ITEM_BYTES * (forget.finalized.len() + forget.acknowledged.len())
             }

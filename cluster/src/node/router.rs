@@ -7,9 +7,12 @@ use tokio::{
     time::{Instant, sleep, sleep_until},
 };
 use trandb_common::{Key, TransactionId, limits::PEER_BODY_BYTES_MAX, wire::ListedKey};
-use trandb_engine::{Command, LogTime, ReadReply, Reply, ShardId, TransactionStatus};
+use trandb_engine::{
+    AttemptId, BackupPage, Command, LogTime, ReadReply, Reply, ShardId, TransactionStatus,
+};
 
 use crate::{
+    cluster_map::ClusterMap,
     codec::decode,
     group::{Group as _, RaftGroup},
     limits::READ_ATTEMPT_TIMEOUT,
@@ -150,6 +153,28 @@ impl<N: Network> Router<N> {
         }
     }
 
+    /// Returns a [page of a backup](trandb_engine::Shard::backup_page).
+    ///
+    /// # Errors
+    ///
+    /// See [`read`](Self::read).
+    pub async fn backup_page(
+        &self,
+        shard: ShardId,
+        attempt: AttemptId,
+        after: Option<&Key>,
+        deadline: Instant,
+    ) -> Result<Option<BackupPage>, RequestError> {
+        let operation = ShardRequest::BackupPage {
+            attempt,
+            after: after.cloned(),
+        };
+        match self.route(shard, operation, deadline).await? {
+            ShardResponse::BackupPage(page) => Ok(page),
+            _ => Err(RequestError::Unavailable),
+        }
+    }
+
     /// Waits until an attempt may have released locks of `shard`, counted from this call. All
     /// waiters wake together, and each tries its lock again.
     ///
@@ -184,6 +209,12 @@ impl<N: Network> Router<N> {
         operation: ShardRequest,
         deadline: Instant,
     ) -> Result<ShardResponse, RequestError> {
+        if operation
+            .added_in()
+            .is_some_and(|version| version > self.groups.map(ClusterMap::protocol))
+        {
+            return Err(RequestError::Unavailable);
+        }
         let mut attempts = 0_usize;
         loop {
             let mut result = self.local_shards.run(shard, &operation, deadline).await;

@@ -3,11 +3,13 @@
 use serde::{Deserialize, Serialize};
 use trandb_common::{Key, TransactionId, wire::ListedKey};
 use trandb_engine::{
-    Command, InDoubtAttempt, LogTime, ReadReply, Reply, Shard, TransactionStatus, UnfinalizedCommit,
+    AttemptId, BackupPage, Command, InDoubtAttempt, LogTime, ReadReply, Reply, Shard,
+    TransactionStatus, UnfinalizedCommit,
 };
 
 use crate::{
     group::{ProposeError, ReadError},
+    protocol::{self, ProtocolVersion},
     transport::Address,
 };
 
@@ -87,7 +89,14 @@ pub(super) enum ShardRequest {
     Read(Key),
     List(ListQuery),
     TransactionStatus(TransactionId),
-    Unresolved { since: LogTime, limit: usize },
+    Unresolved {
+        since: LogTime,
+        limit: usize,
+    },
+    BackupPage {
+        attempt: AttemptId,
+        after: Option<Key>,
+    },
 }
 
 /// The response to a [`ShardRequest`].
@@ -98,6 +107,7 @@ pub(super) enum ShardResponse {
     Listed(Vec<ListedKey>),
     TransactionStatus(Option<TransactionStatus>),
     Unresolved(Unresolved),
+    BackupPage(Option<BackupPage>),
 }
 
 impl ShardRequest {
@@ -119,7 +129,19 @@ impl ShardRequest {
                 in_doubt: shard.in_doubt(*since, *limit),
                 unfinalized: shard.unfinalized(*since, *limit),
             }),
+            Self::BackupPage { attempt, after } => {
+                ShardResponse::BackupPage(shard.backup_page(*attempt, after.as_ref()))
+            }
         })
+    }
+
+    /// The version of the protocol that has added this request; `None` if every version has it.
+    pub(super) fn added_in(&self) -> Option<ProtocolVersion> {
+        matches!(
+            self,
+            Self::Execute(Command::Backup(_)) | Self::BackupPage { .. }
+        )
+        .then_some(protocol::BACKUPS)
     }
 
     pub(super) fn is_command(&self) -> bool {

@@ -131,6 +131,7 @@ impl Shard {
     pub(super) fn conflict(&self, attempt: AttemptId, part: &Operations) -> Option<AttemptId> {
         self.locks
             .conflict(attempt, part.looked_at(), part.changed())
+            .or_else(|| self.backup_lock().filter(|_| !part.writes.is_empty()))
     }
 
     pub(super) fn failed_checks(&self, checks: &[Check]) -> Vec<FailedCheck> {

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! chunk      "trandb shard 2", items, checksum
-//! items      head, locks, prepared attempts, finalized attempts, entries, outcomes, end:
+//! items      head, locks, prepared attempts, finalized attempts, backup, entries, outcomes, end:
 //!            in this order, each kind sorted by key; a chunk has whole items, at least one
 //! checksum   XXH3 (64 bits) of the items, 8 bytes, little-endian; its seed is the checksum of the
 //!            previous chunk, 0 for the first one
@@ -35,7 +35,7 @@ use crate::{
     undo_log::SnapshotHandle,
 };
 
-use super::Shard;
+use super::{Shard, backup::BackupLease};
 
 const MAGIC: &[u8] = b"trandb shard 2";
 const CHECKSUM_BYTES: usize = 8;
@@ -98,6 +98,7 @@ enum Item {
     Entry(Key, Value, u64),
     Outcome(TransactionId, Box<Record>),
     End,
+    Backup(BackupLease),
 }
 
 impl Item {
@@ -198,6 +199,7 @@ impl Shard {
             .chain(locks)
             .chain(prepared)
             .chain(finalized)
+            .chain(self.backup.map(Item::Backup))
     }
 }
 
@@ -269,6 +271,7 @@ impl SnapshotRestorer {
                 }
                 shard.outcomes.insert(transaction, *record);
             }
+            Item::Backup(lease) => shard.backup = Some(lease),
             Item::End => {
                 let locks = std::mem::take(&mut self.locks);
                 shard.locks = LockTable::from_locks(locks).ok_or(malformed("locks"))?;

@@ -26,7 +26,8 @@ use tokio::{
 };
 use trandb_common::{Key, TransactionId, wire::ListedKey};
 use trandb_engine::{
-    AttemptId, Command, LogTime, ReadReply, Reply, ResolveScope, ShardId, TransactionStatus,
+    AttemptId, BackupPage, Command, LogTime, ReadReply, Reply, ResolveScope, ShardId,
+    TransactionStatus,
 };
 use trandb_server::{
     ClusterAdmin, LocalShards, Shards,
@@ -391,6 +392,18 @@ impl<S: Shards> Shards for FaultyShards<S> {
             .await
     }
 
+    async fn backup_page(
+        &self,
+        shard: ShardId,
+        attempt: AttemptId,
+        after: Option<&Key>,
+        deadline: Instant,
+    ) -> Result<Option<BackupPage>, ShardError> {
+        self.inner
+            .backup_page(shard, attempt, after, deadline)
+            .await
+    }
+
     async fn wait_durable(&self) -> Result<(), ShardError> {
         self.inner.wait_durable().await
     }
@@ -419,7 +432,7 @@ fn attempt_of(command: &Command) -> Option<AttemptId> {
             ResolveScope::Transaction { .. } => None,
         },
         Command::Forget(forget) => forget.finalized.first().map(|part| part.attempt),
-        Command::Put { .. } | Command::Delete { .. } => None,
+        Command::Put { .. } | Command::Delete { .. } | Command::Backup(_) => None,
     }
 }
 
@@ -449,6 +462,7 @@ impl fmt::Display for CommandSummary<'_> {
                     finalize.attempt, finalize.decision
                 )
             }
+            Command::Backup(backup) => write!(f, "backup {:?}", backup.step),
             Command::Forget(_) => f.write_str("forget"),
         }
     }

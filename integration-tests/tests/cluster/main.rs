@@ -3,10 +3,12 @@
 //! `TRANDB_SEEDS` sets the number of histories, and `TRANDB_SEED` selects one (`docs/testing.md`).
 
 mod availability;
+mod backups;
 mod disks;
 mod growth;
 mod histories;
 mod memory;
 mod recovery;
 mod restarts;
+mod upgrade;
 mod writers;

@@ -11,3 +11,4 @@ mod image;
 mod memory;
 mod node;
 mod shutdown;
+mod volume;

@@ -14,8 +14,8 @@ use tokio::time::Instant;
 use trandb_client::Version;
 use trandb_common::{Key, TransactionId, wire::ListedKey};
 use trandb_engine::{
-    AttemptId, Command, Condition, Decision, HomeDecision, LogTime, ReadReply, Reply, ShardId,
-    TransactionStatus, VersionedValue as Held,
+    AttemptId, BackupPage, Command, Condition, Decision, HomeDecision, LogTime, ReadReply, Reply,
+    ShardId, TransactionStatus, VersionedValue as Held,
 };
 use trandb_integration_tests::{
     campaign::search,
@@ -601,6 +601,18 @@ impl Shards for BuggyShards {
         }
         self.local
             .unresolved(shard, not_after, limit, deadline)
+            .await
+    }
+
+    async fn backup_page(
+        &self,
+        shard: ShardId,
+        attempt: AttemptId,
+        after: Option<&Key>,
+        deadline: Instant,
+    ) -> Result<Option<BackupPage>, ShardError> {
+        self.local
+            .backup_page(shard, attempt, after, deadline)
             .await
     }
 

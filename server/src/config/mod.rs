@@ -1,5 +1,6 @@
 //! Configuration from flags, `TRANDB_*` variables and defaults, in this order.
 
+mod backup;
 mod cluster;
 mod data;
 
@@ -23,6 +24,7 @@ use trandb_common::limits::{LIST_BYTES_MAX, VALUE_BYTES_MAX};
 use trandb_engine::Shard;
 
 pub use self::{
+    backup::BackupFlags,
     cluster::{ClusterFlags, MemberConfig},
     data::{DataFlags, FsyncPolicy},
 };
@@ -129,6 +131,10 @@ pub struct Config {
     /// The settings of the data directory.
     #[command(flatten)]
     pub data: DataFlags,
+
+    /// The settings of regular backups.
+    #[command(flatten)]
+    pub backup: BackupFlags,
 
     /// Number of worker threads [default: one per core]
     #[arg(long, env = "TRANDB_THREADS", value_name = "NUMBER",

@@ -8,6 +8,7 @@
 //! is not HTTP gets a bare 400 or 431 from hyper, which then closes the connection.
 
 mod admin;
+mod backup;
 mod body;
 mod headers;
 mod json;

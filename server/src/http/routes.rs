@@ -20,7 +20,7 @@ use trandb_common::ErrorCode;
 use utoipa::OpenApi;
 
 use super::{
-    Inner, Phase, admin, draining, key_segment, keys, listing, metrics, openapi, ops,
+    Inner, Phase, admin, backup, draining, key_segment, keys, listing, metrics, openapi, ops,
     rejection::Rejection, transactions,
 };
 use crate::Shards;
@@ -125,6 +125,11 @@ routes! {
             post admin::recover [
                 InvalidQuery MemberNotFound ClusterConflict UnsupportedMediaType Overloaded NotReady
                 OutcomeUnknown
+            ]
+        }
+        "/backup" {
+            get backup::backup [
+                InvalidQuery ClusterConflict Overloaded NotReady ShardUnavailable DiskFull
             ]
         }
         "/limits" { get ops::limits [Overloaded NotReady] }

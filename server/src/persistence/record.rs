@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 use trandb_engine::{Command, Shard};
 
-/// The format of the records that this version writes. A changed encoding of [`Record`], and so of
-/// the engine's commands, needs a new number, and code that reads the old ones.
+/// The format of the records. New kinds of records and commands keep it. A changed encoding of an
+/// existing one needs a new number, and code that reads the old ones.
 const FORMAT: u8 = 1;
 
 /// A record: a change of one shard.
@@ -35,7 +35,7 @@ pub(super) enum InvalidRecord {
          TranDB that wrote it"
     )]
     NewerFormat(u8),
-    #[error("its content is invalid")]
+    #[error("its content is unknown: has a newer version of TranDB written it?")]
     Malformed,
 }
 

@@ -32,6 +32,11 @@ pub(super) async fn serve_database<S: Shards>(
         },
     );
 
+    if let Some(schedule) = config.backup.schedule() {
+        schedule.prepare()?;
+        let app = app.clone();
+        tokio::spawn(async move { schedule.run(|| app.database().begin_backup()).await });
+    }
     let mut signals = TerminationSignals::new()?;
     // Bound last, so that every connection is served.
     let listener = TcpListener::bind(config.listen).await.with_context(|| {

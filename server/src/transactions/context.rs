@@ -41,7 +41,7 @@ impl TransactionContext {
         self.clock.now()
     }
 
-    pub(super) fn new_attempt_id(&self) -> AttemptId {
+    pub(crate) fn new_attempt_id(&self) -> AttemptId {
         AttemptId(self.next_id())
     }
 

@@ -157,6 +157,11 @@ impl<S: Shards> Transactions<S> {
         }
     }
 
+    /// Returns the source of ids and time.
+    pub(crate) fn context(&self) -> &Arc<TransactionContext> {
+        &self.context
+    }
+
     /// See [`Database::in_doubt`](crate::Database::in_doubt).
     pub(crate) fn in_doubt(&self) -> u64 {
         self.in_doubt.load(Ordering::Relaxed)

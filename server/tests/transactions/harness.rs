@@ -13,8 +13,8 @@ use std::{
 use tokio::time::{Instant, sleep};
 use trandb_common::{Key, TransactionId, Value, Version, wire::ListedKey};
 use trandb_engine::{
-    Body, Check, Command, Condition, LogTime, Operations, ReadReply, Reply, ShardId, Step,
-    TransactionStatus, VersionedValue, Write, route,
+    AttemptId, BackupPage, Body, Check, Command, Condition, LogTime, Operations, ReadReply, Reply,
+    ShardId, Step, TransactionStatus, VersionedValue, Write, route,
 };
 use trandb_server::{
     Database, LocalShards, Shards,
@@ -61,7 +61,7 @@ pub(crate) struct FaultyShards {
 
 fn step(command: &Command) -> Option<Step> {
     Some(match command {
-        Command::Put { .. } | Command::Delete { .. } => return None,
+        Command::Put { .. } | Command::Delete { .. } | Command::Backup(_) => return None,
         Command::Prepare(_) => Step::Prepare,
         Command::Commit(_) => Step::Commit,
         Command::Resolve(_) => Step::Resolve,
@@ -203,6 +203,18 @@ impl Shards for FaultyShards {
         deadline: Instant,
     ) -> Result<Unresolved, ShardError> {
         self.local.unresolved(shard, since, limit, deadline).await
+    }
+
+    async fn backup_page(
+        &self,
+        shard: ShardId,
+        attempt: AttemptId,
+        after: Option<&Key>,
+        deadline: Instant,
+    ) -> Result<Option<BackupPage>, ShardError> {
+        self.local
+            .backup_page(shard, attempt, after, deadline)
+            .await
     }
 
     async fn wait_durable(&self) -> Result<(), ShardError> {

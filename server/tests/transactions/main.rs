@@ -1,5 +1,6 @@
 //! Transactions over slow, failing and unreachable shards, and their resolution.
 
+mod backups;
 mod harness;
 
 use std::time::Duration;

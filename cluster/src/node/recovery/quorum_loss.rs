@@ -384,6 +384,37 @@ mod tests {
     }
 
     #[test]
+    fn abstaining_majority_recovers_once_all_answer() {
+        let plan = |replicas: &[&ReplicaSummary]| {
+            let summaries = (1..).map(NodeId).zip(replicas.iter().copied()).collect();
+            plan_automatic_recovery(
+                RecoveryMode::Manual,
+                &initial_map(),
+                &placement(1, 0),
+                &summaries,
+            )
+        };
+        let (voter, crashed) = (
+            replica(9),
+            ReplicaSummary {
+                abstains: true,
+                ..replica(5)
+            },
+        );
+        let leader = ReplicaSummary {
+            is_leader: true,
+            ..replica(9)
+        };
+        assert_eq!(
+            plan(&[&crashed, &voter, &crashed]),
+            Some((Epoch(2), NodeId(2)))
+        );
+        assert_eq!(plan(&[&crashed, &voter]), None, "3 may hold more");
+        assert_eq!(plan(&[&crashed, &voter, &voter]), None, "they can elect");
+        assert_eq!(plan(&[&crashed, &leader, &crashed]), None, "they catch up");
+    }
+
+    #[test]
     fn unaccounted_member_blocks_recovery() {
         let mut map = initial_map();
         let survivor = replica(5);

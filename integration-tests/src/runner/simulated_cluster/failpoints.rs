@@ -11,7 +11,9 @@ use tokio::{
     time::{Instant, sleep},
 };
 use trandb_common::{Key, TransactionId, limits::LOCK_WAIT_MAX, wire::ListedKey};
-use trandb_engine::{Command, LogTime, ReadReply, Reply, ShardId, TransactionStatus};
+use trandb_engine::{
+    AttemptId, BackupPage, Command, LogTime, ReadReply, Reply, ShardId, TransactionStatus,
+};
 use trandb_server::{
     ClusterAdmin, Shards,
     shards::{ListQuery, ShardError, Unresolved},
@@ -197,6 +199,18 @@ impl<S: Shards> Shards for FailpointShards<S> {
     ) -> Result<Unresolved, ShardError> {
         self.inner
             .unresolved(shard, not_after, limit, deadline)
+            .await
+    }
+
+    async fn backup_page(
+        &self,
+        shard: ShardId,
+        attempt: AttemptId,
+        after: Option<&Key>,
+        deadline: Instant,
+    ) -> Result<Option<BackupPage>, ShardError> {
+        self.inner
+            .backup_page(shard, attempt, after, deadline)
             .await
     }
 

@@ -1,0 +1,256 @@
+//! A shard's part of a backup: one moment of all shards, read while writes go on.
+//!
+//! A backup is a read-only transaction under two-phase locking, with a shared lock on each whole shard:
+//!
+//! 1. `Lock` blocks new writes. It is granted once all prepared writes are finalized.
+//! 2. When all shards have granted it, no entry changes anywhere and no transaction is half applied.
+//! 3. `Read` starts an [undo log](crate::undo_log) and releases the lock. It fails if the lock was lost.
+//!
+//! Prepared attempts cannot wait for the backup in turn: a locked home answers `Busy`, which aborts them.
+//! The lease is replicated state. The view is not, so a replica that starts from a snapshot lacks it.
+
+use serde::{Deserialize, Serialize};
+use trandb_common::{Key, Value, limits::TRANSACTION_OPERATIONS_MAX};
+
+use crate::{AttemptId, Backup, BackupStep, LogTime, Refusal, Reply};
+
+use super::Shard;
+
+/// The size at which a page ends, in bytes. Its last entry may exceed it.
+const PAGE_BYTES: usize = 1024 * 1024;
+
+/// The claim of a backup on a shard. A shard serves one backup at a time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(super) struct BackupLease {
+    attempt: AttemptId,
+    expires: LogTime,
+    blocks_writes: bool,
+}
+
+/// Consecutive entries of a backup, which fit into one transaction.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupPage {
+    /// The entries in byte order; none after the shard's last key.
+    pub entries: Vec<(Key, Value)>,
+}
+
+impl Shard {
+    pub(super) fn backup(&mut self, backup: &Backup) -> Reply {
+        let Backup {
+            attempt,
+            step,
+            expires,
+            ..
+        } = *backup;
+        let own = self.backup.filter(|lease| lease.attempt == attempt);
+        let expired = Reply::Refused(Refusal::Expired { clock: self.clock });
+        match (step, own) {
+            // A late copy must not take the lock again after writes have passed.
+            (BackupStep::Lock, _) if self.clock > expires => expired,
+            (BackupStep::Lock, _)
+                if self.backup.is_some() && self.backup_lock() != Some(attempt) =>
+            {
+                Reply::Refused(Refusal::Overloaded)
+            }
+            (BackupStep::Lock, _) => {
+                self.backup = Some(BackupLease {
+                    attempt,
+                    expires,
+                    blocks_writes: true,
+                });
+                self.attempts
+                    .any_writer()
+                    .map_or(Reply::Ack, |holder| Reply::Busy { holder })
+            }
+            (BackupStep::Read, None) => expired,
+            (BackupStep::Read, Some(lease)) => {
+                if lease.blocks_writes {
+                    self.entries.begin_backup();
+                }
+                let expires = expires.max(lease.expires);
+                self.backup = Some(BackupLease {
+                    attempt,
+                    expires,
+                    blocks_writes: false,
+                });
+                Reply::Finalized
+            }
+            (BackupStep::End, _) => {
+                self.end_backup_if(|lease| lease.attempt == attempt);
+                Reply::Finalized
+            }
+        }
+    }
+
+    /// The backup that blocks all writes.
+    pub(super) fn backup_lock(&self) -> Option<AttemptId> {
+        let lease = self.backup.as_ref()?;
+        lease.blocks_writes.then_some(lease.attempt)
+    }
+
+    pub(super) fn end_expired_backup(&mut self) {
+        let clock = self.clock;
+        self.end_backup_if(|lease| clock > lease.expires);
+    }
+
+    fn end_backup_if(&mut self, has_ended: impl FnOnce(&mut BackupLease) -> bool) {
+        if self.backup.take_if(has_ended).is_some() {
+            self.entries.end_backup();
+        }
+    }
+
+    /// The entries after `after` at the moment of the backup `attempt`. Returns `None` if this replica
+    /// has no view for it.
+    pub fn backup_page(&self, attempt: AttemptId, after: Option<&Key>) -> Option<BackupPage> {
+        self.backup.filter(|lease| lease.attempt == attempt)?;
+        let mut bytes = 0;
+        let slots = self
+            .entries
+            .iter_at_backup(after)?
+            .take(TRANSACTION_OPERATIONS_MAX);
+        let slots = slots.take_while(|slot| {
+            let has_room = bytes < PAGE_BYTES;
+            bytes += slot.key.as_bytes().len() + slot.value.len();
+            has_room
+        });
+        let entries = slots.map(|slot| (slot.key.clone(), slot.value.clone()));
+        Some(BackupPage {
+            entries: entries.collect(),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{
+        Command, Condition, Decision, Finalize, Operations, Prepare, ShardId, SnapshotRestorer,
+        TransactionId, Write,
+    };
+
+    use super::{
+        BackupStep::{End, Lock, Read},
+        *,
+    };
+
+    const FIRST: AttemptId = AttemptId(1);
+
+    fn step(shard: &mut Shard, attempt: AttemptId, step: BackupStep, now: u64) -> Reply {
+        shard.apply(&Command::Backup(Backup {
+            attempt,
+            step,
+            expires: LogTime(10),
+            now: LogTime(now),
+        }))
+    }
+
+    fn entry(key: &str, value: &str) -> (Key, Value) {
+        (Key::new(key).unwrap(), Value::try_from(value).unwrap())
+    }
+
+    fn put(shard: &mut Shard, key: &str, value: &str) -> Reply {
+        let (key, value) = entry(key, value);
+        shard.apply(&Command::Put {
+            key,
+            value,
+            condition: Condition::default(),
+        })
+    }
+
+    fn prepare(shard: &mut Shard, attempt: u128, key: &str) -> Reply {
+        let (key, value) = entry(key, "prepared");
+        let part = Operations {
+            writes: vec![Write::Put { key, value }],
+            ..Operations::default()
+        };
+        shard.apply(&Command::Prepare(Box::new(Prepare {
+            transaction: TransactionId(attempt),
+            attempt: AttemptId(attempt),
+            home: ShardId(1),
+            expires: LogTime(10),
+            now: LogTime(0),
+            part: part.into(),
+        })))
+    }
+
+    #[test]
+    fn view_excludes_later_writes() {
+        let mut shard = Shard::new(1);
+        let _ = (put(&mut shard, "a", "old"), put(&mut shard, "b", "old"));
+        assert_eq!(step(&mut shard, FIRST, Lock, 0), Reply::Ack);
+        assert_eq!(put(&mut shard, "a", "blocked"), Reply::Locked(FIRST));
+        assert_eq!(step(&mut shard, FIRST, Read, 0), Reply::Finalized);
+        let _ = (put(&mut shard, "a", "new"), put(&mut shard, "c", "new"));
+        let _ = shard.apply(&Command::Delete {
+            key: entry("b", "").0,
+            condition: Condition::default(),
+        });
+        // Neither a renewal nor a snapshot moves the view.
+        assert_eq!(step(&mut shard, FIRST, Read, 1), Reply::Finalized);
+        drop(shard.begin_snapshot());
+        shard.end_snapshot();
+        let page = shard.backup_page(FIRST, None).unwrap();
+        assert_eq!(page.entries, [entry("a", "old"), entry("b", "old")]);
+        assert!(shard.snapshot_bytes() > 0);
+        let _ = step(&mut shard, FIRST, End, 1);
+        assert_eq!(
+            (shard.backup_page(FIRST, None), shard.snapshot_bytes()),
+            (None, 0)
+        );
+    }
+
+    #[test]
+    fn lock_waits_for_prepared_writes() {
+        let mut shard = Shard::new(1);
+        let _ = prepare(&mut shard, 7, "a");
+        assert_eq!(
+            step(&mut shard, FIRST, Lock, 0),
+            Reply::Busy {
+                holder: AttemptId(7)
+            }
+        );
+        assert_eq!(prepare(&mut shard, 8, "b"), Reply::Busy { holder: FIRST });
+        let _ = shard.apply(&Command::Finalize(Finalize {
+            attempt: AttemptId(7),
+            decision: Decision::Commit,
+            expires: LogTime(10),
+            now: LogTime(0),
+        }));
+        assert_eq!(step(&mut shard, FIRST, Lock, 0), Reply::Ack);
+    }
+
+    #[test]
+    fn expired_lock_never_comes_back() {
+        let mut shard = Shard::new(1);
+        let _ = step(&mut shard, FIRST, Lock, 0);
+        let expired = Reply::Refused(Refusal::Expired { clock: LogTime(11) });
+        assert_eq!(step(&mut shard, FIRST, Read, 11), expired);
+        assert_eq!(step(&mut shard, FIRST, Lock, 0), expired);
+        assert!(matches!(put(&mut shard, "a", ""), Reply::Written(_)));
+    }
+
+    #[test]
+    fn second_backup_leaves_the_first_alone() {
+        let mut shard = Shard::new(1);
+        let _ = (
+            step(&mut shard, FIRST, Lock, 0),
+            step(&mut shard, FIRST, Read, 0),
+        );
+        assert_eq!(
+            step(&mut shard, AttemptId(2), Lock, 0),
+            Reply::Refused(Refusal::Overloaded)
+        );
+        let _ = step(&mut shard, AttemptId(2), End, 0);
+        assert!(shard.backup_page(FIRST, None).is_some());
+        assert!(shard.backup_page(AttemptId(2), None).is_none());
+    }
+
+    #[test]
+    fn snapshot_carries_the_lock() {
+        let mut shard = Shard::new(1);
+        let _ = step(&mut shard, FIRST, Lock, 0);
+        let mut cursor = shard.begin_snapshot();
+        let chunk = shard.next_chunk(&mut cursor, usize::MAX).unwrap();
+        let mut copy = SnapshotRestorer::default().add(&chunk).unwrap().unwrap();
+        assert_eq!(put(&mut copy, "a", ""), Reply::Locked(FIRST));
+    }
+}

@@ -1,0 +1,167 @@
+//! `trandb backup` and `trandb restore`, between clusters and single servers.
+
+use std::{
+    collections::BTreeSet,
+    fs::{self, File},
+    net::SocketAddr,
+    process::Stdio,
+};
+
+use trandb_backup::{Block, Decoder};
+use trandb_client::Client;
+use trandb_integration_tests::{
+    cluster::ProcessCluster,
+    eventually,
+    process::{ProcessOutput, ServerProcess, run_cli},
+    raw_http::Request,
+};
+
+use crate::availability::send_until_available;
+
+fn cli(address: SocketAddr, arguments: &[&str], code: i32) -> ProcessOutput {
+    let output = run_cli(address, arguments, Stdio::null());
+    assert_eq!(output.code, Some(code), "{arguments:?}: {}", output.stderr);
+    output
+}
+
+/// Writes `value` to the first `count` keys in one transaction. Returns whether it has committed.
+async fn write_keys(address: SocketAddr, count: usize, value: &str) -> bool {
+    let transaction = Client::connect(format!("http://{address}"))
+        .expect("legal")
+        .begin();
+    for number in 0..count {
+        transaction
+            .put(format!("k/{number}"), value)
+            .expect("legal");
+    }
+    transaction.commit().await.is_ok()
+}
+
+fn entries(backup: &[u8]) -> Block {
+    let mut decoder = Decoder::default();
+    decoder.push(backup);
+    let blocks = std::iter::from_fn(|| decoder.next_block().expect("undamaged"));
+    let entries = blocks.flatten().collect();
+    decoder.finish().expect("complete");
+    entries
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backup_under_load_restores_to_any_size() {
+    const KEYS: usize = 20;
+    let cluster = ProcessCluster::start_on_disk(3, &[]).await;
+    let address = cluster.address(0);
+    eventually("the keys exist", async || {
+        write_keys(address, KEYS, "first").await
+    })
+    .await;
+    let writer = tokio::spawn(async move {
+        for round in 0..u32::MAX {
+            write_keys(address, KEYS, &round.to_string()).await;
+        }
+    });
+    let (mut moments, mut backup) = (BTreeSet::new(), Vec::new());
+    eventually("backups have seen five moments", async || {
+        let response = send_until_available(&cluster, 1, &Request::get("/backup")).await;
+        response.assert_status(200);
+        backup = response.body;
+        let entries = entries(&backup);
+        let values: BTreeSet<_> = entries
+            .iter()
+            .map(|(_, value)| value.as_bytes().to_vec())
+            .collect();
+        assert_eq!((entries.len(), values.len()), (KEYS, 1), "{entries:?}");
+        moments.extend(values);
+        moments.len() >= 5
+    })
+    .await;
+    writer.abort();
+    drop(cluster);
+
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    fs::write(&file, &backup).expect("writable");
+    let (one, five) = (
+        ServerProcess::start(&[]),
+        ProcessCluster::start_with(5, &["--shards=3"]).await,
+    );
+    let exports = [one.address(), five.address(4)].map(|address| {
+        cli(
+            address,
+            &["restore", file.path().to_str().expect("UTF-8")],
+            0,
+        );
+        cli(address, &["export"], 0).stdout
+    });
+    assert_eq!(
+        (exports[0].lines().count(), &exports[0]),
+        (KEYS, &exports[1])
+    );
+    let (key, value) = &entries(&backup)[0];
+    assert_eq!(
+        cli(one.address(), &["get", key.as_str()], 0)
+            .stdout
+            .as_bytes(),
+        value.as_bytes()
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn interrupted_restore_resumes() {
+    let servers = [ServerProcess::start(&[]), ServerProcess::start(&[])];
+    let [source, target] = servers.each_ref().map(ServerProcess::address);
+    assert!(write_keys(source, 200, "value").await);
+    let folder = tempfile::tempdir().expect("a folder");
+    let [whole, half] =
+        &["whole", "half"].map(|name| folder.path().join(name).display().to_string());
+    cli(source, &["backup", whole], 0);
+    let verified = cli(source, &["backup", "verify", whole], 0).stderr;
+    assert!(verified.contains("200 keys"), "{verified}");
+    let bytes = fs::read(whole).expect("readable");
+    fs::write(half, &bytes[..bytes.len() / 2]).expect("writable");
+    let export = |address| cli(address, &["export"], 0).stdout;
+
+    cli(target, &["backup", "verify", half], 4);
+    cli(target, &["restore", half], 4);
+    assert_eq!(export(target), "", "a file is verified first");
+    let piped = run_cli(
+        target,
+        &["restore", "-"],
+        File::open(half).expect("readable"),
+    );
+    assert!(piped.stderr.contains("--resume"), "{}", piped.stderr);
+    assert!((1..200).contains(&export(target).lines().count()));
+    cli(target, &["restore", whole], 3);
+    cli(target, &["restore", "--resume", whole], 0);
+    assert_eq!(export(target), export(source));
+
+    assert!(write_keys(target, 200, "newer").await);
+    cli(target, &["restore", "--resume", whole], 3);
+    assert!(!export(target).contains(":\"value\""));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn schedule_keeps_the_newest_backups() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let [old, foreign] = ["trandb-2001-01-01T00.00.00Z.backup", "trandb-mine.backup"]
+        .map(|name| folder.path().join(name));
+    for path in [&old, &foreign] {
+        fs::write(path, "").expect("writable");
+    }
+    let directory = format!("--backup-dir={}", folder.path().display());
+    let server = ServerProcess::start(&[&directory, "--backup-every=1s", "--backup-keep=1"]);
+    eventually("a backup is skipped", async || {
+        server.log().contains("is empty")
+    })
+    .await;
+    assert!(old.exists());
+    assert!(write_keys(server.address(), 3, "value").await);
+    eventually("the old backup is deleted", async || !old.exists()).await;
+    drop(server);
+    fs::remove_file(foreign).expect("other files stay");
+    let files = fs::read_dir(&folder).expect("a folder");
+    let newest = files.map(|entry| entry.expect("readable").path()).max();
+    assert_eq!(
+        entries(&fs::read(newest.expect("a file")).expect("readable")).len(),
+        3
+    );
+}

@@ -1,0 +1,68 @@
+//! Rolling upgrades, and the version of the protocol.
+
+use std::{env, path::PathBuf};
+
+use trandb_cluster::protocol::SUPPORTED;
+use trandb_integration_tests::{cluster::ProcessCluster, eventually, raw_http::Request};
+
+use crate::{
+    availability::{cluster_status, send_until_available},
+    writers::BackgroundWriters,
+};
+
+const HOLD: &str = "--hold-version";
+
+async fn restart(cluster: &mut ProcessCluster, number: usize, writers: &BackgroundWriters) {
+    assert!(cluster.stop(number).await.success());
+    writers.wait_for_progress().await;
+    cluster.ensure_ready().await;
+}
+
+/// Restarts each node without its hold. The version must rise after the last one, and not earlier.
+async fn release_holds(cluster: &mut ProcessCluster, writers: &BackgroundWriters) {
+    let backup = Request::get("/backup");
+    for number in 0..3 {
+        assert_eq!(
+            cluster_status(cluster, 0).await["protocol_version"],
+            SUPPORTED.oldest.0
+        );
+        send_until_available(cluster, 0, &backup)
+            .await
+            .assert_status(409);
+        cluster.remove_flag(number, HOLD);
+        restart(cluster, number, writers).await;
+    }
+    eventually("the version rises", async || {
+        cluster_status(cluster, 0).await["protocol_version"] == SUPPORTED.newest.0
+    })
+    .await;
+    send_until_available(cluster, 0, &backup)
+        .await
+        .assert_status(200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn version_rises_after_the_last_hold() {
+    let mut cluster = ProcessCluster::start_on_disk(3, &[HOLD, "--shards=1"]).await;
+    let writers = BackgroundWriters::start(&cluster);
+    release_holds(&mut cluster, &writers).await;
+    writers.stop_and_verify(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the binary of the previous release: just upgrade-test"]
+async fn previous_release_upgrades_and_comes_back() {
+    let previous = PathBuf::from(env::var_os("TRANDB_PREVIOUS").expect("a binary"));
+    let mut cluster = ProcessCluster::on_disk(3, &[HOLD]);
+    cluster.set_binary(Some(previous.clone()));
+    cluster.ensure_ready().await;
+    let writers = BackgroundWriters::start(&cluster);
+    for binary in [None, Some(previous), None] {
+        cluster.set_binary(binary);
+        for number in 0..3 {
+            restart(&mut cluster, number, &writers).await;
+        }
+    }
+    release_holds(&mut cluster, &writers).await;
+    writers.stop_and_verify(&cluster).await;
+}

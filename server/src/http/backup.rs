@@ -1,0 +1,68 @@
+//! `GET /backup`: all keys and values at one moment, as a stream.
+
+use std::sync::Arc;
+
+use axum::{
+    body::Body,
+    extract::State,
+    response::{IntoResponse as _, Response},
+};
+use futures_util::TryStreamExt as _;
+use http::{
+    Uri,
+    header::{CACHE_CONTROL, CONTENT_TYPE},
+};
+use trandb_common::ErrorCode;
+
+use super::{Inner, query, rejection::Rejection};
+use crate::{
+    Shards,
+    backup::{BackupError, encode},
+    local::wall_clock,
+    shards::ShardError,
+};
+
+#[utoipa::path(
+    get, path = "/backup", tag = "operation", operation_id = "backup",
+    summary = "Take a backup",
+    description = "All keys and values at one moment, compressed and with checksums, for `trandb restore`. \
+        Writes go on meanwhile. One backup runs at a time. A failure after the first byte cuts the \
+        connection, and `trandb backup verify` refuses the incomplete file.",
+    responses((status = 200, description = "The backup", content_type = "application/octet-stream",
+        headers(("Cache-Control" = String, description = "`no-store`")))),
+)]
+pub(super) async fn backup<S: Shards>(
+    State(inner): State<Arc<Inner<S>>>,
+    uri: Uri,
+) -> Result<Response, Rejection> {
+    if uri.query().is_some_and(|query| !query.is_empty()) {
+        return Err(query::invalid_query(
+            "A backup has no parameters: it contains all keys.".to_owned(),
+        ));
+    }
+    let reader = inner.database.begin_backup().await?;
+    let frames = encode(reader, wall_clock())
+        .inspect_err(|error| tracing::warn!(%error, "a backup was cut off"));
+    let headers = [
+        (CONTENT_TYPE, "application/octet-stream"),
+        (CACHE_CONTROL, "no-store"),
+    ];
+    Ok((headers, Body::from_stream(frames)).into_response())
+}
+
+impl From<BackupError> for Rejection {
+    fn from(error: BackupError) -> Self {
+        let (code, remedy) = match error {
+            BackupError::ProtocolTooOld => (ErrorCode::ClusterConflict, ""),
+            BackupError::InProgress => (ErrorCode::Overloaded, " Try again later."),
+            BackupError::Shard(ShardError::DiskFull) => (
+                ErrorCode::DiskFull,
+                " Free some space, or use `trandb export`.",
+            ),
+            BackupError::LockTimeout | BackupError::Lost | BackupError::Shard(_) => {
+                (ErrorCode::ShardUnavailable, " Try again.")
+            }
+        };
+        Self::new(code, format!("No backup was taken: {error}.{remedy}"))
+    }
+}
