@@ -68,7 +68,9 @@ pub(super) fn send_appends<'s, S: StateMachine, T: Transport>(
         };
         let result = response.into_stream_result(before, last);
         let pin = took_all.then(|| log.pin(last.next_index())).flatten();
-        Some((Ok(result), (took_all.then_some(requests), pin)))
+        // openraft has given up a stream whose next entries are purged, and would feed it empty requests.
+        let goes_on = took_all && !log.is_purged(last.next_index());
+        Some((Ok(result), (goes_on.then_some(requests), pin)))
     }))
 }
 

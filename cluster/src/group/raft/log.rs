@@ -291,6 +291,11 @@ impl<S: StateMachine> Log<S> {
         self.lock().vote.map_or(0, |vote| vote.leader_id.term)
     }
 
+    /// Whether the entry at `index` is purged.
+    pub(super) fn is_purged(&self, index: u64) -> bool {
+        index < self.lock().first_index()
+    }
+
     /// The size of all entries.
     pub(super) fn bytes(&self) -> usize {
         self.lock().bytes
@@ -407,6 +412,10 @@ impl<S: StateMachine> RaftLogReader<TypeConfig<S>> for Log<S> {
         end: u64,
     ) -> Result<Vec<EntryOf<S>>, io::Error> {
         let inner = self.lock();
+        // The stream to a follower whose log has shrunk may ask for purged entries. Later ones would leave a gap.
+        if start < inner.first_index() {
+            return Ok(Vec::new());
+        }
         let (from, to) = (inner.count_before(start), inner.count_before(end));
         let mut bytes = 0;
         let batch = inner.entries.range(from..to.max(from)).take_while(|entry| {
@@ -633,6 +642,18 @@ mod tests {
             let batch = log.limited_get_log_entries(from, 4).await.expect("there");
             assert_eq!(indexes(&batch), expected);
         }
+    }
+
+    #[tokio::test]
+    async fn append_batch_never_skips_purged_entries() {
+        let mut log = log(usize::MAX, &[0, 0, 0]).await;
+        log.purge_through(at(1));
+        assert!(
+            log.limited_get_log_entries(1, 3)
+                .await
+                .expect("no error")
+                .is_empty()
+        );
     }
 
     #[tokio::test]
