@@ -23,6 +23,8 @@ pub enum Outcome {
 ///
 /// Every code has a stable snake-case name ([`as_str`](Self::as_str)) and an HTTP status. It also
 /// determines whether the same request may be retried and what happened to the write.
+///
+/// Later releases add codes at the end, so a `match` should have a wildcard arm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ErrorCode {
     /// The key is empty, `.` or `..`, or its percent-encoding is malformed.
@@ -67,12 +69,8 @@ pub enum ErrorCode {
     KeyTooLongInBody,
     /// The path does not support this `Content-Type`.
     UnsupportedMediaType,
-    /// `Host` is not one of the server's allowed names.
-    HostNotAllowed,
     /// The id was used before with another body.
     IdReused,
-    /// `Transfer-Encoding` is not `chunked`.
-    UnsupportedTransferCoding,
     /// The key stayed locked for one second.
     LockTimeout,
     /// Too many connections, or too many bytes in flight.
@@ -87,6 +85,10 @@ pub enum ErrorCode {
     MemoryFull,
     /// The disk has no room for another write. Reads still work.
     DiskFull,
+    /// `Host` is not one of the server's allowed names.
+    HostNotAllowed,
+    /// `Transfer-Encoding` is not `chunked`.
+    UnsupportedTransferCoding,
 }
 
 impl ErrorCode {
