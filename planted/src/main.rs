@@ -4,7 +4,7 @@
 //! Every bug is a patch in `planted/bugs` and names the test that must find it. The patches are
 //! applied one at a time to a copy of the repository, whose tests are then built and run.
 //!
-//! Each test must first pass without a bug. A bug counts as found only if its test fails, not if
+//! Each test must also pass without a bug. A bug counts as found only if its test fails, not if
 //! the code fails to compile or the test hangs or crashes. The repository itself is never changed.
 
 mod bug;
@@ -57,14 +57,17 @@ fn run(arguments: &Arguments) -> anyhow::Result<()> {
     }
     let began = Instant::now();
     let copy = WorkingCopy::create()?;
-    check_baseline(&copy, &bugs, arguments.repeats)?;
+    let mut baseline = Baseline::new();
     let mut report = Report::default();
     for bug in &bugs {
         let row = test_bug(&copy, bug, arguments.repeats)?;
         eprintln!("{}", row.summary());
+        let seeds = baseline.entry(&bug.found_by).or_default();
+        *seeds = (*seeds).max(baseline_seeds(&row));
         report.add(row);
     }
     println!("{report}");
+    check_baseline(&copy, baseline, arguments.repeats)?;
     println!("total: {} s", began.elapsed().as_secs());
     report.check_all_found()
 }
@@ -93,13 +96,23 @@ fn select_bugs(mut bugs: Vec<Bug>, arguments: &Arguments) -> anyhow::Result<Vec<
     Ok(bugs)
 }
 
+/// The tests that must pass without a bug, each with its number of seeds.
+type Baseline<'a> = BTreeMap<&'a TestId, Option<u32>>;
+
+/// The seeds that must pass without this bug. In the simulated network a seed takes seconds, so those after
+/// the one that has found the bug are left out.
+fn baseline_seeds(row: &Row<'_>) -> Option<u32> {
+    let needed = row.runs.iter().map(|run| match run {
+        TestResult::Failed(Some(seeds)) if row.bug.found_by.uses_simulated_network() => {
+            Some(*seeds)
+        }
+        _ => row.bug.seeds_max,
+    });
+    needed.max().flatten()
+}
+
 /// Checks that every test passes without a bug. Otherwise its failures would prove nothing.
-fn check_baseline(copy: &WorkingCopy, bugs: &[Bug], repeats: u32) -> anyhow::Result<()> {
-    let mut tests: BTreeMap<&TestId, Option<u32>> = BTreeMap::new();
-    for bug in bugs {
-        let runs = tests.entry(&bug.found_by).or_default();
-        *runs = (*runs).max(bug.seeds_max);
-    }
+fn check_baseline(copy: &WorkingCopy, tests: Baseline<'_>, repeats: u32) -> anyhow::Result<()> {
     for (test, runs) in tests {
         let binary = match TestBinary::build(copy, test)? {
             Ok(binary) => binary,
