@@ -215,7 +215,7 @@ impl<S: LocalBacked> ServiceUnderTest<S> {
         }
         self.expire_outcomes(&setup).await;
         memory.stored = self.memory.used();
-        read_and_delete_keys(&mut auditor, scenario, &mut state).await;
+        read_and_delete_keys(&mut auditor, scenario, Instant::now(), &mut state).await;
         memory.stored_when_empty = self.memory.used();
         state.memory = Some(memory);
         state
@@ -371,7 +371,7 @@ pub(super) async fn audit<D: Backend>(
         }
     }
     query_outcomes(&mut auditor, recorder).await;
-    read_and_delete_keys(&mut auditor, scenario, &mut state).await;
+    read_and_delete_keys(&mut auditor, scenario, deadline, &mut state).await;
     state
 }
 
@@ -395,10 +395,12 @@ async fn query_outcomes<D: Backend>(auditor: &mut ScriptedClient<D>, recorder: &
     }
 }
 
-/// Reads and then deletes every key.
+/// Reads and then deletes every key. Shared locks of crashed coordinators, which no read notices, may block
+/// the deletes until `unlocked_at`.
 async fn read_and_delete_keys<D: Backend>(
     auditor: &mut ScriptedClient<D>,
     scenario: &Scenario,
+    unlocked_at: Instant,
     state: &mut FinalState,
 ) {
     let delivery = Delivery::default;
@@ -426,7 +428,14 @@ async fn read_and_delete_keys<D: Backend>(
             key,
             precondition: None,
         };
-        match auditor.invoke(invocation.clone(), delivery()).await {
+        let completion = loop {
+            match auditor.invoke(invocation.clone(), delivery()).await {
+                Completion::Failed(code)
+                    if code == "lock_timeout" && Instant::now() < unlocked_at => {}
+                completion => break completion,
+            }
+        };
+        match completion {
             Completion::Deleted => {}
             other => state.problems.push(format!("{invocation}: {other}")),
         }
