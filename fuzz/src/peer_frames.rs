@@ -221,6 +221,7 @@ impl Fields<'_> {
             7 => Refusal::Malformed,
             8 => Refusal::Busy,
             9 => Refusal::ShuttingDown,
+            10 => Refusal::DiskFull,
             _ => return None,
         };
         Some(refusal)

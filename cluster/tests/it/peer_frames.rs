@@ -23,6 +23,7 @@ fn refusal() -> impl Strategy<Value = Refusal> {
         Just(Refusal::Malformed),
         Just(Refusal::Busy),
         Just(Refusal::ShuttingDown),
+        Just(Refusal::DiskFull),
     ]
 }
 
