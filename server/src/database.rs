@@ -57,6 +57,15 @@ impl From<ShardError> for Error {
     }
 }
 
+/// A write that has succeeded without waiting.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Written {
+    /// The client may learn its version.
+    Settled(Version),
+    /// The client may learn its version after [`Shards::wait_durable`].
+    Unsynced(Version),
+}
+
 /// A database of keys and values over several shards.
 #[derive(Debug)]
 pub struct Database<S> {
@@ -155,16 +164,20 @@ impl<S: Shards> Database<S> {
     }
 
     /// Writes a value, if that needs no waiting and succeeds. After `None` nothing was written.
-    pub fn try_put(&self, key: Key, value: Value) -> Option<Version> {
+    pub fn try_put(&self, key: Key, value: Value) -> Option<Written> {
         let shard = self.shard_of(&key);
         let command = Command::Put {
             key,
             value,
             condition: Condition::default(),
         };
-        match self.try_write(shard, &command)? {
-            Ok(Reply::Written(version)) => Some(version),
-            _ => None,
+        match self.try_write(shard, &command) {
+            Some(Ok(Reply::Written(version))) => Some(Written::Settled(version)),
+            Some(_) => None,
+            None => match self.shards.try_execute_unsynced(shard, &command)? {
+                Reply::Written(version) => Some(Written::Unsynced(version)),
+                _ => None,
+            },
         }
     }
 

@@ -191,7 +191,8 @@ impl LocalShards {
         match &self.log {
             Some(log) if !log.is_durable(position) => wait_for_disk(log.wait_durable(position))
                 .await?
-                .map_err(|_| ShardError::Unavailable),
+                .then_some(())
+                .ok_or(ShardError::Unavailable),
             _ => Ok(()),
         }
     }
@@ -315,6 +316,14 @@ impl Shards for LocalShards {
         drop(exclusive);
         self.wake_waiters_after(shard, &reply);
         Some(reply)
+    }
+
+    fn try_execute_unsynced(&self, shard: ShardId, command: &Command) -> Option<Reply> {
+        let log = self.log.as_ref().filter(|log| log.replies_wait())?;
+        let _space = log.try_reserve(command)?;
+        let mut exclusive = self.try_write_lock(shard)?;
+        self.apply(shard, &mut exclusive, command, Application::Full)
+            .ok()
     }
 
     async fn list(

@@ -101,6 +101,13 @@ pub trait Shards: Send + Sync + 'static {
         None
     }
 
+    /// Runs a plain write for which [`try_execute`](Self::try_execute) would only have to wait for a sync.
+    /// The caller awaits [`wait_durable`](Self::wait_durable) before it shows the reply. After `None`
+    /// nothing has changed.
+    fn try_execute_unsynced(&self, _shard: ShardId, _command: &Command) -> Option<Reply> {
+        None
+    }
+
     /// Lists keys of `shard` in byte order.
     fn list(
         &self,

@@ -46,7 +46,7 @@ impl<T: AsyncWrite + Unpin> Coalesce<T> {
     }
 
     /// Writes the whole buffer. The buffer is cleared even after an error, so that shutdown does not retry.
-    fn poll_write_buffered(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    pub(super) fn poll_write_buffered(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut result = Ok(());
         while result.is_ok() && self.written < self.buffered.len() {
             let rest = &self.buffered[self.written..];

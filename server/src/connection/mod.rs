@@ -322,10 +322,12 @@ mod tests {
 
     use tokio::io::{AsyncReadExt as _, DuplexStream, duplex};
     use trandb_common::{limits::VALUE_BYTES_MAX, wire::Limits};
+    use trandb_storage::{DataDir, Drive, Journal, JournalOptions, disk::SimulatedDisk};
 
     use super::*;
     use crate::{
-        Database, LocalShards, http, memory::MemoryBudget, transactions::TransactionContext,
+        Database, LocalShards, http, memory::MemoryBudget, persistence::open_directory,
+        transactions::TransactionContext,
     };
 
     const EPOCH: u64 = 1;
@@ -334,11 +336,29 @@ mod tests {
 
     pub(super) fn app() -> App<LocalShards> {
         let memory = Arc::new(MemoryBudget::new(1 << 20));
+        app_over(LocalShards::new(NonZeroU16::MIN, EPOCH, memory))
+    }
+
+    /// A service whose disk syncs only at each step of the journal.
+    fn app_on_disk() -> (App<LocalShards>, Arc<Journal>) {
+        let directory = DataDir::on_disk(Arc::new(SimulatedDisk::new(1))).expect("empty");
+        let options = JournalOptions {
+            segment_bytes: 4_096,
+            drive: Drive::Owner,
+            ..JournalOptions::default()
+        };
+        let opened =
+            open_directory(&directory, options, NonZeroU16::MIN, EPOCH, |_| 0).expect("empty");
+        let journal = Arc::clone(opened.log().journal());
+        let (local, _) = LocalShards::with_log(opened, Arc::new(MemoryBudget::new(1 << 20)));
+        (app_over(local), journal)
+    }
+
+    fn app_over(local: LocalShards) -> App<LocalShards> {
         let settings = http::Settings {
             limits: Limits::new(1 << 20, 1 << 20, 1),
             body_timeout: Duration::from_secs(1),
         };
-        let local = LocalShards::new(NonZeroU16::MIN, EPOCH, memory);
         App::new(
             Database::new(local, TransactionContext::new(EPOCH, 0)),
             settings,
@@ -462,5 +482,43 @@ mod tests {
             let error = error_response(&mut client).await;
             assert!(error.starts_with("HTTP/1.1 4"), "{request}: {error}");
         }
+    }
+
+    /// Returns the bytes that arrive within `seconds`.
+    async fn received_within(client: &mut DuplexStream, seconds: u64) -> String {
+        let mut bytes = Vec::new();
+        let _ = timeout(Duration::from_secs(seconds), client.read_to_end(&mut bytes)).await;
+        String::from_utf8(bytes).expect("text")
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn each_simple_write_waits_for_its_sync() {
+        let (app, journal) = app_on_disk();
+        let (mut client, drain) = connect(&app);
+        send(&mut client, &format!("{HALF_A_PUT}+rest").repeat(2)).await;
+        for is_last in [false, true] {
+            if is_last {
+                begin_to_drain(&app, &drain).await;
+            }
+            assert_eq!(received_within(&mut client, 1).await, "");
+            journal.step().expect("a working disk");
+            let received = received_within(&mut client, 1).await;
+            assert_eq!(received.matches("200 OK").count(), 1, "{received}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn stalled_sync_leaves_a_simple_write_unknown() {
+        let (app, _journal) = app_on_disk();
+        let (mut client, _drain) = connect(&app);
+        send(&mut client, &format!("{HALF_A_PUT}+rest")).await;
+        let received = received_within(&mut client, 11).await;
+        let (head, body) = received.split_once("\r\n\r\n").expect("a response");
+        assert!(head.starts_with("HTTP/1.1 504 "), "{head}");
+        assert!(
+            head.contains(&format!("content-length: {}\r\n", body.len())),
+            "{head}"
+        );
+        assert!(body.contains("outcome_unknown"), "{body}");
     }
 }

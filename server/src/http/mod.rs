@@ -278,6 +278,11 @@ pub(crate) fn key_segment(path: &str) -> Option<&str> {
     (!path::contains(segment, b'/')).then_some(segment)
 }
 
+/// The response to a write that may or may not have taken effect.
+pub(crate) fn outcome_unknown() -> Response<Body> {
+    Rejection::from(crate::database::Error::Unknown).into_response()
+}
+
 fn draining() -> Rejection {
     Problem::new(
         ErrorCode::NotReady,

@@ -167,7 +167,7 @@ impl From<database::Error> for Rejection {
             }
             database::Error::DiskFull => Self::new(
                 ErrorCode::DiskFull,
-                "The server's disk is full. This request changed nothing. Reads still work, and writes will \
+                "A server's disk is full. This request changed nothing. Reads still work, and writes will \
                  within seconds of free space. Free some on the disk that holds the data directory.",
             ),
             database::Error::ShardUnavailable => Self::new(

@@ -16,6 +16,7 @@
 mod record;
 mod recovery;
 mod snapshots;
+mod sync_waiters;
 mod tail;
 #[cfg(all(test, not(shuttle)))]
 mod tests;
@@ -23,10 +24,10 @@ mod tests;
 use std::{cell::RefCell, fmt, sync::Arc};
 
 use trandb_engine::{Command, Forget, HomeDecision, Reply, Shard, ShardId};
-use trandb_storage::{DiskFull, Fsync, Journal, JournalFailed, Position, Reservation, StreamId};
+use trandb_storage::{DiskFull, Fsync, Journal, Position, Reservation, StreamId};
 
-use self::record::Record;
 pub(crate) use self::tail::LogTail;
+use self::{record::Record, sync_waiters::SyncWaiters};
 pub use self::{
     recovery::{OpenedShards, is_single_server_directory, open, open_directory},
     snapshots::SnapshotTask,
@@ -36,6 +37,7 @@ pub use self::{
 #[derive(Clone)]
 pub struct ShardLog {
     journal: Arc<Journal>,
+    waiters: Arc<SyncWaiters>,
     /// Whether replies wait until the disk has their records.
     replies_wait: bool,
     segment_bytes: usize,
@@ -87,6 +89,7 @@ impl ShardLog {
     /// Creates the log of shards in `journal`, which has these options.
     fn new(journal: Arc<Journal>, fsync: Fsync, segment_bytes: u64) -> Self {
         Self {
+            waiters: SyncWaiters::new(Arc::clone(&journal)),
             journal,
             replies_wait: fsync == Fsync::Always,
             segment_bytes: usize::try_from(segment_bytes).expect("it fits into memory"),
@@ -183,6 +186,11 @@ impl ShardLog {
         self.journal.is_durable(position)
     }
 
+    /// Returns whether replies wait until the disk has their records.
+    pub(crate) fn replies_wait(&self) -> bool {
+        self.replies_wait
+    }
+
     /// Returns whether a command can be applied and answered without waiting for the disk.
     pub(crate) fn accepts_at_once(&self, command: &Command) -> bool {
         if self.replies_wait {
@@ -193,9 +201,9 @@ impl ShardLog {
         }
     }
 
-    /// Waits until a reply that needs `position` may leave.
-    pub(crate) async fn wait_durable(&self, position: Position) -> Result<(), JournalFailed> {
-        self.journal.wait_durable(position).await
+    /// Waits until a reply that needs `position` may leave. Returns `false` if the journal has failed.
+    pub(crate) async fn wait_durable(&self, position: Position) -> bool {
+        self.waiters.wait(position).await.is_ok()
     }
 }
 

@@ -3,6 +3,7 @@
 use std::{num::NonZeroU16, sync::Arc};
 
 use fastrand::Rng;
+use tokio::task::yield_now;
 use tokio_test::{assert_pending, assert_ready, task::spawn};
 use trandb_common::{Key, TransactionId, Value, Version};
 use trandb_engine::{
@@ -346,6 +347,7 @@ async fn no_reply_shows_undurable_state() {
     assert!(matches!(found, Some(ReadReply::Done(Some(_)))), "{found:?}");
 
     server.sync();
+    yield_now().await;
     let written = assert_ready!(write.poll());
     let Ok(Reply::Written(version)) = written else {
         panic!("{written:?}");
@@ -449,6 +451,7 @@ async fn transaction_over_shards_waits_once() {
     let mut status = spawn(database.transaction_status(TransactionId(7)));
     assert_pending!(status.poll());
     journal.step().expect("a working disk");
+    yield_now().await;
     assert!(assert_ready!(committed.poll()).is_ok());
     assert!(assert_ready!(status.poll()).is_ok());
 }
@@ -616,6 +619,7 @@ async fn restored_copy_uses_new_versions() {
         let mut reply = spawn(server.shards.execute(ShardId(0), &command, Instant::now()));
         assert_pending!(reply.poll());
         server.sync();
+        yield_now().await;
         written.push(assert_ready!(reply.poll()).expect("a working disk"));
     }
     assert_ne!(written[0], written[1]);
@@ -661,6 +665,7 @@ async fn failed_sync_leaves_the_outcome_unknown() {
     let mut write = spawn(database.put(key("a"), value("1"), Condition::default()));
     assert_pending!(write.poll());
     assert!(journal.step().is_err());
+    yield_now().await;
     assert_eq!(assert_ready!(write.poll()), Err(Error::Unknown));
     assert!(spawn(journal.failed()).poll().is_ready());
 }

@@ -13,6 +13,7 @@
 //!   key, request id or any unknown header. It carries it out only if that succeeds at once.
 //! - [`stream`] sits between hyper and the socket. Whenever hyper reads the next request, it first answers
 //!   the simple requests at the front of the input, then hands hyper exactly one other request.
+//! - [`unsynced`] holds the response to a write back until the disk has it. No input is handled meanwhile.
 //!
 //! To hyper the connection looks idle in the meantime, so header timeout, keep-alive and shutdown apply
 //! unchanged.
@@ -22,7 +23,8 @@
 //! Both paths must give the same responses. Three rules keep them alike:
 //!
 //! - The fast path has only successes. A request that would fail, wait for a lock or exceed a limit goes to
-//!   hyper untouched, so each error and each decision exists once, in [`http`](crate::http).
+//!   hyper untouched, so each error and each decision exists once, in [`http`](crate::http). The one
+//!   exception is a write whose sync takes too long, which takes its error from there.
 //! - An allowlist names the headers that do not affect a response. Any other header sends the request to
 //!   hyper, so a new feature with a header of its own needs no change here.
 //! - If anything but a single `Content-Length` determines the end of a request, the rest of the connection
@@ -37,5 +39,6 @@
 
 mod request;
 mod stream;
+mod unsynced;
 
 pub(super) use self::stream::FastPathStream;

@@ -11,7 +11,7 @@ use httparse::{Header, Status};
 use trandb_common::{Value, Version, path};
 use trandb_engine::VersionedValue;
 
-use crate::{App, Shards, http::key_segment};
+use crate::{App, Shards, database::Written, http::key_segment};
 
 /// The largest value that the fast path reads, in bytes. The regular path sends larger ones without a copy.
 const READ_VALUE_BYTES_MAX: usize = 7 * 1024;
@@ -173,32 +173,43 @@ fn is_pchars(segment: &str) -> bool {
     )
 }
 
+/// The result of a simple request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Handled {
+    /// Nothing was done.
+    No,
+    /// The response is in the output.
+    Responded,
+    /// The value is written with this version. The response must wait for the disk.
+    Unsynced(Version),
+}
+
 impl SimpleRequest<'_> {
     /// Carries out the request if it succeeds without waiting, and appends the response to `output`.
     ///
     /// The response has at most [`RESPONSE_BYTES_MAX`] bytes and the `Keep-Alive` header `keep_alive`, if
-    /// given. Returns `false` if nothing was done.
+    /// given.
     pub(super) fn try_respond<S: Shards>(
         &self,
         app: &App<S>,
         keep_alive: Option<&HeaderValue>,
         output: &mut Vec<u8>,
-    ) -> bool {
+    ) -> Handled {
         let Ok(key) = path::decode_key(self.segment) else {
-            return false;
+            return Handled::No;
         };
         if app.is_draining() {
-            return false;
+            return Handled::No;
         }
         match self.value {
             None => {
                 let Some(Some(VersionedValue { value, version })) = app.database().try_get(&key)
                 else {
-                    return false;
+                    return Handled::No;
                 };
                 let value = value.as_bytes();
                 if value.len() > READ_VALUE_BYTES_MAX || !app.in_flight().has_room(value.len()) {
-                    return false;
+                    return Handled::No;
                 }
                 app.metrics().record_read();
                 write_head(output, version, VALUE_HEADERS, keep_alive, value.len());
@@ -206,19 +217,21 @@ impl SimpleRequest<'_> {
             }
             Some(bytes) => {
                 if !app.in_flight().has_room(bytes.len()) {
-                    return false;
+                    return Handled::No;
                 }
                 let Ok(value) = Value::copy_from(bytes) else {
-                    return false;
+                    return Handled::No;
                 };
-                let Some(version) = app.database().try_put(key, value) else {
-                    return false;
+                let version = match app.database().try_put(key, value) {
+                    Some(Written::Settled(version)) => version,
+                    Some(Written::Unsynced(version)) => return Handled::Unsynced(version),
+                    None => return Handled::No,
                 };
                 app.metrics().record_write();
                 write_head(output, version, "", keep_alive, 0);
             }
         }
-        true
+        Handled::Responded
     }
 }
 
@@ -226,7 +239,7 @@ impl SimpleRequest<'_> {
 const VALUE_HEADERS: &str =
     "content-type: application/octet-stream\r\nx-content-type-options: nosniff\r\n";
 
-fn write_head(
+pub(super) fn write_head(
     output: &mut Vec<u8>,
     version: Version,
     headers: &str,
@@ -252,7 +265,7 @@ fn write_head(
 }
 
 /// The current time as a `Date` header. Each thread formats it once a second.
-fn http_date() -> [u8; DATE_BYTES] {
+pub(super) fn http_date() -> [u8; DATE_BYTES] {
     thread_local!(static CACHED: Cell<(u64, [u8; DATE_BYTES])> = const { Cell::new((u64::MAX, [0; DATE_BYTES])) });
     #[expect(clippy::disallowed_methods, reason = "responses carry the time")]
     let now = SystemTime::now();

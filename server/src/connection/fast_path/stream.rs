@@ -19,7 +19,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::{
     super::{READ_BUFFER_BYTES_MAX, coalesce::Coalesce, request_filter::RequestFilter},
-    request::{ParsedHead, RESPONSE_BYTES_MAX},
+    request::{Handled, ParsedHead, RESPONSE_BYTES_MAX},
+    unsynced::UnsyncedWrite,
 };
 use crate::{App, Shards};
 
@@ -41,6 +42,8 @@ pub(in crate::connection) struct FastPathStream<T, S> {
     for_hyper: ForHyper,
     /// hyper has written bytes and not flushed them since.
     has_unflushed_write: bool,
+    /// The last request, while its response waits for the disk.
+    unsynced: Option<UnsyncedWrite>,
 }
 
 /// The part of the following input that belongs to hyper.
@@ -98,6 +101,7 @@ impl<T, S: Shards> FastPathStream<T, S> {
             incomplete: 0,
             for_hyper,
             has_unflushed_write: false,
+            unsynced: None,
         }
     }
 }
@@ -132,15 +136,37 @@ impl<T: AsyncRead + AsyncWrite + Unpin, S: Shards> FastPathStream<T, S> {
                     let output = ready!(self.inner.poll_reserve(cx, RESPONSE_BYTES_MAX))?;
                     let keep_alive = self.keep_alive.as_ref();
                     let keep_alive = keep_alive.filter(|_| request.wants_keep_alive);
-                    if self.filter.allows_host(request.host)
-                        && request.try_respond(&self.app, keep_alive, output)
-                    {
-                        *input = &input[bytes..];
+                    let handled = if self.filter.allows_host(request.host) {
+                        request.try_respond(&self.app, keep_alive, output)
                     } else {
-                        self.for_hyper = ForHyper::Bytes(bytes as u64);
+                        Handled::No
+                    };
+                    match handled {
+                        Handled::No => self.for_hyper = ForHyper::Bytes(bytes as u64),
+                        Handled::Responded => *input = &input[bytes..],
+                        Handled::Unsynced(version) => {
+                            *input = &input[bytes..];
+                            self.unsynced = Some(UnsyncedWrite::new(
+                                self.app.clone(),
+                                version,
+                                keep_alive.cloned(),
+                            ));
+                            ready!(self.poll_unsynced(cx))?;
+                        }
                     }
                 }
             }
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// Waits for the disk and buffers the response, if a write is unsynced. Earlier responses are sent first.
+    fn poll_unsynced(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if let Some(write) = &mut self.unsynced {
+            ready!(self.inner.poll_write_buffered(cx))?;
+            let output = ready!(self.inner.poll_reserve(cx, RESPONSE_BYTES_MAX))?;
+            output.extend(ready!(write.poll(cx)));
+            self.unsynced = None;
         }
         Poll::Ready(Ok(()))
     }
@@ -225,6 +251,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin, S: Shards> AsyncRead for FastPathStream<
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = &mut *self;
+        ready!(this.poll_unsynced(cx))?;
         let begin = buffer.filled().len();
         let mut budget = RESPONSES_PER_READ;
         loop {
@@ -280,6 +307,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin, S: Shards> AsyncWrite for FastPathStream
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.poll_unsynced(cx))?;
         Pin::new(&mut self.inner).poll_shutdown(cx)
     }
 }

@@ -17,7 +17,11 @@ use super::{
 use crate::JournalFailed;
 
 /// The part of a sync's duration that the writer waits for more records before the next one.
-const GATHER_DIVISOR: u32 = 8;
+const GATHER_DIVISOR: u32 = 2;
+
+/// Time for which records gather before a write, unless a reply waits for them. A write for each record
+/// would cost as much as its request.
+const LAZY_WRITE_DELAY: Duration = Duration::from_millis(5);
 
 /// Time between two syncs under [`Fsync::EverySecond`].
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
@@ -62,7 +66,9 @@ impl Shared {
     fn wait_for_records(&self, complete: bool, gather: Duration) -> bool {
         let wake_at = if complete { 1 } else { usize::MAX };
         let mut buffer = self.sleep(lock(&self.buffer), wake_at, SYNC_INTERVAL);
-        if complete && buffer.waiting < buffer.expected {
+        if self.options.fsync != Fsync::Always {
+            buffer = self.sleep(buffer, usize::MAX, LAZY_WRITE_DELAY);
+        } else if complete && buffer.waiting < buffer.expected {
             let expected = buffer.expected;
             buffer = self.sleep(buffer, expected, gather);
         }
