@@ -8,6 +8,7 @@ mod coordinator;
 mod crash;
 mod expiry;
 mod keys;
+mod log_time;
 mod model;
 mod oracle;
 mod random;
