@@ -224,7 +224,8 @@ fn create_root(path: &Path) -> io::Result<()> {
     }
     if let Some(parent) = path.parent() {
         create_root(parent)?;
-        fs::create_dir(&path)?;
+        // Unlike `create_dir`, it succeeds if another process has just created the same parent.
+        fs::create_dir_all(&path)?;
         sync_dir(parent)?;
     }
     Ok(())
