@@ -166,7 +166,7 @@ planted *ARGUMENTS:
     cargo build --workspace --bin trandb-planted
     {{ target_dir }}/debug/trandb-planted "$@"
 
-# Measure against the goals that need nothing installed; `just bench transactions`, `checker`, `cluster`, `disk`
+# Measure against the goals that need nothing installed; `just bench transactions`, `checker`, `cluster`, `disk`, `access`
 bench *FLAGS: _bench-build
     {{ target_dir }}/release/trandb-bench "$@"
 

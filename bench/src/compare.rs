@@ -95,7 +95,7 @@ pub struct Window {
 }
 
 /// Measures one window.
-fn measure_window(side: &Side<'_>) -> anyhow::Result<Window> {
+pub(crate) fn measure_window(side: &Side<'_>) -> anyhow::Result<Window> {
     let server = side.server;
     let (machine_before, server_before) = (machine_cpu_time()?, server.cpu_time()?);
     let start = Instant::now();
@@ -263,7 +263,13 @@ impl Comparison<'_> {
 }
 
 /// Creates the row of a comparison. Windows with the same index are neighbours in time.
-fn evaluate(name: &str, goal: Goal, ratio: Ratio, ours: &[Window], peer: &[Window]) -> Row {
+pub(crate) fn evaluate(
+    name: &str,
+    goal: Goal,
+    ratio: Ratio,
+    ours: &[Window],
+    peer: &[Window],
+) -> Row {
     let ratios = ours.iter().zip(peer).map(|(a, b)| ratio.compute(a, b));
     let figure = Quartiles::from_samples(ratios).unwrap_or(Quartiles::exact(f64::NAN));
     let mut row = Row::new(name, goal, figure, None);

@@ -6,7 +6,7 @@
 //! - [`workload`], [`protocol`] and [`load`] define, encode and send requests.
 //! - [`process`], [`servers`] and [`baseline`] start the measured servers.
 //! - [`compare`], [`stats`] and [`report`] turn measurements into ratios and verdicts.
-//! - [`goals`], [`transactions`], [`cluster`], [`disk`], [`shards`], [`instructions`] and
+//! - [`goals`], [`transactions`], [`cluster`], [`disk`], [`access`], [`shards`], [`instructions`] and
 //!   [`checker`] are the benchmarks.
 
 #![expect(
@@ -14,6 +14,7 @@
     reason = "counts, bytes and nanoseconds of one run are far below 2^52"
 )]
 
+pub mod access;
 pub mod baseline;
 pub mod checker;
 pub mod cluster;

@@ -8,6 +8,7 @@ use std::{net::SocketAddr, path::PathBuf, process::ExitCode, time::Duration};
 use anyhow::Context;
 use clap::{Args, Parser, Subcommand};
 use trandb_bench::{
+    access,
     baseline::Baseline,
     checker, cluster,
     compare::Settings,
@@ -65,6 +66,10 @@ enum Command {
         #[command(flatten)]
         measure: MeasureArguments,
     },
+    /// Measure the costs of TLS, tokens and telemetry, and the throughput under abuse
+    ///
+    /// Debian package: nginx-light
+    Access(MeasureArguments),
     /// Compare 1, 4, 16, 64 and 256 shards, in process and over HTTP
     ///
     /// The server's default number of shards is based on these measurements.
@@ -238,6 +243,7 @@ fn run(command: Command) -> anyhow::Result<bool> {
         } => measure(arguments, |launcher, settings| {
             disk::measure(launcher, settings, &disk)
         }),
+        Command::Access(arguments) => measure(arguments, access::measure),
         Command::Shards(arguments) => measure(arguments, shards::measure),
         Command::Transactions(arguments) => measure(arguments, transactions::measure),
     }

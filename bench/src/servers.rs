@@ -292,6 +292,27 @@ impl ServerLauncher {
         Ok(Some(server))
     }
 
+    /// Starts nginx with a certificate and its key.
+    pub(crate) fn nginx_with_tls(
+        &self,
+        program: &Path,
+        certificate: &str,
+        key: &str,
+    ) -> anyhow::Result<Server> {
+        let address = free_address()?;
+        let listen = format!("listen {address}");
+        let tls = format!(
+            "ssl_protocols TLSv1.3; ssl_certificate {certificate}; ssl_certificate_key {key}; {listen} ssl"
+        );
+        let config = nginx_config(address, self.scratch.path()).replace(&listen, &tls);
+        let mut command = Command::new(program);
+        command.arg("-c").arg(self.write("nginx.conf", &config)?);
+        Ok(Server::from_process(
+            Process::start("nginx", command, address)?,
+            Protocol::Constant,
+        ))
+    }
+
     fn write(&self, name: &str, text: &str) -> anyhow::Result<PathBuf> {
         let path = self.scratch.path().join(name);
         std::fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;

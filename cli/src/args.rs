@@ -13,13 +13,15 @@ use clap::{
 };
 use trandb_client::{Endpoint, Key, TransactionId, Version};
 
+use crate::{certs::Certs, credentials::CredentialFlags, slow::Slow, token::TokenCommand};
+
 const AFTER_HELP: &str = "\
 Exit codes:
     0  done
     1  the key has no value
     2  the command line is not understood
     3  a condition failed (--if-version, --if-absent, check): nothing is written
-    4  the request is illegal: nothing is written
+    4  the request is illegal or not permitted: nothing is written
     5  the server is unreachable or busy, retry later: nothing is written
     6  the outcome is unknown: read the key before you write it again
     7  a local file, standard input or output cannot be read or written
@@ -140,6 +142,9 @@ pub(crate) struct Global {
     /// Print results, and errors on standard error, as JSON: one object a line
     #[arg(long, global = true)]
     pub(crate) json: bool,
+
+    #[command(flatten)]
+    pub(crate) credentials: CredentialFlags,
 }
 
 #[derive(Debug, Subcommand)]
@@ -182,6 +187,13 @@ pub(crate) enum Command {
     /// Inspect and administer the cluster
     #[command(subcommand)]
     Cluster(Cluster),
+    /// Print the latest slow requests of a node, and where their time went
+    Slow(Slow),
+    /// Create tokens
+    #[command(subcommand)]
+    Token(TokenCommand),
+    /// Create certificates for a trial of TLS; needs no server
+    Certs(Certs),
     /// Print the server's limits
     Limits,
     /// Check whether the server is ready: exit code 0 or 5

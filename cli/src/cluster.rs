@@ -327,7 +327,7 @@ impl<'a> Names<'a> {
 }
 
 /// Formats columns with a header. The columns in `numbers` are aligned to the right.
-fn table<const N: usize>(
+pub(crate) fn table<const N: usize>(
     head: [&str; N],
     numbers: &[usize],
     rows: impl Iterator<Item = [String; N]>,

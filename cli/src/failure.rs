@@ -142,6 +142,7 @@ impl Failure {
         };
         let failure = Self::new(exit, problem.detail.as_str());
         Self {
+            hint: access_hint(&problem),
             problem: Some(Box::new(problem)),
             ..failure
         }
@@ -151,7 +152,7 @@ impl Failure {
     pub(crate) fn from_connection(doing: String, error: &reqwest::Error) -> Self {
         Self {
             cause: causes(error),
-            hint: error.is_connect().then(|| CONNECT_HINT.to_owned()),
+            hint: error.is_connect().then(|| connect_hint(error)),
             ..Self::new(Exit::RetryLater, doing)
         }
     }
@@ -300,15 +301,32 @@ fn causes(error: &dyn StdError) -> Option<String> {
     (!causes.is_empty()).then(|| causes.join(": "))
 }
 
-const CONNECT_HINT: &str =
-    "is the server running there? --endpoint or TRANDB_ENDPOINT says where it is";
+/// The libraries between rustls and here keep only the text of its errors.
+fn connect_hint(error: &dyn StdError) -> String {
+    let causes = causes(error).unwrap_or_default();
+    let hint = if causes.contains("not valid for name") {
+        "use a host name of the server's certificate in --endpoint"
+    } else if causes.contains("invalid peer certificate") {
+        "the server's certificate is not trusted: --ca-cert or TRANDB_CA_CERT names its authority"
+    } else if causes.contains("corrupt message") {
+        "the server does not speak TLS: use http:// in --endpoint"
+    } else {
+        "is the server running there? --endpoint or TRANDB_ENDPOINT says where it is"
+    };
+    hint.to_owned()
+}
+
+fn access_hint(problem: &Problem) -> Option<String> {
+    (problem.status == 401)
+        .then(|| "set TRANDB_TOKEN or --token-file; `trandb token new` creates a token".to_owned())
+}
 
 fn hint(error: &trandb_client::Error) -> Option<String> {
     if error.is_connect() {
-        return Some(CONNECT_HINT.to_owned());
+        return Some(connect_hint(error));
     }
     if !error.is_conflict() {
-        return None;
+        return access_hint(error.problem()?);
     }
     if !error.failed_checks().is_empty() {
         return Some(failed_checks(error.failed_checks()));

@@ -18,7 +18,9 @@
 mod args;
 mod backup;
 mod bank;
+mod certs;
 mod cluster;
+mod credentials;
 mod escape;
 mod export;
 pub mod export_format;
@@ -32,8 +34,10 @@ mod output;
 mod progress;
 mod server;
 mod session;
+mod slow;
 mod source;
 mod text;
+mod token;
 mod txn;
 
 use std::process::ExitCode;
@@ -62,25 +66,31 @@ fn run(global: &Global, command: Command) -> Result<(), Failure> {
         .build()
         .map_err(|error| Failure::local("cannot start", &error))?;
     let result = runtime.block_on(async {
-        let session = Session::new(global)?;
+        // Lazy, since some commands create the files that the credentials name.
+        let session = || Session::new(global);
         match command {
-            Command::Get(get) => keys::get(&session, &get).await,
-            Command::Put(put) => keys::put(&session, put).await,
-            Command::Delete(delete) => keys::delete(&session, &delete).await,
-            Command::List(list) => keys::list(&session, &list).await,
-            Command::Export(options) => export::export(&session, &options).await,
-            Command::Import(options) => import::import(&session, &options).await,
+            Command::Get(get) => keys::get(&session()?, &get).await,
+            Command::Put(put) => keys::put(&session()?, put).await,
+            Command::Delete(delete) => keys::delete(&session()?, &delete).await,
+            Command::List(list) => keys::list(&session()?, &list).await,
+            Command::Export(options) => export::export(&session()?, &options).await,
+            Command::Import(options) => import::import(&session()?, &options).await,
             Command::Backup(options) => backup::run(global, &options).await,
-            Command::Restore(options) => backup::restore(&session, &options).await,
-            Command::Txn(options) => txn::txn(&session, &options).await,
-            Command::Bank(options) => bank::bank(&session, &options).await,
-            Command::Cluster(Cluster::Status) => cluster::status(&session).await,
-            Command::Cluster(Cluster::Members) => cluster::members(&session).await,
-            Command::Cluster(Cluster::Remove(remove)) => cluster::remove(&session, &remove).await,
-            Command::Cluster(Cluster::Recover(dead)) => cluster::recover(&session, &dead).await,
-            Command::Cluster(Cluster::Transfer(to)) => cluster::transfer(&session, &to).await,
-            Command::Limits => server::limits(&session).await,
-            Command::Status => server::status(&session).await,
+            Command::Restore(options) => backup::restore(&session()?, &options).await,
+            Command::Txn(options) => txn::txn(&session()?, &options).await,
+            Command::Bank(options) => bank::bank(&session()?, &options).await,
+            Command::Cluster(Cluster::Status) => cluster::status(&session()?).await,
+            Command::Cluster(Cluster::Members) => cluster::members(&session()?).await,
+            Command::Cluster(Cluster::Remove(remove)) => {
+                cluster::remove(&session()?, &remove).await
+            }
+            Command::Cluster(Cluster::Recover(dead)) => cluster::recover(&session()?, &dead).await,
+            Command::Cluster(Cluster::Transfer(to)) => cluster::transfer(&session()?, &to).await,
+            Command::Slow(options) => slow::run(&session()?, &options).await,
+            Command::Token(command) => token::run(command, global.json),
+            Command::Certs(options) => certs::run(&options, global.json),
+            Command::Limits => server::limits(&session()?).await,
+            Command::Status => server::status(&session()?).await,
         }
     });
     // A DNS lookup may still run in a thread.

@@ -2,10 +2,11 @@
 
 use trandb_client::{Client, RetryPolicy};
 
-use crate::{args::Global, failure::Failure};
+use crate::{args::Global, credentials::Credentials, failure::Failure};
 
 pub(crate) struct Session {
     pub(crate) client: Client,
+    pub(crate) credentials: Credentials,
     /// Whether results and errors are printed as JSON.
     pub(crate) json: bool,
 }
@@ -18,8 +19,10 @@ impl Session {
         for endpoint in &global.endpoint {
             builder = builder.endpoint(endpoint.to_string());
         }
+        let credentials = global.credentials.load()?;
         Ok(Self {
-            client: builder.build()?,
+            client: credentials.apply(builder).build()?,
+            credentials,
             json: global.json,
         })
     }

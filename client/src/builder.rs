@@ -6,6 +6,8 @@ use std::{
     time::Duration,
 };
 
+use http::{HeaderValue, header::InvalidHeaderValue};
+
 use crate::{
     Client, Endpoint, Error, InvalidEndpoint, RetryPolicy, Transport,
     leader_cache::LeaderCache,
@@ -44,6 +46,7 @@ pub struct ClientBuilder {
     retry: RetryPolicy,
     jitter_seed: Option<u64>,
     prefer_leaders: bool,
+    authorization: Option<Result<HeaderValue, InvalidHeaderValue>>,
 }
 
 impl ClientBuilder {
@@ -53,12 +56,15 @@ impl ClientBuilder {
             transport: None,
             http: HttpOptions {
                 connect_timeout: Duration::from_secs(2),
+                #[cfg(feature = "tls")]
+                tls: crate::transport::TlsOptions::default(),
             },
             timeout: Duration::from_secs(10),
             try_timeout: Duration::from_secs(4),
             retry: RetryPolicy::default(),
             jitter_seed: None,
             prefer_leaders: false,
+            authorization: None,
         }
     }
 
@@ -66,6 +72,31 @@ impl ClientBuilder {
     /// fail over to the next in order when it does not. The default is `http://127.0.0.1:8080`.
     pub fn endpoint(mut self, url: impl AsRef<str>) -> Self {
         self.endpoints.push(url.as_ref().parse());
+        self
+    }
+
+    /// Sends `token` with every request, for servers with `--tokens`. White space around it is ignored.
+    pub fn token(mut self, token: impl AsRef<str>) -> Self {
+        let mut header = HeaderValue::try_from(format!("Bearer {}", token.as_ref().trim()));
+        if let Ok(header) = &mut header {
+            header.set_sensitive(true);
+        }
+        self.authorization = Some(header);
+        self
+    }
+
+    /// Trusts the certificate authorities in `pem` instead of the system's. Needs the cargo feature `tls`.
+    #[cfg(feature = "tls")]
+    pub fn ca_certificates(mut self, pem: impl Into<Vec<u8>>) -> Self {
+        self.http.tls.authorities = Some(pem.into());
+        self
+    }
+
+    /// Presents a certificate to servers with `--tls-client-ca`. The chain and its key are in PEM. Needs the
+    /// cargo feature `tls`.
+    #[cfg(feature = "tls")]
+    pub fn client_certificate(mut self, chain: impl AsRef<[u8]>, key: impl AsRef<[u8]>) -> Self {
+        self.http.tls.identity = Some([chain.as_ref(), key.as_ref()].join(&b'\n'));
         self
     }
 
@@ -126,7 +157,7 @@ impl ClientBuilder {
     ///
     /// # Errors
     ///
-    /// Fails if an endpoint is invalid or a timeout is zero.
+    /// Fails if an endpoint, the token or a certificate is invalid, or if a timeout is zero.
     pub fn build(self) -> Result<Client, Error> {
         if self.timeout.is_zero()
             || self.try_timeout.is_zero()
@@ -142,6 +173,13 @@ impl ClientBuilder {
         if endpoints.is_empty() {
             endpoints.push(DEFAULT_ENDPOINT.parse().map_err(invalid_endpoint)?);
         }
+        let authorization = self.authorization.transpose().map_err(|_| {
+            Error::configuration(
+                "the token contains a line break or a control character",
+                None,
+            )
+        })?;
+        let uses_tls = endpoints.iter().any(Endpoint::is_https);
         let leaders = endpoints
             .first()
             .filter(|_| self.prefer_leaders)
@@ -150,10 +188,11 @@ impl ClientBuilder {
             .ok_or_else(|| Error::configuration("there is no endpoint", None))?;
         let transport = match self.transport {
             Some(transport) => transport,
-            None => Box::new(HttpTransport::new(&self.http)?),
+            None => Box::new(HttpTransport::new(&self.http, uses_tls)?),
         };
         Ok(Client::from_sender(Arc::new(Sender {
             transport,
+            authorization,
             endpoints,
             leaders,
             timeout: self.timeout,

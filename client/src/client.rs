@@ -9,6 +9,7 @@ use trandb_common::{
     path,
     wire::{
         cluster::{ClusterStatus, RecoveredGroup},
+        slow::SlowRequests,
         transaction::JSON_CONTENT_TYPE,
     },
 };
@@ -172,6 +173,13 @@ impl Client {
     pub async fn cluster(&self) -> Result<ClusterStatus, Error> {
         let request = read_request(Method::GET, "/cluster")?;
         self.send(None, Effect::Read, request, response::parse_cluster)
+            .await
+    }
+
+    /// Returns the latest slow requests of the server that responds.
+    pub async fn slow_requests(&self) -> Result<SlowRequests, Error> {
+        let request = read_request(Method::GET, "/slow")?;
+        self.send(None, Effect::Read, request, response::parse_slow)
             .await
     }
 

@@ -20,6 +20,11 @@ pub struct InvalidEndpoint {
 }
 
 impl Endpoint {
+    /// Returns whether the scheme is `https`.
+    pub fn is_https(&self) -> bool {
+        self.text.starts_with("https:")
+    }
+
     /// Returns the absolute URI of `path_and_query` at this endpoint, or `None` if it is invalid.
     pub fn uri(&self, path_and_query: &Uri) -> Option<Uri> {
         format!("{self}{path_and_query}").parse().ok()

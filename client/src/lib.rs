@@ -104,6 +104,8 @@ pub use list::List;
 pub use retry::RetryPolicy;
 /// The types returned by [`Client::cluster`].
 pub use trandb_common::wire::cluster;
+/// The types returned by [`Client::slow_requests`].
+pub use trandb_common::wire::slow;
 pub use trandb_common::{
     InvalidKey, InvalidTransaction, InvalidVersion, Key, Outcome, Problem, TransactionBody,
     TransactionId, Value, ValueTooLarge, Version,

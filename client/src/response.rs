@@ -110,6 +110,13 @@ pub(crate) fn parse_limits(response: &Response<Bytes>) -> Result<Limits, Attempt
     parse_json(response)
 }
 
+/// `GET /slow`.
+pub(crate) fn parse_slow(
+    response: &Response<Bytes>,
+) -> Result<crate::slow::SlowRequests, AttemptError> {
+    parse_json(response)
+}
+
 /// `GET /cluster`.
 pub(crate) fn parse_cluster(response: &Response<Bytes>) -> Result<ClusterStatus, AttemptError> {
     parse_json(response)

@@ -9,7 +9,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use http::{Method, Request, Response};
+use http::{HeaderValue, Method, Request, Response, header::AUTHORIZATION};
 use tokio::time::{Instant, sleep, timeout_at};
 use trandb_common::{Key, Outcome};
 
@@ -26,6 +26,7 @@ use crate::{
 /// The state shared by all clones of a client.
 pub(crate) struct Sender {
     pub(crate) transport: Box<dyn DynTransport>,
+    pub(crate) authorization: Option<HeaderValue>,
     pub(crate) endpoints: Endpoints,
     /// `None` unless requests are sent to the leaders of their shards.
     pub(crate) leaders: Option<LeaderCache>,
@@ -186,9 +187,14 @@ impl Sender {
     pub(crate) async fn attempt_until(
         &self,
         endpoint: &Endpoint,
-        request: Request<Bytes>,
+        mut request: Request<Bytes>,
         end: Instant,
     ) -> Result<Response<Bytes>, AttemptError> {
+        if let Some(authorization) = &self.authorization {
+            request
+                .headers_mut()
+                .insert(AUTHORIZATION, authorization.clone());
+        }
         let start = Instant::now();
         match timeout_at(end, self.transport.send(endpoint, request)).await {
             Ok(Ok(response)) => Ok(response),

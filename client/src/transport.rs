@@ -4,6 +4,8 @@
 //! service in the same process ([`TowerTransport`]) and over a simulated network.
 
 mod http;
+#[cfg(feature = "tls")]
+mod tls;
 mod tower;
 
 use std::{error::Error as StdError, pin::Pin};
@@ -12,6 +14,8 @@ use ::http::{Request, Response};
 use bytes::Bytes;
 
 pub(crate) use self::http::HttpOptions;
+#[cfg(feature = "tls")]
+pub(crate) use self::tls::TlsOptions;
 pub use self::{http::HttpTransport, tower::TowerTransport};
 use crate::Endpoint;
 

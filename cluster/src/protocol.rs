@@ -10,6 +10,7 @@
 //! |---|---|
 //! | 1 | |
 //! | 2 | the commands and pages of backups |
+//! | 3 | forwarded requests that return their spans |
 
 use std::fmt;
 
@@ -39,10 +40,13 @@ pub struct VersionRange {
 /// The first version with backups.
 pub const BACKUPS: ProtocolVersion = ProtocolVersion(2);
 
+/// The first version with traces across nodes.
+pub const TRACES: ProtocolVersion = ProtocolVersion(3);
+
 /// The versions that this release speaks.
 pub const SUPPORTED: VersionRange = VersionRange {
     oldest: ProtocolVersion(1),
-    newest: BACKUPS,
+    newest: TRACES,
 };
 
 impl VersionRange {

@@ -73,7 +73,7 @@ pub enum ErrorCode {
     IdReused,
     /// The key stayed locked for one second.
     LockTimeout,
-    /// Too many connections, or too many bytes in flight.
+    /// Too many connections, too many bytes in flight, or too many requests for the token's rate.
     Overloaded,
     /// The server is starting or shutting down.
     NotReady,
@@ -89,11 +89,16 @@ pub enum ErrorCode {
     HostNotAllowed,
     /// `Transfer-Encoding` is not `chunked`.
     UnsupportedTransferCoding,
+    /// The request has no valid token.
+    Unauthorized,
+    /// The token lacks the right, the connection lacks TLS or a certificate, or a foreign web page sent
+    /// the request.
+    Forbidden,
 }
 
 impl ErrorCode {
     /// All codes, ordered by status.
-    pub const ALL: [Self; 31] = [
+    pub const ALL: [Self; 33] = [
         Self::InvalidKey,
         Self::InvalidUtf8,
         Self::InvalidHeader,
@@ -102,6 +107,8 @@ impl ErrorCode {
         Self::DuplicateKey,
         Self::EmptyTransaction,
         Self::KeyTooLongInBody,
+        Self::Unauthorized,
+        Self::Forbidden,
         Self::KeyNotFound,
         Self::RouteNotFound,
         Self::TransactionNotFound,
@@ -137,6 +144,8 @@ impl ErrorCode {
             Self::MalformedBody => "malformed_body",
             Self::DuplicateKey => "duplicate_key",
             Self::EmptyTransaction => "empty_transaction",
+            Self::Unauthorized => "unauthorized",
+            Self::Forbidden => "forbidden",
             Self::KeyNotFound => "key_not_found",
             Self::RouteNotFound => "route_not_found",
             Self::TransactionNotFound => "transaction_not_found",
@@ -173,6 +182,8 @@ impl ErrorCode {
             Self::MalformedBody => "The request body is malformed",
             Self::DuplicateKey => "A list contains a key twice",
             Self::EmptyTransaction => "The transaction is empty",
+            Self::Unauthorized => "The request has no valid token",
+            Self::Forbidden => "The request is not permitted",
             Self::KeyNotFound => "The key has no value",
             Self::RouteNotFound => "The path does not exist",
             Self::TransactionNotFound => "The transaction is unknown",
@@ -210,6 +221,8 @@ impl ErrorCode {
             | Self::DuplicateKey
             | Self::EmptyTransaction
             | Self::KeyTooLongInBody => 400,
+            Self::Unauthorized => 401,
+            Self::Forbidden => 403,
             Self::KeyNotFound
             | Self::RouteNotFound
             | Self::TransactionNotFound
@@ -261,6 +274,8 @@ impl ErrorCode {
             | Self::KeyTooLongInBody
             | Self::UnsupportedMediaType
             | Self::HostNotAllowed
+            | Self::Unauthorized
+            | Self::Forbidden
             | Self::IdReused
             | Self::UnsupportedTransferCoding
             | Self::MemoryFull
@@ -294,6 +309,8 @@ impl ErrorCode {
             | Self::KeyTooLongInBody
             | Self::UnsupportedMediaType
             | Self::HostNotAllowed
+            | Self::Unauthorized
+            | Self::Forbidden
             | Self::IdReused
             | Self::UnsupportedTransferCoding
             | Self::LockTimeout

@@ -242,6 +242,8 @@ fn assert_up_to_date(binary: PathBuf, build: &str) -> PathBuf {
         "common/src",
         "engine/src",
         "storage/src",
+        "access/src",
+        "trace/src",
         "cluster/src",
         "server/src",
     ] {

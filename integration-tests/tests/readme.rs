@@ -1,11 +1,11 @@
-//! The README's commands, run as written against a fresh server.
+//! The commands of the README and of the page on security, run as written against a fresh server.
 
 use std::{env, fs, path::Path, process::Command};
 
 use trandb_integration_tests::process::ServerProcess;
 
-/// Where the README expects the server.
-const ENDPOINT: &str = "http://127.0.0.1:8080";
+/// The server's address in the pages.
+const ADDRESS: &str = "127.0.0.1:8080";
 
 /// Printed between the outputs of two commands.
 const SEPARATOR: &str = "-- next command --";
@@ -60,14 +60,47 @@ fn without_ids(text: &str) -> String {
     (result + rest).trim().to_owned()
 }
 
+fn read_page(name: &str) -> String {
+    fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(name)).expect("a page")
+}
+
 #[test]
 fn readme_commands_print_what_it_says() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent();
-    let readme = root.expect("a workspace").join("README.md");
-    let examples = examples(&fs::read_to_string(readme).expect("a README"));
+    let examples = examples(&read_page("README.md"));
     assert!(examples.len() > 8, "{examples:?}");
-    let server = ServerProcess::start(&[]);
-    let endpoint = format!("http://{}", server.address());
+    let (server, folder) = (
+        ServerProcess::start(&[]),
+        tempfile::tempdir().expect("a folder"),
+    );
+    check(&examples, &server.address().to_string(), folder.path());
+}
+
+#[test]
+fn security_commands_print_what_it_says() {
+    let page = read_page("docs/security.md");
+    let (setup, rest) = page.split_once("\n    trandb-server ").expect("a server");
+    let (flags, requests) = rest.split_once('\n').expect("requests");
+    let folder = tempfile::tempdir().expect("a folder");
+    let run = |markdown: String, address: &str| check(&examples(&markdown), address, folder.path());
+    run(
+        format!("{setup}```console\n$ declare -p token > variables"),
+        "127.0.0.1:1",
+    );
+    let words: Vec<_> = flags.split(' ').collect();
+    let flags: Vec<_> = words
+        .chunks(2)
+        .map(|pair| format!("{}={}", pair[0], folder.path().join(pair[1]).display()))
+        .collect();
+    let server = ServerProcess::start(&flags.iter().map(String::as_str).collect::<Vec<_>>());
+    run(
+        format!("```console\n$ . ./variables\n```\n{requests}"),
+        &server.address().to_string(),
+    );
+}
+
+/// Runs the examples in one shell, and compares their outputs.
+fn check(examples: &[Example], address: &str, folder: &Path) {
+    let endpoint = format!("http://{address}");
     let commands: Vec<&str> = examples.iter().map(|one| one.command.as_str()).collect();
     let script = commands.join(&format!("\necho; echo '{SEPARATOR}'\n"));
     // This test is in `target/PROFILE/deps`, the commands are one folder above.
@@ -78,12 +111,11 @@ fn readme_commands_print_what_it_says() {
         binaries.display(),
         env::var("PATH").unwrap_or_default()
     );
-    let folder = tempfile::tempdir().expect("a folder");
     let run = Command::new("bash")
-        .args(["-c", &script.replace(ENDPOINT, &endpoint)])
+        .args(["-c", &script.replace(ADDRESS, address)])
         .env("PATH", path)
         .env("TRANDB_ENDPOINT", &endpoint)
-        .current_dir(folder.path())
+        .current_dir(folder)
         .output()
         .expect("bash");
     let printed = String::from_utf8(run.stdout).expect("UTF-8");

@@ -16,6 +16,8 @@ const RANKS: &[(&str, u32)] = &[
     ("trandb-engine", 1),
     ("trandb-storage", 1),
     ("trandb-backup", 1),
+    ("trandb-access", 1),
+    ("trandb-trace", 1),
     ("trandb-checker", 0),
     ("trandb-client", 2),
     ("trandb-cluster", 2),

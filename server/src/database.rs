@@ -14,6 +14,7 @@ use trandb_common::{
     },
 };
 use trandb_engine::{Command, Condition, ReadReply, Reply, ShardId, VersionedValue, route};
+use trandb_trace::{Instrument as _, Stage};
 
 use crate::{
     backup::{BackupError, BackupReader},
@@ -242,7 +243,7 @@ impl<S: Shards> Database<S> {
         &self,
         spec: TransactionSpec,
     ) -> impl Future<Output = Result<Committed, transactions::Error>> + Send {
-        self.transactions.run(spec)
+        self.transactions.run(spec).in_span(Stage::Coordinator)
     }
 
     /// Returns the status of the transaction `id`, or `None` if no shard knows it.
@@ -319,6 +320,7 @@ async fn wait_for_release(
     deadline: Instant,
 ) -> Result<(), Error> {
     timeout_at(deadline, released)
+        .in_span(Stage::Lock)
         .await
         .map_err(|_| Error::LockTimeout)
 }

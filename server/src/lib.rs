@@ -5,8 +5,10 @@
 //! never hold a lock, least of all while they transfer bytes from or to a client.
 //!
 //! ```text
-//! connection      sockets, timeouts, the connection limit, graceful shutdown
+//! connection      sockets, TLS, timeouts, the connection limit, graceful shutdown
 //!   http          parsing requests, building responses
+//!     access          tokens, rules for browsers, the audit log
+//!     telemetry       traces and the slow log
 //!     database        routing keys to shards, waiting for locked keys
 //!       transactions      two-phase commit over several shards
 //!       backup            one moment of all shards, as a stream
@@ -18,6 +20,7 @@
 //!
 //! [`App`] is the whole service without sockets, which tests and simulations call directly.
 
+pub mod access;
 pub mod backup;
 pub mod cluster_admin;
 pub mod config;
@@ -30,10 +33,14 @@ pub mod logging;
 pub mod memory;
 pub mod metrics;
 pub mod persistence;
+mod rate;
+pub mod reload;
 #[cfg(not(shuttle))]
 pub mod replicated;
 pub mod shards;
 pub mod sync;
+pub mod telemetry;
+pub mod tls;
 pub mod transactions;
 
 pub use self::{

@@ -15,6 +15,7 @@ use trandb_engine::{
     AttemptId, BackupPage, Command, LogTime, ReadReply, Reply, Shard, ShardId, TransactionStatus,
 };
 use trandb_storage::{JournalFailed, JournalStats, Position, Reservation};
+use trandb_trace::{Instrument as _, Stage};
 
 use crate::{
     memory::MemoryBudget,
@@ -130,6 +131,7 @@ impl LocalShards {
         match self.try_read_lock(shard) {
             Some(guard) => Ok(guard),
             None => timeout_at(deadline, self.slot(shard).state.read())
+                .in_span(Stage::Queue)
                 .await
                 .map_err(|_| ShardError::LockTimeout),
         }
@@ -143,6 +145,7 @@ impl LocalShards {
         match self.try_write_lock(shard) {
             Some(guard) => Ok(guard),
             None => timeout_at(deadline, self.slot(shard).state.write())
+                .in_span(Stage::Queue)
                 .await
                 .map_err(|_| ShardError::LockTimeout),
         }
@@ -167,6 +170,7 @@ impl LocalShards {
         command: &Command,
         how: Application,
     ) -> Result<Reply, ShardError> {
+        let _span = trandb_trace::open(Stage::Shard(id.0));
         // The exact growth requires lookups, so it is only computed near the limit.
         let fits = self.memory.has_room(Shard::growth_max(command)) || {
             let growth = shard.growth(command);
@@ -239,7 +243,9 @@ impl LocalShards {
 }
 
 async fn wait_for_disk<T>(wait: impl Future<Output = T>) -> Result<T, ShardError> {
-    let done = timeout_at(Instant::now() + DISK_WAIT_MAX, wait).await;
+    let done = timeout_at(Instant::now() + DISK_WAIT_MAX, wait)
+        .in_span(Stage::Disk)
+        .await;
     done.map_err(|_| ShardError::Unavailable)
 }
 
@@ -297,6 +303,7 @@ impl Shards for LocalShards {
     }
 
     fn try_read(&self, shard: ShardId, key: &Key) -> Option<ReadReply> {
+        let _span = trandb_trace::open(Stage::Shard(shard.0));
         let state = self.try_read_lock(shard)?;
         let reply = state.shard.read(key);
         match &self.log {

@@ -37,8 +37,8 @@ pub struct Metrics {
 /// The labels of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(crate) struct RequestLabels {
-    method: &'static str,
-    route: &'static str,
+    pub(crate) method: &'static str,
+    pub(crate) route: &'static str,
 }
 
 /// The labels of a request and its response.

@@ -11,9 +11,9 @@ use std::{
 };
 
 use anyhow::{Context, bail};
-use mio::{Interest, Registry, Token, net::TcpStream};
+use mio::{Interest, Registry, Token};
 
-use super::result::Counters;
+use super::{result::Counters, stream::Stream};
 use crate::{protocol::Codec, workload::Request};
 
 /// Initial size of the receive buffer.
@@ -31,7 +31,7 @@ struct PendingRequest {
 }
 
 pub(super) struct Connection {
-    stream: TcpStream,
+    stream: Stream,
     outbound: Vec<u8>,
     /// Number of bytes of `outbound` that were sent.
     sent: usize,
@@ -52,12 +52,13 @@ impl Connection {
         registry: &Registry,
         token: Token,
     ) -> anyhow::Result<Self> {
-        let stream = std::net::TcpStream::connect(address)
+        let mut stream = Stream::connect(address, codec.tls())
             .with_context(|| format!("cannot connect to {address}"))?;
-        stream.set_nodelay(true)?;
-        stream.set_nonblocking(true)?;
-        let mut stream = TcpStream::from_std(stream);
-        registry.register(&mut stream, token, Interest::READABLE | Interest::WRITABLE)?;
+        registry.register(
+            &mut stream.socket,
+            token,
+            Interest::READABLE | Interest::WRITABLE,
+        )?;
         Ok(Self {
             stream,
             outbound: codec.preface().to_vec(),
@@ -93,7 +94,7 @@ impl Connection {
         }
         self.outbound.clear();
         self.sent = 0;
-        Ok(())
+        self.stream.flush().context("cannot send")
     }
 
     /// Receives bytes and counts the responses in them.
@@ -126,7 +127,10 @@ impl Connection {
             // A read that did not fill the buffer has emptied the socket, so the next read would
             // only return `WouldBlock`. New bytes cause a new event. A close that was already
             // reported does not, so it has to be read now.
-            if has_room && !is_closed {
+            if has_room
+                && !is_closed
+                && (self.stream.short_read_is_last() || self.pending.is_empty())
+            {
                 return Ok(());
             }
         }

@@ -21,6 +21,7 @@ mod connection;
 mod generator;
 mod result;
 mod schedule;
+mod stream;
 #[cfg(test)]
 mod tests;
 

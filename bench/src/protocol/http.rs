@@ -14,15 +14,15 @@ pub const CONSTANT_BODY: &str = "vvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvv
 const HEADERS_MAX: usize = 32;
 
 /// An HTTP response whose body is still in the receive buffer.
-pub(super) struct HttpResponse<'a> {
+pub(crate) struct HttpResponse<'a> {
     /// Length of head and body in bytes.
-    pub(super) length: usize,
+    pub(crate) length: usize,
     pub(super) status: u16,
     pub(super) body: &'a [u8],
 }
 
 /// Parses the HTTP response at the front of `input`. Returns `None` if it is incomplete.
-pub(super) fn parse_response(input: &[u8]) -> anyhow::Result<Option<HttpResponse<'_>>> {
+pub(crate) fn parse_response(input: &[u8]) -> anyhow::Result<Option<HttpResponse<'_>>> {
     let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut head = httparse::Response::new(&mut headers);
     let httparse::Status::Complete(head_bytes) = head
@@ -77,10 +77,10 @@ impl HttpResponse<'_> {
 }
 
 /// The codec for TranDB and webdis: keys in the path, and values as bodies.
-pub(super) struct KeyValueCodec {
+pub(crate) struct KeyValueCodec {
     values: Values,
     get_prefix: &'static [u8],
-    get_suffix: &'static [u8],
+    get_suffix: Vec<u8>,
     put_prefix: &'static [u8],
     put_suffix: Vec<u8>,
     /// The expected response body of a PUT.
@@ -91,7 +91,7 @@ impl KeyValueCodec {
     pub(super) fn trandb(values: Values) -> Self {
         Self {
             get_prefix: b"GET /keys/",
-            get_suffix: b" HTTP/1.1\r\nhost: localhost\r\n\r\n",
+            get_suffix: b" HTTP/1.1\r\nhost: localhost\r\n\r\n".into(),
             put_prefix: b"PUT /keys/",
             put_suffix: put_suffix(&values),
             put_response: b"",
@@ -99,15 +99,12 @@ impl KeyValueCodec {
         }
     }
 
-    /// Adds an `X-Request-Id`, which the server's fast path does not support.
-    pub(super) fn trandb_traced(values: Values) -> Self {
-        let size = values.size();
-        let put_suffix = format!(
-            " HTTP/1.1\r\nhost: localhost\r\nx-request-id: bench\r\ncontent-length: {size}\r\n\r\n"
-        );
+    /// Adds a header to each request.
+    pub(crate) fn trandb_with_header(values: Values, header: &str) -> Self {
+        let head = format!(" HTTP/1.1\r\nhost: localhost\r\n{header}\r\n");
         Self {
-            get_suffix: b" HTTP/1.1\r\nhost: localhost\r\nx-request-id: bench\r\n\r\n",
-            put_suffix: put_suffix.into_bytes(),
+            get_suffix: format!("{head}\r\n").into(),
+            put_suffix: format!("{head}content-length: {}\r\n\r\n", values.size()).into(),
             ..Self::trandb(values)
         }
     }
@@ -115,7 +112,7 @@ impl KeyValueCodec {
     pub(super) fn webdis(values: Values) -> Self {
         Self {
             get_prefix: b"GET /GET/",
-            get_suffix: b".txt HTTP/1.1\r\nhost: localhost\r\n\r\n",
+            get_suffix: b".txt HTTP/1.1\r\nhost: localhost\r\n\r\n".into(),
             put_prefix: b"PUT /SET/",
             put_suffix: put_suffix(&values),
             put_response: br#"{"SET":[true,"OK"]}"#,
@@ -135,7 +132,7 @@ impl Codec for KeyValueCodec {
             Operation::Get => {
                 out.extend_from_slice(self.get_prefix);
                 out.extend_from_slice(&key_text(request.key));
-                out.extend_from_slice(self.get_suffix);
+                out.extend_from_slice(&self.get_suffix);
             }
             Operation::Put => {
                 out.extend_from_slice(self.put_prefix);

@@ -16,9 +16,13 @@ mod memcached;
 mod redis;
 pub mod transactions;
 
+use std::sync::Arc;
+
 use clap::ValueEnum;
+use rustls::ClientConfig;
 
 pub use self::http::CONSTANT_BODY;
+pub(crate) use self::http::{KeyValueCodec, parse_response};
 
 use crate::workload::{Request, Values};
 
@@ -61,6 +65,11 @@ impl std::fmt::Display for ResponseError {
 pub trait Codec: Send + Sync {
     /// Appends the encoded `request` to `out`.
     fn encode(&self, request: Request, out: &mut Vec<u8>);
+
+    /// Returns the TLS settings, if connections are encrypted.
+    fn tls(&self) -> Option<Arc<ClientConfig>> {
+        None
+    }
 
     /// Returns the bytes that a client sends first on each connection.
     fn preface(&self) -> &[u8] {
@@ -119,7 +128,10 @@ impl Protocol {
         let values = Values::new(value_size);
         match self {
             Self::Trandb => Box::new(http::KeyValueCodec::trandb(values)),
-            Self::TrandbTraced => Box::new(http::KeyValueCodec::trandb_traced(values)),
+            Self::TrandbTraced => Box::new(http::KeyValueCodec::trandb_with_header(
+                values,
+                "x-request-id: bench",
+            )),
             Self::Webdis => Box::new(http::KeyValueCodec::webdis(values)),
             Self::Constant => Box::new(http::ConstantCodec),
             Self::Redis => Box::new(redis::RedisCodec::new(values)),

@@ -4,7 +4,7 @@
 
 use std::{path::Path, time::Duration};
 
-use reqwest::{Client, Response, redirect::Policy};
+use reqwest::{Client, Response};
 use trandb_backup::Decoder;
 use trandb_client::Endpoint;
 
@@ -15,6 +15,7 @@ use crate::{
     interrupt::Interrupt,
     output::Output,
     progress::KeyProgress,
+    session::Session,
 };
 
 /// The shortest wait for the next bytes. The server waits for elections and for undecided transactions.
@@ -44,12 +45,15 @@ pub(super) async fn download(global: &Global, path: Option<&Path>) -> Result<Sum
 
 /// Asks one endpoint after another.
 async fn request_any(global: &Global) -> Result<Response, Failure> {
-    let client = Client::builder()
-        .connect_timeout(global.timeout)
-        .read_timeout(global.timeout.max(READ_TIMEOUT_MIN))
-        .no_proxy()
-        .redirect(Policy::none())
-        .build()
+    let client = Session::new(global)?
+        .credentials
+        .http_client(global.endpoint.iter().any(Endpoint::is_https))
+        .and_then(|builder| {
+            builder
+                .connect_timeout(global.timeout)
+                .read_timeout(global.timeout.max(READ_TIMEOUT_MIN))
+                .build()
+        })
         .map_err(|error| Failure::internal(&error))?;
     let (last, others) = global.endpoint.split_last().expect("there is a default");
     for endpoint in others {

@@ -24,17 +24,20 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 /// I/O and time enabled.
 ///
 /// The cargo feature `tls` enables `https` endpoints. Certificates are verified against the
-/// system's roots, which `SSL_CERT_FILE` and `SSL_CERT_DIR` override on Linux.
+/// system's roots, which `SSL_CERT_FILE` and `SSL_CERT_DIR` override on Linux, or against the builder's
+/// `ca_certificates`.
 #[derive(Debug, Clone)]
 pub struct HttpTransport {
     client: reqwest::Client,
 }
 
 /// The settings that the builder exposes.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub(crate) struct HttpOptions {
     /// The longest time to establish a connection, including the DNS lookup.
     pub(crate) connect_timeout: Duration,
+    #[cfg(feature = "tls")]
+    pub(crate) tls: super::TlsOptions,
 }
 
 impl HttpTransport {
@@ -45,13 +48,23 @@ impl HttpTransport {
     ///
     /// Fails if the system's settings allow no HTTP client.
     pub fn with_connect_timeout(connect_timeout: Duration) -> Result<Self, Error> {
-        Self::new(&HttpOptions { connect_timeout })
+        let options = HttpOptions {
+            connect_timeout,
+            #[cfg(feature = "tls")]
+            tls: super::TlsOptions::default(),
+        };
+        Self::new(&options, true)
     }
 
-    pub(crate) fn new(options: &HttpOptions) -> Result<Self, Error> {
+    #[cfg_attr(
+        not(feature = "tls"),
+        expect(unused_variables, reason = "no endpoint uses TLS")
+    )]
+    pub(crate) fn new(options: &HttpOptions, uses_tls: bool) -> Result<Self, Error> {
+        let builder = reqwest::Client::builder();
         #[cfg(feature = "tls")]
-        choose_cryptography();
-        let client = reqwest::Client::builder()
+        let builder = options.tls.apply(builder, uses_tls)?;
+        let client = builder
             .user_agent(concat!("trandb-client/", env!("CARGO_PKG_VERSION")))
             .connect_timeout(options.connect_timeout)
             .tcp_nodelay(true)
@@ -68,13 +81,6 @@ impl HttpTransport {
             })?;
         Ok(Self { client })
     }
-}
-
-/// rustls requires one cryptography provider for the whole process.
-#[cfg(feature = "tls")]
-fn choose_cryptography() {
-    // Fails if the application has already installed one, which then stays.
-    let _ = rustls::crypto::ring::default_provider().install_default();
 }
 
 impl Transport for HttpTransport {

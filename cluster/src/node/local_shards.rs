@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use tokio::time::{Instant, timeout_at};
 use trandb_engine::{Command, ShardId};
+use trandb_trace::{Instrument as _, Stage};
 
 use crate::{
     group::{Group as _, RaftGroup},
@@ -48,7 +49,9 @@ impl LocalShards {
             return self.propose(&group, command, deadline).await;
         }
         let until = deadline.min(Instant::now() + READ_ATTEMPT_TIMEOUT);
-        read_index::barrier(&self.read_index, shard, until).await?;
+        read_index::barrier(&self.read_index, shard, until)
+            .in_span(Stage::Consensus)
+            .await?;
         let response = group.read_with(|replica| operation.read_from(replica.shard()));
         response.ok_or(RouteError::Failed(RequestError::Unknown))
     }
@@ -67,7 +70,10 @@ impl LocalShards {
         let space = timeout_at(deadline, self.admission.reserve_disk(group, command)).await;
         let space = space.map_err(|_| RouteError::Failed(RequestError::Unavailable))?;
         let _space = space.map_err(|_| RouteError::Failed(RequestError::DiskFull))?;
-        let reply = group.propose(command.clone(), deadline).await?;
+        let reply = group
+            .propose(command.clone(), deadline)
+            .in_span(Stage::Consensus)
+            .await?;
         Ok(ShardResponse::Executed(reply))
     }
 }

@@ -7,6 +7,7 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::time::Instant;
 use trandb_engine::ShardId;
+use trandb_trace::Span;
 
 use crate::{
     cluster_map::NodeInfo,
@@ -18,7 +19,10 @@ use crate::{
     transport::{Address, Request, Transport as _},
 };
 
-use super::{admin_command::AdminCommand, shard_request::ShardRequest};
+use super::{
+    admin_command::AdminCommand,
+    shard_request::{RouteResult, ShardRequest},
+};
 
 /// The epoch in the envelope of requests that belong to no group.
 pub(super) const NODE_EPOCH: Epoch = Epoch::FIRST;
@@ -27,12 +31,7 @@ pub(super) const NODE_EPOCH: Epoch = Epoch::FIRST;
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum PeerRequest {
     /// The response is a `RouteResult`.
-    Shard {
-        shard: ShardId,
-        /// In milliseconds.
-        time_left: u64,
-        operation: ShardRequest,
-    },
+    Shard(ForwardedRequest),
     /// Announces that the sender shuts down. The response is whether the cluster map says so.
     Leave,
     /// Runs an operator's command. The response is an `AdminReply`.
@@ -53,6 +52,26 @@ pub(super) enum PeerRequest {
     BeginMetaEpoch(Epoch),
     /// Announces that the sender has restarted with its data. The response is whether the cluster map says so.
     Return(NodeInfo),
+    /// The response is a [`TracedResult`].
+    TracedShard(ForwardedRequest),
+}
+
+/// A request for a shard that the receiver leads.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct ForwardedRequest {
+    pub(super) shard: ShardId,
+    /// In milliseconds.
+    pub(super) time_left: u64,
+    pub(super) operation: ShardRequest,
+}
+
+/// The result of a forwarded request, with the spans that the receiver has recorded.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct TracedResult {
+    pub(super) result: RouteResult,
+    /// The name of the receiver.
+    pub(super) node: String,
+    pub(super) spans: Vec<Span>,
 }
 
 /// The replica of the sender whose membership is in question.

@@ -8,7 +8,7 @@ use std::{
 use bytes::Bytes;
 use tokio::time::Instant;
 use trandb_common::limits::PEER_BODY_BYTES_MAX;
-use trandb_engine::ShardId;
+use trandb_trace::Recorder;
 
 use crate::{
     cluster_map::MapCommand,
@@ -24,7 +24,7 @@ use super::{
     consistency::fingerprints,
     local_shards::LocalShards,
     member::Member,
-    peer_request::{NODE_EPOCH, PeerRequest},
+    peer_request::{ForwardedRequest, NODE_EPOCH, PeerRequest, TracedResult},
     read_index::confirm_claims,
     recovery::{begin_meta_epoch, replica_summaries},
     replica_creation::find_or_create_replica,
@@ -78,13 +78,20 @@ async fn handle_peer_request<N: Network>(
     }
     let groups = &member.groups;
     Ok(match decode(&request.body).ok_or(Refusal::Malformed)? {
-        PeerRequest::Shard {
-            shard,
-            time_left,
-            operation,
-        } => {
-            let time_left = Duration::from_millis(time_left);
-            run_shard_request(&member.local_shards, shard, &operation, time_left).await
+        PeerRequest::Shard(request) => {
+            let result = run_forwarded(&member.local_shards, &request).await;
+            encode_within_limit(result, &request.operation, |result| encode(&result))
+        }
+        PeerRequest::TracedShard(request) => {
+            let (result, spans) =
+                Box::pin(Recorder::run(run_forwarded(&member.local_shards, &request))).await;
+            encode_within_limit(result, &request.operation, |result| {
+                encode(&TracedResult {
+                    result,
+                    node: groups.info.name.clone(),
+                    spans: spans.clone(),
+                })
+            })
         }
         PeerRequest::ConfirmLeadership(claims) => encode(&confirm_claims(groups, from, &claims)),
         PeerRequest::ReplicaSummaries => encode(&replica_summaries(groups)),
@@ -109,15 +116,21 @@ async fn handle_peer_request<N: Network>(
     })
 }
 
-/// Returns the encoded [`RouteResult`].
-async fn run_shard_request(
+fn run_forwarded(
     local_shards: &LocalShards,
-    shard: ShardId,
+    request: &ForwardedRequest,
+) -> impl Future<Output = RouteResult> {
+    let deadline = Instant::now() + Duration::from_millis(request.time_left);
+    local_shards.run(request.shard, &request.operation, deadline)
+}
+
+/// Encodes the result of `operation`, or an error if the response would be too large.
+fn encode_within_limit(
+    result: RouteResult,
     operation: &ShardRequest,
-    time_left: Duration,
+    encode: impl Fn(RouteResult) -> Bytes,
 ) -> Bytes {
-    let deadline = Instant::now() + time_left;
-    let result = encode(&local_shards.run(shard, operation, deadline).await);
+    let result = encode(result);
     if result.len() <= PEER_BODY_BYTES_MAX {
         return result;
     }
@@ -129,6 +142,5 @@ async fn run_shard_request(
     } else {
         RequestError::TooLarge { bytes }
     };
-    let result: RouteResult = Err(RouteError::Failed(error));
-    encode(&result)
+    encode(Err(RouteError::Failed(error)))
 }

@@ -10,6 +10,7 @@ use trandb_common::{Key, TransactionId, limits::PEER_BODY_BYTES_MAX, wire::Liste
 use trandb_engine::{
     AttemptId, BackupPage, Command, LogTime, ReadReply, Reply, ShardId, TransactionStatus,
 };
+use trandb_trace::{Instrument as _, Stage};
 
 use crate::{
     cluster_map::ClusterMap,
@@ -20,6 +21,7 @@ use crate::{
         Peers,
         network::{Network, Tcp},
     },
+    protocol,
     transport::{Address, Transport as _, TransportError},
 };
 
@@ -27,7 +29,7 @@ use super::{
     groups::Groups,
     lifecycle::Lifecycle,
     local_shards::LocalShards,
-    peer_request::PeerRequest,
+    peer_request::{ForwardedRequest, PeerRequest, TracedResult},
     replica::Replica,
     shard_request::{
         ListQuery, RequestError, RouteError, RouteResult, ShardRequest, ShardResponse, Unresolved,
@@ -202,8 +204,18 @@ impl<N: Network> Router<N> {
         group.is_some_and(|group| group.is_leader())
     }
 
+    fn route(
+        &self,
+        shard: ShardId,
+        operation: ShardRequest,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<ShardResponse, RequestError>> {
+        self.send_to_leader(shard, operation, deadline)
+            .in_span(Stage::Shard(shard.0))
+    }
+
     /// Finds the leader of the shard and sends it the request. Retries until the deadline.
-    async fn route(
+    async fn send_to_leader(
         &self,
         shard: ShardId,
         operation: ShardRequest,
@@ -242,7 +254,9 @@ impl<N: Network> Router<N> {
             if now >= deadline || self.lifecycle.is_stopping() {
                 return Err(RequestError::Unavailable);
             }
-            sleep_until(deadline.min(now + RETRY_DELAY)).await;
+            sleep_until(deadline.min(now + RETRY_DELAY))
+                .in_span(Stage::Queue)
+                .await;
             attempts += 1;
         }
     }
@@ -283,8 +297,19 @@ impl<N: Network> Router<N> {
         result
     }
 
+    fn send_to(
+        &self,
+        to: &Address,
+        shard: ShardId,
+        operation: &ShardRequest,
+        deadline: Instant,
+    ) -> impl Future<Output = RouteResult> {
+        self.forward(to, shard, operation, deadline)
+            .in_span(Stage::Peer)
+    }
+
     /// Sends the request to another node.
-    async fn send_to(
+    async fn forward(
         &self,
         to: &Address,
         shard: ShardId,
@@ -298,17 +323,29 @@ impl<N: Network> Router<N> {
             deadline.min(now + READ_ATTEMPT_TIMEOUT)
         };
         let time_left = until.saturating_duration_since(now).as_millis();
-        let request = PeerRequest::Shard {
+        let request = ForwardedRequest {
             shard,
             time_left: u64::try_from(time_left).unwrap_or(u64::MAX),
             operation: operation.clone(),
         };
-        let request = request.to_request();
+        let is_traced = trandb_trace::is_recording()
+            && self.groups.map(ClusterMap::protocol) >= protocol::TRACES;
+        let request = if is_traced {
+            PeerRequest::TracedShard(request).to_request()
+        } else {
+            PeerRequest::Shard(request).to_request()
+        };
         if request.body.len() > PEER_BODY_BYTES_MAX {
             let bytes = request.body.len() as u64;
             return Err(RouteError::Failed(RequestError::TooLarge { bytes }));
         }
         match self.peers.call(to, request, until).await {
+            Ok(response) if is_traced => {
+                let traced: TracedResult =
+                    decode(&response).ok_or_else(|| no_response(operation))?;
+                trandb_trace::adopt(&traced.node, &traced.spans);
+                traced.result
+            }
             Ok(response) => {
                 decode::<RouteResult>(&response).unwrap_or_else(|| Err(no_response(operation)))
             }

@@ -98,7 +98,13 @@ pub(super) async fn write_message(
 ) -> io::Result<()> {
     let mut output = BytesMut::new();
     Encoder::new(message).put_frame(&mut output);
-    io.write_all(&output).await
+    send(io, &output).await
+}
+
+/// Writes and flushes, since TLS keeps the records that the socket did not take.
+async fn send(io: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
+    io.write_all(bytes).await?;
+    io.flush().await
 }
 
 /// The next step of a writer.
@@ -122,7 +128,7 @@ pub(super) async fn write_batches(
     loop {
         output.clear();
         let written = match put_batch(&mut output) {
-            WriterAction::Write => timeout(WRITE_TIMEOUT, io.write_all(&output)).await,
+            WriterAction::Write => timeout(WRITE_TIMEOUT, send(&mut io, &output)).await,
             WriterAction::Wait => {
                 wake.notified().await;
                 continue;

@@ -1,6 +1,7 @@
 //! The bodies of requests and successful responses.
 
 pub mod cluster;
+pub mod slow;
 pub mod transaction;
 
 use serde::{Deserialize, Serialize};

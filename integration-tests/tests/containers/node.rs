@@ -56,7 +56,9 @@ impl Node {
         settings: impl Fn(&mut HostConfig) + Send + Sync + 'static,
     ) -> Self {
         let docker = docker_with_image().await;
-        let ready = HttpWaitStrategy::new("/readyz").with_expected_status_code(200_u16);
+        let ready = HttpWaitStrategy::new("/readyz")
+            .with_client(http_client())
+            .with_expected_status_code(200_u16);
         let mut request = GenericImage::new(NAME, TAG)
             .with_exposed_port(PORT.tcp())
             .with_wait_for(WaitFor::http(ready))
@@ -163,7 +165,10 @@ impl Node {
 
 /// Creates an HTTP client with its own connections.
 pub(crate) fn http_client() -> Client {
+    // Fails if another test has installed it.
+    let _ = rustls::crypto::ring::default_provider().install_default();
     Client::builder()
+        .tls_certs_only([])
         .timeout(TEST_TIMEOUT)
         .build()
         .expect("an HTTP client")

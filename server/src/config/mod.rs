@@ -1,8 +1,10 @@
 //! Configuration from flags, `TRANDB_*` variables and defaults, in this order.
 
+mod access;
 mod backup;
 mod cluster;
 mod data;
+mod telemetry;
 
 use std::{
     env,
@@ -24,9 +26,11 @@ use trandb_common::limits::{LIST_BYTES_MAX, VALUE_BYTES_MAX};
 use trandb_engine::Shard;
 
 pub use self::{
+    access::AccessFlags,
     backup::BackupFlags,
     cluster::{ClusterFlags, MemberConfig},
     data::{DataFlags, FsyncPolicy},
+    telemetry::TelemetryFlags,
 };
 use crate::memory;
 
@@ -217,6 +221,14 @@ pub struct Config {
     /// The cluster settings.
     #[command(flatten)]
     pub cluster: ClusterFlags,
+
+    /// The settings of access control.
+    #[command(flatten)]
+    pub access: AccessFlags,
+
+    /// The settings of traces and the slow log.
+    #[command(flatten)]
+    pub telemetry: TelemetryFlags,
 }
 
 /// The default number of shards of a single server, chosen by measurement: see
@@ -407,12 +419,19 @@ fn host_name(text: &str) -> Result<String, String> {
 /// Returns those of `variables` that look like settings but are unknown, most likely because of a
 /// typo.
 pub fn unknown_variables(variables: impl Iterator<Item = OsString>) -> Vec<String> {
-    // Kubernetes defines such variables for services whose names start with "trandb". The last one
-    // belongs to the command-line client.
+    const OF_THE_COMMAND: [&str; 6] = [
+        "TRANDB_ENDPOINT",
+        "TRANDB_TOKEN",
+        "TRANDB_TOKEN_FILE",
+        "TRANDB_CA_CERT",
+        "TRANDB_CLIENT_CERT",
+        "TRANDB_CLIENT_KEY",
+    ];
+    // Kubernetes defines such variables for services whose names start with "trandb".
     let is_of_others = |name: &str| {
         let of_a_service = ["_SERVICE_", "_PORT_"];
         let is_of_a_service = of_a_service.iter().any(|part| name.contains(part));
-        is_of_a_service || name.ends_with("_PORT") || name == "TRANDB_ENDPOINT"
+        is_of_a_service || name.ends_with("_PORT") || OF_THE_COMMAND.contains(&name)
     };
     let command = CommandLine::command();
     let is_known = |name: &str| {

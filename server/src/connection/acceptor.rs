@@ -1,21 +1,25 @@
 //! The accept loop and the connection limit.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use tokio::{
     net::{TcpListener, TcpStream},
     sync::{Semaphore, watch},
-    time::{Instant, sleep},
+    time::{Instant, sleep, timeout},
 };
+use tokio_util::either::Either;
 use tracing::{debug, warn};
 
 use super::{
-    Settings,
+    Settings, handshake,
     overflow::{self, Overflow},
+    probation::Probation,
     request_filter::RequestFilter,
     serve_connection,
+    shutdown::ShutdownSignal,
+    state::ConnectionState,
 };
-use crate::{App, Shards};
+use crate::{App, Shards, tls::HANDSHAKE_TIMEOUT};
 
 /// Accepts connections from one listener.
 pub(super) struct Acceptor<S> {
@@ -26,6 +30,7 @@ pub(super) struct Acceptor<S> {
     /// Permits for further connections within the limit.
     permits: Arc<Semaphore>,
     overflow: Overflow,
+    probation: Probation,
     failures: AcceptFailures,
 }
 
@@ -39,6 +44,7 @@ impl<S: Shards> Acceptor<S> {
             filter: RequestFilter::new(&settings.allowed_hosts, is_loopback),
             permits: Arc::new(Semaphore::new(settings.connections_max)),
             overflow: Overflow::for_limit(settings.connections_max),
+            probation: Probation::default(),
             failures: AcceptFailures::default(),
             settings,
         }
@@ -53,13 +59,16 @@ impl<S: Shards> Acceptor<S> {
     pub(super) async fn accept(&mut self, drain: Option<&watch::Sender<()>>) {
         /// Time for other connections to close after the limit of open files was reached.
         const RETRY_DELAY: Duration = Duration::from_millis(50);
+        if self.permits.available_permits() == 0 {
+            self.probation.evict_one().await;
+        }
         self.overflow.make_room().await;
         match self.listener.accept().await {
             Ok((stream, peer)) => {
                 if let Err(error) = stream.set_nodelay(true) {
                     debug!(%error, "cannot set TCP_NODELAY");
                 }
-                if !self.serve(stream, drain) {
+                if !self.serve(stream, peer, drain) {
                     debug!(%peer, "connection limit reached: only health requests are served");
                 }
             }
@@ -77,32 +86,70 @@ impl<S: Shards> Acceptor<S> {
     }
 
     /// Serves a connection. Returns whether it is within the limit.
-    fn serve(&mut self, stream: TcpStream, drain: Option<&watch::Sender<()>>) -> bool {
-        let app = self.app.clone();
+    fn serve(
+        &mut self,
+        stream: TcpStream,
+        client: SocketAddr,
+        drain: Option<&watch::Sender<()>>,
+    ) -> bool {
+        let (app, mut settings, mut filter) =
+            (self.app.clone(), self.settings.clone(), self.filter.clone());
+        filter.client = Some(client);
+        let state = ConnectionState::default();
         let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {
             app.metrics().connection_refused();
-            let settings = Settings {
-                header_timeout: self.settings.header_timeout.min(overflow::HEADER_TIMEOUT),
-                ..self.settings.clone()
-            };
-            let served = serve_connection(stream, app, &settings, self.filter.health_only(), None);
-            self.overflow.spawn(log_failure(served));
+            settings.header_timeout = settings.header_timeout.min(overflow::HEADER_TIMEOUT);
+            let served = serve_socket(stream, app, settings, filter.health_only(), state, None);
+            self.overflow.spawn(async { log_failure(served.await) });
             return false;
         };
         let open = (permit, app.metrics().track_connection());
         let drain = drain.map(watch::Sender::subscribe);
-        let served = serve_connection(stream, app, &self.settings, self.filter.clone(), drain);
-        tokio::spawn(async {
-            log_failure(served).await;
+        let served = serve_socket(stream, app, settings, filter, state.clone(), drain);
+        let task = tokio::spawn(async {
+            log_failure(served.await);
             drop(open);
         });
+        self.probation.add(state, task);
         true
     }
 }
 
+/// Serves a socket, after its TLS handshake if the server has a certificate.
+async fn serve_socket<S: Shards>(
+    socket: TcpStream,
+    app: App<S>,
+    settings: Settings,
+    mut filter: RequestFilter,
+    state: ConnectionState,
+    drain: Option<watch::Receiver<()>>,
+) -> io::Result<()> {
+    let tls = app
+        .layers()
+        .access
+        .tls
+        .clients
+        .as_ref()
+        .map(|tls| Arc::clone(&tls.get()));
+    let stream;
+    (stream, filter.missing) = match tls {
+        None => (Either::Left(socket), None),
+        Some(tls) => {
+            let time = settings.header_timeout.min(HANDSHAKE_TIMEOUT);
+            tokio::select! {
+                accepted = timeout(time, handshake::accept(socket, &tls)) => accepted??,
+                // The client has sent no request yet.
+                () = ShutdownSignal::new(drain.clone()) => return Ok(()),
+            }
+        }
+    };
+    let served = serve_connection(stream, app, &settings, filter, state, drain);
+    Box::pin(served).await.map_err(io::Error::other)
+}
+
 /// Logs a failed connection at debug level: its cause is the client, not the server.
-async fn log_failure(served: impl Future<Output = hyper::Result<()>>) {
-    if let Err(error) = served.await {
+fn log_failure(served: io::Result<()>) {
+    if let Err(error) = served {
         debug!(%error, "connection ended early");
     }
 }

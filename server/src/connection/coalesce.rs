@@ -73,6 +73,10 @@ impl<T: AsyncWrite + Unpin> Coalesce<T> {
         Poll::Ready(Ok(&mut self.buffered))
     }
 
+    pub(super) fn state(&self) -> &ConnectionState {
+        &self.state
+    }
+
     fn fits(&self, bytes: usize) -> bool {
         self.buffered.len() + bytes <= BUFFER_BYTES_MAX
     }

@@ -6,9 +6,11 @@
 mod acceptor;
 mod coalesce;
 mod fast_path;
+mod handshake;
 mod header_timeout;
 mod open_files;
 mod overflow;
+mod probation;
 mod request_filter;
 mod shutdown;
 mod state;
@@ -44,7 +46,7 @@ use self::{
 };
 use crate::{
     App, Body, Config, Shards,
-    http::{Phase, ResponseFuture},
+    http::{Arrival, Phase, ResponseFuture},
 };
 
 /// During shutdown an idle connection stays open this long for one last request, whose response carries
@@ -148,7 +150,15 @@ pub async fn serve_stream<S: Shards>(
     settings: &Settings,
 ) -> hyper::Result<()> {
     let filter = RequestFilter::new(&settings.allowed_hosts, false);
-    serve_connection(stream, app, settings, filter, None).await
+    serve_connection(
+        stream,
+        app,
+        settings,
+        filter,
+        ConnectionState::default(),
+        None,
+    )
+    .await
 }
 
 /// Serves one connection until it closes. After a message from `drain`, it closes once the requests in
@@ -158,11 +168,11 @@ fn serve_connection<S: Shards>(
     app: App<S>,
     settings: &Settings,
     filter: RequestFilter,
+    state: ConnectionState,
     drain: Option<watch::Receiver<()>>,
 ) -> impl Future<Output = hyper::Result<()>> + Send + 'static {
     let mut stream = TimeoutWriter::new(stream);
     stream.set_timeout(Some(settings.write_timeout));
-    let state = ConnectionState::default();
     let stream = HeaderTimeout::new(Box::pin(stream), state.clone(), settings.header_timeout);
     let io = Coalesce::new(stream, state.clone());
     let keep_alive = keep_alive_header(settings.header_timeout);
@@ -269,16 +279,24 @@ impl<S: Shards> hyper::service::Service<Request<Incoming>> for ConnectionService
         state.set_handling(true);
         let (head, body) = request.into_parts();
         let body = TrackedBody::new(body, state.clone());
-        let keep_alive = self.keep_alive.as_ref();
+        let version = head.version;
+        let keep_alive = self
+            .keep_alive
+            .as_ref()
+            .filter(|_| wants_keep_alive(&head.headers))
+            .cloned();
+        let arrival = Arrival {
+            client: self.filter.client,
+            refusal: self.filter.rejection(&head).map(Box::new),
+        };
+        let response = app.handle_parts(head, body, arrival);
+        if response.is_admitted {
+            state.set_admitted();
+        }
         Exchange {
-            version: head.version,
-            keep_alive: keep_alive
-                .filter(|_| wants_keep_alive(&head.headers))
-                .cloned(),
-            response: match self.filter.rejection(&head) {
-                None => app.handle_parts(head, body),
-                Some(problem) => app.reject(head, body, problem),
-            },
+            version,
+            keep_alive,
+            response,
             state: state.clone(),
         }
     }
@@ -380,7 +398,14 @@ mod tests {
         };
         let filter = RequestFilter::new(&[], false);
         let drain_receiver = Some(drain.subscribe());
-        let connection = serve_connection(server, app.clone(), &settings, filter, drain_receiver);
+        let connection = serve_connection(
+            server,
+            app.clone(),
+            &settings,
+            filter,
+            ConnectionState::default(),
+            drain_receiver,
+        );
         tokio::spawn(connection);
         (client, drain)
     }

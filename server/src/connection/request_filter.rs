@@ -2,12 +2,16 @@
 //!
 //! hyper leaves the checks of `Host` and `Transfer-Encoding` to its user. A request needs exactly one
 //! valid and allowed `Host`, and `chunked` is the only supported transfer coding. Connections above the
-//! limit accept only health requests.
+//! limit accept only health requests, and connections without the required TLS only probes.
 //!
 //! The `Host` check protects servers on a loopback address from DNS rebinding: a web page resolves its
 //! own name to 127.0.0.1 and lets the browser send requests there. Their `Host` still names the page.
 
-use std::{net::IpAddr, str, sync::Arc};
+use std::{
+    net::{IpAddr, SocketAddr},
+    str,
+    sync::Arc,
+};
 
 use http::{
     HeaderValue, Version,
@@ -17,7 +21,8 @@ use http::{
 };
 use trandb_common::{ErrorCode, Problem};
 
-use crate::http::is_health_path;
+use super::handshake::Missing;
+use crate::{access::forbidden, http::is_health_path};
 
 /// Entry of the allowed hosts that allows every host.
 const ANY_HOST: &str = "*";
@@ -27,6 +32,9 @@ const ANY_HOST: &str = "*";
 pub(super) struct RequestFilter {
     hosts: AllowedHosts,
     health_only: bool,
+    pub(super) missing: Option<Missing>,
+    /// The remote address, for the audit log.
+    pub(super) client: Option<SocketAddr>,
 }
 
 /// Host names that requests may use.
@@ -50,6 +58,8 @@ impl RequestFilter {
                 AllowedHosts::Only(allowed.into())
             },
             health_only: false,
+            missing: None,
+            client: None,
         }
     }
 
@@ -63,11 +73,19 @@ impl RequestFilter {
 
     /// Returns whether only health requests pass.
     pub(super) fn is_health_only(&self) -> bool {
-        self.health_only
+        self.health_only || self.missing.is_some()
     }
 
     /// Returns the error for a request that does not pass.
     pub(super) fn rejection(&self, head: &request::Parts) -> Option<Problem> {
+        if let Some(missing) = self.missing
+            && !is_probe(head.uri.path())
+        {
+            return Some(forbidden(match missing {
+                Missing::Tls => "This server requires TLS: use https://.",
+                Missing::ClientCertificate => "This server requires a client certificate.",
+            }));
+        }
         let (mut host, mut hosts, mut codings) = (None, 0, 0);
         // One pass over the few headers is faster than two lookups.
         for (name, value) in &head.headers {

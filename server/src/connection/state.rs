@@ -27,6 +27,7 @@ struct Flags {
     awaiting_head: AtomicBool,
     closing: AtomicBool,
     close_announced: AtomicBool,
+    admitted: AtomicBool,
 }
 
 impl ConnectionState {
@@ -48,6 +49,16 @@ impl ConnectionState {
     /// Records that a head has arrived, or that a response is being sent.
     pub(super) fn stop_awaiting_head(&self) {
         self.0.awaiting_head.store(false, Ordering::Relaxed);
+    }
+
+    /// Records that a request has passed access control, which ends the [probation](super::probation).
+    pub(super) fn set_admitted(&self) {
+        self.0.admitted.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns whether any request has passed access control.
+    pub(super) fn is_admitted(&self) -> bool {
+        self.0.admitted.load(Ordering::Relaxed)
     }
 
     /// Makes the next response the last one.

@@ -108,7 +108,7 @@ pub(super) async fn recover<S: Shards>(
 }
 
 /// Rejects requests that a web page can send to another site without a CORS preflight. JSON requires a
-/// preflight, and this server approves none.
+/// preflight, which this server approves only for `--cors-origin`.
 fn require_json_content_type(headers: &HeaderMap) -> Result<(), Rejection> {
     match headers::media_type(headers) {
         Some(sent) if sent.eq_ignore_ascii_case(JSON_CONTENT_TYPE) => Ok(()),

@@ -17,7 +17,11 @@ use super::{
     rejection::Rejection,
     upload::{self, IncomingBody},
 };
-use crate::{Shards, database, transactions};
+use crate::{
+    Shards,
+    access::{Principal, Right},
+    database, transactions,
+};
 
 /// The `Allow` header of a key.
 pub(super) const METHODS: &str = "GET, HEAD, PUT, DELETE";
@@ -28,8 +32,9 @@ pub(super) fn handle<S: Shards, B: RequestBody>(
     segment: &str,
     head: &request::Parts,
     body: IncomingBody<B>,
+    principal: &Principal,
 ) -> HandlerFuture {
-    dispatch(inner, segment, head, body).unwrap_or_else(rejected)
+    dispatch(inner, segment, head, body, principal).unwrap_or_else(rejected)
 }
 
 fn dispatch<S: Shards, B: RequestBody>(
@@ -37,22 +42,29 @@ fn dispatch<S: Shards, B: RequestBody>(
     segment: &str,
     head: &request::Parts,
     body: IncomingBody<B>,
+    principal: &Principal,
 ) -> Result<HandlerFuture, Rejection> {
     let headers = &head.headers;
-    let target = || parse_target(segment, &head.uri, headers);
+    let target = |right| {
+        let target = parse_target(segment, &head.uri, headers)?;
+        match principal.key_refusal(right, &target.key) {
+            Some(problem) => Err(Rejection::from(problem)),
+            None => Ok(target),
+        }
+    };
     Ok(match head.method {
-        Method::GET => Box::pin(get(inner, target()?, false)),
-        Method::HEAD => Box::pin(get(inner, target()?, true)),
+        Method::GET => Box::pin(get(inner, target(Right::Read)?, false)),
+        Method::HEAD => Box::pin(get(inner, target(Right::Read)?, true)),
         Method::PUT => {
             headers::reject_unsupported(headers)?;
             let id = headers::idempotency_key(headers)?;
-            Box::pin(put(inner, target()?, id, body))
+            Box::pin(put(inner, target(Right::Write)?, id, body))
         }
         Method::DELETE => {
             headers::reject_unsupported(headers)?;
             match headers::idempotency_key(headers)? {
-                None => Box::pin(delete(inner, target()?)),
-                Some(id) => Box::pin(delete_once(inner, target()?, id)),
+                None => Box::pin(delete(inner, target(Right::Write)?)),
+                Some(id) => Box::pin(delete_once(inner, target(Right::Write)?, id)),
             }
         }
         _ => return Err(Rejection::method_not_allowed(METHODS)),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use axum::{
+    Extension,
     extract::State,
     response::{IntoResponse as _, Response},
 };
@@ -17,7 +18,7 @@ use trandb_common::{
 };
 
 use super::{Body, Inner, query, rejection::Rejection, upload};
-use crate::{Shards, shards::ListQuery};
+use crate::{Database, Shards, access::Principal, shards::ListQuery};
 
 #[utoipa::path(
     get, path = "/keys", tag = "keys", operation_id = "list",
@@ -41,10 +42,11 @@ use crate::{Shards, shards::ListQuery};
 )]
 pub(super) async fn list<S: Shards>(
     State(inner): State<Arc<Inner<S>>>,
+    Extension(principal): Extension<Principal>,
     uri: Uri,
 ) -> Result<Response, Rejection> {
     let listing = parse(uri.query().unwrap_or_default())?;
-    let page = inner.database.list(listing).await?;
+    let page = list_readable(&inner.database, &principal, &listing).await?;
     // Keys, numbers and versions: serialization cannot fail.
     let json = serde_json::to_vec(&page).unwrap_or_default();
     let permit = inner
@@ -56,6 +58,31 @@ pub(super) async fn list<S: Shards>(
         (CACHE_CONTROL, "no-store"),
     ];
     Ok((headers, axum::body::Body::new(Body::buffered(json, permit))).into_response())
+}
+
+/// Fills a page from each readable prefix in turn. Other keys are not visited, so `next` reveals none.
+async fn list_readable<S: Shards>(
+    database: &Database<S>,
+    principal: &Principal,
+    listing: &ListQuery,
+) -> Result<ListPage, Rejection> {
+    let mut keys = Vec::new();
+    for prefix in principal.readable_prefixes(&listing.prefix) {
+        let rest = ListQuery {
+            prefix: prefix.to_owned(),
+            limit: listing.limit - keys.len(),
+            ..listing.clone()
+        };
+        let page = database.list(rest).await?;
+        keys.extend(page.keys);
+        if page.next.is_some() {
+            return Ok(ListPage {
+                keys,
+                next: page.next,
+            });
+        }
+    }
+    Ok(ListPage { keys, next: None })
 }
 
 fn parse(query: &str) -> Result<ListQuery, Rejection> {

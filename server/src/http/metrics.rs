@@ -32,6 +32,7 @@ use crate::{Shards, memory};
 pub(super) async fn show<S: Shards>(State(inner): State<Arc<Inner<S>>>) -> Response {
     let mut registry = Registry::with_prefix("trandb");
     inner.metrics.register(&mut registry);
+    inner.layers.register(&mut registry);
     register_capacity(&inner, &mut registry);
     if let Some(log) = inner.database.shards().log_stats() {
         register_log(&log, &mut registry);

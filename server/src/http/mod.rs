@@ -13,6 +13,7 @@ mod body;
 mod headers;
 mod json;
 mod keys;
+mod layers;
 mod listing;
 mod metrics;
 pub mod openapi;
@@ -20,6 +21,7 @@ mod ops;
 mod query;
 mod rejection;
 mod routes;
+mod slow;
 mod transactions;
 mod upload;
 
@@ -40,11 +42,15 @@ use http::{HeaderValue, Request, Response, request};
 use tokio::time::Instant;
 use trandb_common::{ErrorCode, Problem, path, wire::Limits};
 
-pub use self::body::{Body, BoxError};
-pub(crate) use self::routes::is_health_path;
+pub use self::{
+    body::{Body, BoxError},
+    layers::Layers,
+};
+pub(crate) use self::{layers::Arrival, routes::is_health_path};
 use self::{rejection::Rejection, upload::IncomingBody};
 use crate::{
     Database, Shards,
+    access::{Principal, Tarpit},
     in_flight::InFlightBytes,
     metrics::{Metrics, RequestLabels},
 };
@@ -95,6 +101,8 @@ struct Inner<S> {
     metrics: Arc<Metrics>,
     settings: Settings,
     phase: AtomicU8,
+    layers: Layers,
+    tarpit: Tarpit,
 }
 
 impl<S> Clone for App<S> {
@@ -107,8 +115,13 @@ impl<S> Clone for App<S> {
 }
 
 impl<S: Shards> App<S> {
-    /// Creates the service over `database`.
+    /// Creates the service over `database`, without tokens or telemetry.
     pub fn new(database: Database<S>, settings: Settings) -> Self {
+        Self::with_layers(database, settings, Layers::default())
+    }
+
+    /// Creates the service over `database`.
+    pub fn with_layers(database: Database<S>, settings: Settings, layers: Layers) -> Self {
         let in_flight = InFlightBytes::new(settings.limits.in_flight_bytes_max);
         let phase = AtomicU8::new(Phase::Serving as u8);
         let inner = Arc::new(Inner {
@@ -117,6 +130,8 @@ impl<S: Shards> App<S> {
             metrics: Arc::default(),
             settings,
             phase,
+            layers,
+            tarpit: Tarpit::default(),
         });
         let router = routes::router(Arc::clone(&inner));
         Self { inner, router }
@@ -137,6 +152,11 @@ impl<S: Shards> App<S> {
         &self.inner.metrics
     }
 
+    /// The settings of access control and telemetry.
+    pub(crate) fn layers(&self) -> &Layers {
+        &self.inner.layers
+    }
+
     /// Enters a later phase. An earlier one is ignored.
     pub fn enter(&self, phase: Phase) {
         self.inner.phase.fetch_max(phase as u8, Ordering::Relaxed);
@@ -150,7 +170,7 @@ impl<S: Shards> App<S> {
     /// Handles one request.
     pub fn handle<B: RequestBody>(&self, request: Request<B>) -> ResponseFuture {
         let (head, body) = request.into_parts();
-        self.handle_parts(head, body)
+        self.handle_parts(head, body, Arrival::default())
     }
 
     /// Handles one request, given as its parts.
@@ -158,36 +178,15 @@ impl<S: Shards> App<S> {
         &self,
         head: request::Parts,
         body: B,
-    ) -> ResponseFuture {
-        self.respond(head, body, |head, body| {
-            match self.handle_data(&head, body) {
-                Some(handler) => handler,
-                None => self.handle_with_router(head),
-            }
-        })
-    }
-
-    /// Rejects one request with `problem`.
-    pub(crate) fn reject<B: RequestBody>(
-        &self,
-        head: request::Parts,
-        body: B,
-        problem: Problem,
-    ) -> ResponseFuture {
-        self.respond(head, body, |_, _| rejected(problem.into()))
-    }
-
-    fn respond<B: RequestBody>(
-        &self,
-        head: request::Parts,
-        body: B,
-        handle: impl FnOnce(request::Parts, IncomingBody<B>) -> HandlerFuture,
+        arrival: Arrival,
     ) -> ResponseFuture {
         let request_id = headers::request_id(&head.headers);
         let labels = RequestLabels::new(&head.method, routes::path_template(head.uri.path()));
         let body = IncomingBody::new(body, headers::expects_continue(&head.headers));
+        let (handler, is_admitted) = self.layered_handler(head, body, labels, arrival);
         ResponseFuture {
-            handler: handle(head, body),
+            handler,
+            is_admitted,
             request_id,
             metrics: Arc::clone(&self.inner.metrics),
             labels,
@@ -200,6 +199,7 @@ impl<S: Shards> App<S> {
         &self,
         head: &request::Parts,
         body: IncomingBody<B>,
+        principal: &Principal,
     ) -> Option<HandlerFuture> {
         let inner = Arc::clone(&self.inner);
         let is_draining = self.is_draining();
@@ -207,18 +207,19 @@ impl<S: Shards> App<S> {
             if is_draining {
                 return Some(rejected(draining()));
             }
-            Some(keys::handle(inner, segment, head, body))
+            Some(keys::handle(inner, segment, head, body, principal))
         } else {
             let request = transactions::parse_request(head)?;
             if is_draining {
                 return Some(rejected(draining()));
             }
-            Some(transactions::handle(inner, request, body))
+            Some(transactions::handle(inner, request, body, principal))
         }
     }
 
     /// Handles all other paths. None of them reads a body.
-    fn handle_with_router(&self, head: request::Parts) -> HandlerFuture {
+    fn handle_with_router(&self, mut head: request::Parts, principal: Principal) -> HandlerFuture {
+        head.extensions.insert(principal);
         let request = Request::from_parts(head, axum::body::Body::empty());
         let response = tower_service::Service::call(&mut self.router.clone(), request);
         Box::pin(async {
@@ -241,6 +242,8 @@ type HandlerFuture = Pin<Box<dyn Future<Output = Result<Response<Body>, Rejectio
 #[must_use = "the request is handled only if this is polled"]
 pub struct ResponseFuture {
     handler: HandlerFuture,
+    /// Whether the request has passed access control, on a route that is not public.
+    pub(crate) is_admitted: bool,
     request_id: Option<Box<HeaderValue>>,
     metrics: Arc<Metrics>,
     labels: RequestLabels,

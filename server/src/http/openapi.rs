@@ -16,6 +16,7 @@ use trandb_common::{ErrorCode, Outcome, PROBLEM_CONTENT_TYPE, limits::VALUE_BYTE
 use utoipa::OpenApi;
 
 use super::routes::{self, Operations};
+use crate::access::Audience;
 
 /// The general part of the description.
 #[derive(OpenApi)]
@@ -39,7 +40,8 @@ use super::routes::{self, Operations};
 struct ApiDoc;
 
 /// The error codes of the checks that precede every operation.
-const COMMON_ERRORS: [ErrorCode; 3] = [
+const COMMON_ERRORS: [ErrorCode; 4] = [
+    ErrorCode::Forbidden,
     ErrorCode::InvalidHeader,
     ErrorCode::HostNotAllowed,
     ErrorCode::UnsupportedTransferCoding,
@@ -96,12 +98,22 @@ fn build_document() -> Value {
     let mut document = serde_json::to_value(generated).unwrap_or_default();
     for (name, path) in named_members(&mut document, "paths") {
         for (method, operation) in path.as_object_mut().into_iter().flatten() {
-            complete_operation(operation, routes::error_codes(name, method));
+            let mut errors = routes::error_codes(name, method).to_vec();
+            if routes::audience(name) != Audience::Public {
+                errors.push(ErrorCode::Unauthorized);
+                // The empty requirement stands for a server without `--tokens`.
+                operation["security"] = json!([{}, { "bearer": [] }, { "basic": [] }]);
+            }
+            complete_operation(operation, &errors);
         }
         if let Some(get) = path.get("get") {
             path["head"] = head_operation(get);
         }
     }
+    document["components"]["securitySchemes"] = json!({
+        "bearer": { "type": "http", "scheme": "bearer", "description": "A token of `--tokens`" },
+        "basic": { "type": "http", "scheme": "basic", "description": "Any user, and a token as the password" },
+    });
     document
 }
 

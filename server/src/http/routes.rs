@@ -21,9 +21,9 @@ use utoipa::OpenApi;
 
 use super::{
     Inner, Phase, admin, backup, draining, key_segment, keys, listing, metrics, openapi, ops,
-    rejection::Rejection, transactions,
+    rejection::Rejection, slow, transactions,
 };
-use crate::Shards;
+use crate::{Shards, access::Audience};
 
 /// Generates everything from rows of the form `path { method module::handler [error codes] }`.
 macro_rules! routes {
@@ -132,6 +132,7 @@ routes! {
                 InvalidQuery ClusterConflict Overloaded NotReady ShardUnavailable DiskFull
             ]
         }
+        "/slow" { get slow::show [Overloaded NotReady] }
         "/limits" { get ops::limits [Overloaded NotReady] }
         "/openapi.json" { get openapi::document [Overloaded NotReady] }
     }
@@ -194,6 +195,20 @@ async fn reject_when_draining<S: Shards>(
 /// Returns whether a path belongs to a health route.
 pub(crate) fn is_health_path(path: &str) -> bool {
     HEALTH_PATHS.contains(&path)
+}
+
+/// Returns the clients that may use a path template. A route that is not named here needs `admin`.
+pub(super) fn audience(template: &str) -> Audience {
+    match template {
+        "/keys/{key}"
+        | "/keys"
+        | "/transactions"
+        | "/transactions/{id}"
+        | "/transactions/{id}/abort" => Audience::KeyUsers,
+        "/" | "/livez" | "/readyz" => Audience::Public,
+        "/metrics" | "/cluster" | "/limits" | "/openapi.json" | "other" => Audience::Authenticated,
+        _ => Audience::Admins,
+    }
 }
 
 /// Returns the error codes of an operation.

@@ -28,6 +28,7 @@ use super::{
 };
 use crate::{
     Shards,
+    access::{Principal, Right},
     in_flight::Permit,
     transactions::{self, Error},
 };
@@ -117,9 +118,10 @@ pub(super) fn handle<S: Shards, B: RequestBody>(
     inner: Arc<Inner<S>>,
     request: TransactionRequest,
     body: IncomingBody<B>,
+    principal: &Principal,
 ) -> HandlerFuture {
     match request {
-        TransactionRequest::Commit(head) => Box::pin(commit(inner, head, body)),
+        TransactionRequest::Commit(head) => Box::pin(commit(inner, head, body, principal.clone())),
         TransactionRequest::Status(id) => Box::pin(status(inner, id)),
         TransactionRequest::Abort(id) => Box::pin(abort(inner, id)),
         TransactionRequest::Invalid(rejection) => rejected(rejection),
@@ -146,12 +148,18 @@ async fn commit<S: Shards, B: RequestBody>(
     inner: Arc<Inner<S>>,
     head: Result<CommitHead, Rejection>,
     mut body: IncomingBody<B>,
+    principal: Principal,
 ) -> Result<Response<Body>, Rejection> {
     let head = head?;
     let (bytes, permit) = read_body(&inner, &mut body).await?;
-    let (transaction, acknowledged) = parse_body(head, &bytes)?;
+    let (transaction, mut acknowledged) = parse_body(head, &bytes)?;
     drop(bytes);
     let keys = Arc::clone(transaction.body.operations());
+    if let Some(problem) = principal.transaction_refusal(&keys) {
+        return Err(problem.into());
+    }
+    // No refusal: a client also acknowledges its refused transactions.
+    acknowledged.retain(|(_, key)| principal.has_right(Right::Check, key));
     inner.database.acknowledge(acknowledged);
     let has_id = transaction.id.is_some();
     let committed = inner.database.transact(transaction).await;

@@ -12,12 +12,16 @@ use trandb_common::{
     ErrorCode, Value,
     limits::{TRANSACTION_BODY_BYTES_MAX, VALUE_BYTES_MAX},
 };
+use trandb_trace::{Instrument as _, Stage};
 
 use super::{
     RequestBody,
     rejection::{Rejection, value_too_large},
 };
-use crate::in_flight::{InFlightBytes, Permit};
+use crate::{
+    access::Principal,
+    in_flight::{InFlightBytes, Permit},
+};
 
 /// A body must deliver this many bytes within each timeout.
 const PROGRESS_BYTES: usize = 16 * 1024;
@@ -62,6 +66,8 @@ pub(super) struct IncomingBody<B: RequestBody> {
     /// `None` after its end.
     body: Option<B>,
     is_sending: bool,
+    /// The client that is charged for each chunk.
+    payer: Option<Box<Principal>>,
 }
 
 impl<B: RequestBody> IncomingBody<B> {
@@ -70,7 +76,20 @@ impl<B: RequestBody> IncomingBody<B> {
         Self {
             body: Some(body),
             is_sending: !expects_continue,
+            payer: None,
         }
+    }
+
+    /// Counts the request against a client's rate. A body without a declared length counts as it arrives.
+    pub(super) fn charge_to(&mut self, payer: &Principal) {
+        let length = self.content_length();
+        payer.charge(1, length.unwrap_or(0));
+        self.payer = length.is_none().then(|| Box::new(payer.clone()));
+    }
+
+    /// Drops the body without reading it. If more of it is on its way, the connection closes.
+    pub(super) fn abandon(&mut self) {
+        self.body = None;
     }
 
     /// The `Content-Length`, if there is one.
@@ -95,6 +114,7 @@ impl<B: RequestBody> IncomingBody<B> {
                 match futures_util::poll!(&mut frame) {
                     Poll::Ready(frame) => frame,
                     Poll::Pending => timeout_at(progress.deadline, frame)
+                        .in_span(Stage::Body)
                         .await
                         .map_err(|_| too_slow())?,
                 }
@@ -104,6 +124,9 @@ impl<B: RequestBody> IncomingBody<B> {
                     // Trailers are ignored.
                     if let Ok(data) = frame.into_data() {
                         progress.record_bytes(data.len());
+                        if let Some(payer) = &self.payer {
+                            payer.charge(1, data.len() as u64);
+                        }
                         return Ok(Some(data));
                     }
                 }

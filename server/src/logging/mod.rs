@@ -14,7 +14,7 @@ use anyhow::Context as _;
 use tracing::warn;
 use tracing_subscriber::EnvFilter;
 
-use self::writer::LineWriter;
+pub(crate) use self::writer::LineWriter;
 use crate::config::LogFormat;
 
 static WRITER: OnceLock<LineWriter> = OnceLock::new();

@@ -18,7 +18,7 @@ const QUEUED_LINES_MAX: usize = 1024;
 ///
 /// A line is dropped and counted if the queue is full or the output fails.
 #[derive(Debug, Clone)]
-pub(super) struct LineWriter {
+pub(crate) struct LineWriter {
     queue: SyncSender<Message>,
     dropped: Arc<AtomicU64>,
 }
@@ -32,7 +32,7 @@ enum Message {
 impl LineWriter {
     /// Starts the thread. When the output works again, `report` receives the total number of
     /// dropped lines.
-    pub(super) fn start(
+    pub(crate) fn start(
         output: impl Write + Send + 'static,
         report: impl Fn(u64) + Send + 'static,
     ) -> io::Result<Self> {
@@ -46,7 +46,7 @@ impl LineWriter {
     }
 
     /// Waits until all earlier lines are written, up to `time`.
-    pub(super) fn flush(&self, time: Duration) {
+    pub(crate) fn flush(&self, time: Duration) {
         let (done, written) = mpsc::sync_channel(0);
         // A full queue means that the output has stalled, so waiting is pointless.
         if self.queue.try_send(Message::Flush(done)).is_ok() {

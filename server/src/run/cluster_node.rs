@@ -9,16 +9,17 @@ use trandb_cluster::{
     bootstrap::ClusterConfig,
     group,
     node::{self, ExitReason, Node, StoredNode},
-    peer::network::Tcp,
     protocol::SUPPORTED,
 };
 use trandb_engine::LogTime;
 use trandb_server::{
     Config, Database,
     config::{ByteLimits, MemberConfig},
+    http::Layers,
     local::{new_epoch, outcome_bytes, wall_clock},
     persistence,
     replicated::ReplicatedShards,
+    tls::PeerNetwork,
     transactions::TransactionContext,
 };
 use trandb_storage::{DataDir, Fsync, JournalOptions};
@@ -28,6 +29,7 @@ use super::{disk, serving::serve_database};
 pub(super) async fn serve_cluster_node(
     config: &Config,
     limits: ByteLimits,
+    layers: &Layers,
     member: MemberConfig,
     directory: Option<(&Path, Fsync)>,
 ) -> anyhow::Result<()> {
@@ -42,7 +44,9 @@ pub(super) async fn serve_cluster_node(
         .await
         .with_context(|| format!("cannot listen for peers on {peer_listen}"))?;
     info!(address = %listener.local_addr()?, name, "listening for peers");
-    let node = Node::start_from(stored, node_config, Tcp, listener)?;
+    let network = PeerNetwork(layers.access.tls.peers.clone());
+    let listener = network.listen(listener);
+    let node = Node::start_from(stored, node_config, network, listener)?;
     let shards = ReplicatedShards::new(node.clone(), config.shards());
     let open = shards.open();
     let opened = async move {
@@ -83,7 +87,7 @@ pub(super) async fn serve_cluster_node(
     };
     let context = TransactionContext::with_clock(new_epoch(), node.clock());
     let database = Database::new(shards, context);
-    let served = serve_database(config, limits, database, removed, fatal).await;
+    let served = serve_database(config, limits, layers, database, removed, fatal).await;
     node.stop(Instant::now() + config.drain_timeout).await;
     served
 }

@@ -17,6 +17,7 @@ use trandb_server::{
     Config, Database, LocalShards,
     config::{ByteLimits, Command, CommandLine, ListenSource, unknown_variables},
     connection,
+    http::Layers,
     local::{new_epoch, outcome_bytes, wall_clock},
     logging,
     memory::MemoryBudget,
@@ -99,25 +100,38 @@ async fn serve(config: &Config) -> anyhow::Result<()> {
     signals::ignore_other_signals()?;
     let limits = config.byte_limits()?;
     let directory = config.data.directory()?;
-    let served = match (config.cluster.member_config(config.listen)?, directory) {
-        (None, None) => serve_in_memory(config, limits).await,
-        (None, Some((path, fsync))) => serve_on_disk(config, limits, path, fsync).await,
-        (Some(member), _) => serve_cluster_node(config, limits, member, directory).await,
+    let layers = &Layers {
+        access: config.start_access_control()?,
+        telemetry: config.start_telemetry()?,
     };
+    if let Some(warning) = config.exposure_warning() {
+        warn!("{warning}");
+    }
+    let served = match (config.cluster.member_config(config.listen)?, directory) {
+        (None, None) => serve_in_memory(config, limits, layers).await,
+        (None, Some((path, fsync))) => serve_on_disk(config, limits, layers, path, fsync).await,
+        (Some(member), _) => serve_cluster_node(config, limits, layers, member, directory).await,
+    };
+    layers.flush().await;
     served.inspect(|()| info!("stopped"))
 }
 
-async fn serve_in_memory(config: &Config, limits: ByteLimits) -> anyhow::Result<()> {
+async fn serve_in_memory(
+    config: &Config,
+    limits: ByteLimits,
+    layers: &Layers,
+) -> anyhow::Result<()> {
     let memory = Arc::new(MemoryBudget::new(limits.memory_limit));
     let shards = LocalShards::new(config.shards(), new_epoch(), memory);
     let context = TransactionContext::new(new_epoch(), wall_clock());
     let database = Database::new(shards, context);
-    serve_database(config, limits, database, pending(), pending()).await
+    serve_database(config, limits, layers, database, pending(), pending()).await
 }
 
 async fn serve_on_disk(
     config: &Config,
     limits: ByteLimits,
+    layers: &Layers,
     path: &Path,
     fsync: Fsync,
 ) -> anyhow::Result<()> {
@@ -144,7 +158,7 @@ async fn serve_on_disk(
     let database = Database::new(shards.clone(), context);
     // Their coordinators ended with the previous process. Their locks would delay the first requests.
     database.resolve_all().await;
-    let served = serve_database(config, limits, database, pending(), pending()).await;
+    let served = serve_database(config, limits, layers, database, pending(), pending()).await;
     if shards.close().await.is_err() {
         // `exit_on_failure` ends the process.
         pending::<()>().await;

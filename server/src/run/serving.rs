@@ -5,7 +5,11 @@ use tokio::net::TcpListener;
 use tracing::{info, warn};
 use trandb_common::wire::Limits;
 use trandb_server::{
-    App, Config, Database, Shards, config::ByteLimits, connection, http::Settings, logging,
+    App, Config, Database, Shards,
+    config::ByteLimits,
+    connection,
+    http::{Layers, Settings},
+    logging,
 };
 
 use super::signals::TerminationSignals;
@@ -14,6 +18,7 @@ use super::signals::TerminationSignals;
 pub(super) async fn serve_database<S: Shards>(
     config: &Config,
     limits: ByteLimits,
+    layers: &Layers,
     database: Database<S>,
     shutdown: impl Future<Output = ()>,
     fatal: impl Future<Output = anyhow::Error>,
@@ -24,12 +29,13 @@ pub(super) async fn serve_database<S: Shards>(
         config.connections_max as usize,
     );
     let shards = database.shards().count();
-    let app = App::new(
+    let app = App::with_layers(
         database,
         Settings {
             limits: api_limits,
             body_timeout: config.body_timeout,
         },
+        layers.clone(),
     );
 
     if let Some(schedule) = config.backup.schedule() {
@@ -46,6 +52,7 @@ pub(super) async fn serve_database<S: Shards>(
     let address = listener.local_addr()?;
     info!(
         %address,
+        tls = layers.access.tls.clients.is_some(),
         shards,
         memory_limit = limits.memory_limit,
         in_flight_limit = limits.in_flight_limit,

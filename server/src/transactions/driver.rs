@@ -16,6 +16,7 @@ use trandb_engine::{
     AttemptId, Call, Command, Coordinator, Effect, Input, LogTime, NotCommittedReason, Resolver,
     SendFailure, ShardId, Transaction, TransactionOutcome,
 };
+use trandb_trace::Stage;
 
 use super::TransactionContext;
 use crate::{Shards, shards::ShardError, sync};
@@ -238,6 +239,7 @@ impl<S: Shards> Driver<S> {
         let jitter = Duration::from_micros(jitter);
         let (shards, context) = (Arc::clone(&self.shards), Arc::clone(&self.context));
         self.backoff = Some(Box::pin(async move {
+            let _span = trandb_trace::open(busy.map_or(Stage::Queue, |_| Stage::Lock));
             if let Some(shard) = busy {
                 // A release just before this call is missed, and the timeout applies.
                 drop(timeout(backoff, shards.lock_released(shard)).await);

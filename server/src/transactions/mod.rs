@@ -37,6 +37,7 @@ use trandb_engine::{
     ResolveScope, ShardId, Transaction, TransactionOutcome, TransactionStatus, VersionedValue,
     route,
 };
+use trandb_trace::Instrument as _;
 
 pub use self::context::TransactionContext;
 use self::{
@@ -183,7 +184,7 @@ impl<S: Shards> Transactions<S> {
                 if pending.is_within_one_shard() {
                     Box::pin(pending.finish(sender)).await;
                 } else {
-                    task::spawn(pending.finish(sender));
+                    task::spawn(pending.finish(sender).in_current_span());
                 }
                 receiver.await.ok()
             }

@@ -7,6 +7,7 @@ use std::sync::{
 
 use openraft::errors::{ClientWriteError, RaftError};
 use tokio::time::{Instant, timeout_at};
+use trandb_trace::Stage;
 
 use crate::{
     group::{ProposeError, StateMachine},
@@ -31,9 +32,18 @@ impl<S: StateMachine> Inner<S> {
         let reservation = ProposalReservation::try_reserve(&self.proposed_bytes, bytes);
         let _reservation = reservation.ok_or(ProposeError::Overloaded)?;
         let proposal = Proposal(Arc::new(command));
+        let traced_since = trandb_trace::is_recording().then(Instant::now);
         let written = timeout_at(deadline, self.raft.client_write(proposal)).await;
         match written {
-            Ok(Ok(written)) => Ok(written.data.expect("a command has a reply")),
+            Ok(Ok(written)) => {
+                if let Some(proposed) = traced_since
+                    && let Some(on_disk) = self.log.write_time(written.log_id.index())
+                {
+                    trandb_trace::record(Stage::Queue, proposed..on_disk.start);
+                    trandb_trace::record(Stage::Disk, on_disk);
+                }
+                Ok(written.data.expect("a command has a reply"))
+            }
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to)))) => {
                 Err(ProposeError::NotLeader {
                     leader: leader_address(to),

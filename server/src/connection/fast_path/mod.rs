@@ -20,11 +20,12 @@
 //!
 //! # Equivalence with the regular path
 //!
-//! Both paths must give the same responses. Three rules keep them alike:
+//! Both paths must give the same responses. Four rules keep them alike:
 //!
 //! - The fast path has only successes. A request that would fail, wait for a lock or exceed a limit goes to
 //!   hyper untouched, so each error and each decision exists once, in [`http`](crate::http). The one
 //!   exception is a write whose sync takes too long, which takes its error from there.
+//! - Tokens are checked by the same rules. A request that is metered or traced goes to hyper.
 //! - An allowlist names the headers that do not affect a response. Any other header sends the request to
 //!   hyper, so a new feature with a header of its own needs no change here.
 //! - If anything but a single `Content-Length` determines the end of a request, the rest of the connection

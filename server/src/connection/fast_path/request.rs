@@ -11,7 +11,7 @@ use httparse::{Header, Status};
 use trandb_common::{Value, Version, path};
 use trandb_engine::VersionedValue;
 
-use crate::{App, Shards, database::Written, http::key_segment};
+use crate::{App, Shards, access::Right, database::Written, http::key_segment};
 
 /// The largest value that the fast path reads, in bytes. The regular path sends larger ones without a copy.
 const READ_VALUE_BYTES_MAX: usize = 7 * 1024;
@@ -23,7 +23,7 @@ pub(super) const RESPONSE_BYTES_MAX: usize = READ_VALUE_BYTES_MAX + 1024;
 const HEADERS_MAX: usize = 32;
 
 /// Headers that do not affect the response to a simple request. Any other header makes a request not simple.
-const IGNORED_HEADERS: [&str; 15] = [
+const IGNORED_HEADERS: [&str; 14] = [
     "user-agent",
     "accept",
     "accept-encoding",
@@ -37,7 +37,6 @@ const IGNORED_HEADERS: [&str; 15] = [
     "x-forwarded-host",
     "x-forwarded-proto",
     "x-real-ip",
-    "traceparent",
     "tracestate",
 ];
 
@@ -58,13 +57,16 @@ pub(super) enum ParsedHead<'a> {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct SimpleRequest<'a> {
     /// The key, percent-encoded.
-    segment: &'a str,
+    pub(super) segment: &'a str,
     /// The value to write. `None` for a read.
     value: Option<&'a [u8]>,
     /// The only `Host` header.
     pub(super) host: &'a [u8],
     /// Whether the request has `Connection: keep-alive`.
     pub(super) wants_keep_alive: bool,
+    /// The only `Authorization` header.
+    authorization: Option<&'a [u8]>,
+    has_traceparent: bool,
 }
 
 impl<'a> ParsedHead<'a> {
@@ -104,6 +106,8 @@ impl<'a> ParsedHead<'a> {
                 value,
                 host: headers.host?,
                 wants_keep_alive: headers.wants_keep_alive,
+                authorization: headers.authorization,
+                has_traceparent: headers.has_traceparent,
             };
             Some(Self::Simple(request, head_bytes + body.len()))
         };
@@ -116,6 +120,8 @@ impl<'a> ParsedHead<'a> {
 struct ParsedHeaders<'a> {
     content_length: Option<u64>,
     host: Option<&'a [u8]>,
+    authorization: Option<&'a [u8]>,
+    has_traceparent: bool,
     /// Whether the request has `Connection: keep-alive`.
     wants_keep_alive: bool,
     /// Whether all other headers can be ignored.
@@ -129,6 +135,8 @@ impl<'a> ParsedHeaders<'a> {
         let mut parsed = Self {
             content_length: None,
             host: None,
+            authorization: None,
+            has_traceparent: false,
             wants_keep_alive: false,
             is_simple: may_be_simple,
         };
@@ -148,6 +156,11 @@ impl<'a> ParsedHeaders<'a> {
                 // A second Host is an error, which the regular path reports.
                 parsed.is_simple &= parsed.host.is_none();
                 parsed.host = Some(value);
+            } else if is(&"authorization") {
+                parsed.is_simple &= parsed.authorization.is_none();
+                parsed.authorization = Some(value);
+            } else if is(&"traceparent") {
+                parsed.has_traceparent = true;
             } else if FRAMING.iter().any(is) {
                 return None;
             } else if parsed.is_simple && !IGNORED_HEADERS.iter().any(is) {
@@ -199,6 +212,15 @@ impl SimpleRequest<'_> {
             return Handled::No;
         };
         if app.is_draining() {
+            return Handled::No;
+        }
+        let layers = app.layers();
+        let right = self.value.map_or(Right::Read, |_| Right::Write);
+        if !layers
+            .access
+            .admits_unmetered(self.authorization, right, key.as_str())
+            || layers.telemetry.may_sample(self.has_traceparent)
+        {
             return Handled::No;
         }
         match self.value {

@@ -79,7 +79,7 @@ impl ForHyper {
 
 impl<T, S: Shards> FastPathStream<T, S> {
     /// Passes everything to hyper if the fast path is not `enabled`, if the shards cannot answer without
-    /// waiting, or if the client may only ask for the server's health, being above the connection limit.
+    /// waiting, or if the client may only ask for the server's health.
     pub(in crate::connection) fn new(
         inner: Coalesce<T>,
         app: App<S>,
@@ -141,6 +141,9 @@ impl<T: AsyncRead + AsyncWrite + Unpin, S: Shards> FastPathStream<T, S> {
                     } else {
                         Handled::No
                     };
+                    if handled != Handled::No {
+                        self.inner.state().set_admitted();
+                    }
                     match handled {
                         Handled::No => self.for_hyper = ForHyper::Bytes(bytes as u64),
                         Handled::Responded => *input = &input[bytes..],
@@ -148,6 +151,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin, S: Shards> FastPathStream<T, S> {
                             *input = &input[bytes..];
                             self.unsynced = Some(UnsyncedWrite::new(
                                 self.app.clone(),
+                                request.segment,
                                 version,
                                 keep_alive.cloned(),
                             ));

@@ -6,10 +6,11 @@ use std::{
 };
 
 use futures_util::future::BoxFuture;
-use http::{HeaderValue, Method, Response};
+use http::{HeaderValue, Method, Response, StatusCode};
 use http_body_util::BodyExt as _;
 use tokio::time::Instant;
 use trandb_common::Version;
+use trandb_trace::Recorder;
 
 use super::request::{http_date, write_head};
 use crate::{App, Body, Shards, http::outcome_unknown, metrics::RequestLabels};
@@ -23,13 +24,29 @@ pub(super) struct UnsyncedWrite(BoxFuture<'static, Vec<u8>>);
 impl UnsyncedWrite {
     pub(super) fn new<S: Shards>(
         app: App<S>,
+        segment: &str,
         version: Version,
         keep_alive: Option<HeaderValue>,
     ) -> Self {
         let since = Instant::now();
+        let labels = RequestLabels::new(&Method::PUT, "/keys/{key}");
+        let observation = app
+            .layers()
+            .telemetry
+            .observe(labels, None, || format!("/keys/{segment}"));
         Self(Box::pin(async move {
-            let durable = app.database().shards().wait_durable().await;
-            let labels = RequestLabels::new(&Method::PUT, "/keys/{key}");
+            let durable = match observation {
+                None => app.database().shards().wait_durable().await,
+                Some(observation) => {
+                    let (durable, spans) =
+                        Box::pin(Recorder::run(app.database().shards().wait_durable())).await;
+                    observation.finish(
+                        durable.map_or(StatusCode::GATEWAY_TIMEOUT, |()| StatusCode::OK),
+                        spans,
+                    );
+                    durable
+                }
+            };
             app.metrics().record_wait(labels, since.elapsed());
             if durable.is_err() {
                 let response = outcome_unknown();

@@ -6,7 +6,7 @@ use serde::Serialize;
 use tokio::sync::mpsc;
 use trandb_storage::{Fsync, Journal, Position};
 
-use super::{record::Record, store::GroupStore};
+use super::{record::Record, store::GroupStore, write_times::WriteTimes};
 
 /// The moment at which a record is reported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -20,6 +20,7 @@ pub(crate) enum Durability {
 /// Writes the records of a replica's log.
 pub(crate) struct LogWriter {
     pub(crate) store: Arc<GroupStore>,
+    pub(crate) times: WriteTimes,
     /// Bounded by the size of the log: each report stands for at least one entry, or for the one pending vote.
     pending: mpsc::UnboundedSender<PendingReport>,
 }
@@ -35,7 +36,11 @@ impl LogWriter {
     pub(crate) fn spawn(store: Arc<GroupStore>) -> Self {
         let (pending, queue) = mpsc::unbounded_channel();
         tokio::spawn(report_in_order(Arc::clone(store.journal()), queue));
-        Self { store, pending }
+        Self {
+            store,
+            times: WriteTimes::default(),
+            pending,
+        }
     }
 
     /// Appends a record. Calls `report` when it is durable, after the reports of all earlier records.

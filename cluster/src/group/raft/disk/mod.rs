@@ -22,3 +22,4 @@ pub(super) mod log_writer;
 pub(super) mod record;
 pub(super) mod replay;
 pub(super) mod store;
+mod write_times;

@@ -1,0 +1,15 @@
+//! Credentials: tokens with their rights, and certificates. The command creates them, and the server
+//! checks them. `docs/security.md` describes both.
+
+mod prefixes;
+pub mod text_file;
+mod token;
+pub mod token_file;
+#[cfg(feature = "trial")]
+pub mod trial;
+
+pub use self::{
+    prefixes::Prefixes,
+    token::{TokenHash, new_token},
+    token_file::TokenEntry,
+};

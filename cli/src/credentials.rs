@@ -1,0 +1,102 @@
+//! The token and the certificates of all commands.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use reqwest::{
+    Certificate, Identity,
+    header::{AUTHORIZATION, HeaderValue},
+};
+use trandb_access::text_file;
+use trandb_client::ClientBuilder;
+
+use crate::failure::{Exit, Failure};
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Credentials")]
+pub(crate) struct CredentialFlags {
+    /// Token for a server with --tokens; prefer the variable, since other users can see arguments
+    #[arg(long, global = true, env = "TRANDB_TOKEN", hide_env_values = true)]
+    token: Option<String>,
+
+    /// Read the token from a file, unless --token is set
+    #[arg(long, global = true, env = "TRANDB_TOKEN_FILE", value_name = "FILE")]
+    token_file: Option<PathBuf>,
+
+    /// Trust these certificate authorities instead of the system's, in PEM
+    #[arg(long, global = true, env = "TRANDB_CA_CERT", value_name = "FILE")]
+    ca_cert: Option<PathBuf>,
+
+    /// Certificate for a server with --tls-client-ca, in PEM
+    #[arg(long, global = true, env = "TRANDB_CLIENT_CERT", value_name = "FILE")]
+    client_cert: Option<PathBuf>,
+
+    /// Private key of --client-cert, unless that file contains it
+    #[arg(long, global = true, env = "TRANDB_CLIENT_KEY", value_name = "FILE")]
+    client_key: Option<PathBuf>,
+}
+
+/// The contents of the flags' files. They are read once, since they may be pipes.
+pub(crate) struct Credentials {
+    token: Option<String>,
+    authorities: Option<String>,
+    /// A chain and its key.
+    identity: Option<(String, String)>,
+}
+
+impl CredentialFlags {
+    pub(crate) fn load(&self) -> Result<Credentials, Failure> {
+        let key = read(self.client_key.as_deref())?.unwrap_or_default();
+        Ok(Credentials {
+            token: match &self.token {
+                Some(token) => Some(token.clone()),
+                None => read(self.token_file.as_deref())?,
+            },
+            authorities: read(self.ca_cert.as_deref())?,
+            identity: read(self.client_cert.as_deref())?.map(|chain| (chain, key)),
+        })
+    }
+}
+
+fn read(path: Option<&Path>) -> Result<Option<String>, Failure> {
+    path.map(text_file::read)
+        .transpose()
+        .map_err(|error| Failure::new(Exit::Local, error.to_string()))
+}
+
+impl Credentials {
+    /// Configures the client library.
+    pub(crate) fn apply(&self, mut builder: ClientBuilder) -> ClientBuilder {
+        if let Some(token) = &self.token {
+            builder = builder.token(token);
+        }
+        if let Some(pem) = &self.authorities {
+            builder = builder.ca_certificates(pem.as_str());
+        }
+        if let Some((chain, key)) = &self.identity {
+            builder = builder.client_certificate(chain, key);
+        }
+        builder
+    }
+
+    /// Configures an HTTP client for requests that bypass the library. The library has checked the credentials.
+    pub(crate) fn http_client(&self, uses_tls: bool) -> reqwest::Result<reqwest::ClientBuilder> {
+        let header = self
+            .token
+            .iter()
+            .flat_map(|token| HeaderValue::try_from(format!("Bearer {}", token.trim())));
+        let mut builder = reqwest::Client::builder()
+            .default_headers(header.map(|value| (AUTHORIZATION, value)).collect())
+            .no_proxy()
+            .redirect(reqwest::redirect::Policy::none());
+        if let Some(pem) = &self.authorities {
+            builder = builder.tls_certs_only(Certificate::from_pem_bundle(pem.as_bytes())?);
+        } else if !uses_tls {
+            builder = builder.tls_certs_only([]);
+        }
+        if let Some((chain, key)) = &self.identity {
+            builder = builder.identity(Identity::from_pem(format!("{chain}\n{key}").as_bytes())?);
+        }
+        Ok(builder)
+    }
+}

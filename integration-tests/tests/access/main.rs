@@ -1,0 +1,8 @@
+//! TLS, tokens, the audit log, traces and the slow log, on real processes.
+
+mod browsers;
+mod connections;
+mod secrets;
+mod telemetry;
+mod tls;
+mod tokens;

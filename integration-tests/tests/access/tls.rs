@@ -1,0 +1,199 @@
+//! TLS for clients and between nodes.
+
+use std::process::Stdio;
+
+use tokio::net::TcpListener;
+use trandb_cluster::peer::network::{Accept as _, Network as _};
+use trandb_integration_tests::{
+    cluster::ProcessCluster,
+    eventually,
+    process::{run_cli, run_to_exit},
+    raw_http::{Request, send_request},
+};
+use trandb_server::tls::{PeerNetwork, PeerTls};
+
+use crate::secrets::{PEER_TLS, Secrets, TLS, borrow};
+
+#[tokio::test]
+async fn plain_http_reaches_only_the_probes() {
+    let secrets = Secrets::new();
+    let server = secrets.start(TLS);
+    for request in [Request::put("/keys/k", ""), Request::get("/metrics")] {
+        let refused = send_request(server.address(), &request).await;
+        refused.assert_problem(403, "forbidden");
+        assert!(refused.text().contains("https://"));
+    }
+    let check = run_to_exit(
+        &["healthcheck", "--listen", &server.address().to_string()],
+        &[],
+    )
+    .await;
+    assert_eq!(check.code, Some(0));
+}
+
+#[tokio::test]
+async fn client_certificate_needs_the_right_authority() {
+    let secrets = Secrets::new();
+    let server = secrets.start(&format!("{TLS} --tls-client-ca @ca.pem"));
+    let with = |name| {
+        let [chain, key] = ["pem", "key"].map(|ending| secrets.read(&format!("{name}.{ending}")));
+        secrets
+            .https(server.address())
+            .client_certificate(chain, key)
+            .build()
+            .expect("valid")
+    };
+    let without = secrets.https(server.address()).build().expect("valid");
+    assert!(without.is_ready().await.expect("a probe"));
+    assert_eq!(
+        without.put("k", "").await.expect_err("refused").code(),
+        Some("forbidden")
+    );
+    with("peer")
+        .put("k", "")
+        .await
+        .expect_err("another authority");
+    assert_eq!(with("client").get("k").await.expect("admitted"), None);
+}
+
+#[tokio::test]
+async fn backup_command_presents_all_credentials() {
+    let secrets = Secrets::new();
+    let server = secrets.start(&format!("{TLS} --tls-client-ca @ca.pem --tokens @tokens"));
+    secrets.write("token", "\u{feff}secret-admin\r\n");
+    let flags = secrets.flags(&format!(
+        "backup @all.backup --endpoint https://{} --ca-cert @ca.pem --client-cert @client.pem --client-key @client.key --token-file @token",
+        server.address()
+    ));
+    let backup = run_cli(server.address(), &borrow(&flags), Stdio::null());
+    assert_eq!(backup.code, Some(0), "{backup:?}");
+}
+
+#[tokio::test]
+async fn new_certificate_drops_no_request() {
+    let (old, new) = (Secrets::new(), Secrets::new());
+    let server = old.start(TLS);
+    let [kept, later] =
+        [&old, &new].map(|secrets| secrets.https(server.address()).build().expect("valid"));
+    kept.put("k", "").await.expect("trusted");
+    old.write("server.pem", &new.read("server.pem"));
+    eventually("the key is found not to match", async || {
+        let fresh = old.https(server.address()).build().expect("valid");
+        fresh.put("k", "").await.expect("the old pair stays");
+        kept.put("k", "").await.expect("the connection stays");
+        server.log().contains("not reloaded")
+    })
+    .await;
+    old.write("server.key", &new.read("server.key"));
+    eventually("the new certificate is served", async || {
+        let is_new = later.get("k").await.is_ok();
+        kept.put("k", "").await.expect("the connection stays");
+        is_new
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn unusable_files_are_named_at_start() {
+    let secrets = Secrets::new();
+    for (flags, message) in [
+        (
+            TLS.replace("server.key", "client.key"),
+            "client.key is not usable as the key",
+        ),
+        (
+            TLS.replace("server.key", "ca.pem"),
+            "ca.pem has no private key",
+        ),
+        (
+            TLS.replace("server.pem", "tokens"),
+            "tokens has no certificate",
+        ),
+        (
+            PEER_TLS.replace("@peer-ca", "@ca"),
+            "other nodes would refuse",
+        ),
+        (
+            format!("{TLS} {PEER_TLS} --tls-client-ca @peer-ca.pem"),
+            "share an authority",
+        ),
+        ("--tokens @ca.pem".to_owned(), "ca.pem: line 1"),
+        ("--tokens @missing".to_owned(), "missing: No such file"),
+        ("--audit-log @missing/audit".to_owned(), "cannot write"),
+    ] {
+        let output = run_to_exit(
+            &borrow(&secrets.flags(&flags)),
+            &[("TRANDB_LISTEN", "127.0.0.1:0")],
+        )
+        .await;
+        assert!(
+            output.code == Some(1) && output.stderr.contains(message),
+            "{flags}: {output:?}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn largest_value_crosses_an_encrypted_cluster() {
+    let secrets = Secrets::new();
+    let cluster = ProcessCluster::start_with(
+        3,
+        &borrow(&secrets.flags(&format!("{TLS} {PEER_TLS} --shards 1"))),
+    )
+    .await;
+    let value: Vec<u8> = (0..=250).cycle().take(4 << 20).collect();
+    let clients =
+        [0, 1, 2].map(|node| secrets.https(cluster.address(node)).build().expect("valid"));
+    eventually("the shard has a leader", async || {
+        clients[0].put("k", value.clone()).await.is_ok()
+    })
+    .await;
+    for client in clients {
+        eventually("the node returns the value", async || {
+            client
+                .get("k")
+                .await
+                .is_ok_and(|entry| entry.expect("written").value == value)
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn nodes_verify_each_other() {
+    let (ours, theirs) = (Secrets::new(), Secrets::new());
+    // The stranger trusts both authorities, so only our checks can keep it out.
+    theirs.write(
+        "peer-ca.pem",
+        &(theirs.read("peer-ca.pem") + &ours.read("peer-ca.pem")),
+    );
+    let [member, stranger] = [&ours, &theirs].map(|secrets| {
+        let path = |name| secrets.flags(name).remove(0).into();
+        PeerNetwork(Some(
+            PeerTls::start(path("@peer.pem"), path("@peer.key"), path("@peer-ca.pem"))
+                .expect("valid"),
+        ))
+    });
+    assert!(connects(&member, &member).await);
+    assert!(!connects(&stranger, &member).await);
+    assert!(!connects(&member, &stranger).await);
+    assert!(!connects(&PeerNetwork(None), &member).await);
+}
+
+/// Returns whether the listener yields the connection, or the connection ends first.
+async fn connects(from: &PeerNetwork, to: &PeerNetwork) -> bool {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    let socket = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let address = socket.local_addr().expect("bound").to_string();
+    let mut listener = to.listen(socket);
+    let until_closed = async {
+        let mut stream = from.connect(&address).await?;
+        stream.write_all(b"hello, node").await?;
+        stream.read_to_end(&mut Vec::new()).await
+    };
+    tokio::select! {
+        accepted = listener.accept() => accepted.is_ok(),
+        _ = until_closed => false,
+    }
+}

@@ -1,0 +1,287 @@
+//! Tokens, their rights, and the audit log.
+
+use serde_json::{Value, json};
+use trandb_client::Client;
+use trandb_integration_tests::{
+    eventually,
+    process::{ServerProcess, Signal},
+    raw_http::{Connection, Request, Response, send_request},
+};
+
+use crate::secrets::{Secrets, token};
+
+fn start() -> (Secrets, ServerProcess) {
+    let secrets = Secrets::new();
+    let server = secrets.start("--tokens @tokens --audit-log @audit");
+    (secrets, server)
+}
+
+pub(crate) fn by(name: &str, request: Request) -> Request {
+    request.header("authorization", format!("Bearer {}", token(name)))
+}
+
+async fn send(server: &ServerProcess, name: &str, request: Request) -> Response {
+    send_request(server.address(), &by(name, request)).await
+}
+
+fn client(server: &ServerProcess, name: &str) -> Client {
+    Client::builder()
+        .endpoint(format!("http://{}", server.address()))
+        .token(token(name))
+        .build()
+        .expect("valid")
+}
+
+#[tokio::test]
+async fn both_paths_enforce_rights_to_keys() {
+    let (_secrets, server) = start();
+    for (name, key, read, write) in [
+        ("admin", "other", 200, 200),
+        ("app", "users%2Fme%2F1", 200, 200),
+        ("app", "users%2Fmei", 200, 403),
+        ("app", "inbox%2F1", 403, 200),
+        ("app", "users", 403, 403),
+        ("monitor", "other", 403, 403),
+        ("expired", "other", 401, 401),
+        ("unknown", "other", 401, 401),
+    ] {
+        let path = format!("/keys/{key}");
+        // The fast path does not know a request id.
+        for header in ["user-agent", "x-request-id"] {
+            send(&server, "admin", Request::put(&path, "old"))
+                .await
+                .assert_status(200);
+            let delete = if write == 200 { 204 } else { write };
+            for (request, status) in [
+                (Request::get(&path), read),
+                (Request::head(&path), read),
+                (Request::put(&path, "new"), write),
+                (Request::delete(&path), delete),
+            ] {
+                let request = request.header(header, "test");
+                assert_eq!(send_request(server.address(), &request).await.status, 401);
+                assert_eq!(
+                    send(&server, name, request.clone()).await.status,
+                    status,
+                    "{name}: {request:?}"
+                );
+            }
+            let is_unchanged = send(&server, "admin", Request::get(&path)).await.text() == "old";
+            assert_eq!(is_unchanged, write != 200, "{name}: {key}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn refusals_do_not_depend_on_keys() {
+    let (_secrets, server) = start();
+    send(&server, "admin", Request::put("/keys/present", ""))
+        .await
+        .assert_status(200);
+    for name in ["app", "unknown"] {
+        let probe = async |path| {
+            let response = send(
+                &server,
+                name,
+                Request::put(path, "").header("if-none-match", "*"),
+            )
+            .await;
+            (response.text(), response.header("etag").is_some())
+        };
+        assert_eq!(probe("/keys/present").await, probe("/keys/absent").await);
+    }
+}
+
+/// Walks the description, so that a new route is covered.
+#[tokio::test]
+async fn every_other_route_needs_admin() {
+    let (_secrets, server) = start();
+    let description: Value = serde_json::from_str(
+        &send(&server, "monitor", Request::get("/openapi.json"))
+            .await
+            .text(),
+    )
+    .expect("JSON");
+    let paths = description["paths"].as_object().expect("paths");
+    assert!(paths.contains_key("/backup"));
+    for (path, methods) in paths {
+        let expected = match path.as_str() {
+            "/" | "/livez" | "/readyz" => [true; 3],
+            "/metrics" | "/cluster" | "/limits" | "/openapi.json" => [false, true, true],
+            path => [
+                false,
+                false,
+                path.starts_with("/keys") || path.starts_with("/transactions"),
+            ],
+        };
+        let method = if methods.get("get").is_some() {
+            "GET"
+        } else {
+            "POST"
+        };
+        let target = path.replace("{key}", "users%2F1").replace("{id}", "1");
+        for (name, passes) in ["unknown", "monitor", "app"].into_iter().zip(expected) {
+            let status = send(&server, name, Request::new(method, &target))
+                .await
+                .status;
+            assert_eq!(!matches!(status, 401 | 403), passes, "{name}: {path}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn transaction_needs_rights_to_every_key() {
+    let (_secrets, server) = start();
+    let commit = async |check: &str, read: &str, write: &str| {
+        let body = json!({
+            "checks": [{ "key": "inbox/1", "version": null }, { "key": check, "version": null }],
+            "reads": [{ "key": "users/1" }, { "key": read }],
+            "writes": [{ "op": "put", "key": "inbox/1", "text": "" }, { "op": "delete", "key": write }],
+        });
+        send(
+            &server,
+            "app",
+            Request::post("/transactions", body.to_string())
+                .header("content-type", "application/json"),
+        )
+        .await
+    };
+    for (check, read, write, at) in [
+        ("other", "users/2", "inbox/2", "checks[1]"),
+        ("users/2", "inbox/2", "inbox/2", "reads[1]"),
+        ("users/2", "users/2", "users/2", "writes[1]"),
+    ] {
+        let refused = commit(check, read, write).await;
+        refused.assert_problem(403, "forbidden");
+        assert_eq!(refused.problem().at.as_deref(), Some(at));
+    }
+    // Its first check proves that the refused ones wrote nothing.
+    commit("users/2", "users/2", "inbox/2")
+        .await
+        .assert_status(200);
+}
+
+#[tokio::test]
+async fn listing_pages_through_readable_keys_only() {
+    let (_secrets, server) = start();
+    for key in [
+        "a", "config/1", "config/2", "inbox/1", "users", "users/1", "users/2", "z",
+    ] {
+        client(&server, "admin")
+            .put(key, "")
+            .await
+            .expect("written");
+    }
+    for (query, keys, next) in [
+        (
+            "limit=9",
+            json!(["config/1", "config/2", "users/1", "users/2"]),
+            json!(null),
+        ),
+        (
+            "limit=2",
+            json!(["config/1", "config/2"]),
+            json!("config/2"),
+        ),
+        (
+            "limit=2&after=config/1",
+            json!(["config/2", "users/1"]),
+            json!("users/1"),
+        ),
+        ("prefix=use&after=users/1", json!(["users/2"]), json!(null)),
+        ("prefix=users/1", json!(["users/1"]), json!(null)),
+        ("prefix=inbox/&limit=1", json!([]), json!(null)),
+    ] {
+        let page: Value = serde_json::from_str(
+            &send(&server, "app", Request::get(format!("/keys?{query}")))
+                .await
+                .text(),
+        )
+        .expect("JSON");
+        let listed: Value = page["keys"]
+            .as_array()
+            .expect("keys")
+            .iter()
+            .map(|key| key["key"].clone())
+            .collect();
+        assert_eq!((listed, &page["next"]), (keys, &next), "{query}");
+    }
+}
+
+#[tokio::test]
+async fn revocation_reaches_open_connections() {
+    let (secrets, server) = start();
+    let mut connection = Connection::open(server.address()).await;
+    let mut put = async |name| {
+        connection
+            .send_request(&by(name, Request::put("/keys/k", "")))
+            .await
+            .status
+    };
+    secrets.write("tokens", "broken");
+    eventually("the invalid file is reported", async || {
+        let metrics = send(&server, "monitor", Request::get("/metrics"))
+            .await
+            .text();
+        metrics.contains(r#"trandb_reload_failing{setting="tokens"} 1"#)
+    })
+    .await;
+    assert_eq!(put("admin").await, 200);
+    secrets.set_tokens(&json!({ "next": { "admin": true } }));
+    eventually("the new token is valid", async || put("next").await == 200).await;
+    assert_eq!(put("admin").await, 401);
+}
+
+#[tokio::test]
+async fn rate_counts_bodies_in_both_directions() {
+    let large = || Request::put("/keys/large", vec![0; 1 << 20]);
+    for request in [large(), Request::get("/keys/large")] {
+        let (_secrets, server) = start();
+        send(&server, "admin", large()).await.assert_status(200);
+        send(&server, "metered", request).await.assert_status(200);
+        send(&server, "metered", Request::put("/keys/small", ""))
+            .await
+            .assert_problem(503, "overloaded");
+        send(&server, "admin", Request::get("/keys/small"))
+            .await
+            .assert_status(404);
+    }
+}
+
+#[tokio::test]
+async fn audit_log_has_refusals_and_administration() {
+    let (secrets, mut server) = start();
+    for name in ["admin", "app", "expired", "unknown"] {
+        send(&server, name, Request::put("/keys/k", "secret value")).await;
+    }
+    send(&server, "monitor", Request::get("/backup?token=secret")).await;
+    client(&server, "admin")
+        .remove_member("n1")
+        .await
+        .expect_err("no cluster");
+    server.signal(Signal::SIGTERM);
+    server.wait_for_exit().await;
+    let log = secrets.read("audit");
+    assert!(
+        !log.contains("secret") && !server.log().contains("secret"),
+        "{log}"
+    );
+    let lines = log.lines().map(|line| {
+        let line: Value = serde_json::from_str(line).expect("JSON");
+        assert!(
+            line["client"]
+                .as_str()
+                .expect("an address")
+                .starts_with("127.0.0.1:")
+        );
+        json!([line["event"], line["token"], line["path"], line["status"]])
+    });
+    let expected = json!([
+        ["refusal", "app", "/keys/k", 403],
+        ["refusal", "expired", "/keys/k", 401],
+        ["refusal", null, "/keys/k", 401],
+        ["refusal", "monitor", "/backup", 403],
+        ["administration", "admin", "/cluster/remove?member=n1", 409],
+    ]);
+    assert_eq!(lines.collect::<Value>(), expected);
+}

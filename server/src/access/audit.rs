@@ -1,0 +1,179 @@
+//! The audit log: one line of JSON for each refusal and each administrative request.
+//!
+//! A line has no body and no header of its request, and so neither a value nor a token.
+
+use std::{
+    fs::{File, OpenOptions},
+    io::{self, Write},
+    net::SocketAddr,
+    num::NonZeroU32,
+    os::unix::fs::OpenOptionsExt as _,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+
+use anyhow::Context as _;
+use http::{Method, Response, StatusCode, request};
+use serde_json::json;
+use tracing::warn;
+
+use super::Principal;
+use crate::{logging::LineWriter, metrics::ErrorCodeLabel, rate::LineLimit};
+
+/// A flood of refusals must neither fill the disk nor displace the lines of administration.
+const REFUSALS_PER_SECOND: NonZeroU32 = NonZeroU32::new(100).expect("not zero");
+
+/// Longer paths are truncated.
+const PATH_CHARS_MAX: usize = 256;
+
+/// The audit log. It never delays a request.
+#[derive(Debug)]
+pub struct AuditLog {
+    writer: LineWriter,
+    refusals: LineLimit,
+}
+
+impl AuditLog {
+    /// Appends to a file, or to standard output if `path` is `-`.
+    pub fn open(path: &Path) -> anyhow::Result<Arc<Self>> {
+        let report = |dropped| {
+            warn!(
+                dropped,
+                "lines of the audit log were dropped since the start"
+            );
+        };
+        let writer = if path == Path::new("-") {
+            LineWriter::start(io::stdout(), report)?
+        } else {
+            let file = ReopenedFile {
+                path: path.to_owned(),
+                is_failing: false,
+            };
+            file.open()
+                .with_context(|| format!("cannot write {}", path.display()))?;
+            LineWriter::start(file, report)?
+        };
+        Ok(Arc::new(Self {
+            writer,
+            refusals: LineLimit::new(REFUSALS_PER_SECOND),
+        }))
+    }
+
+    /// Waits up to a second until all lines are written.
+    pub fn flush(&self) {
+        self.writer.flush(Duration::from_secs(1));
+    }
+
+    /// Begins the entry of a request. Only admitted administration is logged with its query.
+    pub(crate) fn begin(
+        self: &Arc<Self>,
+        head: &request::Parts,
+        client: Option<SocketAddr>,
+        principal: Principal,
+        is_administration: bool,
+    ) -> AuditEntry {
+        let with_query = head.uri.path_and_query().filter(|_| is_administration);
+        let path = with_query.map_or(head.uri.path(), |path| path.as_str());
+        AuditEntry {
+            log: Arc::clone(self),
+            is_administration,
+            client,
+            principal,
+            method: head.method.clone(),
+            path: path.chars().take(PATH_CHARS_MAX).collect(),
+            status: None,
+            code: None,
+        }
+    }
+}
+
+/// A request that may get a line. The line is written on drop, so that a cancelled request leaves one, too.
+pub(crate) struct AuditEntry {
+    log: Arc<AuditLog>,
+    is_administration: bool,
+    client: Option<SocketAddr>,
+    principal: Principal,
+    method: Method,
+    path: String,
+    status: Option<StatusCode>,
+    code: Option<ErrorCodeLabel>,
+}
+
+impl AuditEntry {
+    pub(crate) fn finish<B>(mut self, response: &Response<B>) {
+        self.status = Some(response.status());
+        self.code = response.extensions().get().cloned();
+    }
+
+    fn write(&self, event: &str, suppressed: u64) {
+        #[expect(clippy::disallowed_methods, reason = "log lines carry the time")]
+        let time = humantime::format_rfc3339_millis(SystemTime::now()).to_string();
+        let line = json!({
+            "time": time,
+            "event": event,
+            "client": self.client,
+            "token": self.principal.name(),
+            "method": format!("{:.16}", self.method.as_str()),
+            "path": self.path,
+            "status": self.status.map(u16::from),
+            "code": self.code.as_ref().map(|code| &code.0),
+            "suppressed": suppressed,
+        });
+        // The writer counts its failures.
+        let _ = self
+            .log
+            .writer
+            .clone()
+            .write_all(format!("{line}\n").as_bytes());
+    }
+}
+
+impl Drop for AuditEntry {
+    fn drop(&mut self) {
+        let is_refusal = matches!(
+            self.status,
+            Some(
+                StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::MISDIRECTED_REQUEST
+            )
+        );
+        if self.is_administration {
+            self.write("administration", 0);
+        } else if is_refusal && let Some(suppressed) = self.log.refusals.admit() {
+            self.write("refusal", suppressed);
+        }
+    }
+}
+
+/// A file that is opened for each line, so that it can be rotated without a signal.
+struct ReopenedFile {
+    path: PathBuf,
+    is_failing: bool,
+}
+
+impl ReopenedFile {
+    fn open(&self) -> io::Result<File> {
+        OpenOptions::new()
+            .append(true)
+            .create(true)
+            .mode(0o640)
+            .open(&self.path)
+    }
+}
+
+impl Write for ReopenedFile {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        let written = self.open().and_then(|mut file| file.write(line));
+        if let Err(error) = &written
+            && !self.is_failing
+        {
+            warn!(%error, "the audit log cannot be written: its lines are dropped");
+        }
+        self.is_failing = written.is_err();
+        written
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,95 @@
+//! Access control. `docs/security.md` states what it defends against.
+//!
+//! A request is checked before its body is read: its [origin](OriginPolicy), its token, the token's rate, and
+//! the right to its route. Handlers then check each key with the request's `Principal`, before they use the
+//! database. So a refusal does not depend on stored data.
+
+mod audit;
+mod metrics;
+mod origins;
+mod tarpit;
+mod tokens;
+
+use std::sync::Arc;
+
+use http::{header::AUTHORIZATION, request};
+use trandb_common::{ErrorCode, Problem};
+
+pub use self::{audit::AuditLog, origins::OriginPolicy, tokens::Tokens};
+pub(crate) use self::{
+    tarpit::Tarpit,
+    tokens::{Principal, Right},
+};
+use crate::{reload::Reloaded, tls::Tls};
+
+/// For rate limits, this many bytes of a body count as one request. Both take about the same time.
+const BYTES_PER_REQUEST: u64 = 4 * 1024;
+
+/// The settings of access control. The default admits all requests but those of foreign web pages.
+#[derive(Debug, Clone, Default)]
+pub struct AccessControl {
+    /// The certificates.
+    pub tls: Tls,
+    /// The valid tokens. Without them, every client has all rights.
+    pub tokens: Option<Arc<Reloaded<Tokens>>>,
+    /// The rules for browsers.
+    pub origins: OriginPolicy,
+    /// The log of refusals and administration.
+    pub audit: Option<Arc<AuditLog>>,
+}
+
+/// The clients that may use a route.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Audience {
+    /// All clients. The route reveals no data.
+    Public,
+    /// Clients with any valid token.
+    Authenticated,
+    /// Clients with a right to some keys.
+    KeyUsers,
+    /// Clients with the right `admin`.
+    Admins,
+}
+
+impl AccessControl {
+    /// Identifies the client of a request.
+    pub(crate) fn authenticate(&self, head: &request::Parts) -> Principal {
+        let Some(tokens) = &self.tokens else {
+            return Principal::Unrestricted;
+        };
+        let mut headers = head.headers.get_all(AUTHORIZATION).iter();
+        match (headers.next(), headers.next()) {
+            (Some(header), None) => tokens
+                .get()
+                .find(header.as_bytes())
+                .cloned()
+                .map_or(Principal::Anonymous, Principal::Token),
+            _ => Principal::Anonymous,
+        }
+    }
+
+    /// Whether a request for one key passes all checks of its token, and needs no accounting.
+    #[inline]
+    pub(crate) fn admits_unmetered(
+        &self,
+        authorization: Option<&[u8]>,
+        right: Right,
+        key: &str,
+    ) -> bool {
+        self.tokens.as_ref().is_none_or(|tokens| {
+            let tokens = tokens.get();
+            let token = authorization.and_then(|header| tokens.find(header));
+            token.is_some_and(|token| {
+                token.rate.is_none() && !token.has_expired() && token.has_right(right, key)
+            })
+        })
+    }
+}
+
+/// A refusal with status 403.
+pub(crate) fn forbidden(reason: &str) -> Problem {
+    Problem::new(
+        ErrorCode::Forbidden,
+        format!("{reason} This request changed nothing."),
+    )
+}

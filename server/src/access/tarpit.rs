@@ -1,0 +1,72 @@
+//! A shared budget for refused and anonymous requests.
+//!
+//! A refusal costs as much as a read, so a flood of refused requests would crowd out admitted ones. Within the
+//! budget a refusal is immediate. Beyond it the response is delayed, which slows its connection down.
+
+use std::{num::NonZeroU32, time::Duration};
+
+use super::BYTES_PER_REQUEST;
+use crate::rate::RateLimit;
+
+const REQUESTS_PER_SECOND: NonZeroU32 = NonZeroU32::new(1_000).expect("not zero");
+
+/// Shorter than the usual timeout of a probe, one second.
+const DELAY_MAX: Duration = Duration::from_millis(500);
+
+/// Beyond this debt, bodies are no longer read to their end.
+const DRAIN_DEBT_MAX: Duration = Duration::from_secs(5);
+
+/// The budget.
+#[derive(Debug)]
+pub(crate) struct Tarpit(RateLimit);
+
+/// The treatment of one request.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Penalty {
+    pub(crate) delay: Duration,
+    /// Whether the body stays unread, which closes the connection.
+    pub(crate) abandons_body: bool,
+}
+
+impl Default for Tarpit {
+    fn default() -> Self {
+        Self(RateLimit::new(REQUESTS_PER_SECOND, 2 * DRAIN_DEBT_MAX))
+    }
+}
+
+impl Tarpit {
+    /// Counts a request with a body of `bytes`.
+    pub(crate) fn charge(&self, bytes: u64) -> Penalty {
+        let debt = self.0.debt();
+        self.0.charge(1 + bytes / BYTES_PER_REQUEST);
+        Penalty {
+            delay: debt.min(DELAY_MAX),
+            abandons_body: debt > DRAIN_DEBT_MAX,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_floods_are_penalized() {
+        let tarpit = Tarpit::default();
+        let none = Penalty {
+            delay: Duration::ZERO,
+            abandons_body: false,
+        };
+        assert!((0..999).all(|_| tarpit.charge(0) == none));
+        assert_eq!(tarpit.charge(u64::MAX), none);
+        assert_eq!(
+            tarpit.charge(0),
+            Penalty {
+                delay: DELAY_MAX,
+                abandons_body: true
+            }
+        );
+        tokio::time::advance(2 * DRAIN_DEBT_MAX).await;
+        assert_eq!(tarpit.charge(0), none);
+    }
+}

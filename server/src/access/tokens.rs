@@ -1,0 +1,233 @@
+//! The valid tokens, and the checks of their rights.
+
+use std::{
+    path::PathBuf,
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+
+use anyhow::Context as _;
+use foldhash::HashMap;
+use trandb_access::{TokenEntry, TokenHash, token_file};
+use trandb_common::{ErrorCode, Key, Problem};
+use trandb_engine::Operations;
+
+use super::{Audience, BYTES_PER_REQUEST, forbidden};
+use crate::{
+    rate::RateLimit,
+    reload::{Reloaded, TextFile},
+};
+
+/// The longest time for which earlier requests block a token.
+const DEBT_MAX: Duration = Duration::from_mins(1);
+
+/// The content of `--tokens`.
+#[derive(Debug)]
+pub struct Tokens(HashMap<TokenHash, Arc<Token>>);
+
+impl Tokens {
+    /// Loads the file, and follows its changes.
+    pub fn start(path: PathBuf) -> anyhow::Result<Arc<Reloaded<Self>>> {
+        Reloaded::start("tokens", vec![path], Self::parse)
+    }
+
+    fn parse(files: &[TextFile]) -> anyhow::Result<Self> {
+        let TextFile { path, text } = &files[0];
+        let entries = token_file::parse(text).with_context(|| path.display().to_string())?;
+        let tokens = entries.into_iter().map(|entry| {
+            let rate = entry.rate.map(|rate| RateLimit::new(rate, DEBT_MAX));
+            (entry.hash, Arc::new(Token { entry, rate }))
+        });
+        Ok(Self(tokens.collect()))
+    }
+
+    /// Returns the token of an `Authorization` header. It may have expired.
+    pub(super) fn find(&self, authorization: &[u8]) -> Option<&Arc<Token>> {
+        self.0.get(&TokenHash::from_authorization(authorization)?)
+    }
+}
+
+/// A token of the file.
+#[derive(Debug)]
+pub(crate) struct Token {
+    entry: TokenEntry,
+    pub(super) rate: Option<RateLimit>,
+}
+
+/// A right to a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Right {
+    Read,
+    Write,
+    /// Learning the key's version. Each of the other rights includes it.
+    Check,
+}
+
+impl Token {
+    #[expect(clippy::disallowed_methods, reason = "tokens expire at a date")]
+    pub(super) fn has_expired(&self) -> bool {
+        self.entry
+            .expires
+            .is_some_and(|expiry| expiry.0 <= SystemTime::now())
+    }
+
+    pub(super) fn has_right(&self, right: Right, key: &str) -> bool {
+        let TokenEntry {
+            read, write, admin, ..
+        } = &self.entry;
+        *admin
+            || match right {
+                Right::Read => read.contains(key),
+                Right::Write => write.contains(key),
+                Right::Check => read.contains(key) || write.contains(key),
+            }
+    }
+
+    fn refusal(&self, audience: Audience) -> Option<Problem> {
+        let TokenEntry {
+            read, write, admin, ..
+        } = &self.entry;
+        match audience {
+            _ if self.has_expired() => {
+                Some(unauthorized("The token has expired: ask for a new one."))
+            }
+            Audience::Admins if !admin => Some(forbidden(
+                "This request needs a token with the right `admin`.",
+            )),
+            Audience::KeyUsers if !admin && read.is_empty() && write.is_empty() => {
+                Some(forbidden("The token has no right to any key."))
+            }
+            _ => self
+                .rate
+                .as_ref()
+                .map(RateLimit::debt)
+                .filter(|debt| !debt.is_zero())
+                .map(rate_exceeded),
+        }
+    }
+}
+
+/// The client of a request.
+#[derive(Debug, Clone)]
+pub(crate) enum Principal {
+    /// Any client of a server without tokens.
+    Unrestricted,
+    /// A client without a known token.
+    Anonymous,
+    Token(Arc<Token>),
+}
+
+impl Principal {
+    /// The name of the token.
+    pub(crate) fn name(&self) -> Option<&str> {
+        match self {
+            Self::Token(token) => Some(&token.entry.name),
+            Self::Unrestricted | Self::Anonymous => None,
+        }
+    }
+
+    /// Returns the error for a request that this client may not make now.
+    pub(crate) fn refusal(&self, audience: Audience) -> Option<Problem> {
+        match (self, audience) {
+            (Self::Unrestricted, _) | (_, Audience::Public) => None,
+            (Self::Anonymous, _) => Some(unauthorized(
+                "Send a valid token as `Authorization: Bearer TOKEN`.",
+            )),
+            (Self::Token(token), _) => token.refusal(audience),
+        }
+    }
+
+    fn rate(&self) -> Option<&RateLimit> {
+        match self {
+            Self::Token(token) => token.rate.as_ref(),
+            Self::Unrestricted | Self::Anonymous => None,
+        }
+    }
+
+    /// Whether the client has a rate limit.
+    pub(crate) fn is_metered(&self) -> bool {
+        self.rate().is_some()
+    }
+
+    /// Counts requests and the bytes of bodies against the client's rate.
+    pub(crate) fn charge(&self, requests: u64, bytes: u64) {
+        if let Some(rate) = self.rate() {
+            rate.charge(requests + bytes / BYTES_PER_REQUEST);
+        }
+    }
+
+    pub(crate) fn has_right(&self, right: Right, key: &Key) -> bool {
+        match self {
+            Self::Unrestricted => true,
+            Self::Anonymous => false,
+            Self::Token(token) => token.has_right(right, key.as_str()),
+        }
+    }
+
+    /// Returns the error for a key to which the client lacks the right.
+    pub(crate) fn key_refusal(&self, right: Right, key: &Key) -> Option<Problem> {
+        (!self.has_right(right, key)).then(|| {
+            forbidden(match right {
+                Right::Read => "The token may not read this key.",
+                Right::Write => "The token may not write this key.",
+                Right::Check => "The token may neither read nor write this key.",
+            })
+        })
+    }
+
+    /// Returns the error for the first operation to which the client lacks the right.
+    pub(crate) fn transaction_refusal(&self, operations: &Operations) -> Option<Problem> {
+        let refusal = |list: &str, right, keys: &mut dyn Iterator<Item = &Key>| {
+            keys.enumerate().find_map(|(index, key)| {
+                let problem = self.key_refusal(right, key)?;
+                Some(Problem {
+                    at: Some(format!("{list}[{index}]")),
+                    ..problem
+                })
+            })
+        };
+        let Operations {
+            checks,
+            reads,
+            writes,
+        } = operations;
+        refusal(
+            "checks",
+            Right::Check,
+            &mut checks.iter().map(|check| &check.key),
+        )
+        .or_else(|| refusal("reads", Right::Read, &mut reads.iter()))
+        .or_else(|| {
+            refusal(
+                "writes",
+                Right::Write,
+                &mut writes.iter().map(trandb_engine::Write::key),
+            )
+        })
+    }
+
+    /// The disjoint, ascending prefixes of the readable keys that start with `prefix`.
+    pub(crate) fn readable_prefixes<'a>(&'a self, prefix: &'a str) -> Vec<&'a str> {
+        match self {
+            Self::Anonymous => Vec::new(),
+            Self::Token(token) if !token.entry.admin => token.entry.read.intersect(prefix),
+            Self::Token(_) | Self::Unrestricted => vec![prefix],
+        }
+    }
+}
+
+fn unauthorized(remedy: &str) -> Problem {
+    Problem::new(
+        ErrorCode::Unauthorized,
+        format!("{remedy} This request changed nothing."),
+    )
+}
+
+fn rate_exceeded(debt: Duration) -> Problem {
+    let detail = "The token has exceeded its rate. This request changed nothing. Try again later.";
+    let mut problem = Problem::new(ErrorCode::Overloaded, detail);
+    problem.retry_after_ms = problem
+        .retry_after_ms
+        .max(u64::try_from(debt.as_millis()).ok());
+    problem
+}

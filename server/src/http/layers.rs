@@ -1,0 +1,217 @@
+//! The layers around a handler: access control, the audit log and telemetry.
+//!
+//! A layer wraps the handler's future only if it has work for that request. So a layer that is off costs a branch.
+
+use std::{future::ready, net::SocketAddr};
+
+use http::{HeaderValue, Response, StatusCode, header::WWW_AUTHENTICATE, request};
+use http_body::Body as _;
+use prometheus_client::registry::Registry;
+use tokio::time::sleep;
+use trandb_common::{ErrorCode, Problem, limits::VALUE_BYTES_MAX};
+use trandb_trace::Recorder;
+
+use super::{
+    App, Body, HandlerFuture, RequestBody, rejected, rejection::Rejection, routes,
+    upload::IncomingBody,
+};
+use crate::{
+    Shards,
+    access::{AccessControl, Audience, Principal},
+    metrics::RequestLabels,
+    telemetry::{Observation, Telemetry},
+};
+
+/// The settings of the layers.
+#[derive(Debug, Clone, Default)]
+pub struct Layers {
+    /// Decides which requests are handled.
+    pub access: AccessControl,
+    /// Records where their time goes.
+    pub telemetry: Telemetry,
+}
+
+impl Layers {
+    /// Registers the metrics of the layers that are on.
+    pub(super) fn register(&self, registry: &mut Registry) {
+        self.access.register(registry);
+        if let Some(exporter) = &self.telemetry.exporter {
+            registry.register(
+                "traces_dropped",
+                "Traces that did not reach the collector",
+                exporter.dropped.clone(),
+            );
+        }
+    }
+
+    /// Writes the queued lines and traces. Called before the process exits.
+    pub async fn flush(&self) {
+        if let Some(exporter) = &self.telemetry.exporter {
+            exporter.flush().await;
+        }
+        if let Some(audit) = &self.access.audit {
+            audit.flush();
+        }
+    }
+}
+
+/// The facts about a request that only its connection has.
+#[derive(Debug, Default)]
+pub(crate) struct Arrival {
+    pub(crate) client: Option<SocketAddr>,
+    /// The error of the connection's own checks.
+    pub(crate) refusal: Option<Box<Problem>>,
+}
+
+impl<S: Shards> App<S> {
+    /// Returns the handler of a request, and whether access control has admitted its client.
+    pub(super) fn layered_handler<B: RequestBody>(
+        &self,
+        head: request::Parts,
+        mut body: IncomingBody<B>,
+        labels: RequestLabels,
+        arrival: Arrival,
+    ) -> (HandlerFuture, bool) {
+        let access = &self.inner.layers.access;
+        let (cors, foreign_page) = match access.origins.check(&head) {
+            Ok(cors) => (cors, None),
+            Err(refusal) => (None, Some(refusal)),
+        };
+        let is_preflight = cors.as_ref().is_some_and(|cors| cors.is_preflight);
+        let audience = if is_preflight {
+            Audience::Public
+        } else {
+            routes::audience(labels.route)
+        };
+        let principal = access.authenticate(&head);
+        let refusal = arrival
+            .refusal
+            .or(foreign_page)
+            .or_else(|| principal.refusal(audience).map(Box::new));
+        let is_admitted = refusal.is_none() && audience != Audience::Public;
+        let audited = access.audit.as_ref().map(|log| {
+            let is_administration = is_admitted && audience == Audience::Admins;
+            log.begin(&head, arrival.client, principal.clone(), is_administration)
+        });
+
+        let is_restricted = || access.tokens.is_some() || access.tls.clients.is_some();
+        let penalty = (!is_admitted && is_restricted()).then(|| {
+            self.inner
+                .tarpit
+                .charge(body.content_length().unwrap_or(VALUE_BYTES_MAX as u64))
+        });
+        if penalty
+            .as_ref()
+            .is_some_and(|penalty| penalty.abandons_body)
+        {
+            body.abandon();
+        }
+        let mut handler = match refusal {
+            Some(problem) => refuse(*problem, &head),
+            None if is_preflight => no_content(),
+            None => self.admitted_handler(head, body, labels, audience, principal),
+        };
+        if let Some(entry) = audited {
+            handler = after(handler, |response| entry.finish(response));
+        }
+        if let Some(cors) = cors {
+            handler = after(handler, |response| cors.add_headers(response.headers_mut()));
+        }
+        if let Some(penalty) = penalty.filter(|penalty| !penalty.delay.is_zero()) {
+            handler = Box::pin(async move {
+                let response = handler.await;
+                sleep(penalty.delay).await;
+                response
+            });
+        }
+        (handler, is_admitted)
+    }
+
+    fn admitted_handler<B: RequestBody>(
+        &self,
+        head: request::Parts,
+        mut body: IncomingBody<B>,
+        labels: RequestLabels,
+        audience: Audience,
+        principal: Principal,
+    ) -> HandlerFuture {
+        let observation = match audience {
+            Audience::KeyUsers => {
+                self.inner
+                    .layers
+                    .telemetry
+                    .observe(labels, Some(&head.headers), || head.uri.path().to_owned())
+            }
+            // Probes and scrapes would use up the samples.
+            _ => None,
+        };
+        let payer = principal.is_metered().then(|| principal.clone());
+        if let Some(payer) = &payer {
+            body.charge_to(payer);
+        }
+        let mut handler = match self.handle_data(&head, body, &principal) {
+            Some(handler) => handler,
+            None => self.handle_with_router(head, principal),
+        };
+        if let Some(payer) = payer {
+            handler = after(handler, move |response| {
+                payer.charge(0, response.body().size_hint().lower());
+            });
+        }
+        match observation {
+            Some(observation) => Box::pin(observe(handler, observation)),
+            None => handler,
+        }
+    }
+}
+
+async fn observe(
+    handler: HandlerFuture,
+    observation: Box<Observation>,
+) -> Result<Response<Body>, Rejection> {
+    let (result, spans) = Recorder::run(handler).await;
+    let mut response = result.unwrap_or_else(Rejection::into_response);
+    observation.add_headers(response.headers_mut());
+    observation.finish(response.status(), spans);
+    Ok(response)
+}
+
+/// Runs `finish` on the handler's response.
+fn after(
+    handler: HandlerFuture,
+    finish: impl FnOnce(&mut Response<Body>) + Send + 'static,
+) -> HandlerFuture {
+    Box::pin(async {
+        let mut response = handler.await.unwrap_or_else(Rejection::into_response);
+        finish(&mut response);
+        Ok(response)
+    })
+}
+
+fn refuse(problem: Problem, head: &request::Parts) -> HandlerFuture {
+    if problem.status != ErrorCode::Unauthorized.status() {
+        return rejected(problem.into());
+    }
+    // A browser opens a dialog for Basic. A script asks for its token by itself.
+    let is_script = head
+        .headers
+        .get("sec-fetch-dest")
+        .is_some_and(|destination| destination == "empty");
+    after(rejected(problem.into()), move |response| {
+        let mut challenge = |text| {
+            response
+                .headers_mut()
+                .append(WWW_AUTHENTICATE, HeaderValue::from_static(text))
+        };
+        challenge(r#"Bearer realm="TranDB""#);
+        if !is_script {
+            challenge(r#"Basic realm="TranDB""#);
+        }
+    })
+}
+
+fn no_content() -> HandlerFuture {
+    let mut response = Response::new(Body::empty());
+    *response.status_mut() = StatusCode::NO_CONTENT;
+    Box::pin(ready(Ok(response)))
+}
