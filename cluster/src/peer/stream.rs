@@ -6,6 +6,7 @@ use bytes::BytesMut;
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _},
     sync::Notify,
+    task::yield_now,
     time::timeout,
 };
 
@@ -131,6 +132,8 @@ pub(super) async fn write_batches(
             WriterAction::Write => timeout(WRITE_TIMEOUT, send(&mut io, &output)).await,
             WriterAction::Wait => {
                 wake.notified().await;
+                // Other tasks that are ready add their messages to the same write.
+                yield_now().await;
                 continue;
             }
             WriterAction::Finish => {

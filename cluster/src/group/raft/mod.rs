@@ -40,6 +40,7 @@ use super::{
 use self::{
     leader_contact::LeaderContact,
     log::Log,
+    proposal_batcher::ProposalBatcher,
     read_barrier::BarrierWaiter,
     replica_client::{LocalReplica, ReplicaClientFactory},
     snapshot_receiver::IncomingSnapshot,
@@ -55,6 +56,7 @@ mod leadership;
 mod log;
 mod maintenance;
 mod membership;
+mod proposal_batcher;
 mod proposals;
 mod read_barrier;
 mod replica_client;
@@ -108,6 +110,7 @@ struct Inner<S: StateMachine> {
     log_retain_bytes: usize,
     log_bytes_max: usize,
     state_machine: StateMachineStore<S>,
+    proposals: ProposalBatcher<S>,
     /// The size of the proposed commands that have no reply yet, in bytes.
     proposed_bytes: AtomicUsize,
     incoming_snapshot: Mutex<Option<IncomingSnapshot<S>>>,
@@ -244,6 +247,7 @@ impl<S: StateMachine> RaftGroup<S> {
             group,
             epoch,
             id,
+            proposals: ProposalBatcher::spawn(raft.clone()),
             raft,
             log,
             log_retain_bytes: settings.log_retain_bytes,

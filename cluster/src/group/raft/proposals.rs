@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicUsize, Ordering},
 };
 
-use openraft::errors::{ClientWriteError, RaftError};
+use openraft::errors::ClientWriteError;
 use tokio::time::{Instant, timeout_at};
 use trandb_trace::Stage;
 
@@ -33,24 +33,22 @@ impl<S: StateMachine> Inner<S> {
         let _reservation = reservation.ok_or(ProposeError::Overloaded)?;
         let proposal = Proposal(Arc::new(command));
         let traced_since = trandb_trace::is_recording().then(Instant::now);
-        let written = timeout_at(deadline, self.raft.client_write(proposal)).await;
+        let written = timeout_at(deadline, self.proposals.write(proposal)).await;
         match written {
-            Ok(Ok(written)) => {
+            Ok(Some(Ok(written))) => {
                 if let Some(proposed) = traced_since
                     && let Some(on_disk) = self.log.write_time(written.log_id.index())
                 {
                     trandb_trace::record(Stage::Queue, proposed..on_disk.start);
                     trandb_trace::record(Stage::Disk, on_disk);
                 }
-                Ok(written.data.expect("a command has a reply"))
+                Ok(written.response.expect("a command has a reply"))
             }
-            Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to)))) => {
-                Err(ProposeError::NotLeader {
-                    leader: leader_address(to),
-                })
-            }
-            Ok(Err(RaftError::APIError(_))) => Err(ProposeError::LeadershipLost),
-            Ok(Err(RaftError::Fatal(_))) => Err(ProposeError::Stopped),
+            Ok(Some(Err(ClientWriteError::ForwardToLeader(to)))) => Err(ProposeError::NotLeader {
+                leader: leader_address(to),
+            }),
+            Ok(Some(Err(_))) => Err(ProposeError::LeadershipLost),
+            Ok(None) => Err(ProposeError::Stopped),
             Err(_) => Err(ProposeError::TimedOut),
         }
     }
