@@ -14,8 +14,9 @@ use super::{
 };
 use crate::disk::Disk;
 
-/// Bytes written at once while a segment is filled with zeros.
-const ZEROS: usize = 1 << 20;
+/// Bytes written at once while a segment is filled with zeros. Linux caches a file in folios as large as its
+/// writes, and each later write and sync walks a whole folio.
+const ZEROS: usize = 32 << 10;
 
 /// The segments except the current one, and what decides how long they are kept.
 #[derive(Default)]
