@@ -46,9 +46,22 @@ impl SortedKeys {
         }
     }
 
+    /// The end of the list, if `key` belongs there. The keys of a snapshot ascend, so they need no search.
+    fn find_end(&self, key: &str, slots: &[Slot]) -> Option<Position> {
+        let last_block = self.blocks.last()?;
+        (slots[last_block.last()?.index()].key.as_str() < key).then(|| Position {
+            block: self.blocks.len() - 1,
+            offset: last_block.len(),
+            occupied: false,
+        })
+    }
+
     /// Adds `slot`, whose key must be new.
     pub(crate) fn insert(&mut self, slot: SlotNumber, slots: &[Slot]) {
-        let position = self.find(slots[slot.index()].key.as_str(), slots);
+        let key = slots[slot.index()].key.as_str();
+        let position = self
+            .find_end(key, slots)
+            .unwrap_or_else(|| self.find(key, slots));
         debug_assert!(!position.occupied, "the key already exists");
         let Some(block) = self.blocks.get_mut(position.block) else {
             self.blocks.push(vec![slot]);
