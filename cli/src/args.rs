@@ -112,7 +112,7 @@ fn without_empty_variables(command: clap::Command) -> clap::Command {
         .mut_subcommands(without_empty_variables)
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 pub(crate) struct Global {
     /// URL of the server; with several, separated by commas, the next is used when one fails
     #[arg(
@@ -211,6 +211,11 @@ pub(crate) enum Cluster {
     Members,
     /// Remove a member: other nodes take over its shards, then its process ends
     Remove(Remove),
+    /// Remove all members except the named ones, and wait until those hold all data
+    ///
+    /// After exit code 0 the other nodes can be switched off. The command can be repeated. It asks
+    /// each kept member at its advertised address.
+    Shrink(Shrink),
     /// Transfer a group's leadership to a member
     ///
     /// After some seconds the cluster balances its leaders again.
@@ -232,6 +237,17 @@ pub(crate) struct Remove {
     /// Remove the member even if fewer copies of the data remain
     #[arg(long)]
     pub(crate) yes: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Shrink {
+    /// Names of the members that stay, separated by commas
+    #[arg(long, required = true, value_name = "NAMES", value_delimiter = ',')]
+    pub(crate) keep: Vec<String>,
+
+    /// Longest wait for the shards to move
+    #[arg(long, value_name = "TIME", value_parser = time_limit, default_value = "10m")]
+    pub(crate) wait: Duration,
 }
 
 #[derive(Debug, Args)]

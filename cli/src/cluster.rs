@@ -47,7 +47,16 @@ pub(crate) async fn status(session: &Session) -> Result<(), Failure> {
     }
 }
 
-fn is_up(member: &MemberStatus) -> bool {
+/// The number of replicas of a shard.
+pub(crate) fn copies(status: &ClusterStatus) -> usize {
+    let shards = status.groups.iter().filter(|group| group.shard.is_some());
+    let copies = shards
+        .filter(|group| !group.changing)
+        .map(|group| group.voters.len());
+    copies.max().unwrap_or(0)
+}
+
+pub(crate) fn is_up(member: &MemberStatus) -> bool {
     member.state == MemberState::Up
 }
 
@@ -74,11 +83,7 @@ pub(crate) async fn members(session: &Session) -> Result<(), Failure> {
 pub(crate) async fn remove(session: &Session, remove: &Remove) -> Result<(), Failure> {
     let Remove { name, yes } = remove;
     let status = session.client.cluster().await?;
-    let shards = status.groups.iter().filter(|group| group.shard.is_some());
-    let copies = shards
-        .filter(|group| !group.changing)
-        .map(|group| group.voters.len());
-    let copies = copies.max().unwrap_or(0);
+    let copies = copies(&status);
     let others = status.members.iter().filter(|member| member.name != *name);
     let left = others.filter(|member| is_up(member)).count();
     let is_member = status.members.iter().any(|member| member.name == *name);
@@ -156,7 +161,7 @@ pub(crate) async fn recover(session: &Session, recover: &Recover) -> Result<(), 
     output.finish()
 }
 
-fn done(session: &Session, text: &str) -> Result<(), Failure> {
+pub(crate) fn done(session: &Session, text: &str) -> Result<(), Failure> {
     let mut output = Output::stdout();
     if session.json {
         output.write(&as_json(&serde_json::json!({ "done": true }))?)?;

@@ -12,7 +12,7 @@ use trandb_client::ClientBuilder;
 
 use crate::failure::{Exit, Failure};
 
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Credentials")]
 pub(crate) struct CredentialFlags {
     /// Token for a server with --tokens; prefer the variable, since other users can see arguments

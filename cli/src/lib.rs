@@ -34,6 +34,7 @@ mod output;
 mod progress;
 mod server;
 mod session;
+mod shrink;
 mod slow;
 mod source;
 mod text;
@@ -84,6 +85,7 @@ fn run(global: &Global, command: Command) -> Result<(), Failure> {
             Command::Cluster(Cluster::Remove(remove)) => {
                 cluster::remove(&session()?, &remove).await
             }
+            Command::Cluster(Cluster::Shrink(to)) => shrink::shrink(&session()?, global, &to).await,
             Command::Cluster(Cluster::Recover(dead)) => cluster::recover(&session()?, &dead).await,
             Command::Cluster(Cluster::Transfer(to)) => cluster::transfer(&session()?, &to).await,
             Command::Slow(options) => slow::run(&session()?, &options).await,

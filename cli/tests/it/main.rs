@@ -10,6 +10,7 @@ mod import;
 mod keys;
 mod output;
 mod run;
+mod shrink;
 mod terminal;
 mod txn;
 mod usage;
