@@ -179,14 +179,14 @@ _bench-build:
     cargo build --release -p trandb-server
     cargo build --release -p trandb-bench
 
-# Build the image `trandb` from a static binary made on this machine (needs Docker)
+# Build the image `trandb` from static binaries made on this machine (needs Docker)
 image: _static-binary
-    install -m 755 {{ target_dir }}/{{ host }}/release/trandb-server docker/context/
+    install -m 755 {{ target_dir }}/{{ host }}/release/{trandb-server,trandb} docker/context/
     docker build --target prebuilt -t trandb -t trandb:test -f docker/Dockerfile .
 
 _static-binary:
     RUSTFLAGS="-C target-feature=+crt-static" \
-        cargo build --release --locked -p trandb-server --target {{ host }}
+        cargo build --release --locked -p trandb-server -p trandb-cli --target {{ host }}
 
 # Check format, lints, docs and dependencies; never writes to the tree
 verify:

@@ -1,4 +1,4 @@
-# The image of trandb-server: one static binary on an empty file system.
+# The image of TranDB: the server and the `trandb` command, as static binaries on an empty file system.
 #
 #   docker build -t trandb -f docker/Dockerfile .      compiles inside Docker (fetches rust and crates)
 #   just image                                         compiles on this machine (stage `prebuilt`)
@@ -10,7 +10,7 @@
 FROM scratch AS empty
 WORKDIR /data
 
-# What both ways share: everything but the binary.
+# What both ways share: everything but the binaries.
 FROM scratch AS base
 # For `--data-dir /data`. A new volume that is mounted here takes over the owner.
 COPY --from=empty --chown=65532:65532 /data /data
@@ -29,7 +29,7 @@ HEALTHCHECK --interval=5s --timeout=3s --start-period=10m --retries=3 \
     CMD ["/trandb-server", "healthcheck"]
 ENTRYPOINT ["/trandb-server"]
 
-# For tests and CI: the binary that `just image` has put into docker/context.
+# For tests and CI: the binaries that `just image` has put into docker/context.
 FROM base AS prebuilt
 COPY docker/context/ /
 
@@ -38,8 +38,8 @@ WORKDIR /src
 COPY . .
 # Statically linked. --target keeps the flag away from proc-macros, which cannot be static.
 RUN RUSTFLAGS="-C target-feature=+crt-static" \
-    cargo build --release --locked -p trandb-server --target "$(rustc --print host-tuple)" \
-    && install -D "target/$(rustc --print host-tuple)/release/trandb-server" /out/trandb-server
+    cargo build --release --locked -p trandb-server -p trandb-cli --target "$(rustc --print host-tuple)" \
+    && install -D -t /out target/*/release/trandb-server target/*/release/trandb
 
 # Last, so that a plain `docker build` gives this one.
 FROM base AS runtime
