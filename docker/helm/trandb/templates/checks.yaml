@@ -1,0 +1,23 @@
+{{- /* Refuses values that contradict each other or the installed release. Renders nothing. */}}
+{{- $nodes := int .Values.nodes }}
+{{- if lt $nodes (int .Values.replicasPerShard) }}
+{{- fail "nodes is less than replicasPerShard: each replica needs a node of its own" }}
+{{- end }}
+{{- if and .Values.tls.clientSecret (not .Values.tls.serverSecret) }}
+{{- fail "tls.clientSecret needs HTTPS: set tls.serverSecret, too" }}
+{{- end }}
+
+{{- with $installed := include "trandb.installed" . | fromYaml }}
+{{- range $key := list "shards" "replicasPerShard" }}
+{{- $fixed := int (get $installed (print "trandb/" $key)) }}
+{{- if ne $fixed (int (get $.Values $key)) }}
+{{- fail (printf "%s is fixed at %d: to change it, restore a backup into a new release" $key $fixed) }}
+{{- end }}
+{{- end }}
+{{- range untilStep (int (get $installed "trandb/nodes")) $nodes 1 }}
+{{- $claim := printf "data-%s-%d" (include "trandb.name" $) . }}
+{{- if lookup "v1" "PersistentVolumeClaim" $.Release.Namespace $claim }}
+{{- fail (printf "a removed node cannot join with its old volume: if `trandb cluster members` does not list the node, run `kubectl -n %s delete pvc %s`" $.Release.Namespace $claim) }}
+{{- end }}
+{{- end }}
+{{- end }}

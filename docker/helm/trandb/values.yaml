@@ -1,0 +1,100 @@
+# The manual is docs/cloud.md.
+
+# Required: the image that docker/Dockerfile builds, with a tag or digest, in a registry of yours.
+image: ""
+imagePullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# Number of pods. Change it with `helm upgrade`: `kubectl scale` moves no data.
+nodes: 3
+# Both are fixed by the first installation.
+replicasPerShard: 3
+shards: 4
+
+# always, everysec or never: see docs/durability.md.
+fsync: always
+
+# The volume of each pod. It needs three times the stored data plus 100 MiB.
+storage:
+  size: 10Gi
+  # Empty for the default class.
+  className: ""
+
+# The server stores data in 75 % of the memory limit. A CPU limit would delay Raft's heartbeats.
+resources:
+  requests:
+    cpu: 1
+  limits:
+    memory: 2Gi
+
+# More variables of the server, such as `TRANDB_HOLD_VERSION: "true"`.
+env: {}
+
+# Time that a stopping pod keeps serving, until the Service has dropped it.
+drainDelaySeconds: 5
+
+spread:
+  # Switch it off only for a trial with fewer hosts than pods.
+  onePodPerHost: true
+  # DoNotSchedule enforces an even spread. It requires a zone label on the hosts.
+  zones: ScheduleAnyway
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+podAnnotations: {}
+clusterDomain: cluster.local
+
+service:
+  type: ClusterIP
+  annotations: {}
+
+# The policy closes the peer port to everything but the nodes.
+networkPolicy:
+  enabled: true
+  # Entries of a policy's `from` that may reach the client port. Empty admits all.
+  clients: []
+
+# Names of existing Secrets with the keys tls.crt, tls.key and ca.crt.
+tls:
+  # HTTPS for clients. The certificate names FULLNAME.NAMESPACE.svc and *.FULLNAME-nodes.NAMESPACE.svc.cluster.local.
+  serverSecret: ""
+  # Mutual TLS: clients need a certificate of this ca.crt. Jobs and Prometheus present this tls.crt.
+  clientSecret: ""
+  # TLS between the nodes.
+  peerSecret: ""
+
+# Name of an existing Secret with the keys `tokens` (the server's file), `admin-token` (for jobs)
+# and `metrics-token` (for the ServiceMonitor).
+tokensSecret: ""
+
+# The hook that moves all data off the pods that an upgrade or a rollback deletes.
+shrinkHook:
+  enabled: true
+  waitMinutes: 30
+
+backup:
+  enabled: false
+  schedule: "17 */6 * * *"
+  # The upload's $DESTINATION, such as s3://bucket/trandb. Set the expiry on the bucket.
+  destination: ""
+  # An existing account that may write to the destination.
+  serviceAccountName: ""
+  # The container that stores the verified backup, $FILE.
+  upload:
+    # Required: an image for the command, such as that of the AWS command line.
+    image: ""
+    command: [sh, -c, 'aws s3 cp --only-show-errors "$FILE" "$DESTINATION/$(date -u +%FT%H.%M.%SZ).backup"']
+    envFrom: []
+
+# Resources of the containers of the hook and the backup.
+jobResources:
+  requests:
+    cpu: 100m
+  limits:
+    memory: 512Mi
+
+# Requires the Prometheus operator.
+serviceMonitor:
+  enabled: false
+  interval: 30s
+  labels: {}
