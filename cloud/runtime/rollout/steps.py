@@ -1,0 +1,138 @@
+"""The Lambda function behind the stack's custom resources. A failed step rolls the deployment back.
+
+Fixed       refuses a change of the settings that are fixed.
+Members     moves the data off the nodes that the deployment deletes.
+Registered  waits until ECS knows a host. The host then has its volume.
+Ready       waits until a node has caught up, before the next one stops.
+"""
+
+import json
+import os
+import time
+import urllib.request
+from collections.abc import Callable
+from functools import cache
+from typing import Any
+
+import boto3
+from botocore.exceptions import ClientError
+
+# Lambda ends the function after 15 minutes.
+STEP_SECONDS = 14 * 60
+POLL_SECONDS = 3
+RESPONSE_ATTEMPTS = 4
+
+Json = dict[str, Any]
+client = cache(boto3.client)
+
+
+class NotYet(Exception):
+    """The awaited condition does not hold yet."""
+
+
+def handle(event: Json, _context: object) -> None:
+    try:
+        run_step(event, time.monotonic() + STEP_SECONDS)
+    except Exception as error:  # CloudFormation needs a response in every case.
+        respond(event, "FAILED", str(error))
+    else:
+        respond(event, "SUCCESS", "")
+
+
+def run_step(event: Json, deadline: float) -> None:
+    if event["RequestType"] == "Delete":
+        return
+    new = event["ResourceProperties"]
+    old = event.get("OldResourceProperties") or new
+    match event["ResourceType"]:
+        case "Custom::Fixed":
+            check_fixed(json.loads(physical_id(event)), new["Settings"])
+        case "Custom::Members" if set(old["Names"]) - set(new["Names"]):
+            shrink = f"cluster shrink --wait 1m --keep {','.join(new['Names'])}"
+            wait(lambda: trandb(find_instance(new), shrink, deadline), deadline)
+        case "Custom::Registered":
+            wait(lambda: check_registered(find_instance(new)), deadline)
+        case "Custom::Ready" if event["RequestType"] in new.get("WaitOn", []):
+            wait(lambda: trandb(find_instance(new), "status", deadline), deadline)
+
+
+def physical_id(event: Json) -> str:
+    """Returns an id that never changes. That of `Fixed` stores the first settings, which a rollback returns to."""
+    if "PhysicalResourceId" in event:
+        return str(event["PhysicalResourceId"])
+    if event["ResourceType"] == "Custom::Fixed":
+        return json.dumps(event["ResourceProperties"]["Settings"])
+    return str(event["LogicalResourceId"])
+
+
+def check_fixed(first: Json, settings: Json) -> None:
+    for key, value in first.items():
+        if settings.get(key, value) != value:
+            raise ValueError(f"{key} is fixed at {value}: to change it, restore a backup into a new stack")
+
+
+def wait(check: Callable[[], None], deadline: float) -> None:
+    while True:
+        try:
+            return check()
+        except (NotYet, ClientError) as error:  # A new host or role is unknown to AWS's services at first.
+            print(error)
+            if time.monotonic() >= deadline:
+                raise TimeoutError(f"timed out: {error}") from error
+        time.sleep(POLL_SECONDS)
+
+
+def find_instance(properties: Json) -> str:
+    """Returns the running instance of a host. An update of its group has terminated the old one before."""
+    wanted = {"instance-state-name": "running", f"tag:{os.environ['TAG']}": properties["Host"]}
+    filters = [{"Name": name, "Values": [value]} for name, value in wanted.items()]
+    reservations = client("ec2").describe_instances(Filters=filters)["Reservations"]
+    if not reservations:
+        raise NotYet(f"{properties['Host']} has no running host: see the activity of its Auto Scaling group")
+    return str(reservations[0]["Instances"][0]["InstanceId"])
+
+
+def check_registered(instance: str) -> None:
+    found = client("ecs").list_container_instances(cluster=os.environ["CLUSTER"], filter=f"ec2InstanceId == {instance}")
+    if not found["containerInstanceArns"]:
+        raise NotYet(f"{instance} has not joined ECS: see `journalctl -u ecs` there")
+
+
+def trandb(instance: str, arguments: str, deadline: float) -> None:
+    """Runs the `trandb` command on a host, which has the network access and the credentials."""
+    ssm = client("ssm")
+    sent = ssm.send_command(
+        InstanceIds=[instance],
+        DocumentName=os.environ["DOCUMENT"],
+        Parameters={"arguments": [arguments]},
+        TimeoutSeconds=30,
+    )
+    result: Json = {}
+
+    def check_finished() -> None:
+        result.update(ssm.get_command_invocation(CommandId=sent["Command"]["CommandId"], InstanceId=instance))
+        if result["Status"] in ("Pending", "InProgress", "Delayed"):
+            raise NotYet(f"`trandb {arguments}` has not succeeded on {instance}: see the stack's log group")
+
+    time.sleep(POLL_SECONDS)
+    wait(check_finished, deadline)
+    if result["Status"] != "Success":
+        raise NotYet(f"`trandb {arguments}` on {instance}: {result.get('StandardErrorContent') or result['Status']}")
+
+
+def respond(event: Json, status: str, reason: str) -> None:
+    body = {key: event[key] for key in ("StackId", "RequestId", "LogicalResourceId")}
+    # A response has at most 4,096 bytes.
+    body |= {"Status": status, "Reason": reason[:500], "PhysicalResourceId": physical_id(event)}
+    # The URL is signed for an empty content type.
+    request = urllib.request.Request(
+        event["ResponseURL"], json.dumps(body).encode(), {"Content-Type": ""}, method="PUT"
+    )
+    for attempts_left in reversed(range(RESPONSE_ATTEMPTS)):
+        try:
+            urllib.request.urlopen(request, timeout=5).close()
+            return
+        except OSError:
+            if not attempts_left:
+                raise
+            time.sleep(POLL_SECONDS)

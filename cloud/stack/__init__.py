@@ -1,0 +1,1 @@
+"""The constructs of the AWS stack. `trandb.py` assembles them."""

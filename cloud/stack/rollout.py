@@ -1,0 +1,72 @@
+"""Custom resources that make CloudFormation wait for the database. runtime/rollout has their code."""
+
+from aws_cdk import CustomResource, Duration, Stack
+from aws_cdk import aws_iam as iam
+from aws_cdk import aws_lambda as lambda_
+from aws_cdk import aws_ssm as ssm
+from constructs import Construct
+
+from .shared import RUNTIME, Shared
+from .user_data import NODE_KEY
+
+# The function can run these two commands on a host, and nothing else.
+COMMANDS = "^(status|cluster shrink --wait 1m --keep [n0-9,]+)$"
+
+
+class Rollout(Construct):
+    def __init__(self, scope: Construct, shared: Shared) -> None:
+        super().__init__(scope, "Rollout")
+        document = ssm.CfnDocument(
+            self,
+            "Command",
+            document_type="Command",
+            content={
+                "schemaVersion": "2.2",
+                "description": "Runs the trandb command for a deployment.",
+                "parameters": {"arguments": {"type": "String", "allowedPattern": COMMANDS}},
+                "mainSteps": [
+                    {
+                        "name": "trandb",
+                        "action": "aws:runShellScript",
+                        "inputs": {"timeoutSeconds": "120", "runCommand": ["/usr/bin/trandb {{ arguments }}"]},
+                    }
+                ],
+            },
+        )
+        arn = Stack.of(self).format_arn
+        self._function = lambda_.Function(
+            self,
+            "Function",
+            runtime=lambda_.Runtime.PYTHON_3_14,
+            code=lambda_.Code.from_asset(str(RUNTIME / "rollout"), exclude=["__pycache__"]),
+            handler="steps.handle",
+            timeout=Duration.minutes(15),
+            memory_size=256,
+            environment={"CLUSTER": shared.cluster.cluster_name, "DOCUMENT": document.ref, "TAG": NODE_KEY},
+            log_group=shared.logs,
+            role=iam.Role(self, "Role", assumed_by=iam.ServicePrincipal("lambda.amazonaws.com")),
+            initial_policy=[
+                iam.PolicyStatement(actions=["ec2:DescribeInstances", "ssm:GetCommandInvocation"], resources=["*"]),
+                iam.PolicyStatement(actions=["ecs:ListContainerInstances"], resources=[shared.cluster.cluster_arn]),
+                iam.PolicyStatement(
+                    actions=["ssm:SendCommand"],
+                    resources=[arn(service="ssm", resource="document", resource_name=document.ref)],
+                ),
+                iam.PolicyStatement(
+                    actions=["ssm:SendCommand"],
+                    resources=[arn(service="ec2", resource="instance", resource_name="*")],
+                    conditions={"StringLike": {f"ssm:resourceTag/{NODE_KEY}": f"*.{shared.settings.domain}"}},
+                ),
+            ],
+        )
+        shared.logs.grant_write(self._function)
+
+    def step(self, scope: Construct, kind: str, **properties: object) -> CustomResource:
+        return CustomResource(
+            scope,
+            kind,
+            resource_type=f"Custom::{kind}",
+            service_token=self._function.function_arn,
+            service_timeout=Duration.minutes(16),
+            properties=properties,
+        )

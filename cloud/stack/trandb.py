@@ -1,0 +1,46 @@
+"""The stack. It names no account or region, and looks nothing up."""
+
+import json
+
+from aws_cdk import CfnOutput, Fn, Stack
+from constructs import Construct
+
+from .alarms import Alarms
+from .node import Node
+from .rollout import Rollout
+from .settings import Settings
+from .shared import Shared
+
+# A change of these would replace the network, keep a node from starting, or have no effect.
+FIXED = ["replicas", "shards", "architecture", "cidr", "vpc", "subnets", "zones"]
+
+
+class TranDb(Stack):
+    def __init__(self, scope: Construct, settings: Settings) -> None:
+        super().__init__(scope, settings.name, description="A TranDB cluster", termination_protection=True)
+        shared = Shared(self, settings)
+        rollout = Rollout(self, shared)
+
+        fixed = {key: json.dumps(getattr(settings, key)) for key in FIXED}
+        shared.network.node.add_dependency(rollout.step(self, "Fixed", Settings=fixed))
+
+        # This step comes before the nodes, so that the rollback of a failed growth runs it, too.
+        previous = rollout.step(self, "Members", Host=f"n1.{settings.domain}", Names=settings.node_names)
+        previous.node.add_dependency(shared.network)
+        for index in range(settings.nodes):
+            previous = Node(self, shared, rollout, index, after=previous).ready
+
+        alarms = Alarms(self, settings)
+        alarms.node.add_dependency(previous)
+
+        outputs = {
+            "Endpoint": settings.url("db"),
+            "Vpc": shared.network.vpc.vpc_id,
+            "Subnets": Fn.join(",", [subnet.subnet_id for subnet in shared.network.subnets]),
+            "HostedZone": shared.network.namespace.namespace_hosted_zone_id,
+            "BackupBucket": shared.backups.bucket_name,
+            "LogGroup": shared.logs.log_group_name,
+            "AlarmTopic": alarms.topic.topic_arn,
+        }
+        for name, value in outputs.items():
+            CfnOutput(self, name, value=value)
