@@ -7,6 +7,8 @@ set positional-arguments
 
 host := `rustc --print host-tuple`
 target_dir := env("CARGO_TARGET_DIR", "target")
+cloud_tools := absolute_path(target_dir / "cloud")
+in_cloud := "cd cloud && export AWS_EC2_METADATA_DISABLED=true PATH=" + quote(cloud_tools / "python/bin:" + cloud_tools / "kubernetes/bin") + ":$PATH &&"
 
 _list:
     @just --list --unsorted
@@ -187,6 +189,18 @@ image: _static-binary
 _static-binary:
     RUSTFLAGS="-C target-feature=+crt-static" \
         cargo build --release --locked -p trandb-server -p trandb-cli --target {{ host }}
+
+# Check the AWS stack and the Helm chart; FLAGS go to pytest
+cloud-test *FLAGS: _cloud-tools
+    {{ in_cloud }} ruff format --no-cache --check && ruff check --no-cache && mypy --cache-dir /dev/null
+    {{ in_cloud }} pytest --quiet --ignore tests/rehearsal "$@"
+
+# Rehearse updates, crashes, scaling and a restore with the settings of both templates (needs Docker)
+rehearsal *FLAGS: _cloud-tools image
+    {{ in_cloud }} pytest --quiet tests/rehearsal "$@"
+
+_cloud-tools:
+    @.ci/install-cloud-tools {{ quote(cloud_tools) }}
 
 # Check format, lints, docs and dependencies; never writes to the tree
 verify:

@@ -1,0 +1,71 @@
+"""Rehearses the life of a cluster under load, with the real image and the settings of each template."""
+
+import base64
+import json
+from contextlib import closing
+
+import pytest
+
+from .aws import Aws
+from .clients import Load
+from .containers import Network
+from .kubernetes import Kubernetes
+
+
+@pytest.fixture
+def network(monkeypatch):
+    with closing(Network()) as network:
+        monkeypatch.setattr("socket.getaddrinfo", network.resolve)
+        monkeypatch.setenv("no_proxy", "*")
+        yield network
+        for host in network.ids:
+            print(f"The log of {host} ends:", *network.log(host).splitlines()[-15:], sep="\n")
+
+
+def members(platform):
+    """Returns the ids of the members. A node that has lost its data directory gets a new one."""
+    for host in platform.nodes:
+        platform.client.wait_for(host, "/readyz")
+    return {member["node"] for member in json.loads(platform.client.send(max(platform.nodes), "/cluster"))["members"]}
+
+
+def contents(platform):
+    lines = map(json.loads, platform.trandb("export").splitlines())
+    return {line["key"]: line.get("text") or base64.b64decode(line["value"]).decode() for line in lines}
+
+
+@pytest.mark.parametrize("kind", [Aws, Kubernetes])
+def test_acknowledged_writes_survive(kind, network, tmp_path, capsys):
+    platform = kind(network, tmp_path, None)
+    platform.deploy(3)
+    founders = members(platform)
+    with Load(platform) as load:
+        with load.phase("no change"):
+            pass
+        with load.phase("rolling update"):
+            platform.roll()
+        with load.phase("all nodes killed"):
+            platform.lose(platform.nodes)
+            platform.start(platform.nodes)
+        assert members(platform) == founders
+        with load.phase("from 3 to 5 nodes"):
+            platform.deploy(5)
+        assert len(members(platform)) == 5
+        # The surplus nodes are killed as soon as the template permits it.
+        with load.phase("from 5 to 3 nodes"):
+            platform.deploy(3)
+        assert members(platform) == founders
+    assert not load.acknowledged.items() - contents(platform).items()
+
+    platform.back_up()
+    platform.check_monitoring()
+    platform.lose(platform.nodes)
+    network.delete_volumes()
+    platform.start(platform.nodes)
+    assert len(members(platform)) == 3
+    assert not contents(platform)
+    platform.restore()
+    assert not load.acknowledged.items() - contents(platform).items()
+
+    with capsys.disabled():
+        print(f"\n{kind.__name__}: {len(load.acknowledged)} writes kept and restored", *load.report, sep="\n  ")

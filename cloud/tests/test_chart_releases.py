@@ -1,0 +1,106 @@
+"""Installs and upgrades the chart at a real API server. There are no controllers, so no pod runs."""
+
+import json
+import os
+import socket
+import subprocess
+import uuid
+from contextlib import ExitStack
+from unittest.mock import patch
+
+import pytest
+
+from .chart import ALL_OPTIONS, HelmError, helm, pod_template, render
+from .waiting import wait_until
+
+
+def free_ports(count):
+    with ExitStack() as stack:
+        return [stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(count)]
+
+
+@pytest.fixture(scope="module", autouse=True)
+def api_server(tmp_path_factory):
+    home, token = tmp_path_factory.mktemp("kubernetes"), uuid.uuid4().hex
+    port, *etcd_ports = free_ports(3)
+    store, peers = (f"http://127.0.0.1:{port}" for port in etcd_ports)
+    (home / "tokens").write_text(f"{token},admin,admin,system:masters\n")
+    subprocess.run(["openssl", "genrsa", "-out", home / "key"], check=True)
+    commands = [
+        f"etcd --listen-client-urls={store} --advertise-client-urls={store} --listen-peer-urls={peers}",
+        f"""kube-apiserver --etcd-servers={store} --bind-address=127.0.0.1 --secure-port={port} --cert-dir=.
+            --advertise-address=127.0.0.1 --endpoint-reconciler-type=none --service-cluster-ip-range=192.0.2.0/24
+            --token-auth-file=tokens --disable-admission-plugins=ServiceAccount,StorageObjectInUseProtection
+            --service-account-issuer=test --service-account-key-file=key --service-account-signing-key-file=key""",
+    ]
+    server = {"server": f"https://127.0.0.1:{port}", "certificate-authority": str(home / "apiserver.crt")}
+    config = {
+        "clusters": [{"name": "test", "cluster": server}],
+        "users": [{"name": "test", "user": {"token": token}}],
+        "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test"}}],
+        "current-context": "test",
+    }
+    (home / "config").write_text(json.dumps(config))
+    with ExitStack() as stack:
+        stack.enter_context(patch.dict(os.environ, KUBECONFIG=str(home / "config"), KUBECACHEDIR=str(home / "cache")))
+        log = stack.enter_context((home / "log").open("w"))
+        for command in commands:
+            stack.callback(stack.enter_context(subprocess.Popen(command.split(), cwd=home, stderr=log)).kill)
+        ready = ["kubectl", "get", "--raw", "/readyz"]
+        wait_until(lambda: subprocess.run(ready, capture_output=True).returncode == 0, f"the server of {log.name}")
+        yield
+
+
+class Release:
+    """A release in a namespace of its own, under the strictest Pod Security Standard."""
+
+    def __init__(self, **values):
+        self.namespace = f"test-{uuid.uuid4()}"
+        self.create("Namespace", self.namespace, {}, {"pod-security.kubernetes.io/enforce": "restricted"})
+        self.upgrade("--install", **values)
+
+    def kubectl(self, *arguments, input=None):
+        return subprocess.check_output(["kubectl", "--namespace", self.namespace, *arguments], input=input, text=True)
+
+    def create(self, kind, name, spec, labels=None):
+        found = {"apiVersion": "v1", "kind": kind, "metadata": {"name": name, "labels": labels}, "spec": spec}
+        self.kubectl("create", "--filename", "-", input=json.dumps(found))
+
+    def upgrade(self, *flags, **values):
+        helm("upgrade", "trandb", "--namespace", self.namespace, *flags, **values)
+
+    def spec(self, name="statefulset/trandb"):
+        return json.loads(self.kubectl("get", name, "--output", "json"))["spec"]
+
+
+def test_pods_meet_restricted_standard():
+    release, objects = Release(**ALL_OPTIONS), render(**ALL_OPTIONS)
+    for name in ("StatefulSet/trandb", "Job/trandb-shrink", "CronJob/trandb-backup"):
+        pod = pod_template(objects[name])["spec"]
+        pod["volumes"].append({"name": "data", "persistentVolumeClaim": {"claimName": "data"}})
+        release.create("Pod", name.split("/")[1], pod)
+
+
+def test_pods_stay_until_hook_succeeds():
+    release = Release()
+    release.upgrade(nodes=5)
+    with pytest.raises(HelmError, match="pre-upgrade"):
+        release.upgrade("--timeout=1s", nodes=3)
+    assert (
+        "trandb-0,trandb-1,trandb-2" in release.spec("job/trandb-shrink")["template"]["spec"]["containers"][0]["args"]
+    )
+    assert release.spec()["replicas"] == 5
+
+
+def test_removed_node_needs_new_volume():
+    release = Release()
+    release.create("PersistentVolumeClaim", "data-trandb-4", release.spec()["volumeClaimTemplates"][0]["spec"])
+    with pytest.raises(HelmError, match="delete pvc data-trandb-4"):
+        release.upgrade(nodes=5)
+    release.kubectl("delete", "pvc", "data-trandb-4")
+    release.upgrade(nodes=5)
+
+
+def test_shards_are_fixed():
+    with pytest.raises(HelmError, match="shards is fixed at 4"):
+        Release().upgrade(shards=8)
