@@ -112,6 +112,7 @@ class Host:
         # The parent keeps the host's users out. The container mounts only the directory itself.
         directory.parent.mkdir(mode=0o700, exist_ok=True)
         directory.mkdir(exist_ok=True)
+        directory.chmod(0o755)
         if not self.secret:
             return
         response = json.loads(run(*self.aws("secretsmanager", "get-secret-value", "--secret-id", self.secret)))

@@ -2,13 +2,15 @@
 
 import base64
 import json
+import os
+import ssl
 from contextlib import closing
 
 import pytest
 
 from .aws import Aws
-from .clients import Load
-from .containers import Network
+from .clients import Client, Load
+from .containers import IMAGE, Network, docker
 from .kubernetes import Kubernetes
 
 
@@ -22,6 +24,15 @@ def network(monkeypatch):
             print(f"The log of {host} ends:", *network.log(host).splitlines()[-15:], sep="\n")
 
 
+def create_credentials(directory, names):
+    directory.mkdir()
+    options = ["--rm", "--network=none", f"--user={os.getuid()}", f"--volume={directory}:/out", "--entrypoint=/trandb"]
+    docker("run", *options, IMAGE, "certs", "/out", "--host", *names)
+    token = docker("run", *options, IMAGE, "token", "new", "--name=admin", "--admin", "--append=/out/tokens")
+    (directory / "admin-token").write_text(f"{token}\n")
+    return directory
+
+
 def members(platform):
     """Returns the ids of the members. A node that has lost its data directory gets a new one."""
     for host in platform.nodes:
@@ -29,16 +40,28 @@ def members(platform):
     return {member["node"] for member in json.loads(platform.client.send(max(platform.nodes), "/cluster"))["members"]}
 
 
+def check_access_is_enforced(platform, credentials):
+    without_token, without_certificate = (Client(platform.client.port, credentials) for _ in range(2))
+    without_token.headers = {}
+    without_certificate.context = ssl.create_default_context(cafile=credentials / "ca.pem")
+    for client in (without_token, without_certificate):
+        assert client.send(min(platform.nodes), "/cluster") is None
+
+
 def contents(platform):
     lines = map(json.loads, platform.trandb("export").splitlines())
     return {line["key"]: line.get("text") or base64.b64decode(line["value"]).decode() for line in lines}
 
 
+@pytest.mark.parametrize("access", ["plain", "secure"])
 @pytest.mark.parametrize("kind", [Aws, Kubernetes])
-def test_acknowledged_writes_survive(kind, network, tmp_path, capsys):
-    platform = kind(network, tmp_path, None)
+def test_acknowledged_writes_survive(kind, access, network, tmp_path, capsys):
+    credentials = create_credentials(tmp_path / "credentials", kind.certificate_names) if access == "secure" else None
+    platform = kind(network, tmp_path, credentials)
     platform.deploy(3)
     founders = members(platform)
+    if credentials:
+        check_access_is_enforced(platform, credentials)
     with Load(platform) as load:
         with load.phase("no change"):
             pass
@@ -68,4 +91,6 @@ def test_acknowledged_writes_survive(kind, network, tmp_path, capsys):
     assert not load.acknowledged.items() - contents(platform).items()
 
     with capsys.disabled():
-        print(f"\n{kind.__name__}: {len(load.acknowledged)} writes kept and restored", *load.report, sep="\n  ")
+        print(
+            f"\n{kind.__name__}, {access}: {len(load.acknowledged)} writes kept and restored", *load.report, sep="\n  "
+        )
