@@ -26,6 +26,7 @@ Exit codes:
     6  the outcome is unknown: read the key before you write it again
     7  a local file, standard input or output cannot be read or written
     8  bank: the total has changed
+    9  doctor: the database has problems
   130  interrupted
   141  the reader of the output has closed it
 
@@ -187,6 +188,10 @@ pub(crate) enum Command {
     /// Inspect and administer the cluster
     #[command(subcommand)]
     Cluster(Cluster),
+    /// Examine all nodes for faults and unwise settings: exit code 0 or 9
+    ///
+    /// Each finding comes with its remedy. Nothing is changed.
+    Doctor(crate::doctor::Options),
     /// Print the latest slow requests of a node, and where their time went
     Slow(Slow),
     /// Create tokens

@@ -36,6 +36,8 @@ pub(crate) enum Exit {
     PipeClosed,
     /// The total of `bank` has changed: transactions are not atomic.
     NotAtomic,
+    /// `doctor` has found problems.
+    Unhealthy,
 }
 
 impl Exit {
@@ -48,6 +50,7 @@ impl Exit {
             Self::OutcomeUnknown => 6,
             Self::Local => 7,
             Self::NotAtomic => 8,
+            Self::Unhealthy => 9,
             Self::Interrupted => 130,
             Self::PipeClosed => 141,
         }
@@ -65,6 +68,7 @@ impl Exit {
             Self::Interrupted => "interrupted",
             Self::PipeClosed => "pipe_closed",
             Self::NotAtomic => "not_atomic",
+            Self::Unhealthy => "unhealthy",
         }
     }
 }
@@ -109,7 +113,11 @@ impl Failure {
                     Some(Outcome::NotCommitted)
                 }
                 Exit::OutcomeUnknown => Some(Outcome::Unknown),
-                Exit::Local | Exit::Interrupted | Exit::PipeClosed | Exit::NotAtomic => None,
+                Exit::Local
+                | Exit::Interrupted
+                | Exit::PipeClosed
+                | Exit::NotAtomic
+                | Exit::Unhealthy => None,
             },
             line: None,
         }
@@ -206,6 +214,14 @@ impl Failure {
             self.text().into_bytes()
         };
         let _ = io::stderr().write_all(&text);
+    }
+
+    /// Returns the message and its cause in one line.
+    pub(crate) fn summary(&self) -> String {
+        match &self.cause {
+            Some(cause) => format!("{}: {cause}", self.message),
+            None => self.message.clone(),
+        }
     }
 
     fn text(&self) -> String {

@@ -21,6 +21,7 @@ mod bank;
 mod certs;
 mod cluster;
 mod credentials;
+mod doctor;
 mod escape;
 mod export;
 pub mod export_format;
@@ -88,6 +89,7 @@ fn run(global: &Global, command: Command) -> Result<(), Failure> {
             Command::Cluster(Cluster::Shrink(to)) => shrink::shrink(&session()?, global, &to).await,
             Command::Cluster(Cluster::Recover(dead)) => cluster::recover(&session()?, &dead).await,
             Command::Cluster(Cluster::Transfer(to)) => cluster::transfer(&session()?, &to).await,
+            Command::Doctor(options) => doctor::doctor(global, &options).await,
             Command::Slow(options) => slow::run(&session()?, &options).await,
             Command::Token(command) => token::run(command, global.json),
             Command::Certs(options) => certs::run(&options, global.json),

@@ -89,6 +89,7 @@ mod endpoint;
 mod error;
 mod leader_cache;
 mod list;
+mod monitoring;
 mod response;
 mod retry;
 mod sender;
@@ -104,6 +105,8 @@ pub use list::List;
 pub use retry::RetryPolicy;
 /// The types returned by [`Client::cluster`].
 pub use trandb_common::wire::cluster;
+/// The types returned by [`Client::diagnostics`].
+pub use trandb_common::wire::diagnostics;
 /// The types returned by [`Client::slow_requests`].
 pub use trandb_common::wire::slow;
 pub use trandb_common::{

@@ -122,6 +122,14 @@ pub(crate) fn parse_cluster(response: &Response<Bytes>) -> Result<ClusterStatus,
     parse_json(response)
 }
 
+/// `GET /metrics`.
+pub(crate) fn parse_text(response: &Response<Bytes>) -> Result<String, AttemptError> {
+    match response.status() {
+        StatusCode::OK => Ok(String::from_utf8_lossy(response.body()).into_owned()),
+        _ => Err(to_attempt_error(response)),
+    }
+}
+
 /// `POST /cluster/recover`.
 pub(crate) fn parse_recover(
     response: &Response<Bytes>,
@@ -193,7 +201,9 @@ pub(crate) fn parse_abort(response: &Response<Bytes>) -> Result<TransactionStatu
     parse_json(response).map(|status: wire::Status| status.outcome.into())
 }
 
-fn parse_json<T: DeserializeOwned>(response: &Response<Bytes>) -> Result<T, AttemptError> {
+pub(crate) fn parse_json<T: DeserializeOwned>(
+    response: &Response<Bytes>,
+) -> Result<T, AttemptError> {
     if response.status() != StatusCode::OK {
         return Err(to_attempt_error(response));
     }

@@ -3,7 +3,7 @@
 //! [`Database`] routes each key to its shard and waits for keys that are locked by an undecided
 //! transaction. It works alike over all implementations of [`Shards`].
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use trandb_common::{
     Key, TransactionId, Value, Version,
@@ -19,7 +19,8 @@ use trandb_trace::{Instrument as _, Stage};
 use crate::{
     backup::{BackupError, BackupReader},
     cluster_admin::ClusterAdmin,
-    shards::{ListQuery, ShardError, Shards},
+    monitoring::{ReadCounts, ShardStats},
+    shards::{ListQuery, ShardError, Shards, shard_ids},
     sync::{Instant, timeout_at},
     transactions::{self, Committed, Status, TransactionContext, TransactionSpec, Transactions},
 };
@@ -72,6 +73,7 @@ pub enum Written {
 pub struct Database<S> {
     shards: Arc<S>,
     transactions: Transactions<S>,
+    reads: ReadCounts,
 }
 
 impl<S: Shards> Database<S> {
@@ -80,6 +82,7 @@ impl<S: Shards> Database<S> {
         let shards = Arc::new(shards);
         Self {
             transactions: Transactions::new(Arc::clone(&shards), context),
+            reads: ReadCounts::new(shards.count()),
             shards,
         }
     }
@@ -109,6 +112,7 @@ impl<S: Shards> Database<S> {
 
     /// Returns the key's value and version.
     pub async fn get(&self, key: &Key) -> Result<Option<VersionedValue>, Error> {
+        self.count_read(key);
         match self.try_get(key) {
             Some(found) => Ok(found),
             // Boxed, because this future is large and rarely needed.
@@ -302,6 +306,29 @@ impl<S: Shards> Database<S> {
     /// responsible.
     pub fn in_doubt(&self) -> u64 {
         self.transactions.in_doubt()
+    }
+
+    /// Counts a read of `key`. A caller of [`try_get`](Self::try_get) does so if it uses the result.
+    pub(crate) fn count_read(&self, key: &Key) {
+        self.reads.record(self.shard_of(key));
+    }
+
+    /// Returns the number of this process's reads of single keys of `shard`.
+    pub(crate) fn reads(&self, shard: ShardId) -> u64 {
+        self.reads.total(shard)
+    }
+
+    /// Returns the figures of the shards that this process holds. A shard that stays locked is left out.
+    pub(crate) async fn shard_stats(&self) -> Vec<(ShardId, ShardStats)> {
+        const WAIT_MAX: Duration = Duration::from_millis(100);
+        let (overdue, deadline) = (self.transactions.overdue(), Instant::now() + WAIT_MAX);
+        let mut all = Vec::new();
+        for shard in shard_ids(self.shards.count()) {
+            if let Some(stats) = self.shards.stats(shard, overdue, deadline).await {
+                all.push((shard, stats));
+            }
+        }
+        all
     }
 }
 

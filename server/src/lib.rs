@@ -32,6 +32,7 @@ pub mod local;
 pub mod logging;
 pub mod memory;
 pub mod metrics;
+pub mod monitoring;
 pub mod persistence;
 mod rate;
 pub mod reload;

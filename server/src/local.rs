@@ -19,6 +19,7 @@ use trandb_trace::{Instrument as _, Stage};
 
 use crate::{
     memory::MemoryBudget,
+    monitoring::ShardStats,
     persistence::{Application, LogTail, OpenedShards, ShardLog, SnapshotTask},
     shards::{ListQuery, ShardError, Shards, Unresolved},
     sync::{
@@ -48,6 +49,8 @@ const DISK_WAIT_MAX: Duration = Duration::from_secs(10);
 pub(crate) struct Slot {
     pub(crate) state: RwLock<SlotState>,
     lock_released: Notify,
+    /// The shard's counter of versions at the start. Each write has taken one version since.
+    initial_counter: u64,
 }
 
 /// The part of a slot that its lock protects.
@@ -61,6 +64,7 @@ impl Slot {
     fn new(shard: Shard) -> Self {
         let log_tail = LogTail::new(&shard);
         Self {
+            initial_counter: shard.counter(),
             state: RwLock::new(SlotState { shard, log_tail }),
             lock_released: Notify::new(),
         }
@@ -403,6 +407,12 @@ impl Shards for LocalShards {
 
     fn stored_bytes(&self) -> u64 {
         self.memory.used()
+    }
+
+    async fn stats(&self, id: ShardId, overdue: LogTime, deadline: Instant) -> Option<ShardStats> {
+        let shard = &self.read_lock(id, deadline).await.ok()?.shard;
+        let writes = shard.counter() - self.slot(id).initial_counter;
+        Some(ShardStats::new(shard, writes, overdue))
     }
 
     fn log_stats(&self) -> Option<JournalStats> {

@@ -27,6 +27,7 @@ use trandb_storage::JournalStats;
 
 use crate::{
     cluster_admin::{AdminError, ClusterAdmin},
+    monitoring::ShardStats,
     shards::{ListQuery, ShardError, Shards, Unresolved},
     sync::Instant,
 };
@@ -210,6 +211,11 @@ impl<N: Network> Shards for ReplicatedShards<N> {
 
     fn stored_bytes(&self) -> u64 {
         self.node.memory().used
+    }
+
+    async fn stats(&self, id: ShardId, overdue: LogTime, _: Instant) -> Option<ShardStats> {
+        let router = self.router.get()?;
+        router.inspect_replica(id, |shard, writes| ShardStats::new(shard, writes, overdue))
     }
 
     fn log_stats(&self) -> Option<JournalStats> {

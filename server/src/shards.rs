@@ -13,7 +13,7 @@ use trandb_engine::{
 };
 use trandb_storage::{DiskFull, JournalStats};
 
-use crate::{cluster_admin::ClusterAdmin, sync::Instant};
+use crate::{cluster_admin::ClusterAdmin, monitoring::ShardStats, sync::Instant};
 
 /// The error of an operation at a shard. Only after [`Unknown`](Self::Unknown) may the command have
 /// changed anything.
@@ -163,6 +163,17 @@ pub trait Shards: Send + Sync + 'static {
     /// Returns the bytes stored by this process that count against the memory limit.
     fn stored_bytes(&self) -> u64 {
         0
+    }
+
+    /// Returns the figures of `shard`, or `None` if this process has no copy or cannot read it in time.
+    /// Attempts prepared at `overdue` or earlier count as in doubt.
+    fn stats(
+        &self,
+        _shard: ShardId,
+        _overdue: LogTime,
+        _deadline: Instant,
+    ) -> impl Future<Output = Option<ShardStats>> + Send {
+        std::future::ready(None)
     }
 
     /// Returns figures about the log on disk, or `None` if the data is in memory only.

@@ -27,6 +27,8 @@ struct ReplicaContext {
     memory: Arc<LocalMemory>,
     /// Number of shards in the cluster, which share the free memory for their logs.
     shard_count: u64,
+    /// Versions that the applied commands have taken. A snapshot adds none.
+    writes: u64,
 }
 
 impl StateLifecycle<Replica> for ClusterConfig {
@@ -56,6 +58,7 @@ impl Replica {
             lock_released: Arc::default(),
             memory,
             shard_count: config.shards.get().into(),
+            writes: 0,
         });
     }
 
@@ -63,12 +66,18 @@ impl Replica {
         &self.shard
     }
 
-    /// Changes the shard and accounts for the memory that this takes or frees.
+    /// Returns the writes that the replica has applied or prepared since it was attached.
+    pub(super) fn writes(&self) -> u64 {
+        self.context.as_ref().map_or(0, |context| context.writes)
+    }
+
+    /// Changes the shard and accounts for the memory that this takes or frees, and for its writes.
     fn track_memory<R>(&mut self, change: impl FnOnce(&mut Shard) -> R) -> R {
-        let before = self.shard.bytes();
+        let (before, counter) = (self.shard.bytes(), self.shard.counter());
         let changed = change(&mut self.shard);
-        if let Some(context) = &self.context {
+        if let Some(context) = &mut self.context {
             context.memory.adjust(before, self.shard.bytes());
+            context.writes += self.shard.counter() - counter;
         }
         changed
     }

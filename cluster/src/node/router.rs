@@ -8,7 +8,7 @@ use tokio::{
 };
 use trandb_common::{Key, TransactionId, limits::PEER_BODY_BYTES_MAX, wire::ListedKey};
 use trandb_engine::{
-    AttemptId, BackupPage, Command, LogTime, ReadReply, Reply, ShardId, TransactionStatus,
+    AttemptId, BackupPage, Command, LogTime, ReadReply, Reply, Shard, ShardId, TransactionStatus,
 };
 use trandb_trace::{Instrument as _, Stage};
 
@@ -59,6 +59,17 @@ impl<N: Network> Router<N> {
     /// Number of shards, fixed for the lifetime of the cluster.
     pub fn shard_count(&self) -> NonZeroU16 {
         self.groups.shard_count
+    }
+
+    /// Shows this node's replica of `shard` and its number of writes to `inspect`, for monitoring.
+    /// The replica may be out of date. Returns `None` if there is none.
+    pub fn inspect_replica<R>(
+        &self,
+        shard: ShardId,
+        inspect: impl FnOnce(&Shard, u64) -> R,
+    ) -> Option<R> {
+        let group = self.groups.replica(shard)?;
+        Some(group.read_with(|replica| inspect(replica.shard(), replica.writes())))
     }
 
     /// Reads `key` at `shard`. The read is linearizable.

@@ -1,6 +1,7 @@
 //! The bodies of requests and successful responses.
 
 pub mod cluster;
+pub mod diagnostics;
 pub mod slow;
 pub mod transaction;
 

@@ -1,6 +1,6 @@
 //! `GET /metrics`: counters and current gauges in the Prometheus text format.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::AtomicU64};
 
 use axum::{
     extract::State,
@@ -12,14 +12,25 @@ use prometheus_client::{
         EncodeGaugeValue, EncodeLabelSet,
         prometheus_text::{CONTENT_TYPE as TEXT, encode},
     },
-    metrics::{counter::ConstCounter, family::Family, gauge::ConstGauge, gauge::Gauge, info::Info},
+    metrics::{
+        counter::{ConstCounter, Counter},
+        family::Family,
+        gauge::ConstGauge,
+        gauge::Gauge,
+        info::Info,
+    },
     registry::{Registry, Unit},
 };
 use trandb_common::wire::cluster::{ClusterReport, GroupStatus, MemberState, ReplicaRole};
+use trandb_engine::ShardId;
 use trandb_storage::JournalStats;
 
 use super::Inner;
-use crate::{Shards, memory};
+use crate::{
+    Database, Shards, memory,
+    monitoring::{DiskSpace, ProcessInfo, ShardStats},
+    shards::shard_ids,
+};
 
 #[utoipa::path(
     get, path = "/metrics", tag = "operation", operation_id = "metrics",
@@ -30,6 +41,7 @@ use crate::{Shards, memory};
     ),
 )]
 pub(super) async fn show<S: Shards>(State(inner): State<Arc<Inner<S>>>) -> Response {
+    let shards = inner.database.shard_stats().await;
     let mut registry = Registry::with_prefix("trandb");
     inner.metrics.register(&mut registry);
     inner.layers.register(&mut registry);
@@ -37,6 +49,10 @@ pub(super) async fn show<S: Shards>(State(inner): State<Arc<Inner<S>>>) -> Respo
     if let Some(log) = inner.database.shards().log_stats() {
         register_log(&log, &mut registry);
     }
+    if let Some(space) = inner.process.get().and_then(ProcessInfo::disk_space) {
+        register_disk(space, &mut registry);
+    }
+    register_shards(&inner.database, &shards, &mut registry);
     let cluster = inner.database.cluster_report();
     if cluster.status.clustered {
         register_cluster(&cluster, &mut registry);
@@ -45,10 +61,19 @@ pub(super) async fn show<S: Shards>(State(inner): State<Arc<Inner<S>>>) -> Respo
     // Writing to a `String` cannot fail.
     let _ = encode(&mut text, &registry);
     let mut process = Registry::with_prefix("process");
+    if let Some(info) = inner.process.get() {
+        let help = "Start of the process since 1970";
+        register_gauge(
+            &mut process,
+            "start_time_seconds",
+            help,
+            info.start_time / 1000,
+        );
+    }
     if let Some(usage) = memory::process_usage() {
         register_process(&usage, &mut process);
-        let _ = encode(&mut text, &process);
     }
+    let _ = encode(&mut text, &process);
     ([(CONTENT_TYPE, TEXT)], text).into_response()
 }
 
@@ -99,6 +124,12 @@ fn register_log(log: &JournalStats, registry: &mut Registry) {
         Unit::Bytes,
         ConstGauge::new(log.log_bytes),
     );
+    register_gauge(
+        registry,
+        "snapshot_bytes",
+        "Size of the latest snapshots on disk",
+        log.snapshot_bytes,
+    );
     registry.register(
         "log_syncs",
         "Syncs of the log to the disk",
@@ -112,6 +143,64 @@ fn register_log(log: &JournalStats, registry: &mut Registry) {
     );
 }
 
+fn register_disk(space: DiskSpace, registry: &mut Registry) {
+    let help = "Size of the file system of the data directory";
+    register_gauge(registry, "disk_size_bytes", help, space.size);
+    let help = "Free space on the file system of the data directory";
+    register_gauge(registry, "disk_free_bytes", help, space.free);
+}
+
+/// A gauge of each shard that this node holds: name, help text and value.
+type ShardMetric = (&'static str, &'static str, fn(&ShardStats) -> u64);
+
+const SHARD_METRICS: [ShardMetric; 3] = [
+    (
+        "shard_keys",
+        "Keys in this node's copy of the shard",
+        |shard| shard.keys,
+    ),
+    (
+        "shard_stored_bytes",
+        "Bytes of the shard that count against the memory limit",
+        |shard| shard.bytes,
+    ),
+    (
+        "shard_transactions_in_doubt",
+        "Transactions that have held locks in this node's copy of the shard for three seconds",
+        |shard| shard.in_doubt.len() as u64,
+    ),
+];
+
+/// Registers the size and load of each shard.
+fn register_shards<S: Shards>(
+    database: &Database<S>,
+    held: &[(ShardId, ShardStats)],
+    registry: &mut Registry,
+) {
+    let label = |shard: ShardId| [("shard", shard.0)];
+    let reads = Family::<_, Counter>::default();
+    for shard in shard_ids(database.shards().count()) {
+        reads
+            .get_or_create(&label(shard))
+            .inc_by(database.reads(shard));
+    }
+    let help = "Reads of single keys of the shard by clients of this node";
+    registry.register("shard_reads", help, reads);
+    let writes = Family::<_, Counter>::default();
+    for (shard, stats) in held {
+        writes.get_or_create(&label(*shard)).inc_by(stats.writes);
+    }
+    let help = "Writes to this node's copy of the shard, from clients of all nodes";
+    registry.register("shard_writes", help, writes);
+    for (name, help, value) in SHARD_METRICS {
+        let gauges = Family::<_, Gauge<u64, AtomicU64>>::default();
+        for (shard, stats) in held {
+            gauges.get_or_create(&label(*shard)).set(value(stats));
+        }
+        registry.register(name, help, gauges);
+    }
+}
+
 fn register_gauge<N>(registry: &mut Registry, name: &str, help: &str, value: N)
 where
     N: EncodeGaugeValue + std::fmt::Debug + Send + Sync + 'static,
@@ -122,7 +211,7 @@ where
 /// A gauge of each Raft group: name, help text and value.
 type GroupMetric = (&'static str, &'static str, fn(&GroupStatus) -> u64);
 
-const GROUP_METRICS: [GroupMetric; 5] = [
+const GROUP_METRICS: [GroupMetric; 6] = [
     (
         "group_has_leader",
         "Whether the group has a leader that was active recently",
@@ -147,6 +236,11 @@ const GROUP_METRICS: [GroupMetric; 5] = [
         "group_lag_entries",
         "Log entries of the group that this node has not applied yet",
         |group| group.lag,
+    ),
+    (
+        "group_follower_lag_entries",
+        "Log entries that the slowest follower lacks, if this node leads the group",
+        |group| group.lagging.values().flatten().copied().max().unwrap_or(0),
     ),
 ];
 
@@ -184,7 +278,7 @@ fn register_cluster(report: &ClusterReport, registry: &mut Registry) {
     }
     registry.register("cluster_members", "Members of the cluster", members);
     for (name, help, value) in GROUP_METRICS {
-        let groups = Family::<GroupLabel, Gauge<u64, std::sync::atomic::AtomicU64>>::default();
+        let groups = Family::<GroupLabel, Gauge<u64, AtomicU64>>::default();
         let held = cluster.groups.iter();
         for group in held.filter(|group| group.role != ReplicaRole::None) {
             groups

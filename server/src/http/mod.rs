@@ -10,6 +10,7 @@
 mod admin;
 mod backup;
 mod body;
+mod diagnostics;
 mod headers;
 mod json;
 mod keys;
@@ -18,6 +19,7 @@ mod listing;
 mod metrics;
 pub mod openapi;
 mod ops;
+mod page;
 mod query;
 mod rejection;
 mod routes;
@@ -30,7 +32,7 @@ use std::{
     future::{Future, ready},
     pin::Pin,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicU8, Ordering},
     },
     task::{Context, Poll},
@@ -53,6 +55,7 @@ use crate::{
     access::{Principal, Tarpit},
     in_flight::InFlightBytes,
     metrics::{Metrics, RequestLabels},
+    monitoring::ProcessInfo,
 };
 
 /// A request body from any source: a socket, a test or a simulated network.
@@ -99,6 +102,7 @@ struct Inner<S> {
     database: Database<S>,
     in_flight: Arc<InFlightBytes>,
     metrics: Arc<Metrics>,
+    process: OnceLock<ProcessInfo>,
     settings: Settings,
     phase: AtomicU8,
     layers: Layers,
@@ -128,6 +132,7 @@ impl<S: Shards> App<S> {
             database,
             in_flight,
             metrics: Arc::default(),
+            process: OnceLock::new(),
             settings,
             phase,
             layers,

@@ -20,8 +20,8 @@ use trandb_common::ErrorCode;
 use utoipa::OpenApi;
 
 use super::{
-    Inner, Phase, admin, backup, draining, key_segment, keys, listing, metrics, openapi, ops,
-    rejection::Rejection, slow, transactions,
+    Inner, Phase, admin, backup, diagnostics, draining, key_segment, keys, listing, metrics,
+    openapi, ops, page, rejection::Rejection, slow, transactions,
 };
 use crate::{Shards, access::Audience};
 
@@ -142,13 +142,14 @@ routes! {
         "/readyz" { get ops::readyz [Overloaded NotReady] }
         "/metrics" { get metrics::show [Overloaded] }
         "/cluster" { get ops::cluster [Overloaded] }
+        "/diagnostics" { get diagnostics::show [Overloaded] }
     }
 }
 
 /// Builds the router for all routes that `App` does not dispatch itself.
 pub(super) fn router<S: Shards>(inner: Arc<Inner<S>>) -> Router {
     axum_routes()
-        .fallback(route_not_found)
+        .fallback(page_or_not_found)
         .layer(middleware::from_fn_with_state(
             Arc::clone(&inner),
             reject_when_draining,
@@ -170,7 +171,15 @@ fn post<H: Handler<T, S>, T: 'static, S: Clone + Send + Sync + 'static>(
     routing::post(handler).fallback(async || Rejection::method_not_allowed("POST"))
 }
 
-async fn route_not_found(uri: Uri) -> Rejection {
+/// The page is no route of the API: programs get a 404 at `/`.
+async fn page_or_not_found(request: Request) -> Response {
+    if page::is_requested(&request) {
+        return page::response();
+    }
+    route_not_found(request.uri()).into()
+}
+
+fn route_not_found(uri: &Uri) -> Rejection {
     let detail = if uri.path().starts_with("/keys/") {
         "A key is one segment of the path. Write a `/` in a key as %2F."
     } else {

@@ -2,6 +2,7 @@
 //!
 //! Logging never fails and never blocks: see `writer.rs`.
 
+mod recent;
 mod writer;
 
 use std::{
@@ -12,12 +13,15 @@ use std::{
 
 use anyhow::Context as _;
 use tracing::warn;
-use tracing_subscriber::EnvFilter;
+use tracing_subscriber::{EnvFilter, layer::SubscriberExt as _, util::SubscriberInitExt as _};
+use trandb_common::wire::diagnostics::LogLine;
 
+use self::recent::RecentLines;
 pub(crate) use self::writer::LineWriter;
 use crate::config::LogFormat;
 
 static WRITER: OnceLock<LineWriter> = OnceLock::new();
+static RECENT: RecentLines = RecentLines::new();
 
 /// Starts logging for the whole process.
 ///
@@ -48,11 +52,16 @@ pub fn start(filter: &str, format: LogFormat) -> anyhow::Result<()> {
         LogFormat::Json => true,
     };
     let started = if json {
-        lines.json().try_init()
+        lines.json().finish().with(&RECENT).try_init()
     } else {
-        lines.try_init()
+        lines.finish().with(&RECENT).try_init()
     };
     started.map_err(|error| anyhow::anyhow!("logging could not be started: {error}"))
+}
+
+/// Returns the recent log lines without the data of users, the oldest first.
+pub(crate) fn recent_lines() -> Vec<LogLine> {
+    RECENT.to_vec()
 }
 
 /// Waits up to a second until all lines are written. Called before the process exits.

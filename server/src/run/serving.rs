@@ -10,6 +10,7 @@ use trandb_server::{
     connection,
     http::{Layers, Settings},
     logging,
+    monitoring::ProcessInfo,
 };
 
 use super::signals::TerminationSignals;
@@ -43,6 +44,7 @@ pub(super) async fn serve_database<S: Shards>(
         let app = app.clone();
         tokio::spawn(async move { schedule.run(|| app.database().begin_backup()).await });
     }
+    app.describe_process(ProcessInfo::new(config));
     let mut signals = TerminationSignals::new()?;
     // Bound last, so that every connection is served.
     let listener = TcpListener::bind(config.listen).await.with_context(|| {

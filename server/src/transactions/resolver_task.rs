@@ -49,6 +49,11 @@ impl<S: Shards> Transactions<S> {
         }
     }
 
+    /// Returns the log time up to which undecided attempts are overdue.
+    pub(crate) fn overdue(&self) -> LogTime {
+        LogTime(self.context.now().0.saturating_sub(RESOLVE_AFTER_MS))
+    }
+
     /// Runs one round over all shards, and counts the attempts in doubt.
     pub(crate) async fn run_resolver_once(&self) {
         self.resolve_older_than(RESOLVE_AFTER_MS).await;

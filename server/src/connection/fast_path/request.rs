@@ -234,6 +234,7 @@ impl SimpleRequest<'_> {
                     return Handled::No;
                 }
                 app.metrics().record_read();
+                app.database().count_read(&key);
                 write_head(output, version, VALUE_HEADERS, keep_alive, value.len());
                 output.extend_from_slice(value);
             }

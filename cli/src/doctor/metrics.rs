@@ -1,0 +1,31 @@
+//! The gauges in a response of `/metrics`.
+
+/// Metrics in the Prometheus text format, as a TranDB server writes them.
+#[derive(Debug)]
+pub(super) struct Metrics(pub(super) String);
+
+impl Metrics {
+    /// Returns the samples of `trandb_{name}`: the value of the first label, and the number rounded down.
+    pub(super) fn samples<'a>(&'a self, name: &'a str) -> impl Iterator<Item = (&'a str, u64)> {
+        self.0.lines().filter_map(move |line| {
+            let rest = line.strip_prefix("trandb_")?.strip_prefix(name)?;
+            let (labels, number) = rest.rsplit_once(' ')?;
+            let label = match labels {
+                "" => "",
+                _ => labels.strip_prefix('{')?.split('"').nth(1)?,
+            };
+            #[expect(
+                clippy::cast_possible_truncation,
+                clippy::cast_sign_loss,
+                reason = "the cast rounds down and saturates"
+            )]
+            let number = number.parse::<f64>().ok()? as u64;
+            Some((label, number))
+        })
+    }
+
+    /// Returns the number of a metric without labels.
+    pub(super) fn get(&self, name: &str) -> Option<u64> {
+        self.samples(name).next().map(|(_, number)| number)
+    }
+}

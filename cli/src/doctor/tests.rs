@@ -1,0 +1,216 @@
+//! Each check against a healthy cluster with one change.
+
+use serde_json::{from_value, json};
+use trandb_client::{
+    cluster::{ClusterStatus, MemberState, ReplicaRole},
+    diagnostics::{Diagnostics, InDoubtTransaction, LogLine},
+};
+
+use super::{
+    bundle, examine,
+    metrics::Metrics,
+    survey::{Node, Survey},
+};
+
+const NOW_MS: u64 = 1_800_000_000_000;
+
+const METRICS: &str = "\
+trandb_stored_bytes 0
+trandb_stored_max_bytes 750
+trandb_in_flight_max_bytes 93
+trandb_disk_free_bytes 500
+trandb_disk_size_bytes 1000
+trandb_connections_max 100
+trandb_connections 1
+trandb_group_diverged{group=\"0\"} 0
+trandb_shard_transactions_in_doubt{shard=\"0\"} 0
+";
+
+fn view(node: u64) -> ClusterStatus {
+    let members = [1, 2, 3].map(|n| {
+        json!({
+            "name": format!("n{n}"), "node": n, "address": "", "peer_address": "",
+            "zone": format!("z{n}"), "state": "up", "leads": 0,
+        })
+    });
+    let group = json!({
+        "shard": 0, "epoch": 1, "role": "follower", "term": 2, "leader": 1, "voters": [1, 2, 3],
+        "changing": false, "lag": 0, "lagging": {}, "ready": true,
+    });
+    let view = json!({
+        "clustered": true, "ready": true, "cluster": "c0ffee", "node": node, "map_version": 1,
+        "members": members, "groups": [group],
+    });
+    from_value(view).expect("a view")
+}
+
+fn healthy() -> Survey {
+    let diagnostics = json!({
+        "version": "1.0.0", "time_ms": NOW_MS, "system_memory_bytes": 1000, "in_doubt": [], "log": [],
+        "settings": { "data-dir": "data", "dead-after": "30s" },
+    });
+    let node = |n| Node {
+        name: format!("n{n}"),
+        ready: true,
+        cluster: view(n),
+        metrics: Metrics(METRICS.to_owned()),
+        diagnostics: Ok(from_value(diagnostics.clone()).expect("diagnostics")),
+        asked_ms: NOW_MS..=NOW_MS,
+    };
+    Survey {
+        time_ms: NOW_MS,
+        cluster: view(1),
+        nodes: (1..=3).map(node).collect(),
+        unreached: Vec::new(),
+    }
+}
+
+/// Asserts the codes of all findings, separated by spaces.
+#[track_caller]
+fn finds(expected: &str, change: impl FnOnce(&mut Survey)) {
+    let mut survey = healthy();
+    change(&mut survey);
+    let report = examine(&survey);
+    let codes: Vec<_> = report
+        .findings
+        .iter()
+        .map(|found| found.check.code)
+        .collect();
+    assert_eq!(codes.join(" "), expected, "{report}");
+}
+
+fn first(survey: &mut Survey) -> &mut Diagnostics {
+    survey.nodes[0].diagnostics.as_mut().expect("diagnostics")
+}
+
+fn set(survey: &mut Survey, flag: &str, value: &str) {
+    first(survey).settings.insert(flag.into(), value.into());
+}
+
+fn lose_last_node(survey: &mut Survey, state: MemberState) {
+    survey.nodes.pop();
+    let member = &mut survey.cluster.members[survey.nodes.len()];
+    member.state = state;
+    survey.unreached.push((member.clone(), "refused".into()));
+}
+
+#[test]
+fn gauges_are_reported_beyond_their_thresholds() {
+    let expiry = |days: u64| {
+        let time = NOW_MS / 1000 + days * 86_400;
+        format!("tls_certificate_expiry_timestamp_seconds{{listener=\"peer\"}} {time}.0")
+    };
+    for (sample, expected) in [
+        ("stored_bytes 675", ""),
+        ("stored_bytes 676", "memory_nearly_full"),
+        ("stored_max_bytes 807", ""),
+        ("stored_max_bytes 808", "memory_limit_too_high"),
+        ("disk_free_bytes 100", ""),
+        ("disk_free_bytes 99", "disk_nearly_full"),
+        ("connections 91", "connections_nearly_full"),
+        ("group_diverged{group=\"1\"} 1", "replicas_differ"),
+        (
+            "shard_transactions_in_doubt{shard=\"1\"} 1",
+            "transactions_in_doubt",
+        ),
+        (&expiry(15), ""),
+        (&expiry(14), "certificate_expiring"),
+        (&expiry(0), "certificate_expired"),
+    ] {
+        finds(expected, |survey| {
+            survey.nodes[0].metrics.0 = format!("trandb_{sample}\n{METRICS}")
+        });
+    }
+}
+
+#[test]
+fn faults_of_nodes_are_told_apart() {
+    finds("node_down", |s| lose_last_node(s, MemberState::Dead));
+    finds("node_unreachable", |s| lose_last_node(s, MemberState::Up));
+    finds("node_cut_off", |s| {
+        s.nodes[0].cluster.members[1].state = MemberState::Silent
+    });
+    finds("not_ready", |s| s.nodes[1].ready = false);
+    finds("several_clusters", |s| {
+        s.nodes[1].cluster.cluster = Some("beef".into())
+    });
+    finds("replica_lags", |s| {
+        s.nodes[0].cluster.groups[0].lagging = [(2, Some(10_001))].into()
+    });
+    finds("no_diagnostics", |s| {
+        s.nodes[1].diagnostics = Err("forbidden".into())
+    });
+}
+
+#[test]
+fn guessed_leaders_do_not_count() {
+    finds("", |s| s.nodes[0].cluster.groups[0].leader = None);
+    finds("no_leader", |s| {
+        s.nodes[0].cluster.groups[0].role = ReplicaRole::None;
+        s.nodes[1].cluster.groups[0].leader = None;
+        s.nodes[2].cluster.groups[0].leader = None;
+    });
+    finds("node_down no_leader", |s| {
+        s.nodes[0].cluster.groups[0].role = ReplicaRole::None;
+        lose_last_node(s, MemberState::Silent);
+        lose_last_node(s, MemberState::Silent);
+    });
+}
+
+#[test]
+fn unwise_settings_are_reported() {
+    finds("no_data_dir", |s| first(s).settings.clear());
+    finds("fsync_never", |s| set(s, "fsync", "never"));
+    finds("version_held", |s| set(s, "hold-version", "true"));
+    finds("settings_differ", |s| set(s, "dead-after", "1m"));
+    finds("releases_differ", |s| first(s).version = "2.0.0".into());
+    finds("few_replicas", |s| s.cluster.groups[0].voters.truncate(2));
+    finds("one_zone", |s| s.cluster.members[1].zone = "z1".into());
+}
+
+#[test]
+fn slow_responses_are_no_clock_skew() {
+    finds("clocks_apart", |s| first(s).time_ms += 1001);
+    finds("clocks_apart", |s| first(s).time_ms -= 1001);
+    finds("", |s| s.nodes[0].asked_ms = NOW_MS - 5000..=NOW_MS);
+    finds("", |s| s.nodes[0].asked_ms = NOW_MS..=NOW_MS + 5000);
+}
+
+#[test]
+fn old_errors_are_not_reported() {
+    let error = |minutes: u64| LogLine {
+        time_ms: NOW_MS - minutes * 60_000,
+        level: "ERROR".into(),
+        text: "failed".into(),
+    };
+    finds("recent_error", |s| first(s).log.push(error(14)));
+    finds("", |s| first(s).log.push(error(16)));
+}
+
+#[test]
+fn transaction_at_two_shards_counts_once() {
+    let mut survey = healthy();
+    let at = |shard| InDoubtTransaction {
+        id: "t1".into(),
+        shard,
+        home: 0,
+    };
+    first(&mut survey).in_doubt = vec![at(1), at(2)];
+    let text = examine(&survey).to_string();
+    let expected =
+        "PROBLEM  1 transaction in doubt, with locks at shard 1, 2 and waiting for shard 0: t1\n";
+    assert!(text.starts_with(expected), "{text}");
+}
+
+#[test]
+fn names_of_nodes_stay_text() {
+    let mut survey = healthy();
+    survey.nodes[0].name = "/../\u{1b}x".into();
+    survey.nodes[0].ready = false;
+    let report = examine(&survey);
+    assert!(!report.to_string().contains('\u{1b}'));
+    let bytes = bundle::pack(&survey, &report).expect("a bundle");
+    let mut archive = tar::Archive::new(flate2::read::GzDecoder::new(&bytes[..]));
+    let mut entries = archive.entries().expect("an archive").flatten();
+    assert!(entries.any(|entry| *entry.path_bytes() == *b"trandb-doctor/1-_____x/metrics.txt"));
+}

@@ -1,0 +1,34 @@
+// Requests to the server that has sent this page.
+
+const TOKEN_ITEM = "trandb-token";
+
+/** Returns the user's token, or `null`. A browser that blocks site data throws on access. */
+function storedToken() {
+  try {
+    return sessionStorage.getItem(TOKEN_ITEM);
+  } catch {
+    return null;
+  }
+}
+
+/** Returns a successful response. Otherwise throws an error, with the `status` if there is one. */
+async function request(path, { method = "GET", headers = {}, body, timeoutMs = 30_000 } = {}) {
+  const token = storedToken();
+  const unknownOutcome = method === "GET" ? "" : " The write may have happened: open the key again.";
+  const response = await fetch(path, {
+    method,
+    body,
+    headers: token ? { ...headers, Authorization: `Bearer ${token}` } : headers,
+    cache: "no-store",
+    // Without `Sec-Fetch-Dest`, which only secure contexts send, a 401 has a Basic challenge. "omit"
+    // suppresses the browser's dialog for it, but would also withhold a client certificate.
+    credentials: isSecureContext ? "same-origin" : "omit",
+    signal: AbortSignal.timeout(timeoutMs),
+  }).catch(() => {
+    throw new Error(`The server does not respond.${unknownOutcome}`);
+  });
+  if (response.ok) return response;
+  const problem = await response.json().catch(() => null);
+  const message = problem?.detail ?? `A proxy has responded with status ${response.status}.${unknownOutcome}`;
+  throw Object.assign(new Error(message), { status: response.status });
+}

@@ -1,0 +1,126 @@
+// The state of shards and resources, and the findings that follow from it.
+
+// `trandb doctor` and the alert rules have the same thresholds.
+const FULL_SHARE = 0.9;
+const LAG_ENTRIES_MAX = 10_000;
+const CERTIFICATE_DAYS_MIN = 14;
+
+/** Returns the replicas and the state of a Raft group. */
+function replicationOf(group, cluster) {
+  // Without a replica this node knows only the planned voters, and guesses the leader.
+  const isRemote = group.role === "none";
+  const replicas = group.voters.map((node) => {
+    const member = cluster.members.find((candidate) => candidate.node === node);
+    const isUp = member?.state === "up";
+    const name = member ? visible(member.name) : `#${node}`;
+    const lag = node === cluster.node ? group.lag : group.lagging[node];
+    return { name, isUp, leads: isUp && node === group.leader, lag: isUp ? (lag ?? 0) : 0 };
+  });
+  replicas.sort((a, b) => (a.name < b.name ? -1 : 1));
+  const up = replicas.filter(({ isUp }) => isUp).length;
+  const lag = Math.max(group.lag, ...replicas.map((replica) => replica.lag));
+  const hasLeader = !isRemote && group.leader !== null;
+  const [, tone, state] = [
+    [cluster.fingerprints?.some(({ shard, diverged }) => diverged && shard === group.shard), "problem", "diverged"],
+    [!hasLeader && replicas.length > 0 && up * 2 <= replicas.length, "problem", "no majority"],
+    [!hasLeader && !isRemote, "problem", "no leader"],
+    [lag > LAG_ENTRIES_MAX, "warning", "lagging"],
+    [up < replicas.length, "warning", `${up} of ${replicas.length} up`],
+    [group.changing, "blue", "moving"],
+    [isRemote, "", "on other nodes"],
+    [true, "good", "healthy"],
+  ].find(([applies]) => applies);
+  return { replicas, lag, tone, state, isRemote };
+}
+
+/** Returns each shard with its size and load, and in a cluster with its replication. */
+function shardsOf(cluster, scrape) {
+  const groups = new Map(cluster.groups.map((group) => [group.shard, group]));
+  return scrape.samples("shard_reads_total").map((_, id) => {
+    const sample = (name) => scrape.sample(`shard_${name}`, `shard="${id}"`);
+    return {
+      id,
+      keys: sample("keys")?.value,
+      bytes: sample("stored_bytes")?.value,
+      reads: sample("reads_total").rate,
+      writes: sample("writes_total")?.rate ?? 0,
+      inDoubt: sample("transactions_in_doubt")?.value ?? 0,
+      ...(groups.has(id) && replicationOf(groups.get(id), cluster)),
+    };
+  });
+}
+
+/** Returns the use of each limited resource. The disk has no `limit` without a data directory. */
+function resourcesOf(scrape) {
+  const get = (name) => scrape.value(name);
+  const diskUsed = get("disk_size_bytes") - get("disk_free_bytes");
+  return [
+    ["Memory", get("stored_bytes"), get("stored_max_bytes"), formatBytes, "Delete keys, or raise --memory-limit."],
+    ["Disk", diskUsed, get("disk_size_bytes"), formatBytes, "Free space on the disk of --data-dir."],
+    ["Connections", get("connections"), get("connections_max"), formatCount, "Reuse connections, or raise --connections-max."],
+    ["Bodies in flight", get("in_flight_bytes"), get("in_flight_max_bytes"), formatBytes, "Raise --in-flight-limit."],
+  ].map(([name, used, limit, format, remedy]) => ({ name, used, limit, format, remedy, share: used / limit }));
+}
+
+const finding = (tone, sentence, advice) => ({ tone, sentence, advice });
+
+/** Returns at least one finding, the most urgent first. */
+function findingsOf(cluster, scrape, shards, traffic) {
+  const found = [...clusterFindings(cluster, shards), ...nodeFindings(scrape, traffic)];
+  if (found.length > 0) return found.sort((a, b) => (b.tone === "problem") - (a.tone === "problem"));
+  const serving = cluster.clustered
+    ? "Every node is up, every shard on this node has a leader,"
+    : `This server holds ${counted(shards.length, "shard")},`;
+  return [finding("good", "All is well.", `${serving} and no transaction is in doubt.`)];
+}
+
+function* clusterFindings(cluster, shards) {
+  const inState = (state) => shards.filter((shard) => shard.state === state);
+  const about = (some, singular, plural) => subject("Shard", some.map(({ id }) => id), singular, plural);
+  for (const [state, tone, predicate, advice] of [
+    ["no majority", "problem", "no majority", "Reads and writes of these keys fail. Start the missing nodes, or check this node's network."],
+    ["no leader", "problem", "no leader", "An election takes about a second. If this lasts, run trandb doctor."],
+    ["diverged", "problem", "replicas that differ", "This is a defect: report it with trandb doctor --bundle."],
+    ["lagging", "warning", "a lagging replica", "If this lasts, check the disks and the network."],
+  ]) {
+    const some = inState(state);
+    if (some.length > 0) yield finding(tone, `${about(some, "has", "have")} ${predicate}.`, advice);
+  }
+  const doubtful = shards.filter(({ inDoubt }) => inDoubt > 0);
+  if (doubtful.length > 0) {
+    yield finding("problem", `${about(doubtful, "has", "have")} transactions in doubt.`, "They are resolved when their shards are available again.");
+  }
+  const map = cluster.groups.find(({ shard }) => shard === null);
+  if (map?.leader === null) {
+    yield finding("problem", "The cluster map has no leader.", "Members and replicas cannot change.");
+  }
+  const down = cluster.members.filter(({ state }) => state !== "up").map(({ name }) => visible(name));
+  const isServing = shards.every(({ tone }) => tone !== "problem");
+  if (down.length > 0) {
+    const effect = isServing && !shards.some(({ isRemote }) => isRemote) ? "Every shard still has a majority. " : "";
+    const them = down.length === 1 ? "it" : "them";
+    const advice = `${effect}Start ${them} again${isServing ? `, or remove ${them} with trandb cluster remove` : ""}.`;
+    yield finding("warning", `${subject("Node", down, "is", "are")} down.`, advice);
+  }
+  if (cluster.clustered && cluster.node === null) {
+    yield finding("problem", "This node has not joined a cluster.", "Its log names the peers that it waits for.");
+  } else if (!cluster.ready && isServing) {
+    yield finding("warning", "This node is not ready.", "Its replicas are catching up or moving.");
+  }
+}
+
+function* nodeFindings(scrape, traffic) {
+  const FAILURE_SECONDS = 5;
+  for (const { name, share, remedy } of resourcesOf(scrape)) {
+    if (share > FULL_SHARE) yield finding("problem", `${name}: ${Math.floor(share * 100)} % of the limit is used.`, remedy);
+  }
+  const recent = traffic.filter(({ time }) => time > scrape.time - FAILURE_SECONDS);
+  const errors = [...new Set(recent.flatMap((point) => point.errors))].sort();
+  if (errors.length > 0) yield finding("warning", "Requests are failing.", `Errors: ${errors.join(", ")}.`);
+  for (const { listener, value } of scrape.samples("tls_certificate_expiry_timestamp_seconds")) {
+    const days = Math.ceil((value - Date.now() / 1000) / 86_400);
+    if (days > CERTIFICATE_DAYS_MIN) continue;
+    const [tone, when] = days > 0 ? ["warning", `expires within ${counted(days, "day")}`] : ["problem", "has expired"];
+    yield finding(tone, `The certificate of the ${listener} port ${when}.`, "Replace its files. The server reloads them.");
+  }
+}

@@ -1,0 +1,90 @@
+// Polling, views and sign-in.
+
+const POLL_INTERVAL_MS = 1000;
+const POLL_OPTIONS = { timeoutMs: 4000 };
+
+let lastScrape = null;
+let lastContact = null;
+/** The points of the charts. */
+let traffic = [];
+let needsToken = false;
+let mayReadDiagnostics = true;
+
+async function refresh() {
+  const cluster = await (await request("/cluster", POLL_OPTIONS)).json();
+  const scrape = new Scrape(await (await request("/metrics", POLL_OPTIONS)).text(), lastScrape);
+  if (lastScrape) traffic.push(trafficOf(scrape));
+  traffic = traffic.filter(({ time }) => time >= scrape.time - CHART_SECONDS);
+  [lastScrape, lastContact] = [scrape, new Date()];
+  const shards = shardsOf(cluster, scrape);
+  showInDoubt(shards, shards.some(({ inDoubt }) => inDoubt > 0) ? await transactionsInDoubt() : []);
+  showVerdict(findingsOf(cluster, scrape, shards, traffic));
+  showIdentity(cluster, scrape);
+  showTraffic(traffic);
+  showShards(cluster, shards);
+  showNodes(cluster, shards);
+  showCapacity(scrape);
+}
+
+/** Returns `null` without an admin token. A refused request is not repeated: each one is audited. */
+async function transactionsInDoubt() {
+  if (!mayReadDiagnostics) return null;
+  try {
+    return (await (await request("/diagnostics", POLL_OPTIONS)).json()).in_doubt;
+  } catch (error) {
+    if (error.status !== 403) throw error;
+    mayReadDiagnostics = false;
+    return null;
+  }
+}
+
+/** Refreshes the page until the server asks for a token. */
+async function poll() {
+  try {
+    await refresh();
+  } catch (error) {
+    lastScrape = null;
+    if (error.status === 401) return askForToken();
+    const age = lastContact ? ` The figures below are from ${lastContact.toLocaleTimeString()}.` : "";
+    showVerdict([finding("problem", "This node is unreachable.", `${error.message}${age}`)]);
+  }
+  showView();
+  setTimeout(poll, POLL_INTERVAL_MS);
+}
+
+function askForToken() {
+  showVerdict([storedToken()
+    ? finding("problem", "The token was refused.", "It is unknown or has expired.")
+    : finding("blue", "This server needs a token.", "Its operator makes one with trandb token new.")]);
+  sessionStorage.removeItem(TOKEN_ITEM);
+  needsToken = true;
+  showView();
+  byId("token").focus();
+}
+
+function showView() {
+  const view = location.hash === "#/keys" ? "#/keys" : "#/";
+  const isOpen = lastContact !== null && !needsToken;
+  const showsKeys = isOpen && view === "#/keys";
+  if (showsKeys && byId("keys").hidden) listKeys(listing);
+  byId("keys").hidden = !showsKeys;
+  byId("overview").hidden = !isOpen || showsKeys;
+  byId("overview").classList.toggle("stale", lastScrape === null);
+  byId("sign-in").hidden = !needsToken;
+  byId("sign-out").hidden = storedToken() === null;
+  for (const link of document.querySelectorAll("nav a")) link.setAttribute("aria-current", link.hash === view);
+}
+
+// A reload drops everything that the previous token has read.
+byId("sign-in").onsubmit = () => {
+  sessionStorage.setItem(TOKEN_ITEM, byId("token").value.trim());
+  location.reload();
+};
+byId("sign-out").onclick = () => {
+  sessionStorage.removeItem(TOKEN_ITEM);
+  location.reload();
+};
+addEventListener("submit", (event) => event.preventDefault());
+addEventListener("hashchange", showView);
+showView();
+poll();

@@ -1,0 +1,108 @@
+// The verdict and the cards of the overview.
+
+const SHARDS_SHOWN_MAX = 256;
+const IN_DOUBT_SHOWN_MAX = 10;
+
+function showVerdict([first, ...others]) {
+  document.title = `${first.sentence} · TranDB`;
+  byId("verdict").className = first.tone;
+  update("verdict", [
+    element("h2", {}, first.sentence),
+    element("p", {}, first.advice),
+    ...others.map(({ tone, sentence, advice }) => element("p", { class: tone }, element("b", {}, sentence), " ", advice)),
+  ]);
+}
+
+function showIdentity(cluster, scrape) {
+  const me = cluster.members.find(({ node }) => node === cluster.node);
+  const name = me ? `node ${visible(me.name)} · cluster ${cluster.cluster.slice(-8)}` : location.host;
+  update("identity", [element("span", {}, `${name} · version ${scrape.samples("build_info")[0].version}`)]);
+}
+
+function showTraffic(traffic) {
+  drawChart("requests", traffic, {
+    lines: [["reads", "Reads", "blue"], ["writes", "Writes", "teal"], ["transactions", "Transactions", "violet"], ["failures", "Failed", "problem"]],
+    scaleMin: 10,
+    formatScale: formatCount,
+  });
+  drawChart("latency", traffic, {
+    lines: [["median", "Median", "blue"], ["p99", "99th percentile", "violet"]],
+    scaleMin: 0.01,
+    formatScale: formatSeconds,
+    formatValue: (seconds) => (seconds < FASTEST_BUCKET_SECONDS ? `< ${formatSeconds(FASTEST_BUCKET_SECONDS)}` : formatSeconds(seconds)),
+  });
+}
+
+function bar(share, tone) {
+  const filled = element("div", {});
+  filled.style.width = `${Math.min(100, Math.ceil(share * 100))}%`;
+  return element("div", { class: `bar ${tone}` }, filled);
+}
+
+const spread = (...children) => element("div", { class: "spread" }, ...children);
+const small = (text) => element("small", {}, text);
+
+function showShards(cluster, shards) {
+  const shown = shards.slice(0, SHARDS_SHOWN_MAX);
+  const loadMax = Math.max(1, ...shown.map(({ reads, writes }) => reads + writes));
+  const extent = shown.length < shards.length ? `the first ${shown.length} of ${shards.length}; ` : "";
+  const sources = cluster.clustered ? ": reads through this node, writes through all" : "";
+  update("shards-note", [element("span", {}, `${extent}bars compare the load${sources}`)]);
+  byId("shards").classList.toggle("compact", !cluster.clustered);
+  update("shards", shown.map((shard) => shardTile(shard, loadMax)));
+}
+
+function shardTile({ id, tone = "", state, replicas, reads, writes, keys, bytes, lag }, loadMax) {
+  const isHeld = keys !== undefined;
+  const chip = ({ name, isUp, leads }) => {
+    if (leads) return element("span", { class: "leader" }, `${name} leads`);
+    return isUp ? element("span", {}, name) : element("span", { class: "down" }, `${name} down`);
+  };
+  return element("li", { class: tone },
+    spread(element("b", {}, `Shard ${id}`), state && element("small", { class: "dot" }, state)),
+    replicas && element("div", { class: "replicas" }, ...replicas.map(chip)),
+    bar((reads + writes) / loadMax, "blue"),
+    spread(small(`${counted(reads, "read")}/s`), isHeld && small(`${counted(writes, "write")}/s`)),
+    isHeld && spread(small(`${counted(keys, "key")}, ${formatBytes(bytes).replace(" ", "\xa0")}`), replicas && small(`lag ${formatCount(lag)}`)));
+}
+
+function showNodes(cluster, shards) {
+  const alone = { name: "single server", node: null, address: location.host, state: "up", zone: "", holds: shards.length };
+  const members = cluster.clustered ? cluster.members : [alone];
+  byId("nodes-note").textContent = `${members.filter(({ state }) => state === "up").length} of ${members.length} up`;
+  update("nodes", members.map(({ name, node, address, state, zone, holds }) => {
+    const led = cluster.groups.filter((group) => state === "up" && group.shard !== null && group.leader === node);
+    const isMe = node === cluster.node;
+    const title = isMe ? element("b", {}, visible(name)) : element("a", { href: `${location.protocol}//${address}/` }, visible(name));
+    return element("tr", {},
+      element("td", {}, title, small(visible(address))),
+      element("td", {}, element("span", { class: `dot ${state === "up" ? "good" : "problem"}` }, state)),
+      element("td", {}, visible(zone) || "–"),
+      element("td", { class: "number" }, holds),
+      element("td", { class: "number" }, cluster.clustered ? led.length : "–"));
+  }));
+}
+
+function showCapacity(scrape) {
+  const onDisk = scrape.value("log_bytes") + scrape.value("snapshot_bytes");
+  update("capacity", resourcesOf(scrape).map(({ name, used, limit, format, share }) => {
+    if (!limit) return spread(name, small(Number.isNaN(onDisk) ? "none: the data is in memory only" : "unknown"));
+    const own = name === "Disk" ? ` (TranDB: ${formatBytes(onDisk)})` : "";
+    return element("div", {},
+      spread(name, small(`${format(used)} of ${format(limit)}${own}`)),
+      bar(share, share > FULL_SHARE ? "problem" : "blue"));
+  }));
+}
+
+/** Lists the transactions in doubt. If `transactions` is `null`, it shows their number at each shard. */
+function showInDoubt(shards, transactions) {
+  const rows = transactions
+    ? transactions.map(({ id, shard, home }) => [element("code", {}, id), `shard ${shard}`, `shard ${home}`])
+    : shards
+      .filter(({ inDoubt }) => inDoubt > 0)
+      .map(({ id, inDoubt }) => [`${counted(inDoubt, "transaction")}; ids need an admin token`, `shard ${id}`, "–"]);
+  const omitted = rows.splice(IN_DOUBT_SHOWN_MAX);
+  if (omitted.length > 0) rows.push([`and ${omitted.length} more`, "", ""]);
+  byId("in-doubt").hidden = rows.length === 0;
+  update("in-doubt-rows", rows.map((cells) => element("tr", {}, ...cells.map((cell) => element("td", {}, cell)))));
+}

@@ -1,0 +1,43 @@
+//! The space on the file system of the data directory.
+
+use std::{path::Path, sync::Arc, time::Duration};
+
+use tokio::{sync::watch, task::spawn_blocking, time::sleep};
+
+const MEASURE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The space on a file system, in bytes. Blocks that are reserved for root are not counted.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct DiskSpace {
+    pub(crate) size: u64,
+    pub(crate) free: u64,
+}
+
+impl DiskSpace {
+    /// Measures in the background until the receiver is dropped. A stalled file system therefore
+    /// delays no request for metrics.
+    pub(super) fn watch(path: &Path) -> watch::Receiver<Option<Self>> {
+        let (sender, receiver) = watch::channel(Self::measure(path));
+        let path: Arc<Path> = path.into();
+        tokio::spawn(async move {
+            while !sender.is_closed() {
+                sleep(MEASURE_INTERVAL).await;
+                let path = Arc::clone(&path);
+                let space = spawn_blocking(move || Self::measure(&path)).await;
+                sender.send_replace(space.ok().flatten());
+            }
+        });
+        receiver
+    }
+
+    fn measure(path: &Path) -> Option<Self> {
+        let stats = rustix::fs::statvfs(path).ok()?;
+        let bytes = |blocks: u64| blocks.saturating_mul(stats.f_frsize);
+        let used = bytes(stats.f_blocks.saturating_sub(stats.f_bfree));
+        let free = bytes(stats.f_bavail);
+        Some(Self {
+            size: used.saturating_add(free),
+            free,
+        })
+    }
+}

@@ -1,0 +1,91 @@
+//! The settings and surroundings of the process.
+
+use std::{collections::BTreeMap, path::Path, time::Duration};
+
+use tokio::sync::watch;
+use trandb_cluster::node::RecoveryMode;
+use trandb_storage::Fsync;
+
+use super::DiskSpace;
+use crate::{Config, local::wall_clock, memory};
+
+/// The settings and surroundings of the process.
+#[derive(Debug)]
+pub struct ProcessInfo {
+    /// In milliseconds since 1970.
+    pub(crate) start_time: u64,
+    /// The memory of the container or machine, in bytes.
+    pub(crate) system_memory: Option<u64>,
+    pub(crate) settings: BTreeMap<String, String>,
+    disk_space: Option<watch::Receiver<Option<DiskSpace>>>,
+}
+
+impl ProcessInfo {
+    /// Describes the process that runs with `config`. Must be called within the runtime.
+    pub fn new(config: &Config) -> Self {
+        Self {
+            start_time: wall_clock(),
+            system_memory: memory::total().ok(),
+            settings: settings(config),
+            disk_space: config.data.data_dir.as_deref().map(DiskSpace::watch),
+        }
+    }
+
+    /// Returns the space for the data directory, if there is one.
+    pub(crate) fn disk_space(&self) -> Option<DiskSpace> {
+        *self.disk_space.as_ref()?.borrow()
+    }
+}
+
+/// Returns the settings that may be shown. Each is named here, so that a new flag cannot leak a secret.
+fn settings(config: &Config) -> BTreeMap<String, String> {
+    let time = |time: Duration| humantime::format_duration(time).to_string();
+    let path = |path: &Path| path.display().to_string();
+    let mut all = vec![
+        ("listen", config.listen.to_string()),
+        ("shards", config.shards().to_string()),
+        ("memory-limit", config.memory_limit.to_string()),
+        ("allowed-hosts", config.allowed_hosts.join(",")),
+        ("connections-max", config.connections_max.to_string()),
+        ("header-timeout", time(config.header_timeout)),
+        ("body-timeout", time(config.body_timeout)),
+        ("write-timeout", time(config.write_timeout)),
+        ("drain-delay", time(config.drain_delay)),
+        ("drain-timeout", time(config.drain_timeout)),
+        ("log", config.log.clone()),
+    ];
+    all.extend(config.threads.map(|count| ("threads", count.to_string())));
+    if let Ok(Some((directory, fsync))) = config.data.directory() {
+        let fsync = match fsync {
+            Fsync::Always => "always",
+            Fsync::EverySecond => "everysec",
+            Fsync::Never => "never",
+        };
+        all.extend([("data-dir", path(directory)), ("fsync", fsync.to_owned())]);
+    }
+    if let Some(backups) = config.backup.schedule() {
+        all.extend([
+            ("backup-dir", path(&backups.directory)),
+            ("backup-every", time(backups.every)),
+            ("backup-keep", backups.keep.to_string()),
+        ]);
+    }
+    if let Ok(Some(member)) = config.cluster.member_config(config.listen) {
+        let recovery = match member.recovery {
+            RecoveryMode::Manual => "manual",
+            RecoveryMode::AutoIfLeader => "auto-if-leader",
+            RecoveryMode::Auto => "auto",
+        };
+        all.extend([
+            ("name", member.info.name),
+            ("zone", member.info.zone),
+            ("peers", member.peers.join(",")),
+            ("peer-listen", member.peer_listen.to_string()),
+            ("dead-after", time(member.dead_after)),
+            ("recovery", recovery.to_owned()),
+            ("hold-version", config.cluster.hold_version.to_string()),
+        ]);
+    }
+    let used = all.into_iter().filter(|(_, value)| !value.is_empty());
+    used.map(|(name, value)| (name.to_owned(), value)).collect()
+}
