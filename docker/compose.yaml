@@ -2,6 +2,10 @@
 #
 #   docker compose -f docker/compose.yaml up
 #
+# The same with Grafana at http://127.0.0.1:3000 and Prometheus at http://127.0.0.1:9090:
+#
+#   docker compose -f docker/compose.yaml --profile observe up
+#
 # The first time it builds the image, unless `just image` has done so: that takes some minutes. Works with
 # Compose v2 and with docker-compose 1.29.
 version: "3.8"
@@ -24,6 +28,13 @@ x-environment: &environment
   TRANDB_BOOTSTRAP_EXPECT: "3"
   TRANDB_DATA_DIR: /data
   TRANDB_PEER_LISTEN: 0.0.0.0:8081
+
+x-observer: &observer
+  profiles: [observe]
+  cap_drop: [ALL]
+  security_opt: ["no-new-privileges:true"]
+  mem_limit: 1g
+  restart: on-failure
 
 services:
   n1:
@@ -58,7 +69,35 @@ services:
     ports:
       - "127.0.0.1:8100:8080"
 
+  prometheus:
+    <<: *observer
+    image: prom/prometheus:v3.5.0
+    command:
+      - --config.file=/etc/trandb/prometheus.yaml
+      - --storage.tsdb.path=/prometheus
+      - --storage.tsdb.retention.size=1GB
+    volumes: ["./observe:/etc/trandb:ro", "prometheus:/prometheus"]
+    ports:
+      - "127.0.0.1:9090:9090"
+  grafana:
+    <<: *observer
+    image: grafana/grafana:12.1.0
+    environment:
+      # Viewing needs no login. Logins are off, since the account `admin` has a default password.
+      GF_AUTH_ANONYMOUS_ENABLED: "true"
+      GF_AUTH_BASIC_ENABLED: "false"
+      GF_AUTH_DISABLE_LOGIN_FORM: "true"
+      GF_ANALYTICS_REPORTING_ENABLED: "false"
+      GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /etc/grafana/dashboards/trandb.json
+    volumes:
+      - ./observe/grafana/datasource.yaml:/etc/grafana/provisioning/datasources/trandb.yaml:ro
+      - ./observe/grafana/provider.yaml:/etc/grafana/provisioning/dashboards/trandb.yaml:ro
+      - ./observe/grafana/dashboard.json:/etc/grafana/dashboards/trandb.json:ro
+    ports:
+      - "127.0.0.1:3000:3000"
+
 volumes:
   n1:
   n2:
   n3:
+  prometheus:

@@ -1,0 +1,249 @@
+# Each alert fires for a faulty series, not before its time, and not for a series that is just healthy.
+rule_files: [alerts.yaml]
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="trandb",instance="n1"}', values: '0x30'}
+      - {series: 'up{job="trandb",instance="n2"}', values: '1x30'}
+      - {series: 'up{job="other"}', values: '0x30'}
+    alert_rule_test:
+      - {alertname: TranDBNodeDown, eval_time: 0m, exp_alerts: []}
+      - alertname: TranDBNodeDown
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: "trandb", instance: "n1"}
+            exp_annotations:
+              summary: "n1 does not respond to Prometheus."
+              description: "Start the node again, or check its address, token and certificate."
+
+  - interval: 1m
+    input_series:
+      - {series: 'trandb_cluster_members{job="trandb",instance="n1",state="silent"}', values: '1 0x29'}
+      - {series: 'trandb_cluster_members{job="trandb",instance="n2",state="silent"}', values: '0x30'}
+      - {series: 'trandb_cluster_members{job="trandb",instance="n1",state="dead"}', values: '0 1x29'}
+      - {series: 'trandb_cluster_members{job="trandb",instance="n2",state="dead"}', values: '0x30'}
+      - {series: 'trandb_cluster_members{job="trandb2",state="up"}', values: '3x30'}
+    alert_rule_test:
+      - {alertname: TranDBMemberDown, eval_time: 1m, exp_alerts: []}
+      - alertname: TranDBMemberDown
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: "trandb"}
+            exp_annotations:
+              summary: "The cluster has no contact with a member."
+              description: "Find it with `trandb doctor`. Start it again, or remove it."
+
+  - interval: 1m
+    input_series:
+      - {series: 'trandb_cluster_ready{job="trandb",instance="n1"}', values: '0x30'}
+      - {series: 'trandb_cluster_ready{job="trandb",instance="n2"}', values: '1x30'}
+    alert_rule_test:
+      - {alertname: TranDBNodeNotReady, eval_time: 9m, exp_alerts: []}
+      - alertname: TranDBNodeNotReady
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: "trandb", instance: "n1"}
+            exp_annotations:
+              summary: "n1 is not ready."
+              description: "Its log names the cause."
+
+  - interval: 1m
+    input_series:
+      - {series: 'trandb_group_has_leader{job="trandb",instance="n1",group="0"}', values: '0x30'}
+      - {series: 'trandb_group_has_leader{job="trandb",instance="n2",group="0"}', values: '0x30'}
+      - {series: 'trandb_group_has_leader{job="trandb",instance="n1",group="1"}', values: '0x30'}
+      - {series: 'trandb_group_has_leader{job="trandb",instance="n2",group="1"}', values: '1x30'}
+    alert_rule_test:
+      - {alertname: TranDBNoLeader, eval_time: 0m, exp_alerts: []}
+      - alertname: TranDBNoLeader
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: "trandb", group: "0"}
+            exp_annotations:
+              summary: "Group 0 has no leader."
+              description: "Start the missing nodes. If their data is lost, see docs/recovery.md."
+
+  - interval: 1m
+    input_series:
+      - {series: 'trandb_shard_reads_total{job="trandb",instance="n1",shard="0"}', values: '0x30'}
+      - {series: 'trandb_shard_reads_total{job="trandb",instance="n1",shard="1"}', values: '0x30'}
+      - {series: 'trandb_shard_keys{job="trandb",instance="n2",shard="1"}', values: '0x30'}
+    alert_rule_test:
+      - {alertname: TranDBShardMissing, eval_time: 0m, exp_alerts: []}
+      - alertname: TranDBShardMissing
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: "trandb", shard: "0"}
+            exp_annotations:
+              summary: "No responding node holds shard 0."
+              description: "Start the missing nodes. If their data is lost, see docs/recovery.md."
+
+  - interval: 1m
+    input_series:
+      - {series: 'trandb_group_diverged{job="trandb",instance="n1",group="0"}', values: '1x30'}
+      - {series: 'trandb_group_diverged{job="trandb",instance="n2",group="0"}', values: '0x30'}
+      - {series: 'trandb_group_diverged{job="trandb",instance="n1",group="1"}', values: '0x30'}
+      - {series: 'trandb_group_diverged{job="trandb",instance="n2",group="1"}', values: '0x30'}
+    alert_rule_test:
+      - {alertname: TranDBReplicasDiffer, eval_time: 0m, exp_alerts: []}
+      - alertname: TranDBReplicasDiffer
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: "trandb", group: "0"}
+            exp_annotations:
+              summary: "The replicas of shard 0 differ."
+              description: "This is a defect. Report it with `trandb doctor --bundle`."
+
+  - interval: 1m
+    input_series:
+      - {series: 'trandb_group_follower_lag_entries{job="trandb",instance="n1",group="0"}', values: '10001x30'}
+      - {series: 'trandb_group_follower_lag_entries{job="trandb",instance="n2",group="0"}', values: '0x30'}
+      - {series: 'trandb_group_lag_entries{job="trandb",instance="n1",group="1"}', values: '10000x30'}
+      - {series: 'trandb_group_lag_entries{job="trandb",instance="n2",group="1"}', values: '0x30'}
+    alert_rule_test:
+      - {alertname: TranDBReplicaLags, eval_time: 4m, exp_alerts: []}
+      - alertname: TranDBReplicaLags
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: "trandb", group: "0"}
+            exp_annotations:
+              summary: "A replica of group 0 is far behind."
+              description: "Find its node with `trandb doctor`. Check its disk, CPU and network."
+
+  - interval: 1m
+    input_series:
+      - {series: 'trandb_group_epoch{job="trandb",instance="n1",group="0"}', values: '1 2x29'}
+      - {series: 'trandb_group_epoch{job="trandb",instance="n2",group="0"}', values: '1x30'}
+      - {series: 'trandb_group_epoch{job="trandb",instance="n1",group="1"}', values: '2x30'}
+      - {series: 'trandb_group_epoch{job="trandb",instance="n2",group="1"}', values: '1 2x29'}
+    alert_rule_test:
+      - {alertname: TranDBShardRecovered, eval_time: 0m, exp_alerts: []}
+      - alertname: TranDBShardRecovered
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: "trandb", group: "0"}
+            exp_annotations:
+              summary: "Group 0 was recovered and may have lost writes."
+              description: "See docs/recovery.md for the consequences."
+
+  - interval: 1m
+    input_series:
+      - {series: 'trandb_shard_transactions_in_doubt{job="trandb",instance="n1",shard="0"}', values: '1x30'}
+      - {series: 'trandb_shard_transactions_in_doubt{job="trandb",instance="n2",shard="0"}', values: '0x30'}
+      - {series: 'trandb_shard_transactions_in_doubt{job="trandb",instance="n1",shard="1"}', values: '1 0x29'}
+      - {series: 'trandb_shard_transactions_in_doubt{job="trandb",instance="n2",shard="1"}', values: '0x30'}
+    alert_rule_test:
+      - {alertname: TranDBTransactionsInDoubt, eval_time: 0m, exp_alerts: []}
+      - alertname: TranDBTransactionsInDoubt
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: "trandb", shard: "0"}
+            exp_annotations:
+              summary: "Undecided transactions lock keys of shard 0."
+              description: "Restore the shard that they wait for. `trandb doctor` names it."
+
+  - interval: 1m
+    input_series:
+      - {series: 'trandb_requests_total{job="trandb",instance="n1",route="/keys/{key}",status="503",error="overloaded"}', values: '0+9x30'}
+      - {series: 'trandb_requests_total{job="trandb",instance="n1",route="/keys/{key}",status="404",error="key_not_found"}', values: '0+9x30'}
+      - {series: 'trandb_requests_total{job="trandb",instance="n1",route="/readyz",status="503",error="not_ready"}', values: '0+9x30'}
+      - {series: 'trandb_requests_total{job="trandb",instance="n1",route="/transactions",status="503",error="lock_timeout"}', values: '0 9x29'}
+    alert_rule_test:
+      - {alertname: TranDBRequestsFail, eval_time: 5m, exp_alerts: []}
+      - alertname: TranDBRequestsFail
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: "trandb", error: "overloaded"}
+            exp_annotations:
+              summary: "Requests fail with overloaded."
+              description: "Run `trandb doctor`. docs/api.md explains the error."
+
+  - interval: 1m
+    input_series:
+      - {series: 'trandb_stored_bytes{job="trandb",instance="n1"}', values: '91x30'}
+      - {series: 'trandb_stored_bytes{job="trandb",instance="n2"}', values: '90x30'}
+      - {series: 'trandb_stored_max_bytes{job="trandb",instance="n1"}', values: '100x30'}
+      - {series: 'trandb_stored_max_bytes{job="trandb",instance="n2"}', values: '100x30'}
+    alert_rule_test:
+      - {alertname: TranDBMemoryNearlyFull, eval_time: 4m, exp_alerts: []}
+      - alertname: TranDBMemoryNearlyFull
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: "trandb", instance: "n1"}
+            exp_annotations:
+              summary: "The data of n1 exceeds 90 % of its memory limit."
+              description: "Writes fail at the limit. Delete keys, or raise --memory-limit."
+
+  - interval: 1m
+    input_series:
+      - {series: 'trandb_disk_free_bytes{job="trandb",instance="n1"}', values: '9x30'}
+      - {series: 'trandb_disk_free_bytes{job="trandb",instance="n2"}', values: '10x30'}
+      - {series: 'trandb_disk_size_bytes{job="trandb",instance="n1"}', values: '100x30'}
+      - {series: 'trandb_disk_size_bytes{job="trandb",instance="n2"}', values: '100x30'}
+    alert_rule_test:
+      - {alertname: TranDBDiskNearlyFull, eval_time: 4m, exp_alerts: []}
+      - alertname: TranDBDiskNearlyFull
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: "trandb", instance: "n1"}
+            exp_annotations:
+              summary: "The disk of n1 is more than 90 % full."
+              description: "Writes fail on a full disk. Free space, or enlarge it."
+
+  - interval: 1m
+    input_series:
+      - {series: 'trandb_connections{job="trandb",instance="n1"}', values: '91x30'}
+      - {series: 'trandb_connections{job="trandb",instance="n2"}', values: '90x30'}
+      - {series: 'trandb_connections_max{job="trandb",instance="n1"}', values: '100x30'}
+      - {series: 'trandb_connections_max{job="trandb",instance="n2"}', values: '100x30'}
+    alert_rule_test:
+      - {alertname: TranDBConnectionsNearlyFull, eval_time: 4m, exp_alerts: []}
+      - alertname: TranDBConnectionsNearlyFull
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: "trandb", instance: "n1"}
+            exp_annotations:
+              summary: "n1 uses more than 90 % of its connections."
+              description: "Make clients reuse their connections, or raise --connections-max."
+
+  - interval: 1m
+    input_series:
+      - {series: 'process_start_time_seconds{job="trandb",instance="n1"}', values: '1 2 3 4x27'}
+      - {series: 'process_start_time_seconds{job="trandb",instance="n2"}', values: '1 2 3x28'}
+    alert_rule_test:
+      - {alertname: TranDBNodeRestarts, eval_time: 2m, exp_alerts: []}
+      - alertname: TranDBNodeRestarts
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: "trandb", instance: "n1"}
+            exp_annotations:
+              summary: "n1 restarts repeatedly."
+              description: "Read its log. Check with `trandb doctor` that its memory limit fits its container."
+
+  - interval: 1m
+    input_series:
+      - {series: 'trandb_tls_certificate_expiry_timestamp_seconds{job="trandb",instance="n1",listener="peer"}', values: '1200000x30'}
+      - {series: 'trandb_tls_certificate_expiry_timestamp_seconds{job="trandb",instance="n2",listener="peer"}', values: '1220000x30'}
+    alert_rule_test:
+      - {alertname: TranDBCertificateExpiring, eval_time: 4m, exp_alerts: []}
+      - alertname: TranDBCertificateExpiring
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: "trandb", instance: "n1", listener: "peer"}
+            exp_annotations:
+              summary: "The peer certificate of n1 has less than 14 days left."
+              description: "Replace the files of the certificate and its key. The server reloads them."
+
+  - interval: 1m
+    input_series:
+      - {series: 'trandb_tls_certificate_expiry_timestamp_seconds{job="trandb",instance="n1",listener="client"}', values: '86000x30'}
+      - {series: 'trandb_tls_certificate_expiry_timestamp_seconds{job="trandb",instance="n2",listener="client"}', values: '90000x30'}
+    alert_rule_test:
+      - {alertname: TranDBCertificateLastDay, eval_time: 4m, exp_alerts: []}
+      - alertname: TranDBCertificateLastDay
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: "trandb", instance: "n1", listener: "client"}
+            exp_annotations:
+              summary: "The client certificate of n1 has expired, or will within a day."
+              description: "Replace the files of the certificate and its key. The server reloads them."

@@ -1,0 +1,129 @@
+# Alert rules for Prometheus. Tests: promtool test rules alerts.test.yaml
+groups:
+  - name: trandb
+    rules:
+      - alert: TranDBNodeDown
+        expr: up{job=~"trandb.*"} == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} does not respond to Prometheus."
+          description: "Start the node again, or check its address, token and certificate."
+
+      - alert: TranDBMemberDown
+        expr: max by (job) (sum without (state) (trandb_cluster_members{state!="up"})) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The cluster has no contact with a member."
+          description: "Find it with `trandb doctor`. Start it again, or remove it."
+
+      - alert: TranDBNodeNotReady
+        expr: trandb_cluster_ready == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is not ready."
+          description: "Its log names the cause."
+
+      - alert: TranDBNoLeader
+        expr: max by (job, group) (trandb_group_has_leader) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Group {{ $labels.group }} has no leader."
+          description: "Start the missing nodes. If their data is lost, see docs/recovery.md."
+
+      - alert: TranDBShardMissing
+        expr: count by (job, shard) (trandb_shard_reads_total) unless count by (job, shard) (trandb_shard_keys)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "No responding node holds shard {{ $labels.shard }}."
+          description: "Start the missing nodes. If their data is lost, see docs/recovery.md."
+
+      - alert: TranDBReplicasDiffer
+        expr: max by (job, group) (trandb_group_diverged) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The replicas of shard {{ $labels.group }} differ."
+          description: "This is a defect. Report it with `trandb doctor --bundle`."
+
+      - alert: TranDBReplicaLags
+        expr: max by (job, group) (trandb_group_lag_entries > 10000 or trandb_group_follower_lag_entries > 10000)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A replica of group {{ $labels.group }} is far behind."
+          description: "Find its node with `trandb doctor`. Check its disk, CPU and network."
+
+      - alert: TranDBShardRecovered
+        expr: max by (job, group) (trandb_group_epoch) > max by (job, group) (min_over_time(trandb_group_epoch[1h]))
+        labels: {severity: warning}
+        annotations:
+          summary: "Group {{ $labels.group }} was recovered and may have lost writes."
+          description: "See docs/recovery.md for the consequences."
+
+      - alert: TranDBTransactionsInDoubt
+        expr: max by (job, shard) (trandb_shard_transactions_in_doubt) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Undecided transactions lock keys of shard {{ $labels.shard }}."
+          description: "Restore the shard that they wait for. `trandb doctor` names it."
+
+      - alert: TranDBRequestsFail
+        expr: sum by (job, error) (rate(trandb_requests_total{status=~"5..", route=~"/(keys|transactions).*"}[2m])) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "Requests fail with {{ $labels.error }}."
+          description: "Run `trandb doctor`. docs/api.md explains the error."
+
+      - alert: TranDBMemoryNearlyFull
+        expr: trandb_stored_bytes / trandb_stored_max_bytes > 0.9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The data of {{ $labels.instance }} exceeds 90 % of its memory limit."
+          description: "Writes fail at the limit. Delete keys, or raise --memory-limit."
+
+      - alert: TranDBDiskNearlyFull
+        expr: trandb_disk_free_bytes / trandb_disk_size_bytes < 0.1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is more than 90 % full."
+          description: "Writes fail on a full disk. Free space, or enlarge it."
+
+      - alert: TranDBConnectionsNearlyFull
+        expr: trandb_connections / trandb_connections_max > 0.9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses more than 90 % of its connections."
+          description: "Make clients reuse their connections, or raise --connections-max."
+
+      - alert: TranDBNodeRestarts
+        expr: changes(process_start_time_seconds{job=~"trandb.*"}[30m]) > 2
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} restarts repeatedly."
+          description: "Read its log. Check with `trandb doctor` that its memory limit fits its container."
+
+      - alert: TranDBCertificateExpiring
+        expr: trandb_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The {{ $labels.listener }} certificate of {{ $labels.instance }} has less than 14 days left."
+          description: "Replace the files of the certificate and its key. The server reloads them."
+
+      - alert: TranDBCertificateLastDay
+        expr: trandb_tls_certificate_expiry_timestamp_seconds - time() < 86400
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The {{ $labels.listener }} certificate of {{ $labels.instance }} has expired, or will within a day."
+          description: "Replace the files of the certificate and its key. The server reloads them."
