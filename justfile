@@ -73,6 +73,19 @@ contract SEED="1" EXAMPLES="50":
         cargo test --workspace --test contract -- \
         --ignored --nocapture schemathesis
 
+# Test the page, `trandb doctor`, the alerts and the dashboard on real servers (needs Chromium and Prometheus)
+monitoring-test *ARGUMENTS: && (_monitoring-test ARGUMENTS)
+    cargo build --workspace --bin trandb-server --bin trandb
+
+_monitoring-test *ARGUMENTS:
+    #!/usr/bin/env bash
+    set -euo pipefail
+    environment=$(realpath {{ target_dir }})/monitoring
+    cd integration-tests/monitoring
+    [ -x "$environment/bin/pip" ] || python3 -m venv "$environment"
+    "$environment/bin/pip" install --quiet --disable-pip-version-check --only-binary :all: --requirement requirements.txt
+    "$environment/bin/python" -B -m pytest -p no:cacheprovider {{ ARGUMENTS }}
+
 # Run the simulated clients with one SEED, and print its scenario and trace
 sim SEED:
     TRANDB_SEED={{ SEED }} cargo test --workspace --test simulation -- \

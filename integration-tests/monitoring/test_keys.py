@@ -1,0 +1,102 @@
+"""The key browser of the page."""
+
+import pytest
+from playwright.sync_api import expect
+
+MARKUP = """</textarea></script><img src=x onerror="document.title='owned'">&amp;"""
+
+
+@pytest.fixture
+def node(servers):
+    return servers.single()
+
+
+def open_only_key(page, node):
+    page.goto(f"{node.url}/#/keys")
+    page.locator("#key-list button").click()
+    expect(page.get_by_label("Value")).to_be_focused()
+
+
+def press(page, button, note):
+    page.get_by_role("button", name=button, exact=True).click()
+    expect(page.locator("#editor-note")).to_contain_text(note)
+
+
+@pytest.mark.parametrize("key, shown_key, value, shown_value", [
+    (MARKUP, MARKUP, MARKUP.encode(), MARKUP),
+    ("../a?b#c%2F+ é", "../a?b#c%2F+ é", "\ufeffé\n".encode(), "\ufeffé\n"),
+    ("a\n\0\u202e\\", r"a\u{a}\u{0}\u{202e}\\", b"a\r\n", "61 0d 0a"),
+    ("__proto__", "__proto__", b"\xff\x00", "ff 00"),
+], ids=["markup", "url", "control", "binary"])
+def test_hostile_text_stays_text(page, node, key, shown_key, value, shown_value):
+    node.put(key, value)
+    open_only_key(page, node)
+    expect(page.locator("#key-list code")).to_have_text(shown_key)
+    expect(page.get_by_label("Value")).to_have_value(shown_value)
+    press(page, "Save", "Saved.")
+    assert node.get(key) == value
+    assert page.locator("img").count() == 0
+
+
+def test_concurrent_writes_are_not_overwritten(page, node):
+    node.put("a", b"first")
+    open_only_key(page, node)
+    node.put("a", b"second")
+    page.on("dialog", lambda dialog: dialog.accept())
+    press(page, "Save", "The key has changed")
+    press(page, "Delete", "The key has changed")
+    page.get_by_role("button", name="New key").click()
+    page.keyboard.type("a")
+    press(page, "Save", "This key exists already.")
+    assert node.get("a") == b"second"
+
+
+def test_large_value_is_downloaded(page, node):
+    value = bytes(range(256)) * 2048
+    node.put("large", value)
+    open_only_key(page, node)
+    expect(page.locator("#save")).to_be_disabled()
+    with page.expect_download() as download:
+        page.get_by_role("button", name="Download").click()
+    assert download.value.path().read_bytes() == value
+
+
+def test_listing_pages_within_a_prefix(page, node):
+    keys = [f"a+ &/{number:02}" for number in range(52)]
+    for key in ["0", *keys, "z"]:
+        node.put(key, b"")
+    page.goto(f"{node.url}/#/keys")
+    page.get_by_label("Keys that start with").fill("a+ &")
+    page.keyboard.press("Enter")
+    expect(page.locator("#key-list code")).to_have_text(keys[:50])
+    page.get_by_role("button", name="Next page").click()
+    expect(page.locator("#key-list code")).to_have_text(keys[50:])
+
+
+def test_keyboard_creates_edits_and_deletes(page, node):
+    def activate(text, step="Tab"):
+        for _ in range(10):
+            page.keyboard.press(step)
+            if page.evaluate("document.activeElement.textContent").startswith(text):
+                return page.keyboard.press("Enter")
+        raise AssertionError(f"{step} does not reach {text}")
+
+    page.goto(node.url)
+    activate("Keys")
+    expect(page.locator("#list-note")).to_have_text("0 keys")
+    activate("New key")
+    page.keyboard.type("greeting")
+    page.keyboard.press("Tab")
+    page.keyboard.type("world")
+    activate("Save")
+    expect(page.locator("#list-note")).to_have_text("1 key")
+    activate("greeting", "Shift+Tab")
+    expect(page.get_by_label("Value")).to_be_focused()
+    page.keyboard.type("hello ")
+    activate("Save")
+    expect(page.locator("#editor-note")).to_have_text("Saved.")
+    assert node.get("greeting") == b"hello world"
+    page.on("dialog", lambda dialog: dialog.accept())
+    activate("Delete")
+    expect(page.locator("#editor-note")).to_have_text("Deleted.")
+    assert node.get("greeting") is None

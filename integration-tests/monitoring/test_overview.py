@@ -1,0 +1,161 @@
+"""The overview of the page, with the doctor's opinion of the same faults."""
+
+import json
+import re
+import signal
+
+from playwright.sync_api import expect
+
+from servers import eventually, http
+
+
+def verdict(page):
+    return expect(page.locator("#verdict"))
+
+
+def test_single_server_is_shown_live(servers, page):
+    node = servers.single()
+    urls = []
+    page.on("request", lambda request: urls.append(request.url))
+    page.goto(node.url)
+    verdict(page).to_contain_text("All is well.")
+    expect(page.locator("#shards li")).to_have_count(16)
+    expect(page.locator("#requests dd")).to_have_text(["0"] * 4)
+    node.put("a", b"1")
+    expect(page.locator("#shards li").nth(15)).to_contain_text("1 key,")
+    expect(page.locator("#requests path.teal")).to_have_count(1)
+    expect(page.locator("#requests path.blue")).to_have_count(0)
+    assert set(urls) == {node.url + path for path in ["/", "/cluster", "/metrics"]}
+    node.kill()
+    verdict(page).to_contain_text("This node is unreachable.")
+    expect(page.locator("#overview")).to_have_class("stale")
+
+
+def test_shard_load_counts_each_request_once(servers):
+    flags = ["--shards", "1", "--data-dir", servers.folder / "data"]
+    # The second start skips versions, which are no writes.
+    for _ in range(2):
+        node = servers.single(*flags)
+        node.put("a", b"1")
+        assert [node.get("a"), node.get("missing")] == [b"1", None]
+        assert [node.by_shard(name) for name in ["writes_total", "reads_total"]] == [{0: 1}, {0: 2}]
+        node.kill()
+
+
+def test_percentiles_include_untimed_requests(servers, page):
+    node = servers.single()
+    real = http("GET", f"{node.url}/metrics")[1].decode()
+    scrapes = []
+
+    def respond(route):
+        """Between two scrapes 98 requests do not wait, and 2 wait between 100 and 200 ms."""
+        scrapes.append(route)
+        count, labels = len(scrapes), 'method="GET",route="/keys"'
+        route.fulfill(body=real + "\n".join([
+            f'trandb_requests_total{{{labels},status="200"}} {100 * count}',
+            f'trandb_request_wait_seconds_count{{{labels}}} {2 * count}',
+            f'trandb_request_wait_seconds_bucket{{le="0.1",{labels}}} 0',
+            f'trandb_request_wait_seconds_bucket{{le="0.2",{labels}}} {2 * count}',
+        ]))
+
+    page.route("**/metrics", respond)
+    page.goto(node.url)
+    expect(page.locator("#latency dd")).to_have_text(["< 0.5 ms", "150 ms"])
+
+
+def test_full_memory_is_reported(servers, page):
+    node = servers.single("--memory-limit", "5MiB")
+    for key in "ab":
+        node.put(key, bytes(2_500_000))
+    page.goto(node.url)
+    verdict(page).to_contain_text("Memory: 95 % of the limit is used.")
+    assert "memory_nearly_full" in node.doctor()[1]
+
+
+def test_node_without_cluster_says_so(servers, page):
+    node = servers.start("--name", "n1", "--peer-listen", servers.address(), "--peers", servers.address())
+    eventually(lambda: http("GET", f"{node.url}/livez")[0])
+    page.goto(node.url)
+    verdict(page).to_contain_text("This node has not joined a cluster.")
+    assert "not_ready" in node.doctor()[1]
+
+
+def test_lost_node_and_majority_are_reported(servers, page):
+    n1, n2, n3 = servers.cluster()
+    page.goto(n1.url)
+    verdict(page).to_contain_text("All is well.")
+    expect(page.locator("#shards .leader")).to_have_count(4)
+    code, findings = n1.doctor()
+    assert (code, list(findings)) == (0, ["no_data_dir"])
+    assert findings["no_data_dir"]["nodes"] == ["n1", "n2", "n3"]
+    n2.put("a", b"1")
+    eventually(lambda: n1.by_shard("writes_total") == {0: 0, 1: 0, 2: 0, 3: 1})
+
+    n3.kill()
+    verdict(page).to_contain_text("Node n3 is down.Every shard still has a majority.")
+    expect(page.locator("#shards .down")).to_have_text(["n3 down"] * 4)
+    expect(page.locator("#nodes tr").last).to_contain_text(re.compile("silent|dead"))
+    code, findings = n1.doctor()
+    assert (code, findings["node_down"]["nodes"]) == (9, ["n3"])
+
+    n2.kill()
+    expect(page.locator("#verdict h2")).to_have_text("Shards 0, 1, 2 and 3 have no majority.")
+    verdict(page).to_contain_text("Nodes n2 and n3 are down. Start them again.")
+    assert "no_leader" in n1.doctor()[1]
+
+
+def key_held_by(node):
+    """Writes keys until one lands on `node`. Returns it with its shard."""
+    for number in range(100):
+        before = node.by_shard("writes_total")
+        node.put(f"key{number}", b"old")
+        for shard, writes in node.by_shard("writes_total").items():
+            if writes > before[shard]:
+                return f"key{number}", shard
+    raise AssertionError("the node holds no shard")
+
+
+def test_transaction_in_doubt_is_found(servers, page):
+    n1, _, n3 = servers.cluster("--replicas", "1", "--dead-after", "1h")
+    (locked_key, shard), (home_key, home) = key_held_by(n1), key_held_by(n3)
+    # n1 prepares the transaction. Its commit goes to the home on n3, which does not respond.
+    n3.process.send_signal(signal.SIGSTOP)
+    transaction = "0199c2f4-5d1e-7c3a-9a41-2f60c1f0a7d2"
+    writes = [{"op": "put", "key": key, "text": "new"} for key in [home_key, locked_key]]
+    body = json.dumps({"id": transaction, "writes": writes, "timeout_ms": 1000}).encode()
+    assert http("POST", f"{n1.url}/transactions", body, {"Content-Type": "application/json"})[0] == 504
+
+    page.goto(n1.url)
+    verdict(page).to_contain_text(f"Shard {shard} has transactions in doubt.")
+    expect(page.locator("#in-doubt td")).to_have_text([transaction, f"shard {shard}", f"shard {home}"])
+    assert n1.by_shard("transactions_in_doubt")[shard] == 1
+    code, findings = n1.doctor("--retries", "0")
+    assert code == 9
+    assert findings["transactions_in_doubt"]["detail"].endswith(f"waiting for shard {home}: {transaction}")
+
+    n3.process.send_signal(signal.SIGCONT)
+    verdict(page).to_contain_text("All is well.")
+    expect(page.locator("#in-doubt")).to_be_hidden()
+    assert n1.get(locked_key) == n1.get(home_key)
+
+
+def test_page_fits_a_phone(servers, page):
+    name = "<b>" + "n" * 50
+    node = servers.single("--name", name, "--zone", name, "--peer-listen", servers.address(), "--bootstrap-expect", "1")
+    node.put("k" * 1024, b"v" * 5000)
+    page.set_viewport_size({"width": 320, "height": 640})
+    page.goto(node.url)
+    expect(page.locator("#nodes b")).to_have_text(name)
+    assert page.evaluate("document.documentElement.scrollWidth") == 320
+    page.get_by_role("link", name="Keys").click()
+    page.locator("#key-list button").click()
+    expect(page.get_by_label("Value")).to_be_in_viewport()
+    assert page.evaluate("document.documentElement.scrollWidth") == 320
+
+
+def test_policy_blocks_markup_and_other_origins(servers, browser):
+    node, other = servers.single(), servers.single()
+    with browser.new_page() as page:
+        page.goto(node.url)
+        assert page.evaluate("try { document.body.innerHTML = '<b>' } catch (error) { error.name }") == "TypeError"
+        assert page.evaluate("url => fetch(url, {mode: 'no-cors'}).then(() => 'sent', () => 'blocked')", other.url + "/livez") == "blocked"

@@ -1,0 +1,48 @@
+"""The alert rules and the dashboard of `docker/observe`, with a real Prometheus."""
+
+import json
+import math
+import re
+import subprocess
+import urllib.parse
+
+from servers import ROOT, eventually, http
+
+OBSERVE = ROOT / "docker" / "observe"
+RULES = (OBSERVE / "alerts.yaml").read_text()
+
+
+def test_every_alert_passes_its_test():
+    subprocess.run(["promtool", "check", "config", "prometheus.yaml"], cwd=OBSERVE, check=True)
+    subprocess.run(["promtool", "test", "rules", "alerts.test.yaml"], cwd=OBSERVE, check=True)
+    tested = re.findall(r"- alertname: (\w+)", (OBSERVE / "alerts.test.yaml").read_text())
+    assert tested == re.findall(r"- alert: (\w+)", RULES)
+
+
+def test_every_query_returns_real_data(servers):
+    nodes = servers.cluster(on_disk=True)
+    config = servers.folder / "prometheus.yaml"
+    job = {"job_name": "trandb", "scrape_interval": "1s", "static_configs": [{"targets": [node.address for node in nodes]}]}
+    config.write_text(json.dumps({"scrape_configs": [job]}))
+    address = servers.address()
+    servers.spawn("prometheus", "--config.file", config, "--web.listen-address", address, "--storage.tsdb.path", servers.folder / "tsdb")
+    eventually(lambda: http("GET", f"http://{address}/-/ready")[0] == 200)
+
+    def has_data(query):
+        query = query.replace("$job", "trandb").replace("$__rate_interval", "1m")
+        status, body = http("GET", f"http://{address}/api/v1/query?{urllib.parse.urlencode({'query': query})}")
+        assert status == 200, (query, body)
+        return any(math.isfinite(float(series["value"][1])) for series in json.loads(body)["data"]["result"])
+
+    def has_scraped_traffic():
+        nodes[0].get("missing")
+        return has_data('rate(trandb_requests_total{status="404"}[1m]) > 0')
+
+    eventually(has_scraped_traffic)
+    dashboard = json.loads((OBSERVE / "grafana" / "dashboard.json").read_text())
+    queries = [target["expr"] for panel in dashboard["panels"] for target in panel.get("targets", [])]
+    assert len(queries) > 20
+    queries += re.findall(r"label_values\((.*), job\)", dashboard["templating"]["list"][1]["query"])
+    # The tests of the rules invent their series. Those of TLS exist only with certificates.
+    queries += re.findall(r"\b(?:trandb|process)_(?!tls_)\w+", RULES)
+    assert [query for query in queries if not has_data(query)] == []
