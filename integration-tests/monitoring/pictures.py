@@ -6,10 +6,11 @@ import random
 import statistics
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 from playwright.sync_api import expect
 
-from servers import ROOT, eventually, http
+from servers import BINARIES, ROOT, eventually, http
 
 IMAGES = ROOT / "docs" / "images"
 
@@ -41,13 +42,14 @@ def send_requests(node, stop):
 
 
 def test_pictures(servers, browser):
-    n1, _, n3 = servers.cluster("--memory-limit", "256MiB", on_disk=True)
+    n1, n2, n3 = servers.cluster("--memory-limit", "256MiB", on_disk=True)
     for number in range(48):
         n1.put(f"video/{number}", bytes(1 << 20))
     stop = threading.Event()
+    clients = servers.stack.enter_context(ThreadPoolExecutor(5))
     servers.stack.callback(stop.set)
     for _ in range(5):
-        threading.Thread(target=send_requests, args=(n1, stop)).start()
+        clients.submit(send_requests, n1, stop)
     page = browser.new_page(viewport={"width": 1200, "height": 600}, device_scale_factor=1.5)
     page.goto(n1.url)
     page.wait_for_timeout(63_000)
@@ -63,3 +65,13 @@ def test_pictures(servers, browser):
     n3.kill()
     page.wait_for_timeout(15_000)
     page.screenshot(path=IMAGES / "page-node-down.png", full_page=True)
+
+    # The majority is lost in the middle of many transactions.
+    servers.spawn(BINARIES / "trandb", "--endpoint", n1.url, "bank")
+    page.wait_for_timeout(3000)
+    n2.kill()
+    expect(page.locator("#in-doubt")).to_be_visible()
+    page.wait_for_timeout(5000)
+    page.emulate_media(color_scheme="light")
+    page.set_viewport_size({"width": 390, "height": 844})
+    page.screenshot(path=IMAGES / "page-phone.png")

@@ -92,7 +92,7 @@ fn members(survey: &Survey, report: &mut Report) {
     for (member, cause) in &survey.unreached {
         let (check, detail) = match member.state {
             MemberState::Up => (NODE_UNREACHABLE, cause.as_str()),
-            MemberState::Silent => (NODE_DOWN, "down, silent for some seconds"),
+            MemberState::Silent => (NODE_DOWN, "down, unresponsive"),
             MemberState::Dead => (NODE_DOWN, "down, declared dead"),
             MemberState::Left => (NODE_DOWN, "down, stopped as planned"),
         };

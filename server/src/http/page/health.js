@@ -55,10 +55,10 @@ function resourcesOf(scrape) {
   const get = (name) => scrape.value(name);
   const diskUsed = get("disk_size_bytes") - get("disk_free_bytes");
   return [
-    ["Memory", get("stored_bytes"), get("stored_max_bytes"), formatBytes, "Delete keys, or raise --memory-limit."],
-    ["Disk", diskUsed, get("disk_size_bytes"), formatBytes, "Free space on the disk of --data-dir."],
-    ["Connections", get("connections"), get("connections_max"), formatCount, "Reuse connections, or raise --connections-max."],
-    ["Bodies in flight", get("in_flight_bytes"), get("in_flight_max_bytes"), formatBytes, "Raise --in-flight-limit."],
+    ["Memory", get("stored_bytes"), get("stored_max_bytes"), formatBytes, "Delete keys, or raise `--memory-limit`."],
+    ["Disk", diskUsed, get("disk_size_bytes"), formatBytes, "Free space on the disk of `--data-dir`."],
+    ["Connections", get("connections"), get("connections_max"), formatCount, "Reuse connections, or raise `--connections-max`."],
+    ["Bodies in flight", get("in_flight_bytes"), get("in_flight_max_bytes"), formatBytes, "Raise `--in-flight-limit`."],
   ].map(([name, used, limit, format, remedy]) => ({ name, used, limit, format, remedy, share: used / limit }));
 }
 
@@ -79,8 +79,8 @@ function* clusterFindings(cluster, shards) {
   const about = (some, singular, plural) => subject("Shard", some.map(({ id }) => id), singular, plural);
   for (const [state, tone, predicate, advice] of [
     ["no majority", "problem", "no majority", "Reads and writes of these keys fail. Start the missing nodes, or check this node's network."],
-    ["no leader", "problem", "no leader", "An election takes about a second. If this lasts, run trandb doctor."],
-    ["diverged", "problem", "replicas that differ", "This is a defect: report it with trandb doctor --bundle."],
+    ["no leader", "problem", "no leader", "An election takes about a second. If this lasts, run `trandb doctor`."],
+    ["diverged", "problem", "replicas that differ", "This is a defect: report it with `trandb doctor --bundle`."],
     ["lagging", "warning", "a lagging replica", "If this lasts, check the disks and the network."],
   ]) {
     const some = inState(state);
@@ -99,7 +99,7 @@ function* clusterFindings(cluster, shards) {
   if (down.length > 0) {
     const effect = isServing && !shards.some(({ isRemote }) => isRemote) ? "Every shard still has a majority. " : "";
     const them = down.length === 1 ? "it" : "them";
-    const advice = `${effect}Start ${them} again${isServing ? `, or remove ${them} with trandb cluster remove` : ""}.`;
+    const advice = `${effect}Start ${them} again${isServing ? `, or remove ${them} with \`trandb cluster remove\`` : ""}.`;
     yield finding("warning", `${subject("Node", down, "is", "are")} down.`, advice);
   }
   if (cluster.clustered && cluster.node === null) {

@@ -55,7 +55,7 @@ async function poll() {
 function askForToken() {
   showVerdict([storedToken()
     ? finding("problem", "The token was refused.", "It is unknown or has expired.")
-    : finding("blue", "This server needs a token.", "Its operator makes one with trandb token new.")]);
+    : finding("blue", "This server needs a token.", "Its operator makes one with `trandb token new`.")]);
   sessionStorage.removeItem(TOKEN_ITEM);
   needsToken = true;
   showView();

@@ -4,12 +4,13 @@ const SHARDS_SHOWN_MAX = 256;
 const IN_DOUBT_SHOWN_MAX = 10;
 
 function showVerdict([first, ...others]) {
+  const withCode = (text) => text.split("`").map((part, index) => (index % 2 ? element("code", {}, part) : part));
   document.title = `${first.sentence} · TranDB`;
   byId("verdict").className = first.tone;
   update("verdict", [
     element("h2", {}, first.sentence),
-    element("p", {}, first.advice),
-    ...others.map(({ tone, sentence, advice }) => element("p", { class: tone }, element("b", {}, sentence), " ", advice)),
+    element("p", {}, ...withCode(first.advice)),
+    ...others.map(({ tone, sentence, advice }) => element("p", { class: tone }, element("b", {}, sentence), " ", ...withCode(advice))),
   ]);
 }
 
