@@ -247,3 +247,17 @@ tests:
             exp_annotations:
               summary: "The client certificate of n1 has expired, or will within a day."
               description: "Replace the files of the certificate and its key. The server reloads them."
+
+  - interval: 1m
+    input_series:
+      - {series: 'trandb_reload_failing{job="trandb",instance="n1",setting="tokens"}', values: '1x30'}
+      - {series: 'trandb_reload_failing{job="trandb",instance="n2",setting="tokens"}', values: '0x30'}
+    alert_rule_test:
+      - {alertname: TranDBReloadFails, eval_time: 4m, exp_alerts: []}
+      - alertname: TranDBReloadFails
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: "trandb", instance: "n1", setting: "tokens"}
+            exp_annotations:
+              summary: "The tokens files of n1 are invalid."
+              description: "Their previous content is in use. Repair them, or the next start fails."

@@ -127,3 +127,11 @@ groups:
         annotations:
           summary: "The {{ $labels.listener }} certificate of {{ $labels.instance }} has expired, or will within a day."
           description: "Replace the files of the certificate and its key. The server reloads them."
+
+      - alert: TranDBReloadFails
+        expr: trandb_reload_failing == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The {{ $labels.setting }} files of {{ $labels.instance }} are invalid."
+          description: "Their previous content is in use. Repair them, or the next start fails."

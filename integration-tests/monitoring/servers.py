@@ -27,9 +27,9 @@ def eventually(condition):
     return value
 
 
-def http(method, url, body=None, headers=None, tls=None):
+def http(method, url, body=None, headers=None):
     """Returns status and body. The status is `None` if nothing listens."""
-    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=tls))
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
     try:
         with opener.open(urllib.request.Request(url, body, headers or {}, method=method), timeout=TIMEOUT_SECONDS) as response:
             return response.status, response.read()

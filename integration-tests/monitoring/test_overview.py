@@ -133,6 +133,9 @@ def test_transaction_in_doubt_is_found(servers, page):
     assert code == 9
     assert findings["transactions_in_doubt"]["detail"].endswith(f"waiting for shard {home}: {transaction}")
 
+    page.route("**/diagnostics", lambda route: route.fulfill(status=403))
+    expect(page.locator("#in-doubt")).to_contain_text("1 transaction; ids need an admin token")
+
     n3.process.send_signal(signal.SIGCONT)
     verdict(page).to_contain_text("All is well.")
     expect(page.locator("#in-doubt")).to_be_hidden()

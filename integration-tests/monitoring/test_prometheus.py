@@ -19,8 +19,8 @@ def test_every_alert_passes_its_test():
     assert tested == re.findall(r"- alert: (\w+)", RULES)
 
 
-def test_every_query_returns_real_data(servers):
-    nodes = servers.cluster(on_disk=True)
+def test_every_query_returns_real_data(servers, peer_tls):
+    nodes = servers.cluster(*peer_tls, on_disk=True)
     config = servers.folder / "prometheus.yaml"
     job = {"job_name": "trandb", "scrape_interval": "1s", "static_configs": [{"targets": [node.address for node in nodes]}]}
     config.write_text(json.dumps({"scrape_configs": [job]}))
@@ -43,6 +43,6 @@ def test_every_query_returns_real_data(servers):
     queries = [target["expr"] for panel in dashboard["panels"] for target in panel.get("targets", [])]
     assert len(queries) > 20
     queries += re.findall(r"label_values\((.*), job\)", dashboard["templating"]["list"][1]["query"])
-    # The tests of the rules invent their series. Those of TLS exist only with certificates.
-    queries += re.findall(r"\b(?:trandb|process)_(?!tls_)\w+", RULES)
+    # The tests of the rules invent their series, and would miss a wrong name.
+    queries += re.findall(r"\b(?:trandb|process)_\w+", RULES)
     assert [query for query in queries if not has_data(query)] == []

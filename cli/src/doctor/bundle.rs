@@ -39,6 +39,9 @@ pub(super) fn pack(survey: &Survey, report: &Report) -> io::Result<Vec<u8>> {
             &to_vec_pretty(&node.cluster)?,
         )?;
         add(&format!("{folder}/metrics.txt"), node.metrics.0.as_bytes())?;
+        if let Some(slow) = &node.slow {
+            add(&format!("{folder}/slow.json"), &to_vec_pretty(slow)?)?;
+        }
         if let Ok(diagnostics) = &node.diagnostics {
             add(
                 &format!("{folder}/diagnostics.json"),

@@ -69,6 +69,10 @@ const CONNECTIONS_FULL: Check = Check::problem(
 const RENEW: &str = "Replace the files of the certificate and its key. The server reloads them.";
 const CERTIFICATE_EXPIRED: Check = Check::problem("certificate_expired", RENEW);
 const CERTIFICATE_EXPIRING: Check = Check::warning("certificate_expiring", RENEW);
+const RELOAD_FAILING: Check = Check::problem(
+    "reload_failing",
+    "Repair the files, or the next start fails. The node's log names the fault.",
+);
 const RECENT_ERROR: Check = Check::warning(
     "recent_error",
     "Read the node's log. `trandb doctor --bundle` packs its latest lines.",
@@ -84,6 +88,12 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
         }
         capacity(node, report);
         certificates(node, survey.time_ms / 1000, report);
+        for (setting, failing) in node.metrics.samples("reload_failing") {
+            if failing > 0 {
+                let detail = format!("invalid {setting} files: their previous content is in use");
+                report.add_at(&node.name, RELOAD_FAILING, detail);
+            }
+        }
     }
     recent_errors(survey, report);
 }

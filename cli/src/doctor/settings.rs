@@ -22,6 +22,10 @@ const MEMORY_LIMIT: Check = Check::warning(
     "memory_limit_too_high",
     "The kernel may kill the server before it refuses a write. Set --memory-limit to 75% or less.",
 );
+const UNPROTECTED: Check = Check::warning(
+    "unprotected",
+    "Turn on TLS and tokens, as docs/security.md describes.",
+);
 const NO_DATA_DIR: Check = Check::warning(
     "no_data_dir",
     "Set --data-dir, unless the data may be lost when the processes end.",
@@ -94,6 +98,9 @@ fn memory(node: &Node, diagnostics: &Diagnostics, report: &mut Report) {
 
 fn flags(node: &Node, diagnostics: &Diagnostics, report: &mut Report) {
     let flag = |name: &str| diagnostics.settings.get(name).map(String::as_str);
+    if let Some(exposure) = &diagnostics.exposure {
+        report.add_at(&node.name, UNPROTECTED, exposure);
+    }
     if flag("data-dir").is_none() {
         report.add_at(&node.name, NO_DATA_DIR, "the data is in memory only");
     }

@@ -7,16 +7,17 @@ use std::{
 
 use futures_util::future::join_all;
 use trandb_client::{
-    Endpoint,
+    Client, Endpoint, RetryPolicy,
     cluster::{ClusterStatus, MemberStatus},
     diagnostics::Diagnostics,
+    slow::SlowRequests,
 };
 
 use super::metrics::Metrics;
 use crate::{
     args::Global,
+    credentials::Credentials,
     failure::{Exit, Failure},
-    session::Session,
 };
 
 /// The size of the largest cluster.
@@ -47,15 +48,24 @@ pub(super) struct Node {
     pub(super) diagnostics: Result<Diagnostics, String>,
     /// This machine's clock before and after the request for diagnostics.
     pub(super) asked_ms: RangeInclusive<u64>,
+    /// For the bundle.
+    pub(super) slow: Option<SlowRequests>,
 }
 
 impl Survey {
     /// Asks the given endpoints, then the remaining members. Fails if no endpoint responds.
     pub(super) async fn collect(global: &Global) -> Result<Self, Failure> {
+        let credentials = &global.credentials.load()?;
         let mut nodes = Vec::<Node>::new();
         let mut first = None;
         let mut failure = Failure::new(Exit::Refused, "there is no endpoint");
-        let responses = join_all(global.endpoint.iter().map(|at| Node::ask(global, at))).await;
+        let responses = join_all(
+            global
+                .endpoint
+                .iter()
+                .map(|at| Node::ask(global, credentials, at)),
+        )
+        .await;
         for (endpoint, response) in global.endpoint.iter().zip(responses) {
             match response {
                 Ok(node) if nodes.iter().any(|known| known.is_same_as(&node)) => {}
@@ -72,7 +82,7 @@ impl Survey {
         remaining.retain(|member| nodes.iter().all(|node| node.name != member.name));
         let requests = remaining
             .iter()
-            .map(|member| ask_member(global, endpoint, member));
+            .map(|member| ask_member(global, credentials, endpoint, member));
         let mut unreached = Vec::new();
         for (&member, response) in remaining.iter().zip(join_all(requests).await) {
             match response {
@@ -99,6 +109,7 @@ impl Survey {
 /// Asks a member at its advertised address, with the scheme of `first`.
 async fn ask_member(
     global: &Global,
+    credentials: &Credentials,
     first: &Endpoint,
     member: &MemberStatus,
 ) -> Result<Node, String> {
@@ -106,7 +117,7 @@ async fn ask_member(
     let scheme = first.split(':').next().unwrap_or_default();
     let endpoint = format!("{scheme}://{}", member.address).parse::<Endpoint>();
     let endpoint = endpoint.map_err(|error| error.to_string())?;
-    let node = Node::ask(global, &endpoint).await;
+    let node = Node::ask(global, credentials, &endpoint).await;
     let mut node = node.map_err(|failure| failure.summary())?;
     let is_joining = node.cluster.clustered && node.cluster.node.is_none();
     if is_joining {
@@ -118,12 +129,18 @@ async fn ask_member(
 }
 
 impl Node {
-    async fn ask(global: &Global, endpoint: &Endpoint) -> Result<Self, Failure> {
-        let mut global = global.clone();
-        global.endpoint = vec![endpoint.clone()];
+    async fn ask(
+        global: &Global,
+        credentials: &Credentials,
+        endpoint: &Endpoint,
+    ) -> Result<Self, Failure> {
         // A dead node should not delay the report.
-        global.retries = global.retries.min(1);
-        let client = Session::new(&global)?.client;
+        let retries = RetryPolicy::default().max_retries(global.retries.min(1));
+        let builder = Client::builder()
+            .endpoint(endpoint.to_string())
+            .timeout(global.timeout)
+            .retries(retries);
+        let client = credentials.apply(builder).build()?;
         let cluster = client.cluster().await?;
         let ready = client.is_ready().await?;
         let metrics = Metrics(client.metrics().await?);
@@ -138,6 +155,7 @@ impl Node {
             metrics,
             diagnostics: diagnostics.map_err(|error| error.to_string()),
             asked_ms: before..=wall_clock(),
+            slow: client.slow_requests().await.ok(),
         })
     }
 

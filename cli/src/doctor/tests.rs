@@ -56,6 +56,7 @@ fn healthy() -> Survey {
         metrics: Metrics(METRICS.to_owned()),
         diagnostics: Ok(from_value(diagnostics.clone()).expect("diagnostics")),
         asked_ms: NOW_MS..=NOW_MS,
+        slow: None,
     };
     Survey {
         time_ms: NOW_MS,
@@ -113,12 +114,14 @@ fn gauges_are_reported_beyond_their_thresholds() {
             "shard_transactions_in_doubt{shard=\"1\"} 1",
             "transactions_in_doubt",
         ),
+        ("reload_failing{setting=\"tls\"} 0", ""),
+        ("reload_failing{setting=\"tls\"} 1", "reload_failing"),
         (&expiry(15), ""),
         (&expiry(14), "certificate_expiring"),
         (&expiry(0), "certificate_expired"),
     ] {
         finds(expected, |survey| {
-            survey.nodes[0].metrics.0 = format!("trandb_{sample}\n{METRICS}")
+            survey.nodes[0].metrics.0 = format!("trandb_{sample}\n{METRICS}");
         });
     }
 }
@@ -128,17 +131,17 @@ fn faults_of_nodes_are_told_apart() {
     finds("node_down", |s| lose_last_node(s, MemberState::Dead));
     finds("node_unreachable", |s| lose_last_node(s, MemberState::Up));
     finds("node_cut_off", |s| {
-        s.nodes[0].cluster.members[1].state = MemberState::Silent
+        s.nodes[0].cluster.members[1].state = MemberState::Silent;
     });
     finds("not_ready", |s| s.nodes[1].ready = false);
     finds("several_clusters", |s| {
-        s.nodes[1].cluster.cluster = Some("beef".into())
+        s.nodes[1].cluster.cluster = Some("beef".into());
     });
     finds("replica_lags", |s| {
-        s.nodes[0].cluster.groups[0].lagging = [(2, Some(10_001))].into()
+        s.nodes[0].cluster.groups[0].lagging = [(2, Some(10_001))].into();
     });
     finds("no_diagnostics", |s| {
-        s.nodes[1].diagnostics = Err("forbidden".into())
+        s.nodes[1].diagnostics = Err("forbidden".into());
     });
 }
 
@@ -160,6 +163,9 @@ fn guessed_leaders_do_not_count() {
 #[test]
 fn unwise_settings_are_reported() {
     finds("no_data_dir", |s| first(s).settings.clear());
+    finds("unprotected", |s| {
+        first(s).exposure = Some("no --tokens".into());
+    });
     finds("fsync_never", |s| set(s, "fsync", "never"));
     finds("version_held", |s| set(s, "hold-version", "true"));
     finds("settings_differ", |s| set(s, "dead-after", "1m"));

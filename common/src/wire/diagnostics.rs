@@ -17,6 +17,8 @@ pub struct Diagnostics {
     pub system_memory_bytes: Option<u64>,
     /// The effective settings by the names of their flags, such as `data-dir`. Unused ones are absent.
     pub settings: BTreeMap<String, String>,
+    /// The warning about reachable ports without TLS or tokens; `null` if there is none.
+    pub exposure: Option<String>,
     /// Up to 256 transactions in doubt at the shards that this node holds.
     pub in_doubt: Vec<InDoubtTransaction>,
     /// Up to 500 recent log lines, the oldest first.

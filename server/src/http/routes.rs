@@ -54,7 +54,8 @@ macro_rules! routes {
             $(($health, stringify!($health_method), &[$(ErrorCode::$health_code),+]),)+
         ];
 
-        const PATHS: &[&str] = &[$($direct,)+ $($routed,)+ $($health,)+];
+        /// The paths of all routes and of the page.
+        const PATHS: &[&str] = &[$($direct,)+ $($routed,)+ $($health,)+ "/"];
 
         const HEALTH_PATHS: &[&str] = &[$($health),+];
 
@@ -261,7 +262,7 @@ mod tests {
             ("/cluster/remove", "/cluster/remove"),
             ("/livez", "/livez"),
             ("/livez/", "other"),
-            ("/", "other"),
+            ("/", "/"),
             ("", "other"),
         ] {
             assert_eq!(path_template(path), template, "{path}");

@@ -46,6 +46,10 @@ impl<S: Subscriber> Layer<S> for &'static RecentLines {
         if *metadata.level() > Level::INFO || !metadata.target().starts_with("trandb_") {
             return;
         }
+        // Slow requests would displace all other lines, and have a buffer of their own.
+        if metadata.target().ends_with("::slow_log") {
+            return;
+        }
         let line = LogLine {
             time_ms: wall_clock(),
             level: metadata.level().to_string(),

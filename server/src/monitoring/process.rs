@@ -17,6 +17,8 @@ pub struct ProcessInfo {
     /// The memory of the container or machine, in bytes.
     pub(crate) system_memory: Option<u64>,
     pub(crate) settings: BTreeMap<String, String>,
+    /// See [`Config::exposure_warning`].
+    pub(crate) exposure: Option<String>,
     disk_space: Option<watch::Receiver<Option<DiskSpace>>>,
 }
 
@@ -27,6 +29,7 @@ impl ProcessInfo {
             start_time: wall_clock(),
             system_memory: memory::total().ok(),
             settings: settings(config),
+            exposure: config.exposure_warning(),
             disk_space: config.data.data_dir.as_deref().map(DiskSpace::watch),
         }
     }
@@ -53,8 +56,25 @@ fn settings(config: &Config) -> BTreeMap<String, String> {
         ("drain-delay", time(config.drain_delay)),
         ("drain-timeout", time(config.drain_timeout)),
         ("log", config.log.clone()),
+        ("cors-origin", config.access.cors_origin.join(",")),
+        ("insecure", config.access.insecure.to_string()),
     ];
     all.extend(config.threads.map(|count| ("threads", count.to_string())));
+    all.extend(
+        config
+            .telemetry
+            .slow_log
+            .map(|limit| ("slow-log", time(limit))),
+    );
+    for (name, file) in [
+        ("tls-cert", &config.access.tls_cert),
+        ("tls-client-ca", &config.access.tls_client_ca),
+        ("peer-tls-cert", &config.access.peer_tls_cert),
+        ("tokens", &config.access.tokens),
+        ("audit-log", &config.access.audit_log),
+    ] {
+        all.extend(file.as_deref().map(|file| (name, path(file))));
+    }
     if let Ok(Some((directory, fsync))) = config.data.directory() {
         let fsync = match fsync {
             Fsync::Always => "always",

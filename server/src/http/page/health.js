@@ -117,6 +117,9 @@ function* nodeFindings(scrape, traffic) {
   const recent = traffic.filter(({ time }) => time > scrape.time - FAILURE_SECONDS);
   const errors = [...new Set(recent.flatMap((point) => point.errors))].sort();
   if (errors.length > 0) yield finding("warning", "Requests are failing.", `Errors: ${errors.join(", ")}.`);
+  for (const { setting, value } of scrape.samples("reload_failing")) {
+    if (value > 0) yield finding("problem", `The ${setting} files are invalid.`, "Their previous content is in use. The log names the fault.");
+  }
   for (const { listener, value } of scrape.samples("tls_certificate_expiry_timestamp_seconds")) {
     const days = Math.ceil((value - Date.now() / 1000) / 86_400);
     if (days > CERTIFICATE_DAYS_MIN) continue;
