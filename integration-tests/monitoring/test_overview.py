@@ -22,7 +22,7 @@ def test_single_server_is_shown_live(servers, page):
     expect(page.locator("#shards li")).to_have_count(16)
     expect(page.locator("#requests dd")).to_have_text(["0"] * 4)
     node.put("a", b"1")
-    expect(page.locator("#shards li").nth(15)).to_contain_text("1 key,")
+    expect(page.locator("#shards li").nth(15)).to_contain_text("1 key")
     expect(page.locator("#requests path.teal")).to_have_count(1)
     expect(page.locator("#requests path.blue")).to_have_count(0)
     assert set(urls) == {node.url + path for path in ["/", "/cluster", "/metrics"]}

@@ -55,6 +55,7 @@ function showShards(cluster, shards) {
 
 function shardTile({ id, tone = "", state, replicas, reads, writes, keys, bytes, lag }, loadMax) {
   const isHeld = keys !== undefined;
+  const size = isHeld && [counted(keys, "key"), formatBytes(bytes)];
   const chip = ({ name, isUp, leads }) => {
     if (leads) return element("span", { class: "leader" }, `${name} leads`);
     return isUp ? element("span", {}, name) : element("span", { class: "down" }, `${name} down`);
@@ -64,7 +65,7 @@ function shardTile({ id, tone = "", state, replicas, reads, writes, keys, bytes,
     replicas && element("div", { class: "replicas" }, ...replicas.map(chip)),
     bar((reads + writes) / loadMax, "blue"),
     spread(small(`${counted(reads, "read")}/s`), isHeld && small(`${counted(writes, "write")}/s`)),
-    isHeld && spread(small(`${counted(keys, "key")}, ${formatBytes(bytes).replace(" ", "\xa0")}`), replicas && small(`lag ${formatCount(lag)}`)));
+    isHeld && spread(...(replicas ? [size.join(", "), `lag ${formatCount(lag)}`] : size).map(small)));
 }
 
 function showNodes(cluster, shards) {
