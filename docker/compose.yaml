@@ -46,7 +46,7 @@ services:
       TRANDB_PEER_ADVERTISE: n1:8081
     volumes: ["n1:/data"]
     ports:
-      # Loopback only: TranDB has no authentication. Publish it to a network that you trust.
+      # Loopback only: these nodes have neither TLS nor tokens. See docs/security.md.
       - "127.0.0.1:8080:8080"
   n2:
     <<: *node
