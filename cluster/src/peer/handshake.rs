@@ -10,8 +10,8 @@
 //! address. It has lost the predecessor's data, so its acknowledgements and votes would be false.
 //! Every request names its node again and is checked again.
 //!
-//! There is no authentication: a peer that knows the cluster's id can claim to be any other node.
-//! The peer ports belong in a private network.
+//! The handshake authenticates no node: a peer that knows the cluster's id can claim to be any other node.
+//! Mutual TLS or a private network must keep strangers away.
 
 use std::sync::{Arc, OnceLock};
 

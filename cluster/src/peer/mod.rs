@@ -37,7 +37,7 @@
 //!   they are. Data in the operating system's send buffer comes on top.
 //! - Queues are bounded in messages and bytes on both sides.
 //!
-//! There is no authentication and no encryption: the peer ports belong in a private network. The
+//! Authentication and encryption are left to the [`Network`](network::Network). The
 //! listener is not told when a caller gives up before the deadline. The handler then keeps running,
 //! and counts towards the limits, until the deadline.
 //!
