@@ -163,7 +163,7 @@ class Host:
         members = samples("cluster_members")
         return [
             self.datum("MemoryPercent", 100 * samples("stored_bytes")[""] / samples("stored_max_bytes")[""]),
-            self.datum("TransactionsInDoubt", samples("transactions_in_doubt")[""]),
+            self.datum("TransactionsInDoubt", sum(samples("shard_transactions_in_doubt").values())),
             self.datum("MembersDown", sum(members.values()) - members["up"]),
             self.datum("DivergedShards", sum(samples("group_diverged").values())),
             *(self.datum("HasLeader", value, Group=group) for group, value in samples("group_has_leader").items()),
