@@ -61,6 +61,12 @@ impl KeyMap {
         self.find(key).map(|slot| &self.slots[slot.index()])
     }
 
+    /// Reads the slot that most likely has `key`.
+    pub(crate) fn prefetch(&self, key: &Key) {
+        let likely = self.index.find(self.hash(key), |_| true);
+        std::hint::black_box(likely.map(|slot| self.slots[slot.index()].counter));
+    }
+
     /// Sets the entry of `key` and returns the previous value.
     pub(crate) fn insert(&mut self, key: &Key, value: Value, counter: u64) -> Option<Value> {
         self.record_for_backup(key);

@@ -460,6 +460,12 @@ impl Shard {
             .collect()
     }
 
+    /// Loads the entry of `key` into the processor's cache. The misses of consecutive calls overlap, and
+    /// those of consecutive commands do not.
+    pub fn prefetch(&self, key: &Key) {
+        self.entries.prefetch(key);
+    }
+
     /// Locks keys for `attempt`, all or none, without a transaction: for tests of lock waits.
     ///
     /// # Errors

@@ -1,6 +1,7 @@
 //! The records of a shard's log. `docs/formats.md` describes them.
 
 use serde::{Deserialize, Serialize};
+use trandb_common::Key;
 use trandb_engine::{Command, Shard};
 
 /// The format of the records. New kinds of records and commands keep it. A changed encoding of an
@@ -63,6 +64,14 @@ impl Record {
             },
             newer if newer > FORMAT => Err(InvalidRecord::NewerFormat(newer)),
             _ => Err(InvalidRecord::Malformed),
+        }
+    }
+
+    /// Returns the key of a plain write.
+    pub(super) fn key(&self) -> Option<&Key> {
+        match self {
+            Self::Command(command) | Self::WithoutOutcome(command) => command.key(),
+            Self::Opened { .. } => None,
         }
     }
 

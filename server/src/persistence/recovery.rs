@@ -271,14 +271,32 @@ fn replay_batches(
     first: StreamId,
     shards: &mut [Option<Shard>],
 ) -> anyhow::Result<()> {
-    for (stream, position, record) in batches.iter().flatten() {
-        let shard = shard_of(shards, StreamId(stream.0 - first.0))?;
-        let replayed = Record::decode(&record).and_then(|record| record.replay(shard));
-        replayed.with_context(|| {
-            let shard = stream.0;
-            let end = position.0;
-            format!("the log cannot be replayed: the record of shard {shard} that ends at {end}")
-        })?;
+    let context = |stream: StreamId, end: Position| {
+        format!(
+            "the log cannot be replayed: the record of shard {} that ends at {}",
+            stream.0, end.0
+        )
+    };
+    let local = |stream: StreamId| StreamId(stream.0 - first.0);
+    let mut records = Vec::with_capacity(BATCH_RECORDS);
+    for batch in batches {
+        for (stream, end, bytes) in batch {
+            records.push((
+                stream,
+                end,
+                Record::decode(&bytes).with_context(|| context(stream, end))?,
+            ));
+        }
+        for (stream, _, record) in &records {
+            if let (Some(shard), Some(key)) = (shard_of(shards, local(*stream))?, record.key()) {
+                shard.prefetch(key);
+            }
+        }
+        for (stream, end, record) in records.drain(..) {
+            record
+                .replay(shard_of(shards, local(stream))?)
+                .with_context(|| context(stream, end))?;
+        }
     }
     Ok(())
 }
