@@ -19,7 +19,7 @@ def test_one_responding_endpoint_is_enough(servers):
 
 
 def test_bundle_has_logs_without_data(servers, capfd):
-    node = servers.single("--name", "n1", "--peer-listen", servers.address(), "--bootstrap-expect", "1", "--log", "debug")
+    node = servers.single("--name", "n1", "--peer-listen", servers.address(), "--bootstrap-expect", "1", "--log", "debug", "--slow-log", "0s")
     node.put("private-key", b"private-value")
     path = servers.folder / "bundle.tar.gz"
     node.doctor("--bundle", path)
@@ -27,4 +27,5 @@ def test_bundle_has_logs_without_data(servers, capfd):
         files = {entry.name: archive.extractfile(entry).read() for entry in archive}
     assert "private-" in capfd.readouterr().err, "the full log has the data"
     assert b"joined the cluster" in files["trandb-doctor/1-n1/diagnostics.json"]
+    assert b"/keys/..." in files["trandb-doctor/1-n1/slow.json"]
     assert [name for name, content in files.items() if b"private-" in content] == []

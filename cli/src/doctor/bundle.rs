@@ -4,6 +4,7 @@ use std::{io, path::Path};
 
 use flate2::{Compression, write::GzEncoder};
 use serde_json::to_vec_pretty;
+use trandb_client::slow::SlowRequests;
 
 use super::{finding::Report, survey::Survey};
 use crate::{failure::Failure, output::Output};
@@ -40,7 +41,10 @@ pub(super) fn pack(survey: &Survey, report: &Report) -> io::Result<Vec<u8>> {
         )?;
         add(&format!("{folder}/metrics.txt"), node.metrics.0.as_bytes())?;
         if let Some(slow) = &node.slow {
-            add(&format!("{folder}/slow.json"), &to_vec_pretty(slow)?)?;
+            add(
+                &format!("{folder}/slow.json"),
+                &to_vec_pretty(&without_keys(slow.clone()))?,
+            )?;
         }
         if let Ok(diagnostics) = &node.diagnostics {
             add(
@@ -50,4 +54,14 @@ pub(super) fn pack(survey: &Survey, report: &Report) -> io::Result<Vec<u8>> {
         }
     }
     archive.into_inner()?.finish()
+}
+
+/// Keeps only the first segment of each path.
+fn without_keys(mut slow: SlowRequests) -> SlowRequests {
+    for request in &mut slow.requests {
+        if let Some((slash, _)) = request.path.match_indices('/').nth(1) {
+            request.path.replace_range(slash.., "/...");
+        }
+    }
+    slow
 }

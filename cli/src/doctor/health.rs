@@ -28,7 +28,7 @@ const NODE_UNREACHABLE: Check = Check::problem(
 );
 const NODE_CUT_OFF: Check = Check::problem(
     "node_cut_off",
-    "Check the network between the nodes, and their --peer-advertise.",
+    "Check the network between the nodes, their --peer-advertise, and their certificates.",
 );
 const SEVERAL_CLUSTERS: Check = Check::problem(
     "several_clusters",
@@ -90,7 +90,8 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
         certificates(node, survey.time_ms / 1000, report);
         for (setting, failing) in node.metrics.samples("reload_failing") {
             if failing > 0 {
-                let detail = format!("invalid {setting} files: their previous content is in use");
+                let detail =
+                    format!("{setting}: a file is invalid, and its previous content is in use");
                 report.add_at(&node.name, RELOAD_FAILING, detail);
             }
         }
