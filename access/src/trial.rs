@@ -103,10 +103,12 @@ fn parameters(
 ) -> Result<CertificateParams, rcgen::Error> {
     #[expect(clippy::disallowed_methods, reason = "certificates carry dates")]
     let now = SystemTime::now();
+    // Distinct names, so that a certificate of another trial has an unknown issuer, not a bad signature.
+    let id = getrandom::u32().unwrap_or_default();
     let mut params = CertificateParams::new(hosts)?;
     params
         .distinguished_name
-        .push(DnType::CommonName, format!("TranDB trial {name}"));
+        .push(DnType::CommonName, format!("TranDB trial {name} {id:08x}"));
     params.not_before = (now - BACKDATING).into();
     params.not_after = (now + valid_for).into();
     Ok(params)

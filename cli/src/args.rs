@@ -114,6 +114,7 @@ fn without_empty_variables(command: clap::Command) -> clap::Command {
 }
 
 #[derive(Debug, Clone, Args)]
+#[command(next_help_heading = "Options of all commands")]
 pub(crate) struct Global {
     /// URL of the server; with several, separated by commas, the next is used when one fails
     #[arg(

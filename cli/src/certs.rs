@@ -20,8 +20,8 @@ pub(crate) struct Certs {
     /// Directory for the files; it is created, and no file in it is replaced
     directory: PathBuf,
 
-    /// Names and addresses at which clients reach the servers, besides localhost
-    #[arg(long, value_name = "NAME", num_args = 1.., value_delimiter = ',', value_parser = host)]
+    /// Names and addresses at which clients reach the servers, besides localhost, separated by commas
+    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = host)]
     host: Vec<String>,
 
     /// Days until the certificates expire
@@ -71,7 +71,7 @@ pub(crate) fn run(options: &Certs, json: bool) -> Result<(), Failure> {
     } else {
         let directory = escape::line(directory.as_os_str().as_encoded_bytes());
         let text = format!(
-            "{directory} has certificates for {}, valid for {days} days.\n{USAGE}",
+            "{directory} has certificates for {}, valid for {days} days. In that directory:\n{USAGE}",
             hosts.join(", ")
         );
         output.write(text.as_bytes())?;

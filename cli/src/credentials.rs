@@ -19,7 +19,7 @@ pub(crate) struct CredentialFlags {
     #[arg(long, global = true, env = "TRANDB_TOKEN", hide_env_values = true)]
     token: Option<String>,
 
-    /// Read the token from a file, unless --token is set
+    /// Read the token from a file; takes precedence over the variable of --token
     #[arg(long, global = true, env = "TRANDB_TOKEN_FILE", value_name = "FILE")]
     token_file: Option<PathBuf>,
 
@@ -48,13 +48,22 @@ impl CredentialFlags {
     pub(crate) fn load(&self) -> Result<Credentials, Failure> {
         let key = read(self.client_key.as_deref())?.unwrap_or_default();
         Ok(Credentials {
-            token: match &self.token {
-                Some(token) => Some(token.clone()),
-                None => read(self.token_file.as_deref())?,
-            },
+            token: self.load_token()?,
             authorities: read(self.ca_cert.as_deref())?,
             identity: read(self.client_cert.as_deref())?.map(|chain| (chain, key)),
         })
+    }
+
+    /// The flag `--token` comes first, then the file, then the variable.
+    fn load_token(&self) -> Result<Option<String>, Failure> {
+        let is_flag = self.token.is_some() && self.token != std::env::var("TRANDB_TOKEN").ok();
+        match read(self.token_file.as_deref().filter(|_| !is_flag))? {
+            Some(text) if text.contains("\"hash\"") => Err(Failure::new(
+                Exit::Refused,
+                "--token-file needs the token itself, not the server's file of hashes",
+            )),
+            of_file => Ok(of_file.or_else(|| self.token.clone())),
+        }
     }
 }
 

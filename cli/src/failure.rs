@@ -319,22 +319,45 @@ fn causes(error: &dyn StdError) -> Option<String> {
 
 /// The libraries between rustls and here keep only the text of its errors.
 fn connect_hint(error: &dyn StdError) -> String {
-    let causes = causes(error).unwrap_or_default();
-    let hint = if causes.contains("not valid for name") {
-        "use a host name of the server's certificate in --endpoint"
-    } else if causes.contains("invalid peer certificate") {
-        "the server's certificate is not trusted: --ca-cert or TRANDB_CA_CERT names its authority"
-    } else if causes.contains("corrupt message") {
-        "the server does not speak TLS: use http:// in --endpoint"
-    } else {
-        "is the server running there? --endpoint or TRANDB_ENDPOINT says where it is"
-    };
-    hint.to_owned()
+    const TLS_HINTS: [(&str, &str); 6] = [
+        (
+            "fatal alert",
+            "the server has refused the handshake: is --client-cert valid, and of its --tls-client-ca?",
+        ),
+        (
+            "for name",
+            "use a host name of the server's certificate in --endpoint",
+        ),
+        (
+            "expired",
+            "the server's certificate has expired: replace the file of its --tls-cert",
+        ),
+        (
+            "causedasendentity",
+            "the server's certificate is marked as an authority: make it with `trandb certs`, or with \
+             `openssl req -addext basicConstraints=CA:FALSE`",
+        ),
+        (
+            "invalid peer certificate",
+            "--ca-cert must name the server's authority, and the server's --tls-cert must contain any \
+             intermediate certificates",
+        ),
+        (
+            "corrupt message",
+            "the server does not speak TLS: use http:// in --endpoint",
+        ),
+    ];
+    const OTHER: &str =
+        "is the server running there? --endpoint or TRANDB_ENDPOINT says where it is";
+    let causes = causes(error).unwrap_or_default().to_lowercase();
+    let known = TLS_HINTS.iter().find(|(cause, _)| causes.contains(cause));
+    known.map_or(OTHER, |(_, hint)| hint).to_owned()
 }
 
 fn access_hint(problem: &Problem) -> Option<String> {
-    (problem.status == 401)
-        .then(|| "set TRANDB_TOKEN or --token-file; `trandb token new` creates a token".to_owned())
+    (problem.status == 401).then(|| {
+        "TRANDB_TOKEN or --token-file must have a current token of the server's --tokens".to_owned()
+    })
 }
 
 fn hint(error: &trandb_client::Error) -> Option<String> {

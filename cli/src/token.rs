@@ -41,11 +41,11 @@ pub(crate) struct NewToken {
     name: String,
 
     /// May read and list keys with this prefix; '' is all keys; may be repeated
-    #[arg(long, value_name = "PREFIX")]
+    #[arg(long, value_name = "PREFIX", value_parser = prefix)]
     read: Vec<String>,
 
     /// May write and delete keys with this prefix, which does not include reading; may be repeated
-    #[arg(long, value_name = "PREFIX")]
+    #[arg(long, value_name = "PREFIX", value_parser = prefix)]
     write: Vec<String>,
 
     /// May do everything: all keys, backups, changes of the cluster
@@ -57,12 +57,19 @@ pub(crate) struct NewToken {
     expires: Option<Expiry>,
 
     /// Requests per second at each node; each 4 KiB of a body counts as one more [default: no limit]
-    #[arg(long, value_name = "NUMBER")]
-    rate: Option<NonZeroU32>,
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
+    rate: Option<u32>,
 
     /// Append the line to this file, and print only the token
     #[arg(long, value_name = "FILE")]
     append: Option<PathBuf>,
+}
+
+fn prefix(text: &str) -> Result<String, &'static str> {
+    if text.ends_with('*') {
+        return Err("a prefix has no wildcard: users/ covers users/1, and '' covers all keys");
+    }
+    Ok(text.to_owned())
 }
 
 fn expiry(text: &str) -> Result<Expiry, &'static str> {
@@ -88,7 +95,7 @@ pub(crate) fn run(TokenCommand::New(options): TokenCommand, json: bool) -> Resul
         read: options.read.into(),
         write: options.write.into(),
         admin: options.admin,
-        rate: options.rate,
+        rate: options.rate.and_then(NonZeroU32::new),
         ..TokenEntry::new(&options.name, &token)
     };
     if let Some(path) = &options.append {

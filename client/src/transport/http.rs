@@ -133,13 +133,17 @@ async fn read_response(mut response: reqwest::Response) -> Result<Response<Bytes
     Ok(complete)
 }
 
-/// Returns whether no byte of the request was sent, because the server had closed the connection or
-/// sent unsolicited data.
+/// Returns whether no byte of the request was delivered, because the server had closed the connection,
+/// sent unsolicited data, or refused the client's certificate.
 fn is_unsent(error: &reqwest::Error) -> bool {
     let mut cause = error.source();
     while let Some(error) = cause {
         let error_of_hyper = error.downcast_ref::<hyper::Error>();
         if error_of_hyper.is_some_and(hyper::Error::is_canceled) {
+            return true;
+        }
+        #[cfg(feature = "tls")]
+        if super::tls::is_certificate_refusal(error) {
             return true;
         }
         cause = error.source();

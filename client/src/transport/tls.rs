@@ -1,6 +1,11 @@
 //! The TLS settings of the network transport.
 
+use std::{error::Error as StdError, io};
+
 use reqwest::{Certificate, ClientBuilder, Identity};
+use rustls::AlertDescription::{
+    BadCertificate, CertificateExpired, CertificateRequired, UnknownCA,
+};
 
 use crate::Error;
 
@@ -40,4 +45,16 @@ impl TlsOptions {
         }
         Ok(builder)
     }
+}
+
+/// Whether the server has ended the handshake because of the client's certificate. In TLS 1.3 the client learns
+/// that only after it has sent its request, which the server never reads.
+pub(super) fn is_certificate_refusal(error: &(dyn StdError + 'static)) -> bool {
+    let inner = error.downcast_ref().and_then(io::Error::get_ref);
+    matches!(
+        inner.and_then(|inner| inner.downcast_ref()),
+        Some(rustls::Error::AlertReceived(
+            BadCertificate | CertificateExpired | CertificateRequired | UnknownCA
+        ))
+    )
 }

@@ -27,7 +27,7 @@ def network(monkeypatch):
 def create_credentials(directory, names):
     directory.mkdir()
     options = ["--rm", "--network=none", f"--user={os.getuid()}", f"--volume={directory}:/out", "--entrypoint=/trandb"]
-    docker("run", *options, IMAGE, "certs", "/out", "--host", *names)
+    docker("run", *options, IMAGE, "certs", "/out", "--host", ",".join(names))
     token = docker("run", *options, IMAGE, "token", "new", "--name=admin", "--admin", "--append=/out/tokens")
     (directory / "admin-token").write_text(f"{token}\n")
     return directory

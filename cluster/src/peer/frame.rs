@@ -160,7 +160,9 @@ enum Header {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     /// Typical of a client that uses another protocol.
-    #[error("a frame of {0} bytes, more than {FRAME_BYTES_MAX}")]
+    #[error(
+        "a frame of {0} bytes, more than {FRAME_BYTES_MAX}: does the sender speak TLS or HTTP?"
+    )]
     FrameTooLong(usize),
     /// The fragments exceed the maximum size of a message.
     #[error("a message of more than {MESSAGE_BYTES_MAX} bytes")]

@@ -84,7 +84,7 @@ impl PeerListener {
 
     fn warn(&self, error: &io::Error, from: SocketAddr) {
         if let Some(suppressed) = self.warnings.admit() {
-            warn!(%from, %error, suppressed, "refused a peer: it needs a certificate of --peer-tls-ca");
+            warn!(%from, %error, suppressed, "TLS with a peer failed: both nodes need certificates of the same --peer-tls-ca");
         }
     }
 }

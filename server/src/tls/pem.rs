@@ -6,10 +6,10 @@ use anyhow::{Context as _, anyhow, ensure};
 use rustls::{
     RootCertStore,
     crypto::ring::default_provider,
-    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
+    pki_types::{CertificateDer, PrivateKeyDer, UnixTime, pem::PemObject as _},
     sign::CertifiedKey,
 };
-use x509_cert::{Certificate, der::Decode as _};
+use x509_cert::{Certificate, Version, der::Decode as _};
 
 use crate::reload::TextFile;
 
@@ -27,6 +27,14 @@ pub(super) fn identity(
         .validity()
         .not_after
         .to_unix_duration();
+    ensure!(
+        expiry.as_secs() >= UnixTime::now().as_secs(),
+        "{chain_path} has expired: renew it"
+    );
+    ensure!(
+        own.tbs_certificate().version() == Version::V3,
+        "{chain_path} is not X.509 version 3: issue it with a subjectAltName"
+    );
     ensure!(
         !key.text.contains("ENCRYPTED"),
         "{key_path} has a passphrase: remove it with `openssl pkey`"
