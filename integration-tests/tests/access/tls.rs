@@ -34,7 +34,7 @@ async fn plain_http_reaches_only_the_probes() {
 #[tokio::test]
 async fn client_certificate_needs_the_right_authority() {
     let secrets = Secrets::new();
-    let server = secrets.start(&format!("{TLS} --tls-client-ca @ca.pem"));
+    let server = secrets.start(&format!("{TLS} --tls-client-ca @ca.pem --audit-log @audit"));
     let with = |name| {
         let [chain, key] = ["pem", "key"].map(|ending| secrets.read(&format!("{name}.{ending}")));
         secrets
@@ -54,6 +54,12 @@ async fn client_certificate_needs_the_right_authority() {
         .await
         .expect_err("another authority");
     assert_eq!(with("client").get("k").await.expect("admitted"), None);
+    eventually("both refusals are audited", async || {
+        ["requires a client certificate", "UnknownIssuer"]
+            .iter()
+            .all(|reason| secrets.read("audit").contains(reason))
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -190,7 +190,6 @@ async fn listing_pages_through_readable_keys_only() {
         ),
         ("prefix=use&after=users/1", json!(["users/2"]), json!(null)),
         ("prefix=users/1", json!(["users/1"]), json!(null)),
-        ("prefix=inbox/&limit=1", json!([]), json!(null)),
     ] {
         let page: Value = serde_json::from_str(
             &send(&server, "app", Request::get(format!("/keys?{query}")))
@@ -206,6 +205,9 @@ async fn listing_pages_through_readable_keys_only() {
             .collect();
         assert_eq!((listed, &page["next"]), (keys, &next), "{query}");
     }
+    send(&server, "app", Request::get("/keys?prefix=inbox/"))
+        .await
+        .assert_status(403);
 }
 
 #[tokio::test]
@@ -227,9 +229,13 @@ async fn revocation_reaches_open_connections() {
     })
     .await;
     assert_eq!(put("admin").await, 200);
+    assert_eq!(put("admim").await, 401);
     secrets.set_tokens(&json!({ "next": { "admin": true } }));
-    eventually("the new token is valid", async || put("next").await == 200).await;
-    assert_eq!(put("admin").await, 401);
+    eventually("the old token is refused", async || {
+        put("admin").await == 401
+    })
+    .await;
+    assert_eq!(put("next").await, 200);
 }
 
 #[tokio::test]

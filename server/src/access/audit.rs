@@ -1,6 +1,6 @@
 //! The audit log: one line of JSON for each refusal and each administrative request.
 //!
-//! A line has no body and no header of its request, and so neither a value nor a token.
+//! A line has neither the body nor the credentials of its request.
 
 use std::{
     fs::{File, OpenOptions},
@@ -15,8 +15,9 @@ use std::{
 
 use anyhow::Context as _;
 use http::{Method, Response, StatusCode, request};
-use serde_json::json;
+use serde_json::{Value, json};
 use tracing::warn;
+use trandb_common::Problem;
 
 use super::Principal;
 use crate::{logging::LineWriter, metrics::ErrorCodeLabel, rate::LineLimit};
@@ -24,8 +25,8 @@ use crate::{logging::LineWriter, metrics::ErrorCodeLabel, rate::LineLimit};
 /// A flood of refusals must neither fill the disk nor displace the lines of administration.
 const REFUSALS_PER_SECOND: NonZeroU32 = NonZeroU32::new(100).expect("not zero");
 
-/// Longer paths are truncated.
-const PATH_CHARS_MAX: usize = 256;
+/// Longer paths and reasons are truncated.
+const TEXT_CHARS_MAX: usize = 256;
 
 /// The audit log. It never delays a request.
 #[derive(Debug)]
@@ -81,10 +82,29 @@ impl AuditLog {
             client,
             principal,
             method: head.method.clone(),
-            path: path.chars().take(PATH_CHARS_MAX).collect(),
+            path: path.chars().take(TEXT_CHARS_MAX).collect(),
             status: None,
             code: None,
+            reason: None,
         }
+    }
+
+    /// Logs a client whose certificate has ended its handshake.
+    pub(crate) fn refuse_certificate(&self, client: Option<SocketAddr>, error: &rustls::Error) {
+        if let Some(suppressed) = self.refusals.admit() {
+            self.write(json!({ "event": "handshake", "client": client, "reason": error.to_string(), "suppressed": suppressed }));
+        }
+    }
+
+    fn write(&self, mut line: Value) {
+        #[expect(clippy::disallowed_methods, reason = "log lines carry the time")]
+        let now = SystemTime::now();
+        line["time"] = humantime::format_rfc3339_millis(now).to_string().into();
+        // The writer counts its failures.
+        let _ = self
+            .writer
+            .clone()
+            .write_all(format!("{line}\n").as_bytes());
     }
 }
 
@@ -98,19 +118,24 @@ pub(crate) struct AuditEntry {
     path: String,
     status: Option<StatusCode>,
     code: Option<ErrorCodeLabel>,
+    reason: Option<String>,
 }
 
 impl AuditEntry {
+    /// Adds the first sentence of a refusal that precedes the handler.
+    pub(crate) fn with_reason(mut self, refusal: Option<&Problem>) -> Self {
+        let sentence = refusal.and_then(|problem| problem.detail.split(". ").next());
+        self.reason = sentence.map(|text| text.chars().take(TEXT_CHARS_MAX).collect());
+        self
+    }
+
     pub(crate) fn finish<B>(mut self, response: &Response<B>) {
         self.status = Some(response.status());
         self.code = response.extensions().get().cloned();
     }
 
     fn write(&self, event: &str, suppressed: u64) {
-        #[expect(clippy::disallowed_methods, reason = "log lines carry the time")]
-        let time = humantime::format_rfc3339_millis(SystemTime::now()).to_string();
-        let line = json!({
-            "time": time,
+        self.log.write(json!({
             "event": event,
             "client": self.client,
             "token": self.principal.name(),
@@ -118,14 +143,9 @@ impl AuditEntry {
             "path": self.path,
             "status": self.status.map(u16::from),
             "code": self.code.as_ref().map(|code| &code.0),
+            "reason": self.reason,
             "suppressed": suppressed,
-        });
-        // The writer counts its failures.
-        let _ = self
-            .log
-            .writer
-            .clone()
-            .write_all(format!("{line}\n").as_bytes());
+        }));
     }
 }
 

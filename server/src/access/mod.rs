@@ -8,6 +8,7 @@ mod audit;
 mod metrics;
 mod origins;
 mod tarpit;
+mod token_cache;
 mod tokens;
 
 use std::sync::Arc;
@@ -18,12 +19,10 @@ use trandb_common::{ErrorCode, Problem};
 pub use self::{audit::AuditLog, origins::OriginPolicy, tokens::Tokens};
 pub(crate) use self::{
     tarpit::Tarpit,
+    token_cache::TokenCache,
     tokens::{Principal, Right},
 };
 use crate::{reload::Reloaded, tls::Tls};
-
-/// For rate limits, this many bytes of a body count as one request. Both take about the same time.
-const BYTES_PER_REQUEST: u64 = 4 * 1024;
 
 /// The settings of access control. The default admits all requests but those of foreign web pages.
 #[derive(Debug, Clone, Default)]
@@ -72,13 +71,14 @@ impl AccessControl {
     #[inline]
     pub(crate) fn admits_unmetered(
         &self,
+        cache: &mut TokenCache,
         authorization: Option<&[u8]>,
         right: Right,
         key: &str,
     ) -> bool {
         self.tokens.as_ref().is_none_or(|tokens| {
             let tokens = tokens.get();
-            let token = authorization.and_then(|header| tokens.find(header));
+            let token = authorization.and_then(|header| cache.find(&tokens, header));
             token.is_some_and(|token| {
                 token.rate.is_none() && !token.has_expired() && token.has_right(right, key)
             })

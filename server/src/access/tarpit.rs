@@ -5,13 +5,18 @@
 
 use std::{num::NonZeroU32, time::Duration};
 
-use super::BYTES_PER_REQUEST;
 use crate::rate::RateLimit;
 
-const REQUESTS_PER_SECOND: NonZeroU32 = NonZeroU32::new(1_000).expect("not zero");
+const REQUESTS_PER_SECOND: NonZeroU32 = NonZeroU32::new(250).expect("not zero");
+
+/// This many bytes of a body count as one request, so that one largest value fits into a second.
+const BYTES_PER_REQUEST: u64 = 17 * 1024;
+
+/// Shorter than the timeout of a client's attempt.
+const REFUSAL_DELAY_MAX: Duration = Duration::from_secs(2);
 
 /// Shorter than the usual timeout of a probe, one second.
-const DELAY_MAX: Duration = Duration::from_millis(500);
+const PROBE_DELAY_MAX: Duration = Duration::from_millis(500);
 
 /// Beyond this debt, bodies are no longer read to their end.
 const DRAIN_DEBT_MAX: Duration = Duration::from_secs(5);
@@ -36,11 +41,15 @@ impl Default for Tarpit {
 
 impl Tarpit {
     /// Counts a request with a body of `bytes`.
-    pub(crate) fn charge(&self, bytes: u64) -> Penalty {
+    pub(crate) fn charge(&self, bytes: u64, is_refused: bool) -> Penalty {
         let debt = self.0.debt();
         self.0.charge(1 + bytes / BYTES_PER_REQUEST);
         Penalty {
-            delay: debt.min(DELAY_MAX),
+            delay: debt.min(if is_refused {
+                REFUSAL_DELAY_MAX
+            } else {
+                PROBE_DELAY_MAX
+            }),
             abandons_body: debt > DRAIN_DEBT_MAX,
         }
     }
@@ -57,16 +66,17 @@ mod tests {
             delay: Duration::ZERO,
             abandons_body: false,
         };
-        assert!((0..999).all(|_| tarpit.charge(0) == none));
-        assert_eq!(tarpit.charge(u64::MAX), none);
+        assert!((0..249).all(|_| tarpit.charge(0, true) == none));
+        assert_eq!(tarpit.charge(u64::MAX, true), none);
         assert_eq!(
-            tarpit.charge(0),
+            tarpit.charge(0, true),
             Penalty {
-                delay: DELAY_MAX,
+                delay: REFUSAL_DELAY_MAX,
                 abandons_body: true
             }
         );
+        assert_eq!(tarpit.charge(0, false).delay, PROBE_DELAY_MAX);
         tokio::time::advance(2 * DRAIN_DEBT_MAX).await;
-        assert_eq!(tarpit.charge(0), none);
+        assert_eq!(tarpit.charge(0, true), none);
     }
 }

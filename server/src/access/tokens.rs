@@ -12,11 +12,14 @@ use trandb_access::{TokenEntry, TokenHash, token_file};
 use trandb_common::{ErrorCode, Key, Problem};
 use trandb_engine::Operations;
 
-use super::{Audience, BYTES_PER_REQUEST, forbidden};
+use super::{Audience, forbidden};
 use crate::{
     rate::RateLimit,
     reload::{Reloaded, TextFile},
 };
+
+/// For rate limits, this many bytes of a body count as one request. Both take about the same time.
+const BYTES_PER_REQUEST: u64 = 4 * 1024;
 
 /// The longest time for which earlier requests block a token.
 const DEBT_MAX: Duration = Duration::from_mins(1);
@@ -34,6 +37,9 @@ impl Tokens {
     fn parse(files: &[TextFile]) -> anyhow::Result<Self> {
         let TextFile { path, text } = &files[0];
         let entries = token_file::parse(text).with_context(|| path.display().to_string())?;
+        if entries.is_empty() {
+            tracing::warn!("--tokens has no token: all clients are refused");
+        }
         let tokens = entries.into_iter().map(|entry| {
             let rate = entry.rate.map(|rate| RateLimit::new(rate, DEBT_MAX));
             (entry.hash, Arc::new(Token { entry, rate }))
@@ -131,7 +137,7 @@ impl Principal {
         match (self, audience) {
             (Self::Unrestricted, _) | (_, Audience::Public) => None,
             (Self::Anonymous, _) => Some(unauthorized(
-                "Send a valid token as `Authorization: Bearer TOKEN`.",
+                "The token is missing or unknown. Send it as `Authorization: Bearer TOKEN`.",
             )),
             (Self::Token(token), _) => token.refusal(audience),
         }
@@ -224,7 +230,10 @@ fn unauthorized(remedy: &str) -> Problem {
 }
 
 fn rate_exceeded(debt: Duration) -> Problem {
-    let detail = "The token has exceeded its rate. This request changed nothing. Try again later.";
+    let detail = format!(
+        "The token has exceeded its rate. This request changed nothing. Try again in {} s.",
+        debt.as_secs() + 1
+    );
     let mut problem = Problem::new(ErrorCode::Overloaded, detail);
     problem.retry_after_ms = problem
         .retry_after_ms

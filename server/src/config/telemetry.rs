@@ -22,7 +22,7 @@ pub struct TelemetryFlags {
     #[arg(long, env = "TRANDB_OTLP_ENDPOINT", value_name = "URL", value_parser = traces_url)]
     pub otlp_endpoint: Option<Url>,
 
-    /// Headers for the collector, separated by commas
+    /// Headers for the collector, separated by commas; values are not percent-decoded
     #[arg(long, env = "TRANDB_OTLP_HEADERS", value_name = "NAME=VALUE", value_delimiter = ',',
         value_parser = header, hide_env_values = true, requires = "otlp_endpoint")]
     pub otlp_headers: Vec<(HeaderName, HeaderValue)>,

@@ -137,7 +137,9 @@ async fn serve_socket<S: Shards>(
         Some(tls) => {
             let time = settings.header_timeout.min(HANDSHAKE_TIMEOUT);
             tokio::select! {
-                accepted = timeout(time, handshake::accept(socket, &tls)) => accepted??,
+                accepted = timeout(time, handshake::accept(socket, &tls)) => {
+                    accepted?.inspect_err(|error| audit_handshake(&app, filter.client, error))?
+                }
                 // The client has sent no request yet.
                 () = ShutdownSignal::new(drain.clone()) => return Ok(()),
             }
@@ -145,6 +147,15 @@ async fn serve_socket<S: Shards>(
     };
     let served = serve_connection(stream, app, &settings, filter, state, drain);
     Box::pin(served).await.map_err(io::Error::other)
+}
+
+fn audit_handshake<S: Shards>(app: &App<S>, client: Option<SocketAddr>, error: &io::Error) {
+    if let Some(audit) = &app.layers().access.audit
+        && let Some(error @ rustls::Error::InvalidCertificate(_)) =
+            error.get_ref().and_then(|inner| inner.downcast_ref())
+    {
+        audit.refuse_certificate(client, error);
+    }
 }
 
 /// Logs a failed connection at debug level: its cause is the client, not the server.

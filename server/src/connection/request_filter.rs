@@ -31,6 +31,8 @@ const ANY_HOST: &str = "*";
 #[derive(Debug, Clone)]
 pub(super) struct RequestFilter {
     hosts: AllowedHosts,
+    /// The latest `Host` that has passed [`allows_host`](Self::allows_host).
+    known_host: Option<Box<[u8]>>,
     health_only: bool,
     pub(super) missing: Option<Missing>,
     /// The remote address, for the audit log.
@@ -57,6 +59,7 @@ impl RequestFilter {
             } else {
                 AllowedHosts::Only(allowed.into())
             },
+            known_host: None,
             health_only: false,
             missing: None,
             client: None,
@@ -126,8 +129,12 @@ impl RequestFilter {
     }
 
     /// Returns whether a request with this single `Host` passes the host check.
-    pub(super) fn allows_host(&self, host: &[u8]) -> bool {
-        host_name(host).is_some_and(|name| self.hosts.contains(name))
+    pub(super) fn allows_host(&mut self, host: &[u8]) -> bool {
+        if self.known_host.as_deref() != Some(host) {
+            let is_allowed = host_name(host).is_some_and(|name| self.hosts.contains(name));
+            self.known_host = is_allowed.then(|| host.into());
+        }
+        self.known_host.is_some()
     }
 }
 
@@ -252,7 +259,7 @@ mod tests {
                 "{host}"
             );
             assert_eq!(
-                filter.allows_host(host.as_bytes()),
+                filter.clone().allows_host(host.as_bytes()),
                 expected == 200,
                 "{host}"
             );
@@ -297,7 +304,7 @@ mod tests {
         );
         for host in ["a, b", "a b", "http://a", "user@a", "a/b"] {
             assert_eq!(status(&any, "/keys/a", &[("host", host)]), 400, "{host}");
-            assert!(!any.allows_host(host.as_bytes()), "{host}");
+            assert!(!any.clone().allows_host(host.as_bytes()), "{host}");
         }
         let (mut head, ()) = Request::get("/keys/a")
             .body(())
@@ -331,5 +338,13 @@ mod tests {
         let statuses = ["/livez", "/readyz", "/metrics", "/keys/a", "/limits"]
             .map(|path| status(&filter, path, &[("host", "h")]));
         assert_eq!(statuses, [200, 200, 200, 503, 503]);
+    }
+
+    #[test]
+    fn known_host_admits_no_other() {
+        let mut filter = RequestFilter::new(&[], true);
+        let verdicts = ["localhost", "localhost", "other", "other"]
+            .map(|host| filter.allows_host(host.as_bytes()));
+        assert_eq!(verdicts, [true, true, false, false]);
     }
 }

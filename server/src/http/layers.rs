@@ -92,13 +92,15 @@ impl<S: Shards> App<S> {
         let audited = access.audit.as_ref().map(|log| {
             let is_administration = is_admitted && audience == Audience::Admins;
             log.begin(&head, arrival.client, principal.clone(), is_administration)
+                .with_reason(refusal.as_deref())
         });
 
         let is_restricted = || access.tokens.is_some() || access.tls.clients.is_some();
         let penalty = (!is_admitted && is_restricted()).then(|| {
-            self.inner
-                .tarpit
-                .charge(body.content_length().unwrap_or(VALUE_BYTES_MAX as u64))
+            self.inner.tarpit.charge(
+                body.content_length().unwrap_or(VALUE_BYTES_MAX as u64),
+                refusal.is_some(),
+            )
         });
         if penalty
             .as_ref()

@@ -18,7 +18,11 @@ use trandb_common::{
 };
 
 use super::{Body, Inner, query, rejection::Rejection, upload};
-use crate::{Database, Shards, access::Principal, shards::ListQuery};
+use crate::{
+    Database, Shards,
+    access::{Principal, forbidden},
+    shards::ListQuery,
+};
 
 #[utoipa::path(
     get, path = "/keys", tag = "keys", operation_id = "list",
@@ -66,8 +70,13 @@ async fn list_readable<S: Shards>(
     principal: &Principal,
     listing: &ListQuery,
 ) -> Result<ListPage, Rejection> {
+    let prefixes = principal.readable_prefixes(&listing.prefix);
+    if prefixes.is_empty() {
+        // An empty page would pass for an empty database.
+        return Err(forbidden("The token may not read any key with this prefix.").into());
+    }
     let mut keys = Vec::new();
-    for prefix in principal.readable_prefixes(&listing.prefix) {
+    for prefix in prefixes {
         let rest = ListQuery {
             prefix: prefix.to_owned(),
             limit: listing.limit - keys.len(),

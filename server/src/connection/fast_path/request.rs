@@ -11,7 +11,12 @@ use httparse::{Header, Status};
 use trandb_common::{Value, Version, path};
 use trandb_engine::VersionedValue;
 
-use crate::{App, Shards, access::Right, database::Written, http::key_segment};
+use crate::{
+    App, Shards,
+    access::{Right, TokenCache},
+    database::Written,
+    http::key_segment,
+};
 
 /// The largest value that the fast path reads, in bytes. The regular path sends larger ones without a copy.
 const READ_VALUE_BYTES_MAX: usize = 7 * 1024;
@@ -181,9 +186,16 @@ fn parse_decimal(digits: &[u8]) -> Option<u64> {
 /// Returns whether a segment has only characters that a path may contain (RFC 3986, `pchar`). hyper decides
 /// about all others.
 fn is_pchars(segment: &str) -> bool {
-    segment.bytes().all(
-        |byte| matches!(byte, b'!' | b'$'..=b';' | b'=' | b'@'..=b'Z' | b'_' | b'a'..=b'z' | b'~'),
-    )
+    const IS_PCHAR: [bool; 256] = {
+        let (mut table, mut byte) = ([false; 256], 0_u8);
+        while byte.is_ascii() {
+            table[byte as usize] =
+                matches!(byte, b'!' | b'$'..=b';' | b'=' | b'@'..=b'Z' | b'_' | b'a'..=b'z' | b'~');
+            byte += 1;
+        }
+        table
+    };
+    segment.bytes().all(|byte| IS_PCHAR[usize::from(byte)])
 }
 
 /// The result of a simple request.
@@ -205,6 +217,7 @@ impl SimpleRequest<'_> {
     pub(super) fn try_respond<S: Shards>(
         &self,
         app: &App<S>,
+        tokens: &mut TokenCache,
         keep_alive: Option<&HeaderValue>,
         output: &mut Vec<u8>,
     ) -> Handled {
@@ -218,7 +231,7 @@ impl SimpleRequest<'_> {
         let right = self.value.map_or(Right::Read, |_| Right::Write);
         if !layers
             .access
-            .admits_unmetered(self.authorization, right, key.as_str())
+            .admits_unmetered(tokens, self.authorization, right, key.as_str())
             || layers.telemetry.may_sample(self.has_traceparent)
         {
             return Handled::No;

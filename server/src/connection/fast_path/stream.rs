@@ -22,7 +22,7 @@ use super::{
     request::{Handled, ParsedHead, RESPONSE_BYTES_MAX},
     unsynced::UnsyncedWrite,
 };
-use crate::{App, Shards};
+use crate::{App, Shards, access::TokenCache};
 
 /// Responses per read, before the task yields to other connections.
 const RESPONSES_PER_READ: usize = 128;
@@ -33,6 +33,7 @@ pub(in crate::connection) struct FastPathStream<T, S> {
     inner: Coalesce<T>,
     app: App<S>,
     filter: RequestFilter,
+    tokens: TokenCache,
     /// `Keep-Alive` header for clients that request a persistent connection.
     keep_alive: Option<HeaderValue>,
     /// Input that was neither answered nor passed to hyper.
@@ -96,6 +97,7 @@ impl<T, S: Shards> FastPathStream<T, S> {
             inner,
             app,
             filter,
+            tokens: TokenCache::default(),
             keep_alive,
             leftover: BytesMut::new(),
             incomplete: 0,
@@ -137,7 +139,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin, S: Shards> FastPathStream<T, S> {
                     let keep_alive = self.keep_alive.as_ref();
                     let keep_alive = keep_alive.filter(|_| request.wants_keep_alive);
                     let handled = if self.filter.allows_host(request.host) {
-                        request.try_respond(&self.app, keep_alive, output)
+                        request.try_respond(&self.app, &mut self.tokens, keep_alive, output)
                     } else {
                         Handled::No
                     };
