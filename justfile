@@ -75,7 +75,8 @@ contract SEED="1" EXAMPLES="50":
 
 # Test the page, `trandb doctor`, the alerts and the dashboard on real servers (needs Chromium and Prometheus)
 monitoring-test *ARGUMENTS: && (_monitoring-test ARGUMENTS)
-    cargo build --workspace --bin trandb-server --bin trandb
+    # With a test, so that the dependencies have the features of `cargo test` and are not built again.
+    cargo build --workspace --bin trandb-server --bin trandb --test readme
 
 _monitoring-test *ARGUMENTS:
     #!/usr/bin/env bash
