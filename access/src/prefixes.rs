@@ -25,6 +25,10 @@ impl Prefixes {
 
     /// Whether the set contains `key`.
     pub fn contains(&self, key: &str) -> bool {
+        // The set of all keys needs no comparison.
+        if self.0.first().is_some_and(String::is_empty) {
+            return true;
+        }
         let after = self.0.partition_point(|prefix| prefix.as_str() <= key);
         self.0[..after]
             .last()
