@@ -1,39 +1,44 @@
 //! The file format of backups. It is written and read as a stream, one block at a time. Does no I/O.
 //!
 //! ```text
-//! file      "trandb backup 1\n", frames: a header, any number of blocks, the end
+//! file      "trandb backup 2\n", frames: a header, any number of blocks, the end
 //! frame     length u32, checksum u64 (both little-endian), payload
 //! payload   a `Frame` in postcard's format, compressed by deflate
 //! checksum  XXH3 (64 bits) of the payload; its seed is the previous checksum, 0 for the first one
 //! ```
 //!
 //! The chained checksums and the end reveal damaged, missing and reordered frames.
+//! Format 1 differs only in its blocks, which have no times to live.
 
 use std::io::{Read as _, Write as _};
 
 use flate2::{Compression, bufread::DeflateDecoder, write::DeflateEncoder};
 use serde::{Deserialize, Serialize};
-use trandb_common::{Key, Value, limits::TRANSACTION_BYTES_MAX};
+use trandb_common::{Key, Ttl, Value, limits::TRANSACTION_BYTES_MAX};
 use twox_hash::XxHash3_64;
 
 #[cfg(test)]
 mod tests;
 
-const MAGIC: &[u8] = b"trandb backup 1\n";
+const MAGIC: &[u8] = b"trandb backup 2\n";
 const MAGIC_PREFIX: &[u8] = b"trandb backup ";
 const FRAME_HEADER_BYTES: usize = 12;
 
 /// The largest payload, compressed or not.
 const PAYLOAD_BYTES_MAX: usize = TRANSACTION_BYTES_MAX;
 
-/// The entries of one range of keys in one shard. They fit into a single transaction.
-pub type Block = Vec<(Key, Value)>;
+/// The entries of one range of keys in one shard, each with the time that it had left. They fit into a single transaction.
+pub type Block = Vec<(Key, Value, Option<Ttl>)>;
 
 #[derive(Serialize, Deserialize)]
 enum Frame {
-    Header { taken_at_ms: u64 },
-    Block(Block),
+    Header {
+        taken_at_ms: u64,
+    },
+    /// A block of format 1.
+    PermanentBlock(Vec<(Key, Value)>),
     End,
+    Block(Block),
 }
 
 /// Encodes a backup.
@@ -130,6 +135,14 @@ impl Decoder {
                 (Some(Frame::Block(block)), Some(_)) if !block.is_empty() => {
                     return Ok(Some(block));
                 }
+                (Some(Frame::PermanentBlock(block)), Some(_)) if !block.is_empty() => {
+                    return Ok(Some(
+                        block
+                            .into_iter()
+                            .map(|(key, value)| (key, value, None))
+                            .collect(),
+                    ));
+                }
                 (Some(Frame::End), Some(_)) => self.has_ended = true,
                 _ => return Err(damaged),
             }
@@ -183,14 +196,15 @@ fn check_magic(start: &[u8]) -> Result<(), InvalidBackup> {
     let cause = match (start, start.strip_prefix(MAGIC_PREFIX)) {
         ([], _) => "it is empty",
         _ if MAGIC.starts_with(start) => return Ok(()),
-        (_, Some([b'1', b'\r', ..]))
+        (_, Some(b"1" | b"1\n")) => return Ok(()),
+        (_, Some([b'1' | b'2', b'\r', ..]))
         | ([0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0xef, 0xbb, 0xbf, ..], _) => AS_TEXT,
         (_, Some([b'1'..=b'9', b'0'..=b'9' | b'\n', ..])) => {
             return Err(InvalidBackup::NewerFormat);
         }
         ([0x1f, 0x8b, ..], _) => "it is compressed by gzip; unpack it with gunzip",
         ([b'{', ..], _) => "it is JSON; `trandb import` reads exports",
-        _ => "it does not begin with `trandb backup 1`",
+        _ => "it does not begin with `trandb backup`",
     };
     Err(InvalidBackup::OtherFile(cause))
 }

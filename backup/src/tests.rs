@@ -3,7 +3,13 @@
 use super::*;
 
 fn blocks() -> Vec<Block> {
-    let entry = |key, value: &[u8]| (Key::new(key).unwrap(), Value::copy_from(value).unwrap());
+    let entry = |key, value: &[u8]| {
+        (
+            Key::new(key).unwrap(),
+            Value::copy_from(value).unwrap(),
+            Ttl::try_from(value.len() as u64).ok(),
+        )
+    };
     vec![
         vec![entry("a", b""), entry("ä/b", &[0, 255])],
         vec![entry("c", &[7; 1_000])],
@@ -41,7 +47,20 @@ fn stored_format_1_opens() {
     let (_, stored) = decode(include_bytes!("../formats/1.backup"), 64).unwrap();
     let mut expected = blocks().concat();
     expected.sort_by(|a, b| a.0.cmp(&b.0));
+    for (.., ttl) in &mut expected {
+        *ttl = None;
+    }
     assert_eq!(stored.concat(), expected);
+}
+
+#[test]
+fn stored_format_2_opens() {
+    let (_, stored) = decode(include_bytes!("../formats/2.backup"), 64).unwrap();
+    let ttls: Vec<_> = stored[0]
+        .iter()
+        .map(|(key, _, ttl)| (key.as_str(), ttl.map(Ttl::seconds)))
+        .collect();
+    assert_eq!(ttls, [("a", None), ("b", Some(3600))]);
 }
 
 #[test]
@@ -88,7 +107,7 @@ fn other_files_are_named() {
         (b"{\"key\":\"a\",\"text\":\"1\"}", "trandb import"),
         (b"trandb backup 1\r\n", "as binary"),
         (b"\xff\xfet\0r\0", "as binary"),
-        (b"trandb backup 2\n", "newer format"),
+        (b"trandb backup 3\n", "newer format"),
     ] {
         let message = decode(bytes, 64).unwrap_err().to_string();
         assert!(message.contains(cause), "{message}");

@@ -11,9 +11,12 @@ use clap::{
     ArgGroup, Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand,
     builder::Resettable,
 };
-use trandb_client::{Endpoint, Key, TransactionId, Version};
+use trandb_client::{Endpoint, Key, TransactionId, Ttl, Version};
 
-use crate::{certs::Certs, credentials::CredentialFlags, slow::Slow, token::TokenCommand};
+use crate::{
+    certs::Certs, credentials::CredentialFlags, ranges, slow::Slow, token::TokenCommand, updates,
+    watch,
+};
 
 const AFTER_HELP: &str = "\
 Exit codes:
@@ -61,6 +64,11 @@ A script has one operation a line:
     put KEY VALUE        write a value
     put KEY @FILE        write the bytes of a file
     delete KEY           delete a key; it need not have a value
+    add KEY NUMBER       add to a decimal integer
+    max KEY NUMBER       keep the greater of two decimal integers
+    append KEY VALUE     append a value, or the bytes of @FILE
+    ttl KEY TIME         let a key expire; `ttl TIME` may also follow put, add, max and append
+    persist KEY          remove the expiry
     # ...                a comment
 
 A word with spaces, quotes or a leading # or @ needs double quotes, as a JSON string:
@@ -69,7 +77,7 @@ A word with spaces, quotes or a leading # or @ needs double quotes, as a JSON st
 Text that begins with { is JSON instead, the body of POST /transactions:
     {\"checks\":[{\"key\":\"a\",\"version\":null}],\"writes\":[{\"op\":\"put\",\"key\":\"a\",\"text\":\"1\"}]}
 
-A key may occur once in the checks, once in the gets, and once in the puts and deletes. Exit code 3
+A key may occur once in the checks, once in the gets, and once in all other lines. Exit code 3
 means that a check failed, 6 that the outcome is unknown: send the same transaction again under the
 printed id. Ctrl-C aborts the transaction, unless it has committed.";
 
@@ -153,12 +161,32 @@ pub(crate) struct Global {
 pub(crate) enum Command {
     /// Print the value of a key
     Get(Get),
+    /// Print the values of several keys at one moment
+    ///
+    /// A line has key and value, escaped and separated by a tab. A key without a value stands alone.
+    GetMany(ranges::GetMany),
     /// Write a value, replacing the current one
     Put(Put),
-    /// Delete a key; a key without a value is no error
+    /// Add to a decimal integer, and print the sum; a key without a value counts as 0
+    Add(updates::Add),
+    /// Append to a value, and print the whole value
+    Append(updates::Append),
+    /// Keep the greater of two decimal integers, and print it
+    Max(updates::Max),
+    /// Print or change the time until a key expires
+    Ttl(updates::TtlOptions),
+    /// Delete a key, or all keys with a prefix; a key without a value is no error
     Delete(Delete),
     /// List keys in byte order
     List(List),
+    /// Count keys
+    Count(ranges::Count),
+    /// Print the changes of keys as they are committed
+    ///
+    /// A line has `put`, `delete` or `expire`, the key and the value, escaped and separated by tabs. With --json a line
+    /// has all changes of one transaction, and the id for --after. The watch resumes by itself after a failure. Exit
+    /// code 4 means that it was refused, or has missed changes.
+    Watch(watch::Options),
     /// Write keys and values as lines of JSON, in byte order
     ///
     /// The export is not a snapshot: a key written meanwhile is exported with its old or its new
@@ -315,14 +343,32 @@ pub(crate) struct Put {
     #[arg(long)]
     pub(crate) if_absent: bool,
 
+    /// Let the key expire after this time, such as 30, 90s or 2h; without it the key stays
+    #[arg(long, value_name = "TIME", value_parser = updates::parse_ttl)]
+    pub(crate) ttl: Option<Ttl>,
+
     /// Do not print the new version
     #[arg(long, short)]
     pub(crate) quiet: bool,
 }
 
 #[derive(Debug, Args)]
+#[command(group = ArgGroup::new("keys").required(true))]
 pub(crate) struct Delete {
-    pub(crate) key: Key,
+    #[arg(group = "keys")]
+    pub(crate) key: Option<Key>,
+
+    /// Delete all keys with this prefix, 1,000 at a time, and print their number
+    #[arg(long, group = "keys", conflicts_with = "if_version", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub(crate) prefix: Option<String>,
+
+    /// Delete all keys
+    #[arg(long, group = "keys", conflicts_with = "if_version")]
+    pub(crate) all: bool,
+
+    /// Only print the number of keys that --prefix or --all would delete
+    #[arg(long, conflicts_with = "key")]
+    pub(crate) dry_run: bool,
 
     /// Delete only if the key has this version
     #[arg(long, value_name = "VERSION")]
@@ -331,16 +377,19 @@ pub(crate) struct Delete {
 
 #[derive(Debug, Args)]
 pub(crate) struct List {
-    /// Prefix of the keys
-    #[arg(default_value = "", hide_default_value = true)]
-    pub(crate) prefix: String,
+    #[command(flatten)]
+    pub(crate) range: ranges::Range,
+
+    /// Begin with the greatest key
+    #[arg(long, short)]
+    pub(crate) reverse: bool,
 
     /// Largest number of keys
     #[arg(long, short = 'n', value_name = "COUNT",
           value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) limit: Option<u64>,
 
-    /// Print version, size in bytes and key, separated by tabs
+    /// Print version, size in bytes and key, separated by tabs; --json adds the time to live
     #[arg(long, short)]
     pub(crate) long: bool,
 

@@ -295,6 +295,8 @@ impl From<trandb_client::Error> for Failure {
             Exit::Conflict
         } else if error.outcome() == trandb_client::Outcome::Unknown {
             Exit::OutcomeUnknown
+        } else if error.code() == Some(ErrorCode::KeyNotFound.as_str()) {
+            Exit::KeyNotFound
         } else if error.is_retryable() {
             Exit::RetryLater
         } else {

@@ -6,7 +6,7 @@ use std::{ffi::OsString, io::Read, path::Path};
 
 use futures_util::StreamExt;
 use serde::Serialize;
-use trandb_client::{Entry, Key, ListedKey, Value, Version};
+use trandb_client::{Entry, Key, KeyInfo, Ttl, Value, Version};
 use trandb_common::limits::{LIST_LIMIT_MAX, VALUE_BYTES_MAX};
 
 use crate::{
@@ -22,12 +22,12 @@ use crate::{
 };
 
 pub(crate) async fn get(session: &Session, get: &Get) -> Result<(), Failure> {
-    let Some(entry) = session.client.get(&get.key).await? else {
+    let Some((entry, ttl)) = session.client.get_with_ttl(&get.key).await? else {
         return Err(Failure::key_not_found(&get.key));
     };
     let mut output = Output::open(get.output.as_deref())?;
     if session.json {
-        output.write(&entry_as_json(&get.key, &entry)?)?;
+        output.write(&entry_as_json(&get.key, &entry, ttl)?)?;
     } else if output.is_terminal() && !get.raw {
         show(&mut output, &entry.value)?;
     } else {
@@ -36,12 +36,18 @@ pub(crate) async fn get(session: &Session, get: &Get) -> Result<(), Failure> {
     output.finish()
 }
 
-fn entry_as_json(key: &Key, entry: &Entry) -> Result<Vec<u8>, Failure> {
+pub(crate) fn entry_as_json(
+    key: &Key,
+    entry: &Entry,
+    ttl: Option<Ttl>,
+) -> Result<Vec<u8>, Failure> {
     #[derive(Serialize)]
     struct Shown<'a> {
         key: &'a Key,
         version: Version,
         size: usize,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        ttl: Option<Ttl>,
         #[serde(flatten)]
         payload: Payload<'a>,
     }
@@ -49,6 +55,7 @@ fn entry_as_json(key: &Key, entry: &Entry) -> Result<Vec<u8>, Failure> {
         key,
         version: entry.version,
         size: entry.value.len(),
+        ttl,
         payload: Payload::of(&entry.value),
     };
     as_json(&shown)
@@ -56,7 +63,7 @@ fn entry_as_json(key: &Key, entry: &Entry) -> Result<Vec<u8>, Failure> {
 
 /// Prints text unchanged and escapes other values. A message on standard error tells that a value
 /// is escaped, since its escapes could be the text of another one.
-fn show(output: &mut Output, value: &[u8]) -> Result<(), Failure> {
+pub(crate) fn show(output: &mut Output, value: &[u8]) -> Result<(), Failure> {
     let line = match escape::plain_text(value) {
         Some(text) if text.is_empty() || text.ends_with('\n') => text,
         Some(text) => &format!("{text}\n"),
@@ -73,7 +80,10 @@ fn show(output: &mut Output, value: &[u8]) -> Result<(), Failure> {
 pub(crate) async fn put(session: &Session, put: Put) -> Result<(), Failure> {
     let value = value_of(put.value, put.file.as_deref())
         .map_err(|failure| failure.with_outcome(Outcome::NotCommitted))?;
-    let write = session.client.put(&put.key, value);
+    let mut write = session.client.put(&put.key, value);
+    if let Some(ttl) = put.ttl {
+        write = write.ttl(ttl.into());
+    }
     let version = match put.if_version {
         Some(version) => write.if_version(version).await?,
         None if put.if_absent => write.if_absent().await?,
@@ -104,7 +114,7 @@ fn say_version(key: &Key, version: Version, as_json: bool) -> Result<(), Failure
     output.finish()
 }
 
-fn value_of(argument: Option<OsString>, file: Option<&Path>) -> Result<Value, Failure> {
+pub(crate) fn value_of(argument: Option<OsString>, file: Option<&Path>) -> Result<Value, Failure> {
     let bytes = match (argument, file) {
         (Some(text), _) => text.into_encoded_bytes(),
         (None, path) => {
@@ -131,7 +141,15 @@ pub(crate) fn read_value(source: impl Read, name: &str) -> Result<Vec<u8>, Failu
 }
 
 pub(crate) async fn delete(session: &Session, delete: &Delete) -> Result<(), Failure> {
-    let write = session.client.delete(&delete.key);
+    let Some(key) = &delete.key else {
+        return crate::ranges::delete(
+            session,
+            delete.prefix.as_deref().unwrap_or_default(),
+            delete.dry_run,
+        )
+        .await;
+    };
+    let write = session.client.delete(key);
     match delete.if_version {
         Some(version) => write.if_version(version).await?,
         None => write.await?,
@@ -142,8 +160,9 @@ pub(crate) async fn delete(session: &Session, delete: &Delete) -> Result<(), Fai
 pub(crate) async fn list(session: &Session, list: &List) -> Result<(), Failure> {
     let limit = list.limit.and_then(|limit| usize::try_from(limit).ok());
     let limit = limit.unwrap_or(usize::MAX);
-    let pages = session.client.list(list.prefix.as_str());
-    let keys = pages.limit(limit.min(LIST_LIMIT_MAX)).stream();
+    let pages = list.range.select(session);
+    let pages = if list.reverse { pages.reverse() } else { pages };
+    let keys = pages.limit(limit.min(LIST_LIMIT_MAX)).stream_with_ttl();
     let mut keys = keys.take(limit);
 
     let mut output = Output::stdout();
@@ -160,7 +179,7 @@ pub(crate) async fn list(session: &Session, list: &List) -> Result<(), Failure> 
     output.finish()
 }
 
-fn row(listed: &ListedKey, long: bool, escaped: bool) -> String {
+fn row(listed: &KeyInfo, long: bool, escaped: bool) -> String {
     let key = if escaped {
         &escape::line(listed.key.as_bytes())
     } else {
@@ -171,6 +190,21 @@ fn row(listed: &ListedKey, long: bool, escaped: bool) -> String {
     } else {
         format!("{key}\n")
     }
+}
+
+/// Prints a result as a line of text, or as JSON.
+pub(crate) fn print(
+    session: &Session,
+    text: impl std::fmt::Display,
+    json: &impl Serialize,
+) -> Result<(), Failure> {
+    let mut output = Output::stdout();
+    output.write(&if session.json {
+        as_json(json)?
+    } else {
+        format!("{text}\n").into_bytes()
+    })?;
+    output.finish()
 }
 
 pub(crate) fn as_json(value: &impl Serialize) -> Result<Vec<u8>, Failure> {

@@ -33,6 +33,7 @@ mod json;
 mod keys;
 mod output;
 mod progress;
+mod ranges;
 mod server;
 mod session;
 mod shrink;
@@ -41,6 +42,8 @@ mod source;
 mod text;
 mod token;
 mod txn;
+mod updates;
+mod watch;
 
 use std::process::ExitCode;
 
@@ -75,6 +78,13 @@ fn run(global: &Global, command: Command) -> Result<(), Failure> {
             Command::Put(put) => keys::put(&session()?, put).await,
             Command::Delete(delete) => keys::delete(&session()?, &delete).await,
             Command::List(list) => keys::list(&session()?, &list).await,
+            Command::GetMany(options) => ranges::get_many(&session()?, options).await,
+            Command::Count(options) => ranges::count(&session()?, options).await,
+            Command::Add(options) => updates::add(&session()?, options).await,
+            Command::Append(options) => updates::append(&session()?, options).await,
+            Command::Max(options) => updates::max(&session()?, options).await,
+            Command::Ttl(options) => updates::ttl(&session()?, options).await,
+            Command::Watch(options) => watch::watch(&session()?, options).await,
             Command::Export(options) => export::export(&session()?, &options).await,
             Command::Import(options) => import::import(&session()?, &options).await,
             Command::Backup(options) => backup::run(global, &options).await,

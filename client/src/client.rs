@@ -92,6 +92,22 @@ impl Client {
             .await
     }
 
+    /// Like [`get`](Self::get), with the time until the key expires, if it does.
+    pub async fn get_with_ttl(
+        &self,
+        key: impl TryInto<Key, Error: Into<InvalidKey>>,
+    ) -> Result<Option<(Entry, Option<crate::Ttl>)>, Error> {
+        let (key, request) = key_read_request(Method::GET, key)?;
+        let read = |response: &Response<Bytes>| {
+            let ttl = response
+                .headers()
+                .get(crate::write::TTL)
+                .and_then(|ttl| ttl.to_str().ok()?.parse().ok());
+            Ok(response::parse_get(response)?.map(|entry| (entry, ttl)))
+        };
+        self.send(Some(&key), Effect::Read, request, read).await
+    }
+
     /// Returns the version and size of `key`'s value without its bytes, or `None` if it has no
     /// value.
     pub async fn stat(

@@ -50,6 +50,8 @@
 //! # }
 //! ```
 //!
+//! Keys can [expire](Put::ttl), [count](Client::add), be [watched](Client::watch) and serve as [locks](Lock).
+//!
 //! The client has no cache, no session and no queue. Every call is one request and its response,
 //! and dropping its future leaves nothing behind. Any node of a cluster serves any key;
 //! [`ClientBuilder::prefer_leaders`] saves a hop between nodes.
@@ -89,12 +91,15 @@ mod endpoint;
 mod error;
 mod leader_cache;
 mod list;
+mod lock;
 mod monitoring;
 mod response;
 mod retry;
 mod sender;
 mod transaction;
 mod transport;
+mod update;
+mod watch;
 mod write;
 
 pub use builder::ClientBuilder;
@@ -102,6 +107,7 @@ pub use client::{Client, Entry, Stat};
 pub use endpoint::{Endpoint, InvalidEndpoint};
 pub use error::Error;
 pub use list::List;
+pub use lock::Lock;
 pub use retry::RetryPolicy;
 /// The types returned by [`Client::cluster`].
 pub use trandb_common::wire::cluster;
@@ -110,13 +116,20 @@ pub use trandb_common::wire::diagnostics;
 /// The types returned by [`Client::slow_requests`].
 pub use trandb_common::wire::slow;
 pub use trandb_common::{
-    InvalidKey, InvalidTransaction, InvalidVersion, Key, Outcome, Problem, TransactionBody,
-    TransactionId, Value, ValueTooLarge, Version,
+    InvalidKey, InvalidTransaction, InvalidVersion, Key, Mutation, Outcome, Problem,
+    TransactionBody, TransactionId, TransactionOps, Ttl, Update, Value, ValueTooLarge, Version,
     transaction::{Check, Operations, Write},
-    wire::{Limits, ListPage, ListedKey, transaction::FailedCheck},
+    wire::{
+        Limits, ListPage, ListedKey,
+        keys::{DeletedKeys, KeyCount, KeyInfo, KeyPage},
+        transaction::FailedCheck,
+        watch::{Change, ChangeOp},
+    },
 };
 pub use transaction::{Committed, RunTransaction, Transaction, TransactionStatus};
-pub use transport::{HttpTransport, TowerTransport, Transport, TransportError};
+pub use transport::{BodyStream, HttpTransport, TowerTransport, Transport, TransportError};
+pub use update::{KeyUpdate, SetTtl};
+pub use watch::{Watch, WatchEvent, WatchStream};
 pub use write::{Delete, Put};
 
 /// Compiles the README's example.

@@ -1,4 +1,4 @@
-//! Listings of keys, by page or as a stream.
+//! The keys of a prefix or a range: listed, counted or deleted.
 
 use std::pin::Pin;
 
@@ -11,8 +11,8 @@ use trandb_common::{
 };
 
 use crate::{
-    Client, Error, InvalidKey, Key, ListPage, ListedKey, client, error::Kind, response,
-    retry::Effect,
+    Client, DeletedKeys, Error, InvalidKey, Key, KeyCount, KeyInfo, KeyPage, ListPage, ListedKey,
+    client, error::Kind, response, retry::Effect,
 };
 
 /// A request for a listing, made by [`Client::list`].
@@ -26,6 +26,10 @@ pub struct List {
     prefix: String,
     after: Option<Result<Key, InvalidKey>>,
     limit: Option<usize>,
+    start: Option<Result<Key, InvalidKey>>,
+    end: Option<Result<Key, InvalidKey>>,
+    reverse: bool,
+    consistent: bool,
 }
 
 impl List {
@@ -35,6 +39,10 @@ impl List {
             prefix,
             after: None,
             limit: None,
+            start: None,
+            end: None,
+            reverse: false,
+            consistent: false,
         }
     }
 
@@ -42,6 +50,31 @@ impl List {
     /// previous page.
     pub fn after(mut self, key: impl TryInto<Key, Error: Into<InvalidKey>>) -> Self {
         self.after = Some(key.try_into().map_err(Into::into));
+        self
+    }
+
+    /// Selects only this key and greater ones.
+    pub fn start(mut self, key: impl TryInto<Key, Error: Into<InvalidKey>>) -> Self {
+        self.start = Some(key.try_into().map_err(Into::into));
+        self
+    }
+
+    /// Selects only keys less than this one.
+    pub fn end(mut self, key: impl TryInto<Key, Error: Into<InvalidKey>>) -> Self {
+        self.end = Some(key.try_into().map_err(Into::into));
+        self
+    }
+
+    /// Begins the listing with the greatest key.
+    pub fn reverse(mut self) -> Self {
+        self.reverse = true;
+        self
+    }
+
+    /// Tries to read a [`page`](Self::page) or a [`count`](Self::count) at one moment. The result says whether that
+    /// succeeded: it does not while the selected keys keep changing.
+    pub fn consistent(mut self) -> Self {
+        self.consistent = true;
         self
     }
 
@@ -70,11 +103,16 @@ impl List {
     /// # Ok(())
     /// # }
     /// ```
-    pub fn stream(mut self) -> impl Stream<Item = Result<ListedKey, Error>> + Send + Unpin {
+    pub fn stream(self) -> impl Stream<Item = Result<ListedKey, Error>> + Send + Unpin {
+        self.stream_with_ttl().map_ok(ListedKey::from)
+    }
+
+    /// Like [`stream`](Self::stream), with the time to live of each key.
+    pub fn stream_with_ttl(mut self) -> impl Stream<Item = Result<KeyInfo, Error>> + Send + Unpin {
         self.limit.get_or_insert(LIST_LIMIT_MAX);
         let pages = stream::try_unfold(Some(self), |rest| async move {
             let Some(list) = rest else { return Ok(None) };
-            let page = list.clone().send().await?;
+            let page = list.page().await?;
             let rest = page.next.map(|next| List {
                 after: Some(Ok(next)),
                 ..list
@@ -84,37 +122,84 @@ impl List {
         Box::pin(pages.try_flatten())
     }
 
-    async fn send(self) -> Result<ListPage, Error> {
-        let refused = |kind| Error::not_sent(kind, Effect::Read);
-        let invalid_key = |error| refused(Kind::InvalidKey(error));
-        if self.prefix.len() > KEY_BYTES_MAX {
-            return Err(invalid_key(InvalidKey::TooLong {
-                actual: self.prefix.len(),
-            }));
-        }
-        let after = self.after.transpose().map_err(invalid_key)?;
-        if let Some(actual) = self.limit
-            && !(1..=LIST_LIMIT_MAX).contains(&actual)
-        {
-            return Err(refused(Kind::InvalidLimit { actual }));
-        }
-        let target = target(&self.prefix, after.as_ref(), self.limit);
-        let request = client::read_request(Method::GET, &target)?;
-        let page = |response: &Response<Bytes>| response::parse_list(response, after.as_ref());
+    /// Returns one page, with the time to live of each key.
+    pub async fn page(&self) -> Result<KeyPage, Error> {
+        let request = client::read_request(Method::GET, &self.target(path::KEYS, false)?)?;
+        let after = self.after.as_ref().and_then(|after| after.as_ref().ok());
+        let page = |response: &Response<Bytes>| response::parse_list(response, after, self.reverse);
         self.client.send(None, Effect::Read, request, page).await
     }
-}
 
-/// Builds the path and query.
-fn target(prefix: &str, after: Option<&Key>, limit: Option<usize>) -> String {
-    let mut query = Vec::new();
-    if !prefix.is_empty() {
-        query.push(format!("prefix={}", path::encode(prefix)));
+    /// Counts the selected keys, whatever the limit.
+    pub async fn count(&self) -> Result<KeyCount, Error> {
+        let target = Self {
+            limit: None,
+            ..self.clone()
+        }
+        .target("/count", false)?;
+        let request = client::read_request(Method::GET, &target)?;
+        self.client
+            .send(None, Effect::Read, request, response::parse_json)
+            .await
     }
-    query.extend(after.map(|key| format!("after={}", path::encode(key.as_str()))));
-    query.extend(limit.map(|keys| format!("limit={keys}")));
-    let question_mark = if query.is_empty() { "" } else { "?" };
-    format!("{}{question_mark}{}", path::KEYS, query.join("&"))
+
+    /// Deletes the first page of the selected keys in one transaction: 1,000 keys, unless a limit is set. An empty
+    /// prefix selects all keys.
+    pub async fn delete_page(&self) -> Result<DeletedKeys, Error> {
+        let request = http::Request::delete(self.target(path::KEYS, true)?);
+        let request = client::build_request(request, Bytes::new(), Effect::Write)?;
+        self.client
+            .send(None, Effect::Write, request, response::parse_json)
+            .await
+    }
+
+    /// Deletes all selected keys [page by page](Self::delete_page), and returns their number. Keys that are created
+    /// meanwhile may stay. An error concerns only its page: another call deletes the rest.
+    pub async fn delete_all(mut self) -> Result<u64, Error> {
+        let mut deleted = 0;
+        loop {
+            let page = self.delete_page().await?;
+            deleted += page.deleted;
+            let Some(next) = page.next else {
+                return Ok(deleted);
+            };
+            self.after = Some(Ok(next));
+        }
+    }
+
+    /// Builds the path and query. `all` confirms the deletion of all keys.
+    fn target(&self, path: &str, all: bool) -> Result<String, Error> {
+        let refused = |kind| Error::not_sent(kind, Effect::Read);
+        let invalid_key = |error| refused(Kind::InvalidKey(error));
+        let mut query = Vec::new();
+        match self.prefix.len() {
+            0 => {}
+            1..=KEY_BYTES_MAX => query.push(format!("prefix={}", path::encode(&self.prefix))),
+            actual => return Err(invalid_key(InvalidKey::TooLong { actual })),
+        }
+        for (name, bound) in [
+            ("start", &self.start),
+            ("end", &self.end),
+            ("after", &self.after),
+        ] {
+            let key = bound.clone().transpose().map_err(invalid_key)?;
+            query.extend(key.map(|key| format!("{name}={}", path::encode(key.as_str()))));
+        }
+        match self.limit {
+            None => {}
+            Some(keys @ 1..=LIST_LIMIT_MAX) => query.push(format!("limit={keys}")),
+            Some(actual) => return Err(refused(Kind::InvalidLimit { actual })),
+        }
+        for (name, is_set) in [
+            ("reverse", self.reverse),
+            ("consistent", self.consistent),
+            ("all", all),
+        ] {
+            query.extend(is_set.then(|| format!("{name}=true")));
+        }
+        let question_mark = if query.is_empty() { "" } else { "?" };
+        Ok(format!("{path}{question_mark}{}", query.join("&")))
+    }
 }
 
 impl IntoFuture for List {
@@ -122,6 +207,6 @@ impl IntoFuture for List {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.send())
+        Box::pin(async move { self.page().await.map(ListPage::from) })
     }
 }

@@ -17,7 +17,7 @@ use trandb_common::{
     },
 };
 
-use crate::{Entry, Key, Limits, ListPage, Stat, TransactionStatus, error::Kind};
+use crate::{Entry, Key, KeyPage, Limits, Stat, TransactionStatus, error::Kind};
 
 /// A failed attempt.
 #[derive(Debug)]
@@ -93,10 +93,17 @@ pub(crate) fn parse_delete(response: &Response<Bytes>) -> Result<(), AttemptErro
 pub(crate) fn parse_list(
     response: &Response<Bytes>,
     after: Option<&Key>,
-) -> Result<ListPage, AttemptError> {
-    let page: ListPage = parse_json(response)?;
+    reverse: bool,
+) -> Result<KeyPage, AttemptError> {
+    let page: KeyPage = parse_json(response)?;
     // The pages of a listing must lead to its end.
-    if page.next.is_some() && page.next.as_ref() <= after {
+    if page.next.as_ref().zip(after).is_some_and(|(next, after)| {
+        if reverse {
+            next >= after
+        } else {
+            next <= after
+        }
+    }) {
         return Err(invalid_response(
             response.status(),
             "has a next page that precedes it",
@@ -159,11 +166,11 @@ pub(crate) fn parse_ready(response: &Response<Bytes>) -> Result<bool, AttemptErr
 pub(crate) fn parse_commit(
     response: &Response<Bytes>,
     expected_reads: Option<&[Key]>,
-) -> Result<wire::Committed, AttemptError> {
+) -> Result<wire::CommitResponse, AttemptError> {
     if response.status() != StatusCode::OK {
         return Err(to_attempt_error(response));
     }
-    let committed: wire::Committed =
+    let committed: wire::CommitResponse =
         minicbor_serde::from_slice(response.body()).map_err(|error| {
             AttemptError::from(Kind::InvalidResponse {
                 status: response.status(),
@@ -217,7 +224,9 @@ pub(crate) fn parse_json<T: DeserializeOwned>(
 }
 
 /// Converts `key_not_found` into `None`. Any other 404 is an error.
-fn none_if_key_not_found<T>(response: &Response<Bytes>) -> Result<Option<T>, AttemptError> {
+pub(crate) fn none_if_key_not_found<T>(
+    response: &Response<Bytes>,
+) -> Result<Option<T>, AttemptError> {
     let failure = to_attempt_error(response);
     match &failure.kind {
         Kind::Problem(problem) if problem.code == ErrorCode::KeyNotFound.as_str() => Ok(None),
@@ -225,7 +234,7 @@ fn none_if_key_not_found<T>(response: &Response<Bytes>) -> Result<Option<T>, Att
     }
 }
 
-fn to_attempt_error(response: &Response<Bytes>) -> AttemptError {
+pub(crate) fn to_attempt_error(response: &Response<Bytes>) -> AttemptError {
     let status = response.status();
     if status.is_success() {
         return invalid_response(status, "has an unexpected status");
@@ -274,7 +283,7 @@ fn parse_retry_after(headers: &HeaderMap) -> Option<Duration> {
 }
 
 /// Returns the version in the response's strong `ETag`.
-fn parse_version(response: &Response<Bytes>) -> Result<Version, AttemptError> {
+pub(crate) fn parse_version(response: &Response<Bytes>) -> Result<Version, AttemptError> {
     response
         .headers()
         .get(ETAG)
@@ -283,7 +292,7 @@ fn parse_version(response: &Response<Bytes>) -> Result<Version, AttemptError> {
         .ok_or_else(|| invalid_response(response.status(), "has no version in its ETag"))
 }
 
-fn invalid_response(status: StatusCode, what: &'static str) -> AttemptError {
+pub(crate) fn invalid_response(status: StatusCode, what: &'static str) -> AttemptError {
     AttemptError::from(Kind::InvalidResponse {
         status,
         reason: what,

@@ -12,6 +12,7 @@ use std::{error::Error as StdError, pin::Pin};
 
 use ::http::{Request, Response};
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 
 pub(crate) use self::http::HttpOptions;
 #[cfg(feature = "tls")]
@@ -21,6 +22,10 @@ use crate::Endpoint;
 
 /// Any error of a transport's library.
 pub(crate) type BoxError = Box<dyn StdError + Send + Sync>;
+
+/// The body of a response, chunk by chunk.
+pub type BodyStream =
+    Pin<Box<dyn futures_util::Stream<Item = Result<Bytes, TransportError>> + Send>>;
 
 /// Sends one request to one endpoint and returns the whole response.
 ///
@@ -64,6 +69,18 @@ pub trait Transport: Send + Sync + 'static {
         endpoint: &Endpoint,
         request: Request<Bytes>,
     ) -> impl Future<Output = Result<Response<Bytes>, TransportError>> + Send;
+
+    /// Like [`send`](Self::send), but returns as soon as the head of the response has arrived. Only
+    /// [watches](crate::Client::watch) need it.
+    fn open(
+        &self,
+        _endpoint: &Endpoint,
+        _request: Request<Bytes>,
+    ) -> impl Future<Output = Result<Response<BodyStream>, TransportError>> + Send {
+        std::future::ready(Err(TransportError::not_sent(
+            "the transport does not implement `open`",
+        )))
+    }
 }
 
 /// The reason for a missing response.
@@ -138,6 +155,12 @@ pub(crate) trait DynTransport: Send + Sync {
         endpoint: &'a Endpoint,
         request: Request<Bytes>,
     ) -> Pin<Box<dyn Future<Output = Result<Response<Bytes>, TransportError>> + Send + 'a>>;
+
+    fn open<'a>(
+        &'a self,
+        endpoint: &'a Endpoint,
+        request: Request<Bytes>,
+    ) -> BoxFuture<'a, Result<Response<BodyStream>, TransportError>>;
 }
 
 impl<T: Transport> DynTransport for T {
@@ -147,5 +170,13 @@ impl<T: Transport> DynTransport for T {
         request: Request<Bytes>,
     ) -> Pin<Box<dyn Future<Output = Result<Response<Bytes>, TransportError>> + Send + 'a>> {
         Box::pin(Transport::send(self, endpoint, request))
+    }
+
+    fn open<'a>(
+        &'a self,
+        endpoint: &'a Endpoint,
+        request: Request<Bytes>,
+    ) -> BoxFuture<'a, Result<Response<BodyStream>, TransportError>> {
+        Box::pin(Transport::open(self, endpoint, request))
     }
 }

@@ -1,6 +1,6 @@
 //! Writes and deletions, with their conditions.
 
-use std::pin::Pin;
+use std::{pin::Pin, time::Duration};
 
 use bytes::Bytes;
 use http::{
@@ -11,12 +11,13 @@ use http::{
 use trandb_common::path;
 
 use crate::{
-    Client, Error, InvalidKey, Key, Value, ValueTooLarge, Version, client,
+    Client, Error, InvalidKey, Key, Ttl, Value, ValueTooLarge, Version, client,
     error::Kind,
     response::{self, AttemptError},
     retry::Effect,
 };
 
+pub(crate) const TTL: HeaderName = HeaderName::from_static("ttl");
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
 /// A write, made by [`Client::put`] and sent when it is awaited.
@@ -26,6 +27,7 @@ pub struct Put {
     client: Client,
     key: Result<Key, InvalidKey>,
     value: Result<Value, ValueTooLarge>,
+    ttl: Option<Ttl>,
     condition: Option<Condition>,
     is_idempotent: bool,
 }
@@ -42,7 +44,7 @@ pub struct Delete {
 
 /// A precondition, checked under the key's lock.
 #[derive(Debug, Clone, Copy)]
-enum Condition {
+pub(crate) enum Condition {
     Version(Version),
     Absent,
 }
@@ -57,6 +59,7 @@ impl Put {
             client,
             key,
             value,
+            ttl: None,
             condition: None,
             is_idempotent: false,
         }
@@ -90,6 +93,13 @@ impl Put {
         self
     }
 
+    /// Lets the key expire after `time`, rounded up to whole seconds. Without it the key stays, even if it had an
+    /// expiry.
+    pub fn ttl(mut self, time: Duration) -> Self {
+        self.ttl = Some(Ttl::rounded_up(time));
+        self
+    }
+
     /// Makes the write safe to retry: it carries an id, and the server runs it once. The client
     /// retries it after failures that leave its outcome unknown, and aborts it if no response
     /// arrives at all. The server keeps its outcome in memory for ten minutes.
@@ -104,7 +114,7 @@ impl Put {
         let value = self
             .value
             .map_err(|error| refused(Kind::ValueTooLarge(error)))?;
-        let request = request(Method::PUT, &key, self.condition)
+        let request = request(Method::PUT, path::of_key(&key), self.condition, self.ttl)
             .header(CONTENT_TYPE, "application/octet-stream");
         send(
             &self.client,
@@ -147,7 +157,7 @@ impl Delete {
         let key = self
             .key
             .map_err(|error| Error::not_sent(Kind::InvalidKey(error), Effect::Write))?;
-        let request = request(Method::DELETE, &key, self.condition);
+        let request = request(Method::DELETE, path::of_key(&key), self.condition, None);
         send(
             &self.client,
             &key,
@@ -160,8 +170,16 @@ impl Delete {
     }
 }
 
-fn request(method: Method, key: &Key, condition: Option<Condition>) -> request::Builder {
-    let request = Request::builder().method(method).uri(path::of_key(key));
+pub(crate) fn request(
+    method: Method,
+    path: String,
+    condition: Option<Condition>,
+    ttl: Option<Ttl>,
+) -> request::Builder {
+    let mut request = Request::builder().method(method).uri(path);
+    if let Some(ttl) = ttl {
+        request = request.header(TTL, ttl.seconds());
+    }
     match condition {
         None => request,
         Some(Condition::Version(version)) => request.header(IF_MATCH, format!("\"{version}\"")),
@@ -169,7 +187,7 @@ fn request(method: Method, key: &Key, condition: Option<Condition>) -> request::
     }
 }
 
-async fn send<A>(
+pub(crate) async fn send<A>(
     client: &Client,
     key: &Key,
     is_idempotent: bool,

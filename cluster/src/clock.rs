@@ -18,14 +18,19 @@ use std::sync::{
 };
 
 use tokio::time::Instant;
-use trandb_engine::LogTime;
+use trandb_engine::{LogTime, Stamp};
+
+/// The least distance of two stamps. A command logs up to two records: an expiry and its own.
+const STAMP_STEP: u64 = 2;
 
 /// The clock of a cluster. Clones share their time.
 #[derive(Debug, Clone)]
 pub struct Clock {
     started: Instant,
-    /// The cluster's time at `started`, in milliseconds. It only grows.
+    /// The cluster's time at `started`, in nanoseconds. It only grows.
     time_at_start: Arc<AtomicU64>,
+    /// The result of the last [`stamp_after`](Self::stamp_after).
+    last_stamp: Arc<AtomicU64>,
 }
 
 impl Clock {
@@ -35,6 +40,7 @@ impl Clock {
         Self {
             started: Instant::now(),
             time_at_start: Arc::default(),
+            last_stamp: Arc::default(),
         }
     }
 
@@ -47,15 +53,41 @@ impl Clock {
 
     /// The current time.
     pub fn now(&self) -> LogTime {
-        let at_start = self.time_at_start.load(Ordering::Relaxed);
-        LogTime(at_start).after(self.started.elapsed())
+        self.precise_now().into()
+    }
+
+    /// The current time in nanoseconds.
+    pub fn precise_now(&self) -> Stamp {
+        Stamp(
+            self.time_at_start
+                .load(Ordering::Relaxed)
+                .saturating_add(self.elapsed()),
+        )
     }
 
     /// Advances the clock to `time`, unless it is there already.
-    pub fn advance_to(&self, time: LogTime) {
-        let passed = LogTime::default().after(self.started.elapsed());
-        let at_start = time.0.saturating_sub(passed.0);
+    pub fn advance_to(&self, time: impl Into<Stamp>) {
+        let at_start = time.into().0.saturating_sub(self.elapsed());
         self.time_at_start.fetch_max(at_start, Ordering::Relaxed);
+    }
+
+    /// Returns the stamp for a command to a change log that ends at `end`. It is later than all earlier stamps of
+    /// this clock, even if the runtime's time stands still.
+    pub fn stamp_after(&self, end: Stamp) -> Stamp {
+        let now = self.precise_now();
+        if now < end {
+            self.advance_to(end);
+        }
+        self.last_stamp.fetch_max(now.max(end).0, Ordering::Relaxed);
+        Stamp(
+            self.last_stamp
+                .fetch_add(STAMP_STEP, Ordering::Relaxed)
+                .saturating_add(STAMP_STEP),
+        )
+    }
+
+    fn elapsed(&self) -> u64 {
+        u64::try_from(self.started.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
 }
 

@@ -11,6 +11,7 @@
 //! | 1 | |
 //! | 2 | the commands and pages of backups |
 //! | 3 | forwarded requests that return their spans |
+//! | 4 | expiry, updates, ranges, change logs, the time in nanoseconds |
 
 use std::fmt;
 
@@ -43,10 +44,13 @@ pub const BACKUPS: ProtocolVersion = ProtocolVersion(2);
 /// The first version with traces across nodes.
 pub const TRACES: ProtocolVersion = ProtocolVersion(3);
 
+/// The first version with expiry, updates, ranges and watches.
+pub const KEY_FEATURES: ProtocolVersion = ProtocolVersion(4);
+
 /// The versions that this release speaks.
 pub const SUPPORTED: VersionRange = VersionRange {
     oldest: ProtocolVersion(1),
-    newest: TRACES,
+    newest: KEY_FEATURES,
 };
 
 impl VersionRange {

@@ -94,11 +94,17 @@ pub enum ErrorCode {
     /// The token lacks the right, the connection lacks TLS or a certificate, or a foreign web page sent
     /// the request.
     Forbidden,
+    /// 422: an addition or a maximum found a value that is not a decimal integer.
+    NotAnInteger,
+    /// 422: the sum of an addition does not fit into 64 bits.
+    IntegerOverflow,
+    /// 410: the changes after a watcher's cursor are no longer retained.
+    CursorExpired,
 }
 
 impl ErrorCode {
     /// All codes, ordered by status.
-    pub const ALL: [Self; 33] = [
+    pub const ALL: [Self; 36] = [
         Self::InvalidKey,
         Self::InvalidUtf8,
         Self::InvalidHeader,
@@ -117,6 +123,7 @@ impl ErrorCode {
         Self::RequestTimeout,
         Self::Conflict,
         Self::ClusterConflict,
+        Self::CursorExpired,
         Self::PreconditionFailed,
         Self::ValueTooLarge,
         Self::TransactionTooLarge,
@@ -124,6 +131,8 @@ impl ErrorCode {
         Self::UnsupportedMediaType,
         Self::HostNotAllowed,
         Self::IdReused,
+        Self::NotAnInteger,
+        Self::IntegerOverflow,
         Self::UnsupportedTransferCoding,
         Self::LockTimeout,
         Self::Overloaded,
@@ -161,6 +170,9 @@ impl ErrorCode {
             Self::UnsupportedMediaType => "unsupported_media_type",
             Self::HostNotAllowed => "host_not_allowed",
             Self::IdReused => "id_reused",
+            Self::NotAnInteger => "not_an_integer",
+            Self::IntegerOverflow => "integer_overflow",
+            Self::CursorExpired => "cursor_expired",
             Self::UnsupportedTransferCoding => "unsupported_transfer_coding",
             Self::LockTimeout => "lock_timeout",
             Self::Overloaded => "overloaded",
@@ -199,6 +211,9 @@ impl ErrorCode {
             Self::UnsupportedMediaType => "The media type is not supported",
             Self::HostNotAllowed => "The host name is not allowed",
             Self::IdReused => "The id was used for another request",
+            Self::NotAnInteger => "The value is not an integer",
+            Self::IntegerOverflow => "The sum is out of range",
+            Self::CursorExpired => "The watch cannot be resumed",
             Self::UnsupportedTransferCoding => "The transfer coding is not supported",
             Self::LockTimeout => "The key stayed locked for too long",
             Self::Overloaded => "The server is overloaded",
@@ -230,12 +245,13 @@ impl ErrorCode {
             Self::MethodNotAllowed => 405,
             Self::RequestTimeout => 408,
             Self::Conflict | Self::ClusterConflict => 409,
+            Self::CursorExpired => 410,
             Self::PreconditionFailed => 412,
             Self::ValueTooLarge | Self::TransactionTooLarge => 413,
             Self::KeyTooLongInPath => 414,
             Self::UnsupportedMediaType => 415,
             Self::HostNotAllowed => 421,
-            Self::IdReused => 422,
+            Self::IdReused | Self::NotAnInteger | Self::IntegerOverflow => 422,
             Self::UnsupportedTransferCoding => 501,
             Self::LockTimeout | Self::Overloaded | Self::NotReady | Self::ShardUnavailable => 503,
             Self::OutcomeUnknown => 504,
@@ -277,6 +293,9 @@ impl ErrorCode {
             | Self::Unauthorized
             | Self::Forbidden
             | Self::IdReused
+            | Self::NotAnInteger
+            | Self::IntegerOverflow
+            | Self::CursorExpired
             | Self::UnsupportedTransferCoding
             | Self::MemoryFull
             | Self::DiskFull => false,
@@ -312,6 +331,9 @@ impl ErrorCode {
             | Self::Unauthorized
             | Self::Forbidden
             | Self::IdReused
+            | Self::NotAnInteger
+            | Self::IntegerOverflow
+            | Self::CursorExpired
             | Self::UnsupportedTransferCoding
             | Self::LockTimeout
             | Self::Overloaded

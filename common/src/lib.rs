@@ -8,6 +8,7 @@
 //! The crate depends on no other crate of TranDB and on no async runtime.
 
 pub mod limits;
+pub mod mutation;
 pub mod path;
 pub mod transaction;
 pub mod wire;
@@ -15,12 +16,15 @@ pub mod wire;
 mod error_code;
 mod key;
 mod problem;
+mod ttl;
 mod value;
 mod version;
 
 pub use error_code::{ErrorCode, Outcome};
 pub use key::{InvalidKey, Key};
+pub use mutation::{Mutation, MutationError, TransactionOps, Update};
 pub use problem::{PROBLEM_CONTENT_TYPE, Problem};
 pub use transaction::{InvalidTransaction, TransactionBody, TransactionId};
+pub use ttl::{InvalidTtl, Ttl};
 pub use value::{Value, ValueTooLarge};
 pub use version::{InvalidVersion, Version};

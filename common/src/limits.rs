@@ -76,6 +76,15 @@ pub const TRANSACTION_TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
 /// Longest timeout of a transaction. Longer ones are reduced to it.
 pub const TRANSACTION_TIMEOUT_MAX: Duration = Duration::from_mins(1);
 
+/// Largest value that an event of a watch contains, in bytes (64 KiB). Of a larger one it has the size.
+pub const WATCH_VALUE_BYTES_MAX: usize = 64 * 1024;
+
+/// Longest silence of a watch. A heartbeat follows.
+pub const WATCH_HEARTBEAT: Duration = Duration::from_secs(5);
+
+/// Time for which shards log their changes after the last watcher has left.
+pub const WATCH_RETENTION: Duration = Duration::from_mins(10);
+
 /// Largest body of a request or response between two nodes, in bytes (20 MiB): all keys and values
 /// of the largest transaction, with generous room for the other fields.
 pub const PEER_BODY_BYTES_MAX: usize = 20 * 1024 * 1024;

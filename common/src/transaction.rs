@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, fmt, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    ErrorCode, InvalidKey, Key, Value, ValueTooLarge, Version,
+    ErrorCode, InvalidKey, Key, TransactionOps, Value, ValueTooLarge, Version,
     limits::{KEY_BYTES_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX, VALUE_BYTES_MAX},
 };
 
@@ -51,7 +51,7 @@ pub struct Check {
     pub version: Option<Version>,
 }
 
-/// A write of a transaction.
+/// A put or a delete. [`Mutation`](crate::Mutation) has all kinds of writes.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Write {
     /// Sets the value of a key.
@@ -85,7 +85,7 @@ impl Write {
     }
 }
 
-/// The checks, reads and writes of a transaction, or of one shard's part of it.
+/// The checks, reads, puts and deletes of a transaction. [`TransactionOps`] has all kinds of writes.
 ///
 /// Reads return the values before the writes.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
@@ -142,23 +142,8 @@ impl TransactionBody {
     ///
     /// The first problem found.
     pub fn new(operations: Operations) -> Result<Self, InvalidTransaction> {
-        match operations.len() {
-            0 => return Err(InvalidTransaction::Empty),
-            actual if actual > TRANSACTION_OPERATIONS_MAX => {
-                return Err(InvalidTransaction::TooManyOperations { actual });
-            }
-            _ => {}
-        }
-        let checked = operations.checks.iter().map(|check| &check.key);
-        check_unique(List::Checks, &checked)?;
-        check_unique(List::Reads, &operations.reads.iter())?;
-        check_unique(List::Writes, &operations.changed())?;
-        match operations.bytes() {
-            actual if actual > TRANSACTION_BYTES_MAX => {
-                Err(InvalidTransaction::TooLarge { actual })
-            }
-            _ => Ok(Self(Arc::new(operations))),
-        }
+        TransactionOps::from(&operations).validate()?;
+        Ok(Self(Arc::new(operations)))
     }
 
     /// The checks, reads and writes.
@@ -174,7 +159,7 @@ impl TransactionBody {
     }
 }
 
-fn check_unique<'a>(
+pub(crate) fn check_unique<'a>(
     list: List,
     keys: &(impl Iterator<Item = &'a Key> + Clone),
 ) -> Result<(), InvalidTransaction> {

@@ -9,10 +9,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use trandb_common::{Key, Value, Version, limits::ATTEMPTS_MAX};
+use trandb_common::{Key, Version, limits::ATTEMPTS_MAX};
 
 use crate::{
-    AttemptId, InDoubtAttempt, LogTime, Operations, TransactionId, Write, entry::entry_bytes,
+    AttemptId, InDoubtAttempt, LogTime, Mutation, TransactionId, TransactionOps,
+    entry::written_bytes,
 };
 
 /// Memory of a prepared attempt beside its keys and values, in bytes: its share of two map nodes.
@@ -28,7 +29,7 @@ pub(crate) struct Prepared {
     pub(crate) in_doubt: InDoubtAttempt,
     /// The shard's log time at the vote.
     pub(crate) voted_at: LogTime,
-    pub(crate) writes: Vec<Write>,
+    pub(crate) writes: Vec<Mutation>,
     /// The version of the first write.
     pub(crate) first_version: Version,
     /// The memory that the attempt is charged for, in bytes.
@@ -37,13 +38,10 @@ pub(crate) struct Prepared {
 
 /// The memory of a prepared part, in bytes: its locks, and the entries that its writes will become.
 /// Finalizing therefore never needs more memory than it frees.
-pub(crate) fn prepared_bytes(part: &Operations) -> u64 {
+pub(crate) fn prepared_bytes(part: &TransactionOps) -> u64 {
     let lock = |key: &Key| LOCK_BYTES + 2 * key.as_bytes().len() as u64;
     let locks: u64 = part.looked_at().chain(part.changed()).map(lock).sum();
-    let writes = part.writes.iter();
-    let entries: u64 = writes
-        .map(|write| entry_bytes(write.key(), write.value().map_or(0, Value::len)))
-        .sum();
+    let entries: u64 = part.writes.iter().map(written_bytes).sum();
     PREPARED_BYTES + FINALIZED_BYTES + locks + entries
 }
 
@@ -143,10 +141,10 @@ impl Attempts {
             .map(|prepared| prepared.in_doubt)
     }
 
-    /// A prepared attempt that writes.
-    pub(crate) fn any_writer(&self) -> Option<AttemptId> {
-        let mut all = self.prepared.iter();
-        all.find_map(|(attempt, prepared)| (!prepared.writes.is_empty()).then_some(*attempt))
+    /// The prepared attempts that write, ordered by id.
+    pub(crate) fn writers(&self) -> impl Iterator<Item = AttemptId> {
+        let all = self.prepared.iter();
+        all.filter_map(|(attempt, prepared)| (!prepared.writes.is_empty()).then_some(*attempt))
     }
 
     /// The number of prepared attempts.

@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 use trandb_common::{Key, Value, Version};
 
 use crate::{
-    AttemptId, Check, Condition, Digest, FailedCheck, LogTime, Operations, ShardId, TransactionId,
+    AttemptId, Check, Condition, Digest, FailedCheck, LogTime, Mutation, MutationError, ShardId,
+    Stamp, TransactionId, TransactionOps,
 };
 
 /// A command that changes a shard.
@@ -40,6 +41,38 @@ pub enum Command {
     Forget(Forget),
     /// A step of a backup.
     Backup(Backup),
+    /// A plain write that depends on time.
+    Write(Box<TimedWrite>),
+    /// Removes those of the keys that are due. Replies: [`Ack`](Reply::Ack), or [`Locked`](Reply::Locked) if one
+    /// of them stays.
+    Expire {
+        /// The keys.
+        keys: Vec<Key>,
+        /// The proposer's time.
+        now: LogTime,
+    },
+    /// Starts the change log, or renews its lease. Reply: [`Logging`](Reply::Logging).
+    LogChanges {
+        /// The end of the lease.
+        expires: LogTime,
+        /// The proposer's time.
+        now: LogTime,
+    },
+    /// Another command, with the earliest stamp of its records in the change log.
+    Stamped(Stamp, Box<Command>),
+}
+
+/// Any write of one key. A key that is due counts as absent.
+///
+/// Replies: those of `Put` and `Delete`, [`Updated`](Reply::Updated) or [`Refused`](Reply::Refused).
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct TimedWrite {
+    /// The write.
+    pub mutation: Mutation,
+    /// The precondition, checked atomically with the write.
+    pub condition: Condition,
+    /// The proposer's time.
+    pub now: LogTime,
 }
 
 /// A step of a backup, which reads all shards at one moment.
@@ -73,7 +106,17 @@ impl Command {
     pub fn key(&self) -> Option<&Key> {
         match self {
             Self::Put { key, .. } | Self::Delete { key, .. } => Some(key),
+            Self::Write(write) => Some(write.mutation.key()),
+            Self::Stamped(_, command) => command.key(),
             _ => None,
+        }
+    }
+
+    /// The command without its stamp.
+    pub fn unstamped(&self) -> &Self {
+        match self {
+            Self::Stamped(_, command) => command,
+            command => command,
         }
     }
 }
@@ -96,7 +139,7 @@ pub struct Prepare {
     /// The proposer's time.
     pub now: LogTime,
     /// The operations of this shard.
-    pub part: Arc<Operations>,
+    pub part: Arc<TransactionOps>,
 }
 
 /// Commits a transaction after all other participants have voted yes.
@@ -120,7 +163,7 @@ pub struct Commit {
     /// The proposer's time.
     pub now: LogTime,
     /// The operations of the home.
-    pub part: Arc<Operations>,
+    pub part: Arc<TransactionOps>,
     /// The other participants, with the versions of their yes votes.
     pub participants: Vec<PartVersions>,
     /// The total size of the values that the other participants read, in bytes.
@@ -251,6 +294,8 @@ pub enum ReadReply {
     /// The key is exclusively locked by this attempt, whose outcome determines the value. Retry
     /// after the lock is released.
     Locked(AttemptId),
+    /// The value has this deadline. A reader whose time has reached it sends [`Command::Expire`] and retries.
+    Expiring(VersionedValue, LogTime),
 }
 
 /// The reply to a command.
@@ -268,7 +313,7 @@ pub enum Reply {
     Locked(AttemptId),
     /// The participant votes yes: all keys are locked, and the checks hold until the decision.
     VoteYes {
-        /// The results of the part's reads, in order.
+        /// The results of the part's reads, then those of its updates, in order.
         reads: Vec<Option<VersionedValue>>,
         /// The version that the first write will have; see [`PartVersions`].
         first_version: Version,
@@ -287,10 +332,14 @@ pub enum Reply {
     Decided(Box<HomeDecision>),
     /// The attempt is finalized here and holds no locks.
     Finalized,
-    /// A `Forget` was carried out.
+    /// The command was carried out.
     Ack,
     /// The command was not carried out. Except as the reason says, only log time may have changed.
     Refused(Refusal),
+    /// An update has stored this value.
+    Updated(VersionedValue),
+    /// The change log is kept, and ends at this stamp.
+    Logging(Stamp),
 }
 
 /// The home's decision about a transaction.
@@ -303,8 +352,8 @@ pub enum HomeDecision {
         /// The versions of the writes: first the home's, then the participants' in the order of
         /// `Commit`.
         versions: Vec<PartVersions>,
-        /// The results of the home's reads, in order. Present only in the first reply to the
-        /// `Commit`, because the home does not retain values that were read.
+        /// The results of the home's reads, then those of its updates, in order. Only the first reply to
+        /// the `Commit` has them, unless they are one short result of an update.
         reads: Option<Vec<Option<VersionedValue>>>,
     },
     /// The attempt is aborted. Another attempt may commit the transaction.
@@ -349,6 +398,13 @@ pub enum Refusal {
     TooMuchRead {
         /// The size of the values, in bytes. The home includes those of the other participants.
         bytes: u64,
+    },
+    /// A write does not apply to the value of its key.
+    Inapplicable {
+        /// The index of the write in this shard's part.
+        write: usize,
+        /// The reason.
+        error: MutationError,
     },
 }
 

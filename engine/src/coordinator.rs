@@ -9,13 +9,13 @@
 //! | – | [`start`](Coordinator::start), one shard | `Commit` | committing |
 //! | – | `start`, several shards | `Prepare` to all but the home | preparing |
 //! | preparing | last vote: all yes | `Commit` | committing |
-//! | preparing | last vote: at least one no, or too much was read | `Resolve` of the transaction | resolving |
+//! | preparing | last vote: at least one no, or a permanent refusal | `Resolve` of the transaction | resolving |
 //! | preparing | last vote: otherwise; or `Timeout` | `Resolve` of the attempt | resolving |
 //! | committing | committed by this attempt | outcome; `Finalize` (commit) | finalizing |
 //! | committing | any other decision | outcome or `RetryLater`; `Finalize` (abort) | done, backing off |
 //! | committing | busy, one shard | `RetryLater` | backing off |
 //! | committing | expired | outcome or `RetryLater`; `Finalize` (abort) | done, backing off |
-//! | committing | too much was read | `Resolve` of the transaction | resolving |
+//! | committing | too much was read, or a write does not apply | `Resolve` of the transaction | resolving |
 //! | committing | anything else, or `Timeout` | `Resolve` of the attempt | resolving |
 //! | resolving | committed by this attempt | outcome; `Finalize` (commit) | finalizing |
 //! | resolving | any other decision | outcome or `RetryLater`; `Finalize` (abort) | done, backing off |
@@ -53,9 +53,9 @@ use trandb_common::{
 
 use crate::{
     AttemptId, Call, Command, Commit, Decision, Digest, Effect, FailedCheck, Finalize,
-    FinalizedPart, Forget, HomeDecision, Input, LogTime, NotCommittedReason, Operations,
+    FinalizedPart, Forget, HomeDecision, Input, LogTime, MutationError, NotCommittedReason,
     PartVersions, Prepare, Refusal, Reply, Resolve, ResolveScope, SendFailure, ShardId, Step,
-    Transaction, TransactionOutcome, VersionedValue, command::read_bytes,
+    Transaction, TransactionOps, TransactionOutcome, VersionedValue, command::read_bytes,
 };
 
 /// The reason to give up an attempt.
@@ -65,6 +65,8 @@ enum AbortReason {
     Conflict(Vec<FailedCheck>),
     /// The reads return this many bytes, more than the limit: a retry cannot succeed.
     TooMuchRead(u64),
+    /// The write with this index does not apply: a retry cannot succeed.
+    Inapplicable(usize, MutationError),
     /// A lock conflict: another attempt may succeed. Names the lock holder, if known.
     Busy(Option<(ShardId, AttemptId)>),
     /// A shard cannot serve the attempt now.
@@ -98,7 +100,7 @@ pub struct Coordinator {
     transaction: Transaction,
     digest: Digest,
     home: ShardId,
-    parts: BTreeMap<ShardId, Arc<Operations>>,
+    parts: BTreeMap<ShardId, Arc<TransactionOps>>,
     /// The time from the start of an attempt to its expiry.
     attempt_ttl: Duration,
     /// The latest time seen in an input or a reply.
@@ -108,6 +110,8 @@ pub struct Coordinator {
     state: State,
     /// The results of the participants' reads.
     reads: BTreeMap<Key, Option<VersionedValue>>,
+    /// The results of the participants' updates.
+    updates: BTreeMap<Key, Option<VersionedValue>>,
     /// The total size of the values read so far, in bytes, including values that a participant
     /// withheld because its part was too large.
     read_bytes: u64,
@@ -140,6 +144,7 @@ impl Coordinator {
             expires: now,
             state: State::Done,
             reads: BTreeMap::new(),
+            updates: BTreeMap::new(),
             read_bytes: 0,
             commit_in_log: false,
             timed_out: false,
@@ -176,6 +181,7 @@ impl Coordinator {
         self.expires = self.clock.after(self.attempt_ttl);
         self.commit_in_log = false;
         self.reads.clear();
+        self.updates.clear();
         self.read_bytes = 0;
         let others: BTreeSet<_> = self.participants().collect();
         if others.is_empty() {
@@ -262,8 +268,7 @@ impl Coordinator {
                 first_version,
             } => {
                 self.read_bytes += read_bytes(&reads);
-                let keys = self.parts.get(&shard).into_iter().flat_map(|p| &p.reads);
-                self.reads.extend(keys.cloned().zip(reads));
+                self.record_results(shard, reads);
                 if let State::Preparing { votes, .. } = &mut self.state {
                     votes.push(PartVersions {
                         shard,
@@ -282,7 +287,7 @@ impl Coordinator {
                 self.count_votes(now)
             }
             Reply::Refused(refusal) => {
-                let reason = self.reason_for_refusal(refusal);
+                let reason = self.reason_for_refusal(shard, refusal);
                 self.record_no_vote(reason, now)
             }
             _ => self.record_no_vote(
@@ -292,8 +297,19 @@ impl Coordinator {
         }
     }
 
+    /// Records the results of a shard's reads and updates.
+    fn record_results(&mut self, shard: ShardId, results: Vec<Option<VersionedValue>>) {
+        let Some(part) = self.parts.get(&shard) else {
+            return;
+        };
+        let mut results = results.into_iter();
+        self.reads
+            .extend(part.reads.iter().cloned().zip(&mut results));
+        self.updates.extend(part.updated().cloned().zip(results));
+    }
+
     /// The reason to give up an attempt after a refusal.
-    fn reason_for_refusal(&mut self, refusal: Refusal) -> AbortReason {
+    fn reason_for_refusal(&mut self, shard: ShardId, refusal: Refusal) -> AbortReason {
         match refusal {
             // The shard's clock is ahead: the next attempt expires correspondingly later.
             Refusal::Expired { clock } => {
@@ -304,6 +320,17 @@ impl Coordinator {
             Refusal::AlreadyFinalized => AbortReason::Busy(None),
             Refusal::Overloaded => AbortReason::Unavailable(NotCommittedReason::Overloaded),
             Refusal::TooMuchRead { bytes } => AbortReason::TooMuchRead(bytes),
+            Refusal::Inapplicable { write, error } => {
+                let key = self
+                    .parts
+                    .get(&shard)
+                    .and_then(|part| part.changed().nth(write));
+                let mut keys = self.transaction.body.operations().changed();
+                AbortReason::Inapplicable(
+                    keys.position(|written| Some(written) == key).unwrap_or(0),
+                    error,
+                )
+            }
             Refusal::IdReused => AbortReason::Unavailable(NotCommittedReason::ShardUnavailable),
         }
     }
@@ -375,7 +402,7 @@ impl Coordinator {
                 self.send_resolve(AbortReason::Busy(Some((self.home, holder))), now)
             }
             Reply::Refused(refusal) => {
-                let reason = self.reason_for_refusal(refusal);
+                let reason = self.reason_for_refusal(self.home, refusal);
                 self.send_resolve(reason, now)
             }
             _ => self.send_resolve(
@@ -412,7 +439,10 @@ impl Coordinator {
         let outcome = match reason {
             _ if self.commit_in_log => TransactionOutcome::Unknown,
             AbortReason::Unavailable(reason) => TransactionOutcome::NotCommitted(*reason),
-            AbortReason::Busy(_) | AbortReason::Conflict(_) | AbortReason::TooMuchRead(_) => {
+            AbortReason::Busy(_)
+            | AbortReason::Conflict(_)
+            | AbortReason::TooMuchRead(_)
+            | AbortReason::Inapplicable(..) => {
                 TransactionOutcome::NotCommitted(NotCommittedReason::ShardUnavailable)
             }
         };
@@ -449,13 +479,16 @@ impl Coordinator {
             HomeDecision::Aborted { mut failed } => {
                 let outcome = match reason {
                     AbortReason::TooMuchRead(bytes) => TransactionOutcome::TooMuchRead { bytes },
+                    AbortReason::Inapplicable(write, error) if failed.is_empty() => {
+                        TransactionOutcome::Inapplicable { write, error }
+                    }
                     AbortReason::Conflict(mut found) => {
                         found.append(&mut failed);
                         TransactionOutcome::Conflict { failed: found }
                     }
-                    AbortReason::Busy(_) | AbortReason::Unavailable(_) => {
-                        TransactionOutcome::Conflict { failed }
-                    }
+                    AbortReason::Busy(_)
+                    | AbortReason::Unavailable(_)
+                    | AbortReason::Inapplicable(..) => TransactionOutcome::Conflict { failed },
                 };
                 self.finish(outcome, effects)
             }
@@ -477,6 +510,9 @@ impl Coordinator {
             }
             AbortReason::Unavailable(reason) => TransactionOutcome::NotCommitted(reason),
             AbortReason::Conflict(failed) => TransactionOutcome::Conflict { failed },
+            AbortReason::Inapplicable(write, error) => {
+                TransactionOutcome::Inapplicable { write, error }
+            }
             AbortReason::TooMuchRead(bytes) => TransactionOutcome::TooMuchRead { bytes },
         };
         self.finish(outcome, effects)
@@ -536,33 +572,35 @@ impl Coordinator {
         parts: &[PartVersions],
         home_reads: Option<Vec<Option<VersionedValue>>>,
     ) -> TransactionOutcome {
-        let operations = self.transaction.body.operations();
+        let operations = Arc::clone(self.transaction.body.operations());
+        let has_results = !operations.reads.is_empty() || operations.updated().next().is_some();
+        let home_reads = home_reads.or((!has_results).then(Vec::new));
         if let ([all], true) = (parts, self.is_within_one_shard()) {
             let writes = operations.writes.iter().enumerate();
             return TransactionOutcome::Committed {
                 versions: writes
-                    .map(|(index, write)| write.value().map(|_| all.version_of(index)))
+                    .map(|(index, write)| write.sets_value().then(|| all.version_of(index)))
                     .collect(),
-                reads: home_reads.or(operations.reads.is_empty().then(Vec::new)),
+                reads: home_reads,
             };
         }
         let mut versions = BTreeMap::new();
         for part in parts {
             let writes = self.parts.get(&part.shard).into_iter();
             for (index, write) in writes.flat_map(|part| &part.writes).enumerate() {
-                let version = write.value().map(|_| part.version_of(index));
+                let version = write.sets_value().then(|| part.version_of(index));
                 versions.insert(write.key(), version);
             }
         }
         let version = |key| versions.get(key).copied().flatten();
         let versions = operations.changed().map(version).collect();
-        let home = self.parts.get(&self.home).into_iter();
-        let home = home.flat_map(|part| part.reads.iter().cloned());
-        let nothing_read = operations.reads.is_empty().then(Vec::new);
-        let reads = home_reads.or(nothing_read).map(|found| {
-            self.reads.extend(home.zip(found));
-            let keys = operations.reads.iter();
-            keys.map(|key| self.reads.get(key).cloned().flatten())
+        let reads = home_reads.map(|found| {
+            self.record_results(self.home, found);
+            let reads = operations.reads.iter().map(|key| self.reads.get(key));
+            let updates = operations.updated().map(|key| self.updates.get(key));
+            reads
+                .chain(updates)
+                .map(|found| found.cloned().flatten())
                 .collect()
         });
         TransactionOutcome::Committed { versions, reads }
@@ -590,7 +628,7 @@ impl Coordinator {
         self.send(Step::Prepare, shard, Command::Prepare(Box::new(prepare)))
     }
 
-    fn home_part(&self) -> Arc<Operations> {
+    fn home_part(&self) -> Arc<TransactionOps> {
         self.parts.get(&self.home).cloned().unwrap_or_default()
     }
 
@@ -615,12 +653,14 @@ impl Coordinator {
 
     /// Gives up the attempt. Only the home can abort it (I2).
     ///
-    /// After failed checks or oversized reads the whole transaction is aborted permanently.
+    /// After failed checks or a permanent refusal the whole transaction is aborted permanently.
     /// Otherwise the client could be told "conflict" for one copy of its request while another copy
     /// commits (I7).
     fn send_resolve(&mut self, reason: AbortReason, now: LogTime) -> Vec<Effect> {
         let scope = match reason {
-            AbortReason::Conflict(_) | AbortReason::TooMuchRead(_) => ResolveScope::Transaction {
+            AbortReason::Conflict(_)
+            | AbortReason::TooMuchRead(_)
+            | AbortReason::Inapplicable(..) => ResolveScope::Transaction {
                 retain_outcome: self.transaction.retain_outcome,
                 expires: self.expires,
                 checks: self.home_part().checks.clone(),

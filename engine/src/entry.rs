@@ -3,9 +3,10 @@
 use trandb_common::{
     Key, Value,
     limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX},
+    mutation::INTEGER_BYTES_MAX,
 };
 
-use crate::undo_log::MemorySize;
+use crate::{LogTime, Mutation, undo_log::MemorySize};
 
 /// Memory of an entry beside its value and a long key, in bytes: its slot (48), its share of the
 /// hash index and the sorted keys (up to 30), and the allocator's overhead for the value (up to
@@ -16,9 +17,12 @@ const INLINE_KEY_BYTES: usize = 24;
 /// The allocator's overhead for a longer key.
 const HEAP_KEY_BYTES: u64 = 16;
 
+/// Additional memory of an entry that expires, in bytes.
+pub(crate) const DEADLINE_BYTES: u64 = 9;
+
 /// The memory of the largest entry, in bytes.
 pub(crate) const ENTRY_BYTES_MAX: u64 =
-    ENTRY_BYTES + HEAP_KEY_BYTES + KEY_BYTES_MAX as u64 + VALUE_BYTES_MAX as u64;
+    ENTRY_BYTES + DEADLINE_BYTES + HEAP_KEY_BYTES + KEY_BYTES_MAX as u64 + VALUE_BYTES_MAX as u64;
 
 /// The memory of an entry, as counted by [`Shard::bytes`](crate::Shard::bytes).
 pub(crate) fn entry_bytes(key: &Key, value_bytes: usize) -> u64 {
@@ -31,17 +35,62 @@ pub(crate) fn entry_bytes(key: &Key, value_bytes: usize) -> u64 {
     ENTRY_BYTES + key_bytes + value_bytes as u64
 }
 
+/// The memory of the entry that `write` would create for a new key. No write adds more.
+pub(crate) fn written_bytes(write: &Mutation) -> u64 {
+    let integer = if write.is_update() {
+        INTEGER_BYTES_MAX
+    } else {
+        0
+    };
+    entry_bytes(write.key(), write.value().map_or(integer, Value::len))
+        + write.ttl().map_or(0, |_| DEADLINE_BYTES)
+}
+
 /// An entry. Its version consists of the shard's epoch and this counter.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Slot {
     pub(crate) key: Key,
     pub(crate) value: Value,
     pub(crate) counter: u64,
 }
 
-impl MemorySize for Slot {
+/// An entry with its deadline.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) struct Entry<'a> {
+    pub(crate) slot: &'a Slot,
+    pub(crate) deadline: Option<LogTime>,
+}
+
+impl Entry<'_> {
+    pub(crate) fn is_due(self, now: LogTime) -> bool {
+        self.deadline.is_some_and(|deadline| deadline <= now)
+    }
+}
+
+impl std::ops::Deref for Entry<'_> {
+    type Target = Slot;
+
+    fn deref(&self) -> &Slot {
+        self.slot
+    }
+}
+
+/// An entry and its deadline in an undo log.
+#[derive(Debug, Clone)]
+pub(crate) struct BeforeImage(pub(crate) Slot, pub(crate) Option<LogTime>);
+
+impl<'a> From<&'a BeforeImage> for Entry<'a> {
+    fn from(BeforeImage(slot, deadline): &'a BeforeImage) -> Self {
+        Self {
+            slot,
+            deadline: *deadline,
+        }
+    }
+}
+
+impl MemorySize for BeforeImage {
     fn bytes(&self) -> u64 {
-        entry_bytes(&self.key, self.value.len())
+        entry_bytes(&self.0.key, self.0.value.len())
     }
 }
 

@@ -4,15 +4,19 @@
 //! `sorted_keys` lists the slots by key. The last entry moves into the slot of a deleted one, so
 //! that memory stays dense. With keys of up to 24 bytes an entry needs one allocation, that of its
 //! value (`docs/performance.md` lists the bytes per key).
+//!
+//! The expiring entries occupy the first slots, so only they need a place in `deadlines`.
 
-use std::hash::BuildHasher as _;
+use std::{cmp::Ordering, hash::BuildHasher as _};
 
 use foldhash::fast::FixedState;
 use hashbrown::{HashTable, hash_table};
 use trandb_common::{Key, Value};
 
 use crate::{
-    entry::{Slot, SlotNumber},
+    LogTime,
+    deadlines::Deadlines,
+    entry::{BeforeImage, Entry, Slot, SlotNumber},
     sorted_keys::SortedKeys,
     undo_log::{SnapshotHandle, UndoLog},
 };
@@ -21,12 +25,13 @@ use crate::{
 #[derive(Debug, Clone)]
 pub(crate) struct KeyMap {
     slots: Vec<Slot>,
+    deadlines: Deadlines,
     index: HashTable<SlotNumber>,
     sorted_keys: SortedKeys,
     hasher: FixedState,
-    undo_log: UndoLog<Key, Slot>,
+    undo_log: UndoLog<Key, BeforeImage>,
     /// A second undo log, so that snapshots go on during a backup.
-    backup: Option<(SnapshotHandle, UndoLog<Key, Slot>)>,
+    backup: Option<(SnapshotHandle, UndoLog<Key, BeforeImage>)>,
 }
 
 impl KeyMap {
@@ -35,6 +40,7 @@ impl KeyMap {
     pub(crate) fn new(seed: u64) -> Self {
         Self {
             slots: Vec::new(),
+            deadlines: Deadlines::default(),
             index: HashTable::new(),
             sorted_keys: SortedKeys::default(),
             hasher: FixedState::with_seed(seed),
@@ -57,8 +63,61 @@ impl KeyMap {
             .copied()
     }
 
-    pub(crate) fn get(&self, key: &Key) -> Option<&Slot> {
-        self.find(key).map(|slot| &self.slots[slot.index()])
+    pub(crate) fn get(&self, key: &Key) -> Option<Entry<'_>> {
+        self.find(key).map(|slot| self.entry(slot))
+    }
+
+    fn entry(&self, slot: SlotNumber) -> Entry<'_> {
+        Entry {
+            slot: &self.slots[slot.index()],
+            deadline: self.deadlines.get(slot.index()),
+        }
+    }
+
+    /// The number of entries with a deadline.
+    pub(crate) fn expiring_count(&self) -> usize {
+        self.deadlines.len()
+    }
+
+    /// The keys whose deadline is `now` or earlier. Their order depends on the map's history.
+    pub(crate) fn due(&self, now: LogTime) -> impl Iterator<Item = &Key> {
+        self.deadlines.due(now).map(|index| &self.slots[index].key)
+    }
+
+    /// Sets or removes the deadline of an entry, and returns the entry's new slot.
+    fn set_deadline(&mut self, slot: SlotNumber, deadline: Option<LogTime>) -> SlotNumber {
+        let expiring = self.deadlines.len();
+        let to = match (slot.index() < expiring, deadline) {
+            (false, None) => return slot,
+            (true, Some(deadline)) => {
+                self.deadlines.set(slot.index(), deadline);
+                return slot;
+            }
+            (false, Some(deadline)) => {
+                self.deadlines.push(deadline);
+                SlotNumber::new(expiring)
+            }
+            (true, None) => {
+                self.deadlines.swap_remove(slot.index());
+                SlotNumber::new(expiring - 1)
+            }
+        };
+        if to != slot {
+            self.swap_slots(slot, to);
+        }
+        to
+    }
+
+    fn swap_slots(&mut self, one: SlotNumber, other: SlotNumber) {
+        self.sorted_keys.swap(one, other, &self.slots);
+        let both = [one, other];
+        let hashes = both.map(|slot| self.hash(&self.slots[slot.index()].key));
+        let indexed = self
+            .index
+            .get_disjoint_mut(hashes, |which, &slot| slot == both[which]);
+        let [first, second] = indexed.map(|slot| slot.expect("every slot is indexed"));
+        std::mem::swap(first, second);
+        self.slots.swap(one.index(), other.index());
     }
 
     /// Reads the slot that most likely has `key`.
@@ -68,7 +127,13 @@ impl KeyMap {
     }
 
     /// Sets the entry of `key` and returns the previous value.
-    pub(crate) fn insert(&mut self, key: &Key, value: Value, counter: u64) -> Option<Value> {
+    pub(crate) fn insert(
+        &mut self,
+        key: &Key,
+        value: Value,
+        counter: u64,
+        deadline: Option<LogTime>,
+    ) -> Option<Value> {
         self.record_for_backup(key);
         let hash = self.hash(key);
         let Self {
@@ -77,6 +142,7 @@ impl KeyMap {
             sorted_keys,
             hasher,
             undo_log,
+            deadlines,
             ..
         } = self;
         let entry = index.entry(
@@ -84,12 +150,15 @@ impl KeyMap {
             |&n| slots[n.index()].key == *key,
             |&n| hasher.hash_one(slots[n.index()].key.as_bytes()),
         );
-        match entry {
+        let (number, old) = match entry {
             hash_table::Entry::Occupied(found) => {
-                let slot = &mut slots[found.get().index()];
-                undo_log.record(key, || Some(slot.clone()));
+                let number = *found.get();
+                let slot = &mut slots[number.index()];
+                undo_log.record(key, || {
+                    Some(BeforeImage(slot.clone(), deadlines.get(number.index())))
+                });
                 slot.counter = counter;
-                Some(std::mem::replace(&mut slot.value, value))
+                (number, Some(std::mem::replace(&mut slot.value, value)))
             }
             hash_table::Entry::Vacant(vacant) => {
                 undo_log.record(key, || None);
@@ -101,23 +170,27 @@ impl KeyMap {
                     counter,
                 });
                 sorted_keys.insert(number, slots);
-                None
+                (number, None)
             }
-        }
+        };
+        self.set_deadline(number, deadline);
+        old
     }
 
     /// Removes the entry of `key` and returns its value.
     pub(crate) fn remove(&mut self, key: &Key) -> Option<Value> {
         self.record_for_backup(key);
-        let hash = self.hash(key);
-        let slots = &self.slots;
-        let found = self
-            .index
-            .find_entry(hash, |&n| slots[n.index()].key == *key)
-            .ok()?;
-        let (removed, _) = found.remove();
-        let slot = &self.slots[removed.index()];
-        self.undo_log.record(key, || Some(slot.clone()));
+        let found = self.find(key)?;
+        let before = || {
+            Some(BeforeImage(
+                self.slots[found.index()].clone(),
+                self.deadlines.get(found.index()),
+            ))
+        };
+        self.undo_log.record(key, before);
+        let removed = self.set_deadline(found, None);
+        let indexed = self.index.find_entry(self.hash(key), |&n| n == removed);
+        indexed.expect("every slot is indexed").remove();
         self.sorted_keys.remove(key, &self.slots);
 
         let last = SlotNumber::new(self.slots.len() - 1);
@@ -155,10 +228,29 @@ impl KeyMap {
 
     /// The entries after the text `from`, in byte order. An entry equal to `from` is included if
     /// `inclusive`.
-    pub(crate) fn iter_from(&self, from: &str, inclusive: bool) -> impl Iterator<Item = &Slot> {
+    pub(crate) fn iter_from(&self, from: &str, inclusive: bool) -> impl Iterator<Item = Entry<'_>> {
         self.sorted_keys
             .iter_from(from, inclusive, &self.slots)
-            .map(|number| &self.slots[number.index()])
+            .map(|number| self.entry(number))
+    }
+
+    /// The entries of a range, in byte order. `locate` compares a key with the range.
+    pub(crate) fn range(
+        &self,
+        locate: impl Fn(&Key) -> Ordering,
+    ) -> impl DoubleEndedIterator<Item = Entry<'_>> {
+        self.sorted_keys
+            .range(locate, &self.slots)
+            .flatten()
+            .map(|&number| self.entry(number))
+    }
+
+    /// The number of entries in a [range](Self::range). Visits none of them.
+    pub(crate) fn count(&self, locate: impl Fn(&Key) -> Ordering) -> usize {
+        self.sorted_keys
+            .range(locate, &self.slots)
+            .map(<[_]>::len)
+            .sum()
     }
 
     /// Starts recording before-images for the snapshot `handle`.
@@ -191,7 +283,7 @@ impl KeyMap {
         &self,
         handle: &SnapshotHandle,
         after: Option<&Key>,
-    ) -> Option<impl Iterator<Item = &Slot>> {
+    ) -> Option<impl Iterator<Item = Entry<'_>>> {
         self.iter_undone(&self.undo_log, handle, after)
     }
 
@@ -208,7 +300,12 @@ impl KeyMap {
     fn record_for_backup(&mut self, key: &Key) {
         let old = self.backup.as_ref().and_then(|_| self.find(key));
         if let Some((_, log)) = &mut self.backup {
-            log.record(key, || Some(self.slots[old?.index()].clone()));
+            log.record(key, || {
+                Some(BeforeImage(
+                    self.slots[old?.index()].clone(),
+                    self.deadlines.get(old?.index()),
+                ))
+            });
         }
     }
 
@@ -216,21 +313,21 @@ impl KeyMap {
     pub(crate) fn iter_at_backup(
         &self,
         after: Option<&Key>,
-    ) -> Option<impl Iterator<Item = &Slot>> {
+    ) -> Option<impl Iterator<Item = Entry<'_>>> {
         let (handle, log) = self.backup.as_ref()?;
         self.iter_undone(log, handle, after)
     }
 
     fn iter_undone<'a>(
         &'a self,
-        log: &'a UndoLog<Key, Slot>,
+        log: &'a UndoLog<Key, BeforeImage>,
         handle: &SnapshotHandle,
         after: Option<&Key>,
-    ) -> Option<impl Iterator<Item = &'a Slot>> {
+    ) -> Option<impl Iterator<Item = Entry<'a>>> {
         let now = self.iter_from(after.map_or("", Key::as_str), after.is_none());
-        let now = now.map(|slot| (&slot.key, slot));
+        let now = now.map(|entry| (&entry.slot.key, entry));
         let entries = log.iter_at_snapshot(handle, after, now)?;
-        Some(entries.map(|(_, slot)| slot))
+        Some(entries.map(|(_, entry)| entry))
     }
 }
 
@@ -252,7 +349,7 @@ mod tests {
 
     fn keys(map: &KeyMap) -> Vec<&str> {
         map.iter_from("", true)
-            .map(|slot| slot.key.as_str())
+            .map(|entry| entry.slot.key.as_str())
             .collect()
     }
 
@@ -260,7 +357,7 @@ mod tests {
     fn last_slot_fills_deleted_slot() {
         let mut map = KeyMap::new(0);
         for (i, k) in ["b", "a", "c"].into_iter().enumerate() {
-            map.insert(&key(k), value(k), i as u64);
+            map.insert(&key(k), value(k), i as u64, None);
         }
         assert_eq!(map.remove(&key("b")), Some(value("b")));
         assert_eq!(keys(&map), ["a", "c"]);
@@ -273,7 +370,7 @@ mod tests {
         let mut map = KeyMap::new(0);
         let name = |i: u32| key(&format!("{:05}", (i * 7919) % 10_000));
         for i in 0..10_000 {
-            map.insert(&name(i), value(""), 0);
+            map.insert(&name(i), value(""), 0, None);
         }
         assert!(map.sorted_keys.block_count() >= 10_000 / 512);
         assert!(keys(&map).is_sorted());
@@ -298,7 +395,7 @@ mod tests {
     fn memory_shrinks_below_quarter_usage() {
         let mut map = KeyMap::new(0);
         for i in 0..20_000 {
-            map.insert(&key(&i.to_string()), value(""), 0);
+            map.insert(&key(&i.to_string()), value(""), 0, None);
         }
         for i in 0..20_000 {
             let before = map.slots.capacity();
@@ -319,7 +416,7 @@ mod tests {
     fn small_map_never_shrinks() {
         let mut map = KeyMap::new(0);
         for i in 0..1_000 {
-            map.insert(&key(&i.to_string()), value(""), 0);
+            map.insert(&key(&i.to_string()), value(""), 0, None);
         }
         assert_eq!(map.slots.capacity(), 1024);
         for i in 0..1_000 {
@@ -361,7 +458,7 @@ mod tests {
                 match step {
                     Step::Insert(k, counter) => {
                         let v = value(&counter.to_string());
-                        let old = map.insert(&name(k), v.clone(), counter);
+                        let old = map.insert(&name(k), v.clone(), counter, None);
                         let expected = model.insert(name(k), (v, counter)).map(|(v, _)| v);
                         prop_assert_eq!(old, expected);
                     }
@@ -377,7 +474,7 @@ mod tests {
                             .keys()
                             .filter(|k| **k > from || (inclusive && **k == from))
                             .collect();
-                        let found: Vec<_> = map.iter_from(from.as_str(), inclusive).map(|s| &s.key).collect();
+                        let found: Vec<_> = map.iter_from(from.as_str(), inclusive).map(|s| &s.slot.key).collect();
                         prop_assert_eq!(found, expected);
                     }
                 }

@@ -8,6 +8,8 @@
 //! [`Resolver`] completes the transactions that a coordinator has abandoned. Both take events
 //! ([`Input`]) and return actions ([`Effect`]).
 //!
+//! A [`ChangeMerger`] turns the change logs of all shards into the one stream that watchers get.
+//!
 //! The crate has no IO, tasks, clocks, randomness or waiting. The driver supplies time and ids, and
 //! delivers commands: by a function call in one process, as entries of a replicated log in a
 //! cluster. The same commands in the same order give the same replies and the same state, byte for
@@ -36,20 +38,27 @@
 //! - **I10** A version identifies one value of one key forever: the counter grows with every write,
 //!   deletes included. Whenever memory may have been lost the epoch changes, or the counter skips all
 //!   values that may have been used.
-//! - A plain write whose reply is not [`Reply::Written`] or [`Reply::Deleted`] changed nothing.
+//! - **I11** A key expires by a command, as if it were deleted, and never while it is locked.
+//! - **I12** The merged change logs contain each committed change once, with the other changes of its
+//!   transaction, and after all changes that it depends on.
+//! - A plain write whose reply is not [`Reply::Written`], [`Reply::Updated`] or [`Reply::Deleted`] had no effect.
 //!
 //! [versions]: trandb_common::Version
 
 mod attempts;
+mod change_log;
+mod change_merger;
 mod command;
 mod condition;
 mod coordinator;
+mod deadlines;
 mod entry;
 mod key_map;
 mod locks;
 mod log_time;
 mod outcomes;
 mod protocol;
+mod query;
 mod resolver;
 mod route;
 mod shard;
@@ -57,24 +66,26 @@ mod sorted_keys;
 mod transaction;
 mod undo_log;
 
+pub use change_log::{ChangePage, ChangeRecord, KeyChange};
+pub use change_merger::{ChangeMerger, Cursor, CursorExpired, LinkedRecords, MergedRecord};
 pub use command::{
     Backup, BackupStep, Command, Commit, Decision, Finalize, FinalizedPart, Forget, HomeDecision,
     InDoubtAttempt, PartVersions, Prepare, ReadReply, Refusal, Reply, Resolve, ResolveScope,
-    TransactionStatus, UnfinalizedCommit, VersionedValue,
+    TimedWrite, TransactionStatus, UnfinalizedCommit, VersionedValue,
 };
 pub use condition::{Condition, Tags};
 pub use coordinator::Coordinator;
 pub use locks::{AttemptId, LockTable};
-pub use log_time::LogTime;
+pub use log_time::{LogTime, Stamp};
 pub use protocol::{
     Call, Effect, Input, NotCommittedReason, SendFailure, Step, Transaction, TransactionOutcome,
 };
+pub use query::{ListQuery, ListedEntry, Query, QueryReply};
 pub use resolver::Resolver;
 pub use route::{ShardId, route};
 pub use shard::{BackupPage, InvalidSnapshot, Shard, SnapshotCursor, SnapshotRestorer};
 pub use trandb_common::{
-    InvalidTransaction, TransactionId,
-    transaction::{Check, Operations, Write},
-    wire::transaction::FailedCheck,
+    InvalidTransaction, Mutation, MutationError, TransactionId, TransactionOps, Ttl, Update,
+    transaction::Check, wire::transaction::FailedCheck,
 };
 pub use transaction::{Body, Digest};

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use trandb_common::Ttl;
 
 /// Milliseconds since 1970 by the clock of a proposer. In a cluster that clock shows the cluster's
 /// time, which all nodes share.
 ///
-/// A shard's log time is the latest time of its commands. Only the retention of outcomes and the
-/// start of resolvers depend on it.
+/// A shard's log time is the latest time of its commands. The expiry of keys, leases, the retention
+/// of outcomes and the start of resolvers depend on it.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
@@ -20,5 +21,31 @@ impl LogTime {
     pub fn after(self, wait: Duration) -> Self {
         let wait = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
         Self(self.0.saturating_add(wait))
+    }
+
+    /// The time to live of a key with `deadline`; `None` if the key is due.
+    pub fn ttl_until(self, deadline: Self) -> Option<Ttl> {
+        (deadline > self).then(|| Ttl::rounded_up(Duration::from_millis(deadline.0 - self.0)))
+    }
+}
+
+/// The position of a record in a shard's change log: a hybrid logical timestamp, in nanoseconds of
+/// [`LogTime`]'s scale. The stamps of one shard increase strictly.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
+)]
+pub struct Stamp(pub u64);
+
+const NANOSECONDS_PER_MILLISECOND: u64 = 1_000_000;
+
+impl From<LogTime> for Stamp {
+    fn from(time: LogTime) -> Self {
+        Self(time.0.saturating_mul(NANOSECONDS_PER_MILLISECOND))
+    }
+}
+
+impl From<Stamp> for LogTime {
+    fn from(stamp: Stamp) -> Self {
+        Self(stamp.0 / NANOSECONDS_PER_MILLISECOND)
     }
 }

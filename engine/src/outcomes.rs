@@ -24,7 +24,7 @@ use trandb_common::limits::{OUTCOME_KEPT, OUTCOME_RESERVE_BYTES};
 
 use crate::{
     AttemptId, Digest, HomeDecision, LogTime, PartVersions, Refusal, ShardId, TransactionId,
-    TransactionStatus, UnfinalizedCommit,
+    TransactionStatus, UnfinalizedCommit, VersionedValue,
     undo_log::{MemorySize, SnapshotHandle, UndoLog},
 };
 
@@ -67,6 +67,9 @@ pub(crate) struct Record {
     expires: LogTime,
     /// The end of the retention for the client.
     retained_until: LogTime,
+    /// The result of an update. A snapshot has it beside the record.
+    #[serde(skip)]
+    pub(crate) result: Option<Box<VersionedValue>>,
 }
 
 impl Record {
@@ -87,7 +90,7 @@ impl MemorySize for Record {
                 versions,
                 unfinalized,
                 ..
-            } => versions.len() + unfinalized.len(),
+            } => versions.len() + unfinalized.len() + usize::from(self.result.is_some()),
             State::Aborted { .. } => 0,
         };
         RECORD_BYTES + ITEM_BYTES * items as u64
@@ -103,6 +106,8 @@ pub(crate) struct NewCommit {
     pub(crate) expires: LogTime,
     /// The versions of the writes, the home's first.
     pub(crate) versions: Vec<PartVersions>,
+    /// The result that a repeated `Commit` gets.
+    pub(crate) result: Option<Box<VersionedValue>>,
 }
 
 /// The records of one home.
@@ -224,7 +229,7 @@ impl Outcomes {
                 HomeDecision::Committed {
                     attempt: *attempt,
                     versions: versions.clone(),
-                    reads: None,
+                    reads: record.result.clone().map(|result| vec![Some(*result)]),
                 },
             ),
             State::Aborted { digest } => (*digest, HomeDecision::Aborted { failed: Vec::new() }),
@@ -249,6 +254,9 @@ impl Outcomes {
             committed_at: clock,
         };
         self.set_state(commit.transaction, state, commit.expires);
+        if commit.result.is_some() {
+            self.update(commit.transaction, |record| record.result = commit.result);
+        }
         if commit.retain_outcome {
             self.retain(commit.transaction, clock);
         }
@@ -393,6 +401,7 @@ impl Outcomes {
             state,
             expires,
             retained_until: LogTime::default(),
+            result: None,
         };
         self.insert(transaction, record);
     }
@@ -456,6 +465,7 @@ mod tests {
             },
         };
         NewCommit {
+            result: None,
             transaction: ID,
             retain_outcome,
             digest: digest(1),

@@ -4,7 +4,8 @@
 use trandb_common::Version;
 
 use crate::{
-    AttemptId, Body, Command, Digest, FailedCheck, Reply, ShardId, TransactionId, VersionedValue,
+    AttemptId, Body, Command, Digest, FailedCheck, MutationError, Reply, ShardId, TransactionId,
+    VersionedValue,
 };
 
 /// A transaction requested by a client.
@@ -127,10 +128,10 @@ pub enum Effect {
 pub enum TransactionOutcome {
     /// The transaction is committed.
     Committed {
-        /// The versions of the writes, in the order of the body; `None` for a delete.
+        /// The versions of the writes, in the order of the body; `None` for one that sets no value.
         versions: Vec<Option<Version>>,
-        /// The results of the reads, in the order of the body. `None` if the transaction was
-        /// committed earlier or the reply was lost, because values that were read are not retained.
+        /// The results of the reads, then those of the updates, in the order of the body. `None` if the
+        /// transaction was committed earlier or the reply was lost, because values that were read are not retained.
         reads: Option<Vec<Option<VersionedValue>>>,
     },
     /// The transaction is aborted permanently: checks failed, or it was aborted by id.
@@ -144,6 +145,13 @@ pub enum TransactionOutcome {
     TooMuchRead {
         /// The size of the values that were counted, in bytes.
         bytes: u64,
+    },
+    /// The transaction is aborted permanently: a write does not apply to the value of its key.
+    Inapplicable {
+        /// The index of the write in the body.
+        write: usize,
+        /// The reason.
+        error: MutationError,
     },
     /// The id was used with another body. This transaction is not committed.
     IdReused,

@@ -8,7 +8,7 @@
 //! | list | never: listings are not transactional | | |
 //!
 //! `participant` handles transactions that another shard decides, `home` those that this shard
-//! decides.
+//! decides. `mutations` has the other kinds of writes and expiry, `changes` the change log.
 //!
 //! # Time
 //!
@@ -21,21 +21,25 @@ use std::{
     hash::{Hash, Hasher},
 };
 
-use trandb_common::{Key, Value, Version, limits, wire::ListedKey};
+use trandb_common::{Key, Value, Version, limits};
 
 use crate::{
-    AttemptId, Command, Condition, LockTable, LogTime, Operations, ReadReply, Reply, ShardId,
-    VersionedValue, Write,
+    AttemptId, Command, Condition, KeyChange, LockTable, LogTime, Mutation, ReadReply, Reply,
+    ShardId, Stamp, TransactionOps, Update, VersionedValue,
     attempts::{Attempts, prepared_bytes},
-    entry::{ENTRY_BYTES_MAX, entry_bytes},
+    change_log::{ChangeLog, RecordKind},
+    entry::{DEADLINE_BYTES, ENTRY_BYTES_MAX, Entry, entry_bytes, written_bytes},
     key_map::KeyMap,
     outcomes::{Outcomes, record_bytes},
 };
 
 mod backup;
+mod changes;
 mod fingerprint;
 mod home;
+mod mutations;
 mod participant;
+mod queries;
 mod snapshot;
 
 pub use self::backup::BackupPage;
@@ -55,6 +59,9 @@ pub struct Shard {
     attempts: Attempts,
     outcomes: Outcomes,
     backup: Option<BackupLease>,
+    change_log: Option<ChangeLog>,
+    /// The stamp of the command that is being applied.
+    command_stamp: Stamp,
     /// The memory of the entries, in bytes.
     bytes: u64,
     /// The fingerprint of the entries; `None` if it is not maintained.
@@ -64,9 +71,8 @@ pub struct Shard {
 /// The number of expired attempts, and of expired outcomes, that one command removes.
 const EXPIRED_PER_COMMAND_MAX: usize = 64;
 
-fn puts(writes: &[Write]) -> impl Iterator<Item = (&Key, &Value)> {
-    let puts = writes.iter();
-    puts.filter_map(|write| Some((write.key(), write.value()?)))
+fn puts(writes: &[Mutation]) -> impl Iterator<Item = &Mutation> {
+    writes.iter().filter(|write| write.sets_value())
 }
 
 /// Takes items until each shard that they need was needed `limit` times. An unavailable shard thus
@@ -89,7 +95,7 @@ fn take_per_shard<T>(
     all.filter(has_room).collect()
 }
 
-fn writes_values(part: &Operations) -> bool {
+fn writes_values(part: &TransactionOps) -> bool {
     puts(&part.writes).next().is_some()
 }
 
@@ -112,6 +118,8 @@ impl Shard {
             attempts: Attempts::default(),
             outcomes: Outcomes::new(budget),
             backup: None,
+            change_log: None,
+            command_stamp: Stamp::default(),
             bytes: 0,
             fingerprint: None,
         }
@@ -122,6 +130,7 @@ impl Shard {
     /// keys may have used `epoch` before.
     pub fn begin_epoch(&mut self, epoch: u64) {
         self.epoch = epoch;
+        self.change_log = None;
     }
 
     /// Raises the counter of versions to at least `counter`. Versions that a crash has undone are
@@ -177,9 +186,14 @@ impl Shard {
 
     /// The estimated memory of the entries, the prepared attempts with their locks, and the
     /// outcomes, in bytes. A pure function of the state. During a [snapshot](Self::begin_snapshot)
-    /// it includes the old versions of everything that has changed since.
+    /// it includes the old versions of everything that has changed since. The change log has its own
+    /// budget and is not included.
     pub fn bytes(&self) -> u64 {
-        self.bytes + self.attempts.bytes() + self.outcomes.bytes() + self.snapshot_bytes()
+        self.bytes
+            + self.entries.expiring_count() as u64 * DEADLINE_BYTES
+            + self.attempts.bytes()
+            + self.outcomes.bytes()
+            + self.snapshot_bytes()
     }
 
     /// The share of [`bytes`](Self::bytes) that is held only for a running snapshot or backup.
@@ -192,27 +206,32 @@ impl Shard {
 
     /// An upper bound of [`growth`](Self::growth) for any shard. Needs no lookup.
     pub fn growth_max(command: &Command) -> u64 {
-        let put = |(key, value): (&Key, &Value)| entry_bytes(key, value.len());
         match command {
-            Command::Put { key, value, .. } => put((key, value)),
+            Command::Put { key, value, .. } => entry_bytes(key, value.len()),
+            Command::Write(write) if write.mutation.sets_value() => written_bytes(&write.mutation),
+            Command::Stamped(_, command) => Self::growth_max(command),
             Command::Prepare(prepare) => prepared_bytes(&prepare.part),
             Command::Commit(commit) if writes_values(&commit.part) => {
                 record_bytes(commit.participants.len())
-                    + puts(&commit.part.writes).map(put).sum::<u64>()
+                    + puts(&commit.part.writes).map(written_bytes).sum::<u64>()
             }
             Command::Delete { .. }
             | Command::Commit(_)
             | Command::Resolve(_)
             | Command::Finalize(_)
             | Command::Forget(_)
-            | Command::Backup(_) => 0,
+            | Command::Backup(_)
+            | Command::Write(_)
+            | Command::Expire { .. }
+            | Command::LogChanges { .. } => 0,
         }
     }
 
     /// Whether `command` may store a value.
     pub fn writes_values(command: &Command) -> bool {
-        match command {
+        match command.unstamped() {
             Command::Put { .. } => true,
+            Command::Write(write) => write.mutation.sets_value(),
             Command::Prepare(prepare) => writes_values(&prepare.part),
             Command::Commit(commit) => writes_values(&commit.part),
             _ => false,
@@ -222,14 +241,19 @@ impl Shard {
     /// An upper bound of the bytes by which applying `command` increases [`bytes`](Self::bytes).
     ///
     /// 0 for commands that free memory, and for those that must work even without free memory
-    /// although they may take a little: transactions that write no value, repeated commits of a
+    /// although they may take a little: changes of an expiry, transactions that write no value, repeated commits of a
     /// decided transaction, decisions and finalizes. Their memory is limited by the budget for
     /// outcomes, [`OUTCOME_RESERVE_BYTES`](limits::OUTCOME_RESERVE_BYTES),
     /// [`PREPARED_RESERVE_BYTES`](limits::PREPARED_RESERVE_BYTES) and
     /// [`ATTEMPTS_MAX`](limits::ATTEMPTS_MAX).
     pub fn growth(&self, command: &Command) -> u64 {
-        match command {
-            Command::Put { key, value, .. } => self.put_growth(key, value),
+        match command.unstamped() {
+            Command::Put { key, value, .. } => {
+                entry_bytes(key, value.len()).saturating_sub(self.freed_by_put(key))
+            }
+            Command::Write(write) if write.mutation.sets_value() => {
+                self.write_growth(&write.mutation)
+            }
             Command::Prepare(prepare) if self.attempts.prepared(prepare.attempt).is_some() => 0,
             Command::Prepare(prepare) if !writes_values(&prepare.part) => {
                 let bytes = prepared_bytes(&prepare.part);
@@ -240,18 +264,28 @@ impl Shard {
             Command::Commit(commit) if writes_values(&commit.part) => {
                 record_bytes(commit.participants.len())
                     + puts(&commit.part.writes)
-                        .map(|(key, value)| self.put_growth(key, value))
+                        .map(|write| self.write_growth(write))
                         .sum::<u64>()
             }
             command => Self::growth_max(command),
         }
     }
 
-    fn put_growth(&self, key: &Key, value: &Value) -> u64 {
+    fn write_growth(&self, write: &Mutation) -> u64 {
+        match write {
+            Mutation::Update {
+                update: Update::Append(_),
+                ..
+            } => written_bytes(write),
+            _ => written_bytes(write).saturating_sub(self.freed_by_put(write.key())),
+        }
+    }
+
+    /// The memory of the entry that a put replaces, unless an undo log keeps it.
+    fn freed_by_put(&self, key: &Key) -> u64 {
         let old = self.entries.get(key);
         let freed = old.filter(|_| !self.entries.would_record(key));
-        let freed = freed.map_or(0, |entry| entry_bytes(key, entry.value.len()));
-        entry_bytes(key, value.len()).saturating_sub(freed)
+        freed.map_or(0, |entry| entry_bytes(key, entry.value.len()))
     }
 
     /// The counter of the latest version.
@@ -260,13 +294,25 @@ impl Shard {
     }
 
     /// The lowest counter of the versions that applying `command` may write. A `Finalize` writes
-    /// the versions of its vote, which can be older than the values of other keys.
+    /// the versions of its vote, which can be older than the values of other keys. A change of an expiry
+    /// rewrites an entry of any age.
     pub fn first_written_counter(&self, command: &Command) -> u64 {
-        let voted = match command {
-            Command::Finalize(finalize) => self.attempts.prepared(finalize.attempt),
-            _ => None,
+        let next = self.counter + 1;
+        let (writes, first) = match command.unstamped() {
+            Command::Write(write) => (std::slice::from_ref(&write.mutation), next),
+            Command::Commit(commit) => (&commit.part.writes[..], next),
+            Command::Finalize(finalize) => match self.attempts.prepared(finalize.attempt) {
+                Some(prepared) => (&prepared.writes[..], prepared.first_version.counter),
+                None => return next,
+            },
+            _ => return next,
         };
-        voted.map_or(self.counter + 1, |prepared| prepared.first_version.counter)
+        let keeps_version = |write| matches!(write, &Mutation::SetTtl { .. });
+        if writes.iter().any(keeps_version) {
+            0
+        } else {
+            first
+        }
     }
 
     fn version(&self, counter: u64) -> Version {
@@ -287,14 +333,26 @@ impl Shard {
         if let Some(holder) = self.locks.exclusive_holder(key) {
             return ReadReply::Locked(holder);
         }
-        ReadReply::Done(self.find(key))
+        match self.entries.get(key) {
+            Some(
+                entry @ Entry {
+                    deadline: Some(deadline),
+                    ..
+                },
+            ) => ReadReply::Expiring(self.versioned(entry), deadline),
+            entry => ReadReply::Done(entry.map(|entry| self.versioned(entry))),
+        }
     }
 
     fn find(&self, key: &Key) -> Option<VersionedValue> {
-        self.entries.get(key).map(|entry| VersionedValue {
+        self.entries.get(key).map(|entry| self.versioned(entry))
+    }
+
+    fn versioned(&self, entry: Entry<'_>) -> VersionedValue {
+        VersionedValue {
             value: entry.value.clone(),
             version: self.version(entry.counter),
-        })
+        }
     }
 
     /// Applies a command. The result depends only on the state and the command.
@@ -331,6 +389,19 @@ impl Shard {
                 self.advance_clock(backup.now);
                 self.backup(backup)
             }
+            Command::Write(write) => {
+                self.advance_clock(write.now);
+                self.write(write)
+            }
+            Command::Expire { keys, now } => {
+                self.advance_clock(*now);
+                self.expire(keys).map_or(Reply::Ack, Reply::Locked)
+            }
+            Command::LogChanges { expires, now } => {
+                self.advance_clock(*now);
+                self.lease_change_log(*expires)
+            }
+            Command::Stamped(stamp, command) => self.apply_stamped(*stamp, command, Self::apply),
         }
     }
 
@@ -345,6 +416,9 @@ impl Shard {
                 self.advance_clock(commit.now);
                 self.commit(commit, RecordOutcome::No)
             }
+            Command::Stamped(stamp, command) => {
+                self.apply_stamped(*stamp, command, Self::apply_unlogged)
+            }
             _ => self.apply(command),
         }
     }
@@ -357,6 +431,7 @@ impl Shard {
         self.outcomes
             .remove_expired(self.clock, EXPIRED_PER_COMMAND_MAX);
         self.end_expired_backup();
+        self.change_log.take_if(|log| self.clock > log.expires);
     }
 
     fn put(&mut self, key: &Key, value: &Value, condition: &Condition) -> Reply {
@@ -364,7 +439,8 @@ impl Shard {
             return failed;
         }
         self.counter += 1;
-        self.set(key, value.clone(), self.counter);
+        self.set(key, value.clone(), self.counter, None);
+        self.log_put(key, value);
         Reply::Written(self.version(self.counter))
     }
 
@@ -374,16 +450,17 @@ impl Shard {
         }
         if self.unset(key) {
             self.counter += 1;
+            self.log_changes(RecordKind::Local, |_| vec![KeyChange::Delete(key.clone())]);
         }
         Reply::Deleted
     }
 
-    fn set(&mut self, key: &Key, value: Value, counter: u64) {
+    fn set(&mut self, key: &Key, value: Value, counter: u64, deadline: Option<LogTime>) {
         self.bytes += entry_bytes(key, value.len());
         if let Some(fingerprint) = &mut self.fingerprint {
             fingerprint.add(key, &value);
         }
-        if let Some(old) = self.entries.insert(key, value, counter) {
+        if let Some(old) = self.entries.insert(key, value, counter, deadline) {
             self.uncount(key, &old);
         }
     }
@@ -405,21 +482,14 @@ impl Shard {
         old.is_some()
     }
 
-    /// Applies writes with the consecutive versions that start at `first`.
-    fn apply_writes(&mut self, writes: &[Write], first: Version) {
-        for (counter, write) in (first.counter..).zip(writes) {
-            match write {
-                Write::Put { key, value } => self.set(key, value.clone(), counter),
-                Write::Delete { key } => {
-                    self.unset(key);
-                }
-            }
-        }
+    /// The attempt that blocks plain writes and the expiry of `key`.
+    fn write_blocker(&self, key: &Key) -> Option<AttemptId> {
+        self.locks.holder(key).or_else(|| self.backup_lock())
     }
 
     /// Checks whether a plain write of the key is allowed.
     fn check_write(&self, key: &Key, condition: &Condition) -> Result<(), Reply> {
-        if let Some(holder) = self.locks.holder(key).or_else(|| self.backup_lock()) {
+        if let Some(holder) = self.write_blocker(key) {
             return Err(Reply::Locked(holder));
         }
         // Most writes have no condition and need no lookup.
@@ -432,32 +502,6 @@ impl Shard {
         } else {
             Err(Reply::ConditionFailed(current))
         }
-    }
-
-    /// Lists up to `limit` keys with `prefix` between `after` and `before` (both exclusive), in
-    /// byte order.
-    pub fn list(
-        &self,
-        prefix: &str,
-        after: Option<&Key>,
-        before: Option<&Key>,
-        limit: usize,
-    ) -> Vec<ListedKey> {
-        let (from, inclusive) = match after {
-            Some(after) if after.as_str() >= prefix => (after.as_str(), false),
-            _ => (prefix, true),
-        };
-        self.entries
-            .iter_from(from, inclusive)
-            .take_while(|entry| entry.key.as_str().starts_with(prefix))
-            .take_while(|entry| before.is_none_or(|before| entry.key < *before))
-            .take(limit)
-            .map(|entry| ListedKey {
-                key: entry.key.clone(),
-                version: self.version(entry.counter),
-                size: entry.value.len() as u64,
-            })
-            .collect()
     }
 
     /// Loads the entry of `key` into the processor's cache. The misses of consecutive calls overlap, and
@@ -488,17 +532,16 @@ impl Shard {
 
 impl PartialEq for Shard {
     fn eq(&self, other: &Self) -> bool {
-        let entries = |shard: &'_ Self| -> Vec<_> {
-            let all = shard.entries.iter_from("", true);
-            all.map(|entry| (entry.key.clone(), entry.value.clone(), entry.counter))
-                .collect()
-        };
         (self.epoch, self.counter, self.clock) == (other.epoch, other.counter, other.clock)
             && self.locks == other.locks
             && self.attempts == other.attempts
             && self.backup == other.backup
             && self.outcomes == other.outcomes
-            && entries(self) == entries(other)
+            && self.change_log == other.change_log
+            && self
+                .entries
+                .iter_from("", true)
+                .eq(other.entries.iter_from("", true))
     }
 }
 
@@ -511,8 +554,9 @@ impl Hash for Shard {
         self.attempts.hash(state);
         self.outcomes.hash(state);
         self.backup.hash(state);
+        self.change_log.hash(state);
         for entry in self.entries.iter_from("", true) {
-            (&entry.key, &entry.value, entry.counter).hash(state);
+            entry.hash(state);
         }
     }
 }
@@ -696,7 +740,10 @@ mod tests {
             let _ = shard.apply(&put(name, name));
         }
         let list = |prefix: &str, after: Option<&str>, limit| -> Vec<String> {
-            let rows = shard.list(prefix, after.map(key).as_ref(), None, limit);
+            let rows = shard.list(&crate::ListQuery {
+                after: after.map(key),
+                ..crate::ListQuery::new(prefix, limit)
+            });
             rows.into_iter().map(|row| row.key.to_string()).collect()
         };
         assert_eq!(list("b/", None, 10), ["b/", "b/1", "b/2"]);

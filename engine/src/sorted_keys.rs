@@ -7,6 +7,8 @@
 //! A `BTreeMap` of the entries would make point reads pay for the order of listings: it reached a
 //! third of the throughput of a hash table and needed more memory per key.
 
+use std::cmp::Ordering;
+
 use trandb_common::Key;
 
 use crate::entry::{Slot, SlotNumber};
@@ -105,6 +107,45 @@ impl SortedKeys {
         let position = self.find(key.as_str(), slots);
         debug_assert!(position.occupied, "the key does not exist");
         self.blocks[position.block][position.offset] = to;
+    }
+
+    /// Records that two entries trade their slots. Both must still be in their old ones.
+    pub(crate) fn swap(&mut self, one: SlotNumber, other: SlotNumber, slots: &[Slot]) {
+        let positions = [one, other].map(|slot| self.find(slots[slot.index()].key.as_str(), slots));
+        for (position, to) in positions.into_iter().zip([other, one]) {
+            self.blocks[position.block][position.offset] = to;
+        }
+    }
+
+    /// The slots of a range, block by block. `locate` compares a key with the range.
+    pub(crate) fn range<'a>(
+        &'a self,
+        locate: impl Fn(&Key) -> Ordering,
+        slots: &[Slot],
+    ) -> impl DoubleEndedIterator<Item = &'a [SlotNumber]> {
+        let boundary = |is_before: fn(Ordering) -> bool| {
+            let is_before = |slot: &SlotNumber| is_before(locate(&slots[slot.index()].key));
+            let block = self
+                .blocks
+                .partition_point(|block| is_before(&block[0]))
+                .saturating_sub(1);
+            (
+                block,
+                self.blocks
+                    .get(block)
+                    .map_or(0, |block| block.partition_point(is_before)),
+            )
+        };
+        let ((first, start), (last, end)) = (boundary(Ordering::is_lt), boundary(Ordering::is_le));
+        (first..self.blocks.len().min(last + 1)).map(move |index| {
+            let block = &self.blocks[index][..];
+            let block = if index == last { &block[..end] } else { block };
+            if index == first {
+                &block[start..]
+            } else {
+                block
+            }
+        })
     }
 
     /// The slots from the text `from` on, in byte order. A key equal to `from` is included if

@@ -21,8 +21,15 @@
 //!
 //! check = key, 0x00                    the key has no value
 //!       | key, 0x01, epoch, counter    the key has this version
-//! read  = key write = 0x00, key                    delete
+//! read  = key
+//! write = 0x00, key                    delete
 //!       | 0x01, key, value             put
+//!       | 0x02, key, value, ttl        put with an expiry
+//!       | 0x03, key, ttl               change of the expiry
+//!       | 0x04, key, number, ttl       add
+//!       | 0x05, key, value, ttl        append
+//!       | 0x06, key, number, ttl       max
+//! ttl   = seconds, 0 for none
 //! ```
 //!
 //! If the client sent no id, the server generates one and uses [`Digest::NONE`]: no client can send
@@ -37,7 +44,7 @@ use std::{collections::BTreeMap, fmt, num::NonZeroU16, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
-use trandb_common::{InvalidTransaction, TransactionBody, Version, transaction::Operations};
+use trandb_common::{InvalidTransaction, Mutation, TransactionOps, Update, Version};
 
 use crate::{ShardId, route};
 
@@ -63,44 +70,39 @@ impl fmt::Debug for Digest {
 
 /// A valid transaction body that can be split among shards.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Body(TransactionBody);
-
-impl From<TransactionBody> for Body {
-    fn from(body: TransactionBody) -> Self {
-        Self(body)
-    }
-}
+pub struct Body(Arc<TransactionOps>);
 
 impl Body {
     /// Validates `operations`.
     ///
     /// # Errors
     ///
-    /// See [`TransactionBody::new`].
-    pub fn new(operations: Operations) -> Result<Self, InvalidTransaction> {
-        TransactionBody::new(operations).map(Self)
+    /// See [`TransactionOps::validate`].
+    pub fn new(operations: TransactionOps) -> Result<Self, InvalidTransaction> {
+        operations.validate()?;
+        Ok(Self(Arc::new(operations)))
     }
 
     /// The checks, reads and writes.
-    pub fn operations(&self) -> &Arc<Operations> {
-        self.0.operations()
+    pub fn operations(&self) -> &Arc<TransactionOps> {
+        &self.0
     }
 
     /// The shard that decides: that of the first write, else of the first check, else of the first
     /// read. Deterministic, so that a retry reaches the same home.
     pub fn home(&self, shards: NonZeroU16) -> ShardId {
-        route(self.0.home(), shards)
+        route(self.0.home().expect("a body is not empty"), shards)
     }
 
     /// The operations of each shard, home included, in the order of the body.
-    pub fn parts(&self, shards: NonZeroU16) -> BTreeMap<ShardId, Arc<Operations>> {
+    pub fn parts(&self, shards: NonZeroU16) -> BTreeMap<ShardId, Arc<TransactionOps>> {
         let home = self.home(shards);
         let all = self.operations();
         let mut keys = all.looked_at().chain(all.changed());
         if keys.all(|key| route(key, shards) == home) {
             return BTreeMap::from([(home, Arc::clone(all))]);
         }
-        let mut parts: BTreeMap<ShardId, Operations> = BTreeMap::new();
+        let mut parts: BTreeMap<ShardId, TransactionOps> = BTreeMap::new();
         for check in &self.operations().checks {
             let part = parts.entry(route(&check.key, shards)).or_default();
             part.checks.push(check.clone());
@@ -139,13 +141,34 @@ impl Body {
         }
         hash_number(&mut hash, self.operations().writes.len());
         for write in &self.operations().writes {
-            hash.update([u8::from(write.value().is_some())]);
-            hash_bytes(&mut hash, write.key().as_bytes());
-            if let Some(value) = write.value() {
-                hash_bytes(&mut hash, value.as_bytes());
-            }
+            hash_write(&mut hash, write);
         }
         Digest(hash.finalize().into())
+    }
+}
+
+fn hash_write(hash: &mut Sha256, write: &Mutation) {
+    let (tag, number) = match write {
+        Mutation::Delete { .. } => (0, None),
+        Mutation::Put { .. } => (1, None),
+        Mutation::PutExpiring { .. } => (2, None),
+        Mutation::SetTtl { .. } => (3, None),
+        Mutation::Update { update, .. } => match update {
+            Update::Add(number) => (4, Some(number)),
+            Update::Append(_) => (5, None),
+            Update::Max(number) => (6, Some(number)),
+        },
+    };
+    hash.update([tag]);
+    hash_bytes(hash, write.key().as_bytes());
+    if let Some(value) = write.value() {
+        hash_bytes(hash, value.as_bytes());
+    }
+    if let Some(number) = number {
+        hash.update(number.to_le_bytes());
+    }
+    if tag > 1 {
+        hash.update(write.ttl().map_or(0, u64::from).to_le_bytes());
     }
 }
 
@@ -162,10 +185,7 @@ fn hash_bytes(hash: &mut Sha256, bytes: &[u8]) {
 mod tests {
     use std::collections::BTreeSet;
 
-    use trandb_common::{
-        Key, Value,
-        transaction::{Check, Write},
-    };
+    use trandb_common::{Key, Value, transaction::Check};
 
     use super::*;
 
@@ -173,8 +193,8 @@ mod tests {
         Key::new(text).expect("legal")
     }
 
-    fn put(name: &str, value: &str) -> Write {
-        Write::Put {
+    fn put(name: &str, value: &str) -> Mutation {
+        Mutation::Put {
             key: key(name),
             value: Value::try_from(value).expect("legal"),
         }
@@ -184,9 +204,9 @@ mod tests {
     #[test]
     fn single_shard_part_shares_the_operations() {
         let writes = vec![put("a", "1"), put("b", "2")];
-        let body = Body::new(Operations {
+        let body = Body::new(TransactionOps {
             writes,
-            ..Operations::default()
+            ..TransactionOps::default()
         });
         let body = body.expect("legal");
         let parts = body.parts(NonZeroU16::MIN);
@@ -204,9 +224,9 @@ mod tests {
     fn body(
         checks: Vec<Check>,
         reads: &[&str],
-        writes: Vec<Write>,
+        writes: Vec<Mutation>,
     ) -> Result<Body, InvalidTransaction> {
-        Body::new(Operations {
+        Body::new(TransactionOps {
             checks,
             reads: reads.iter().map(|name| key(name)).collect(),
             writes,
@@ -238,7 +258,7 @@ mod tests {
         let body = body(
             vec![check("c", None), check("d", Some(7))],
             &["r"],
-            vec![put("p", "value"), Write::Delete { key: key("q") }],
+            vec![put("p", "value"), Mutation::Delete { key: key("q") }],
         );
         let digest: [u8; 32] = Sha256::digest(&bytes).into();
         assert_eq!(body.expect("legal").digest(), Digest(digest));
@@ -246,7 +266,7 @@ mod tests {
 
     #[test]
     fn different_bodies_have_different_digests() {
-        let delete = |name| Write::Delete { key: key(name) };
+        let delete = |name| Mutation::Delete { key: key(name) };
         let bodies = [
             body(vec![], &["a", "b"], vec![]),
             body(vec![], &["b", "a"], vec![]),

@@ -84,12 +84,12 @@ impl<K: Ord + Clone, V: MemorySize> UndoLog<K, V> {
     /// The entries after `after` as they were when the snapshot began, ordered by key. `now` must
     /// yield the current entries after `after`, ordered by key. Returns `None` if a newer snapshot
     /// has replaced this one.
-    pub(crate) fn iter_at_snapshot<'a>(
+    pub(crate) fn iter_at_snapshot<'a, T: From<&'a V>>(
         &'a self,
         handle: &SnapshotHandle,
         after: Option<&K>,
-        now: impl Iterator<Item = (&'a K, &'a V)>,
-    ) -> Option<impl Iterator<Item = (&'a K, &'a V)>> {
+        now: impl Iterator<Item = (&'a K, T)>,
+    ) -> Option<impl Iterator<Item = (&'a K, T)>> {
         let images = self.0.as_ref()?;
         if !images.snapshot.ptr_eq(&Arc::downgrade(&handle.0)) {
             return None;
@@ -107,7 +107,7 @@ impl<K: Ord + Clone, V: MemorySize> UndoLog<K, V> {
                 let (key, was) = changed.next()?;
                 let _ = now.next_if(|(other, _)| *other == key);
                 if let Some(was) = was {
-                    return Some((key, was));
+                    return Some((key, was.into()));
                 }
             }
         }))

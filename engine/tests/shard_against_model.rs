@@ -172,7 +172,11 @@ fn run(steps: Vec<Step>) -> Result<(), TestCaseError> {
                 before,
                 limit,
             } => {
-                let rows = shard.list(&prefix, after.as_ref(), before.as_ref(), limit);
+                let rows = shard.list(&trandb_engine::ListQuery {
+                    after: after.clone(),
+                    before: before.clone(),
+                    ..trandb_engine::ListQuery::new(&prefix, limit)
+                });
                 let found: Vec<_> = rows
                     .into_iter()
                     .map(|r| (r.key, r.version, r.size))

@@ -4,8 +4,8 @@ use proptest::prelude::*;
 use trandb_common::{Key, TransactionId, Value};
 use trandb_engine::{
     AttemptId, Check, Command, Commit, Condition, Decision, Digest, Finalize, Forget,
-    InvalidSnapshot, LogTime, Operations, PartVersions, Prepare, Refusal, Reply, Resolve,
-    ResolveScope, Shard, ShardId, SnapshotRestorer, Write,
+    InvalidSnapshot, LogTime, Mutation, PartVersions, Prepare, Refusal, Reply, Resolve,
+    ResolveScope, Shard, ShardId, SnapshotRestorer, TransactionOps,
 };
 
 const EPOCH: u64 = 3;
@@ -29,23 +29,23 @@ fn put(name: &str, value: &str) -> Command {
     }
 }
 
-fn part(checks: &[&str], reads: &[&str], writes: &[&str]) -> Operations {
+fn part(checks: &[&str], reads: &[&str], writes: &[&str]) -> TransactionOps {
     let check = |name: &&str| Check {
         key: key(name),
         version: None,
     };
-    let write = |name: &&str| Write::Put {
+    let write = |name: &&str| Mutation::Put {
         key: key(name),
         value: Value::try_from("of a transaction").expect("legal"),
     };
-    Operations {
+    TransactionOps {
         checks: checks.iter().map(check).collect(),
         reads: reads.iter().map(|name| key(name)).collect(),
         writes: writes.iter().map(write).collect(),
     }
 }
 
-fn prepare(id: u128, part: Operations) -> Command {
+fn prepare(id: u128, part: TransactionOps) -> Command {
     Command::Prepare(Box::new(Prepare {
         transaction: TransactionId(id),
         attempt: AttemptId(id),

@@ -27,7 +27,8 @@ const PAUSES_MAX: u32 = 200;
 pub fn connection_bytes(data: &[u8]) {
     // There is one piece more than pauses.
     let pieces = data.split(|byte| *byte == PAUSE_MARK).count();
-    if pieces > PAUSES_MAX as usize {
+    // A watch never ends.
+    if pieces > PAUSES_MAX as usize || data.windows(6).any(|bytes| bytes == b"/watch") {
         return;
     }
     let with_fast_path = serve(data, true);

@@ -252,6 +252,9 @@ impl Run {
                 request.headers_mut().append(name, value);
             }
         }
+        if is_beyond_model(&request) {
+            return;
+        }
         let expected = self.expected(&method, uri, &conditions, &step.payload);
 
         let begun = Instant::now();
@@ -458,9 +461,20 @@ fn key_of(uri: &Uri) -> Option<Result<Key, InvalidKey>> {
         .then(|| expected_of_segment(segment))
 }
 
+/// Whether a request may expire, update, watch or delete many keys. The target `key_operations` has their model.
+fn is_beyond_model<B>(request: &Request<B>) -> bool {
+    let path = request.uri().path();
+    request.headers().contains_key("ttl")
+        || (path, request.method()) == (path::KEYS, &Method::DELETE)
+        || ["/add", "/append", "/max", "/ttl", "/watch"]
+            .iter()
+            .any(|end| path.ends_with(end))
+}
+
 fn expected_for_other_path(method: &Method, uri: &Uri) -> Expected {
     let reads = method == Method::GET || method == Method::HEAD;
     match uri.path() {
+        "/count" | "/values" => Expected::Anything,
         "/cluster/remove" | "/cluster/transfer" if method == Method::POST => Expected::Anything,
         "/cluster/remove" | "/cluster/transfer" => error(405, "method_not_allowed"),
         path if path != path::KEYS && !OPERATIONS.contains(&path) => error(404, "route_not_found"),

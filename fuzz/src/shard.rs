@@ -194,7 +194,10 @@ impl ShardAndModel {
     }
 
     fn list(&self, prefix: &str, after: Option<&Key>, limit: usize) {
-        let listed = self.shard.list(prefix, after, None, limit);
+        let listed = self.shard.list(&trandb_engine::ListQuery {
+            after: after.cloned(),
+            ..trandb_engine::ListQuery::new(prefix, limit)
+        });
         let is_asked_for = |key: &Key| {
             key.as_bytes().starts_with(prefix.as_bytes())
                 && after.is_none_or(|after| key.as_bytes() > after.as_bytes())

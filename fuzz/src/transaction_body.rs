@@ -1,9 +1,9 @@
 //! Arbitrary bodies of transactions: accepted ones mean the same in both formats.
 
 use trandb_common::{
-    Key, TransactionBody, Value,
+    Key, TransactionOps, Value,
     limits::{TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX},
-    wire::transaction::Request,
+    wire::transaction::CommitRequest,
 };
 
 /// The first byte selects the format. The rest is the body.
@@ -12,12 +12,14 @@ pub fn transaction_body(data: &[u8]) {
         return;
     };
     let request = if format.is_multiple_of(2) {
-        serde_json::from_slice::<Request>(body).ok()
+        serde_json::from_slice::<CommitRequest>(body).ok()
     } else {
-        minicbor_serde::from_slice::<Request>(body).ok()
+        minicbor_serde::from_slice::<CommitRequest>(body).ok()
     };
     let Some(request) = request else { return };
-    let checked = request.check();
+    let checked = request
+        .check()
+        .and_then(|body| body.validate().map(|()| body));
     let acknowledged = request.check_acknowledged();
     if let Ok(acknowledged) = &acknowledged {
         assert!(acknowledged.len() <= TRANSACTION_OPERATIONS_MAX);
@@ -33,6 +35,7 @@ pub fn transaction_body(data: &[u8]) {
     }
     if let Ok(body) = &checked {
         assert_is_legal(body);
+        assert_eq!(CommitRequest::new(None, body).check(), checked);
     }
     // Excess elements are counted, but not stored.
     let lists = [
@@ -51,16 +54,15 @@ pub fn transaction_body(data: &[u8]) {
     let json = serde_json::to_vec(&request).expect("JSON");
     let cbor = minicbor_serde::to_vec(&request).expect("CBOR");
     for again in [
-        serde_json::from_slice::<Request>(&json).expect("its own JSON"),
+        serde_json::from_slice::<CommitRequest>(&json).expect("its own JSON"),
         minicbor_serde::from_slice(&cbor).expect("its own CBOR"),
     ] {
         assert_eq!(again, request);
-        assert_eq!(again.check(), checked);
+        assert_eq!(again.check(), request.check());
     }
 }
 
-fn assert_is_legal(body: &TransactionBody) {
-    let operations = body.operations();
+fn assert_is_legal(operations: &TransactionOps) {
     let keys = |keys: Vec<&str>| -> usize {
         let mut sorted = keys.clone();
         sorted.sort_unstable();

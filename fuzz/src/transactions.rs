@@ -12,9 +12,9 @@ use arbitrary::{Arbitrary, Unstructured};
 use trandb_common::{Key, Value, Version};
 use trandb_engine::{
     AttemptId, Body, Call, Check, Command, Condition, Coordinator, Effect, FailedCheck, Forget,
-    HomeDecision, Input, LogTime, NotCommittedReason, Operations, PartVersions, ReadReply, Refusal,
+    HomeDecision, Input, LogTime, Mutation, NotCommittedReason, PartVersions, ReadReply, Refusal,
     Reply, Resolve, ResolveScope, Resolver, SendFailure, Shard, ShardId, Step, Transaction,
-    TransactionId, TransactionOutcome, VersionedValue, Write, route,
+    TransactionId, TransactionOps, TransactionOutcome, VersionedValue, route,
 };
 
 use super::EPOCH;
@@ -580,6 +580,9 @@ impl Simulation {
                 .map(|commit| &self.clients[commit.client]);
             let transaction = &client.transaction;
             let won = match &client.outcome {
+                Some(TransactionOutcome::Inapplicable { .. }) => {
+                    unreachable!("only puts and deletes are sent")
+                }
                 None | Some(TransactionOutcome::Unknown | TransactionOutcome::Committed { .. }) => {
                     continue;
                 }
@@ -612,8 +615,8 @@ impl Simulation {
     }
 }
 
-fn operations(input: &TransactionInput) -> Operations {
-    let mut operations = Operations::default();
+fn operations(input: &TransactionInput) -> TransactionOps {
+    let mut operations = TransactionOps::default();
     for (index, operations_on_key) in input.keys.iter().enumerate() {
         let key = key(index);
         let version = match operations_on_key.check {
@@ -633,8 +636,8 @@ fn operations(input: &TransactionInput) -> Operations {
         }
         match operations_on_key.write {
             AnyWrite::None => {}
-            AnyWrite::Delete => operations.writes.push(Write::Delete { key }),
-            AnyWrite::Put(number) => operations.writes.push(Write::Put {
+            AnyWrite::Delete => operations.writes.push(Mutation::Delete { key }),
+            AnyWrite::Put(number) => operations.writes.push(Mutation::Put {
                 key,
                 value: value(number),
             }),

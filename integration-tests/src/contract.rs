@@ -10,7 +10,9 @@
 mod conditions;
 mod keys;
 mod listing;
+mod many_keys;
 mod transactions;
+mod updates;
 mod values;
 
 use std::{fmt::Write as _, net::SocketAddr};
@@ -64,6 +66,8 @@ pub fn scripts() -> Vec<Script> {
     all.extend(conditions::scripts());
     all.extend(listing::scripts());
     all.extend(transactions::scripts());
+    all.extend(updates::scripts());
+    all.extend(many_keys::scripts());
     all
 }
 

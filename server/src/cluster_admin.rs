@@ -2,6 +2,7 @@
 
 use futures_util::future::BoxFuture;
 pub use trandb_cluster::node::AdminError;
+use trandb_cluster::protocol::ProtocolVersion;
 use trandb_common::wire::cluster::{ClusterReport, RecoveredGroup};
 use trandb_engine::ShardId;
 
@@ -34,6 +35,9 @@ pub trait ClusterAdmin: Send + Sync {
         dead: &'a [String],
         deadline: Instant,
     ) -> BoxFuture<'a, Result<Vec<RecoveredGroup>, AdminError>>;
+
+    /// Returns the cluster's version of the protocol, or `None` until this node has joined.
+    fn protocol(&self) -> Option<ProtocolVersion>;
 
     /// Returns this node's view of the cluster.
     fn report(&self) -> ClusterReport;

@@ -3,26 +3,31 @@
 //! [`Database`] routes each key to its shard and waits for keys that are locked by an undecided
 //! transaction. It works alike over all implementations of [`Shards`].
 
+mod expiry;
+mod ranges;
+
 use std::{sync::Arc, time::Duration};
 
+use trandb_cluster::protocol;
 use trandb_common::{
     Key, TransactionId, Value, Version,
     limits::LOCK_WAIT_MAX,
-    wire::{
-        ListPage,
-        cluster::{ClusterReport, ClusterStatus},
-    },
+    wire::cluster::{ClusterReport, ClusterStatus},
 };
-use trandb_engine::{Command, Condition, ReadReply, Reply, ShardId, VersionedValue, route};
+use trandb_engine::{
+    Command, Condition, LogTime, Mutation, MutationError, ReadReply, Refusal, Reply, ShardId,
+    TimedWrite, Ttl, VersionedValue, route,
+};
 use trandb_trace::{Instrument as _, Stage};
 
 use crate::{
     backup::{BackupError, BackupReader},
     cluster_admin::ClusterAdmin,
     monitoring::{ReadCounts, ShardStats},
-    shards::{ListQuery, ShardError, Shards, shard_ids},
+    shards::{ShardError, Shards, shard_ids, speaks},
     sync::{Instant, timeout_at},
     transactions::{self, Committed, Status, TransactionContext, TransactionSpec, Transactions},
+    watch::Watches,
 };
 
 /// The error of a request. Only after [`Unknown`](Self::Unknown) may the database have changed.
@@ -41,6 +46,10 @@ pub enum Error {
     DiskFull,
     /// The condition failed. Holds the key's current version.
     PreconditionFailed(Option<Version>),
+    /// The write does not apply to the key's value.
+    Inapplicable(MutationError),
+    /// The cluster's protocol lacks the operation.
+    ProtocolTooOld,
     /// No replica of the key's shard could serve the request in time.
     ShardUnavailable,
     /// The write may have happened, or may still happen.
@@ -68,20 +77,26 @@ pub enum Written {
     Unsynced(Version),
 }
 
+/// A value and its time to live.
+pub type ValueWithTtl = (VersionedValue, Option<Ttl>);
+
 /// A database of keys and values over several shards.
 #[derive(Debug)]
 pub struct Database<S> {
     shards: Arc<S>,
     transactions: Transactions<S>,
     reads: ReadCounts,
+    watches: Watches<S>,
 }
 
 impl<S: Shards> Database<S> {
     /// Creates a database over `shards`. Transactions take their ids and time from `context`.
     pub fn new(shards: S, context: TransactionContext) -> Self {
         let shards = Arc::new(shards);
+        let transactions = Transactions::new(Arc::clone(&shards), context);
         Self {
-            transactions: Transactions::new(Arc::clone(&shards), context),
+            watches: Watches::new(Arc::clone(&shards), Arc::clone(transactions.context())),
+            transactions,
             reads: ReadCounts::new(shards.count()),
             shards,
         }
@@ -90,6 +105,22 @@ impl<S: Shards> Database<S> {
     /// Returns the shards.
     pub fn shards(&self) -> &S {
         &self.shards
+    }
+
+    /// Returns the streams of changes.
+    pub fn watches(&self) -> &Watches<S> {
+        &self.watches
+    }
+
+    fn now(&self) -> LogTime {
+        self.transactions.context().now()
+    }
+
+    /// Fails if the cluster has no expiry, updates, ranges and watches yet.
+    pub(crate) fn check_key_features(&self) -> Result<(), Error> {
+        speaks(self.shards(), protocol::KEY_FEATURES)
+            .then_some(())
+            .ok_or(Error::ProtocolTooOld)
     }
 
     /// Returns the state of the cluster, or that of a single server.
@@ -112,6 +143,11 @@ impl<S: Shards> Database<S> {
 
     /// Returns the key's value and version.
     pub async fn get(&self, key: &Key) -> Result<Option<VersionedValue>, Error> {
+        Ok(self.get_with_ttl(key).await?.map(|(found, _)| found))
+    }
+
+    /// Returns the key's value, its version and the time that it has left.
+    pub async fn get_with_ttl(&self, key: &Key) -> Result<Option<ValueWithTtl>, Error> {
         self.count_read(key);
         match self.try_get(key) {
             Some(found) => Ok(found),
@@ -120,26 +156,43 @@ impl<S: Shards> Database<S> {
         }
     }
 
-    /// Like [`get`](Self::get), but returns `None` instead of waiting.
+    /// Like [`get_with_ttl`](Self::get_with_ttl), but returns `None` instead of waiting.
     #[expect(
         clippy::option_option,
         reason = "whether it is known, and whether there is a value"
     )]
-    pub fn try_get(&self, key: &Key) -> Option<Option<VersionedValue>> {
+    pub fn try_get(&self, key: &Key) -> Option<Option<ValueWithTtl>> {
         match self.shards.try_read(self.shard_of(key), key)? {
-            ReadReply::Done(found) => Some(found),
+            ReadReply::Done(found) => Some(found.map(|found| (found, None))),
+            ReadReply::Expiring(found, deadline) => self
+                .now()
+                .ttl_until(deadline)
+                .map(|ttl| Some((found, Some(ttl)))),
             ReadReply::Locked(_) => None,
         }
     }
 
-    async fn wait_and_get(&self, key: &Key) -> Result<Option<VersionedValue>, Error> {
+    async fn wait_and_get(&self, key: &Key) -> Result<Option<ValueWithTtl>, Error> {
         let shard = self.shard_of(key);
         let deadline = Instant::now() + LOCK_WAIT_MAX;
         loop {
             // Subscribed before the attempt, so that no release is missed.
             let released = self.shards.lock_released(shard);
             match self.shards.read(shard, key, deadline).await? {
-                ReadReply::Done(found) => return Ok(found),
+                ReadReply::Done(found) => return Ok(found.map(|found| (found, None))),
+                ReadReply::Expiring(found, due) => {
+                    if let Some(ttl) = self.now().ttl_until(due) {
+                        return Ok(Some((found, Some(ttl))));
+                    }
+                    // The log decides the expiry, so that no later read finds the value again.
+                    match self.expire(shard, vec![key.clone()], deadline).await {
+                        Ok(Reply::Locked(_)) => wait_for_release(released, deadline).await?,
+                        Ok(_) => {}
+                        // Reads go on while the disk is full.
+                        Err(ShardError::DiskFull) => return Ok(None),
+                        Err(_) => return Err(Error::ShardUnavailable),
+                    }
+                }
                 ReadReply::Locked(_) => wait_for_release(released, deadline).await?,
             }
         }
@@ -152,29 +205,27 @@ impl<S: Shards> Database<S> {
         value: Value,
         condition: Condition,
     ) -> Result<Version, Error> {
-        let shard = self.shard_of(&key);
-        let command = Command::Put {
-            key,
-            value,
-            condition,
-        };
-        let reply = match self.try_write(shard, &command) {
-            Some(reply) => reply,
-            None => Box::pin(self.wait_and_write(shard, command)).await,
-        };
-        match reply? {
+        match self.write(Mutation::Put { key, value }, condition).await? {
             Reply::Written(version) => Ok(version),
             other => unreachable!("a put is answered by {other:?}"),
         }
     }
 
     /// Writes a value, if that needs no waiting and succeeds. After `None` nothing was written.
-    pub fn try_put(&self, key: Key, value: Value) -> Option<Written> {
+    pub fn try_put(&self, key: Key, value: Value, ttl: Option<Ttl>) -> Option<Written> {
         let shard = self.shard_of(&key);
-        let command = Command::Put {
-            key,
-            value,
-            condition: Condition::default(),
+        let command = match ttl {
+            None => Command::Put {
+                key,
+                value,
+                condition: Condition::default(),
+            },
+            Some(ttl) => self
+                .write_command(
+                    Mutation::PutExpiring { key, value, ttl },
+                    Condition::default(),
+                )
+                .ok()?,
         };
         match self.try_write(shard, &command) {
             Some(Ok(Reply::Written(version))) => Some(Written::Settled(version)),
@@ -188,13 +239,51 @@ impl<S: Shards> Database<S> {
 
     /// Deletes the key's value, if the condition holds.
     pub async fn delete(&self, key: Key, condition: Condition) -> Result<(), Error> {
-        let shard = self.shard_of(&key);
-        let command = Command::Delete { key, condition };
-        let reply = match self.try_write(shard, &command) {
+        self.write(Mutation::Delete { key }, condition)
+            .await
+            .map(drop)
+    }
+
+    /// Carries out any write, if the condition holds. The reply is `Written`, `Updated` or `Deleted`.
+    pub async fn write(&self, mutation: Mutation, condition: Condition) -> Result<Reply, Error> {
+        let shard = self.shard_of(mutation.key());
+        let command = self.write_command(mutation, condition)?;
+        match self.try_write(shard, &command) {
             Some(reply) => reply,
             None => Box::pin(self.wait_and_write(shard, command)).await,
-        };
-        reply.map(|_| ())
+        }
+    }
+
+    /// Like [`write`](Self::write) without a condition, if that needs no waiting and succeeds. After `None` nothing
+    /// was written.
+    pub fn try_mutate(&self, mutation: Mutation) -> Option<Reply> {
+        let shard = self.shard_of(mutation.key());
+        self.try_write(
+            shard,
+            &self.write_command(mutation, Condition::default()).ok()?,
+        )?
+        .ok()
+    }
+
+    /// Chooses the cheapest command. A condition needs the time, since it must not hold for a key that is due.
+    fn write_command(&self, mutation: Mutation, condition: Condition) -> Result<Command, Error> {
+        let is_timeless = condition == Condition::default() || self.check_key_features().is_err();
+        Ok(match mutation {
+            Mutation::Put { key, value } if is_timeless => Command::Put {
+                key,
+                value,
+                condition,
+            },
+            Mutation::Delete { key } if is_timeless => Command::Delete { key, condition },
+            mutation => {
+                self.check_key_features()?;
+                Command::Write(Box::new(TimedWrite {
+                    mutation,
+                    condition,
+                    now: self.now(),
+                }))
+            }
+        })
     }
 
     /// Runs `command`, unless it has to wait.
@@ -214,27 +303,6 @@ impl<S: Shards> Database<S> {
                 None => wait_for_release(released, deadline).await?,
             }
         }
-    }
-
-    /// Returns a page of keys from all shards, in byte order.
-    ///
-    /// The listing is not transactional: the shards are read one after another. Any shard may
-    /// contain the whole page, so each is asked for a full page, but only for keys before the last
-    /// one found so far. With n shards, about log n pages are read in total.
-    pub async fn list(&self, mut listing: ListQuery) -> Result<ListPage, Error> {
-        let deadline = Instant::now() + LOCK_WAIT_MAX;
-        let mut keys = Vec::new();
-        for shard in 0..self.shards.count().get() {
-            keys.extend(self.shards.list(ShardId(shard), &listing, deadline).await?);
-            keys.sort_unstable_by(|a, b| a.key.cmp(&b.key));
-            keys.truncate(listing.limit);
-            if keys.len() == listing.limit {
-                listing.before = keys.last().map(|last| last.key.clone());
-            }
-        }
-        let full = keys.len() == listing.limit;
-        let next = keys.last().filter(|_| full).map(|last| last.key.clone());
-        Ok(ListPage { keys, next })
     }
 
     /// Fixes one moment of all shards, and returns the reader of its entries.
@@ -283,9 +351,9 @@ impl<S: Shards> Database<S> {
         self.transactions.acknowledge(transactions);
     }
 
-    /// Runs the resolver until the future is dropped.
-    pub fn run_resolver(&self) -> impl Future<Output = ()> + Send {
-        self.transactions.run_resolver()
+    /// Resolves abandoned transactions and removes expired keys, until the future is dropped.
+    pub async fn run_maintenance(&self) {
+        futures_util::future::join(self.transactions.run_resolver(), self.run_expiry()).await;
     }
 
     /// Runs one round over all shards. It delivers acknowledgements, and resolves abandoned
@@ -337,7 +405,10 @@ fn write_result(reply: Reply) -> Option<Result<Reply, Error>> {
     match reply {
         Reply::Locked(_) => None,
         Reply::ConditionFailed(current) => Some(Err(Error::PreconditionFailed(current))),
-        Reply::Written(_) | Reply::Deleted => Some(Ok(reply)),
+        Reply::Refused(Refusal::Inapplicable { error, .. }) => {
+            Some(Err(Error::Inapplicable(error)))
+        }
+        Reply::Written(_) | Reply::Updated(_) | Reply::Deleted => Some(Ok(reply)),
         other => unreachable!("a plain write is answered by {other:?}"),
     }
 }

@@ -12,6 +12,7 @@
 //!     database        routing keys to shards, waiting for locked keys
 //!       transactions      two-phase commit over several shards
 //!       backup            one moment of all shards, as a stream
+//!       watch             the committed changes, as streams
 //!         shards              the interface of the shards
 //!           local                 one process: a lock and a function call
 //!             persistence           a log of the commands and snapshots on disk
@@ -43,6 +44,7 @@ pub mod sync;
 pub mod telemetry;
 pub mod tls;
 pub mod transactions;
+pub mod watch;
 
 pub use self::{
     cluster_admin::ClusterAdmin,

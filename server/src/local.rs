@@ -10,9 +10,11 @@
 
 use std::{num::NonZeroU16, sync::Arc, time::Duration};
 
-use trandb_common::{Key, TransactionId, limits::OUTCOME_BYTES_MAX, wire::ListedKey};
+use trandb_cluster::clock::Clock;
+use trandb_common::{Key, TransactionId, limits::OUTCOME_BYTES_MAX};
 use trandb_engine::{
-    AttemptId, BackupPage, Command, LogTime, ReadReply, Reply, Shard, ShardId, TransactionStatus,
+    AttemptId, BackupPage, Command, ListedEntry, LogTime, Query, QueryReply, ReadReply, Reply,
+    Shard, ShardId, TransactionStatus,
 };
 use trandb_storage::{JournalFailed, JournalStats, Position, Reservation};
 use trandb_trace::{Instrument as _, Stage};
@@ -35,6 +37,8 @@ pub struct LocalShards {
     memory: Arc<MemoryBudget>,
     /// `None` if the data is not kept on disk.
     log: Option<ShardLog>,
+    /// The source of stamps, which orders the changes of all shards.
+    clock: Clock,
 }
 
 /// The outcomes of transactions use at most this fraction of the memory limit.
@@ -49,6 +53,7 @@ const DISK_WAIT_MAX: Duration = Duration::from_secs(10);
 pub(crate) struct Slot {
     pub(crate) state: RwLock<SlotState>,
     lock_released: Notify,
+    changes_logged: Notify,
     /// The shard's counter of versions at the start. Each write has taken one version since.
     initial_counter: u64,
 }
@@ -67,6 +72,7 @@ impl Slot {
             initial_counter: shard.counter(),
             state: RwLock::new(SlotState { shard, log_tail }),
             lock_released: Notify::new(),
+            changes_logged: Notify::new(),
         }
     }
 }
@@ -81,6 +87,7 @@ impl LocalShards {
             count,
             memory,
             log: None,
+            clock: Clock::unset(),
         }
     }
 
@@ -88,6 +95,14 @@ impl LocalShards {
     pub fn with_log(opened: OpenedShards, memory: Arc<MemoryBudget>) -> (Self, SnapshotTask) {
         let OpenedShards { shards, count, log } = opened;
         memory.adjust(0, shards.iter().map(Shard::bytes).sum());
+        let clock = Clock::unset();
+        clock.advance_to(
+            shards
+                .iter()
+                .filter_map(Shard::change_log_end)
+                .max()
+                .unwrap_or_default(),
+        );
         let slots: Arc<[Slot]> = shards.into_iter().map(Slot::new).collect();
         let snapshots = SnapshotTask::new(Arc::clone(&slots), Arc::clone(&memory), log.clone());
         let shards = Self {
@@ -95,6 +110,7 @@ impl LocalShards {
             count,
             memory,
             log: Some(log),
+            clock,
         };
         (shards, snapshots)
     }
@@ -184,12 +200,19 @@ impl LocalShards {
             let (limit, used) = (self.memory.limit(), self.memory.used());
             return Err(ShardError::MemoryFull { limit, used });
         }
+        let log_end = shard.change_log_end();
+        let stamped = log_end
+            .map(|end| Command::Stamped(self.clock.stamp_after(end), Box::new(command.clone())));
+        let command = stamped.as_ref().unwrap_or(command);
         let before = shard.bytes();
         let reply = match &self.log {
             None => how.apply(shard, command),
             Some(log) => log.apply(id, shard, log_tail, command, how),
         };
         self.memory.adjust(before, shard.bytes());
+        if shard.change_log_end() != log_end {
+            self.slot(id).changes_logged.notify_waiters();
+        }
         Ok(reply)
     }
 
@@ -342,15 +365,10 @@ impl Shards for LocalShards {
         shard: ShardId,
         listing: &ListQuery,
         deadline: Instant,
-    ) -> Result<Vec<ListedKey>, ShardError> {
+    ) -> Result<Vec<ListedEntry>, ShardError> {
         let (keys, position) = {
             let state = self.read_lock(shard, deadline).await?;
-            let keys = state.shard.list(
-                &listing.prefix,
-                listing.after.as_ref(),
-                listing.before.as_ref(),
-                listing.limit,
-            );
+            let keys = state.shard.list(listing);
             (keys, state.log_tail.end())
         };
         self.wait_for_log(position).await?;
@@ -382,6 +400,26 @@ impl Shards for LocalShards {
             in_doubt: shard.in_doubt(since, limit),
             unfinalized: shard.unfinalized(since, limit),
         })
+    }
+
+    async fn query(
+        &self,
+        shard: ShardId,
+        query: &Query,
+        deadline: Instant,
+    ) -> Result<QueryReply, ShardError> {
+        let (reply, position) = {
+            let state = self.read_lock(shard, deadline).await?;
+            (state.shard.query(query), state.log_tail.end())
+        };
+        if !matches!(query, Query::DueKeys { .. }) {
+            self.wait_for_log(position).await?;
+        }
+        Ok(reply)
+    }
+
+    fn changes_logged(&self, shard: ShardId) -> impl Future<Output = ()> + Send {
+        self.slot(shard).changes_logged.notified()
     }
 
     async fn backup_page(

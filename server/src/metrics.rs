@@ -29,6 +29,7 @@ pub struct Metrics {
     reads: Counter,
     writes: Counter,
     commits: Counter,
+    additions: Counter,
     wait_times: Family<RequestLabels, Histogram, fn() -> Histogram>,
     connections: Gauge,
     connections_refused: Counter,
@@ -68,6 +69,7 @@ impl Default for Metrics {
             reads: requests.get_or_create_owned(&succeeded(RequestLabels::GET_KEY)),
             writes: requests.get_or_create_owned(&succeeded(RequestLabels::PUT_KEY)),
             commits: requests.get_or_create_owned(&succeeded(RequestLabels::COMMIT)),
+            additions: requests.get_or_create_owned(&succeeded(RequestLabels::ADD)),
             requests,
             wait_times: Family::new_with_constructor(|| Histogram::new(WAIT_BUCKETS_SECONDS)),
             connections: Gauge::default(),
@@ -102,6 +104,11 @@ impl Metrics {
     /// Counts a successful PUT of a key.
     pub(crate) fn record_write(&self) {
         self.writes.inc();
+    }
+
+    /// Counts a successful addition.
+    pub(crate) fn record_addition(&self) {
+        self.additions.inc();
     }
 
     /// Records the response time of a request that had to wait.
@@ -165,6 +172,11 @@ impl RequestLabels {
     const PUT_KEY: Self = Self {
         method: "PUT",
         route: "/keys/{key}",
+    };
+    /// Addition to a key.
+    const ADD: Self = Self {
+        method: "POST",
+        route: "/keys/{key}/add",
     };
     /// Commit of a transaction.
     const COMMIT: Self = Self {

@@ -12,16 +12,15 @@ use futures_util::future::BoxFuture;
 use trandb_cluster::{
     node::{Node, RequestError, Router},
     peer::network::{Network, Tcp},
+    protocol::ProtocolVersion,
 };
 use trandb_common::{
     Key, TransactionId,
-    wire::{
-        ListedKey,
-        cluster::{ClusterReport, ClusterStatus, RecoveredGroup},
-    },
+    wire::cluster::{ClusterReport, ClusterStatus, RecoveredGroup},
 };
 use trandb_engine::{
-    AttemptId, BackupPage, Command, LogTime, ReadReply, Reply, ShardId, TransactionStatus,
+    AttemptId, BackupPage, Command, ListedEntry, LogTime, Query, QueryReply, ReadReply, Reply,
+    ShardId, TransactionStatus,
 };
 use trandb_storage::JournalStats;
 
@@ -145,7 +144,7 @@ impl<N: Network> Shards for ReplicatedShards<N> {
         shard: ShardId,
         listing: &ListQuery,
         deadline: Instant,
-    ) -> Result<Vec<ListedKey>, ShardError> {
+    ) -> Result<Vec<ListedEntry>, ShardError> {
         let router = self.router()?;
         Ok(router
             .list(shard, listing, allow_for_election(deadline))
@@ -175,6 +174,28 @@ impl<N: Network> Shards for ReplicatedShards<N> {
         Ok(unresolved.await?)
     }
 
+    async fn query(
+        &self,
+        shard: ShardId,
+        query: &Query,
+        deadline: Instant,
+    ) -> Result<QueryReply, ShardError> {
+        let router = self.router()?;
+        if matches!(query, Query::DueKeys { .. }) {
+            // Without a read barrier, so that an idle cluster sends nothing.
+            return router
+                .inspect_replica(shard, |shard, _| shard.query(query))
+                .ok_or(ShardError::Unavailable);
+        }
+        Ok(router
+            .query(shard, query, allow_for_election(deadline))
+            .await?)
+    }
+
+    fn changes_logged(&self, shard: ShardId) -> impl Future<Output = ()> + Send {
+        or_pending(self.router.get().map(|router| router.changes_logged(shard)))
+    }
+
     async fn backup_page(
         &self,
         shard: ShardId,
@@ -189,13 +210,7 @@ impl<N: Network> Shards for ReplicatedShards<N> {
     }
 
     fn lock_released(&self, shard: ShardId) -> impl Future<Output = ()> + Send {
-        let released = self.router.get().map(|router| router.lock_released(shard));
-        async move {
-            match released {
-                Some(released) => released.await,
-                None => std::future::pending().await,
-            }
-        }
+        or_pending(self.router.get().map(|router| router.lock_released(shard)))
     }
 
     fn is_responsible_for(&self, shard: ShardId) -> bool {
@@ -262,6 +277,10 @@ impl<N: Network> ClusterAdmin for ReplicatedShards<N> {
         })
     }
 
+    fn protocol(&self) -> Option<ProtocolVersion> {
+        self.router.get().map(Router::protocol)
+    }
+
     fn report(&self) -> ClusterReport {
         let Some(status) = self.node.status() else {
             let joining = ClusterStatus {
@@ -279,4 +298,11 @@ impl<N: Network> ClusterAdmin for ReplicatedShards<N> {
 /// Extends a deadline by the time of an election.
 fn allow_for_election(deadline: Instant) -> Instant {
     deadline.max(Instant::now() + ELECTION_ALLOWANCE)
+}
+
+async fn or_pending(event: Option<impl Future<Output = ()>>) {
+    match event {
+        Some(event) => event.await,
+        None => std::future::pending().await,
+    }
 }

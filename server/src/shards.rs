@@ -7,9 +7,11 @@
 use std::{future::Future, num::NonZeroU16};
 
 pub use trandb_cluster::node::{ListQuery, Unresolved};
-use trandb_common::{Key, TransactionId, wire::ListedKey};
+use trandb_cluster::protocol::ProtocolVersion;
+use trandb_common::{Key, TransactionId};
 use trandb_engine::{
-    AttemptId, BackupPage, Command, LogTime, ReadReply, Reply, ShardId, TransactionStatus,
+    AttemptId, BackupPage, Command, ListedEntry, LogTime, Query, QueryReply, ReadReply, Reply,
+    ShardId, TransactionStatus,
 };
 use trandb_storage::{DiskFull, JournalStats};
 
@@ -51,6 +53,14 @@ impl From<DiskFull> for ShardError {
 /// Returns the ids of `count` shards.
 pub(crate) fn shard_ids(count: NonZeroU16) -> impl Iterator<Item = ShardId> {
     (0..count.get()).map(ShardId)
+}
+
+/// Returns whether the shards have all commands and queries of `version`. Only a cluster in an upgrade lacks some.
+pub(crate) fn speaks(shards: &impl Shards, version: ProtocolVersion) -> bool {
+    shards
+        .cluster_admin()
+        .and_then(ClusterAdmin::protocol)
+        .is_none_or(|spoken| spoken >= version)
 }
 
 /// All shards of a database.
@@ -108,13 +118,25 @@ pub trait Shards: Send + Sync + 'static {
         None
     }
 
-    /// Lists keys of `shard` in byte order.
+    /// Lists keys of `shard`.
     fn list(
         &self,
         shard: ShardId,
         listing: &ListQuery,
         deadline: Instant,
-    ) -> impl Future<Output = Result<Vec<ListedKey>, ShardError>> + Send;
+    ) -> impl Future<Output = Result<Vec<ListedEntry>, ShardError>> + Send;
+
+    /// Answers a query from the current state of `shard`. The reply to [`Query::DueKeys`] may be out of date.
+    fn query(
+        &self,
+        shard: ShardId,
+        query: &Query,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<QueryReply, ShardError>> + Send;
+
+    /// Completes when the change log of `shard` may have grown since the call. It can miss changes, so the caller
+    /// also polls.
+    fn changes_logged(&self, shard: ShardId) -> impl Future<Output = ()> + Send;
 
     /// Completes when a crash can no longer undo anything that earlier replies have shown.
     ///

@@ -14,8 +14,8 @@ use std::{
 use trandb_common::{Key, TransactionId, Value, limits::LOCK_WAIT_MAX};
 use trandb_engine::{
     AttemptId, Command, Commit, Condition, Decision, Digest, Finalize, FinalizedPart, Forget,
-    LogTime, Operations, PartVersions, Prepare, ReadReply, Resolve, ResolveScope, ShardId,
-    TransactionStatus, Write,
+    LogTime, Mutation, PartVersions, Prepare, ReadReply, Resolve, ResolveScope, ShardId,
+    TransactionOps, TransactionStatus,
 };
 use trandb_server::{
     LocalShards, Shards as _,
@@ -68,17 +68,17 @@ fn put(name: &str, condition: Condition) -> Command {
     }
 }
 
-fn part(name: &str) -> Arc<Operations> {
-    Arc::new(Operations {
+fn part(name: &str) -> Arc<TransactionOps> {
+    Arc::new(TransactionOps {
         writes: vec![
-            Write::Put {
+            Mutation::Put {
                 key: key(name),
                 value: value(name),
             },
-            Write::Delete { key: key("gone") },
+            Mutation::Delete { key: key("gone") },
         ],
         reads: vec![key("read")],
-        ..Operations::default()
+        ..TransactionOps::default()
     })
 }
 

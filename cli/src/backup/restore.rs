@@ -5,7 +5,7 @@
 
 use tokio::task::{JoinError, JoinSet};
 use trandb_backup::Block;
-use trandb_client::{Client, Operations, TransactionBody, Write};
+use trandb_client::{Client, Mutation, TransactionOps};
 
 use super::file::{BackupFile, verify};
 use crate::{
@@ -69,7 +69,7 @@ async fn send_blocks(
 
 async fn write_block(client: Client, block: Block, resume: bool) -> Result<(), Failure> {
     if resume
-        && let Some((key, value)) = block.first()
+        && let Some((key, value, _)) = block.first()
         && let Some(found) = client.get(key).await?
     {
         if found.value == value.as_bytes() {
@@ -81,18 +81,18 @@ async fn write_block(client: Client, block: Block, resume: bool) -> Result<(), F
     }
     let writes = block
         .into_iter()
-        .map(|(key, value)| Write::Put { key, value });
-    let body = TransactionBody::new(Operations {
+        .map(|(key, value, ttl)| Mutation::put(key, value, ttl));
+    let operations = TransactionOps {
         writes: writes.collect(),
-        ..Operations::default()
-    });
-    let body = body.map_err(|error| {
+        ..TransactionOps::default()
+    };
+    operations.validate().map_err(|error| {
         Failure::new(
             Exit::Refused,
             format!("the backup has an invalid block: {error}"),
         )
     })?;
-    client.commit(body).await?;
+    client.commit_ops(client.new_id(), &operations).await?;
     Ok(())
 }
 

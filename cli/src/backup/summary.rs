@@ -23,7 +23,7 @@ pub(super) struct Summary {
 }
 
 pub(super) fn count_block(progress: &mut KeyProgress, block: &Block) {
-    for (_, value) in block {
+    for (_, value, _) in block {
         progress.count_key(value.len() as u64);
     }
 }

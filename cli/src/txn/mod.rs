@@ -11,10 +11,10 @@ use std::{fmt::Write as _, io::Read as _, path::Path};
 
 use serde::Serialize;
 use trandb_client::{
-    Committed, Entry, Key, Operations, TransactionBody, TransactionId, TransactionStatus, Version,
-    Write,
+    Committed, Entry, Key, Mutation, TransactionId, TransactionOps, TransactionStatus, Update,
+    Version,
 };
-use trandb_common::{limits::TRANSACTION_BODY_BYTES_MAX, wire::transaction::Request};
+use trandb_common::{limits::TRANSACTION_BODY_BYTES_MAX, wire::transaction::CommitRequest};
 
 use crate::{
     args::Txn,
@@ -47,7 +47,7 @@ pub(crate) async fn txn(session: &Session, options: &Txn) -> Result<(), Failure>
     let committed = tokio::select! {
         biased;
         () = interrupt.pressed() => return Err(abort(session, id).await),
-        committed = session.client.commit_as(id, body.clone()) => committed,
+        committed = session.client.commit_ops(id, &body) => committed,
     };
     let committed = committed.map_err(|error| {
         let failure = Failure::from(error);
@@ -57,7 +57,7 @@ pub(crate) async fn txn(session: &Session, options: &Txn) -> Result<(), Failure>
         }
     })?;
     // The transaction has committed even if its output fails.
-    show(session, id, body.operations(), &committed).map_err(|failure| {
+    show(session, id, &body, &committed).map_err(|failure| {
         let hint = format!("the transaction {id} is committed");
         failure.with_outcome(Outcome::Committed).with_hint(hint)
     })
@@ -105,12 +105,12 @@ fn read(path: Option<&Path>) -> Result<String, Failure> {
     String::from_utf8(bytes).map_err(|error| Failure::internal(&error))
 }
 
-fn understand(text: &str) -> Result<(Option<TransactionId>, TransactionBody), Failure> {
+fn understand(text: &str) -> Result<(Option<TransactionId>, TransactionOps), Failure> {
     if !text.trim_start().starts_with('{') {
         return script::parse(text).map(|body| (None, body));
     }
     let refused = |message: String| Failure::new(Exit::Refused, message);
-    let request: Request = serde_json::from_str(text)
+    let request: CommitRequest = serde_json::from_str(text)
         .map_err(|error| refused(format!("the JSON is not a transaction: {error}")))?;
     if request.timeout_ms.is_some() {
         return Err(refused(
@@ -122,7 +122,9 @@ fn understand(text: &str) -> Result<(Option<TransactionId>, TransactionBody), Fa
             "`acknowledged` does not apply to a single transaction: omit it".to_owned(),
         ));
     }
-    let body = request.check();
+    let body = request
+        .check()
+        .and_then(|body| body.validate().map(|()| body));
     let body = body.map_err(|error| refused(error.to_string()))?;
     Ok((request.id, body))
 }
@@ -130,7 +132,7 @@ fn understand(text: &str) -> Result<(Option<TransactionId>, TransactionBody), Fa
 fn show(
     session: &Session,
     id: TransactionId,
-    operations: &Operations,
+    operations: &TransactionOps,
     committed: &Committed,
 ) -> Result<(), Failure> {
     let mut output = Output::stdout();
@@ -149,6 +151,8 @@ struct Shown<'a> {
     outcome: &'static str,
     versions: &'a std::collections::BTreeMap<Key, Version>,
     reads: Vec<ShownRead<'a>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    results: Vec<ShownRead<'a>>,
 }
 
 #[derive(Serialize)]
@@ -167,8 +171,16 @@ impl<'a> Shown<'a> {
             version: entry.as_ref().map(|entry| entry.version),
             payload: entry.as_ref().map(|entry| Payload::of(&entry.value)),
         };
+        let result = |key| {
+            Some(ShownRead {
+                key,
+                version: committed.version(key),
+                payload: Some(Payload::of(committed.result(key)?)),
+            })
+        };
         Self {
             id,
+            results: committed.versions().keys().filter_map(result).collect(),
             outcome: "committed",
             versions: committed.versions(),
             reads: committed.reads().iter().map(read).collect(),
@@ -177,7 +189,7 @@ impl<'a> Shown<'a> {
 }
 
 /// Formats a line for each read and write: operation, version, key, value.
-fn table(id: TransactionId, operations: &Operations, committed: &Committed) -> String {
+fn table(id: TransactionId, operations: &TransactionOps, committed: &Committed) -> String {
     let mut rows = Vec::new();
     for (key, entry) in committed.reads() {
         let version = entry.as_ref().map(|entry| entry.version);
@@ -186,10 +198,17 @@ fn table(id: TransactionId, operations: &Operations, committed: &Committed) -> S
     }
     for write in &operations.writes {
         let what = match write {
-            Write::Put { .. } => "put",
-            Write::Delete { .. } => "delete",
+            Mutation::Put { .. } | Mutation::PutExpiring { .. } => "put",
+            Mutation::SetTtl { .. } => "ttl",
+            Mutation::Update { update, .. } => match update {
+                Update::Add(_) => "add",
+                Update::Append(_) => "append",
+                Update::Max(_) => "max",
+            },
+            Mutation::Delete { .. } => "delete",
         };
-        rows.push((what, write.key(), committed.version(write.key()), None));
+        let result = committed.result(write.key()).map(|value| beginning(value));
+        rows.push((what, write.key(), committed.version(write.key()), result));
     }
     let version = |version: Option<Version>| version.map_or("-".to_owned(), |v| v.to_string());
     let widest = rows.iter().map(|row| version(row.2).len()).max();

@@ -8,6 +8,7 @@
 //! put   acct/a "4 coins"        # text with spaces
 //! put   photo/1 @photo.jpg      # the bytes of a file
 //! delete acct/d
+//! add   moves 1 ttl 1h
 //! ```
 //!
 //! Words are separated by spaces and tabs. A word in double quotes is a JSON string. `#` starts a
@@ -17,7 +18,7 @@
 
 use std::path::Path;
 
-use trandb_client::{Check, InvalidTransaction, Key, Operations, TransactionBody, Value, Write};
+use trandb_client::{Check, InvalidTransaction, Key, Mutation, TransactionOps, Update, Value};
 use trandb_common::{
     limits::{TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX},
     transaction::{List, Place},
@@ -27,10 +28,12 @@ use crate::{
     failure::{Exit, Failure},
     keys::read_value,
     source::Source,
+    updates::parse_ttl,
 };
 
 const OPERATIONS: &str = "check KEY VERSION, check KEY absent, get KEY, put KEY VALUE, \
-                          put KEY @FILE, delete KEY";
+                          put KEY @FILE, delete KEY, add KEY NUMBER, max KEY NUMBER, \
+                          append KEY VALUE, ttl KEY TIME, persist KEY";
 
 /// A word of a line.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -75,8 +78,8 @@ impl Lines {
 /// Parses a script.
 ///
 /// Files are read only up to the largest size of a transaction.
-pub(crate) fn parse(text: &str) -> Result<TransactionBody, Failure> {
-    let mut operations = Operations::default();
+pub(crate) fn parse(text: &str) -> Result<TransactionOps, Failure> {
+    let mut operations = TransactionOps::default();
     let mut lines = Lines::default();
     let mut bytes = 0;
     // A carriage return alone ends a line, too.
@@ -88,7 +91,10 @@ pub(crate) fn parse(text: &str) -> Result<TransactionBody, Failure> {
             break;
         }
     }
-    TransactionBody::new(operations).map_err(|error| illegal(&error, &lines))
+    operations
+        .validate()
+        .map_err(|error| illegal(&error, &lines))?;
+    Ok(operations)
 }
 
 fn illegal(error: &InvalidTransaction, lines: &Lines) -> Failure {
@@ -99,7 +105,7 @@ fn illegal(error: &InvalidTransaction, lines: &Lines) -> Failure {
         (InvalidTransaction::DuplicateKey { key, .. }, Some(line)) => {
             let message = format!(
                 "{key:?} is checked, read or written twice: a key may appear once among the checks, \
-                 once among the gets and once among the puts and deletes"
+                 once among the gets and once among the writes"
             );
             refused(message).at_line(line)
         }
@@ -116,7 +122,7 @@ fn refused(message: impl Into<String>) -> Failure {
 fn add(
     line: &str,
     number: u64,
-    operations: &mut Operations,
+    operations: &mut TransactionOps,
     lines: &mut Lines,
 ) -> Result<usize, Failure> {
     let words = words(line)?;
@@ -146,23 +152,52 @@ fn add(
             operations.reads.push(self::key(key)?);
             lines.reads.push(number);
         }
-        ("put", [key, value]) => {
-            let (key, value) = (self::key(key)?, self::value(value)?);
-            bytes = value.len();
-            operations.writes.push(Write::Put { key, value });
+        (name, arguments) => {
+            let write = write(name, arguments)?;
+            bytes = write.value().map_or(0, Value::len);
+            operations.writes.push(write);
             lines.writes.push(number);
         }
-        ("delete", [key]) => {
-            let key = self::key(key)?;
-            operations.writes.push(Write::Delete { key });
-            lines.writes.push(number);
-        }
-        (name @ ("check" | "get" | "put" | "delete"), arguments) => {
-            return Err(miscounted(name, arguments.len()));
-        }
-        (name, _) => return Err(no_operation(name)),
     }
     Ok(bytes)
+}
+
+fn write(name: &str, arguments: &[Word]) -> Result<Mutation, Failure> {
+    let time = |word: &Word| parse_ttl(word.text()).map(Some).map_err(refused);
+    let number = |word: &Word| {
+        word.text()
+            .parse()
+            .map_err(|_| refused(format!("{:?} is not an integer of 64 bits", word.text())))
+    };
+    let (arguments, ttl) = match arguments {
+        [_, _, Word::Bare(option), word] if option == "ttl" && name != "ttl" => {
+            (&arguments[..2], time(word)?)
+        }
+        _ => (arguments, None),
+    };
+    let update = |word, update| {
+        Ok(Mutation::Update {
+            key: key(word)?,
+            update,
+            ttl,
+        })
+    };
+    match (name, arguments) {
+        ("put", [word, operand]) => Ok(Mutation::put(key(word)?, value(operand)?, ttl)),
+        ("delete", [word]) => Ok(Mutation::Delete { key: key(word)? }),
+        ("add", [word, operand]) => update(word, Update::Add(number(operand)?)),
+        ("max", [word, operand]) => update(word, Update::Max(number(operand)?)),
+        ("append", [word, operand]) => update(word, Update::Append(value(operand)?)),
+        ("ttl", [word, operand]) => Ok(Mutation::SetTtl {
+            key: key(word)?,
+            ttl: time(operand)?,
+        }),
+        ("persist", [word]) => Ok(Mutation::SetTtl {
+            key: key(word)?,
+            ttl: None,
+        }),
+        _ => Err(miscounted(name, arguments.len())),
+    }
 }
 
 fn no_operation(name: &str) -> Failure {
@@ -171,12 +206,14 @@ fn no_operation(name: &str) -> Failure {
 }
 
 fn miscounted(name: &str, count: usize) -> Failure {
-    let form = match name {
-        "check" => "check KEY VERSION, or check KEY absent",
-        "put" => "put KEY VALUE, or put KEY @FILE",
-        "get" => "get KEY",
-        _ => "delete KEY",
-    };
+    let forms: Vec<_> = OPERATIONS
+        .split(", ")
+        .filter(|form| form.split(' ').next() == Some(name))
+        .collect();
+    if forms.is_empty() {
+        return no_operation(name);
+    }
+    let form = forms.join(", or ");
     let words = if count == 1 { "word" } else { "words" };
     refused(format!("{count} {words} after {name:?}")).with_hint(format!(
         "write {form}; a word with spaces needs double quotes: \"two words\""
@@ -261,8 +298,8 @@ mod tests {
 
     use super::*;
 
-    fn operations(text: &str) -> Operations {
-        parse(text).expect("legal").operations().as_ref().clone()
+    fn operations(text: &str) -> TransactionOps {
+        parse(text).expect("legal")
     }
 
     fn failure(text: &str) -> String {
@@ -290,7 +327,7 @@ mod tests {
             [check("a", Some(version)), check("b", None)]
         );
         assert_eq!(operations.reads, [key("c")]);
-        let put = |name, value: &[u8]| Write::Put {
+        let put = |name, value: &[u8]| Mutation::Put {
             key: key(name),
             value: Value::copy_from(value).expect("legal"),
         };
@@ -301,7 +338,7 @@ mod tests {
                 put("e", "two words # é".as_bytes()),
                 put("f", b""),
                 put("g", &[0xff, 0]),
-                Write::Delete { key: key("h") }
+                Mutation::Delete { key: key("h") }
             ]
         );
     }

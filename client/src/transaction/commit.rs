@@ -10,8 +10,8 @@ use bytes::Bytes;
 use http::{Method, Request, Response, header::CONTENT_TYPE};
 use tokio::time::Instant;
 use trandb_common::{
-    Outcome, TransactionBody, TransactionId, Version,
-    transaction::Operations,
+    Outcome, TransactionBody, TransactionId, TransactionOps, Version,
+    mutation::parse_integer,
     wire::transaction::{self as wire, CBOR_CONTENT_TYPE, Decision},
 };
 
@@ -33,6 +33,7 @@ pub struct Committed {
     id: Option<TransactionId>,
     versions: BTreeMap<Key, Version>,
     reads: Vec<(Key, Option<Entry>)>,
+    results: BTreeMap<Key, Bytes>,
 }
 
 /// The outcome of a transaction, looked up by its id.
@@ -77,6 +78,17 @@ impl Committed {
         &self.versions
     }
 
+    /// Returns the new value of a key that was updated. It may be `None` if the commit had to be retried, since
+    /// the server does not retain all results.
+    pub fn result(&self, key: &Key) -> Option<&Bytes> {
+        self.results.get(key)
+    }
+
+    /// Returns the [result](Self::result) of an addition or a maximum.
+    pub fn integer(&self, key: &Key) -> Option<i64> {
+        parse_integer(self.result(key)?)
+    }
+
     /// Returns the results of the body's reads in their order, as of the commit and before its
     /// writes.
     pub fn reads(&self) -> &[(Key, Option<Entry>)] {
@@ -118,19 +130,19 @@ impl Client {
             [key] => return Ok(vec![self.get(key).await?]),
             _ => {}
         }
-        let operations = Operations {
+        let operations = TransactionOps {
             reads: keys,
-            ..Operations::default()
+            ..TransactionOps::default()
         };
-        let body = TransactionBody::new(operations)
+        operations
+            .validate()
             .map_err(|error| Error::not_sent(Kind::InvalidTransaction(error), Effect::Read))?;
-        let request = wire::Request {
+        let request = wire::CommitRequest {
             timeout_ms: Some(milliseconds(self.sender.timeout)),
-            id: None,
-            ..wire::Request::new(TransactionId(0), &body)
+            ..wire::CommitRequest::new(None, &operations)
         };
         let request = post_request(&request, Effect::Read)?;
-        let keys = &body.operations().reads;
+        let keys = &operations.reads;
         let read = |response: &Response<Bytes>| read_committed(response, Some(keys));
         let committed = self.send(keys.first(), Effect::Read, request, read).await?;
         Ok(committed
@@ -169,15 +181,28 @@ impl Client {
         id: TransactionId,
         body: TransactionBody,
     ) -> Result<Committed, Error> {
-        let request = wire::Request {
+        self.commit_ops(id, &TransactionOps::from(&**body.operations()))
+            .await
+    }
+
+    /// Like [`commit_as`](Self::commit_as), with all kinds of writes.
+    pub async fn commit_ops(
+        &self,
+        id: TransactionId,
+        operations: &TransactionOps,
+    ) -> Result<Committed, Error> {
+        operations.validate().map_err(|error| {
+            Error::not_sent(Kind::InvalidTransaction(error), Effect::IdempotentWrite)
+        })?;
+        let request = wire::CommitRequest {
             timeout_ms: Some(milliseconds(self.sender.timeout)),
             acknowledged: self.sender.pending_acks.take().into_iter().collect(),
-            ..wire::Request::new(id, &body)
+            ..wire::CommitRequest::new(Some(id), operations)
         };
         let request = post_request(&request, Effect::IdempotentWrite)?;
-        let reads = &body.operations().reads;
+        let reads = &operations.reads;
         let read = |response: &Response<Bytes>| read_committed(response, Some(reads));
-        let home = Some(body.home());
+        let home = operations.home();
         let sent = self
             .send(home, Effect::IdempotentWrite, request.clone(), read)
             .await;
@@ -189,7 +214,9 @@ impl Client {
             }
             sent => sent,
         }?;
-        self.sender.pending_acks.add(id, body.home().clone());
+        if let Some(home) = home {
+            self.sender.pending_acks.add(id, home.clone());
+        }
         Ok(committed)
     }
 
@@ -261,7 +288,7 @@ impl Client {
     }
 }
 
-fn post_request(request: &wire::Request, effect: Effect) -> Result<Request<Bytes>, Error> {
+fn post_request(request: &wire::CommitRequest, effect: Effect) -> Result<Request<Bytes>, Error> {
     let body = minicbor_serde::to_vec(request).map_err(|error| {
         let what = "the transaction cannot be encoded as CBOR";
         Error::configuration(what, Some(error.to_string().into()))
@@ -295,6 +322,11 @@ fn read_committed(
         id: Some(response.id),
         reads: reads.collect(),
         versions: response.versions,
+        results: response
+            .results
+            .iter()
+            .filter_map(|result| Some((result.key.clone(), result.value()?)))
+            .collect(),
     })
 }
 

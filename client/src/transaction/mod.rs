@@ -14,6 +14,7 @@ mod commit;
 mod ids;
 mod pending_acks;
 mod run;
+mod updates;
 
 use std::{
     collections::BTreeMap,
@@ -22,10 +23,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use trandb_common::{
-    TransactionBody,
-    transaction::{Check, Operations, Write},
-};
+use trandb_common::{Mutation, TransactionOps, transaction::Check};
 
 pub use self::{
     commit::{Committed, TransactionStatus},
@@ -51,8 +49,10 @@ pub struct Transaction {
 struct State {
     /// Reads from the server.
     reads: BTreeMap<Key, Option<Entry>>,
-    /// Buffered writes; `None` deletes the key.
-    writes: BTreeMap<Key, Option<Value>>,
+    /// Buffered writes.
+    writes: BTreeMap<Key, Mutation>,
+    /// Whether a read comes from a lock instead of the server.
+    requires_lock: bool,
     ended: bool,
 }
 
@@ -80,8 +80,8 @@ impl Transaction {
         let entry = self.client.get(&key).await?;
         let mut state = self.state()?;
         // If two concurrent reads fetch the same key, the first to return wins.
-        let entry = state.reads.entry(key).or_insert(entry);
-        Ok(entry.as_ref().map(|entry| entry.value.clone()))
+        state.reads.entry(key.clone()).or_insert(entry);
+        Ok(state.local_value(&key).flatten())
     }
 
     /// Returns the values of `keys` in their order. Keys not read before come from one snapshot.
@@ -121,11 +121,7 @@ impl Transaction {
         key: impl TryInto<Key, Error: Into<InvalidKey>>,
         value: impl TryInto<Value, Error: Into<ValueTooLarge>>,
     ) -> Result<(), Error> {
-        let value = value.try_into().map_err(|error| {
-            Error::not_sent(Kind::ValueTooLarge(error.into()), Effect::IdempotentWrite)
-        })?;
-        self.state()?.writes.insert(parse_key(key)?, Some(value));
-        Ok(())
+        self.buffer(Mutation::put(parse_key(key)?, parse_value(value)?, None))
     }
 
     /// Deletes `key` when the transaction commits. It need not have a value.
@@ -134,8 +130,9 @@ impl Transaction {
     ///
     /// Fails if the key is invalid, or the transaction has ended.
     pub fn delete(&self, key: impl TryInto<Key, Error: Into<InvalidKey>>) -> Result<(), Error> {
-        self.state()?.writes.insert(parse_key(key)?, None);
-        Ok(())
+        self.buffer(Mutation::Delete {
+            key: parse_key(key)?,
+        })
     }
 
     /// Commits the transaction: all of its writes happen atomically, if everything that it read is
@@ -148,14 +145,14 @@ impl Transaction {
     /// The error [is a conflict](Error::is_conflict) if a value that was read has changed. Nothing
     /// was written, unless the [outcome](Error::outcome) is unknown.
     pub async fn commit(self) -> Result<Committed, Error> {
+        let requires_lock = self.state()?.requires_lock;
         let operations = self.state()?.end();
-        if operations.writes.is_empty() && operations.checks.len() <= 1 {
+        if !requires_lock && operations.writes.is_empty() && operations.checks.len() <= 1 {
             return Ok(Committed::empty());
         }
-        let body = TransactionBody::new(operations).map_err(|error| {
-            Error::not_sent(Kind::InvalidTransaction(error), Effect::IdempotentWrite)
-        })?;
-        self.client.commit(body).await
+        self.client
+            .commit_ops(self.client.new_id(), &operations)
+            .await
     }
 
     /// Ends the transaction without writing. Dropping all of its handles has the same effect.
@@ -183,28 +180,37 @@ impl State {
         reason = "whether it is known, and whether there is a value"
     )]
     fn local_value(&self, key: &Key) -> Option<Option<Bytes>> {
-        match self.writes.get(key) {
-            Some(written) => Some(written.clone().map(Value::into_bytes)),
-            None => self
-                .reads
+        let read = || {
+            self.reads
                 .get(key)
-                .map(|entry| entry.as_ref().map(|entry| entry.value.clone())),
+                .map(|entry| entry.as_ref().map(|entry| entry.value.clone()))
+        };
+        match self.writes.get(key) {
+            None | Some(Mutation::SetTtl { .. }) => read(),
+            Some(Mutation::Update { update, .. }) => {
+                let old = read()?.and_then(|old| Value::try_from(old).ok());
+                // An update that does not apply fails the commit.
+                Some(
+                    update
+                        .apply(old.as_ref())
+                        .ok()
+                        .or(old)
+                        .map(Value::into_bytes),
+                )
+            }
+            Some(written) => Some(written.value().cloned().map(Value::into_bytes)),
         }
     }
 
-    fn end(&mut self) -> Operations {
+    fn end(&mut self) -> TransactionOps {
         self.ended = true;
         let checks = std::mem::take(&mut self.reads).into_iter();
         let checks = checks.map(|(key, entry)| Check {
             key,
             version: entry.map(|entry| entry.version),
         });
-        let writes = std::mem::take(&mut self.writes).into_iter();
-        let writes = writes.map(|(key, value)| match value {
-            Some(value) => Write::Put { key, value },
-            None => Write::Delete { key },
-        });
-        Operations {
+        let writes = std::mem::take(&mut self.writes).into_values();
+        TransactionOps {
             checks: checks.collect(),
             reads: Vec::new(),
             writes: writes.collect(),
@@ -218,7 +224,13 @@ impl fmt::Debug for Transaction {
     }
 }
 
-fn parse_key(key: impl TryInto<Key, Error: Into<InvalidKey>>) -> Result<Key, Error> {
+fn parse_value(value: impl TryInto<Value, Error: Into<ValueTooLarge>>) -> Result<Value, Error> {
+    value.try_into().map_err(|error| {
+        Error::not_sent(Kind::ValueTooLarge(error.into()), Effect::IdempotentWrite)
+    })
+}
+
+pub(crate) fn parse_key(key: impl TryInto<Key, Error: Into<InvalidKey>>) -> Result<Key, Error> {
     key.try_into()
         .map_err(|error| Error::not_sent(Kind::InvalidKey(error.into()), Effect::Read))
 }

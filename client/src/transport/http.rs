@@ -3,10 +3,12 @@
 use std::{error::Error as _, time::Duration};
 
 use bytes::{Bytes, BytesMut};
+use futures_util::StreamExt as _;
 use http::{HeaderValue, Method, Request, Response, header::CONTENT_LENGTH};
+use http_body_util::BodyExt as _;
 use trandb_common::limits::ANSWER_BYTES_MAX;
 
-use super::{Transport, TransportError};
+use super::{BodyStream, Transport, TransportError};
 use crate::{Endpoint, Error};
 
 /// Upper bound of idle connections to one endpoint.
@@ -92,6 +94,20 @@ impl Transport for HttpTransport {
         let request = to_reqwest(endpoint, request)?;
         let response = self.client.execute(request).await.map_err(to_error)?;
         read_response(response).await
+    }
+
+    async fn open(
+        &self,
+        endpoint: &Endpoint,
+        request: Request<Bytes>,
+    ) -> Result<Response<BodyStream>, TransportError> {
+        let response = self
+            .client
+            .execute(to_reqwest(endpoint, request)?)
+            .await
+            .map_err(to_error)?;
+        Ok(Response::<reqwest::Body>::from(response)
+            .map(|body| body.map_err(to_error).into_data_stream().boxed()))
     }
 }
 

@@ -3,14 +3,15 @@
 
 use std::{fmt, future::poll_fn};
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
+use futures_util::StreamExt as _;
 use http::{Request, Response};
 use http_body::Body;
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use tower_service::Service;
 use trandb_common::limits::ANSWER_BYTES_MAX;
 
-use super::{BoxError, Transport, TransportError};
+use super::{BodyStream, BoxError, Transport, TransportError};
 use crate::Endpoint;
 
 /// Sends requests to a [`tower_service::Service`].
@@ -42,6 +43,35 @@ impl<S: Service<Request<Full<Bytes>>>> TowerTransport<S> {
         self.not_sent = predicate;
         self
     }
+
+    async fn call(
+        &self,
+        endpoint: &Endpoint,
+        request: Request<Bytes>,
+    ) -> Result<S::Response, TransportError>
+    where
+        S: Clone,
+        S::Error: Into<BoxError>,
+    {
+        let (mut parts, body) = request.into_parts();
+        parts.uri = endpoint
+            .uri(&parts.uri)
+            .ok_or_else(|| TransportError::not_sent("the request's path is not a valid URI"))?;
+        let mut service = self.service.clone();
+        poll_fn(|context| service.poll_ready(context))
+            .await
+            .map_err(TransportError::not_sent)?;
+        service
+            .call(Request::from_parts(parts, Full::new(body)))
+            .await
+            .map_err(|error| {
+                if (self.not_sent)(&error) {
+                    TransportError::not_sent(error)
+                } else {
+                    TransportError::maybe_sent(error)
+                }
+            })
+    }
 }
 
 impl<S: Service<Request<Full<Bytes>>>> fmt::Debug for TowerTransport<S> {
@@ -55,7 +85,7 @@ where
     S: Service<Request<Full<Bytes>>, Response = Response<B>> + Clone + Send + Sync + 'static,
     S::Error: Into<BoxError>,
     S::Future: Send,
-    B: Body + Send,
+    B: Body + Send + 'static,
     B::Data: Send,
     B::Error: Into<BoxError>,
 {
@@ -64,25 +94,24 @@ where
         endpoint: &Endpoint,
         request: Request<Bytes>,
     ) -> Result<Response<Bytes>, TransportError> {
-        let (mut parts, body) = request.into_parts();
-        parts.uri = endpoint
-            .uri(&parts.uri)
-            .ok_or_else(|| TransportError::not_sent("the request's path is not a valid URI"))?;
-        let mut service = self.service.clone();
-        poll_fn(|context| service.poll_ready(context))
-            .await
-            .map_err(TransportError::not_sent)?;
-        let response = service
-            .call(Request::from_parts(parts, Full::new(body)))
-            .await
-            .map_err(|error| {
-                if (self.not_sent)(&error) {
-                    TransportError::not_sent(error)
-                } else {
-                    TransportError::maybe_sent(error)
-                }
-            })?;
+        let response = self.call(endpoint, request).await?;
         read_response(response).await
+    }
+
+    async fn open(
+        &self,
+        endpoint: &Endpoint,
+        request: Request<Bytes>,
+    ) -> Result<Response<BodyStream>, TransportError> {
+        let to_bytes = |chunk: Result<B::Data, B::Error>| {
+            chunk
+                .map(|mut data| data.copy_to_bytes(data.remaining()))
+                .map_err(TransportError::maybe_sent)
+        };
+        Ok(self
+            .call(endpoint, request)
+            .await?
+            .map(|body| body.into_data_stream().map(to_bytes).boxed()))
     }
 }
 

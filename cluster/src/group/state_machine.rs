@@ -4,8 +4,8 @@ use std::fmt;
 
 use serde::{Serialize, de::DeserializeOwned};
 use trandb_engine::{
-    Command, InvalidSnapshot, Operations, Reply, ResolveScope, Shard, SnapshotCursor,
-    SnapshotRestorer,
+    Command, InvalidSnapshot, Reply, ResolveScope, Shard, SnapshotCursor, SnapshotRestorer,
+    TransactionOps,
 };
 
 use crate::ids::{Epoch, NodeId};
@@ -104,7 +104,7 @@ impl StateMachine for Shard {
         const COMMAND_BYTES: usize = 256;
         /// The overhead of each operation, participant or transaction.
         const ITEM_BYTES: usize = 64;
-        let part = |part: &Operations| part.bytes() + ITEM_BYTES * part.len();
+        let part = |part: &TransactionOps| part.bytes() + ITEM_BYTES * part.len();
         let rest = match command {
             Command::Put { key, value, .. } => key.as_bytes().len() + value.len(),
             Command::Delete { key, .. } => key.as_bytes().len(),
@@ -117,7 +117,16 @@ impl StateMachine for Shard {
                     .map(|check| ITEM_BYTES + check.key.as_bytes().len())
                     .sum(),
             },
-            Command::Finalize(_) | Command::Backup(_) => 0,
+            Command::Write(write) => {
+                write.mutation.key().as_bytes().len()
+                    + write.mutation.value().map_or(0, trandb_common::Value::len)
+            }
+            Command::Expire { keys, .. } => keys
+                .iter()
+                .map(|key| ITEM_BYTES + key.as_bytes().len())
+                .sum(),
+            Command::Stamped(_, command) => return Self::command_bytes(command),
+            Command::Finalize(_) | Command::Backup(_) | Command::LogChanges { .. } => 0,
             Command::Forget(forget) => {
                 ITEM_BYTES * (forget.finalized.len() + forget.acknowledged.len())
             }
@@ -156,7 +165,8 @@ mod tests {
         limits::{KEY_BYTES_MAX, TRANSACTION_OPERATIONS_MAX},
     };
     use trandb_engine::{
-        AttemptId, Check, Commit, Condition, Digest, Forget, LogTime, PartVersions, ShardId, Write,
+        AttemptId, Check, Commit, Condition, Digest, Forget, LogTime, Mutation, PartVersions,
+        ShardId,
     };
 
     use super::*;
@@ -195,7 +205,7 @@ mod tests {
             key: key(index),
             version: Some(VERSION),
         };
-        let write = |index| Write::Put {
+        let write = |index| Mutation::Put {
             key: key(index),
             value: Value::default(),
         };
@@ -211,7 +221,7 @@ mod tests {
             home: ShardId(u16::MAX),
             expires: LogTime(u64::MAX),
             now: LogTime(u64::MAX),
-            part: Operations {
+            part: TransactionOps {
                 checks: some().map(check).collect(),
                 reads: some().map(key).collect(),
                 writes: some().map(write).collect(),

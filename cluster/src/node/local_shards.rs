@@ -7,6 +7,7 @@ use trandb_engine::{Command, ShardId};
 use trandb_trace::{Instrument as _, Stage};
 
 use crate::{
+    clock::Clock,
     group::{Group as _, RaftGroup},
     limits::READ_ATTEMPT_TIMEOUT,
 };
@@ -25,6 +26,7 @@ pub(super) struct LocalShards {
     pub(super) groups: Arc<Groups>,
     pub(super) lifecycle: Arc<Lifecycle>,
     pub(super) admission: AdmissionControl,
+    pub(super) clock: Clock,
     pub(super) read_index: ReadIndexSender,
 }
 
@@ -70,8 +72,12 @@ impl LocalShards {
         let space = timeout_at(deadline, self.admission.reserve_disk(group, command)).await;
         let space = space.map_err(|_| RouteError::Failed(RequestError::Unavailable))?;
         let _space = space.map_err(|_| RouteError::Failed(RequestError::DiskFull))?;
+        let command = match group.read_with(|replica| replica.shard().change_log_end()) {
+            None => command.clone(),
+            Some(end) => Command::Stamped(self.clock.stamp_after(end), Box::new(command.clone())),
+        };
         let reply = group
-            .propose(command.clone(), deadline)
+            .propose(command, deadline)
             .in_span(Stage::Consensus)
             .await?;
         Ok(ShardResponse::Executed(reply))

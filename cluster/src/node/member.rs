@@ -25,6 +25,7 @@ use super::{
     admission::AdmissionControl,
     bootstrap_client::BootstrapClient,
     catch_up::CatchUp,
+    clock_sync::ClockSync,
     config::Config,
     consistency::ConsistencyCheck,
     disk::{NodeDisk, StoredGroups},
@@ -108,6 +109,11 @@ impl<N: Network> MemberBuilder<N> {
         for replica in groups.replicas() {
             self.clock
                 .advance_to(replica.read_with(|replica| replica.shard().clock()));
+            self.clock.advance_to(
+                replica
+                    .read_with(|replica| replica.shard().change_log_end())
+                    .unwrap_or_default(),
+            );
         }
         self.spawn_snapshot_scheduler(&groups, &factory);
         let has_caught_up = self.spawn_catch_up(&groups, has_restarted);
@@ -159,6 +165,7 @@ impl<N: Network> MemberBuilder<N> {
             groups: Arc::clone(&groups),
             lifecycle: Arc::clone(&self.lifecycle),
             admission,
+            clock: self.clock.clone(),
             read_index,
         });
         Member {
@@ -295,6 +302,13 @@ impl<N: Network> MemberBuilder<N> {
             suspects,
         };
         task::spawn(prober.run());
+        let sync = ClockSync {
+            groups: Arc::clone(groups),
+            peers: Arc::clone(&self.peers),
+            lifecycle: Arc::clone(&self.lifecycle),
+            clock: self.clock.clone(),
+        };
+        task::spawn(sync.run());
         AdmissionControl {
             local_memory: Arc::clone(&self.memory),
             peer_memory,

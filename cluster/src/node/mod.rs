@@ -53,6 +53,7 @@ mod admission;
 mod bootstrap_client;
 mod bootstrap_handler;
 mod catch_up;
+mod clock_sync;
 mod config;
 mod consistency;
 mod disk;
@@ -94,8 +95,9 @@ pub use disk::{LoadError, StoredNode, is_node_directory};
 pub use lifecycle::ExitReason;
 pub use recovery::RecoveredGroup;
 pub use router::Router;
-pub use shard_request::{ListQuery, RequestError, Unresolved};
+pub use shard_request::{RequestError, Unresolved, operations_added_in};
 pub use status::{GroupStatus, MemberStatus, NodeStatus};
+pub use trandb_engine::ListQuery;
 
 use bootstrap_client::BootstrapClient;
 use bootstrap_handler::BootstrapHandler;

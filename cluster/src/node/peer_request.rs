@@ -54,6 +54,8 @@ pub(super) enum PeerRequest {
     Return(NodeInfo),
     /// The response is a [`TracedResult`].
     TracedShard(ForwardedRequest),
+    /// Fetches the receiver's time as a `Stamp`.
+    Time,
 }
 
 /// A request for a shard that the receiver leads.

@@ -24,6 +24,8 @@ pub(crate) struct Replica {
 struct ReplicaContext {
     /// Notified when an attempt may have released locks.
     lock_released: Arc<Notify>,
+    /// Notified when the change log has grown.
+    changes_logged: Arc<Notify>,
     memory: Arc<LocalMemory>,
     /// Number of shards in the cluster, which share the free memory for their logs.
     shard_count: u64,
@@ -56,6 +58,7 @@ impl Replica {
         memory.adjust(0, self.shard.bytes());
         self.context = Some(ReplicaContext {
             lock_released: Arc::default(),
+            changes_logged: Arc::default(),
             memory,
             shard_count: config.shards.get().into(),
             writes: 0,
@@ -90,6 +93,11 @@ impl Replica {
         }
     }
 
+    /// Returns the notifier of logged changes.
+    pub(super) fn changes_logged(&self) -> Option<Arc<Notify>> {
+        Some(Arc::clone(&self.context.as_ref()?.changes_logged))
+    }
+
     /// Returns the notifier of released locks.
     pub(super) fn lock_released(&self) -> Option<Arc<Notify>> {
         let context = self.context.as_ref()?;
@@ -117,7 +125,13 @@ impl StateMachine for Replica {
     type InvalidSnapshot = InvalidSnapshot;
 
     fn apply(&mut self, command: &Command) -> Reply {
+        let log_end = self.shard.change_log_end();
         let reply = self.track_memory(|shard| shard.apply(command));
+        if let Some(context) = &self.context
+            && self.shard.change_log_end() != log_end
+        {
+            context.changes_logged.notify_waiters();
+        }
         if let Some(context) = &self.context
             && reply == Reply::Finalized
         {
@@ -133,8 +147,13 @@ impl StateMachine for Replica {
     /// Groups lose their unsynced entries independently. So the steps of two-phase commit are synced:
     /// otherwise a crash could keep a transaction in one shard and undo it in another.
     fn needs_sync(command: &Command) -> bool {
-        match command {
-            Command::Put { .. } | Command::Delete { .. } | Command::Forget(_) => false,
+        match command.unstamped() {
+            Command::Put { .. }
+            | Command::Delete { .. }
+            | Command::Write(_)
+            | Command::Expire { .. }
+            | Command::LogChanges { .. }
+            | Command::Forget(_) => false,
             Command::Commit(commit) => !commit.participants.is_empty(),
             _ => true,
         }

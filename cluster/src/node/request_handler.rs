@@ -94,6 +94,7 @@ async fn handle_peer_request<N: Network>(
             })
         }
         PeerRequest::ConfirmLeadership(claims) => encode(&confirm_claims(groups, from, &claims)),
+        PeerRequest::Time => encode(&member.local_shards.clock.precise_now()),
         PeerRequest::ReplicaSummaries => encode(&replica_summaries(groups)),
         PeerRequest::Fingerprints => encode(&fingerprints(groups)),
         PeerRequest::ClusterMap => encode(&groups.map(Clone::clone)),

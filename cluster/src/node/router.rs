@@ -3,12 +3,13 @@
 use std::{num::NonZeroU16, sync::Arc, time::Duration};
 
 use tokio::{
-    sync::futures::OwnedNotified,
+    sync::{Notify, futures::OwnedNotified},
     time::{Instant, sleep, sleep_until},
 };
 use trandb_common::{Key, TransactionId, limits::PEER_BODY_BYTES_MAX, wire::ListedKey};
 use trandb_engine::{
-    AttemptId, BackupPage, Command, LogTime, ReadReply, Reply, Shard, ShardId, TransactionStatus,
+    AttemptId, BackupPage, Command, ListQuery, ListedEntry, LogTime, Query, QueryReply, ReadReply,
+    Reply, Shard, ShardId, TransactionStatus,
 };
 use trandb_trace::{Instrument as _, Stage};
 
@@ -21,7 +22,7 @@ use crate::{
         Peers,
         network::{Network, Tcp},
     },
-    protocol,
+    protocol::{self, ProtocolVersion},
     transport::{Address, Transport as _, TransportError},
 };
 
@@ -32,7 +33,7 @@ use super::{
     peer_request::{ForwardedRequest, PeerRequest, TracedResult},
     replica::Replica,
     shard_request::{
-        ListQuery, RequestError, RouteError, RouteResult, ShardRequest, ShardResponse, Unresolved,
+        RequestError, RouteError, RouteResult, ShardRequest, ShardResponse, Unresolved,
     },
 };
 
@@ -40,8 +41,8 @@ use super::{
 /// do: every request to the group is a change too.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
-/// Delay before a request retries a lock of a shard that this node has no replica of.
-const REMOTE_LOCK_RETRY_DELAY: Duration = Duration::from_millis(20);
+/// Time between two polls for the locks or changes of a shard that this node has no replica of.
+const REMOTE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Sends requests to any shard, whichever node leads it. Clones share their state.
 ///
@@ -110,7 +111,7 @@ impl<N: Network> Router<N> {
         }
     }
 
-    /// Lists keys of `shard` in byte order.
+    /// Lists keys of `shard`.
     ///
     /// # Errors
     ///
@@ -120,12 +121,64 @@ impl<N: Network> Router<N> {
         shard: ShardId,
         query: &ListQuery,
         deadline: Instant,
-    ) -> Result<Vec<ListedKey>, RequestError> {
-        let operation = ShardRequest::List(query.clone());
+    ) -> Result<Vec<ListedEntry>, RequestError> {
+        let operation = match query.clone() {
+            ListQuery {
+                prefix,
+                start: None,
+                after,
+                before,
+                reverse: false,
+                limit,
+                ..
+            } if self.protocol() < protocol::KEY_FEATURES => ShardRequest::ListForward {
+                prefix,
+                after,
+                before,
+                limit,
+            },
+            query => ShardRequest::List(Box::new(query)),
+        };
+        let row = |ListedKey { key, version, size }| ListedEntry {
+            key,
+            version,
+            size,
+            ttl: None,
+        };
         match self.route(shard, operation, deadline).await? {
             ShardResponse::Listed(keys) => Ok(keys),
+            ShardResponse::ListedForward(keys) => Ok(keys.into_iter().map(row).collect()),
             _ => Err(RequestError::Unavailable),
         }
+    }
+
+    /// Answers a query from the current state of `shard`.
+    ///
+    /// # Errors
+    ///
+    /// See [`read`](Self::read).
+    pub async fn query(
+        &self,
+        shard: ShardId,
+        query: &Query,
+        deadline: Instant,
+    ) -> Result<QueryReply, RequestError> {
+        match self
+            .route(
+                shard,
+                ShardRequest::Query(Box::new(query.clone())),
+                deadline,
+            )
+            .await?
+        {
+            ShardResponse::Query(reply) => Ok(reply),
+            _ => Err(RequestError::Unavailable),
+        }
+    }
+
+    /// The cluster's version of the protocol, as far as this node knows.
+    pub fn protocol(&self) -> ProtocolVersion {
+        self.groups.map(ClusterMap::protocol)
     }
 
     /// Returns the status of a transaction as `shard` has it.
@@ -183,7 +236,13 @@ impl<N: Network> Router<N> {
             after: after.cloned(),
         };
         match self.route(shard, operation, deadline).await? {
-            ShardResponse::BackupPage(page) => Ok(page),
+            ShardResponse::BackupPage(page) => Ok(Some(page)),
+            ShardResponse::PermanentEntries(entries) => Ok(entries.map(|entries| BackupPage {
+                entries: entries
+                    .into_iter()
+                    .map(|(key, value)| (key, value, None))
+                    .collect(),
+            })),
             _ => Err(RequestError::Unavailable),
         }
     }
@@ -194,16 +253,27 @@ impl<N: Network> Router<N> {
     /// Without a replica of the shard here it only waits for a short time. An isolated replica
     /// never notifies, so callers need a deadline.
     pub fn lock_released(&self, shard: ShardId) -> impl Future<Output = ()> + Send + use<N> {
+        self.notified(shard, Replica::lock_released)
+    }
+
+    /// Like [`lock_released`](Self::lock_released), for new records in the change log of `shard`.
+    pub fn changes_logged(&self, shard: ShardId) -> impl Future<Output = ()> + Send + use<N> {
+        self.notified(shard, Replica::changes_logged)
+    }
+
+    fn notified(
+        &self,
+        shard: ShardId,
+        notifier: fn(&Replica) -> Option<Arc<Notify>>,
+    ) -> impl Future<Output = ()> + Send + use<N> {
         // `Notified` receives each `notify_waiters` after its creation, even before the first poll.
         let replica = self.groups.replica(shard).filter(RaftGroup::is_member);
-        let notified: Option<OwnedNotified> = replica.and_then(|group| {
-            let released = group.read_with(Replica::lock_released)?;
-            Some(released.notified_owned())
-        });
+        let notified: Option<OwnedNotified> =
+            replica.and_then(|group| Some(group.read_with(notifier)?.notified_owned()));
         async move {
             match notified {
                 Some(notified) => notified.await,
-                None => sleep(REMOTE_LOCK_RETRY_DELAY).await,
+                None => sleep(REMOTE_POLL_INTERVAL).await,
             }
         }
     }
@@ -234,7 +304,7 @@ impl<N: Network> Router<N> {
     ) -> Result<ShardResponse, RequestError> {
         if operation
             .added_in()
-            .is_some_and(|version| version > self.groups.map(ClusterMap::protocol))
+            .is_some_and(|version| version > self.protocol())
         {
             return Err(RequestError::Unavailable);
         }
@@ -339,8 +409,7 @@ impl<N: Network> Router<N> {
             time_left: u64::try_from(time_left).unwrap_or(u64::MAX),
             operation: operation.clone(),
         };
-        let is_traced = trandb_trace::is_recording()
-            && self.groups.map(ClusterMap::protocol) >= protocol::TRACES;
+        let is_traced = trandb_trace::is_recording() && self.protocol() >= protocol::TRACES;
         let request = if is_traced {
             PeerRequest::TracedShard(request).to_request()
         } else {

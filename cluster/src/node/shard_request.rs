@@ -1,10 +1,11 @@
 //! Requests to a shard, their responses and errors.
 
 use serde::{Deserialize, Serialize};
-use trandb_common::{Key, TransactionId, wire::ListedKey};
+use trandb_common::{Key, TransactionId, Value, limits::LIST_LIMIT_MAX, wire::ListedKey};
 use trandb_engine::{
-    AttemptId, BackupPage, Command, InDoubtAttempt, LogTime, ReadReply, Reply, Shard,
-    TransactionStatus, UnfinalizedCommit,
+    AttemptId, BackupPage, Command, InDoubtAttempt, ListQuery, ListedEntry, LogTime, Mutation,
+    Query, QueryReply, ReadReply, Reply, Shard, TransactionOps, TransactionStatus,
+    UnfinalizedCommit,
 };
 
 use crate::{
@@ -60,19 +61,6 @@ impl RequestError {
     }
 }
 
-/// Selects keys that start with `prefix` and lie between `after` and `before`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ListQuery {
-    /// Any text, not necessarily a valid key.
-    pub prefix: String,
-    /// Exclusive lower bound.
-    pub after: Option<Key>,
-    /// Exclusive upper bound.
-    pub before: Option<Key>,
-    /// Maximum number of keys, at most [`LIST_LIMIT_MAX`](trandb_common::limits::LIST_LIMIT_MAX).
-    pub limit: usize,
-}
-
 /// Transactions that their coordinators left unfinished at a shard.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unresolved {
@@ -87,7 +75,13 @@ pub struct Unresolved {
 pub(super) enum ShardRequest {
     Execute(Command),
     Read(Key),
-    List(ListQuery),
+    /// A listing before version 4.
+    ListForward {
+        prefix: String,
+        after: Option<Key>,
+        before: Option<Key>,
+        limit: usize,
+    },
     TransactionStatus(TransactionId),
     Unresolved {
         since: LogTime,
@@ -97,6 +91,8 @@ pub(super) enum ShardRequest {
         attempt: AttemptId,
         after: Option<Key>,
     },
+    List(Box<ListQuery>),
+    Query(Box<Query>),
 }
 
 /// The response to a [`ShardRequest`].
@@ -104,10 +100,14 @@ pub(super) enum ShardRequest {
 pub(super) enum ShardResponse {
     Executed(Reply),
     Read(ReadReply),
-    Listed(Vec<ListedKey>),
+    ListedForward(Vec<ListedKey>),
     TransactionStatus(Option<TransactionStatus>),
     Unresolved(Unresolved),
-    BackupPage(Option<BackupPage>),
+    /// A page without an expiring key.
+    PermanentEntries(Option<Vec<(Key, Value)>>),
+    BackupPage(BackupPage),
+    Listed(Vec<ListedEntry>),
+    Query(QueryReply),
 }
 
 impl ShardRequest {
@@ -116,12 +116,27 @@ impl ShardRequest {
         Some(match self {
             Self::Execute(_) => return None,
             Self::Read(key) => ShardResponse::Read(shard.read(key)),
-            Self::List(query) => ShardResponse::Listed(shard.list(
-                &query.prefix,
-                query.after.as_ref(),
-                query.before.as_ref(),
-                query.limit.min(trandb_common::limits::LIST_LIMIT_MAX),
-            )),
+            Self::ListForward {
+                prefix,
+                after,
+                before,
+                limit,
+            } => {
+                let query = ListQuery {
+                    after: after.clone(),
+                    before: before.clone(),
+                    ..ListQuery::new(prefix, LIST_LIMIT_MAX.min(*limit))
+                };
+                let row = |ListedEntry {
+                               key, version, size, ..
+                           }| ListedKey { key, version, size };
+                ShardResponse::ListedForward(shard.list(&query).into_iter().map(row).collect())
+            }
+            Self::List(query) => ShardResponse::Listed(shard.list(&ListQuery {
+                limit: query.limit.min(LIST_LIMIT_MAX),
+                ..ListQuery::clone(query)
+            })),
+            Self::Query(query) => ShardResponse::Query(shard.query(query)),
             Self::TransactionStatus(transaction) => {
                 ShardResponse::TransactionStatus(shard.transaction_status(*transaction))
             }
@@ -130,23 +145,52 @@ impl ShardRequest {
                 unfinalized: shard.unfinalized(*since, *limit),
             }),
             Self::BackupPage { attempt, after } => {
-                ShardResponse::BackupPage(shard.backup_page(*attempt, after.as_ref()))
+                match shard.backup_page(*attempt, after.as_ref()) {
+                    Some(page) if page.entries.iter().any(|(.., ttl)| ttl.is_some()) => {
+                        ShardResponse::BackupPage(page)
+                    }
+                    page => ShardResponse::PermanentEntries(page.map(|page| {
+                        page.entries
+                            .into_iter()
+                            .map(|(key, value, _)| (key, value))
+                            .collect()
+                    })),
+                }
             }
         })
     }
 
     /// The version of the protocol that has added this request; `None` if every version has it.
     pub(super) fn added_in(&self) -> Option<ProtocolVersion> {
-        matches!(
-            self,
-            Self::Execute(Command::Backup(_)) | Self::BackupPage { .. }
-        )
-        .then_some(protocol::BACKUPS)
+        match self {
+            Self::Execute(Command::Backup(_)) | Self::BackupPage { .. } => Some(protocol::BACKUPS),
+            Self::Execute(Command::Prepare(prepare)) => operations_added_in(&prepare.part),
+            Self::Execute(Command::Commit(commit)) => operations_added_in(&commit.part),
+            Self::Execute(
+                Command::Write(_)
+                | Command::Expire { .. }
+                | Command::LogChanges { .. }
+                | Command::Stamped(..),
+            )
+            | Self::List(_)
+            | Self::Query(_) => Some(protocol::KEY_FEATURES),
+            _ => None,
+        }
     }
 
     pub(super) fn is_command(&self) -> bool {
         matches!(self, Self::Execute(_))
     }
+}
+
+/// The version of the protocol that a transaction needs; `None` if every version will do.
+pub fn operations_added_in(operations: &TransactionOps) -> Option<ProtocolVersion> {
+    let is_new = |write| !matches!(write, &Mutation::Put { .. } | &Mutation::Delete { .. });
+    operations
+        .writes
+        .iter()
+        .any(is_new)
+        .then_some(protocol::KEY_FEATURES)
 }
 
 /// Reasons why a node's replica did not answer. Nothing changed, except after

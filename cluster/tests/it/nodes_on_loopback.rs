@@ -26,7 +26,8 @@ use trandb_cluster::{
 use trandb_common::{Key, Value};
 use trandb_engine::{
     AttemptId, Body, Command, Condition, Coordinator, Decision, Effect, Finalize, HomeDecision,
-    LogTime, Operations, ReadReply, Reply, ShardId, Transaction, TransactionId, Write, route,
+    LogTime, Mutation, ReadReply, Reply, ShardId, Transaction, TransactionId, TransactionOps,
+    route,
 };
 
 static RANDOM: AtomicU64 = AtomicU64::new(1);
@@ -155,9 +156,8 @@ async fn every_node_serves_every_key() {
     }
     let listing = ListQuery {
         prefix: "k1".to_owned(),
-        after: None,
-        before: None,
         limit: 100,
+        ..ListQuery::default()
     };
     for (_, router) in &all {
         let mut rows = 0;
@@ -281,13 +281,13 @@ async fn full_follower_blocks_writes_at_leader() {
 
 /// Writes `key` in transaction `id`, like the server does for a client.
 async fn transact((node, router): &(Node, Router), id: u128, key: &Key) -> HomeDecision {
-    let write = Write::Put {
+    let write = Mutation::Put {
         key: key.clone(),
         value: Value::try_from("value").expect("legal"),
     };
-    let body = Body::new(Operations {
+    let body = Body::new(TransactionOps {
         writes: vec![write],
-        ..Operations::default()
+        ..TransactionOps::default()
     });
     let transaction = Transaction {
         id: TransactionId(id),

@@ -2,8 +2,10 @@
 
 pub mod cluster;
 pub mod diagnostics;
+pub mod keys;
 pub mod slow;
 pub mod transaction;
+pub mod watch;
 
 use serde::{Deserialize, Serialize};
 

@@ -1,10 +1,12 @@
 //! The bodies of `POST /transactions`, in JSON and CBOR.
 //!
 //! Both formats have one schema and differ only in values: base64 text in JSON, byte strings in
-//! CBOR. A [`Request`] may be invalid; [`Request::check`] turns it into a [`TransactionBody`] or
+//! CBOR. A [`CommitRequest`] may be invalid; [`CommitRequest::check`] returns its operations or
 //! names the invalid element.
 //!
 //! Memory is bounded: an overlong list is counted, but its excess elements are dropped.
+
+mod commit;
 
 use std::{borrow::Cow, fmt, marker::PhantomData, sync::Arc};
 
@@ -15,6 +17,7 @@ use serde::{
     de::{self, MapAccess, SeqAccess, Visitor, value::MapAccessDeserializer},
 };
 
+pub use self::commit::{CommitRequest, CommitResponse, MutationRow};
 use crate::{
     InvalidTransaction, Key, TransactionBody, TransactionId, Value, Version,
     limits::TRANSACTION_OPERATIONS_MAX,
@@ -27,7 +30,7 @@ pub const JSON_CONTENT_TYPE: &str = "application/json";
 /// The media type of the CBOR form (RFC 8949).
 pub const CBOR_CONTENT_TYPE: &str = "application/cbor";
 
-/// The body of `POST /transactions`.
+/// A [`CommitRequest`] whose writes are plain puts and deletes.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, remote = "Self")]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
@@ -138,7 +141,7 @@ pub struct Acknowledged {
     pub key: CompactString,
 }
 
-/// The response to a committed transaction.
+/// A [`CommitResponse`] without the results of updates.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[cfg_attr(feature = "openapi", schema(as = TransactionCommitted))]
@@ -267,14 +270,20 @@ impl Request {
     ///
     /// The first invalid key, or too many elements.
     pub fn check_acknowledged(&self) -> Result<Vec<(TransactionId, Key)>, InvalidTransaction> {
-        let actual = self.acknowledged.len();
-        if actual > TRANSACTION_OPERATIONS_MAX {
-            return Err(InvalidTransaction::TooManyOperations { actual });
-        }
-        convert_rows(List::Acknowledged, &self.acknowledged, |at, row| {
-            Ok((row.id, convert_key(at, &row.key)?))
-        })
+        convert_acknowledged(&self.acknowledged)
     }
+}
+
+fn convert_acknowledged(
+    rows: &Bounded<Acknowledged>,
+) -> Result<Vec<(TransactionId, Key)>, InvalidTransaction> {
+    let actual = rows.len();
+    if actual > TRANSACTION_OPERATIONS_MAX {
+        return Err(InvalidTransaction::TooManyOperations { actual });
+    }
+    convert_rows(List::Acknowledged, rows, |at, row| {
+        Ok((row.id, convert_key(at, &row.key)?))
+    })
 }
 
 fn convert_rows<T, U>(
@@ -389,7 +398,7 @@ macro_rules! only_objects {
     )*};
 }
 
-only_objects! { Request CheckRow ReadRow WriteRow Acknowledged }
+only_objects! { Request CheckRow ReadRow WriteRow Acknowledged CommitRequest MutationRow }
 
 /// The bytes of a value: base64 text in human-readable formats (RFC 4648, section 4, padded), a
 /// byte string in others.

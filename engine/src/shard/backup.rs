@@ -9,10 +9,12 @@
 //! Prepared attempts cannot wait for the backup in turn: a locked home answers `Busy`, which aborts them.
 //! The lease is replicated state. The view is not, so a replica that starts from a snapshot lacks it.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 use trandb_common::{Key, Value, limits::TRANSACTION_OPERATIONS_MAX};
 
-use crate::{AttemptId, Backup, BackupStep, LogTime, Refusal, Reply};
+use crate::{AttemptId, Backup, BackupStep, LogTime, Refusal, Reply, Ttl};
 
 use super::Shard;
 
@@ -30,8 +32,8 @@ pub(super) struct BackupLease {
 /// Consecutive entries of a backup, which fit into one transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupPage {
-    /// The entries in byte order; none after the shard's last key.
-    pub entries: Vec<(Key, Value)>,
+    /// The entries in byte order, each with the time that it has left; none after the shard's last key.
+    pub entries: Vec<(Key, Value, Option<Ttl>)>,
 }
 
 impl Shard {
@@ -59,7 +61,8 @@ impl Shard {
                     blocks_writes: true,
                 });
                 self.attempts
-                    .any_writer()
+                    .writers()
+                    .next()
                     .map_or(Reply::Ack, |holder| Reply::Busy { holder })
             }
             (BackupStep::Read, None) => expired,
@@ -113,7 +116,14 @@ impl Shard {
             bytes += slot.key.as_bytes().len() + slot.value.len();
             has_room
         });
-        let entries = slots.map(|slot| (slot.key.clone(), slot.value.clone()));
+        // A key that has expired meanwhile belongs to the backup's moment, and gets the shortest time.
+        let ttl = |deadline: LogTime| {
+            Ttl::rounded_up(Duration::from_millis(
+                deadline.0.saturating_sub(self.clock.0),
+            ))
+        };
+        let entries =
+            slots.map(|slot| (slot.key.clone(), slot.value.clone(), slot.deadline.map(ttl)));
         Some(BackupPage {
             entries: entries.collect(),
         })
@@ -123,8 +133,8 @@ impl Shard {
 #[cfg(test)]
 mod tests {
     use crate::{
-        Command, Condition, Decision, Finalize, Operations, Prepare, ShardId, SnapshotRestorer,
-        TransactionId, Write,
+        Command, Condition, Decision, Finalize, Mutation, Prepare, ShardId, SnapshotRestorer,
+        TransactionId, TransactionOps,
     };
 
     use super::{
@@ -158,9 +168,9 @@ mod tests {
 
     fn prepare(shard: &mut Shard, attempt: u128, key: &str) -> Reply {
         let (key, value) = entry(key, "prepared");
-        let part = Operations {
-            writes: vec![Write::Put { key, value }],
-            ..Operations::default()
+        let part = TransactionOps {
+            writes: vec![Mutation::Put { key, value }],
+            ..TransactionOps::default()
         };
         shard.apply(&Command::Prepare(Box::new(Prepare {
             transaction: TransactionId(attempt),
@@ -189,7 +199,10 @@ mod tests {
         drop(shard.begin_snapshot());
         shard.end_snapshot();
         let page = shard.backup_page(FIRST, None).unwrap();
-        assert_eq!(page.entries, [entry("a", "old"), entry("b", "old")]);
+        assert_eq!(
+            page.entries,
+            [entry("a", "old"), entry("b", "old")].map(|(key, value)| (key, value, None))
+        );
         assert!(shard.snapshot_bytes() > 0);
         let _ = step(&mut shard, FIRST, End, 1);
         assert_eq!(

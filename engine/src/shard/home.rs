@@ -5,12 +5,13 @@
 //! all their locks at that moment, because `Commit` is sent only after their yes votes (I4). The
 //! home itself needs no locks, because the command is atomic.
 
-use trandb_common::limits::TRANSACTION_BYTES_MAX;
+use trandb_common::mutation::INTEGER_BYTES_MAX;
 
 use crate::{
     AttemptId, Commit, Digest, FinalizedPart, Forget, HomeDecision, LogTime, PartVersions, Refusal,
     Reply, Resolve, ResolveScope, TransactionId, TransactionStatus, UnfinalizedCommit,
-    command::read_bytes,
+    VersionedValue,
+    change_log::RecordKind,
     outcomes::{NewCommit, record_bytes},
 };
 
@@ -39,7 +40,7 @@ impl Shard {
         if self.clock > commit.expires {
             return self.expired();
         }
-        if let Some(holder) = self.conflict(commit.attempt, &commit.part) {
+        if let Some(holder) = self.claim_keys(commit.attempt, &commit.part) {
             return Reply::Busy { holder };
         }
         let bytes = record_bytes(commit.participants.len());
@@ -75,7 +76,7 @@ impl Shard {
         Reply::Refused(Refusal::Expired { clock: self.clock })
     }
 
-    /// Makes the first decision about the transaction, unless it reads too much.
+    /// Makes the first decision about the transaction, unless it reads too much or a write does not apply.
     fn decide(&mut self, commit: &Commit, outcome: RecordOutcome) -> Reply {
         let part = &commit.part;
         let failed = self.failed_checks(&part.checks);
@@ -93,14 +94,14 @@ impl Shard {
             }
             return Reply::Decided(Box::new(HomeDecision::Aborted { failed }));
         }
-        let reads = self.read_all(&part.reads);
-        let bytes = commit.read_bytes + read_bytes(&reads);
-        if bytes > TRANSACTION_BYTES_MAX as u64 {
-            return Reply::Refused(Refusal::TooMuchRead { bytes });
-        }
         let first_version = self.version(self.counter + 1);
+        let reads = match self.results(part, first_version, commit.read_bytes) {
+            Ok(reads) => reads,
+            Err(refusal) => return Reply::Refused(refusal),
+        };
+        self.log_writes(record_kind(commit), &part.writes, first_version);
         self.counter += part.writes.len() as u64;
-        self.apply_writes(&part.writes, first_version);
+        self.apply_writes(&part.writes, first_version, self.clock);
         let own = PartVersions {
             shard: commit.home,
             first_version,
@@ -117,6 +118,7 @@ impl Shard {
                     attempt: commit.attempt,
                     expires: commit.expires,
                     versions: versions.clone(),
+                    result: retained_result(commit, &reads),
                 },
                 self.clock,
             );
@@ -211,4 +213,25 @@ impl Shard {
             &commit.shards
         })
     }
+}
+
+fn record_kind(commit: &Commit) -> RecordKind {
+    if commit.participants.is_empty() {
+        return RecordKind::Local;
+    }
+    RecordKind::Committed(
+        commit.attempt,
+        commit.participants.iter().map(|part| part.shard).collect(),
+    )
+}
+
+/// The only result of a transaction within one shard, if it is as short as an integer. A retried addition thus
+/// gets its sum again.
+fn retained_result(
+    commit: &Commit,
+    results: &[Option<VersionedValue>],
+) -> Option<Box<VersionedValue>> {
+    let [Some(result)] = results else { return None };
+    let is_update = commit.participants.is_empty() && commit.part.reads.is_empty();
+    (is_update && result.value.len() <= INTEGER_BYTES_MAX).then(|| Box::new(result.clone()))
 }

@@ -11,13 +11,14 @@
 //! check stays true (I4). The vote assigns the versions of the writes, because the client is
 //! answered before they are applied. After an abort these versions are never reused (I10).
 
-use trandb_common::{Key, Version, limits::TRANSACTION_BYTES_MAX};
+use trandb_common::{Key, Version};
 
 use crate::{
-    AttemptId, Check, Decision, FailedCheck, Finalize, InDoubtAttempt, LogTime, Operations,
-    Prepare, Refusal, Reply, VersionedValue,
+    AttemptId, Check, Decision, FailedCheck, Finalize, InDoubtAttempt, LogTime, Prepare, Refusal,
+    Reply, TransactionOps,
     attempts::{Prepared, prepared_bytes},
-    command::{failed_check, read_bytes},
+    change_log::RecordKind,
+    command::failed_check,
 };
 
 use super::{Shard, take_per_shard};
@@ -32,11 +33,12 @@ impl Shard {
         }
         if let Some(prepared) = self.attempts.prepared(attempt) {
             let first_version = prepared.first_version;
-            let reads = self.read_all(&part.reads);
-            return Reply::VoteYes {
-                reads,
-                first_version,
-            };
+            return self
+                .results(part, first_version, 0)
+                .map_or_else(Reply::Refused, |reads| Reply::VoteYes {
+                    reads,
+                    first_version,
+                });
         }
         if self.clock > prepare.expires {
             return Reply::Refused(Refusal::Expired { clock: self.clock });
@@ -46,18 +48,17 @@ impl Shard {
         }
         // Locks before checks: the version of an exclusively locked key may be about to change
         // (I3).
-        if let Some(holder) = self.conflict(attempt, part) {
+        if let Some(holder) = self.claim_keys(attempt, part) {
             return Reply::Busy { holder };
         }
         let failed = self.failed_checks(&part.checks);
         if !failed.is_empty() {
             return Reply::VoteNo { failed };
         }
-        let reads = self.read_all(&part.reads);
-        let bytes = read_bytes(&reads);
-        if bytes > TRANSACTION_BYTES_MAX as u64 {
-            return Reply::Refused(Refusal::TooMuchRead { bytes });
-        }
+        let reads = match self.results(part, self.version(self.counter + 1), 0) {
+            Ok(reads) => reads,
+            Err(refusal) => return Reply::Refused(refusal),
+        };
         let first_version = self.vote_yes(prepare);
         Reply::VoteYes {
             reads,
@@ -78,6 +79,11 @@ impl Shard {
         debug_assert_eq!(acquired, Ok(()), "the keys are free");
         let first_version = self.version(self.counter + 1);
         self.counter += part.writes.len() as u64;
+        self.log_writes(
+            RecordKind::Voted(prepare.attempt),
+            &part.writes,
+            first_version,
+        );
         self.attempts.insert_prepared(Prepared {
             in_doubt: InDoubtAttempt {
                 transaction: prepare.transaction,
@@ -109,7 +115,11 @@ impl Shard {
             .finalize(attempt, finalize.expires, self.clock);
         if let Some(prepared) = prepared {
             if finalize.decision == Decision::Commit {
-                self.apply_writes(&prepared.writes, prepared.first_version);
+                self.apply_writes(&prepared.writes, prepared.first_version, prepared.voted_at);
+                self.log_changes(
+                    RecordKind::Finalized(attempt, prepared.in_doubt.home),
+                    |_| Vec::new(),
+                );
             }
             self.locks.release(attempt);
         }
@@ -128,10 +138,16 @@ impl Shard {
         self.attempts.prepared_count()
     }
 
-    pub(super) fn conflict(&self, attempt: AttemptId, part: &Operations) -> Option<AttemptId> {
+    /// Returns an attempt that keeps `part` from running. Otherwise removes its due keys.
+    pub(super) fn claim_keys(
+        &mut self,
+        attempt: AttemptId,
+        part: &TransactionOps,
+    ) -> Option<AttemptId> {
         self.locks
             .conflict(attempt, part.looked_at(), part.changed())
             .or_else(|| self.backup_lock().filter(|_| !part.writes.is_empty()))
+            .or_else(|| self.expire(part.looked_at().chain(part.changed())))
     }
 
     pub(super) fn failed_checks(&self, checks: &[Check]) -> Vec<FailedCheck> {
@@ -140,23 +156,19 @@ impl Shard {
             .filter_map(|check| failed_check(check, self.current_version(&check.key)))
             .collect()
     }
-
-    pub(super) fn read_all(&self, keys: &[Key]) -> Vec<Option<VersionedValue>> {
-        keys.iter().map(|key| self.find(key)).collect()
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use trandb_common::{
         Value,
-        limits::{ATTEMPTS_MAX, PREPARED_RESERVE_BYTES, VALUE_BYTES_MAX},
+        limits::{ATTEMPTS_MAX, PREPARED_RESERVE_BYTES, TRANSACTION_BYTES_MAX, VALUE_BYTES_MAX},
     };
 
     use super::*;
     use crate::{
-        Command, Condition, Forget, ReadReply, ShardId, TransactionId, TransactionStatus,
-        VersionedValue, Write,
+        Command, Condition, Forget, Mutation, ReadReply, ShardId, TransactionId, TransactionStatus,
+        VersionedValue,
     };
 
     const EPOCH: u64 = 1;
@@ -166,25 +178,25 @@ mod tests {
         Key::new(text).expect("legal")
     }
 
-    fn put(name: &str, text: &str) -> Write {
+    fn put(name: &str, text: &str) -> Mutation {
         let value = Value::try_from(text).expect("legal");
-        Write::Put {
+        Mutation::Put {
             key: key(name),
             value,
         }
     }
 
-    fn writes(writes: Vec<Write>) -> Operations {
-        Operations {
+    fn writes(writes: Vec<Mutation>) -> TransactionOps {
+        TransactionOps {
             writes,
-            ..Operations::default()
+            ..TransactionOps::default()
         }
     }
 
-    fn reads(names: &[&str]) -> Operations {
-        Operations {
+    fn reads(names: &[&str]) -> TransactionOps {
+        TransactionOps {
             reads: names.iter().map(|name| key(name)).collect(),
-            ..Operations::default()
+            ..TransactionOps::default()
         }
     }
 
@@ -195,7 +207,7 @@ mod tests {
         }
     }
 
-    fn prepare_at(now: LogTime, attempt: u128, part: Operations) -> Command {
+    fn prepare_at(now: LogTime, attempt: u128, part: TransactionOps) -> Command {
         Command::Prepare(Box::new(Prepare {
             transaction: TransactionId(attempt),
             attempt: AttemptId(attempt),
@@ -206,7 +218,7 @@ mod tests {
         }))
     }
 
-    fn prepare(attempt: u128, part: Operations) -> Command {
+    fn prepare(attempt: u128, part: TransactionOps) -> Command {
         prepare_at(LogTime(0), attempt, part)
     }
 
@@ -305,13 +317,13 @@ mod tests {
     #[test]
     fn prepared_and_finalized_attempts_use_memory() {
         let mut shard = Shard::new(EPOCH);
-        let part = Operations {
+        let part = TransactionOps {
             checks: vec![Check {
                 key: key("c"),
                 version: None,
             }],
             reads: vec![key("rr")],
-            writes: vec![put("w", "12345"), Write::Delete { key: key("d") }],
+            writes: vec![put("w", "12345"), Mutation::Delete { key: key("d") }],
         };
         let _ = shard.apply(&prepare(1, part));
         // The attempt; four locks with their keys, twice; two entries, one with 5 bytes.

@@ -2,8 +2,8 @@
 //!
 //! ```text
 //! chunk      "trandb shard 2", items, checksum
-//! items      head, locks, prepared attempts, finalized attempts, backup, entries, outcomes, end:
-//!            in this order, each kind sorted by key; a chunk has whole items, at least one
+//! items      head, locks, prepared attempts, finalized attempts, backup, change log, entries, outcomes,
+//!            end: in this order, each kind sorted by key; a chunk has whole items, at least one
 //! checksum   XXH3 (64 bits) of the items, 8 bytes, little-endian; its seed is the checksum of the
 //!            previous chunk, 0 for the first one
 //! ```
@@ -20,16 +20,17 @@
 //! is any other data. The checksum detects accidents, not forgeries: a snapshot comes from another
 //! replica, which is trusted as much as its log.
 
-use std::{collections::BTreeMap, hash::Hasher as _, io, iter, vec};
+use std::{collections::BTreeMap, hash::Hasher as _, io, iter, sync::Arc, vec};
 
 use serde::{Deserialize, Serialize};
 use trandb_common::{Key, TransactionId, Value};
 use twox_hash::XxHash3_64;
 
 use crate::{
-    AttemptId, LockTable, LogTime,
+    AttemptId, ChangeRecord, LockTable, LogTime, Stamp, VersionedValue,
     attempts::Prepared,
-    entry::Slot,
+    change_log::ChangeLog,
+    entry::Entry,
     locks::Lock,
     outcomes::{Outcomes, Record},
     undo_log::SnapshotHandle,
@@ -99,15 +100,30 @@ enum Item {
     Outcome(TransactionId, Box<Record>),
     End,
     Backup(BackupLease),
+    ExpiringEntry(Key, Value, u64, LogTime),
+    OutcomeWithResult(TransactionId, Box<Record>, Box<VersionedValue>),
+    ChangeLog {
+        start: Stamp,
+        expires: LogTime,
+    },
+    Change(Arc<ChangeRecord>),
 }
 
 impl Item {
-    fn entry(slot: &Slot) -> Self {
-        Self::Entry(slot.key.clone(), slot.value.clone(), slot.counter)
+    fn entry(entry: Entry<'_>) -> Self {
+        let (key, value) = (entry.key.clone(), entry.value.clone());
+        match entry.deadline {
+            None => Self::Entry(key, value, entry.counter),
+            Some(deadline) => Self::ExpiringEntry(key, value, entry.counter, deadline),
+        }
     }
 
     fn outcome((transaction, record): (&TransactionId, &Record)) -> Self {
-        Self::Outcome(*transaction, Box::new(record.clone()))
+        let mut record = Box::new(record.clone());
+        match record.result.take() {
+            None => Self::Outcome(*transaction, record),
+            Some(result) => Self::OutcomeWithResult(*transaction, record, result),
+        }
     }
 }
 
@@ -115,7 +131,7 @@ impl Shard {
     /// Begins a snapshot of the current state, and cancels the previous one.
     /// [`next_chunk`](Self::next_chunk) returns its data.
     ///
-    /// Takes time for locks and attempts, but not for entries and outcomes.
+    /// Takes time for locks, attempts and the change log, but not for entries and outcomes.
     pub fn begin_snapshot(&mut self) -> SnapshotCursor {
         let handle = SnapshotHandle::default();
         self.entries.begin_snapshot(&handle);
@@ -155,8 +171,12 @@ impl Shard {
         for item in (snapshot.head.by_ref()).chain(rest).chain([Item::End]) {
             write(&item, &mut chunk);
             match item {
-                Item::Entry(key, ..) => snapshot.last_key = Some(key),
-                Item::Outcome(transaction, _) => snapshot.last_transaction = Some(transaction),
+                Item::Entry(key, ..) | Item::ExpiringEntry(key, ..) => {
+                    snapshot.last_key = Some(key);
+                }
+                Item::Outcome(transaction, _) | Item::OutcomeWithResult(transaction, ..) => {
+                    snapshot.last_transaction = Some(transaction);
+                }
                 Item::End => snapshot.is_finished = true,
                 _ => {}
             }
@@ -195,11 +215,19 @@ impl Shard {
         let prepared = prepared.map(|prepared| Item::Prepared(Box::new(prepared.clone())));
         let finalized = finalized.iter();
         let finalized = finalized.map(|(attempt, expires)| Item::Finalized(*attempt, *expires));
+        let changes = self.change_log.iter().flat_map(|log| {
+            iter::once(Item::ChangeLog {
+                start: log.start,
+                expires: log.expires,
+            })
+            .chain(log.records().cloned().map(Item::Change))
+        });
         iter::once(head)
             .chain(locks)
             .chain(prepared)
             .chain(finalized)
             .chain(self.backup.map(Item::Backup))
+            .chain(changes)
     }
 }
 
@@ -240,6 +268,10 @@ impl SnapshotRestorer {
             self.shard = Some(shard_from_head(&item)?);
             return Ok(None);
         };
+        let deadline = match item {
+            Item::ExpiringEntry(.., deadline) => Some(deadline),
+            _ => None,
+        };
         match item {
             Item::Head { .. } => return Err(malformed("heads")),
             Item::Lock(key, lock) => {
@@ -257,12 +289,12 @@ impl SnapshotRestorer {
                 }
                 shard.attempts.insert_finalized(attempt, expires);
             }
-            Item::Entry(key, value, counter) => {
+            Item::Entry(key, value, counter) | Item::ExpiringEntry(key, value, counter, _) => {
                 let ascends = self.last_key.as_ref().is_none_or(|last| *last < key);
                 if !ascends || counter > shard.counter {
                     return Err(malformed("entries"));
                 }
-                shard.set(&key, value, counter);
+                shard.set(&key, value, counter, deadline);
                 self.last_key = Some(key);
             }
             Item::Outcome(transaction, record) => {
@@ -270,6 +302,20 @@ impl SnapshotRestorer {
                     return Err(malformed("outcomes"));
                 }
                 shard.outcomes.insert(transaction, *record);
+            }
+            Item::OutcomeWithResult(transaction, mut record, result) => {
+                record.result = Some(result);
+                return self.apply_item(Item::Outcome(transaction, record));
+            }
+            Item::ChangeLog { start, expires } => {
+                shard.change_log = Some(ChangeLog::new(start, expires));
+            }
+            Item::Change(record) => {
+                let log = shard
+                    .change_log
+                    .as_mut()
+                    .filter(|log| log.end() < record.stamp);
+                log.ok_or(malformed("changes"))?.push(record);
             }
             Item::Backup(lease) => shard.backup = Some(lease),
             Item::End => {

@@ -3,7 +3,7 @@
 use std::num::NonZeroU16;
 
 use trandb_common::Version;
-use trandb_engine::{Body, Check, Operations, Transaction, Write};
+use trandb_engine::{Body, Check, Mutation, Transaction, TransactionOps};
 
 use super::{
     keys::{key, value},
@@ -13,10 +13,10 @@ use super::{
 /// Parses a body: `x@0?1` checks for version 1, `x@0?` for absence, `x@0` reads, `x@0=v` puts,
 /// `x@0!` deletes.
 pub(crate) fn body(text: &str, shards: NonZeroU16) -> Body {
-    let mut operations = Operations::default();
+    let mut operations = TransactionOps::default();
     for word in text.split_whitespace() {
         if let Some((name, text)) = word.split_once('=') {
-            operations.writes.push(Write::Put {
+            operations.writes.push(Mutation::Put {
                 key: key(name, shards),
                 value: value(text),
             });
@@ -30,7 +30,7 @@ pub(crate) fn body(text: &str, shards: NonZeroU16) -> Body {
                 version,
             });
         } else if let Some(name) = word.strip_suffix('!') {
-            operations.writes.push(Write::Delete {
+            operations.writes.push(Mutation::Delete {
                 key: key(name, shards),
             });
         } else {

@@ -11,9 +11,9 @@ use std::{
 
 use trandb_common::{Key, Value, Version};
 use trandb_engine::{
-    AttemptId, Body, Command, Commit, Decision, Digest, FailedCheck, HomeDecision, Operations,
+    AttemptId, Body, Command, Commit, Decision, Digest, FailedCheck, HomeDecision, Mutation,
     PartVersions, ReadReply, Refusal, Reply, ResolveScope, Shard, ShardId, TransactionId,
-    TransactionOutcome, VersionedValue, Write,
+    TransactionOps, TransactionOutcome, VersionedValue,
 };
 
 use super::keys::name;
@@ -40,7 +40,7 @@ pub(crate) fn client_of(attempt: AttemptId) -> usize {
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Vote {
-    part: Arc<Operations>,
+    part: Arc<TransactionOps>,
     reads: Vec<Option<VersionedValue>>,
 }
 
@@ -84,7 +84,7 @@ impl Oracle {
         self.commits.get(&transaction).map(|win| win.attempt)
     }
 
-    fn write(&mut self, shard: ShardId, write: &Write, version: Version) -> Option<Version> {
+    fn write(&mut self, shard: ShardId, write: &Mutation, version: Version) -> Option<Version> {
         let Some(value) = write.value() else {
             self.values.remove(write.key());
             return None;
@@ -112,7 +112,7 @@ impl Oracle {
         match (command, reply) {
             (Command::Put { key, value, .. }, Reply::Written(version)) => {
                 let (key, value) = (key.clone(), value.clone());
-                self.write(shard, &Write::Put { key, value }, *version);
+                self.write(shard, &Mutation::Put { key, value }, *version);
             }
             (Command::Prepare(prepare), Reply::VoteYes { reads, .. }) => {
                 let place = (prepare.attempt, shard);
@@ -352,6 +352,7 @@ impl Oracle {
     pub(crate) fn check_reads(&mut self, shard: ShardId, state: &Shard, keys: &[Key]) {
         for key in keys {
             match state.read(key) {
+                ReadReply::Expiring(..) => unreachable!("only puts and deletes are sent"),
                 ReadReply::Done(found) => {
                     let right = found.as_ref() == self.values.get(key);
                     self.require(right, Invariant::LocksHold, || {
@@ -385,6 +386,9 @@ impl Oracle {
             .as_ref()
             .is_some_and(|win| client_of(win.attempt) == client);
         let right = match outcome {
+            TransactionOutcome::Inapplicable { .. } => {
+                unreachable!("only puts and deletes are sent")
+            }
             TransactionOutcome::Committed { versions, reads } => {
                 let operations = body.operations();
                 win.is_some_and(|win| {

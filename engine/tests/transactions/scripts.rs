@@ -178,6 +178,7 @@ impl ScriptRunner {
         let key = key(text, self.count);
         let shard = route(&key, self.count);
         vec![match self.shards[usize::from(shard.0)].read(&key) {
+            ReadReply::Expiring(..) => unreachable!("only puts and deletes are sent"),
             ReadReply::Done(found) => found_text(found.as_ref()),
             ReadReply::Locked(holder) => format!("locked by {}", self.attempt(holder)),
         }]
@@ -364,7 +365,7 @@ impl ScriptRunner {
         let mut text = Vec::new();
         for (n, shard) in self.shards.iter().enumerate() {
             let entries: Vec<String> = shard
-                .list("", None, None, 100)
+                .list(&trandb_engine::ListQuery::new("", 100))
                 .into_iter()
                 .map(|row| format!("{} {}", name(&row.key), row.version))
                 .collect();
@@ -391,6 +392,7 @@ impl ScriptRunner {
 
     fn reply(&self, reply: &Reply) -> String {
         match reply {
+            Reply::Updated(_) | Reply::Logging(_) => unreachable!("only puts and deletes are sent"),
             Reply::Written(version) => format!("written {version}"),
             Reply::Deleted => "deleted".to_owned(),
             Reply::ConditionFailed(version) => format!("condition failed, {version:?}"),
@@ -448,6 +450,7 @@ fn reads_text(reads: &[Option<VersionedValue>]) -> String {
 
 fn answer_text(answer: &TransactionOutcome) -> String {
     match answer {
+        TransactionOutcome::Inapplicable { .. } => unreachable!("only puts and deletes are sent"),
         TransactionOutcome::Committed { versions, reads } => {
             let mut text = "committed".to_owned();
             for version in versions {

@@ -57,8 +57,8 @@ fn unlogged_commit_leaves_no_record() {
     assert_eq!(unlogged.transaction_status(ID), None);
     assert!(unlogged.bytes() < logged.bytes(), "there is no record");
     assert_eq!(
-        unlogged.list("", None, None, 9),
-        logged.list("", None, None, 9)
+        unlogged.list(&trandb_engine::ListQuery::new("", 9)),
+        logged.list(&trandb_engine::ListQuery::new("", 9))
     );
     assert_eq!(unlogged.len(), 1, "it is committed");
     let [_, unlogged] = both(&commit("x@0?1 x@0=a", false, &[]));
@@ -143,7 +143,7 @@ fn decided_or_valueless_commits_need_no_memory() {
 /// The memory of the shard's entries.
 fn entries(shard: &Shard) -> u64 {
     let mut fresh = Shard::new(EPOCH);
-    for listed in shard.list("", None, None, 9) {
+    for listed in shard.list(&trandb_engine::ListQuery::new("", 9)) {
         let _ = fresh.apply(&Command::Put {
             key: listed.key.clone(),
             value: Value::copy_from(b"a").expect("legal"),

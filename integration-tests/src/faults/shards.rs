@@ -24,10 +24,10 @@ use tokio::{
     task::yield_now,
     time::{Instant, sleep},
 };
-use trandb_common::{Key, TransactionId, wire::ListedKey};
+use trandb_common::{Key, TransactionId};
 use trandb_engine::{
-    AttemptId, BackupPage, Command, LogTime, ReadReply, Reply, ResolveScope, ShardId,
-    TransactionStatus,
+    AttemptId, BackupPage, Command, ListedEntry, LogTime, Query, QueryReply, ReadReply, Reply,
+    ResolveScope, ShardId, TransactionStatus,
 };
 use trandb_server::{
     ClusterAdmin, LocalShards, Shards,
@@ -360,7 +360,7 @@ impl<S: Shards> Shards for FaultyShards<S> {
         shard: ShardId,
         listing: &ListQuery,
         deadline: Instant,
-    ) -> Result<Vec<ListedKey>, ShardError> {
+    ) -> Result<Vec<ListedEntry>, ShardError> {
         self.maybe_pause().await;
         let rows = self.inner.list(shard, listing, deadline).await;
         let count = rows.as_ref().map(Vec::len);
@@ -390,6 +390,26 @@ impl<S: Shards> Shards for FaultyShards<S> {
         self.inner
             .unresolved(shard, not_after, limit, deadline)
             .await
+    }
+
+    async fn query(
+        &self,
+        shard: ShardId,
+        query: &Query,
+        deadline: Instant,
+    ) -> Result<QueryReply, ShardError> {
+        // The periodic search for due keys would use up the faults of a run.
+        if matches!(query, Query::DueKeys { .. }) {
+            return self.inner.query(shard, query, deadline).await;
+        }
+        self.maybe_pause().await;
+        let reply = self.inner.query(shard, query, deadline).await;
+        self.maybe_pause().await;
+        reply
+    }
+
+    fn changes_logged(&self, shard: ShardId) -> impl Future<Output = ()> + Send {
+        self.inner.changes_logged(shard)
     }
 
     async fn backup_page(
@@ -432,7 +452,7 @@ fn attempt_of(command: &Command) -> Option<AttemptId> {
             ResolveScope::Transaction { .. } => None,
         },
         Command::Forget(forget) => forget.finalized.first().map(|part| part.attempt),
-        Command::Put { .. } | Command::Delete { .. } | Command::Backup(_) => None,
+        _ => None,
     }
 }
 
@@ -463,6 +483,10 @@ impl fmt::Display for CommandSummary<'_> {
                 )
             }
             Command::Backup(backup) => write!(f, "backup {:?}", backup.step),
+            Command::Write(write) => write!(f, "{:?}", write.mutation),
+            Command::Expire { keys, .. } => write!(f, "expire {keys:?}"),
+            Command::LogChanges { .. } => f.write_str("log changes"),
+            Command::Stamped(_, command) => CommandSummary(command).fmt(f),
             Command::Forget(_) => f.write_str("forget"),
         }
     }

@@ -129,7 +129,7 @@ impl<S: LocalBacked> ServiceUnderTest<S> {
     ) -> RunEnd {
         let running = async {
             let database = self.database(&scenario.setup, 1, Duration::ZERO);
-            let resolver = tokio::spawn(async move { database.run_resolver().await });
+            let resolver = tokio::spawn(async move { database.run_maintenance().await });
             self.run_clients(scenario, endpoint, backend).await;
             finish_requests().await;
             resolver.abort();

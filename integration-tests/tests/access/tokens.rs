@@ -111,7 +111,9 @@ async fn every_other_route_needs_admin() {
             path => [
                 false,
                 false,
-                path.starts_with("/keys") || path.starts_with("/transactions"),
+                ["/keys", "/transactions", "/count", "/values", "/watch"]
+                    .iter()
+                    .any(|data| path.starts_with(data)),
             ],
         };
         let method = if methods.get("get").is_some() {
@@ -119,7 +121,10 @@ async fn every_other_route_needs_admin() {
         } else {
             "POST"
         };
-        let target = path.replace("{key}", "users%2F1").replace("{id}", "1");
+        let target = path
+            .replace("{key}", "users%2Fme%2F1")
+            .replace("{id}", "1")
+            .replace("/watch", "/watch?after=");
         for (name, passes) in ["unknown", "monitor", "app"].into_iter().zip(expected) {
             let status = send(&server, name, Request::new(method, &target))
                 .await

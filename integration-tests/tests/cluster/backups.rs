@@ -68,7 +68,7 @@ async fn backup_under_load_restores_to_any_size() {
         let entries = entries(&backup);
         let values: BTreeSet<_> = entries
             .iter()
-            .map(|(_, value)| value.as_bytes().to_vec())
+            .map(|(_, value, _)| value.as_bytes().to_vec())
             .collect();
         assert_eq!((entries.len(), values.len()), (KEYS, 1), "{entries:?}");
         moments.extend(values);
@@ -96,7 +96,7 @@ async fn backup_under_load_restores_to_any_size() {
         (exports[0].lines().count(), &exports[0]),
         (KEYS, &exports[1])
     );
-    let (key, value) = &entries(&backup)[0];
+    let (key, value, _) = &entries(&backup)[0];
     assert_eq!(
         cli(one.address(), &["get", key.as_str()], 0)
             .stdout

@@ -39,6 +39,9 @@ fn reason_for_absence(code: ErrorCode) -> Option<&'static str> {
         | ErrorCode::Conflict
         | ErrorCode::ClusterConflict
         | ErrorCode::TransactionTooLarge
+        | ErrorCode::NotAnInteger
+        | ErrorCode::IntegerOverflow
+        | ErrorCode::CursorExpired
         | ErrorCode::IdReused => None,
         ErrorCode::ShardUnavailable | ErrorCode::OutcomeUnknown => Some("all shards are local"),
         ErrorCode::MemberNotFound => Some("the server runs alone"),

@@ -24,7 +24,11 @@ async fn described_and_served_operations_match() {
     assert!(operations.contains_key("/keys/{key}"), "{operations:?}");
     for (path, described) in operations {
         let id = "00000000-0000-4000-8000-000000000000";
-        let target = path.replace("{key}", "k").replace("{id}", id);
+        // A watch that begins would never end.
+        let target = path
+            .replace("{key}", "k")
+            .replace("{id}", id)
+            .replace("/watch", "/watch?after=");
         let allowed: BTreeSet<&str> = METHODS
             .into_iter()
             .filter(|method| described.contains_key(*method))
@@ -252,6 +256,7 @@ fn path_of(target: &str) -> String {
     }
     let segments: Vec<&str> = path.split('/').collect();
     match segments.as_slice() {
+        ["", "keys", _, action] => format!("/keys/{{key}}/{action}"),
         ["", "transactions", _] => "/transactions/{id}".to_owned(),
         ["", "transactions", _, "abort"] => "/transactions/{id}/abort".to_owned(),
         _ => path.to_owned(),

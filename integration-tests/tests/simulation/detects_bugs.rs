@@ -12,10 +12,10 @@ use std::{
 
 use tokio::time::Instant;
 use trandb_client::Version;
-use trandb_common::{Key, TransactionId, wire::ListedKey};
+use trandb_common::{Key, TransactionId};
 use trandb_engine::{
-    AttemptId, BackupPage, Command, Condition, Decision, HomeDecision, LogTime, ReadReply, Reply,
-    ShardId, TransactionStatus, VersionedValue as Held,
+    AttemptId, BackupPage, Command, Condition, Decision, HomeDecision, ListedEntry, LogTime, Query,
+    QueryReply, ReadReply, Reply, ShardId, TransactionStatus, VersionedValue as Held,
 };
 use trandb_integration_tests::{
     campaign::search,
@@ -374,10 +374,17 @@ impl BuggyShards {
         let Some(key) = command.key().cloned() else {
             return Replacement::Nothing;
         };
-        let Command::Put {
-            value, condition, ..
-        } = command
-        else {
+        let put = match command {
+            Command::Put {
+                value, condition, ..
+            } => Some((value, condition)),
+            Command::Write(write) => write
+                .mutation
+                .value()
+                .map(|value| (value, &write.condition)),
+            _ => None,
+        };
+        let Some((value, condition)) = put else {
             assert!(!self.triggers(Bug::Panics), "deliberate panic");
             return match held {
                 Some(_) if self.triggers(Bug::DeleteForgotten) => {
@@ -556,7 +563,7 @@ impl Shards for BuggyShards {
         shard: ShardId,
         listing: &ListQuery,
         deadline: Instant,
-    ) -> Result<Vec<ListedKey>, ShardError> {
+    ) -> Result<Vec<ListedEntry>, ShardError> {
         let mut rows = self.local.list(shard, listing, deadline).await?;
         if rows.is_empty() {
             return Ok(rows);
@@ -602,6 +609,19 @@ impl Shards for BuggyShards {
         self.local
             .unresolved(shard, not_after, limit, deadline)
             .await
+    }
+
+    async fn query(
+        &self,
+        shard: ShardId,
+        query: &Query,
+        deadline: Instant,
+    ) -> Result<QueryReply, ShardError> {
+        self.local.query(shard, query, deadline).await
+    }
+
+    fn changes_logged(&self, shard: ShardId) -> impl Future<Output = ()> + Send {
+        self.local.changes_logged(shard)
     }
 
     async fn backup_page(

@@ -5,8 +5,8 @@ use std::{sync::Arc, time::Duration};
 
 use fastrand::Rng;
 use tokio::time::sleep;
-use trandb_common::{Key, TransactionBody, TransactionId, Value};
-use trandb_engine::{AttemptId, Check, Condition, Operations, ShardId, Write, route};
+use trandb_common::{Key, TransactionId, Value};
+use trandb_engine::{AttemptId, Check, Condition, Mutation, ShardId, TransactionOps, route};
 use trandb_integration_tests::{
     counts::Tally,
     faults::{
@@ -97,17 +97,17 @@ fn key(text: &str) -> Key {
     Key::new(text).expect("legal")
 }
 
-fn put(key: &Key) -> Write {
-    Write::Put {
+fn put(key: &Key) -> Mutation {
+    Mutation::Put {
         key: key.clone(),
         value: Value::default(),
     }
 }
 
-fn transaction_request(id: u128, time: Duration, operations: Operations) -> TransactionSpec {
+fn transaction_request(id: u128, time: Duration, operations: TransactionOps) -> TransactionSpec {
     TransactionSpec {
         id: Some(TransactionId(id)),
-        body: TransactionBody::new(operations).expect("legal").into(),
+        body: trandb_engine::Body::new(operations).expect("legal"),
         timeout: time,
     }
 }
@@ -117,9 +117,9 @@ fn transaction_request(id: u128, time: Duration, operations: Operations) -> Tran
 async fn forgotten_commit_is_not_reported_aborted() {
     let TwoShardDatabase { database, keys, .. } = TwoShardDatabase::new(ShardFaults::default());
     let writes = vec![put(&keys[0])];
-    let operations = Operations {
+    let operations = TransactionOps {
         writes,
-        ..Operations::default()
+        ..TransactionOps::default()
     };
     let request = transaction_request(7, Duration::from_secs(1), operations);
     let id = TransactionId(7);
@@ -155,7 +155,7 @@ async fn aborted_transaction_releases_its_locks() {
         key: home.clone(),
         version: None,
     };
-    let operations = Operations {
+    let operations = TransactionOps {
         checks: vec![check],
         reads: Vec::new(),
         writes: vec![put(home), put(other)],
@@ -186,9 +186,9 @@ async fn waiting_transactions_do_not_wake_each_other() {
     let time = Duration::from_millis(300);
     let read = |id| {
         let reads = keys.to_vec();
-        let operations = Operations {
+        let operations = TransactionOps {
             reads,
-            ..Operations::default()
+            ..TransactionOps::default()
         };
         database.transact(transaction_request(id, time, operations))
     };

@@ -53,18 +53,17 @@ pub(crate) enum Audience {
 impl AccessControl {
     /// Identifies the client of a request.
     pub(crate) fn authenticate(&self, head: &request::Parts) -> Principal {
+        let mut headers = head.headers.get_all(AUTHORIZATION).iter();
+        self.identify(headers.next().filter(|_| headers.next().is_none()))
+    }
+
+    /// Returns the client with this `Authorization` header, by the current tokens.
+    pub(crate) fn identify(&self, authorization: Option<&http::HeaderValue>) -> Principal {
         let Some(tokens) = &self.tokens else {
             return Principal::Unrestricted;
         };
-        let mut headers = head.headers.get_all(AUTHORIZATION).iter();
-        match (headers.next(), headers.next()) {
-            (Some(header), None) => tokens
-                .get()
-                .find(header.as_bytes())
-                .cloned()
-                .map_or(Principal::Anonymous, Principal::Token),
-            _ => Principal::Anonymous,
-        }
+        let token = authorization.and_then(|header| tokens.get().find(header.as_bytes()).cloned());
+        token.map_or(Principal::Anonymous, Principal::Token)
     }
 
     /// Whether a request for one key passes all checks of its token, and needs no accounting.

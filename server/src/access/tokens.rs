@@ -10,7 +10,7 @@ use anyhow::Context as _;
 use foldhash::HashMap;
 use trandb_access::{TokenEntry, TokenHash, token_file};
 use trandb_common::{ErrorCode, Key, Problem};
-use trandb_engine::Operations;
+use trandb_engine::{Mutation, TransactionOps};
 
 use super::{Audience, forbidden};
 use crate::{
@@ -65,8 +65,21 @@ pub(crate) struct Token {
 pub(crate) enum Right {
     Read,
     Write,
+    /// Both of them. An update reveals the value.
+    Update,
     /// Learning the key's version. Each of the other rights includes it.
     Check,
+}
+
+impl Right {
+    /// The right that `write` needs.
+    pub(crate) fn for_write(write: &Mutation) -> Self {
+        if write.is_update() {
+            Self::Update
+        } else {
+            Self::Write
+        }
+    }
 }
 
 impl Token {
@@ -85,6 +98,7 @@ impl Token {
             || match right {
                 Right::Read => read.contains(key),
                 Right::Write => write.contains(key),
+                Right::Update => read.contains(key) && write.contains(key),
                 Right::Check => read.contains(key) || write.contains(key),
             }
     }
@@ -163,10 +177,14 @@ impl Principal {
     }
 
     pub(crate) fn has_right(&self, right: Right, key: &Key) -> bool {
+        self.covers(right, key.as_str())
+    }
+
+    fn covers(&self, right: Right, prefix: &str) -> bool {
         match self {
             Self::Unrestricted => true,
             Self::Anonymous => false,
-            Self::Token(token) => token.has_right(right, key.as_str()),
+            Self::Token(token) => token.has_right(right, prefix),
         }
     }
 
@@ -176,15 +194,16 @@ impl Principal {
             forbidden(match right {
                 Right::Read => "The token may not read this key.",
                 Right::Write => "The token may not write this key.",
+Right::Update => "An update returns the new value, so the token needs the rights to read and to write this key.",
                 Right::Check => "The token may neither read nor write this key.",
             })
         })
     }
 
     /// Returns the error for the first operation to which the client lacks the right.
-    pub(crate) fn transaction_refusal(&self, operations: &Operations) -> Option<Problem> {
-        let refusal = |list: &str, right, keys: &mut dyn Iterator<Item = &Key>| {
-            keys.enumerate().find_map(|(index, key)| {
+    pub(crate) fn transaction_refusal(&self, operations: &TransactionOps) -> Option<Problem> {
+        let refusal = |list: &str, keys: &mut dyn Iterator<Item = (Right, &Key)>| {
+            keys.enumerate().find_map(|(index, (right, key))| {
                 let problem = self.key_refusal(right, key)?;
                 Some(Problem {
                     at: Some(format!("{list}[{index}]")),
@@ -192,23 +211,37 @@ impl Principal {
                 })
             })
         };
-        let Operations {
+        let TransactionOps {
             checks,
             reads,
             writes,
         } = operations;
         refusal(
             "checks",
-            Right::Check,
-            &mut checks.iter().map(|check| &check.key),
+            &mut checks.iter().map(|check| (Right::Check, &check.key)),
         )
-        .or_else(|| refusal("reads", Right::Read, &mut reads.iter()))
+        .or_else(|| refusal("reads", &mut reads.iter().map(|key| (Right::Read, key))))
         .or_else(|| {
             refusal(
                 "writes",
-                Right::Write,
-                &mut writes.iter().map(trandb_engine::Write::key),
+                &mut writes
+                    .iter()
+                    .map(|write| (Right::for_write(write), write.key())),
             )
+        })
+    }
+
+    /// Returns the error for a prefix with keys to which the client lacks the right.
+    pub(crate) fn prefix_refusal(&self, right: Right, prefix: &str) -> Option<Problem> {
+        let verb = if right == Right::Read {
+            "read"
+        } else {
+            "read and write"
+        };
+        (!self.covers(right, prefix)).then(|| {
+            forbidden(&format!(
+                "The token may not {verb} all keys with this prefix. Choose a longer one."
+            ))
         })
     }
 

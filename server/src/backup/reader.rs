@@ -80,8 +80,8 @@ impl<S: Shards> BackupReader<S> {
     ) -> Result<Self, BackupError> {
         let version = shards
             .cluster_admin()
-            .and_then(|admin| admin.report().protocol_version);
-        if version.is_some_and(|version| version < protocol::BACKUPS.0) {
+            .and_then(crate::ClusterAdmin::protocol);
+        if version.is_some_and(|version| version < protocol::BACKUPS) {
             return Err(BackupError::ProtocolTooOld);
         }
         let deadline = Instant::now() + BEGIN_TIMEOUT;
@@ -149,7 +149,7 @@ impl<S: Shards> BackupReader<S> {
                 deadline,
             );
             let block = page.await?.ok_or(BackupError::Lost)?.entries;
-            self.after = block.last().map(|(key, _)| key.clone());
+            self.after = block.last().map(|(key, ..)| key.clone());
             if !block.is_empty() {
                 return Ok(Some(block));
             }

@@ -317,7 +317,14 @@ impl Future for Exchange {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         Pin::new(&mut self.response).poll(cx).map(|mut response| {
-            self.state.set_handling(false);
+            if http_body::Body::size_hint(response.body())
+                .exact()
+                .is_some()
+            {
+                self.state.set_handling(false);
+            } else {
+                response = response.map(|body| self.state.handle_until_dropped(body));
+            }
             if self.state.is_closing() {
                 let close = HeaderValue::from_static("close");
                 response.headers_mut().insert(CONNECTION, close);

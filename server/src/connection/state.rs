@@ -10,6 +10,7 @@ use std::{
 };
 
 use http_body::{Body, Frame, SizeHint};
+use http_body_util::BodyExt as _;
 
 /// Progress of the requests on a connection.
 ///
@@ -36,9 +37,19 @@ impl ConnectionState {
         self.0.handling.store(handling, Ordering::Relaxed);
     }
 
-    /// Returns whether a request is being handled, that is, has no response yet.
+    /// Returns whether a request is being handled, that is, has no response yet or streams it.
     pub(super) fn is_handling(&self) -> bool {
         self.0.handling.load(Ordering::Relaxed)
+    }
+
+    /// Keeps the request in progress until the end of its streamed response, so that each chunk is flushed.
+    pub(super) fn handle_until_dropped(&self, body: crate::Body) -> crate::Body {
+        let streaming = Streaming(self.clone());
+        let body = body.map_frame(move |frame| {
+            let _ = &streaming;
+            frame
+        });
+        axum::body::Body::new(body).into()
     }
 
     /// Returns whether the connection is idle until the head of the next request.
@@ -94,8 +105,16 @@ impl ConnectionState {
     }
 }
 
-/// A request body that counts as open until it is dropped.
+/// Ends the handling of a request when it is dropped.
+struct Streaming(ConnectionState);
 
+impl Drop for Streaming {
+    fn drop(&mut self) {
+        self.0.set_handling(false);
+    }
+}
+
+/// A request body that counts as open until it is dropped.
 #[derive(Debug)]
 pub(super) struct TrackedBody<B> {
     inner: B,

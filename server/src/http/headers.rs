@@ -6,7 +6,7 @@
 use std::str;
 
 use http::{HeaderMap, HeaderName, HeaderValue, header};
-use trandb_common::{ErrorCode, TransactionId, Version};
+use trandb_common::{ErrorCode, InvalidTtl, TransactionId, Ttl, Version};
 use trandb_engine::{Condition, Tags};
 
 use super::rejection::Rejection;
@@ -160,6 +160,24 @@ pub(super) fn idempotency_key(headers: &HeaderMap) -> Result<Option<TransactionI
     }
 }
 
+/// Header with the seconds until a key expires (RFC 8030, section 5.2).
+pub(super) const TTL: HeaderName = HeaderName::from_static("ttl");
+
+/// Parses the time to live of a write.
+pub(super) fn ttl(headers: &HeaderMap) -> Result<Option<Ttl>, Rejection> {
+    let mut values = header_values(headers, TTL);
+    let Some(value) = values.next() else {
+        return Ok(None);
+    };
+    match (value.to_str().unwrap_or_default().parse(), values.next()) {
+        (Ok(ttl), None) => Ok(Some(ttl)),
+        _ => Err(Rejection::new(
+            ErrorCode::InvalidHeader,
+            format!("TTL: {InvalidTtl}. This request changed nothing."),
+        )),
+    }
+}
+
 /// Converts the precondition of a write with an id into a check of one version.
 ///
 /// # Errors
@@ -218,6 +236,12 @@ pub(super) fn reject_unsupported_in_transaction(headers: &HeaderMap) -> Result<(
         header::IF_UNMODIFIED_SINCE,
     ];
     for (name, value) in headers {
+        if name == TTL {
+            return Err(Rejection::new(
+                ErrorCode::InvalidHeader,
+                "TTL is not supported here: give each write its own `ttl`.",
+            ));
+        }
         if conditions.contains(name) {
             return Err(invalid_header(
                 name,

@@ -8,7 +8,7 @@ use http::{
     request,
 };
 use trandb_common::{ErrorCode, Key, Problem, TransactionId, Version, path};
-use trandb_engine::{Check, VersionedValue, Write};
+use trandb_engine::{Check, Mutation, Reply, Ttl, VersionedValue};
 
 use super::{
     Body, HandlerFuture, Inner, RequestBody,
@@ -45,27 +45,25 @@ fn dispatch<S: Shards, B: RequestBody>(
     principal: &Principal,
 ) -> Result<HandlerFuture, Rejection> {
     let headers = &head.headers;
-    let target = |right| {
-        let target = parse_target(segment, &head.uri, headers)?;
-        match principal.key_refusal(right, &target.key) {
-            Some(problem) => Err(Rejection::from(problem)),
-            None => Ok(target),
-        }
-    };
+    let target = |right| authorized_target(segment, head, principal, right);
     Ok(match head.method {
         Method::GET => Box::pin(get(inner, target(Right::Read)?, false)),
         Method::HEAD => Box::pin(get(inner, target(Right::Read)?, true)),
         Method::PUT => {
             headers::reject_unsupported(headers)?;
             let id = headers::idempotency_key(headers)?;
-            Box::pin(put(inner, target(Right::Write)?, id, body))
+            Box::pin(put(
+                inner,
+                target(Right::Write)?,
+                id,
+                headers::ttl(headers)?,
+                body,
+            ))
         }
         Method::DELETE => {
             headers::reject_unsupported(headers)?;
-            match headers::idempotency_key(headers)? {
-                None => Box::pin(delete(inner, target(Right::Write)?)),
-                Some(id) => Box::pin(delete_once(inner, target(Right::Write)?, id)),
-            }
+            let id = headers::idempotency_key(headers)?;
+            Box::pin(delete(inner, target(Right::Write)?, id))
         }
         _ => return Err(Rejection::method_not_allowed(METHODS)),
     })
@@ -73,8 +71,22 @@ fn dispatch<S: Shards, B: RequestBody>(
 
 /// A key and the preconditions of the request.
 pub(super) struct Target {
-    key: Key,
-    preconditions: Preconditions,
+    pub(super) key: Key,
+    pub(super) preconditions: Preconditions,
+}
+
+/// Parses the target, and checks the client's right to it.
+pub(super) fn authorized_target(
+    segment: &str,
+    head: &request::Parts,
+    principal: &Principal,
+    right: Right,
+) -> Result<Target, Rejection> {
+    let target = parse_target(segment, &head.uri, &head.headers)?;
+    match principal.key_refusal(right, &target.key) {
+        Some(problem) => Err(Rejection::from(problem)),
+        None => Ok(target),
+    }
 }
 
 fn parse_target(segment: &str, uri: &Uri, headers: &HeaderMap) -> Result<Target, Rejection> {
@@ -108,9 +120,11 @@ fn parse_target(segment: &str, uri: &Uri, headers: &HeaderMap) -> Result<Target,
                 ("ETag" = String, description = "The value's version"),
                 ("Cache-Control" = String, description = "`no-store`"),
                 ("X-Content-Type-Options" = String, description = "`nosniff`"),
+                ("TTL" = u32, description = "The seconds until the key expires, rounded up"),
             )),
         (status = 304, description = "The value has one of the versions of If-None-Match",
             headers(
+                ("TTL" = u32, description = "The seconds until the key expires, rounded up"),
                 ("ETag" = String, description = "The value's version"),
                 ("Cache-Control" = String, description = "`no-store`"),
             )),
@@ -121,8 +135,14 @@ async fn get<S: Shards>(
     Target { key, preconditions }: Target,
     head_only: bool,
 ) -> Result<Response<Body>, Rejection> {
-    let found = inner.database.get(&key).await?;
-    read_response(&inner, &key, found, &preconditions, head_only)
+    let (found, ttl) = inner.database.get_with_ttl(&key).await?.unzip();
+    let mut response = read_response(&inner, &key, found, &preconditions, head_only)?;
+    if let Some(ttl) = ttl.flatten() {
+        response
+            .headers_mut()
+            .insert(headers::TTL, ttl.seconds().into());
+    }
+    Ok(response)
 }
 
 fn read_response<S>(
@@ -190,6 +210,7 @@ fn read_response<S>(
             description = "1 to 1,024 bytes of UTF-8, percent-encoded; not `.`, not `..`"),
         ("If-Match" = Option<String>, Header, description = "Replace only one of these versions"),
         ("If-None-Match" = Option<String>, Header, description = "`*`: write only if the key has no value"),
+        ("TTL" = Option<u64>, Header, description = "The seconds until the key expires. Without it the key stays"),
     ),
     responses(
         (status = 200, description = "The value was written",
@@ -203,36 +224,18 @@ async fn put<S: Shards, B: RequestBody>(
     inner: Arc<Inner<S>>,
     Target { key, preconditions }: Target,
     id: Option<TransactionId>,
+    ttl: Option<Ttl>,
     mut body: IncomingBody<B>,
 ) -> Result<Response<Body>, Rejection> {
     let time = inner.settings.body_timeout;
     let upload = upload::read_value(&mut body, &inner.in_flight, time).await?;
-    let version = match id {
-        None => {
-            let Preconditions {
-                condition,
-                unmatchable,
-            } = preconditions;
-            let written = inner.database.put(key, upload.value, condition).await;
-            written.map_err(|error| write_rejection(error, unmatchable))?
-        }
-        Some(id) => {
-            let value = upload.value;
-            let write = Write::Put {
-                key: key.clone(),
-                value,
-            };
-            // Boxed, so that a PUT without an id does not reserve space for this future.
-            let committed = Box::pin(write_once(&inner, id, key, preconditions, write)).await?;
-            let version = committed.versions.into_iter().flatten().next();
-            let promised = true;
-            version.ok_or(transactions::Error::Unknown {
-                id,
-                has_client_id: promised,
-            })?
-        }
-    };
-    Ok(versioned_response(StatusCode::OK, version, Body::empty()))
+    write(
+        &inner,
+        id,
+        preconditions,
+        Mutation::put(key, upload.value, ttl),
+    )
+    .await
 }
 
 #[utoipa::path(
@@ -254,28 +257,47 @@ async fn put<S: Shards, B: RequestBody>(
 async fn delete<S: Shards>(
     inner: Arc<Inner<S>>,
     Target { key, preconditions }: Target,
+    id: Option<TransactionId>,
 ) -> Result<Response<Body>, Rejection> {
-    let Preconditions {
-        condition,
-        unmatchable,
-    } = preconditions;
-    let deleted = inner.database.delete(key, condition).await;
-    deleted.map_err(|error| write_rejection(error, unmatchable))?;
-    let mut response = Response::new(Body::empty());
-    *response.status_mut() = StatusCode::NO_CONTENT;
-    Ok(response)
+    write(&inner, id, preconditions, Mutation::Delete { key }).await
 }
 
-async fn delete_once<S: Shards>(
-    inner: Arc<Inner<S>>,
-    Target { key, preconditions }: Target,
-    id: TransactionId,
+/// Carries out any write of one key. The response has the new version, and the result of an update.
+pub(super) async fn write<S: Shards>(
+    inner: &Inner<S>,
+    id: Option<TransactionId>,
+    preconditions: Preconditions,
+    mutation: Mutation,
 ) -> Result<Response<Body>, Rejection> {
-    let write = Write::Delete { key: key.clone() };
-    write_once(&inner, id, key, preconditions, write).await?;
-    let mut response = Response::new(Body::empty());
-    *response.status_mut() = StatusCode::NO_CONTENT;
-    Ok(response)
+    let (sets_value, is_update) = (mutation.sets_value(), mutation.is_update());
+    let reply = match id {
+        None => inner
+            .database
+            .write(mutation, preconditions.condition)
+            .await
+            .map_err(|error| write_rejection(error, preconditions.unmatchable))?,
+        // Boxed, so that a write without an id does not reserve space for this future.
+        Some(id) => Box::pin(write_once(inner, id, preconditions, mutation)).await?,
+    };
+    Ok(match reply {
+        Reply::Updated(VersionedValue { value, version }) => {
+            // The write has happened, so its response counts even above the limit.
+            let permit = inner.in_flight.force_acquire(value.len() as u64);
+            response_with_headers(&VALUE_HEADERS, version, Body::value(value, permit))
+        }
+        // A repeated append, whose result is not retained.
+        Reply::Written(version) if is_update => {
+            versioned_response(StatusCode::NO_CONTENT, version, Body::empty())
+        }
+        Reply::Written(version) if sets_value => {
+            versioned_response(StatusCode::OK, version, Body::empty())
+        }
+        _ => {
+            let mut response = Response::new(Body::empty());
+            *response.status_mut() = StatusCode::NO_CONTENT;
+            response
+        }
+    })
 }
 
 /// Converts the error of a write without an id. `unmatchable` describes its `If-Match`.
@@ -294,17 +316,26 @@ fn write_rejection(error: database::Error, unmatchable: Option<Unmatchable>) -> 
 async fn write_once<S: Shards>(
     inner: &Inner<S>,
     id: TransactionId,
-    key: Key,
     preconditions: Preconditions,
-    write: Write,
-) -> Result<transactions::Committed, Rejection> {
+    write: Mutation,
+) -> Result<Reply, Rejection> {
+    let key = write.key().clone();
     let check = headers::single_version(preconditions)?.map(|version| Check {
         key: key.clone(),
         version,
     });
     let transaction = super::transactions::single_write(id, check, write)?;
     let failed = match inner.database.transact(transaction).await {
-        Ok(committed) => return Ok(committed),
+        Ok(transactions::Committed {
+            versions, reads, ..
+        }) => {
+            let result = reads.into_iter().flatten().flatten().map(Reply::Updated);
+            let version = versions.into_iter().flatten().map(Reply::Written);
+            return Ok(result.chain(version).next().unwrap_or(Reply::Ack));
+        }
+        Err(transactions::Error::Inapplicable { error, .. }) => {
+            return Err(database::Error::Inapplicable(error).into());
+        }
         Err(transactions::Error::Conflict(failed)) => failed,
         Err(error) => return Err(error.into()),
     };

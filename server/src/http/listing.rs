@@ -1,6 +1,6 @@
-//! `GET /keys`: keys by prefix, in pages.
+//! `GET /keys` and `GET /count`: the keys of a prefix or a range.
 
-use std::sync::Arc;
+use std::{borrow::Cow, sync::Arc};
 
 use axum::{
     Extension,
@@ -11,48 +11,129 @@ use http::{
     Uri,
     header::{CACHE_CONTROL, CONTENT_TYPE},
 };
+use serde::Serialize;
 use trandb_common::{
     InvalidKey, Key,
     limits::{KEY_BYTES_MAX, LIST_LIMIT_DEFAULT, LIST_LIMIT_MAX},
-    wire::ListPage,
+    wire::keys::{KeyCount, KeyPage},
 };
+use utoipa::IntoParams;
 
 use super::{Body, Inner, query, rejection::Rejection, upload};
 use crate::{
     Database, Shards,
     access::{Principal, forbidden},
+    database,
     shards::ListQuery,
 };
+
+#[derive(IntoParams)]
+#[into_params(parameter_in = Query)]
+#[expect(dead_code, reason = "it only describes the interface")]
+pub(super) struct RangeParameters {
+    /// Only keys with this prefix, up to 1,024 bytes
+    #[param(max_length = 1024)]
+    prefix: Option<String>,
+    /// Only this key and greater ones
+    #[param(
+        min_length = 1,
+        max_length = 1024,
+        pattern = r"^([^.]|\.[^.]|\.\.[\s\S])"
+    )]
+    start: Option<String>,
+    /// Only keys less than this one
+    #[param(
+        min_length = 1,
+        max_length = 1024,
+        pattern = r"^([^.]|\.[^.]|\.\.[\s\S])"
+    )]
+    end: Option<String>,
+    /// Only keys that follow this one: `next` of the previous response
+    #[param(
+        min_length = 1,
+        max_length = 1024,
+        pattern = r"^([^.]|\.[^.]|\.\.[\s\S])"
+    )]
+    after: Option<String>,
+}
 
 #[utoipa::path(
     get, path = "/keys", tag = "keys", operation_id = "list",
     summary = "List keys",
-    description = "Keys in byte order, with version and size. Listing is not transactional: a key that is \
-        created or deleted between two pages may be missing or not. A key that exists throughout is listed \
-        exactly once.",
+    description = "Keys in byte order, with version, size and time to live. Listing is not transactional: a key \
+        that is created or deleted between two pages may be missing or not. A key that exists throughout is \
+        listed exactly once.",
     params(
-        ("prefix" = Option<String>, Query, max_length = 1024,
-            description = "Lists only keys with this prefix, up to 1,024 bytes"),
-        ("after" = Option<String>, Query, min_length = 1, max_length = 1024,
-            pattern = r"^([^.]|\.[^.]|\.\.[\s\S])",
-            description = "Lists only keys after this one: `next` of the previous page"),
-        ("limit" = Option<usize>, Query, minimum = 1, maximum = 1000, description = "Keys per page, 100 by \
-            default"),
+        RangeParameters,
+        ("limit" = Option<usize>, Query, minimum = 1, maximum = 1000, description = "Keys per page, 100 by default"),
+        ("reverse" = Option<bool>, Query, description = "Begins with the greatest key"),
+        ("consistent" = Option<bool>, Query, description = "Tries to read at one moment, and says whether that succeeded"),
     ),
-    responses(
-        (status = 200, description = "A page", body = ListPage,
-            headers(("Cache-Control" = String, description = "`no-store`"))),
-    ),
+    responses((status = 200, description = "A page", body = KeyPage,
+        headers(("Cache-Control" = String, description = "`no-store`")))),
 )]
 pub(super) async fn list<S: Shards>(
     State(inner): State<Arc<Inner<S>>>,
     Extension(principal): Extension<Principal>,
     uri: Uri,
 ) -> Result<Response, Rejection> {
-    let listing = parse(uri.query().unwrap_or_default())?;
-    let page = list_readable(&inner.database, &principal, &listing).await?;
+    let (listing, is_consistent) = parse_listing(uri.query().unwrap_or_default())?;
+    let ranges = readable_ranges(&principal, &listing)?;
+    let read = || list_ranges(&inner.database, &ranges, listing.limit);
+    if !is_consistent {
+        return json_response(&inner, &read().await?);
+    }
+    let (mut page, consistent) = inner
+        .database
+        .at_one_moment(&listing, read, |page| page.next.clone())
+        .await?;
+    page.consistent = Some(consistent);
+    json_response(&inner, &page)
+}
+
+#[utoipa::path(
+    get, path = "/count", tag = "keys", operation_id = "count",
+    summary = "Count keys",
+    description = "A key that is created or deleted meanwhile may be counted or not.",
+    params(
+        RangeParameters,
+        ("consistent" = Option<bool>, Query, description = "Tries to read at one moment, and says whether that succeeded"),
+    ),
+    responses((status = 200, description = "The number", body = KeyCount,
+        headers(("Cache-Control" = String, description = "`no-store`")))),
+)]
+pub(super) async fn count<S: Shards>(
+    State(inner): State<Arc<Inner<S>>>,
+    Extension(principal): Extension<Principal>,
+    uri: Uri,
+) -> Result<Response, Rejection> {
+    let names = ["prefix", "start", "end", "after", "consistent"];
+    let [range @ .., consistent] = query::values(uri.query().unwrap_or_default(), names)?;
+    let range = parse_range(range)?;
+    let ranges = readable_ranges(&principal, &range)?;
+    let read = || async {
+        let mut count = 0;
+        for range in &ranges {
+            count += inner.database.count(range.clone()).await?;
+        }
+        Ok(count)
+    };
+    let (count, consistent) = if query::flag("consistent", consistent.as_deref())? {
+        let (count, consistent) = inner.database.at_one_moment(&range, read, |_| None).await?;
+        (count, Some(consistent))
+    } else {
+        (read().await?, None)
+    };
+    json_response(&inner, &KeyCount { count, consistent })
+}
+
+/// Serializes the response to a read.
+pub(super) fn json_response<S>(
+    inner: &Inner<S>,
+    body: &impl Serialize,
+) -> Result<Response, Rejection> {
     // Keys, numbers and versions: serialization cannot fail.
-    let json = serde_json::to_vec(&page).unwrap_or_default();
+    let json = serde_json::to_vec(body).unwrap_or_default();
     let permit = inner
         .in_flight
         .try_acquire(json.len() as u64)
@@ -64,57 +145,103 @@ pub(super) async fn list<S: Shards>(
     Ok((headers, axum::body::Body::new(Body::buffered(json, permit))).into_response())
 }
 
-/// Fills a page from each readable prefix in turn. Other keys are not visited, so `next` reveals none.
-async fn list_readable<S: Shards>(
-    database: &Database<S>,
+/// The readable parts of a range, in its order. Other keys are not visited, so `next` reveals none.
+fn readable_ranges(
     principal: &Principal,
     listing: &ListQuery,
-) -> Result<ListPage, Rejection> {
-    let prefixes = principal.readable_prefixes(&listing.prefix);
+) -> Result<Vec<ListQuery>, Rejection> {
+    let mut prefixes = principal.readable_prefixes(&listing.prefix);
     if prefixes.is_empty() {
         // An empty page would pass for an empty database.
         return Err(forbidden("The token may not read any key with this prefix.").into());
     }
-    let mut keys = Vec::new();
-    for prefix in prefixes {
-        let rest = ListQuery {
-            prefix: prefix.to_owned(),
-            limit: listing.limit - keys.len(),
-            ..listing.clone()
-        };
-        let page = database.list(rest).await?;
-        keys.extend(page.keys);
-        if page.next.is_some() {
-            return Ok(ListPage {
-                keys,
-                next: page.next,
-            });
-        }
+    if listing.reverse {
+        prefixes.reverse();
     }
-    Ok(ListPage { keys, next: None })
+    Ok(prefixes
+        .into_iter()
+        .map(|prefix| ListQuery {
+            prefix: prefix.to_owned(),
+            ..listing.clone()
+        })
+        .collect())
 }
 
-fn parse(query: &str) -> Result<ListQuery, Rejection> {
-    let [prefix, after, limit] = query::values(query, ["prefix", "after", "limit"])?;
-    let prefix = prefix.unwrap_or_default().into_owned();
-    if prefix.len() > KEY_BYTES_MAX {
-        let actual = prefix.len();
-        return Err(query::invalid_value(
-            "prefix",
-            InvalidKey::TooLong { actual },
-        ));
+/// Fills a page from each range in turn.
+async fn list_ranges<S: Shards>(
+    database: &Database<S>,
+    ranges: &[ListQuery],
+    limit: usize,
+) -> Result<KeyPage, database::Error> {
+    let mut keys = Vec::new();
+    for range in ranges {
+        let rest = ListQuery {
+            limit: limit - keys.len(),
+            ..range.clone()
+        };
+        keys.extend(database.list(rest).await?.keys);
+        if keys.len() == limit {
+            break;
+        }
     }
-    let after = after.map(|key| Key::new(&key)).transpose();
-    let limit = limit.map(|limit| parse_limit(&limit)).transpose()?;
+    Ok(KeyPage::new(keys, limit, None))
+}
+
+/// Returns the listing, and whether it should be of one moment.
+fn parse_listing(query: &str) -> Result<(ListQuery, bool), Rejection> {
+    let names = [
+        "prefix",
+        "start",
+        "end",
+        "after",
+        "limit",
+        "reverse",
+        "consistent",
+    ];
+    let [range @ .., limit, reverse, consistent] = query::values(query, names)?;
+    let mut listing = ListQuery {
+        limit: limit
+            .as_deref()
+            .map_or(Ok(LIST_LIMIT_DEFAULT), parse_limit)?,
+        reverse: query::flag("reverse", reverse.as_deref())?,
+        ..parse_range(range)?
+    };
+    if listing.reverse {
+        // The keys that follow `after` are the lesser ones.
+        listing.before = listing.before.into_iter().chain(listing.after.take()).min();
+    }
+    Ok((listing, query::flag("consistent", consistent.as_deref())?))
+}
+
+/// Parses the [`RangeParameters`].
+pub(super) fn parse_range(
+    [prefix, start, end, after]: [Option<Cow<'_, str>>; 4],
+) -> Result<ListQuery, Rejection> {
+    let key = |name, text: Option<Cow<'_, str>>| {
+        text.map(|text| Key::new(&text).map_err(|error| query::invalid_value(name, error)))
+            .transpose()
+    };
     Ok(ListQuery {
-        prefix,
-        after: after.map_err(|error| query::invalid_value("after", error))?,
-        before: None,
-        limit: limit.unwrap_or(LIST_LIMIT_DEFAULT),
+        prefix: parse_prefix(prefix)?,
+        start: key("start", start)?,
+        before: key("end", end)?,
+        after: key("after", after)?,
+        ..ListQuery::default()
     })
 }
 
-fn parse_limit(text: &str) -> Result<usize, Rejection> {
+pub(super) fn parse_prefix(prefix: Option<Cow<'_, str>>) -> Result<String, Rejection> {
+    let prefix = prefix.unwrap_or_default().into_owned();
+    match prefix.len() {
+        ..=KEY_BYTES_MAX => Ok(prefix),
+        actual => Err(query::invalid_value(
+            "prefix",
+            InvalidKey::TooLong { actual },
+        )),
+    }
+}
+
+pub(super) fn parse_limit(text: &str) -> Result<usize, Rejection> {
     let limit = text
         .parse()
         .ok()
@@ -130,18 +257,14 @@ fn parse_limit(text: &str) -> Result<usize, Rejection> {
 mod tests {
     use super::*;
 
+    fn parse(query: &str) -> Result<ListQuery, Rejection> {
+        parse_listing(query).map(|(listing, _)| listing)
+    }
+
     #[test]
     fn omitted_list_parameters_have_defaults() {
         let listing = parse("").expect("legal");
-        assert_eq!(
-            listing,
-            ListQuery {
-                prefix: String::new(),
-                after: None,
-                before: None,
-                limit: 100
-            }
-        );
+        assert_eq!(listing, ListQuery::new("", 100));
     }
 
     #[test]
@@ -167,6 +290,9 @@ mod tests {
             "prefix=%zz",
             "prefix=%FF",
             "Prefix=a",
+            "reverse=1",
+            "start=",
+            "consistent=yes",
         ] {
             assert!(parse(query).is_err(), "{query}");
         }

@@ -103,6 +103,12 @@ fn register_capacity<S: Shards>(inner: &Inner<S>, registry: &mut Registry) {
     );
     register_gauge(
         registry,
+        "watchers",
+        "Open watches",
+        inner.database.watches().count(),
+    );
+    register_gauge(
+        registry,
         "connections_max",
         "Limit of client connections",
         limits.connections_max,

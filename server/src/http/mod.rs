@@ -16,6 +16,7 @@ mod json;
 mod keys;
 mod layers;
 mod listing;
+mod many_keys;
 mod metrics;
 pub mod openapi;
 mod ops;
@@ -25,7 +26,9 @@ mod rejection;
 mod routes;
 mod slow;
 mod transactions;
+mod updates;
 mod upload;
+mod watch;
 
 use std::{
     convert::Infallible,
@@ -48,7 +51,7 @@ pub use self::{
     body::{Body, BoxError},
     layers::Layers,
 };
-pub(crate) use self::{layers::Arrival, routes::is_health_path};
+pub(crate) use self::{layers::Arrival, routes::is_health_path, updates::key_action};
 use self::{rejection::Rejection, upload::IncomingBody};
 use crate::{
     Database, Shards,
@@ -165,6 +168,9 @@ impl<S: Shards> App<S> {
     /// Enters a later phase. An earlier one is ignored.
     pub fn enter(&self, phase: Phase) {
         self.inner.phase.fetch_max(phase as u8, Ordering::Relaxed);
+        if phase == Phase::Draining {
+            self.inner.database.watches().close();
+        }
     }
 
     /// Returns whether new requests are rejected because the server is shutting down.
@@ -213,6 +219,11 @@ impl<S: Shards> App<S> {
                 return Some(rejected(draining()));
             }
             Some(keys::handle(inner, segment, head, body, principal))
+        } else if let Some(target) = key_action(head.uri.path()) {
+            if is_draining {
+                return Some(rejected(draining()));
+            }
+            Some(updates::handle(inner, target, head, body, principal).unwrap_or_else(rejected))
         } else {
             let request = transactions::parse_request(head)?;
             if is_draining {

@@ -30,7 +30,7 @@ use crate::access::Audience;
             gets the same response.",
         license(name = "Apache-2.0 OR MIT"),
     ),
-    components(schemas(trandb_common::Problem)),
+    components(schemas(trandb_common::Problem, trandb_common::wire::watch::ChangeSet)),
     tags(
         (name = "keys", description = "Keys and their values"),
         (name = "transactions", description = "Atomic changes of several keys"),
@@ -129,13 +129,13 @@ fn complete_operation(operation: &mut Value, errors: &[ErrorCode]) {
     operation["parameters"] = given.into_iter().chain([request_id_parameter()]).collect();
     if let Some(body) = operation.get_mut("requestBody") {
         complete_content(body);
-        // A PUT without a body writes an empty value.
-        body["required"] = (id != "put").into();
+        // An empty body is an empty value, or adds 1.
+        body["required"] = (!matches!(id.as_str(), "put" | "append" | "add")).into();
     }
     for response in members(operation, "responses") {
         complete_content(response);
         for (name, header) in named_members(response, "headers") {
-            header["required"] = true.into();
+            header["required"] = (name != "TTL").into();
             match name.as_str() {
                 "ETag" => header["schema"]["pattern"] = ETAG.into(),
                 "Cache-Control" => header["schema"] = json!({ "const": "no-store" }),
@@ -162,6 +162,9 @@ fn complete_parameter(parameter: &mut Value) {
     let schema = &mut parameter["schema"];
     if let Some(only) = schema["type"].get(0).cloned() {
         schema["type"] = only;
+    }
+    if parameter["name"] == "TTL" {
+        parameter["schema"] = json!({ "type": "integer", "minimum": 1, "maximum": u32::MAX });
     }
     if matches!(
         parameter["name"].as_str(),

@@ -51,6 +51,13 @@ pub(super) fn values<'a, const N: usize>(
     Ok(values)
 }
 
+/// Parses the parameter `name`, which is false by default.
+pub(super) fn flag(name: &str, value: Option<&str>) -> Result<bool, Rejection> {
+    value
+        .map_or(Ok(false), str::parse)
+        .map_err(|_| invalid_query(format!("`{name}` must be `true` or `false`.")))
+}
+
 /// The error for an invalid value of the parameter `name`.
 pub(super) fn invalid_value(name: &str, error: impl std::fmt::Display) -> Rejection {
     invalid_query(format!("`{name}`: {error}."))

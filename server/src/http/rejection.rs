@@ -5,7 +5,8 @@ use http::{
     header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, ETAG, RETRY_AFTER},
 };
 use trandb_common::{
-    ErrorCode, InvalidKey, Outcome, PROBLEM_CONTENT_TYPE, Problem, ValueTooLarge, Version, limits,
+    ErrorCode, InvalidKey, MutationError, Outcome, PROBLEM_CONTENT_TYPE, Problem, ValueTooLarge,
+    Version, limits,
 };
 
 use super::{Body, headers};
@@ -124,7 +125,7 @@ impl From<InvalidKey> for Rejection {
 }
 
 /// Formats an error as a sentence.
-fn to_sentence(error: &InvalidKey) -> String {
+fn to_sentence(error: &impl std::fmt::Display) -> String {
     let mut text = format!("{error}.");
     if let Some(first) = text.get_mut(..1) {
         first.make_ascii_uppercase();
@@ -147,6 +148,19 @@ pub(super) fn value_too_large(actual: Option<u64>) -> Rejection {
     Problem::new(ErrorCode::ValueTooLarge, detail)
         .with_limit(limits::VALUE_BYTES_MAX, actual)
         .into()
+}
+
+/// The problem of a write that does not apply to the value of its key.
+pub(super) fn inapplicable(error: MutationError) -> Problem {
+    let problem = Problem::new(
+        error.code(),
+        format!("{} This request changed nothing.", to_sentence(&error)),
+    );
+    if error == MutationError::ValueTooLarge {
+        problem.with_limit(limits::VALUE_BYTES_MAX, None)
+    } else {
+        problem
+    }
 }
 
 impl From<database::Error> for Rejection {
@@ -175,6 +189,10 @@ impl From<database::Error> for Rejection {
                 "The key's shard is unreachable, has no majority, or its disk does not respond. This request \
                  changed nothing. Try again.",
             ),
+database::Error::Inapplicable(error) => inapplicable(error).into(),
+database::Error::ProtocolTooOld => Self::new(ErrorCode::NotReady,
+                "This request needs protocol version 4, and changed nothing. Upgrade all nodes, and start them \
+                 without --hold-version."),
             database::Error::Unknown => Self::new(
                 ErrorCode::OutcomeUnknown,
                 "The write may have taken effect, or may still do so. Read the key to find out. A write with \

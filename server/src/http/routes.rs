@@ -10,18 +10,17 @@ use std::sync::Arc;
 use axum::{
     Router,
     extract::{Request, State},
-    handler::Handler,
     middleware::{self, Next},
     response::Response,
-    routing::{self, MethodRouter},
+    routing::MethodRouter,
 };
 use http::{Method, Uri};
 use trandb_common::ErrorCode;
 use utoipa::OpenApi;
 
 use super::{
-    Inner, Phase, admin, backup, diagnostics, draining, key_segment, keys, listing, metrics,
-    openapi, ops, page, rejection::Rejection, slow, transactions,
+    Inner, Phase, admin, backup, diagnostics, draining, key_segment, keys, listing, many_keys,
+    metrics, openapi, ops, page, rejection::Rejection, slow, transactions, updates, watch,
 };
 use crate::{Shards, access::Audience};
 
@@ -32,7 +31,7 @@ macro_rules! routes {
             $($direct_method:ident $direct_module:ident::$direct_handler:ident [$($direct_code:ident)+])+
         })+ }
         routed { $($routed:literal {
-            $routed_method:ident $routed_module:ident::$routed_handler:ident [$($routed_code:ident)+]
+            $($routed_method:ident $routed_module:ident::$routed_handler:ident [$($routed_code:ident)+])+
         })+ }
         health { $($health:literal {
             $health_method:ident $health_module:ident::$health_handler:ident [$($health_code:ident)+]
@@ -42,7 +41,7 @@ macro_rules! routes {
         #[derive(OpenApi)]
         #[openapi(paths(
             $($($direct_module::$direct_handler,)+)+
-            $($routed_module::$routed_handler,)+
+            $($($routed_module::$routed_handler,)+)+
             $($health_module::$health_handler,)+
         ))]
         pub(super) struct Operations;
@@ -50,7 +49,7 @@ macro_rules! routes {
         /// The error codes of each path and method.
         const ERRORS: &[(&str, &str, &[ErrorCode])] = &[
             $($(($direct, stringify!($direct_method), &[$(ErrorCode::$direct_code),+]),)+)+
-            $(($routed, stringify!($routed_method), &[$(ErrorCode::$routed_code),+]),)+
+            $($(($routed, stringify!($routed_method), &[$(ErrorCode::$routed_code),+]),)+)+
             $(($health, stringify!($health_method), &[$(ErrorCode::$health_code),+]),)+
         ];
 
@@ -61,8 +60,9 @@ macro_rules! routes {
 
         fn axum_routes<S: Shards>() -> Router<Arc<Inner<S>>> {
             Router::new()
-                $(.route($routed, $routed_method($routed_module::$routed_handler)))+
-                $(.route($health, $health_method($health_module::$health_handler)))+
+                $(.route($routed, only(&[$(stringify!($routed_method)),+])
+                    $(.$routed_method($routed_module::$routed_handler))+))+
+                $(.route($health, only(&[stringify!($health_method)]).$health_method($health_module::$health_handler)))+
         }
     };
 }
@@ -86,12 +86,45 @@ routes! {
                 ShardUnavailable OutcomeUnknown DiskFull
             ]
         }
+        "/keys/{key}/add" {
+            post updates::add [
+                InvalidKey InvalidUtf8 InvalidQuery MalformedBody RequestTimeout PreconditionFailed
+                ValueTooLarge KeyTooLongInPath UnsupportedMediaType IdReused LockTimeout Overloaded
+                NotReady ShardUnavailable OutcomeUnknown DiskFull MemoryFull NotAnInteger IntegerOverflow
+            ]
+        }
+        "/keys/{key}/append" {
+            post updates::append [
+                InvalidKey InvalidUtf8 InvalidQuery MalformedBody RequestTimeout PreconditionFailed
+                ValueTooLarge KeyTooLongInPath UnsupportedMediaType IdReused LockTimeout Overloaded
+                NotReady ShardUnavailable OutcomeUnknown DiskFull MemoryFull
+            ]
+        }
+        "/keys/{key}/max" {
+            post updates::max [
+                InvalidKey InvalidUtf8 InvalidQuery MalformedBody RequestTimeout PreconditionFailed
+                ValueTooLarge KeyTooLongInPath UnsupportedMediaType IdReused LockTimeout Overloaded
+                NotReady ShardUnavailable OutcomeUnknown DiskFull MemoryFull NotAnInteger
+            ]
+        }
+        "/keys/{key}/ttl" {
+            post updates::set_ttl [
+                InvalidKey InvalidUtf8 InvalidQuery MalformedBody RequestTimeout PreconditionFailed
+                ValueTooLarge KeyTooLongInPath UnsupportedMediaType IdReused LockTimeout Overloaded
+                NotReady ShardUnavailable OutcomeUnknown DiskFull KeyNotFound
+            ]
+            delete updates::persist [
+                InvalidKey InvalidUtf8 InvalidQuery MalformedBody RequestTimeout PreconditionFailed
+                ValueTooLarge KeyTooLongInPath UnsupportedMediaType IdReused LockTimeout Overloaded
+                NotReady ShardUnavailable OutcomeUnknown DiskFull KeyNotFound
+            ]
+        }
         "/transactions" {
             post transactions::commit [
                 InvalidKey InvalidHeader MalformedBody DuplicateKey EmptyTransaction
                 KeyTooLongInBody RequestTimeout Conflict ValueTooLarge TransactionTooLarge
                 UnsupportedMediaType IdReused LockTimeout Overloaded NotReady ShardUnavailable
-                OutcomeUnknown MemoryFull DiskFull
+                OutcomeUnknown MemoryFull DiskFull KeyNotFound NotAnInteger IntegerOverflow
             ]
         }
         "/transactions/{id}" {
@@ -109,6 +142,21 @@ routes! {
     routed {
         "/keys" {
             get listing::list [InvalidQuery LockTimeout Overloaded NotReady ShardUnavailable]
+            delete many_keys::delete [
+                InvalidQuery LockTimeout Overloaded NotReady ShardUnavailable OutcomeUnknown MemoryFull DiskFull
+            ]
+        }
+        "/count" {
+            get listing::count [InvalidQuery LockTimeout Overloaded NotReady ShardUnavailable]
+        }
+        "/values" {
+            get many_keys::get [
+                InvalidQuery DuplicateKey TransactionTooLarge LockTimeout Overloaded NotReady
+                ShardUnavailable MemoryFull DiskFull
+            ]
+        }
+        "/watch" {
+            get watch::watch [InvalidQuery CursorExpired Overloaded NotReady ShardUnavailable]
         }
         "/cluster/remove" {
             post admin::remove [
@@ -158,18 +206,15 @@ pub(super) fn router<S: Shards>(inner: Arc<Inner<S>>) -> Router {
         .with_state(inner)
 }
 
-/// Routes GET and HEAD, and rejects other methods.
-fn get<H: Handler<T, S>, T: 'static, S: Clone + Send + Sync + 'static>(
-    handler: H,
-) -> MethodRouter<S> {
-    routing::get(handler).fallback(async || Rejection::method_not_allowed("GET, HEAD"))
-}
-
-/// Routes POST, and rejects other methods.
-fn post<H: Handler<T, S>, T: 'static, S: Clone + Send + Sync + 'static>(
-    handler: H,
-) -> MethodRouter<S> {
-    routing::post(handler).fallback(async || Rejection::method_not_allowed("POST"))
+/// Begins the router of a path, which rejects all methods but these.
+fn only<S: Clone + Send + Sync + 'static>(methods: &[&str]) -> MethodRouter<S> {
+    let allow = match methods {
+        ["get"] => "GET, HEAD",
+        ["get", "delete"] => "GET, HEAD, DELETE",
+        ["post"] => "POST",
+        _ => unreachable!("{methods:?} need their `Allow` header here"),
+    };
+    MethodRouter::new().fallback(move || async move { Rejection::method_not_allowed(allow) })
 }
 
 /// The page is no route of the API: programs get a 404 at `/`.
@@ -212,6 +257,13 @@ pub(super) fn audience(template: &str) -> Audience {
     match template {
         "/keys/{key}"
         | "/keys"
+        | "/keys/{key}/add"
+        | "/keys/{key}/append"
+        | "/keys/{key}/max"
+        | "/keys/{key}/ttl"
+        | "/count"
+        | "/values"
+        | "/watch"
         | "/transactions"
         | "/transactions/{id}"
         | "/transactions/{id}/abort" => Audience::KeyUsers,

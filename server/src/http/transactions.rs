@@ -12,14 +12,15 @@ use http::{
 };
 use serde::Serialize;
 use trandb_common::{
-    ErrorCode, Problem, TransactionBody, TransactionId,
+    ErrorCode, Problem, TransactionId,
     limits::{TRANSACTION_BYTES_MAX, TRANSACTION_TIMEOUT_DEFAULT, TRANSACTION_TIMEOUT_MAX},
+    wire::keys::KeyValue,
     wire::transaction::{
-        CBOR_CONTENT_TYPE, Committed, Decision, FailedCheck, Found, JSON_CONTENT_TYPE, Octets,
-        Request, Status,
+        CBOR_CONTENT_TYPE, CommitRequest, CommitResponse, Decision, FailedCheck, Found,
+        JSON_CONTENT_TYPE, Octets, Status,
     },
 };
-use trandb_engine::{Operations, Write};
+use trandb_engine::{Mutation, TransactionOps, VersionedValue};
 
 use super::{
     Body, HandlerFuture, Inner, RequestBody, headers, json, rejected,
@@ -135,12 +136,12 @@ pub(super) fn handle<S: Shards, B: RequestBody>(
         or as Idempotency-Key, the transaction may be repeated and takes effect once. The response has the \
         format of the request. In application/cbor values are byte strings.",
     request_body(content(
-        (Request = "application/json"),
-        (Request = "application/cbor"),
+        (CommitRequest = "application/json"),
+        (CommitRequest = "application/cbor"),
     )),
     responses(
         (status = 200, description = "The transaction was committed",
-            content((Committed = "application/json"), (Committed = "application/cbor")),
+            content((CommitResponse = "application/json"), (CommitResponse = "application/cbor")),
             headers(("Cache-Control" = String, description = "`no-store`"))),
     ),
 )]
@@ -224,7 +225,7 @@ fn parse_body(
             format!("The body is not a valid transaction: {error}. This request changed nothing."),
         )
     };
-    let request: Request = match head.format {
+    let request: CommitRequest = match head.format {
         // One UTF-8 check of the whole body is faster than one per string.
         Format::Json => json::decode_utf8(bytes)
             .map_err(|reason| malformed(reason.to_owned()))
@@ -234,14 +235,17 @@ fn parse_body(
         Format::Cbor => parse_cbor(bytes).map_err(malformed)?,
     };
     let invalid = |error| Rejection::from(Problem::from(&error));
-    let body = request.check().map_err(invalid)?;
+    let body = request
+        .check()
+        .and_then(trandb_engine::Body::new)
+        .map_err(invalid)?;
     let acknowledged = request.check_acknowledged().map_err(invalid)?;
     let timeout = request
         .timeout_ms
         .map_or(TRANSACTION_TIMEOUT_DEFAULT, Duration::from_millis);
     let transaction = transactions::TransactionSpec {
         id: reconcile_ids(head.id, request.id)?,
-        body: body.into(),
+        body,
         timeout: timeout.min(TRANSACTION_TIMEOUT_MAX),
     };
     Ok((transaction, acknowledged))
@@ -265,7 +269,7 @@ fn reconcile_ids(
 }
 
 /// Parses one CBOR item without trailing bytes.
-fn parse_cbor(bytes: &[u8]) -> Result<Request, String> {
+fn parse_cbor(bytes: &[u8]) -> Result<CommitRequest, String> {
     let mut deserializer = minicbor_serde::Deserializer::new(bytes);
     let request = serde::Deserialize::deserialize(&mut deserializer)
         .map_err(|error: minicbor_serde::error::DecodeError| error.to_string())?;
@@ -278,12 +282,13 @@ fn parse_cbor(bytes: &[u8]) -> Result<Request, String> {
 fn committed_response<S: Shards>(
     inner: &Inner<S>,
     format: Format,
-    operations: &Operations,
+    operations: &TransactionOps,
     committed: transactions::Committed,
 ) -> Response<Body> {
     let versions = operations.writes.iter().zip(committed.versions);
     let versions = versions.filter_map(|(write, version)| Some((write.key().clone(), version?)));
-    let reads = committed.reads.map(|found| {
+    let mut found = committed.reads.map(Vec::into_iter);
+    let reads = found.as_mut().map(|found| {
         let rows = operations.reads.iter().cloned().zip(found);
         rows.map(|(key, found)| Found {
             key,
@@ -292,7 +297,9 @@ fn committed_response<S: Shards>(
         })
         .collect()
     });
-    let body = Committed {
+    let results = operations.updated().zip(found.into_iter().flatten());
+    let body = CommitResponse {
+        results: results.map(key_value).collect(),
         id: committed.id,
         outcome: Decision::Committed,
         versions: versions.collect(),
@@ -301,8 +308,17 @@ fn committed_response<S: Shards>(
     encode_response(inner, format, &body)
 }
 
+/// Converts the result of a read or an update.
+pub(super) fn key_value((key, found): (&trandb_common::Key, Option<VersionedValue>)) -> KeyValue {
+    KeyValue::new(key.clone(), found.map(|found| (found.version, found.value)))
+}
+
 /// Serializes a response. Its bytes count as in flight.
-fn encode_response<S>(inner: &Inner<S>, format: Format, body: &impl Serialize) -> Response<Body> {
+pub(super) fn encode_response<S>(
+    inner: &Inner<S>,
+    format: Format,
+    body: &impl Serialize,
+) -> Response<Body> {
     // Keys, numbers and bytes: serialization cannot fail.
     let (headers, bytes) = match format {
         Format::Json => {
@@ -412,19 +428,17 @@ fn decision(status: transactions::Status) -> Decision {
 pub(super) fn single_write(
     id: TransactionId,
     check: Option<trandb_engine::Check>,
-    write: Write,
+    write: Mutation,
 ) -> Result<transactions::TransactionSpec, Rejection> {
-    let operations = Operations {
+    let operations = TransactionOps {
         checks: check.into_iter().collect(),
         reads: Vec::new(),
         writes: vec![write],
     };
-    let body = TransactionBody::new(operations);
+    let body = trandb_engine::Body::new(operations);
     Ok(transactions::TransactionSpec {
         id: Some(id),
-        body: body
-            .map_err(|error| Rejection::from(Problem::from(&error)))?
-            .into(),
+        body: body.map_err(|error| Rejection::from(Problem::from(&error)))?,
         timeout: trandb_common::limits::LOCK_WAIT_MAX,
     })
 }
@@ -461,6 +475,19 @@ impl From<Error> for Rejection {
                 (problem.limit, problem.actual) = (Some(limit), Some(bytes));
                 problem.into()
             }
+            Error::Inapplicable { write, error } => {
+                let (at, problem) = (
+                    format!("writes[{write}]"),
+                    super::rejection::inapplicable(error),
+                );
+                Problem {
+                    detail: format!("{at}: {}", problem.detail),
+                    at: Some(at),
+                    ..problem
+                }
+                .into()
+            }
+            Error::ProtocolTooOld => crate::database::Error::ProtocolTooOld.into(),
             Error::IdReused => Self::new(
                 ErrorCode::IdReused,
                 "A transaction with another body already has this id. This one had no effect. Use a new id \

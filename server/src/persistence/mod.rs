@@ -77,6 +77,9 @@ thread_local!(static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new())
 /// Space for the record of the shard's log time, which may precede a command. In bytes.
 const CLOCK_RECORD_BYTES: usize = 32;
 
+/// Space for the stamp that a command may get. In bytes.
+const STAMP_BYTES: usize = 11;
+
 /// Writes of values leave this part of a segment on a full disk, so that deletes and the ends of
 /// transactions go on for a while.
 const DELETE_RESERVE_DIVISOR: usize = 8;
@@ -109,7 +112,10 @@ impl ShardLog {
             SNAPSHOT_RESERVE_DIVISOR
         };
         let record = Record::Command(command).encoded_len();
-        (CLOCK_RECORD_BYTES + record, self.segment_bytes / divisor)
+        (
+            CLOCK_RECORD_BYTES + STAMP_BYTES + record,
+            self.segment_bytes / divisor,
+        )
     }
 
     /// Reserves space for `command`, or returns `None` if that has to wait.
@@ -143,7 +149,7 @@ impl ShardLog {
             let before = Before::of(shard);
             let first_written = shard.first_written_counter(command);
             let reply = how.apply(shard, command);
-            match before.change(shard, command, how, &reply) {
+            match before.change(shard, command.unstamped(), how, &reply) {
                 Change::None => {}
                 Change::Clock => tail.unlogged_clock = Some(shard.clock()),
                 Change::State => {
@@ -231,16 +237,16 @@ impl Before {
 
     /// Returns what `command` has changed. Reads and refused writes thus cost no disk access.
     fn change(&self, shard: &Shard, command: &Command, how: Application, reply: &Reply) -> Change {
-        if command.key().is_some() {
-            return if shard.counter() == self.counter {
-                Change::None
-            } else {
-                Change::State
-            };
+        if shard.counter() != self.counter {
+            return Change::State;
+        }
+        if matches!(command, Command::Put { .. } | Command::Delete { .. }) {
+            return Change::None;
         }
         // These commands add nothing. If they removed nothing either, no size has changed.
         let only_removes = match (command, reply) {
             (_, Reply::Busy { .. })
+            | (Command::Write(_) | Command::Expire { .. }, _)
             | (Command::Prepare(_), Reply::VoteNo { .. } | Reply::Refused(_)) => true,
             (Command::Forget(forget), _) => {
                 forget.finalized.is_empty() && forget.acknowledged.is_empty()

@@ -1,6 +1,6 @@
 //! The end of a shard's log: the position that must be durable before a reply may leave the server.
 
-use trandb_engine::{LogTime, ReadReply, Reply, Shard};
+use trandb_engine::{LogTime, ReadReply, Refusal, Reply, Shard};
 use trandb_storage::Position;
 
 use crate::shards::ShardError;
@@ -72,7 +72,9 @@ impl LogTail {
     /// Returns the position that the reply to a read needs.
     pub(crate) fn position_of_read(&self, reply: &ReadReply) -> Position {
         match reply {
-            ReadReply::Done(Some(found)) => self.position_of(found.version.counter),
+            ReadReply::Done(Some(found)) | ReadReply::Expiring(found, _) => {
+                self.position_of(found.version.counter)
+            }
             ReadReply::Done(None) => self.end,
             ReadReply::Locked(_) => Position::default(),
         }
@@ -82,7 +84,13 @@ impl LogTail {
     /// transactions need none, because no client sees them.
     pub(crate) fn position_of_reply(&self, reply: &Result<Reply, ShardError>) -> Position {
         match reply {
-            Ok(Reply::Written(_) | Reply::Deleted | Reply::ConditionFailed(None)) => self.end,
+            Ok(
+                Reply::Written(_)
+                | Reply::Updated(_)
+                | Reply::Refused(Refusal::Inapplicable { .. })
+                | Reply::Deleted
+                | Reply::ConditionFailed(None),
+            ) => self.end,
             Ok(Reply::ConditionFailed(Some(version))) => self.position_of(version.counter),
             _ => Position::default(),
         }

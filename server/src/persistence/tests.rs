@@ -8,8 +8,8 @@ use tokio_test::{assert_pending, assert_ready, task::spawn};
 use trandb_common::{Key, TransactionId, Value, Version};
 use trandb_engine::{
     AttemptId, Body, Check, Command, Commit, Condition, Decision, Digest, Finalize, FinalizedPart,
-    Forget, LogTime, Operations, PartVersions, Prepare, ReadReply, Reply, Resolve, ResolveScope,
-    Shard, ShardId, Write, route,
+    Forget, LogTime, Mutation, PartVersions, Prepare, ReadReply, Reply, Resolve, ResolveScope,
+    Shard, ShardId, TransactionOps, route,
 };
 use trandb_storage::{
     DataDir, Drive, Fsync, Journal, JournalOptions, Position, StreamId, disk::SimulatedDisk,
@@ -117,14 +117,14 @@ fn random_command(rng: &mut Rng, now: LogTime) -> Command {
     let name = |rng: &mut Rng| key(&format!("k{}", rng.u8(..6)));
     let part = |rng: &mut Rng| {
         let text = "v".repeat(rng.usize(..200));
-        let writes = vec![Write::Put {
+        let writes = vec![Mutation::Put {
             key: name(rng),
             value: value(&text),
         }];
-        Arc::new(Operations {
+        Arc::new(TransactionOps {
             writes: if rng.u8(..4) == 0 { Vec::new() } else { writes },
             reads: vec![name(rng)],
-            ..Operations::default()
+            ..TransactionOps::default()
         })
     };
     match rng.u8(..12) {
@@ -337,9 +337,8 @@ async fn no_reply_shows_undurable_state() {
     assert_pending!(read_absent.poll());
     let query = ListQuery {
         prefix: String::new(),
-        after: None,
-        before: None,
         limit: 10,
+        ..ListQuery::default()
     };
     let mut list = spawn(shards.list(here, &query, deadline));
     assert_pending!(list.poll());
@@ -386,7 +385,7 @@ async fn reads_wait_for_finalized_writes() {
     let server = Server::start(&disk, Fsync::Always);
     let here = ShardId(0);
     let (attempt, expires, now) = (AttemptId(1), LogTime(100), LogTime(1));
-    let writes = vec![Write::Put {
+    let writes = vec![Mutation::Put {
         key: key_at(0, 0),
         value: value("of a transaction"),
     }];
@@ -396,9 +395,9 @@ async fn reads_wait_for_finalized_writes() {
         home: ShardId(1),
         expires,
         now,
-        part: Arc::new(Operations {
+        part: Arc::new(TransactionOps {
             writes,
-            ..Operations::default()
+            ..TransactionOps::default()
         }),
     }));
     server.send(here, &prepare);
@@ -419,18 +418,18 @@ async fn reads_wait_for_finalized_writes() {
 }
 
 fn transaction(keys: &[Key]) -> TransactionSpec {
-    let write = |key: &Key| Write::Put {
+    let write = |key: &Key| Mutation::Put {
         key: key.clone(),
         value: value("of a transaction"),
     };
-    let operations = Operations {
+    let operations = TransactionOps {
         writes: keys.iter().map(write).collect(),
-        ..Operations::default()
+        ..TransactionOps::default()
     };
     spec(Some(TransactionId(7)), operations)
 }
 
-fn spec(id: Option<TransactionId>, operations: Operations) -> TransactionSpec {
+fn spec(id: Option<TransactionId>, operations: TransactionOps) -> TransactionSpec {
     TransactionSpec {
         id,
         body: Body::new(operations).expect("legal"),
@@ -463,9 +462,9 @@ async fn reads_cost_no_sync() {
     let journal = Arc::clone(&server.journal);
     let database = server.database();
     let end = journal.end();
-    let read = Operations {
+    let read = TransactionOps {
         reads: vec![key("a")],
-        ..Operations::default()
+        ..TransactionOps::default()
     };
     let read = assert_ready!(spawn(database.transact(spec(None, read))).poll());
     assert!(read.is_ok(), "{read:?}");
@@ -533,14 +532,14 @@ async fn full_disk_refuses_writes_until_space_is_free() {
     assert!(matches!(write(1), Ok(Reply::Written(_))));
 }
 
-fn read_of(key: Key) -> Operations {
-    Operations {
+fn read_of(key: Key) -> TransactionOps {
+    TransactionOps {
         reads: vec![key],
-        ..Operations::default()
+        ..TransactionOps::default()
     }
 }
 
-fn prepare(id: u128, part: Operations) -> Command {
+fn prepare(id: u128, part: TransactionOps) -> Command {
     Command::Prepare(Box::new(Prepare {
         transaction: TransactionId(id),
         attempt: AttemptId(id),
@@ -557,12 +556,12 @@ async fn refused_transactions_are_not_logged() {
     let disk = SimulatedDisk::new(1);
     let server = Server::start(&disk, Fsync::Always);
     let here = ShardId(0);
-    let write = |text: &str| Operations {
-        writes: vec![Write::Put {
+    let write = |text: &str| TransactionOps {
+        writes: vec![Mutation::Put {
             key: key_at(0, 0),
             value: value(text),
         }],
-        ..Operations::default()
+        ..TransactionOps::default()
     };
     server.send(here, &prepare(1, write("first")));
     server.sync();
@@ -571,7 +570,7 @@ async fn refused_transactions_are_not_logged() {
         .shards
         .try_execute(here, &prepare(2, write("second")));
     assert!(matches!(reply, Some(Ok(Reply::Busy { .. }))), "{reply:?}");
-    let failing = Operations {
+    let failing = TransactionOps {
         checks: vec![Check {
             key: key_at(0, 1),
             version: Some(Version {
@@ -579,7 +578,7 @@ async fn refused_transactions_are_not_logged() {
                 counter: 1,
             }),
         }],
-        ..Operations::default()
+        ..TransactionOps::default()
     };
     let reply = server
         .shards
@@ -589,8 +588,8 @@ async fn refused_transactions_are_not_logged() {
 
     let journal = Arc::clone(&server.journal);
     let database = server.database();
-    let failing = Operations {
-        writes: vec![Write::Delete { key: key_at(0, 1) }],
+    let failing = TransactionOps {
+        writes: vec![Mutation::Delete { key: key_at(0, 1) }],
         ..failing
     };
     let failed = assert_ready!(spawn(database.transact(spec(None, failing))).poll());

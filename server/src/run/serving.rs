@@ -74,7 +74,7 @@ pub(super) async fn serve_database<S: Shards>(
         });
     };
     let resolver = app.clone();
-    tokio::spawn(async move { resolver.database().run_resolver().await });
+    tokio::spawn(async move { resolver.database().run_maintenance().await });
     let cut_off = tokio::select! {
         cut_off = connection::serve(listener, app, config.into(), stop) => cut_off,
         error = fatal => return Err(error),

@@ -27,15 +27,15 @@ use std::{
 
 use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 use tokio::sync::oneshot;
-use trandb_cluster::task;
+use trandb_cluster::{node::operations_added_in, task};
 use trandb_common::{
     Key, TransactionId, Version,
     limits::{ATTEMPT_GRACE, LOCK_WAIT_MAX, TRANSACTION_TIMEOUT_MAX},
 };
 use trandb_engine::{
-    Body, Command, FailedCheck, Forget, HomeDecision, NotCommittedReason, Refusal, Reply, Resolve,
-    ResolveScope, ShardId, Transaction, TransactionOutcome, TransactionStatus, VersionedValue,
-    route,
+    Body, Command, FailedCheck, Forget, HomeDecision, MutationError, NotCommittedReason, Refusal,
+    Reply, Resolve, ResolveScope, ShardId, Transaction, TransactionOutcome, TransactionStatus,
+    VersionedValue, route,
 };
 use trandb_trace::Instrument as _;
 
@@ -46,7 +46,7 @@ use self::{
 };
 use crate::{
     Shards,
-    shards::{ShardError, shard_ids},
+    shards::{ShardError, shard_ids, speaks},
     sync::{AtomicU64, Instant},
 };
 
@@ -66,10 +66,10 @@ pub struct TransactionSpec {
 pub struct Committed {
     /// The id from the client or the server.
     pub id: TransactionId,
-    /// The versions of the writes in the order of the body; `None` for a delete.
+    /// The versions of the writes in the order of the body; `None` for one that sets no value.
     pub versions: Vec<Option<Version>>,
-    /// The results of the reads in the order of the body; `None` if the transaction had already
-    /// been committed.
+    /// The results of the reads, then those of the updates, in the order of the body; `None` if the
+    /// transaction had already been committed.
     pub reads: Option<Vec<Option<VersionedValue>>>,
 }
 
@@ -85,6 +85,15 @@ pub enum Error {
         /// The bytes counted until the limit was exceeded.
         bytes: u64,
     },
+    /// Not committed: a write does not apply to the value of its key.
+    Inapplicable {
+        /// The index of the write.
+        write: usize,
+        /// The reason.
+        error: MutationError,
+    },
+    /// Not committed: the cluster's protocol lacks one of its operations.
+    ProtocolTooOld,
     /// Not committed: another transaction has the same id.
     IdReused,
     /// Not committed: its keys stayed locked until the timeout.
@@ -170,6 +179,11 @@ impl<S: Shards> Transactions<S> {
 
     /// See [`Database::transact`](crate::Database::transact).
     pub(crate) async fn run(&self, spec: TransactionSpec) -> Result<Committed, Error> {
+        if operations_added_in(spec.body.operations())
+            .is_some_and(|version| !speaks(&*self.shards, version))
+        {
+            return Err(Error::ProtocolTooOld);
+        }
         let transaction = Transaction {
             id: spec.id.unwrap_or_else(|| self.context.new_transaction_id()),
             retain_outcome: spec.id.is_some(),
@@ -312,6 +326,7 @@ fn transaction_result(
         }
         TransactionOutcome::Conflict { failed } => Error::Conflict(failed),
         TransactionOutcome::TooMuchRead { bytes } => Error::TooMuchRead { bytes },
+        TransactionOutcome::Inapplicable { write, error } => Error::Inapplicable { write, error },
         TransactionOutcome::IdReused => Error::IdReused,
         TransactionOutcome::NotCommitted(NotCommittedReason::LockTimeout) => Error::LockTimeout,
         TransactionOutcome::NotCommitted(NotCommittedReason::Overloaded) => Error::Overloaded,

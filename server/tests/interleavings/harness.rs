@@ -216,9 +216,8 @@ impl Harness {
     pub(crate) async fn list(&self) -> Vec<ListedKey> {
         let all = ListQuery {
             prefix: String::new(),
-            after: None,
-            before: None,
             limit: 100,
+            ..ListQuery::default()
         };
         self.database
             .list(all)

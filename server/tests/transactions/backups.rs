@@ -20,7 +20,7 @@ async fn filled() -> Harness {
 async fn values(mut reader: BackupReader<FaultyShards>) -> Vec<Value> {
     let mut values = Vec::new();
     while let Some(block) = reader.next_block().await.expect("a lease") {
-        values.extend(block.into_iter().map(|(_, value)| value));
+        values.extend(block.into_iter().map(|(_, value, _)| value));
     }
     values
 }
@@ -56,7 +56,7 @@ async fn slow_reader_keeps_its_lease() {
         harness.run_for_seconds(50).await;
         assert_eq!(
             reader.next_block().await,
-            Ok(Some(vec![(key, value("old"))]))
+            Ok(Some(vec![(key, value("old"), None)]))
         );
     }
 }

@@ -11,10 +11,11 @@ use std::{
 };
 
 use tokio::time::{Instant, sleep};
-use trandb_common::{Key, TransactionId, Value, Version, wire::ListedKey};
+use trandb_common::{Key, TransactionId, Value, Version};
 use trandb_engine::{
-    AttemptId, BackupPage, Body, Check, Command, Condition, LogTime, Operations, ReadReply, Reply,
-    ShardId, Step, TransactionStatus, VersionedValue, Write, route,
+    AttemptId, BackupPage, Body, Check, Command, Condition, ListedEntry, LogTime, Mutation, Query,
+    QueryReply, ReadReply, Reply, ShardId, Step, TransactionOps, TransactionStatus, VersionedValue,
+    route,
 };
 use trandb_server::{
     Database, LocalShards, Shards,
@@ -61,12 +62,12 @@ pub(crate) struct FaultyShards {
 
 fn step(command: &Command) -> Option<Step> {
     Some(match command {
-        Command::Put { .. } | Command::Delete { .. } | Command::Backup(_) => return None,
         Command::Prepare(_) => Step::Prepare,
         Command::Commit(_) => Step::Commit,
         Command::Resolve(_) => Step::Resolve,
         Command::Finalize(_) => Step::Finalize,
         Command::Forget(_) => Step::Forget,
+        _ => return None,
     })
 }
 
@@ -177,7 +178,7 @@ impl Shards for FaultyShards {
         shard: ShardId,
         listing: &ListQuery,
         deadline: Instant,
-    ) -> Result<Vec<ListedKey>, ShardError> {
+    ) -> Result<Vec<ListedEntry>, ShardError> {
         self.local.list(shard, listing, deadline).await
     }
 
@@ -203,6 +204,19 @@ impl Shards for FaultyShards {
         deadline: Instant,
     ) -> Result<Unresolved, ShardError> {
         self.local.unresolved(shard, since, limit, deadline).await
+    }
+
+    async fn query(
+        &self,
+        shard: ShardId,
+        query: &Query,
+        deadline: Instant,
+    ) -> Result<QueryReply, ShardError> {
+        self.local.query(shard, query, deadline).await
+    }
+
+    fn changes_logged(&self, shard: ShardId) -> impl Future<Output = ()> + Send {
+        self.local.changes_logged(shard)
     }
 
     async fn backup_page(
@@ -307,9 +321,9 @@ pub(crate) fn value(text: &str) -> Value {
     Value::try_from(text).expect("legal")
 }
 
-pub(crate) fn put(key: &Key, text: &str) -> Write {
+pub(crate) fn put(key: &Key, text: &str) -> Mutation {
     let (key, value) = (key.clone(), value(text));
-    Write::Put { key, value }
+    Mutation::Put { key, value }
 }
 
 pub(crate) fn absent(key: &Key) -> Check {
@@ -322,9 +336,9 @@ pub(crate) fn absent(key: &Key) -> Check {
 pub(crate) fn transaction(
     checks: Vec<Check>,
     reads: Vec<Key>,
-    writes: Vec<Write>,
+    writes: Vec<Mutation>,
 ) -> TransactionSpec {
-    let operations = Operations {
+    let operations = TransactionOps {
         checks,
         reads,
         writes,

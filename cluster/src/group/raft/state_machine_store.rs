@@ -323,7 +323,7 @@ mod tests {
         let mut new = old.take_over(&log, me, |shard| shard.begin_epoch(2));
         let writes = |machine: &StateMachineStore<Shard>| {
             machine.with(|applied| {
-                let listed = applied.state.list("", None, None, 9);
+                let listed = applied.state.list(&trandb_engine::ListQuery::new("", 9));
                 (listed[0].version.epoch, listed[0].version.counter)
             })
         };

@@ -10,9 +10,10 @@ use tokio::{
     sync::oneshot,
     time::{Instant, sleep},
 };
-use trandb_common::{Key, TransactionId, limits::LOCK_WAIT_MAX, wire::ListedKey};
+use trandb_common::{Key, TransactionId, limits::LOCK_WAIT_MAX};
 use trandb_engine::{
-    AttemptId, BackupPage, Command, LogTime, ReadReply, Reply, ShardId, TransactionStatus,
+    AttemptId, BackupPage, Command, ListedEntry, LogTime, Query, QueryReply, ReadReply, Reply,
+    ShardId, TransactionStatus,
 };
 use trandb_server::{
     ClusterAdmin, Shards,
@@ -175,7 +176,7 @@ impl<S: Shards> Shards for FailpointShards<S> {
         shard: ShardId,
         listing: &ListQuery,
         deadline: Instant,
-    ) -> Result<Vec<ListedKey>, ShardError> {
+    ) -> Result<Vec<ListedEntry>, ShardError> {
         self.inner.list(shard, listing, deadline).await
     }
 
@@ -200,6 +201,19 @@ impl<S: Shards> Shards for FailpointShards<S> {
         self.inner
             .unresolved(shard, not_after, limit, deadline)
             .await
+    }
+
+    async fn query(
+        &self,
+        shard: ShardId,
+        query: &Query,
+        deadline: Instant,
+    ) -> Result<QueryReply, ShardError> {
+        self.inner.query(shard, query, deadline).await
+    }
+
+    fn changes_logged(&self, shard: ShardId) -> impl Future<Output = ()> + Send {
+        self.inner.changes_logged(shard)
     }
 
     async fn backup_page(

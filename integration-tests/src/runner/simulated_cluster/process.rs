@@ -318,7 +318,7 @@ async fn run_process(
         shards.without_faults(),
         transaction_context(incarnation, 1, &context, &node),
     );
-    spawn(async move { resolver.run_resolver().await });
+    spawn(async move { resolver.run_maintenance().await });
     let database = Database::new(shards, transaction_context(incarnation, 0, &context, &node));
     let app = App::new(database, http_settings(&scenario.setup));
     let (request, queue) = mpsc::unbounded_channel();

@@ -9,7 +9,7 @@
 //!
 //! # Mechanism
 //!
-//! - [`request`] recognizes a simple request: GET or PUT of one key, without preconditions, idempotency
+//! - [`request`] recognizes a simple request: GET, PUT or `add` of one key, without preconditions, idempotency
 //!   key, request id or any unknown header. It carries it out only if that succeeds at once.
 //! - [`stream`] sits between hyper and the socket. Whenever hyper reads the next request, it first answers
 //!   the simple requests at the front of the input, then hands hyper exactly one other request.

@@ -1,4 +1,4 @@
-//! Simple requests: GET or PUT of one key, answered from bytes to bytes.
+//! Simple requests: GET, PUT or `add` of one key, answered from bytes to bytes.
 
 use std::{
     cell::Cell,
@@ -8,14 +8,14 @@ use std::{
 
 use http::HeaderValue;
 use httparse::{Header, Status};
-use trandb_common::{Value, Version, path};
-use trandb_engine::VersionedValue;
+use trandb_common::{Mutation, Ttl, Update, Value, Version, mutation::parse_integer, path};
+use trandb_engine::{Reply, VersionedValue};
 
 use crate::{
     App, Shards,
     access::{Right, TokenCache},
     database::Written,
-    http::key_segment,
+    http::{key_action, key_segment},
 };
 
 /// The largest value that the fast path reads, in bytes. The regular path sends larger ones without a copy.
@@ -63,8 +63,8 @@ pub(super) enum ParsedHead<'a> {
 pub(super) struct SimpleRequest<'a> {
     /// The key, percent-encoded.
     pub(super) segment: &'a str,
-    /// The value to write. `None` for a read.
-    value: Option<&'a [u8]>,
+    action: Action<'a>,
+    ttl: Option<Ttl>,
     /// The only `Host` header.
     pub(super) host: &'a [u8],
     /// Whether the request has `Connection: keep-alive`.
@@ -72,6 +72,13 @@ pub(super) struct SimpleRequest<'a> {
     /// The only `Authorization` header.
     authorization: Option<&'a [u8]>,
     has_traceparent: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Action<'a> {
+    Get,
+    Put(&'a [u8]),
+    Add(i64),
 }
 
 impl<'a> ParsedHead<'a> {
@@ -87,7 +94,14 @@ impl<'a> ParsedHead<'a> {
             Ok(Status::Partial) => return Self::Partial,
             Err(_) => return Self::UnknownLength,
         };
-        let segment = head.path.and_then(key_segment).filter(|s| is_pchars(s));
+        let segment = match head.method {
+            Some("POST") => head
+                .path
+                .and_then(key_action)
+                .and_then(|(segment, action)| (action == "add").then_some(segment)),
+            _ => head.path.and_then(key_segment),
+        };
+        let segment = segment.filter(|s| is_pchars(s));
         let Some(headers) = ParsedHeaders::parse(head.headers, segment.is_some()) else {
             return Self::UnknownLength;
         };
@@ -101,14 +115,17 @@ impl<'a> ParsedHead<'a> {
         let simple = || {
             let segment = segment?;
             let body = input.get(head_bytes..usize::try_from(bytes).ok()?)?;
-            let value = match (head.method?, content_length) {
-                ("GET", None) => None,
-                ("PUT", Some(_)) => Some(body),
+            let action = match (head.method?, content_length) {
+                ("GET", None) => Action::Get,
+                ("PUT", Some(_)) => Action::Put(body),
+                ("POST", None | Some(0)) => Action::Add(1),
+                ("POST", _) => Action::Add(parse_integer(body)?),
                 _ => return None,
             };
             let request = SimpleRequest {
                 segment,
-                value,
+                action,
+                ttl: headers.ttl,
                 host: headers.host?,
                 wants_keep_alive: headers.wants_keep_alive,
                 authorization: headers.authorization,
@@ -124,6 +141,7 @@ impl<'a> ParsedHead<'a> {
 /// The headers of a request that matter here.
 struct ParsedHeaders<'a> {
     content_length: Option<u64>,
+    ttl: Option<Ttl>,
     host: Option<&'a [u8]>,
     authorization: Option<&'a [u8]>,
     has_traceparent: bool,
@@ -139,6 +157,7 @@ impl<'a> ParsedHeaders<'a> {
         const FRAMING: [&str; 3] = ["transfer-encoding", "expect", "upgrade"];
         let mut parsed = Self {
             content_length: None,
+            ttl: None,
             host: None,
             authorization: None,
             has_traceparent: false,
@@ -164,6 +183,12 @@ impl<'a> ParsedHeaders<'a> {
             } else if is(&"authorization") {
                 parsed.is_simple &= parsed.authorization.is_none();
                 parsed.authorization = Some(value);
+            } else if is(&"ttl") {
+                let ttl = str::from_utf8(value)
+                    .ok()
+                    .and_then(|text| text.parse().ok());
+                parsed.is_simple &= parsed.ttl.is_none() && ttl.is_some();
+                parsed.ttl = ttl;
             } else if is(&"traceparent") {
                 parsed.has_traceparent = true;
             } else if FRAMING.iter().any(is) {
@@ -228,7 +253,11 @@ impl SimpleRequest<'_> {
             return Handled::No;
         }
         let layers = app.layers();
-        let right = self.value.map_or(Right::Read, |_| Right::Write);
+        let right = match self.action {
+            Action::Get => Right::Read,
+            Action::Put(_) => Right::Write,
+            Action::Add(_) => Right::Update,
+        };
         if !layers
             .access
             .admits_unmetered(tokens, self.authorization, right, key.as_str())
@@ -236,9 +265,10 @@ impl SimpleRequest<'_> {
         {
             return Handled::No;
         }
-        match self.value {
-            None => {
-                let Some(Some(VersionedValue { value, version })) = app.database().try_get(&key)
+        match self.action {
+            Action::Get => {
+                let Some(Some((VersionedValue { value, version }, ttl))) =
+                    app.database().try_get(&key)
                 else {
                     return Handled::No;
                 };
@@ -248,17 +278,43 @@ impl SimpleRequest<'_> {
                 }
                 app.metrics().record_read();
                 app.database().count_read(&key);
-                write_head(output, version, VALUE_HEADERS, keep_alive, value.len());
+                let with_ttl = ttl.map(|ttl| format!("{VALUE_HEADERS}ttl: {ttl}\r\n"));
+                write_head(
+                    output,
+                    version,
+                    with_ttl.as_deref().unwrap_or(VALUE_HEADERS),
+                    keep_alive,
+                    value.len(),
+                );
                 output.extend_from_slice(value);
             }
-            Some(bytes) => {
+            Action::Add(amount) => {
+                let add = Mutation::Update {
+                    key,
+                    update: Update::Add(amount),
+                    ttl: self.ttl,
+                };
+                let Some(Reply::Updated(sum)) = app.database().try_mutate(add) else {
+                    return Handled::No;
+                };
+                app.metrics().record_addition();
+                write_head(
+                    output,
+                    sum.version,
+                    VALUE_HEADERS,
+                    keep_alive,
+                    sum.value.len(),
+                );
+                output.extend_from_slice(sum.value.as_bytes());
+            }
+            Action::Put(bytes) => {
                 if !app.in_flight().has_room(bytes.len()) {
                     return Handled::No;
                 }
                 let Ok(value) = Value::copy_from(bytes) else {
                     return Handled::No;
                 };
-                let version = match app.database().try_put(key, value) {
+                let version = match app.database().try_put(key, value, self.ttl) {
                     Some(Written::Settled(version)) => version,
                     Some(Written::Unsynced(version)) => return Handled::Unsynced(version),
                     None => return Handled::No,
@@ -342,12 +398,12 @@ mod tests {
             "",
         );
         assert!(
-            parsed.starts_with("Simple(SimpleRequest { segment: \"user:1\", value: None, ")
+            parsed.starts_with("Simple(SimpleRequest { segment: \"user:1\", action: Get, ")
                 && parsed.contains("wants_keep_alive: true"),
             "{parsed}"
         );
         let parsed = parse("PUT /keys/%C3%A4", "Content-Length: 5\r\n", "value");
-        let value = format!("value: Some({:?})", b"value");
+        let value = format!("action: Put({:?})", b"value");
         assert!(
             parsed.contains("\"%C3%A4\"") && parsed.contains(&value),
             "{parsed}"

@@ -500,7 +500,7 @@ impl Client {
                 world.counts.read += 1;
                 world.history.read(&key, found.as_ref(), floor);
             }
-            Ok(ReadReply::Locked(_)) => panic!("no transaction locks keys"),
+            Ok(other) => panic!("no key is locked or expires: {other:?}"),
             Err(error) => {
                 assert!(error.changed_nothing(), "a read changes nothing");
                 world.counts.refused += 1;
@@ -520,9 +520,8 @@ impl Client {
         };
         let listing = ListQuery {
             prefix: String::new(),
-            after: None,
-            before: None,
             limit: 1_000,
+            ..ListQuery::default()
         };
         let deadline = Instant::now() + CLIENT_TIMEOUT;
         let listed = router.list(shard, &listing, deadline).await;

@@ -1,0 +1,127 @@
+//! Commands for many keys: get-many, count, and the deletion of a prefix.
+
+use clap::Args;
+use serde_json::json;
+use trandb_client::{Key, List};
+
+use crate::{
+    escape,
+    failure::{Exit, Failure},
+    interrupt::Interrupt,
+    keys::{as_json, entry_as_json, print},
+    output::Output,
+    progress::format_key_count,
+    session::Session,
+};
+
+#[derive(Debug, Args)]
+pub(crate) struct Range {
+    /// Prefix of the keys
+    #[arg(default_value = "", hide_default_value = true)]
+    prefix: String,
+
+    /// Only this key and greater ones
+    #[arg(long, value_name = "KEY")]
+    start: Option<Key>,
+
+    /// Only keys less than this one
+    #[arg(long, value_name = "KEY")]
+    end: Option<Key>,
+}
+
+impl Range {
+    pub(crate) fn select(&self, session: &Session) -> List {
+        let list = session.client.list(self.prefix.as_str());
+        let list = self.start.iter().fold(list, List::start);
+        self.end.iter().fold(list, List::end)
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Count {
+    #[command(flatten)]
+    range: Range,
+
+    /// Count at one moment; exit code 5 if the keys keep changing
+    #[arg(long)]
+    consistent: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct GetMany {
+    /// Up to 1,024 different keys
+    #[arg(required = true, value_name = "KEY")]
+    keys: Vec<Key>,
+}
+
+pub(crate) async fn count(session: &Session, options: Count) -> Result<(), Failure> {
+    let list = options.range.select(session);
+    let counted = if options.consistent {
+        list.consistent()
+    } else {
+        list
+    }
+    .count()
+    .await?;
+    if counted.consistent == Some(false) {
+        let message = format!("the keys kept changing; there are about {}", counted.count);
+        return Err(Failure::new(Exit::RetryLater, message));
+    }
+    print(session, counted.count, &counted)
+}
+
+pub(crate) async fn get_many(session: &Session, GetMany { keys }: GetMany) -> Result<(), Failure> {
+    let entries = session.client.get_many(&keys).await?;
+    let mut output = Output::stdout();
+    for (key, entry) in keys.iter().zip(entries) {
+        let shown = escape::line(key.as_bytes());
+        output.write(&match (entry, session.json) {
+            (Some(entry), true) => entry_as_json(key, &entry, None)?,
+            (None, true) => as_json(&json!({ "key": key, "version": null }))?,
+            (Some(entry), false) => {
+                format!("{shown}\t{}\n", escape::line(&entry.value)).into_bytes()
+            }
+            (None, false) => format!("{shown}\n").into_bytes(),
+        })?;
+    }
+    output.finish()
+}
+
+pub(crate) async fn delete(
+    session: &Session,
+    prefix: &str,
+    is_dry_run: bool,
+) -> Result<(), Failure> {
+    let mut list = session.client.list(prefix);
+    if is_dry_run {
+        let remaining = list.count().await?.count;
+        return print(
+            session,
+            format!("would delete {}", format_key_count(remaining)),
+            &json!({ "deleted": 0, "remaining": remaining }),
+        );
+    }
+    let (mut interrupt, mut deleted) = (Interrupt::listen()?, 0);
+    loop {
+        let page = tokio::select! {
+            () = interrupt.pressed() => Err(Failure::new(Exit::Interrupted, "interrupted")),
+            page = list.delete_page() => page.map_err(Failure::from),
+        };
+        let page = page.map_err(|failure| match deleted {
+            0 => failure,
+            _ => failure.with_hint(format!(
+                "earlier steps have deleted {}: the same command deletes the rest",
+                format_key_count(deleted)
+            )),
+        })?;
+        deleted += page.deleted;
+        let Some(next) = page.next else {
+            return print(
+                session,
+                format!("deleted {}", format_key_count(deleted)),
+                &json!({ "deleted": deleted, "remaining": page.remaining }),
+            );
+        };
+        list = list.after(next);
+    }
+}

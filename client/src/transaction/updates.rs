@@ -1,0 +1,126 @@
+//! A transaction's updates, expiries and locks.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::{Transaction, parse_key, parse_value};
+use crate::{Entry, Error, InvalidKey, Key, Lock, Mutation, Ttl, Update, Value, ValueTooLarge};
+
+/// A transaction sends one write per key. A put or a delete replaces an earlier write of its key, and additions
+/// add up. Any other second write is an error.
+impl Transaction {
+    /// Like [`put`](Self::put). The key expires `time` after the commit, rounded up to whole seconds.
+    pub fn put_with_ttl(
+        &self,
+        key: impl TryInto<Key, Error: Into<InvalidKey>>,
+        value: impl TryInto<Value, Error: Into<ValueTooLarge>>,
+        time: Duration,
+    ) -> Result<(), Error> {
+        self.buffer(Mutation::put(
+            parse_key(key)?,
+            parse_value(value)?,
+            Some(Ttl::rounded_up(time)),
+        ))
+    }
+
+    /// Lets `key` expire `time` after the commit. The commit fails with `key_not_found` if it has no value.
+    pub fn set_ttl(
+        &self,
+        key: impl TryInto<Key, Error: Into<InvalidKey>>,
+        time: Duration,
+    ) -> Result<(), Error> {
+        self.buffer(Mutation::SetTtl {
+            key: parse_key(key)?,
+            ttl: Some(Ttl::rounded_up(time)),
+        })
+    }
+
+    /// Like [`set_ttl`](Self::set_ttl), but removes the expiry.
+    pub fn persist(&self, key: impl TryInto<Key, Error: Into<InvalidKey>>) -> Result<(), Error> {
+        self.buffer(Mutation::SetTtl {
+            key: parse_key(key)?,
+            ttl: None,
+        })
+    }
+
+    /// [Adds](crate::Client::add) at the commit. It reads nothing, so it causes no conflict.
+    /// [`Committed::integer`](crate::Committed::integer) has the sum.
+    pub fn add(
+        &self,
+        key: impl TryInto<Key, Error: Into<InvalidKey>>,
+        amount: i64,
+    ) -> Result<(), Error> {
+        self.update(parse_key(key)?, Update::Add(amount))
+    }
+
+    /// [Appends](crate::Client::append) at the commit.
+    pub fn append(
+        &self,
+        key: impl TryInto<Key, Error: Into<InvalidKey>>,
+        suffix: impl TryInto<Value, Error: Into<ValueTooLarge>>,
+    ) -> Result<(), Error> {
+        self.update(parse_key(key)?, Update::Append(parse_value(suffix)?))
+    }
+
+    /// [Keeps the greater integer](crate::Client::set_if_greater) at the commit.
+    pub fn set_if_greater(
+        &self,
+        key: impl TryInto<Key, Error: Into<InvalidKey>>,
+        least: i64,
+    ) -> Result<(), Error> {
+        self.update(parse_key(key)?, Update::Max(least))
+    }
+
+    /// Commits only while `lock` is held. Otherwise the error [is a conflict](Error::is_conflict).
+    pub fn require(&self, lock: &Lock) -> Result<(), Error> {
+        let mut state = self.state()?;
+        state.requires_lock = true;
+        state.reads.insert(
+            lock.key.clone(),
+            Some(Entry {
+                value: Bytes::new(),
+                version: lock.version,
+            }),
+        );
+        Ok(())
+    }
+
+    fn update(&self, key: Key, update: Update) -> Result<(), Error> {
+        self.buffer(Mutation::Update {
+            key,
+            update,
+            ttl: None,
+        })
+    }
+
+    pub(super) fn buffer(&self, mut write: Mutation) -> Result<(), Error> {
+        let mut state = self.state()?;
+        match (state.writes.get(write.key()), &mut write) {
+            (
+                Some(Mutation::Update {
+                    update: Update::Add(earlier),
+                    ..
+                }),
+                Mutation::Update {
+                    update: Update::Add(amount),
+                    ..
+                },
+            ) => {
+                let sum = amount.checked_add(*earlier);
+                *amount = sum.ok_or_else(|| {
+                    Error::configuration("the additions to this key exceed 64 bits", None)
+                })?;
+            }
+            (Some(_), Mutation::Update { .. } | Mutation::SetTtl { .. }) => {
+                return Err(Error::configuration(
+                    "the transaction writes this key already: combine both writes into one",
+                    None,
+                ));
+            }
+            _ => {}
+        }
+        state.writes.insert(write.key().clone(), write);
+        Ok(())
+    }
+}

@@ -1,0 +1,224 @@
+//! The writes that depend on a key's value: additions, appends, maxima and changes of the expiry.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use http::{Method, Response, StatusCode};
+use trandb_common::{mutation::parse_integer, path};
+
+use crate::{
+    Client, Error, InvalidKey, Key, Ttl, Value, ValueTooLarge, Version,
+    error::Kind,
+    response::{self, AttemptError},
+    retry::Effect,
+    write::{self, Condition},
+};
+
+type Parser<T> = fn(&Response<Bytes>) -> Result<T, AttemptError>;
+
+/// An update of one key. It is sent when it is awaited, and returns the new value.
+#[derive(Debug, Clone)]
+#[must_use = "nothing is sent until it is awaited"]
+pub struct KeyUpdate<T> {
+    client: Client,
+    key: Result<Key, InvalidKey>,
+    action: &'static str,
+    operand: Result<Value, ValueTooLarge>,
+    parse: Parser<T>,
+    ttl: Option<Ttl>,
+    is_idempotent: bool,
+}
+
+/// A change of a key's expiry. It is sent when it is awaited, and returns whether the key has a value.
+#[derive(Debug, Clone)]
+#[must_use = "nothing is sent until it is awaited"]
+pub struct SetTtl {
+    client: Client,
+    key: Result<Key, InvalidKey>,
+    ttl: Option<Ttl>,
+    condition: Option<Condition>,
+}
+
+impl Client {
+    /// Adds `amount` to the decimal integer under `key`, and returns the sum. A key without a value counts as 0.
+    /// Concurrent additions do not conflict. The error [codes](Error::code) are `not_an_integer` and
+    /// `integer_overflow`.
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # async fn example(client: trandb_client::Client) -> Result<(), trandb_client::Error> {
+    /// // At most 100 requests per minute.
+    /// let requests = client.add("rate/ada", 1).ttl(Duration::from_mins(1)).await?;
+    /// let is_allowed = requests <= 100;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn add(
+        &self,
+        key: impl TryInto<Key, Error: Into<InvalidKey>>,
+        amount: i64,
+    ) -> KeyUpdate<i64> {
+        self.update(key, "add", amount.to_string(), parse_new_integer)
+    }
+
+    /// Sets `key` to `least` unless it has a greater decimal integer, and returns the greater one.
+    pub fn set_if_greater(
+        &self,
+        key: impl TryInto<Key, Error: Into<InvalidKey>>,
+        least: i64,
+    ) -> KeyUpdate<i64> {
+        self.update(key, "max", least.to_string(), parse_new_integer)
+    }
+
+    /// Appends `suffix` to the value of `key`, and returns the whole value. The result can be `None` only after
+    /// the retry of an [`idempotent`](KeyUpdate::idempotent) append, since the server does not retain it.
+    pub fn append(
+        &self,
+        key: impl TryInto<Key, Error: Into<InvalidKey>>,
+        suffix: impl TryInto<Value, Error: Into<ValueTooLarge>>,
+    ) -> KeyUpdate<Option<Bytes>> {
+        self.update(key, "append", suffix, parse_new_value)
+    }
+
+    fn update<T>(
+        &self,
+        key: impl TryInto<Key, Error: Into<InvalidKey>>,
+        action: &'static str,
+        operand: impl TryInto<Value, Error: Into<ValueTooLarge>>,
+        parse: Parser<T>,
+    ) -> KeyUpdate<T> {
+        KeyUpdate {
+            client: self.clone(),
+            key: key.try_into().map_err(Into::into),
+            action,
+            operand: operand.try_into().map_err(Into::into),
+            parse,
+            ttl: None,
+            is_idempotent: false,
+        }
+    }
+
+    /// Lets `key` expire `time` from now, rounded up to whole seconds. Its value and version stay.
+    pub fn set_ttl(
+        &self,
+        key: impl TryInto<Key, Error: Into<InvalidKey>>,
+        time: Duration,
+    ) -> SetTtl {
+        SetTtl {
+            ttl: Some(Ttl::rounded_up(time)),
+            ..self.persist(key)
+        }
+    }
+
+    /// Removes the expiry of `key`. Its value and version stay.
+    pub fn persist(&self, key: impl TryInto<Key, Error: Into<InvalidKey>>) -> SetTtl {
+        SetTtl {
+            client: self.clone(),
+            key: key.try_into().map_err(Into::into),
+            ttl: None,
+            condition: None,
+        }
+    }
+}
+
+impl<T> KeyUpdate<T> {
+    /// Lets the key expire after `time`, rounded up to whole seconds, unless it has an expiry already.
+    pub fn ttl(mut self, time: Duration) -> Self {
+        self.ttl = Some(Ttl::rounded_up(time));
+        self
+    }
+
+    /// Makes the update safe to retry, like [`Put::idempotent`](crate::Put::idempotent).
+    pub fn idempotent(mut self) -> Self {
+        self.is_idempotent = true;
+        self
+    }
+}
+
+impl SetTtl {
+    /// Changes the expiry only if the key has this version. Otherwise the error [is a conflict](Error::is_conflict).
+    pub fn if_version(mut self, version: Version) -> Self {
+        self.condition = Some(Condition::Version(version));
+        self
+    }
+}
+
+impl<T: Send + 'static> IntoFuture for KeyUpdate<T> {
+    type Output = Result<T, Error>;
+    type IntoFuture = BoxFuture<'static, Self::Output>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(async move {
+            let key = self.key.map_err(invalid_key)?;
+            let operand = self
+                .operand
+                .map_err(|error| Error::not_sent(Kind::ValueTooLarge(error), Effect::Write))?;
+            let request = write::request(
+                Method::POST,
+                format!("{}/{}", path::of_key(&key), self.action),
+                None,
+                self.ttl,
+            );
+            write::send(
+                &self.client,
+                &key,
+                self.is_idempotent,
+                request,
+                operand.into_bytes(),
+                self.parse,
+            )
+            .await
+        })
+    }
+}
+
+impl IntoFuture for SetTtl {
+    type Output = Result<bool, Error>;
+    type IntoFuture = BoxFuture<'static, Self::Output>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(async move {
+            let key = self.key.map_err(invalid_key)?;
+            let method = self.ttl.map_or(Method::DELETE, |_| Method::POST);
+            let request = write::request(
+                method,
+                format!("{}/ttl", path::of_key(&key)),
+                self.condition,
+                self.ttl,
+            );
+            write::send(
+                &self.client,
+                &key,
+                false,
+                request,
+                Bytes::new(),
+                parse_has_value,
+            )
+            .await
+        })
+    }
+}
+
+fn invalid_key(error: InvalidKey) -> Error {
+    Error::not_sent(Kind::InvalidKey(error), Effect::Write)
+}
+
+fn parse_has_value(response: &Response<Bytes>) -> Result<bool, AttemptError> {
+    Ok(response.status() == StatusCode::NO_CONTENT
+        || response::none_if_key_not_found::<()>(response)?.is_some())
+}
+
+fn parse_new_value(response: &Response<Bytes>) -> Result<Option<Bytes>, AttemptError> {
+    let value = match response.status() {
+        StatusCode::OK => Some(response.body().clone()),
+        StatusCode::NO_CONTENT => None,
+        _ => return Err(response::to_attempt_error(response)),
+    };
+    response::parse_version(response).map(|_| value)
+}
+
+fn parse_new_integer(response: &Response<Bytes>) -> Result<i64, AttemptError> {
+    let integer = parse_new_value(response)?.and_then(|value| parse_integer(&value));
+    integer.ok_or_else(|| response::invalid_response(response.status(), "has no integer"))
+}

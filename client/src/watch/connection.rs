@@ -1,0 +1,166 @@
+//! One response of `GET /watch`.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use http::{
+    Request, Response, StatusCode,
+    header::{AUTHORIZATION, CONTENT_TYPE},
+};
+use serde::de::DeserializeOwned;
+use sse_stream::SseByteStream;
+use tokio::time::{Instant, timeout};
+use trandb_common::{
+    limits::{ANSWER_BYTES_MAX, WATCH_HEARTBEAT},
+    wire::watch::{ChangeSet, EVENT_STREAM_CONTENT_TYPE},
+};
+
+use super::WatchEvent;
+use crate::{
+    BodyStream, Endpoint, TransportError,
+    error::Kind,
+    response::{self, AttemptError},
+    sender::Sender,
+};
+
+/// The silence after which a connection counts as broken.
+const SILENCE_MAX: Duration = WATCH_HEARTBEAT.saturating_mul(3);
+
+/// The largest event, in bytes: all values that a transaction carries and returns, fully escaped.
+const EVENT_BYTES_MAX: usize = 3 * ANSWER_BYTES_MAX;
+
+pub(super) struct Connection {
+    endpoint: Endpoint,
+    events: SseByteStream<BodyStream>,
+    /// The bytes that have arrived since the last event.
+    pending_bytes: Arc<AtomicUsize>,
+}
+
+impl Connection {
+    /// Sends `request`, and returns the connection with the cursor of its first event.
+    pub(super) async fn open(
+        sender: &Sender,
+        endpoint: &Endpoint,
+        mut request: Request<Bytes>,
+        deadline: Instant,
+    ) -> Result<(Self, String), AttemptError> {
+        if let Some(authorization) = &sender.authorization {
+            request
+                .headers_mut()
+                .insert(AUTHORIZATION, authorization.clone());
+        }
+        let failed = |error| Kind::Transport {
+            endpoint: endpoint.clone(),
+            error,
+        };
+        let opened = async {
+            let (head, body) = sender
+                .transport
+                .open(endpoint, request)
+                .await
+                .map_err(failed)?
+                .into_parts();
+            let pending_bytes = Arc::default();
+            let body = bounded(body, Arc::clone(&pending_bytes));
+            if head.status != StatusCode::OK {
+                let body = body.map_ok(Vec::from).try_concat().await.map_err(failed)?;
+                return Err(response::to_attempt_error(&Response::from_parts(
+                    head,
+                    body.into(),
+                )));
+            }
+            let content_type = head.headers.get(CONTENT_TYPE);
+            if !content_type.is_some_and(|sent| {
+                sent.as_bytes()
+                    .starts_with(EVENT_STREAM_CONTENT_TYPE.as_bytes())
+            }) {
+                return Err(response::invalid_response(
+                    head.status,
+                    "is not a stream of events",
+                ));
+            }
+            let mut connection = Self {
+                endpoint: endpoint.clone(),
+                events: SseByteStream::new(body),
+                pending_bytes,
+            };
+            let ready = connection.next().await?;
+            Ok((connection, ready.cursor))
+        };
+        let after = sender
+            .try_timeout
+            .min(deadline.saturating_duration_since(Instant::now()));
+        timeout(after, opened).await.map_err(|_| Kind::TimedOut {
+            endpoint: endpoint.clone(),
+            after,
+        })?
+    }
+
+    /// Returns the next event with an id. Only one without a name has changes.
+    pub(super) async fn next(&mut self) -> Result<WatchEvent, Kind> {
+        loop {
+            let next = self.events.next().await;
+            let is_too_large = self.pending_bytes.swap(0, Ordering::Relaxed) > EVENT_BYTES_MAX;
+            let event = match next {
+                _ if is_too_large => Err(TransportError::answer_too_large()),
+                Some(event) => event.map_err(TransportError::maybe_sent),
+                None => Err(TransportError::maybe_sent(
+                    "the server has ended the stream",
+                )),
+            };
+            let event = event.map_err(|error| Kind::Transport {
+                endpoint: self.endpoint.clone(),
+                error,
+            })?;
+            let changes = match (event.event.as_deref(), event.data) {
+                (Some("lost"), Some(problem)) => return Err(Kind::Problem(parse_data(&problem)?)),
+                (None, Some(changes)) => parse_data::<ChangeSet>(&changes)?.changes,
+                _ => Vec::new(),
+            };
+            match event.id {
+                Some(cursor) => return Ok(WatchEvent { changes, cursor }),
+                None if changes.is_empty() => {}
+                None => {
+                    return Err(response::invalid_response(
+                        StatusCode::OK,
+                        "has an event without an id",
+                    )
+                    .kind);
+                }
+            }
+        }
+    }
+}
+
+/// Fails the body if it is silent, or if `pending_bytes` grows beyond any event.
+fn bounded(body: BodyStream, pending_bytes: Arc<AtomicUsize>) -> BodyStream {
+    let chunks = stream::try_unfold(
+        (body, pending_bytes),
+        |(mut body, pending_bytes)| async move {
+            if pending_bytes.load(Ordering::Relaxed) > EVENT_BYTES_MAX {
+                return Err(TransportError::answer_too_large());
+            }
+            let chunk = timeout(SILENCE_MAX, body.try_next())
+                .await
+                .map_err(TransportError::maybe_sent)??;
+            pending_bytes.fetch_add(chunk.as_ref().map_or(0, Bytes::len), Ordering::Relaxed);
+            Ok(chunk.map(|chunk| (chunk, (body, pending_bytes))))
+        },
+    );
+    chunks.boxed()
+}
+
+fn parse_data<T: DeserializeOwned>(data: &str) -> Result<T, Kind> {
+    serde_json::from_str(data).map_err(|error| Kind::InvalidResponse {
+        status: StatusCode::OK,
+        reason: "has an event that is not valid JSON",
+        source: Some(error.into()),
+    })
+}

@@ -1,0 +1,220 @@
+//! Streams of committed changes, which resume by themselves.
+
+mod connection;
+
+use std::{
+    fmt,
+    pin::Pin,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use futures_util::{
+    Stream, StreamExt as _,
+    future::BoxFuture,
+    stream::{self, BoxStream},
+};
+use tokio::time::{Instant, sleep};
+use trandb_common::path;
+
+use self::connection::Connection;
+use crate::{
+    Change, Client, Error,
+    client::read_request,
+    retry::{Effect, may_retry},
+};
+
+/// Delay before a broken watch connects again.
+const RECONNECT_DELAY: Duration = Duration::from_millis(50);
+
+/// A request for a watch, made by [`Client::watch`].
+#[derive(Debug, Clone)]
+#[must_use = "nothing is sent until it is awaited"]
+pub struct Watch {
+    client: Client,
+    prefix: String,
+    cursor: Option<String>,
+    /// The index of the endpoint in use.
+    endpoint: usize,
+}
+
+/// The changes of one transaction or write.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct WatchEvent {
+    /// The changes under the prefix, in byte order of their keys.
+    pub changes: Vec<Change>,
+    /// The position after this event, for [`Watch::after`].
+    pub cursor: String,
+}
+
+/// The events of a watch: each committed change once, in the order of the transactions.
+///
+/// After a broken connection the stream resumes at the next endpoint. If that fails within the client's timeout
+/// and retries, it yields a [retryable](Error::is_retryable) error, and tries again when it is polled. Any other
+/// error ends it. The [code](Error::code) `cursor_expired` says that changes were missed.
+#[must_use = "streams do nothing unless polled"]
+pub struct WatchStream {
+    /// Includes heartbeats, as events without changes.
+    events: BoxStream<'static, Result<WatchEvent, Error>>,
+    cursor: String,
+}
+
+impl Client {
+    /// Watches the keys that start with `prefix`. Awaiting the result returns once the watch has begun.
+    ///
+    /// To follow the keys without a gap, watch first, then read them, then apply the events. The first events
+    /// may repeat changes that the reads have shown.
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # async fn example(client: trandb_client::Client) -> Result<(), trandb_client::Error> {
+    /// use futures_util::TryStreamExt;
+    ///
+    /// let mut events = client.watch("config/").await?;
+    /// let present: Vec<_> = client.list("config/").stream().try_collect().await?;
+    /// while let Some(event) = events.try_next().await? {
+    ///     for change in event.changes {
+    ///         println!("{:?} {} {:?}", change.op, change.key, change.value());
+    ///     }
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn watch(&self, prefix: impl Into<String>) -> Watch {
+        Watch {
+            client: self.clone(),
+            prefix: prefix.into(),
+            cursor: None,
+            endpoint: self.sender.endpoints.current(),
+        }
+    }
+}
+
+impl Watch {
+    /// Resumes after the cursor of an earlier watch, at any node.
+    pub fn after(mut self, cursor: impl Into<String>) -> Self {
+        self.cursor = Some(cursor.into());
+        self
+    }
+
+    /// Tries the endpoints in turn until one has sent its first event.
+    async fn connect(&mut self) -> Result<Connection, Error> {
+        let sender = &self.client.sender;
+        let after = self
+            .cursor
+            .as_deref()
+            .map(|cursor| format!("&after={}", path::encode(cursor)));
+        let target = format!(
+            "/watch?prefix={}{}",
+            path::encode(&self.prefix),
+            after.unwrap_or_default()
+        );
+        let request = read_request(http::Method::GET, &target)?;
+        let deadline = Instant::now() + sender.timeout;
+        let mut delays = sender.retry.delays(sender.jitter_seeds.next());
+        let mut attempts = 0;
+        loop {
+            let endpoint = sender.endpoints.get(self.endpoint);
+            // The next connection follows a failure in any case.
+            self.endpoint = (self.endpoint + 1) % sender.endpoints.len();
+            attempts += 1;
+            let failure = match Connection::open(sender, endpoint, request.clone(), deadline).await
+            {
+                Ok((connection, cursor)) => {
+                    self.cursor = Some(cursor);
+                    return Ok(connection);
+                }
+                Err(failure) => failure,
+            };
+            let has_untried = (attempts as usize) < sender.endpoints.len();
+            let delay = if has_untried {
+                Some(Duration::ZERO)
+            } else {
+                delays.next(failure.retry_after)
+            };
+            match delay {
+                Some(delay)
+                    if may_retry(Effect::Read, &failure.kind)
+                        && Instant::now() + delay < deadline =>
+                {
+                    sleep(delay).await;
+                }
+                _ => return Err(Error::new(failure.kind, Effect::Read, attempts)),
+            }
+        }
+    }
+
+    async fn next(&mut self, connection: &mut Option<Connection>) -> Result<WatchEvent, Error> {
+        loop {
+            let Some(open) = connection else {
+                sleep(RECONNECT_DELAY).await;
+                *connection = Some(self.connect().await?);
+                continue;
+            };
+            match open.next().await {
+                Ok(event) => {
+                    self.cursor = Some(event.cursor.clone());
+                    return Ok(event);
+                }
+                Err(kind) if may_retry(Effect::Read, &kind) => *connection = None,
+                Err(kind) => return Err(Error::new(kind, Effect::Read, 1)),
+            }
+        }
+    }
+}
+
+impl IntoFuture for Watch {
+    type Output = Result<WatchStream, Error>;
+    type IntoFuture = BoxFuture<'static, Self::Output>;
+
+    fn into_future(mut self) -> Self::IntoFuture {
+        Box::pin(async move {
+            let connection = Some(self.connect().await?);
+            let cursor = self.cursor.clone().unwrap_or_default();
+            let events = stream::unfold(Some((self, connection)), |state| async move {
+                let (mut watch, mut connection) = state?;
+                let event = watch.next(&mut connection).await;
+                let goes_on = event.as_ref().err().is_none_or(Error::is_retryable);
+                Some((event, goes_on.then_some((watch, connection))))
+            });
+            Ok(WatchStream {
+                events: events.fuse().boxed(),
+                cursor,
+            })
+        })
+    }
+}
+
+impl WatchStream {
+    /// The position after all events that were returned, for [`Watch::after`]. It also advances while the watched
+    /// keys are quiet, so it expires later than the cursor of the last event.
+    pub fn cursor(&self) -> &str {
+        &self.cursor
+    }
+}
+
+impl Stream for WatchStream {
+    type Item = Result<WatchEvent, Error>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        loop {
+            let next = ready!(self.events.poll_next_unpin(cx));
+            if let Some(Ok(event)) = &next {
+                self.cursor.clone_from(&event.cursor);
+                if event.changes.is_empty() {
+                    continue;
+                }
+            }
+            return Poll::Ready(next);
+        }
+    }
+}
+
+impl fmt::Debug for WatchStream {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("WatchStream")
+            .field("cursor", &self.cursor)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,236 @@
+//! The request and the response of a commit.
+
+use std::sync::Arc;
+
+use compact_str::CompactString;
+use serde::{
+    Deserialize, Deserializer, Serialize,
+    de::{self, IntoDeserializer as _},
+};
+
+use super::{
+    Acknowledged, Bounded, CheckRow, Decision, Found, Octets, ReadRow, convert_acknowledged,
+    convert_check, convert_key, convert_rows,
+};
+use crate::{
+    InvalidTransaction, Key, Mutation, TransactionId, TransactionOps, Ttl, Update, Value, Version,
+    limits::TRANSACTION_OPERATIONS_MAX,
+    transaction::{List, Place},
+    wire::keys::KeyValue,
+};
+
+/// The body of `POST /transactions`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, remote = "Self")]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "openapi", schema(as = TransactionRequest))]
+pub struct CommitRequest {
+    /// A UUID. A transaction that is sent again under its id runs only once. Without an id the
+    /// server generates one, and a lost response leaves the outcome unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = "uuid"))]
+    pub id: Option<TransactionId>,
+    /// The conditions, at most one per key.
+    #[serde(default, skip_serializing_if = "Bounded::is_empty")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Vec<CheckRow>))]
+    pub checks: Bounded<CheckRow>,
+    /// The keys to read, each at most once. Reads return the values at the moment of the commit,
+    /// before the writes.
+    #[serde(default, skip_serializing_if = "Bounded::is_empty")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Vec<ReadRow>))]
+    pub reads: Bounded<ReadRow>,
+    /// The changes to make, at most one per key.
+    #[serde(default, skip_serializing_if = "Bounded::is_empty")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Vec<MutationRow>))]
+    pub writes: Bounded<MutationRow>,
+    /// The timeout, in milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timeout_ms: Option<u64>,
+    /// Earlier transactions whose responses have arrived. Their outcomes need no further retention.
+    #[serde(default, skip_serializing_if = "Bounded::is_empty")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Vec<Acknowledged>))]
+    pub acknowledged: Bounded<Acknowledged>,
+}
+
+/// A write of a transaction.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields, remote = "Self")]
+#[cfg_attr(feature = "openapi", schema(as = TransactionWrite))]
+pub struct MutationRow {
+    /// The kind of write.
+    #[serde(deserialize_with = "deserialize_name")]
+    op: MutationOp,
+    /// The key.
+    #[cfg_attr(feature = "openapi", schema(value_type = String))]
+    key: CompactString,
+    /// The bytes of a `put` or an `append`: base64 in JSON, a byte string in CBOR.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = "byte"))]
+    value: Option<Octets>,
+    /// The bytes as UTF-8 text, instead of `value`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    text: Option<String>,
+    /// The operand of an `add` or a `max`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    number: Option<i64>,
+    /// The time to live, in seconds. `add`, `append` and `max` set it only if the key has no expiry.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<u64>, minimum = 1, maximum = 4_294_967_295_u64))]
+    ttl: Option<Ttl>,
+}
+
+/// The kind of a write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "openapi", schema(as = TransactionWriteOp))]
+enum MutationOp {
+    Put,
+    Delete,
+    Ttl,
+    Persist,
+    Add,
+    Append,
+    Max,
+}
+
+/// Accepts only a string. The derived implementation also accepts `{"put":null}`.
+fn deserialize_name<'de, D: Deserializer<'de>>(deserializer: D) -> Result<MutationOp, D::Error> {
+    let name = CompactString::deserialize(deserializer)?;
+    let name: de::value::StrDeserializer<'_, D::Error> = name.as_str().into_deserializer();
+    MutationOp::deserialize(name)
+}
+
+/// The response to a committed transaction.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "openapi", schema(as = TransactionCommitted))]
+pub struct CommitResponse {
+    /// The id of the transaction, which the server may have generated.
+    #[cfg_attr(feature = "openapi", schema(value_type = String, format = "uuid"))]
+    pub id: TransactionId,
+    /// `committed`.
+    pub outcome: Decision,
+    /// The new version of each key with a new value.
+    #[cfg_attr(feature = "openapi", schema(value_type = std::collections::BTreeMap<String, String>))]
+    pub versions: std::collections::BTreeMap<Key, Version>,
+    /// The results of the reads, in the order of the request. Absent if the transaction was
+    /// committed earlier, because values that were read are not retained.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reads: Option<Vec<Found>>,
+    /// The new value of each `add`, `append` and `max`, in the order of the request. May be absent if the
+    /// transaction was committed earlier.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub results: Vec<KeyValue>,
+}
+
+impl CommitRequest {
+    /// Creates the request for `operations`.
+    pub fn new(id: Option<TransactionId>, operations: &TransactionOps) -> Self {
+        let check_row = |check: &crate::transaction::Check| CheckRow {
+            key: check.key.as_str().into(),
+            version: check.version.as_ref().map(Version::to_string),
+        };
+        Self {
+            id,
+            checks: operations.checks.iter().map(check_row).collect(),
+            reads: operations
+                .reads
+                .iter()
+                .map(|key| ReadRow {
+                    key: key.as_str().into(),
+                })
+                .collect(),
+            writes: operations.writes.iter().map(MutationRow::from).collect(),
+            ..Self::default()
+        }
+    }
+
+    /// Validates each check, read and write by itself. [`TransactionOps::validate`] does the rest.
+    pub fn check(&self) -> Result<TransactionOps, InvalidTransaction> {
+        let actual = self.checks.len() + self.reads.len() + self.writes.len();
+        if actual > TRANSACTION_OPERATIONS_MAX {
+            return Err(InvalidTransaction::TooManyOperations { actual });
+        }
+        Ok(TransactionOps {
+            checks: convert_rows(List::Checks, &self.checks, convert_check)?,
+            reads: convert_rows(List::Reads, &self.reads, |at, row| {
+                convert_key(at, &row.key)
+            })?,
+            writes: convert_rows(List::Writes, &self.writes, convert_mutation)?,
+        })
+    }
+
+    /// The acknowledged transactions, each with the key whose shard stores the outcome.
+    pub fn check_acknowledged(&self) -> Result<Vec<(TransactionId, Key)>, InvalidTransaction> {
+        convert_acknowledged(&self.acknowledged)
+    }
+}
+
+impl From<&Mutation> for MutationRow {
+    fn from(write: &Mutation) -> Self {
+        let (op, number) = match write {
+            Mutation::Put { .. } | Mutation::PutExpiring { .. } => (MutationOp::Put, None),
+            Mutation::Delete { .. } => (MutationOp::Delete, None),
+            Mutation::SetTtl { ttl: Some(_), .. } => (MutationOp::Ttl, None),
+            Mutation::SetTtl { ttl: None, .. } => (MutationOp::Persist, None),
+            Mutation::Update { update, .. } => match *update {
+                Update::Add(number) => (MutationOp::Add, Some(number)),
+                Update::Append(_) => (MutationOp::Append, None),
+                Update::Max(number) => (MutationOp::Max, Some(number)),
+            },
+        };
+        Self {
+            op,
+            key: write.key().as_str().into(),
+            value: write.value().cloned().map(Octets::from),
+            text: None,
+            number,
+            ttl: write.ttl(),
+        }
+    }
+}
+
+fn convert_mutation(at: Place, row: &MutationRow) -> Result<Mutation, InvalidTransaction> {
+    let malformed = |what| Err(InvalidTransaction::Malformed { at, what });
+    let value = match (&row.value, &row.text) {
+        (Some(_), Some(_)) => {
+            return malformed("a write must not have both a `value` and a `text`");
+        }
+        (Some(Octets(bytes)), None) => Some(Value::new(Arc::clone(bytes))),
+        (None, text) => text.as_deref().map(Value::try_from),
+    };
+    let key = convert_key(at, &row.key)?;
+    let value = value
+        .transpose()
+        .map_err(|error| InvalidTransaction::Value { at, error })?;
+    let update = |key, update| {
+        Ok(Mutation::Update {
+            key,
+            update,
+            ttl: row.ttl,
+        })
+    };
+    match (row.op, value, row.number, row.ttl) {
+        (MutationOp::Put, Some(value), None, ttl) => Ok(Mutation::put(key, value, ttl)),
+        (MutationOp::Delete, None, None, None) => Ok(Mutation::Delete { key }),
+        (MutationOp::Ttl, None, None, ttl @ Some(_))
+        | (MutationOp::Persist, None, None, ttl @ None) => Ok(Mutation::SetTtl { key, ttl }),
+        (MutationOp::Add, None, Some(number), _) => update(key, Update::Add(number)),
+        (MutationOp::Append, Some(value), None, _) => update(key, Update::Append(value)),
+        (MutationOp::Max, None, Some(number), _) => update(key, Update::Max(number)),
+        (MutationOp::Put | MutationOp::Append, ..) => {
+            malformed("`put` and `append` need a `value` or a `text`, and take no `number`")
+        }
+        (MutationOp::Add | MutationOp::Max, ..) => {
+            malformed("`add` and `max` need a `number`, and take no `value` or `text`")
+        }
+        (MutationOp::Ttl, ..) => {
+            malformed("the operation `ttl` needs a `key` and a `ttl`, and nothing else")
+        }
+        (MutationOp::Delete | MutationOp::Persist, ..) => {
+            malformed("`delete` and `persist` take only a `key`")
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! The read-only requests to a shard that concern more than one key.
+
+use std::{cmp::Ordering, sync::Arc};
+
+use serde::{Deserialize, Serialize};
+use trandb_common::{Key, Version};
+
+use crate::{AttemptId, ChangePage, ChangeRecord, LogTime, Stamp, Ttl};
+
+/// Selects the keys that start with `prefix` and lie within all bounds.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListQuery {
+    /// Any text, not necessarily a valid key.
+    pub prefix: String,
+    /// Inclusive lower bound.
+    pub start: Option<Key>,
+    /// Exclusive lower bound.
+    pub after: Option<Key>,
+    /// Exclusive upper bound.
+    pub before: Option<Key>,
+    /// Whether the listing begins with the greatest key.
+    pub reverse: bool,
+    /// Maximum number of listed keys.
+    pub limit: usize,
+    /// The reader's time. Keys that are due by then are left out.
+    pub now: LogTime,
+}
+
+impl ListQuery {
+    /// Selects the first `limit` keys with `prefix`.
+    pub fn new(prefix: &str, limit: usize) -> Self {
+        Self {
+            prefix: prefix.to_owned(),
+            limit,
+            ..Self::default()
+        }
+    }
+
+    /// Whether `key` lies below, within or above the selected range.
+    pub fn locate(&self, key: &Key) -> Ordering {
+        let is_below = key.as_str() < self.prefix.as_str()
+            || self.start.as_ref().is_some_and(|start| key < start)
+            || self.after.as_ref().is_some_and(|after| key <= after);
+        if is_below {
+            Ordering::Less
+        } else if key.as_str().starts_with(&self.prefix)
+            && self.before.as_ref().is_none_or(|before| key < before)
+        {
+            Ordering::Equal
+        } else {
+            Ordering::Greater
+        }
+    }
+
+    /// Compares two keys in the order of the listing.
+    pub fn order(&self, one: &Key, other: &Key) -> Ordering {
+        if self.reverse {
+            other.cmp(one)
+        } else {
+            one.cmp(other)
+        }
+    }
+}
+
+/// A key in a listing.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListedEntry {
+    /// The key.
+    pub key: Key,
+    /// The version of its value.
+    pub version: Version,
+    /// The size of its value, in bytes.
+    pub size: u64,
+    /// The time that is left at the reader's time.
+    pub ttl: Option<Ttl>,
+}
+
+/// A read-only request. Its reply has the same name, or is [`QueryReply::CursorExpired`] if the change log
+/// does not have the stamp `after`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Query {
+    /// Counts the selected keys, whatever the limit.
+    Count(ListQuery),
+    /// Finds unlocked keys that are due. Replicas may choose different ones.
+    DueKeys {
+        /// The reader's time.
+        now: LogTime,
+        /// Maximum number of keys.
+        limit: usize,
+    },
+    /// Returns the end of the change log, and the undecided attempts that write.
+    LogEnd,
+    /// Reads the change log.
+    Changes {
+        /// The last record that the reader has.
+        after: Stamp,
+        /// The size at which the page ends. Its last record may exceed it.
+        bytes: u64,
+    },
+    /// Finds the vote or the commit of attempts in the change log.
+    Linked {
+        /// The reader's cursor.
+        after: Stamp,
+        /// The attempts.
+        attempts: Vec<AttemptId>,
+    },
+    /// Checks that no selected key has changed or was exclusively locked since `after`.
+    Unchanged {
+        /// An earlier end of the change log.
+        after: Stamp,
+        /// The keys.
+        range: ListQuery,
+        /// The last key of interest, in the order of the listing.
+        last: Option<Key>,
+    },
+}
+
+/// The reply to a [`Query`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum QueryReply {
+    /// The number of keys.
+    Count(u64),
+    /// The keys.
+    DueKeys(Vec<Key>),
+    /// The latest stamp, and the attempts in ascending order.
+    LogEnd(Stamp, Vec<AttemptId>),
+    /// The next records.
+    Changes(ChangePage),
+    /// The records of the first attempts, as many as fit into a page; `None` for one that the log lacks.
+    Linked(Vec<Option<Arc<ChangeRecord>>>),
+    /// The result of the check.
+    Unchanged(bool),
+    /// The shard keeps no change log, or has dropped the records.
+    CursorExpired,
+}

@@ -1,0 +1,173 @@
+//! The effect of writes on the entries: new values, deadlines and expiry.
+//!
+//! A key whose deadline has passed is *due*. It keeps its value until a command removes it (I11): an `Expire`,
+//! or any command with a time that names the key. Expiry thus has a place in the log like a delete, and a
+//! transaction that has checked a key keeps it until its finalize.
+
+use trandb_common::{Key, Value, Version, limits::TRANSACTION_BYTES_MAX};
+
+use crate::{
+    AttemptId, KeyChange, LogTime, Mutation, MutationError, Refusal, Reply, TimedWrite,
+    TransactionOps, VersionedValue, change_log::RecordKind, command::read_bytes,
+};
+
+use super::Shard;
+
+/// The entry that a write leaves.
+pub(super) struct NewEntry {
+    pub(super) value: Value,
+    counter: u64,
+    deadline: Option<LogTime>,
+}
+
+impl Shard {
+    /// Returns the entry that `write` would leave at `now`, or `None` for a delete. A new value gets the
+    /// version `counter`.
+    pub(super) fn evaluate(
+        &self,
+        write: &Mutation,
+        counter: u64,
+        now: LogTime,
+    ) -> Result<Option<NewEntry>, MutationError> {
+        let deadline = write.ttl().map(|ttl| now.after(ttl.into()));
+        Ok(Some(match write {
+            Mutation::Delete { .. } => return Ok(None),
+            Mutation::Put { value, .. } | Mutation::PutExpiring { value, .. } => NewEntry {
+                value: value.clone(),
+                counter,
+                deadline,
+            },
+            Mutation::SetTtl { key, .. } => {
+                let old = self.entries.get(key).ok_or(MutationError::NoValue)?;
+                NewEntry {
+                    value: old.value.clone(),
+                    counter: old.counter,
+                    deadline,
+                }
+            }
+            Mutation::Update { key, update, .. } => {
+                let old = self.entries.get(key);
+                NewEntry {
+                    value: update.apply(old.map(|old| &old.slot.value))?,
+                    counter,
+                    deadline: old.and_then(|old| old.deadline).or(deadline),
+                }
+            }
+        }))
+    }
+
+    pub(super) fn write(
+        &mut self,
+        TimedWrite {
+            mutation,
+            condition,
+            ..
+        }: &TimedWrite,
+    ) -> Reply {
+        let key = mutation.key();
+        if let Some(holder) = self.expire([key]) {
+            return Reply::Locked(holder);
+        }
+        if let Err(failed) = self.check_write(key, condition) {
+            return failed;
+        }
+        let NewEntry {
+            value,
+            counter,
+            deadline,
+        } = match self.evaluate(mutation, self.counter + 1, self.clock) {
+            Ok(Some(entry)) => entry,
+            Ok(None) => return self.delete(key, condition),
+            Err(error) => return Reply::Refused(Refusal::Inapplicable { write: 0, error }),
+        };
+        self.counter += 1;
+        self.set(key, value.clone(), counter, deadline);
+        if mutation.sets_value() {
+            self.log_put(key, &value);
+        }
+        let version = self.version(counter);
+        if mutation.is_update() {
+            Reply::Updated(VersionedValue { value, version })
+        } else {
+            Reply::Written(version)
+        }
+    }
+
+    /// Returns the results of a part's reads, then those of its updates. `first` is the version of its first
+    /// write, and `bytes` the size of the other parts' results.
+    pub(super) fn results(
+        &self,
+        part: &TransactionOps,
+        first: Version,
+        mut bytes: u64,
+    ) -> Result<Vec<Option<VersionedValue>>, Refusal> {
+        let check_size = |bytes| {
+            (bytes <= TRANSACTION_BYTES_MAX as u64)
+                .then_some(())
+                .ok_or(Refusal::TooMuchRead { bytes })
+        };
+        let mut results: Vec<_> = part.reads.iter().map(|key| self.find(key)).collect();
+        bytes += read_bytes(&results);
+        check_size(bytes)?;
+        for (index, (counter, write)) in (first.counter..).zip(&part.writes).enumerate() {
+            let entry = self.evaluate(write, counter, self.clock).map_err(|error| {
+                Refusal::Inapplicable {
+                    write: index,
+                    error,
+                }
+            })?;
+            if let Some(NewEntry { value, .. }) = entry.filter(|_| write.is_update()) {
+                bytes += value.len() as u64;
+                check_size(bytes)?;
+                results.push(Some(VersionedValue {
+                    value,
+                    version: self.version(counter),
+                }));
+            }
+        }
+        Ok(results)
+    }
+
+    /// Applies writes with the consecutive versions that start at `first`. They must have
+    /// [results](Self::results), which their locks preserve. Times to live count from `now`.
+    pub(super) fn apply_writes(&mut self, writes: &[Mutation], first: Version, now: LogTime) {
+        for (counter, write) in (first.counter..).zip(writes) {
+            match self.evaluate(write, counter, now) {
+                Ok(Some(entry)) => {
+                    self.set(write.key(), entry.value, entry.counter, entry.deadline);
+                }
+                Ok(None) => drop(self.unset(write.key())),
+                Err(error) => debug_assert!(false, "a locked key has changed: {error}"),
+            }
+        }
+    }
+
+    /// Removes those of `keys` that are due. Returns an attempt whose lock has kept one of them.
+    pub(super) fn expire<'a>(
+        &mut self,
+        keys: impl IntoIterator<Item = &'a Key>,
+    ) -> Option<AttemptId> {
+        if self.entries.expiring_count() == 0 {
+            return None;
+        }
+        let (mut holder, mut changes) = (None, Vec::new());
+        for key in keys {
+            if !self
+                .entries
+                .get(key)
+                .is_some_and(|entry| entry.is_due(self.clock))
+            {
+                continue;
+            }
+            if let Some(attempt) = self.write_blocker(key) {
+                holder = Some(attempt);
+            } else {
+                self.unset(key);
+                self.counter += 1;
+                changes.push(KeyChange::Expire(key.clone()));
+            }
+        }
+        self.log_changes(RecordKind::Local, |_| changes);
+        holder
+    }
+}

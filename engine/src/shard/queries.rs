@@ -1,0 +1,112 @@
+//! Answers listings and [queries](Query).
+
+use trandb_common::Key;
+
+use crate::{
+    ChangePage, ChangeRecord, ListQuery, ListedEntry, Query, QueryReply, Stamp,
+    change_log::{PAGE_BYTES, RecordKind},
+    entry::Entry,
+    locks::Lock,
+};
+
+use super::Shard;
+
+impl Shard {
+    /// Lists keys. Does not wait for locks.
+    pub fn list(&self, query: &ListQuery) -> Vec<ListedEntry> {
+        let row = |entry: Entry<'_>| ListedEntry {
+            key: entry.key.clone(),
+            version: self.version(entry.counter),
+            size: entry.value.len() as u64,
+            ttl: entry
+                .deadline
+                .and_then(|deadline| query.now.ttl_until(deadline)),
+        };
+        let rows = self
+            .entries
+            .range(|key| query.locate(key))
+            .filter(|entry| !entry.is_due(query.now))
+            .map(row);
+        if query.reverse {
+            rows.rev().take(query.limit).collect()
+        } else {
+            rows.take(query.limit).collect()
+        }
+    }
+
+    /// Answers a query.
+    pub fn query(&self, query: &Query) -> QueryReply {
+        self.try_query(query).unwrap_or(QueryReply::CursorExpired)
+    }
+
+    fn try_query(&self, query: &Query) -> Option<QueryReply> {
+        let log = self.change_log.as_ref();
+        Some(match query {
+            Query::Count(range) => {
+                let due = self
+                    .entries
+                    .due(range.now)
+                    .filter(|key| range.locate(key).is_eq());
+                QueryReply::Count(
+                    (self.entries.count(|key| range.locate(key)) - due.count()) as u64,
+                )
+            }
+            Query::DueKeys { now, limit } => {
+                let unlocked = self
+                    .entries
+                    .due(*now)
+                    .filter(|key| self.write_blocker(key).is_none());
+                QueryReply::DueKeys(unlocked.take(*limit).cloned().collect())
+            }
+            Query::LogEnd => QueryReply::LogEnd(log?.end(), self.attempts.writers().collect()),
+            Query::Changes { after, bytes } => QueryReply::Changes(ChangePage {
+                records: fill_page(log?.after(*after)?.cloned(), *bytes, |record| {
+                    record.bytes()
+                }),
+                end: log?.end(),
+            }),
+            Query::Linked { after, attempts } => {
+                let log = log.filter(|log| log.after(*after).is_some())?;
+                let records = attempts.iter().map(|attempt| log.linked(*attempt).cloned());
+                QueryReply::Linked(fill_page(records, PAGE_BYTES, |record| {
+                    record.as_deref().map_or(0, ChangeRecord::bytes)
+                }))
+            }
+            Query::Unchanged { after, range, last } => {
+                let is_selected = |key: &Key| {
+                    range.locate(key).is_eq()
+                        && last
+                            .as_ref()
+                            .is_none_or(|last| range.order(key, last).is_le())
+                };
+                QueryReply::Unchanged(!self.has_changed(*after, is_selected)?)
+            }
+        })
+    }
+
+    fn has_changed(&self, after: Stamp, is_selected: impl Fn(&Key) -> bool) -> Option<bool> {
+        let log = self.change_log.as_ref()?;
+        for record in log.after(after)? {
+            let changes = match record.kind {
+                RecordKind::Finalized(attempt, _) => &log.linked(attempt)?.changes,
+                _ => &record.changes,
+            };
+            if changes.iter().any(|change| is_selected(change.key())) {
+                return Some(true);
+            }
+        }
+        let mut locks = self.locks.by_key().iter();
+        Some(locks.any(|(key, lock)| matches!(lock, Lock::Exclusive(_)) && is_selected(key)))
+    }
+}
+
+/// Takes items until they have `bytes` or more.
+fn fill_page<T>(items: impl Iterator<Item = T>, bytes: u64, size: impl Fn(&T) -> u64) -> Vec<T> {
+    let mut taken = 0;
+    let has_room = |item: &T| {
+        let has_room = taken < bytes;
+        taken += size(item);
+        has_room
+    };
+    items.take_while(has_room).collect()
+}

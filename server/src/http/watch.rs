@@ -1,0 +1,197 @@
+//! `GET /watch`: committed changes as Server-Sent Events.
+
+use std::{convert::Infallible, sync::Arc};
+
+use axum::{
+    Extension,
+    body::Body,
+    extract::State,
+    response::{IntoResponse as _, Response},
+};
+use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
+use http::{
+    HeaderMap, HeaderName, HeaderValue, Uri,
+    header::{AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE},
+};
+use trandb_common::{ErrorCode, Problem, wire::watch::EVENT_STREAM_CONTENT_TYPE};
+use trandb_engine::Cursor;
+
+use super::{Inner, Phase, listing::parse_prefix, query, rejection::Rejection};
+use crate::{
+    Shards,
+    access::{Principal, Right},
+    in_flight::Permit,
+    watch::{WatchError, Watcher, parse_cursor},
+};
+
+/// Keeps nginx from buffering the response.
+const ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
+
+/// Watchers leave this fraction of the connections to other requests.
+const RESERVED_CONNECTIONS_DIVISOR: usize = 8;
+
+/// Larger chunks count as in flight. Smaller ones are bounded by the number of connections.
+const UNCOUNTED_BYTES_MAX: usize = 32 * 1024;
+
+#[utoipa::path(
+    get, path = "/watch", tag = "keys", operation_id = "watch",
+    summary = "Watch the changes of keys",
+    description = "Server-Sent Events. The first is named `ready`. Each unnamed one has the changes of one \
+        transaction or write as a `ChangeSet`. An event named `lost` has the problem `cursor_expired`, and ends \
+        the stream. After any other end, resume with the last id at any node.",
+    params(
+        ("prefix" = Option<String>, Query, max_length = 1024, description = "Watches only keys with this prefix"),
+        ("after" = Option<String>, Query, description = "The id of an event: resumes after it"),
+        ("Last-Event-ID" = Option<String>, Header, description = "The same as `after`, which it overrides"),
+    ),
+    responses((status = 200, description = "The events", content_type = "text/event-stream", body = String,
+        headers(("Cache-Control" = String, description = "`no-store`")))),
+)]
+pub(super) async fn watch<S: Shards>(
+    State(inner): State<Arc<Inner<S>>>,
+    Extension(principal): Extension<Principal>,
+    uri: Uri,
+    headers: HeaderMap,
+) -> Result<Response, Rejection> {
+    let [prefix, after] = query::values(uri.query().unwrap_or_default(), ["prefix", "after"])?;
+    let prefix = parse_prefix(prefix)?;
+    let cursor = requested_cursor(&headers, after.as_deref())?;
+    if let Some(problem) = principal.prefix_refusal(Right::Read, &prefix) {
+        return Err(problem.into());
+    }
+    inner.database.check_key_features()?;
+    check_capacity(&inner)?;
+    let watcher = inner
+        .database
+        .watches()
+        .begin(&prefix, cursor)
+        .await
+        .map_err(Problem::from)?;
+    let ready = stream::iter([Bytes::from(watcher.ready_event())]);
+    let authorization = headers.get(AUTHORIZATION).cloned();
+    let events = stream::unfold(
+        Some(EventStream {
+            inner,
+            watcher,
+            prefix,
+            authorization,
+        }),
+        async |events| events?.next().await,
+    );
+    let headers = [
+        (CONTENT_TYPE, EVENT_STREAM_CONTENT_TYPE),
+        (CACHE_CONTROL, "no-store"),
+        (ACCEL_BUFFERING, "no"),
+    ];
+    Ok((
+        headers,
+        Body::from_stream(ready.chain(events).map(Ok::<_, Infallible>)),
+    )
+        .into_response())
+}
+
+/// A browser repeats the query when it reconnects, so the header comes first.
+fn requested_cursor(headers: &HeaderMap, after: Option<&str>) -> Result<Option<Cursor>, Rejection> {
+    let (id, code, name) = match (headers.get("last-event-id"), after) {
+        (Some(id), _) => (id.as_bytes(), ErrorCode::InvalidHeader, "Last-Event-ID"),
+        (None, Some(id)) => (id.as_bytes(), ErrorCode::InvalidQuery, "`after`"),
+        (None, None) => return Ok(None),
+    };
+    parse_cursor(id)
+        .map(Some)
+        .ok_or_else(|| Rejection::new(code, format!("{name} must be the whole `id` of an event.")))
+}
+
+fn check_capacity<S: Shards>(inner: &Inner<S>) -> Result<(), Rejection> {
+    let connections = inner.settings.limits.connections_max;
+    let limit = connections - connections / RESERVED_CONNECTIONS_DIVISOR;
+    if inner.database.watches().count() < limit {
+        return Ok(());
+    }
+    let detail = format!(
+        "The server has {limit} watchers, its limit. Try another node, or raise --connections-max."
+    );
+    Err(Rejection::new(ErrorCode::Overloaded, detail))
+}
+
+struct EventStream<S> {
+    inner: Arc<Inner<S>>,
+    watcher: Watcher<S>,
+    prefix: String,
+    authorization: Option<HeaderValue>,
+}
+
+impl<S: Shards> EventStream<S> {
+    /// Returns the next chunk and the rest of the stream. After `None` the client resumes, or learns the
+    /// reason from the refusal.
+    async fn next(mut self) -> Option<(Bytes, Option<Self>)> {
+        if self.inner.has_reached(Phase::Draining) {
+            return None;
+        }
+        let text = match self.watcher.next().await {
+            Ok(text) => text,
+            Err(WatchError::Unavailable) => return None,
+            Err(error @ WatchError::CursorExpired) => {
+                let problem = serde_json::to_string(&Problem::from(error)).ok()?;
+                return Some((format!("event: lost\ndata: {problem}\n\n").into(), None));
+            }
+        };
+        // The token may have been revoked or narrowed, have expired, or have exceeded its rate.
+        let principal = self
+            .inner
+            .layers
+            .access
+            .identify(self.authorization.as_ref());
+        if principal
+            .refusal(crate::access::Audience::KeyUsers)
+            .or_else(|| principal.prefix_refusal(Right::Read, &self.prefix))
+            .is_some()
+        {
+            return None;
+        }
+        principal.charge(0, text.len() as u64);
+        Some((self.count_in_flight(text)?, Some(self)))
+    }
+
+    /// Watchers get half of the limit, so that stalled ones cannot make writes fail.
+    fn count_in_flight(&self, text: Vec<u8>) -> Option<Bytes> {
+        if text.len() <= UNCOUNTED_BYTES_MAX {
+            return Some(text.into());
+        }
+        let in_flight = &self.inner.in_flight;
+        (in_flight.used() < self.inner.settings.limits.in_flight_bytes_max / 2).then(|| {
+            Bytes::from_owner(CountedText {
+                _permit: in_flight.force_acquire(text.len() as u64),
+                text,
+            })
+        })
+    }
+}
+
+struct CountedText {
+    _permit: Permit,
+    text: Vec<u8>,
+}
+
+impl AsRef<[u8]> for CountedText {
+    fn as_ref(&self) -> &[u8] {
+        &self.text
+    }
+}
+
+impl From<WatchError> for Problem {
+    fn from(error: WatchError) -> Self {
+        match error {
+            WatchError::CursorExpired => Self::new(
+                ErrorCode::CursorExpired,
+                "The changes after this id are no longer retained. To go on without a gap, begin a watch without \
+                 an id, read the keys once it is ready, and then apply its events.",
+            ),
+            WatchError::Unavailable => Self::new(
+                ErrorCode::ShardUnavailable,
+                "A watch needs all shards, and one does not respond or has a full disk. Try again.",
+            ),
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! The text of Server-Sent Events, and of cursors as their ids.
+
+use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD as BASE64};
+use trandb_common::wire::watch::{Change, ChangeSet};
+use trandb_engine::{Cursor, KeyChange, MergedRecord, Stamp};
+
+/// The first byte of a cursor. It also keeps the text from starting with a `-`.
+const CURSOR_FORMAT: u8 = 1;
+
+/// Appends the `data` line with the changes of `record` under `prefix`. Returns `false` if there are none.
+pub(super) fn write_changes(output: &mut Vec<u8>, record: &MergedRecord, prefix: &[u8]) -> bool {
+    let selected = record
+        .changes()
+        .filter(|change| change.key().as_bytes().starts_with(prefix));
+    let mut changes: Vec<_> = selected.cloned().map(to_wire).collect();
+    if changes.is_empty() {
+        return false;
+    }
+    changes.sort_unstable_by(|a, b| a.key.cmp(&b.key));
+    output.extend_from_slice(b"data: ");
+    // Writing to memory cannot fail, and JSON escapes all line ends.
+    let _ = serde_json::to_writer(&mut *output, &ChangeSet { changes });
+    output.push(b'\n');
+    true
+}
+
+fn to_wire(change: KeyChange) -> Change {
+    match change {
+        KeyChange::Put {
+            key,
+            version,
+            size,
+            value,
+        } => Change::put(key, version, size, value),
+        KeyChange::Delete(key) => Change::delete(key),
+        KeyChange::Expire(key) => Change::expire(key),
+    }
+}
+
+/// Appends the `id` line, and ends the event. The id has the earliest stamp and each stamp's distance from it.
+pub(super) fn write_id(output: &mut Vec<u8>, cursor: &Cursor) {
+    let earliest = cursor.0.iter().min().map_or(0, |stamp| stamp.0);
+    let distances: Vec<u64> = cursor.0.iter().map(|stamp| stamp.0 - earliest).collect();
+    let bytes = postcard::to_extend(
+        &(CURSOR_FORMAT, earliest, distances),
+        Vec::with_capacity(128),
+    )
+    .unwrap_or_default();
+    output.extend_from_slice(b"id: ");
+    output.extend_from_slice(BASE64.encode(bytes).as_bytes());
+    output.extend_from_slice(b"\n\n");
+}
+
+/// Parses the id of an event.
+pub fn parse_cursor(id: &[u8]) -> Option<Cursor> {
+    let bytes = BASE64.decode(id).ok()?;
+    let ((CURSOR_FORMAT, earliest, distances), []) =
+        postcard::take_from_bytes::<(u8, u64, Vec<u64>)>(&bytes).ok()?
+    else {
+        return None;
+    };
+    let stamps = distances
+        .into_iter()
+        .map(|distance| earliest.checked_add(distance).map(Stamp));
+    stamps.collect::<Option<_>>().map(Cursor)
+}

@@ -1,0 +1,290 @@
+//! The latest events of each watched prefix, and the watchers that wait for them.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    ops::Bound,
+    sync::Arc,
+};
+
+use tokio::sync::oneshot;
+use trandb_engine::{Cursor, MergedRecord, ShardId};
+
+use super::{WatchError, event};
+
+/// Memory for the events of all topics, in bytes.
+const EVENT_BYTES_MAX: usize = 8 * 1024 * 1024;
+
+/// Memory of an event beside its text and its cursor, in bytes.
+const EVENT_OVERHEAD_BYTES: usize = 160;
+
+/// The size at which a delivery ends, in bytes. Its last event may exceed it.
+const DELIVERY_BYTES: usize = 16 * 1024;
+
+pub(super) type Prefix = Arc<[u8]>;
+
+/// An event, encoded once for all watchers of its topic.
+#[derive(Debug)]
+struct Event {
+    /// The shard of its record.
+    shard: ShardId,
+    /// The feed's cursor after it.
+    cursor: Cursor,
+    /// The data line, and the id line of `cursor`.
+    text: Box<[u8]>,
+    data_bytes: usize,
+}
+
+impl Event {
+    fn bytes(&self) -> usize {
+        EVENT_OVERHEAD_BYTES + self.text.len() + size_of_val(&self.cursor.0[..])
+    }
+}
+
+#[derive(Debug)]
+struct Topic {
+    /// `events` has all events after this cursor.
+    start: Cursor,
+    events: VecDeque<Arc<Event>>,
+    watchers: usize,
+    /// The watchers that have all events.
+    idle: Vec<oneshot::Sender<()>>,
+    /// The watchers that wait for their turn.
+    ready: VecDeque<oneshot::Sender<()>>,
+}
+
+impl Topic {
+    fn end(&self) -> &Cursor {
+        self.events.back().map_or(&self.start, |last| &last.cursor)
+    }
+}
+
+/// All topics of a feed.
+#[derive(Debug, Default)]
+pub(super) struct Topics {
+    /// The position of the feed; `None` while it starts.
+    cursor: Option<Cursor>,
+    failure: Option<WatchError>,
+    by_prefix: BTreeMap<Prefix, Topic>,
+    /// The topics with ready watchers. They take turns, so a crowded one does not delay the others.
+    turns: VecDeque<Prefix>,
+    /// All events, the oldest first.
+    events: VecDeque<(Prefix, Arc<Event>)>,
+    bytes: usize,
+}
+
+impl Topics {
+    pub(super) fn cursor(&self) -> Option<&Cursor> {
+        self.cursor.as_ref()
+    }
+
+    pub(super) fn advance_to(&mut self, cursor: &Cursor) {
+        self.cursor
+            .get_or_insert_with(|| cursor.clone())
+            .join(cursor);
+    }
+
+    pub(super) fn failure(&self) -> Option<WatchError> {
+        self.failure
+    }
+
+    /// Drops all topics, which wakes their watchers.
+    pub(super) fn fail(&mut self, error: WatchError) {
+        *self = Self {
+            cursor: self.cursor.take(),
+            failure: self.failure.or(Some(error)),
+            ..Self::default()
+        };
+    }
+
+    /// Adds a watcher to a feed that has started, and returns the feed's cursor.
+    pub(super) fn subscribe(&mut self, prefix: &Prefix) -> Cursor {
+        let cursor = self.cursor.clone().expect("the feed has started");
+        if self.failure.is_none() {
+            let new = || Topic {
+                start: cursor.clone(),
+                events: VecDeque::new(),
+                watchers: 0,
+                idle: Vec::new(),
+                ready: VecDeque::new(),
+            };
+            self.by_prefix
+                .entry(Arc::clone(prefix))
+                .or_insert_with(new)
+                .watchers += 1;
+        }
+        cursor
+    }
+
+    pub(super) fn unsubscribe(&mut self, prefix: &Prefix) {
+        let Some(topic) = self.by_prefix.get_mut(prefix) else {
+            return;
+        };
+        topic.watchers -= 1;
+        if topic.watchers == 0 {
+            self.by_prefix.remove(prefix);
+        } else if topic.idle.len() > 2 * topic.watchers {
+            topic.idle.retain(|watcher| !watcher.is_closed());
+        }
+    }
+
+    /// Adds the record of `shard` that ends at `cursor` to the topics of its keys.
+    pub(super) fn publish(&mut self, shard: ShardId, record: &MergedRecord, cursor: &Cursor) {
+        self.advance_to(cursor);
+        let prefixes = record
+            .changes()
+            .flat_map(|change| prefixes_of(&self.by_prefix, change.key().as_bytes()));
+        for prefix in prefixes.cloned().collect::<BTreeSet<_>>() {
+            let mut text = Vec::with_capacity(512);
+            event::write_changes(&mut text, record, &prefix);
+            let data_bytes = text.len();
+            event::write_id(&mut text, cursor);
+            self.add_event(
+                prefix,
+                Arc::new(Event {
+                    shard,
+                    cursor: cursor.clone(),
+                    text: text.into(),
+                    data_bytes,
+                }),
+            );
+        }
+    }
+
+    fn add_event(&mut self, prefix: Prefix, event: Arc<Event>) {
+        self.bytes += event.bytes();
+        while let Some((prefix, oldest)) =
+            self.events.pop_front_if(|_| self.bytes > EVENT_BYTES_MAX)
+        {
+            self.bytes -= oldest.bytes();
+            if let Some(topic) = self.by_prefix.get_mut(&prefix)
+                && topic
+                    .events
+                    .pop_front_if(|first| Arc::ptr_eq(first, &oldest))
+                    .is_some()
+            {
+                topic.start.join(&oldest.cursor);
+            }
+        }
+        if let Some(topic) = self.by_prefix.get_mut(&prefix) {
+            topic.events.push_back(Arc::clone(&event));
+            if topic.ready.is_empty() && !topic.idle.is_empty() {
+                self.turns.push_back(Arc::clone(&prefix));
+            }
+            topic.ready.extend(topic.idle.drain(..));
+        }
+        self.events.push_back((prefix, event));
+    }
+
+    /// Queues a watcher. The receiver completes when there are events after `cursor` and it is the watcher's
+    /// turn, or when the feed fails.
+    pub(super) fn enqueue(&mut self, prefix: &Prefix, cursor: &Cursor) -> oneshot::Receiver<()> {
+        let (sender, turn) = oneshot::channel();
+        match self.by_prefix.get_mut(prefix) {
+            None => {}
+            Some(topic) if cursor.covers(topic.end()) => topic.idle.push(sender),
+            Some(topic) => {
+                if topic.ready.is_empty() {
+                    self.turns.push_back(Arc::clone(prefix));
+                }
+                topic.ready.push_back(sender);
+            }
+        }
+        turn
+    }
+
+    pub(super) fn has_turns(&self) -> bool {
+        !self.turns.is_empty()
+    }
+
+    /// Removes the next ready watcher from its queue.
+    pub(super) fn next_turn(&mut self) -> Option<oneshot::Sender<()>> {
+        loop {
+            let prefix = self.turns.pop_front()?;
+            if let Some(topic) = self.by_prefix.get_mut(&prefix)
+                && let Some(watcher) = topic.ready.pop_front()
+            {
+                if !topic.ready.is_empty() {
+                    self.turns.push_back(prefix);
+                }
+                return Some(watcher);
+            }
+        }
+    }
+
+    /// Returns the next events, and moves `cursor` behind them. Returns `None` if the topic begins later.
+    pub(super) fn read(&self, prefix: &Prefix, cursor: &mut Cursor) -> Option<Vec<u8>> {
+        let topic = self
+            .by_prefix
+            .get(prefix)
+            .filter(|topic| cursor.covers(&topic.start))?;
+        let first = topic
+            .events
+            .partition_point(|event| cursor.covers(&event.cursor));
+        let mut output = Vec::new();
+        for event in topic.events.range(first..) {
+            // The cursor may come from another node, which has ordered concurrent records differently.
+            let is_new = cursor.at(event.shard) < event.cursor.at(event.shard);
+            cursor.join(&event.cursor);
+            if is_new && *cursor == event.cursor {
+                output.extend_from_slice(&event.text);
+            } else if is_new {
+                output.extend_from_slice(&event.text[..event.data_bytes]);
+                event::write_id(&mut output, cursor);
+            }
+            if output.len() >= DELIVERY_BYTES {
+                break;
+            }
+        }
+        Some(output)
+    }
+
+    /// Moves an idle watcher's `cursor` past the changes of other prefixes, so that it does not expire.
+    pub(super) fn skip_unwatched(&self, prefix: &Prefix, cursor: &mut Cursor) {
+        if let (Some(topic), Some(latest)) = (self.by_prefix.get(prefix), &self.cursor)
+            && cursor.covers(topic.end())
+        {
+            cursor.join(latest);
+        }
+    }
+}
+
+/// The keys of `map` that are prefixes of `text`, the longest first.
+fn prefixes_of<'a, T>(
+    map: &'a BTreeMap<Prefix, T>,
+    text: &'a [u8],
+) -> impl Iterator<Item = &'a Prefix> {
+    let mut rest = Some(text);
+    std::iter::from_fn(move || {
+        loop {
+            let (candidate, _) = map
+                .range::<[u8], _>((Bound::Unbounded, Bound::Included(rest?)))
+                .next_back()?;
+            let shared = candidate
+                .iter()
+                .zip(text)
+                .take_while(|(a, b)| a == b)
+                .count();
+            if shared == candidate.len() {
+                rest = shared.checked_sub(1).map(|shorter| &text[..shorter]);
+                return Some(candidate);
+            }
+            rest = Some(&text[..shared]);
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn prefix_search_equals_a_scan(prefixes in prop::collection::vec("[abc]{0,4}", 0..20), text in "[abc]{1,5}") {
+            let map: BTreeMap<Prefix, u8> = prefixes.iter().map(|prefix| (prefix.as_bytes().into(), 0)).collect();
+            let scan = map.keys().rev().filter(|prefix| text.as_bytes().starts_with(prefix));
+            prop_assert!(prefixes_of(&map, text.as_bytes()).eq(scan));
+        }
+    }
+}

@@ -1,0 +1,134 @@
+//! One client's stream of events.
+
+use std::sync::Arc;
+
+use tokio::{
+    sync::oneshot,
+    task::yield_now,
+    time::{Instant, timeout_at},
+};
+use trandb_common::limits::WATCH_HEARTBEAT;
+use trandb_engine::{ChangeMerger, Cursor};
+
+use super::{
+    WatchError, event,
+    feed::{FeedHandle, RECORDS_PER_YIELD},
+    logs,
+    topics::Prefix,
+};
+use crate::Shards;
+
+/// The rounds and the output, in bytes, after which a watcher that catches up lets others have their turn.
+const CATCH_UP_ROUNDS: usize = 4;
+const CATCH_UP_BYTES: usize = 512 * 1024;
+
+/// Reading a record from the logs takes about as long as sending this many bytes.
+const RECORD_COST_BYTES: usize = 200;
+
+/// The events of one prefix after a cursor.
+#[derive(Debug)]
+pub struct Watcher<S> {
+    shards: Arc<S>,
+    feed: Arc<FeedHandle>,
+    prefix: Prefix,
+    cursor: Cursor,
+    /// The place in the feed's queue, which a heartbeat does not give up.
+    turn: Option<oneshot::Receiver<()>>,
+}
+
+impl<S: Shards> Watcher<S> {
+    pub(super) fn new(
+        shards: Arc<S>,
+        feed: Arc<FeedHandle>,
+        prefix: &str,
+        cursor: Option<Cursor>,
+    ) -> Self {
+        let prefix = Prefix::from(prefix.as_bytes());
+        let present = feed.topics().subscribe(&prefix);
+        Self {
+            shards,
+            feed,
+            prefix,
+            cursor: cursor.unwrap_or(present),
+            turn: None,
+        }
+    }
+
+    /// The text of the first event, which gives the client a cursor.
+    pub fn ready_event(&self) -> Vec<u8> {
+        self.with_id(b"retry: 1000\nevent: ready\ndata: {}\n")
+    }
+
+    /// Returns the text of the next events, or of a heartbeat.
+    pub async fn next(&mut self) -> Result<Vec<u8>, WatchError> {
+        if let Ok(events) = timeout_at(Instant::now() + WATCH_HEARTBEAT, self.next_events()).await {
+            return events;
+        }
+        self.feed
+            .topics()
+            .skip_unwatched(&self.prefix, &mut self.cursor);
+        Ok(self.with_id(b": heartbeat\n"))
+    }
+
+    fn with_id(&self, lines: &[u8]) -> Vec<u8> {
+        let mut output = lines.to_vec();
+        event::write_id(&mut output, &self.cursor);
+        output
+    }
+
+    /// Cancel safe: the cursor moves only past events that are returned.
+    async fn next_events(&mut self) -> Result<Vec<u8>, WatchError> {
+        loop {
+            let _ = self
+                .turn
+                .get_or_insert_with(|| self.feed.enqueue(&self.prefix, &self.cursor))
+                .await;
+            self.turn = None;
+            if let Some(error) = self.feed.topics().failure() {
+                return Err(error);
+            }
+            let shared = self.feed.topics().read(&self.prefix, &mut self.cursor);
+            let events = match shared {
+                Some(events) => events,
+                // Boxed, so that idle watchers stay small.
+                None => Box::pin(self.catch_up()).await?,
+            };
+            if !events.is_empty() {
+                self.feed.charge_bytes(events.len());
+                return Ok(events);
+            }
+        }
+    }
+
+    /// Reads the next events from the logs.
+    async fn catch_up(&mut self) -> Result<Vec<u8>, WatchError> {
+        let _permit = self.feed.catch_ups.acquire().await;
+        let mut merger = ChangeMerger::new(self.cursor.clone());
+        let (mut output, mut rounds, mut records) = (Vec::new(), 0, 0);
+        while output.len() < CATCH_UP_BYTES {
+            if let Some((_, record)) = merger.release() {
+                if event::write_changes(&mut output, &record, &self.prefix) {
+                    event::write_id(&mut output, merger.cursor());
+                }
+                records += 1;
+                if records % RECORDS_PER_YIELD == 0 {
+                    yield_now().await;
+                }
+            } else if rounds == CATCH_UP_ROUNDS || (rounds > 0 && merger.has_caught_up()) {
+                break;
+            } else {
+                logs::read_round(&*self.shards, &mut merger).await?;
+                rounds += 1;
+            }
+        }
+        self.feed.charge_bytes(records * RECORD_COST_BYTES);
+        self.cursor.join(merger.cursor());
+        Ok(output)
+    }
+}
+
+impl<S> Drop for Watcher<S> {
+    fn drop(&mut self) {
+        self.feed.topics().unsubscribe(&self.prefix);
+    }
+}
