@@ -182,7 +182,7 @@ planted *ARGUMENTS:
     cargo build --workspace --bin trandb-planted
     {{ target_dir }}/debug/trandb-planted "$@"
 
-# Measure against the goals that need nothing installed; `just bench transactions`, `checker`, `cluster`, `disk`, `access`
+# Measure against the goals that need nothing installed; `just bench transactions`, `checker`, `cluster`, `disk`, `access`, `keys`
 bench *FLAGS: _bench-build
     {{ target_dir }}/release/trandb-bench "$@"
 

@@ -6,7 +6,7 @@
 //! - [`workload`], [`protocol`] and [`load`] define, encode and send requests.
 //! - [`process`], [`servers`] and [`baseline`] start the measured servers.
 //! - [`compare`], [`stats`] and [`report`] turn measurements into ratios and verdicts.
-//! - [`goals`], [`transactions`], [`cluster`], [`disk`], [`access`], [`shards`], [`instructions`] and
+//! - [`goals`], [`transactions`], [`cluster`], [`disk`], [`access`], [`keys`], [`shards`], [`instructions`] and
 //!   [`checker`] are the benchmarks.
 
 #![expect(
@@ -22,6 +22,7 @@ pub mod compare;
 pub mod disk;
 pub mod goals;
 pub mod instructions;
+pub mod keys;
 pub mod load;
 pub mod process;
 pub mod protocol;

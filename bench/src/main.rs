@@ -12,7 +12,7 @@ use trandb_bench::{
     baseline::Baseline,
     checker, cluster,
     compare::Settings,
-    disk, goals,
+    disk, goals, keys,
     load::{self, Load, LoopMode},
     process,
     protocol::Protocol,
@@ -70,6 +70,8 @@ enum Command {
     ///
     /// Debian package: nginx-light
     Access(MeasureArguments),
+    /// Measure expiry, additions to a hot key, and watchers
+    Keys(MeasureArguments),
     /// Compare 1, 4, 16, 64 and 256 shards, in process and over HTTP
     ///
     /// The server's default number of shards is based on these measurements.
@@ -244,6 +246,7 @@ fn run(command: Command) -> anyhow::Result<bool> {
             disk::measure(launcher, settings, &disk)
         }),
         Command::Access(arguments) => measure(arguments, access::measure),
+        Command::Keys(arguments) => measure(arguments, keys::measure),
         Command::Shards(arguments) => measure(arguments, shards::measure),
         Command::Transactions(arguments) => measure(arguments, transactions::measure),
     }

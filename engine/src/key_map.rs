@@ -440,6 +440,52 @@ mod tests {
         ]
     }
 
+    /// Entries move between the expiring and the other slots, over several blocks of sorted keys.
+    #[test]
+    fn deadlines_and_ranges_follow_their_keys() {
+        let (mut map, mut model) = (KeyMap::new(1), BTreeMap::new());
+        let name = |number: u64| {
+            key(&format!(
+                "{:04}",
+                number.wrapping_mul(2_654_435_761) % 7_919 % 3_000
+            ))
+        };
+        for step in 0..20_000 {
+            let deadline = (step % 3 == 0).then_some(LogTime(step));
+            if step % 5 == 0 {
+                assert_eq!(
+                    map.remove(&name(step)).is_some(),
+                    model.remove(&name(step)).is_some()
+                );
+            } else {
+                map.insert(&name(step), value(""), step, deadline);
+                model.insert(name(step), deadline);
+            }
+            if step % 97 == 0 {
+                let range = name(step + 1)..name(step + 2);
+                let locate = |key: &Key| {
+                    if *key < range.start {
+                        Ordering::Less
+                    } else {
+                        (*key >= range.end).cmp(&false)
+                    }
+                };
+                let expected = model
+                    .iter()
+                    .filter(|(key, _)| range.contains(key))
+                    .map(|(key, deadline)| (key, *deadline));
+                assert_eq!(map.count(locate), expected.clone().count());
+                assert!(
+                    map.range(locate)
+                        .rev()
+                        .map(|entry| (&entry.slot.key, entry.deadline))
+                        .eq(expected.rev()),
+                    "step {step}"
+                );
+            }
+        }
+    }
+
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(200))]
 

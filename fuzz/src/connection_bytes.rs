@@ -90,11 +90,16 @@ fn serve(data: &[u8], fast_path: bool) -> Vec<u8> {
         let written = count_earlier_writes(&app).await;
         if is_parseable_alone(data) {
             let responses = responses(&output);
+            // An expiry takes a version too.
+            let expiries = data
+                .windows(4)
+                .filter(|bytes| bytes.eq_ignore_ascii_case(b"ttl:"))
+                .count() as u64;
             let done = responses
                 .iter()
                 .filter(|status| [200, 204].contains(*status));
             assert!(
-                written <= done.count() as u64,
+                written <= done.count() as u64 + expiries,
                 "{written} writes happened, but the responses are {responses:?}"
             );
         }

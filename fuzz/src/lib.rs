@@ -18,6 +18,7 @@ mod connection_bytes;
 mod history;
 mod import_lines;
 mod key;
+mod key_operations;
 mod linearizability;
 mod peer_frames;
 mod precondition;
@@ -39,6 +40,7 @@ pub use self::{
     history::{history_edn, history_json, history_log},
     import_lines::import_lines,
     key::{key_body, key_path},
+    key_operations::key_operations,
     linearizability::linearizability,
     peer_frames::peer_frames,
     precondition::version_and_etag,
@@ -52,7 +54,7 @@ pub use self::{
 pub type Body = fn(&[u8]);
 
 /// All functions by the names of their targets.
-pub const BODIES: [(&str, Body); 16] = [
+pub const BODIES: [(&str, Body); 17] = [
     ("client_answer", client_answer),
     ("configuration", configuration),
     ("connection_bytes", connection_bytes),
@@ -61,6 +63,7 @@ pub const BODIES: [(&str, Body); 16] = [
     ("history_log", history_log),
     ("import_lines", import_lines),
     ("key_body", key_body),
+    ("key_operations", key_operations),
     ("key_path", key_path),
     ("linearizability", linearizability),
     ("peer_frames", peer_frames),

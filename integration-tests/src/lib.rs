@@ -27,6 +27,7 @@ pub mod scenario;
 pub mod seed;
 pub mod trace;
 pub mod validate;
+pub mod watched;
 pub mod workloads;
 
 use std::time::Duration;

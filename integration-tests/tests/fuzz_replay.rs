@@ -84,6 +84,7 @@ replays! {
     history_log
     import_lines
     key_body
+    key_operations
     key_path
     linearizability
     peer_frames

@@ -1,4 +1,4 @@
-//! The commands of the README and of the page on security, run as written against a fresh server.
+//! The commands of the README and of the pages for newcomers and on security, run as written against a fresh server.
 
 use std::{env, fs, path::Path, process::Command};
 
@@ -115,6 +115,8 @@ fn check(examples: &[Example], address: &str, folder: &Path) {
         .args(["-c", &script.replace(ADDRESS, address)])
         .env("PATH", path)
         .env("TRANDB_ENDPOINT", &endpoint)
+        // A watch in the background would keep a pipe open.
+        .stderr(std::process::Stdio::null())
         .current_dir(folder)
         .output()
         .expect("bash");
@@ -129,4 +131,15 @@ fn check(examples: &[Example], address: &str, folder: &Path) {
             "$ {command}"
         );
     }
+}
+
+#[test]
+fn newcomer_commands_print_what_it_says() {
+    let examples = examples(&read_page("docs/coming-from.md"));
+    assert!(examples.len() > 20, "{examples:?}");
+    let (server, folder) = (
+        ServerProcess::start(&[]),
+        tempfile::tempdir().expect("a folder"),
+    );
+    check(&examples, &server.address().to_string(), folder.path());
 }

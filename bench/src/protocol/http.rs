@@ -154,6 +154,22 @@ impl Codec for KeyValueCodec {
     }
 }
 
+/// The codec that turns every request into an addition to one key of TranDB.
+pub(crate) struct AdditionCodec;
+
+impl Codec for AdditionCodec {
+    fn encode(&self, _request: Request, out: &mut Vec<u8>) {
+        out.extend_from_slice(
+            b"POST /keys/hot/add HTTP/1.1\r\nhost: localhost\r\ncontent-length: 1\r\n\r\n1",
+        );
+    }
+
+    fn decode(&self, _request: Request, input: &[u8]) -> anyhow::Result<Option<Response>> {
+        let is_sum = |body: &[u8]| trandb_common::mutation::parse_integer(body).is_some();
+        Ok(parse_response(input)?.map(|response| response.check(is_sum)))
+    }
+}
+
 /// The codec for servers that return [`CONSTANT_BODY`] for a GET of `/`.
 pub(super) struct ConstantCodec;
 

@@ -22,7 +22,7 @@ use clap::ValueEnum;
 use rustls::ClientConfig;
 
 pub use self::http::CONSTANT_BODY;
-pub(crate) use self::http::{KeyValueCodec, parse_response};
+pub(crate) use self::http::{AdditionCodec, KeyValueCodec, parse_response};
 
 use crate::workload::{Request, Values};
 

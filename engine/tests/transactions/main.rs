@@ -4,6 +4,7 @@
 //! the chosen one. `oracle` checks every command, reply and outcome.
 
 mod cases;
+mod change_logs;
 mod coordinator;
 mod crash;
 mod expiry;

@@ -23,7 +23,7 @@ use tokio::{
     task::JoinSet,
     time::{sleep, timeout},
 };
-use trandb_client::{Endpoint, Transport, TransportError};
+use trandb_client::{BodyStream, Endpoint, Transport, TransportError};
 
 use crate::{
     counts::Tally,
@@ -243,6 +243,32 @@ pub trait Backend: Send + Sync + 'static {
         request: Request<Bytes>,
         upload: Upload,
     ) -> impl Future<Output = Result<Response<Bytes>, TransportError>> + Send;
+
+    /// Executes a request whose response is a stream.
+    fn open(
+        &self,
+        endpoint: &Endpoint,
+        request: Request<Bytes>,
+    ) -> impl Future<Output = Result<Response<BodyStream>, TransportError>> + Send;
+}
+
+impl<D: Backend> Backend for Arc<D> {
+    async fn open(
+        &self,
+        endpoint: &Endpoint,
+        request: Request<Bytes>,
+    ) -> Result<Response<BodyStream>, TransportError> {
+        D::open(self, endpoint, request).await
+    }
+
+    async fn deliver(
+        &self,
+        endpoint: &Endpoint,
+        request: Request<Bytes>,
+        upload: Upload,
+    ) -> Result<Response<Bytes>, TransportError> {
+        D::deliver(self, endpoint, request, upload).await
+    }
 }
 
 /// Simulated network of a run. Clones share the same state.

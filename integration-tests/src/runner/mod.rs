@@ -98,7 +98,11 @@ impl Run {
             scenario: scenario.clone(),
             history,
             trace: instrumentation.trace.text(),
-            end,
+            end: instrumentation
+                .anomaly
+                .get()
+                .cloned()
+                .map_or(end, RunEnd::InvariantViolated),
         }
     }
 }

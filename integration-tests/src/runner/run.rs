@@ -1,7 +1,10 @@
 //! Parts shared by all runners: setting up the service, running the clients, and auditing the final
 //! state.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use tokio::{
     task::JoinSet,
@@ -27,6 +30,7 @@ use crate::{
     scenario::{Scenario, Setup},
     seed::Seed,
     trace::Trace,
+    watched,
 };
 
 /// Time limit of a run, far beyond the total of a client's timeouts.
@@ -38,6 +42,8 @@ pub(super) struct Instrumentation {
     pub(super) recorder: Recorder,
     pub(super) tally: Tally,
     pub(super) trace: Trace,
+    /// The verdict of the [`watched`] clients, which judge their own history.
+    pub(super) anomaly: Arc<OnceLock<String>>,
 }
 
 impl Instrumentation {
@@ -49,6 +55,7 @@ impl Instrumentation {
         Self {
             recorder: Recorder::new(trace.clone()),
             tally: Tally::default(),
+            anomaly: Arc::default(),
             trace,
         }
     }
@@ -177,6 +184,7 @@ impl<S: LocalBacked> ServiceUnderTest<S> {
             recorder,
             tally,
             trace,
+            ..
         } = &self.instrumentation;
         let setup = Setup::unlimited(scenario.setup.shards, scenario.setup.epoch);
         let mut memory = MemoryUsage {
@@ -271,8 +279,15 @@ pub(super) async fn run_clients<D: Backend>(
         recorder,
         tally,
         trace,
+        ..
     } = watch;
-    let network = Network::new(backend, recorder.clone(), tally.clone(), trace.clone());
+    let backend = Arc::new(backend);
+    let network = Network::new(
+        Arc::clone(&backend),
+        recorder.clone(),
+        tally.clone(),
+        trace.clone(),
+    );
     let mut tasks = JoinSet::new();
     for (number, plan) in scenario.schedule.clients.iter().enumerate() {
         let transport = network.client_transport(Caller::Client(number));
@@ -295,6 +310,11 @@ pub(super) async fn run_clients<D: Backend>(
         });
     }
     others(&mut tasks);
+    if scenario.workload == watched::NAME
+        && let Err(anomaly) = Box::pin(watched::run(backend, endpoints, scenario.seed, tally)).await
+    {
+        watch.anomaly.get_or_init(|| anomaly);
+    }
     while let Some(ended) = tasks.join_next().await {
         if let Err(error) = ended {
             std::panic::resume_unwind(error.into_panic());
@@ -345,6 +365,7 @@ pub(super) async fn audit<D: Backend>(
         recorder,
         tally,
         trace,
+        ..
     } = watch;
     let network = Network::new(backend, recorder.clone(), tally.clone(), trace.clone());
     let (caller, transport) = (Caller::Auditor, network.client_transport(Caller::Auditor));

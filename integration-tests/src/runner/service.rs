@@ -7,7 +7,7 @@ use http::{Request, Response};
 use http_body::Frame;
 use http_body_util::{BodyExt as _, Full, StreamBody, combinators::UnsyncBoxBody};
 use tokio::time::sleep;
-use trandb_client::{Endpoint, TransportError};
+use trandb_client::{BodyStream, Endpoint, TransportError};
 use trandb_server::{App, Shards, http::BoxError};
 
 use crate::faults::network::{Backend, Upload};
@@ -18,6 +18,17 @@ use crate::faults::network::{Backend, Upload};
 pub(super) struct InProcessBackend<S>(pub(super) App<S>);
 
 impl<S: Shards> Backend for InProcessBackend<S> {
+    async fn open(
+        &self,
+        _: &Endpoint,
+        request: Request<Bytes>,
+    ) -> Result<Response<BodyStream>, TransportError> {
+        let response = self.0.handle(request.map(Full::new)).await;
+        Ok(response.map(|body| {
+            Box::pin(body.map_err(TransportError::maybe_sent).into_data_stream()) as BodyStream
+        }))
+    }
+
     async fn deliver(
         &self,
         _: &Endpoint,

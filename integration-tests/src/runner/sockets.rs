@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{Request, Response};
 use tokio::{net::TcpListener, sync::oneshot};
-use trandb_client::{Endpoint, HttpTransport, Transport as _, TransportError};
+use trandb_client::{BodyStream, Endpoint, HttpTransport, Transport as _, TransportError};
 use trandb_server::connection;
 
 use super::{Run, run::ServiceUnderTest};
@@ -112,6 +112,14 @@ pub fn shorten_times(mut scenario: Scenario) -> Scenario {
 pub(super) struct HttpBackend(pub(super) HttpTransport);
 
 impl Backend for HttpBackend {
+    async fn open(
+        &self,
+        endpoint: &Endpoint,
+        request: Request<Bytes>,
+    ) -> Result<Response<BodyStream>, TransportError> {
+        self.0.open(endpoint, request).await
+    }
+
     async fn deliver(
         &self,
         endpoint: &Endpoint,

@@ -1,5 +1,6 @@
 //! Tokens, their rights, and the audit log.
 
+use futures_util::StreamExt as _;
 use serde_json::{Value, json};
 use trandb_client::Client;
 use trandb_integration_tests::{
@@ -295,4 +296,69 @@ async fn audit_log_has_refusals_and_administration() {
         ["administration", "admin", "/cluster/remove?member=n1", 409],
     ]);
     assert_eq!(lines.collect::<Value>(), expected);
+}
+
+#[tokio::test]
+async fn updates_and_ranges_need_their_rights() {
+    let (_secrets, server) = start();
+    for key in ["inbox/1", "users/1", "config/1"] {
+        client(&server, "admin")
+            .put(key, "1")
+            .await
+            .expect("written");
+    }
+    let append = r#"{"writes":[{"op":"append","key":"inbox/1","text":""}]}"#;
+    for (request, status) in [
+        (Request::post("/keys/users%2Fme%2F1/add", ""), 200),
+        (Request::post("/keys/users%2F1/add", ""), 403),
+        (Request::post("/keys/inbox%2F1/add", ""), 403),
+        (Request::post("/keys/inbox%2F1/append", ""), 403),
+        (
+            Request::post("/transactions", append).header("content-type", "application/json"),
+            403,
+        ),
+        (Request::delete("/keys/users%2F1/ttl"), 403),
+        (Request::delete("/keys/inbox%2F1/ttl"), 204),
+        (Request::get("/values?key=users/1&key=inbox/1"), 403),
+        (Request::head("/watch?prefix=users"), 403),
+        (Request::delete("/keys?prefix=users/"), 403),
+        (Request::delete("/keys?prefix=users/me/"), 200),
+    ] {
+        assert_eq!(
+            send(&server, "app", request.clone()).await.status,
+            status,
+            "{request:?}"
+        );
+    }
+    let all = client(&server, "app").list("");
+    assert_eq!(all.count().await.expect("counted").count, 2);
+    assert_eq!(
+        all.reverse().await.expect("listed").keys[0].key.as_str(),
+        "users/1"
+    );
+}
+
+#[tokio::test]
+async fn revoked_token_ends_its_watch() {
+    let (secrets, server) = start();
+    let mut events = client(&server, "app").watch("users/").await.expect("begun");
+    secrets.set_tokens(&json!({ "admin": { "admin": true } }));
+    server.signal(Signal::SIGHUP);
+    eventually("the token is revoked", async || {
+        send(&server, "app", Request::get("/limits")).await.status == 401
+    })
+    .await;
+    client(&server, "admin")
+        .put("users/1", "secret")
+        .await
+        .expect("written");
+    assert_eq!(
+        events
+            .next()
+            .await
+            .expect("an error")
+            .expect_err("no event")
+            .code(),
+        Some("unauthorized")
+    );
 }

@@ -6,7 +6,7 @@ use trandb_common::limits::{KEY_BYTES_MAX, LOCK_WAIT_MAX, VALUE_BYTES_MAX};
 use trandb_engine::AttemptId;
 use trandb_integration_tests::in_process::{InProcessServer, LoopbackServer};
 
-fn in_process(flags: &[&str]) -> (InProcessServer, Client) {
+pub(crate) fn in_process(flags: &[&str]) -> (InProcessServer, Client) {
     let server = InProcessServer::new(flags);
     let transport = TowerTransport::new(server.app.clone());
     let client = Client::builder()
@@ -16,7 +16,7 @@ fn in_process(flags: &[&str]) -> (InProcessServer, Client) {
     (server, client)
 }
 
-async fn over_http(flags: &[&str]) -> (LoopbackServer, Client) {
+pub(crate) async fn over_http(flags: &[&str]) -> (LoopbackServer, Client) {
     let server = LoopbackServer::start(flags).await;
     let client = Client::builder()
         .endpoint(format!("http://{}", server.address))

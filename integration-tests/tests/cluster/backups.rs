@@ -165,3 +165,31 @@ async fn schedule_keeps_the_newest_backups() {
         3
     );
 }
+
+#[test]
+fn backup_and_export_keep_expiries() {
+    let source = ServerProcess::start(&[]);
+    cli(source.address(), &["put", "stays", "1"], 0);
+    cli(source.address(), &["put", "expires", "1", "--ttl", "1h"], 0);
+    let folder = tempfile::tempdir().expect("a folder");
+    let file = &folder.path().join("file").display().to_string();
+    for (save, load) in [
+        (&["backup", file][..], &["restore", file][..]),
+        (&["export", "-o", file], &["import", "-i", file]),
+    ] {
+        let target = ServerProcess::start(&[]);
+        cli(source.address(), save, 0);
+        cli(target.address(), load, 0);
+        let ttl = |key| {
+            cli(target.address(), &["ttl", key], 0)
+                .stdout
+                .trim()
+                .parse::<u32>()
+                .ok()
+        };
+        assert!(
+            matches!((ttl("stays"), ttl("expires")), (None, Some(1_000..3_700))),
+            "{save:?}"
+        );
+    }
+}

@@ -11,4 +11,5 @@ mod memory;
 mod recovery;
 mod restarts;
 mod upgrade;
+mod watches;
 mod writers;

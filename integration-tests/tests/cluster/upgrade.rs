@@ -3,7 +3,11 @@
 use std::{env, path::PathBuf};
 
 use trandb_cluster::protocol::SUPPORTED;
-use trandb_integration_tests::{cluster::ProcessCluster, eventually, raw_http::Request};
+use trandb_integration_tests::{
+    cluster::ProcessCluster,
+    eventually,
+    raw_http::{Request, send_request},
+};
 
 use crate::{
     availability::{cluster_status, send_until_available},
@@ -29,6 +33,18 @@ async fn release_holds(cluster: &mut ProcessCluster, writers: &BackgroundWriters
         send_until_available(cluster, 0, &backup)
             .await
             .assert_status(409);
+        for request in [Request::post("/keys/n/add", ""), Request::get("/watch")] {
+            let refusal = send_request(cluster.address(0), &request).await.problem();
+            assert!(refusal.detail.contains("protocol version 4"), "{refusal:?}");
+        }
+        for request in [
+            Request::get("/keys"),
+            Request::put(format!("/keys/new{number}"), "").header("if-none-match", "\"other\""),
+        ] {
+            send_until_available(cluster, 0, &request)
+                .await
+                .assert_status(200);
+        }
         cluster.remove_flag(number, HOLD);
         restart(cluster, number, writers).await;
     }

@@ -8,6 +8,7 @@ use trandb_integration_tests::{
     runner::simulated_cluster::{ClusterPlan, adapt_scenario, run_on_simulated_cluster},
     scenario::Scenario,
     seed::{Seed, Seeds},
+    watched,
     workloads::{self, Workload},
 };
 
@@ -56,6 +57,20 @@ fn every_workload_runs_on_clusters() {
     for workload in workloads::ALL {
         assert!(WORKLOADS.contains(&workload.name), "{}", workload.name);
     }
+}
+
+/// Expiry, updates, ranges and watches, with wall clocks that differ by hours.
+#[test]
+fn watched() {
+    let draw = |seed| adapt_scenario(watched::scenario(seed), ClusterPlan::from_seed(seed));
+    let counts = search_with_shrink_time(
+        SHRINK_TIME,
+        "seeds::watched",
+        &Seeds::from_env(SEEDS),
+        draw,
+        run_on_simulated_cluster,
+    );
+    counts.unwrap_or_else(|found| panic!("{found}"));
 }
 
 /// Draws a scenario with the faults of its cluster.

@@ -2,5 +2,6 @@
 
 mod crashes;
 mod damage;
+mod expiry_and_watches;
 mod server;
 mod startup;

@@ -11,12 +11,13 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
 use http::{Request, Response};
 use tokio::{
     sync::{Notify, mpsc, oneshot},
     time::{Instant, timeout},
 };
-use trandb_client::{Endpoint, TransportError};
+use trandb_client::{BodyStream, Endpoint, TransportError};
 use trandb_cluster::{
     bootstrap::ClusterConfig,
     cluster_map::NodeInfo,
@@ -65,12 +66,16 @@ pub(super) struct RunContext {
     pub(super) faults_ended: Arc<AtomicBool>,
 }
 
+type ChunkSender = mpsc::Sender<Result<Bytes, TransportError>>;
+
 /// A request from a client to a process.
 struct QueuedRequest {
     endpoint: Endpoint,
     request: Request<Bytes>,
     upload: Upload,
     response: oneshot::Sender<Result<Response<Bytes>, TransportError>>,
+    /// The receiver of a streamed body.
+    chunks: Option<ChunkSender>,
 }
 
 /// A running process.
@@ -164,11 +169,35 @@ pub(super) fn endpoint(host: usize) -> String {
 pub(super) struct ProcessBackend(pub(super) SharedCluster);
 
 impl Backend for ProcessBackend {
+    async fn open(
+        &self,
+        to: &Endpoint,
+        request: Request<Bytes>,
+    ) -> Result<Response<BodyStream>, TransportError> {
+        let (chunks, mut body) = mpsc::channel(1);
+        let head = self
+            .enqueue(to, request, Upload::Whole, Some(chunks))
+            .await?;
+        Ok(head.map(|_| stream::poll_fn(move |cx| body.poll_recv(cx)).boxed()))
+    }
+
     async fn deliver(
         &self,
         to: &Endpoint,
         request: Request<Bytes>,
         upload: Upload,
+    ) -> Result<Response<Bytes>, TransportError> {
+        self.enqueue(to, request, upload, None).await
+    }
+}
+
+impl ProcessBackend {
+    async fn enqueue(
+        &self,
+        to: &Endpoint,
+        request: Request<Bytes>,
+        upload: Upload,
+        chunks: Option<ChunkSender>,
     ) -> Result<Response<Bytes>, TransportError> {
         let (sender, response) = oneshot::channel();
         let request = QueuedRequest {
@@ -176,6 +205,7 @@ impl Backend for ProcessBackend {
             request,
             upload,
             response: sender,
+            chunks,
         };
         let text = to.to_string();
         let sent = {
@@ -394,8 +424,21 @@ async fn handle_request<S: Shards>(app: App<S>, request: QueuedRequest) {
         request,
         upload,
         response: mut sender,
+        chunks,
     } = request;
     let service = InProcessBackend(app);
+    if let Some(chunks) = chunks {
+        let (head, mut body) = service
+            .open(&endpoint, request)
+            .await
+            .expect("a service responds")
+            .into_parts();
+        let _ = sender.send(Ok(Response::from_parts(head, Bytes::new())));
+        while let Some(chunk) = body.next().await
+            && chunks.send(chunk).await.is_ok()
+        {}
+        return;
+    }
     let response = tokio::select! {
         biased;
         () = sender.closed() => return,

@@ -1,0 +1,241 @@
+//! Change logs and expiry under two-phase commit, with arbitrary clocks.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    num::NonZeroU16,
+    time::Duration,
+};
+
+use proptest::{prelude::*, test_runner::RngSeed};
+use trandb_common::{Key, Value};
+use trandb_engine::{
+    AttemptId, Body, ChangeMerger, Command, Condition, Coordinator, Cursor, Effect, Input,
+    KeyChange, LinkedRecords, LogTime, Mutation, Query, QueryReply, ReadReply, Reply, Shard,
+    ShardId, SnapshotRestorer, Stamp, TimedWrite, Transaction, TransactionId, TransactionOps,
+    TransactionOutcome, Ttl, Update, route,
+};
+
+const SHARDS: NonZeroU16 = NonZeroU16::new(3).expect("not 0");
+
+/// A coordinator whose commands are applied one by one.
+struct Running(Coordinator, VecDeque<Effect>);
+
+impl Running {
+    fn start(id: usize, operations: TransactionOps) -> Self {
+        let body = Body::new(operations).expect("legal");
+        let transaction = Transaction {
+            id: TransactionId(id as u128),
+            retain_outcome: true,
+            body,
+        };
+        let (coordinator, effects) = Coordinator::start(
+            transaction,
+            SHARDS,
+            AttemptId(id as u128),
+            Duration::from_mins(1),
+            LogTime(0),
+        );
+        Self(coordinator, effects.into())
+    }
+
+    /// Carries out one effect, and returns whether it reports a commit. A busy transaction gives up.
+    fn step(&mut self, shards: &mut [Shard], stamp: Stamp) -> bool {
+        let effect = self.1.pop_front();
+        let Some(Effect::Send { call, command }) = effect else {
+            return matches!(
+                effect,
+                Some(Effect::Respond(TransactionOutcome::Committed { .. }))
+            );
+        };
+        let reply =
+            shards[usize::from(call.shard.0)].apply(&Command::Stamped(stamp, Box::new(command)));
+        self.1
+            .extend(self.0.step(LogTime(0), Input::Replied { call, reply }));
+        false
+    }
+
+    fn finish(&mut self, shards: &mut [Shard]) -> bool {
+        let mut is_committed = false;
+        while !self.1.is_empty() {
+            is_committed |= self.step(shards, Stamp(0));
+        }
+        is_committed
+    }
+}
+
+/// A merge whose rounds read one shard at a time.
+struct Reader {
+    merger: ChangeMerger,
+    pages: Vec<trandb_engine::ChangePage>,
+    events: Vec<Vec<KeyChange>>,
+}
+
+impl Reader {
+    fn step(&mut self, shards: &[Shard], bytes: u64) {
+        if let Some((_, record)) = self.merger.release() {
+            self.events.extend(
+                Some(record.changes().cloned().collect::<Vec<_>>())
+                    .filter(|changes| !changes.is_empty()),
+            );
+        } else if let Some(shard) = shards.get(self.pages.len()) {
+            let id = ShardId(u16::try_from(self.pages.len()).expect("a shard"));
+            let Query::Changes { after, .. } = self.merger.next_query(id) else {
+                panic!("another query")
+            };
+            let QueryReply::Changes(page) = shard.query(&Query::Changes { after, bytes }) else {
+                panic!("expired")
+            };
+            self.pages.push(page);
+        } else {
+            let mut linked = LinkedRecords::new();
+            for (shard, attempt) in self
+                .pages
+                .iter()
+                .flat_map(|page| &page.records)
+                .flat_map(|record| record.links())
+            {
+                let query = Query::Linked {
+                    after: self.merger.cursor().at(shard),
+                    attempts: vec![attempt],
+                };
+                let QueryReply::Linked(found) = shards[usize::from(shard.0)].query(&query) else {
+                    panic!("expired")
+                };
+                linked.extend(
+                    found
+                        .into_iter()
+                        .flatten()
+                        .map(|record| ((shard, attempt), record)),
+                );
+            }
+            self.merger
+                .add_round(std::mem::take(&mut self.pages), &linked)
+                .expect("all votes");
+        }
+    }
+}
+
+fn key(number: u8) -> Key {
+    Key::new(&format!("k{number}")).expect("legal")
+}
+
+fn increments(keys: impl IntoIterator<Item = u8>) -> TransactionOps {
+    let add = |number| Mutation::Update {
+        key: key(number),
+        update: Update::Add(1),
+        ttl: Ttl::try_from(u64::from(number % 2)).ok(),
+    };
+    TransactionOps {
+        writes: keys.into_iter().map(add).collect(),
+        ..TransactionOps::default()
+    }
+}
+
+/// Replaces a shard by a replica that starts from its snapshot.
+fn replace(shard: &mut Shard) {
+    let mut cursor = shard.begin_snapshot();
+    let chunk = shard.next_chunk(&mut cursor, usize::MAX).expect("a chunk");
+    let copy = SnapshotRestorer::default()
+        .add(&chunk)
+        .expect("valid")
+        .expect("complete");
+    assert_eq!(copy, *shard);
+    *shard = copy;
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+    /// Each counter must count 1, 2, 3, … in the merged stream.
+    #[test]
+    fn merge_is_serial_whatever_the_stamps(
+        plans in prop::collection::vec(prop::collection::btree_set(0..8_u8, 1..4), 30),
+        steps in prop::collection::vec((0..20_usize, 0..1_000_u64), 400),
+    ) {
+        let mut shards = vec![Shard::new(1); 3];
+        let mut running: Vec<_> = plans.iter().enumerate().map(|(id, keys)| (keys.len(), Running::start(id, increments(keys.clone())))).collect();
+        // A vote may precede the logs.
+        if !running[0].1.0.is_within_one_shard() {
+            running[0].1.step(&mut shards, Stamp(0));
+        }
+        let lease = Command::LogChanges { expires: LogTime(1), now: LogTime(0) };
+        let ends = shards.iter_mut().map(|shard| {
+            let _ = shard.apply(&lease);
+            shard.change_log_end().expect("a log")
+        });
+        let mut reader = Reader { merger: ChangeMerger::new(Cursor(ends.collect())), pages: Vec::new(), events: Vec::new() };
+        let mut committed = Vec::new();
+        for (choice, number) in steps {
+            running.retain(|(_, transaction)| !transaction.1.is_empty());
+            match (choice, running.get_mut(choice % 3)) {
+                (0, _) => (reader.merger, reader.pages) = (ChangeMerger::new(reader.merger.cursor().clone()), Vec::new()),
+                (1, _) => shards.iter_mut().for_each(replace),
+                (2..11, Some((size, transaction))) => committed.extend(transaction.step(&mut shards, Stamp(number)).then_some(*size)),
+                _ => reader.step(&shards, number),
+            }
+        }
+        for (size, transaction) in &mut running {
+            committed.extend(transaction.finish(&mut shards).then_some(*size));
+        }
+        (0..1_000).for_each(|_| reader.step(&shards, 1_000));
+        let mut counters = BTreeMap::<&Key, u32>::new();
+        for change in reader.events.iter().flatten() {
+            let count = counters.entry(change.key()).or_default();
+            *count += 1;
+            let is_next = matches!(change, KeyChange::Put { value, .. } if *value == Value::try_from(count.to_string()).ok());
+            prop_assert!(is_next, "{:?} is not number {}", change, count);
+        }
+        let mut sizes: Vec<_> = reader.events.iter().map(Vec::len).collect();
+        sizes.sort_unstable();
+        committed.sort_unstable();
+        prop_assert_eq!(sizes, committed);
+    }
+}
+
+#[test]
+fn checked_key_expires_after_the_transaction() {
+    let mut shards = vec![Shard::new(1); 3];
+    let lease = (1..9)
+        .map(key)
+        .find(|lease| route(lease, SHARDS) != route(&key(0), SHARDS))
+        .expect("another shard");
+    let participant = usize::from(route(&lease, SHARDS).0);
+    let mutation = Mutation::put(lease.clone(), Value::default(), Ttl::try_from(1).ok());
+    let put = Command::Write(Box::new(TimedWrite {
+        mutation,
+        condition: Condition::default(),
+        now: LogTime(0),
+    }));
+    let Reply::Written(version) = shards[participant].apply(&put) else {
+        panic!("not written")
+    };
+    let checks = vec![trandb_engine::Check {
+        key: lease.clone(),
+        version: Some(version),
+    }];
+    let [mut first, mut second, mut third] = [1, 2, 3].map(|id| {
+        Running::start(
+            id,
+            TransactionOps {
+                checks: checks.clone(),
+                ..increments([0])
+            },
+        )
+    });
+    first.step(&mut shards, Stamp(0));
+    let expire = Command::Expire {
+        keys: vec![lease.clone()],
+        now: LogTime(1_000),
+    };
+    assert_eq!(
+        shards[participant].apply(&expire),
+        Reply::Locked(AttemptId(1))
+    );
+    assert!(
+        !second.finish(&mut shards),
+        "a due key takes no further lock"
+    );
+    assert!(first.finish(&mut shards));
+    assert!(!third.finish(&mut shards));
+    assert_eq!(shards[participant].read(&lease), ReadReply::Done(None));
+}

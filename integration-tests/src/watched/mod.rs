@@ -1,0 +1,178 @@
+//! Clients that use expiry, updates and ranges, and watchers that follow them.
+//!
+//! They run beside the scripted clients of a [scenario], in every runner and under its faults. A watcher's events
+//! claim a serial order, so no search is needed: `model` replays that order and compares every result.
+
+mod calls;
+mod model;
+mod transport;
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use futures_util::{
+    StreamExt as _,
+    future::{join, join_all},
+};
+use tokio::time::{Instant, sleep, timeout};
+use trandb_client::{Change, Client, ClientBuilder, Error, WatchStream};
+
+use self::{
+    calls::{Caller, END_KEY, PREFIX},
+    transport::LossyTransport,
+};
+use crate::{
+    counts::Tally,
+    faults::network::Backend,
+    scenario::{Scenario, Setup},
+    seed::Seed,
+    workloads,
+};
+
+/// The name of the workload.
+pub const NAME: &str = "watched";
+
+const WRITERS: usize = 4;
+const CALLS_PER_WRITER: usize = 25;
+
+/// The share of requests, responses and chunks that each watcher loses, in percent.
+const WATCHER_LOSS_PERCENT: [u8; 3] = [0, 5, 40];
+
+/// The time after which a watcher without events has lost one.
+const SILENCE_MAX: Duration = Duration::from_mins(5);
+
+/// Draws a scenario that includes these clients.
+pub fn scenario(seed: Seed) -> Scenario {
+    let scenario = Scenario::for_workload(workloads::by_name("counted-together"), seed);
+    Scenario {
+        workload: NAME.to_owned(),
+        setup: Setup::unlimited(scenario.setup.shards.min(8), scenario.setup.epoch),
+        ..scenario
+    }
+}
+
+/// A moment of a run. The tick orders moments of equal simulated time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Moment {
+    tick: u64,
+    time: Duration,
+}
+
+struct Timeline {
+    started_at: Instant,
+    ticks: AtomicU64,
+}
+
+impl Timeline {
+    fn now(&self) -> Moment {
+        Moment {
+            tick: self.ticks.fetch_add(1, Ordering::Relaxed),
+            time: self.started_at.elapsed(),
+        }
+    }
+}
+
+/// An event with the moment of its arrival.
+type Event = (Moment, Vec<Change>);
+
+/// Runs the clients, removes their keys, and judges the history.
+///
+/// # Errors
+///
+/// The first anomaly.
+pub(crate) async fn run<D: Backend>(
+    backend: Arc<D>,
+    endpoints: &[String],
+    seed: Seed,
+    tally: &Tally,
+) -> Result<(), String> {
+    let client = |name: &str, loss_percent| {
+        let mut rng = seed.rng(name);
+        let mut endpoints = endpoints.to_vec();
+        rng.shuffle(&mut endpoints);
+        let builder = endpoints
+            .iter()
+            .fold(Client::builder(), ClientBuilder::endpoint)
+            .jitter_seed(rng.u64(..));
+        builder
+            .transport(LossyTransport::new(
+                Arc::clone(&backend),
+                rng,
+                loss_percent,
+                tally.clone(),
+            ))
+            .build()
+            .expect("legal settings")
+    };
+    let timeline = &Timeline {
+        started_at: Instant::now(),
+        ticks: AtomicU64::new(0),
+    };
+    let watchers = WATCHER_LOSS_PERCENT.map(|loss| client(&format!("watcher {loss}"), loss));
+    let streams = join_all(
+        watchers
+            .iter()
+            .map(|watcher| persistently(|| watcher.watch(PREFIX).into_future())),
+    )
+    .await;
+    let caller = |number| {
+        Caller::new(
+            client(&format!("writer {number}"), 3),
+            seed.rng(&format!("calls {number}")),
+            number,
+            timeline,
+        )
+    };
+    let write = async {
+        let mut history = join_all((0..WRITERS).map(|number| caller(number).run(CALLS_PER_WRITER)))
+            .await
+            .concat();
+        history.extend(caller(WRITERS).finish().await);
+        history
+    };
+    let (history, seen) = join(
+        write,
+        join_all(streams.into_iter().map(|stream| follow(stream, timeline))),
+    )
+    .await;
+    persistently(|| watchers[0].list(PREFIX).delete_all()).await;
+    persistently(|| watchers[0].delete(END_KEY).into_future()).await;
+    seen.into_iter()
+        .try_for_each(|events| model::check(&history, &events?, endpoints.len() > 1, tally))
+}
+
+/// Collects events up to the last transaction.
+async fn follow(mut stream: WatchStream, timeline: &Timeline) -> Result<Vec<Event>, String> {
+    let mut events: Vec<Event> = Vec::new();
+    while !events
+        .last()
+        .is_some_and(|(_, changes)| changes.iter().any(|change| change.key.as_str() == END_KEY))
+    {
+        match timeout(SILENCE_MAX, stream.next()).await {
+            Ok(Some(Ok(event))) => events.push((timeline.now(), event.changes)),
+            Ok(Some(Err(error))) if error.is_retryable() => {}
+            other => {
+                return Err(format!(
+                    "a watch ended after {} events: {other:?}",
+                    events.len()
+                ));
+            }
+        }
+    }
+    Ok(events)
+}
+
+/// Repeats a call until the faults let it succeed. The runner limits the time.
+async fn persistently<T, F: Future<Output = Result<T, Error>>>(call: impl Fn() -> F) -> T {
+    loop {
+        match call().await {
+            Ok(result) => return result,
+            Err(_) => sleep(Duration::from_millis(100)).await,
+        }
+    }
+}

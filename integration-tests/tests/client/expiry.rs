@@ -1,0 +1,95 @@
+//! Expiry, locks and updates in transactions, in simulated time.
+
+use std::{future::pending, time::Duration};
+
+use tokio::time::sleep;
+use trandb_client::{Key, Ttl};
+use trandb_server::http::Phase;
+
+use crate::single_keys::in_process;
+
+const LEASE: Duration = Duration::from_secs(3);
+
+#[tokio::test(start_paused = true)]
+async fn expired_keys_free_their_memory_unread() {
+    let (server, client) = in_process(&["--shards=2"]);
+    client.put("stays", "").await.expect("written");
+    let before = server.memory.used();
+    for number in 0..1_000 {
+        client
+            .put(format!("k{number}"), "")
+            .ttl(LEASE)
+            .await
+            .expect("written");
+    }
+    tokio::spawn(async move { server.app.database().run_maintenance().await });
+    sleep(LEASE / 2).await;
+    let (_, ttl) = client
+        .get_with_ttl("k0")
+        .await
+        .expect("read")
+        .expect("a value");
+    assert_eq!(ttl.map(Ttl::seconds), Some(2));
+    sleep(LEASE / 2 + Duration::from_millis(101)).await;
+    assert_eq!(server.memory.used(), before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn former_lock_holder_is_fenced() {
+    let (_server, client) = in_process(&[]);
+    let mut former = client.lock("lock", LEASE).await.expect("free");
+    assert!(
+        client
+            .try_lock("lock", LEASE)
+            .await
+            .expect("answered")
+            .is_none()
+    );
+    let current = client.lock("lock", LEASE).await.expect("expired");
+    assert!(current.fencing_token() > former.fencing_token());
+    for (lock, is_held) in [(&former, false), (&current, true)] {
+        let tx = client.begin();
+        tx.require(lock).expect("open");
+        assert_eq!(tx.commit().await.is_ok(), is_held);
+    }
+    assert_eq!(former.hold(async {}).await, None);
+    assert!(!former.renew().await.expect("answered"));
+    assert!(!former.release().await.expect("answered"));
+    assert!(current.release().await.expect("answered"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn work_ends_before_its_lease() {
+    let (server, client) = in_process(&[]);
+    let mut lock = client.lock("lock", LEASE).await.expect("free");
+    assert_eq!(lock.hold(sleep(10 * LEASE)).await, Some(()));
+    server.app.enter(Phase::Draining);
+    assert_eq!(lock.hold(pending::<()>()).await, None);
+    let key = Key::new("lock").expect("legal");
+    assert!(
+        server
+            .app
+            .database()
+            .get(&key)
+            .await
+            .expect("read")
+            .is_some()
+    );
+}
+
+#[tokio::test]
+async fn transaction_reads_its_own_additions() {
+    let (_server, client) = in_process(&[]);
+    let key = Key::new("n").expect("legal");
+    client.put(&key, "10").await.expect("written");
+    let tx = client.begin();
+    tx.add(&key, 1)
+        .and_then(|()| tx.add(&key, 2))
+        .expect("they add up");
+    tx.append(&key, "0").expect_err("a second write");
+    assert_eq!(tx.get(&key).await.expect("read"), Some("13".into()));
+    assert_eq!(
+        tx.commit().await.expect("committed").integer(&key),
+        Some(13)
+    );
+}

@@ -1,0 +1,58 @@
+//! Deadlines and cursors across a crash.
+
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, TryStreamExt as _};
+use trandb_client::{ChangeOp, Client};
+use trandb_integration_tests::cluster::TestCluster as _;
+
+use crate::server::DurableServer;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deadlines_and_cursors_survive_a_crash() {
+    let mut server = DurableServer::start(&[]);
+    let client = Client::connect(&server.endpoints()[0]).expect("legal");
+    let cursor = client.watch("").await.expect("begun").cursor().to_owned();
+    client.add("long", 7).await.expect("written");
+    client
+        .set_ttl("long", Duration::from_hours(1))
+        .await
+        .expect("written");
+    client
+        .put("short", "")
+        .ttl(Duration::from_secs(1))
+        .await
+        .expect("written");
+    server.kill();
+    server.restart();
+    let events = client
+        .watch("")
+        .after(cursor)
+        .await
+        .expect("resumed")
+        .take(3);
+    let changes = events
+        .map_ok(|event| event.changes)
+        .try_concat()
+        .await
+        .expect("events");
+    let changes: Vec<_> = changes
+        .iter()
+        .map(|change| (change.op, change.key.as_str()))
+        .collect();
+    assert_eq!(
+        changes,
+        [
+            (ChangeOp::Put, "long"),
+            (ChangeOp::Put, "short"),
+            (ChangeOp::Expire, "short")
+        ]
+    );
+    let (entry, ttl) = client
+        .get_with_ttl("long")
+        .await
+        .expect("read")
+        .expect("a value");
+    assert_eq!(entry.value, "7");
+    assert!(ttl.expect("an expiry").seconds() < 3_600);
+}
