@@ -195,6 +195,17 @@ pub const READ_INDEX_OVERLAP_AFTER: Duration = Duration::from_millis(20);
 /// Time for one node to answer a read, before the read is retried on another one.
 pub const READ_ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
 
+// Batches of requests to one shard.
+
+/// Maximum number of requests that wait for their batches. Further ones are refused.
+pub const BATCH_QUEUE_MAX: usize = 65_536;
+
+/// Size at which a batch of commands or the response to a batch of reads ends, in bytes.
+pub const BATCH_BYTES: usize = 256 * 1024;
+
+/// Maximum difference between the deadlines of a batch's requests.
+pub const BATCH_DEADLINE_SPREAD: Duration = Duration::from_millis(10);
+
 // Members.
 
 /// Time for a node to answer a request to itself, such as a probe.

@@ -11,7 +11,7 @@
 //! | 1 | |
 //! | 2 | the commands and pages of backups |
 //! | 3 | forwarded requests that return their spans |
-//! | 4 | expiry, updates, ranges, change logs, the time in nanoseconds |
+//! | 4 | expiry, updates, ranges, change logs, the time in nanoseconds, batches of requests |
 
 use std::fmt;
 
@@ -46,6 +46,9 @@ pub const TRACES: ProtocolVersion = ProtocolVersion(3);
 
 /// The first version with expiry, updates, ranges and watches.
 pub const KEY_FEATURES: ProtocolVersion = ProtocolVersion(4);
+
+/// The first version with batches of commands and of reads.
+pub const BATCHES: ProtocolVersion = KEY_FEATURES;
 
 /// The versions that this release speaks.
 pub const SUPPORTED: VersionRange = VersionRange {

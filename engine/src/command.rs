@@ -60,6 +60,9 @@ pub enum Command {
     },
     /// Another command, with the earliest stamp of its records in the change log.
     Stamped(Stamp, Box<Command>),
+    /// Independent commands that share an entry of a replicated log. They are applied in order. Reply:
+    /// [`Batch`](Reply::Batch).
+    Batch(Arc<[Command]>),
 }
 
 /// Any write of one key. A key that is due counts as absent.
@@ -340,6 +343,8 @@ pub enum Reply {
     Updated(VersionedValue),
     /// The change log is kept, and ends at this stamp.
     Logging(Stamp),
+    /// The replies to the commands of a batch, in order.
+    Batch(Vec<Reply>),
 }
 
 /// The home's decision about a transaction.

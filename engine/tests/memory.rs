@@ -7,7 +7,7 @@ use trandb_common::{
     Key, Value,
     limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX},
 };
-use trandb_engine::{Command, Condition, Shard};
+use trandb_engine::{Command, Condition, LogTime, Mutation, Shard, TimedWrite};
 
 /// Upper bound of an entry's overhead beside its key and value.
 const BOOKKEEPING_BYTES_MAX: usize = 256;
@@ -38,7 +38,13 @@ fn short_keys_are_stored_inline() {
 
 #[test]
 fn growth_max_is_the_largest_entry() {
-    assert_eq!(bytes_of(KEY_BYTES_MAX, VALUE_BYTES_MAX), Shard::GROWTH_MAX);
+    let value = Value::try_from(vec![0; VALUE_BYTES_MAX]).expect("legal");
+    let write = Command::Write(Box::new(TimedWrite {
+        mutation: Mutation::put(key(KEY_BYTES_MAX), value, "1".parse().ok()),
+        condition: Condition::default(),
+        now: LogTime(0),
+    }));
+    assert_eq!(Shard::new(0).growth(&write), Shard::GROWTH_MAX);
 }
 
 #[test]

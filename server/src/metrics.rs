@@ -81,34 +81,29 @@ impl Default for Metrics {
 impl Metrics {
     /// Counts a response.
     pub(crate) fn record_response<B>(&self, request: RequestLabels, response: &Response<B>) {
-        let status = response.status();
-        match request {
-            RequestLabels::GET_KEY if status == StatusCode::OK => self.record_read(),
-            RequestLabels::PUT_KEY if status == StatusCode::OK => self.record_write(),
-            RequestLabels::COMMIT if status == StatusCode::OK => {
-                self.commits.inc();
-            }
-            _ => {
-                let error = response.extensions().get().cloned();
-                let labels = ResponseLabels::new(request, status, error);
+        match response.status() {
+            StatusCode::OK => self.record_success(request),
+            status => {
+                let labels =
+                    ResponseLabels::new(request, status, response.extensions().get().cloned());
                 self.requests.get_or_create(&labels).inc();
             }
         }
     }
 
-    /// Counts a successful GET of a key.
-    pub(crate) fn record_read(&self) {
-        self.reads.inc();
-    }
-
-    /// Counts a successful PUT of a key.
-    pub(crate) fn record_write(&self) {
-        self.writes.inc();
-    }
-
-    /// Counts a successful addition.
-    pub(crate) fn record_addition(&self) {
-        self.additions.inc();
+    /// Counts a response with status 200.
+    #[inline]
+    pub(crate) fn record_success(&self, request: RequestLabels) {
+        match request {
+            RequestLabels::GET_KEY => self.reads.inc(),
+            RequestLabels::PUT_KEY => self.writes.inc(),
+            RequestLabels::ADD => self.additions.inc(),
+            RequestLabels::COMMIT => self.commits.inc(),
+            _ => self
+                .requests
+                .get_or_create(&ResponseLabels::new(request, StatusCode::OK, None))
+                .inc(),
+        };
     }
 
     /// Records the response time of a request that had to wait.
@@ -164,17 +159,17 @@ impl Drop for OpenConnection {
 
 impl RequestLabels {
     /// GET of a key.
-    const GET_KEY: Self = Self {
+    pub(crate) const GET_KEY: Self = Self {
         method: "GET",
         route: "/keys/{key}",
     };
     /// PUT of a key.
-    const PUT_KEY: Self = Self {
+    pub(crate) const PUT_KEY: Self = Self {
         method: "PUT",
         route: "/keys/{key}",
     };
     /// Addition to a key.
-    const ADD: Self = Self {
+    pub(crate) const ADD: Self = Self {
         method: "POST",
         route: "/keys/{key}/add",
     };

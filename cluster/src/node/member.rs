@@ -31,6 +31,7 @@ use super::{
     disk::{NodeDisk, StoredGroups},
     failure_detector::FailureDetector,
     groups::Groups,
+    leader_client::LeaderClient,
     lifecycle::Lifecycle,
     local_shards::LocalShards,
     memory::{LocalMemory, PeerMemory},
@@ -169,12 +170,12 @@ impl<N: Network> MemberBuilder<N> {
             read_index,
         });
         Member {
-            router: Router {
+            router: Router::new(LeaderClient {
                 groups: Arc::clone(&groups),
                 local_shards: Arc::clone(&local_shards),
                 peers: Arc::clone(&self.peers),
                 lifecycle: Arc::clone(&self.lifecycle),
-            },
+            }),
             admin: Admin {
                 groups: Arc::clone(&groups),
                 peers: Arc::clone(&self.peers),

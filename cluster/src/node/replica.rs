@@ -117,6 +117,13 @@ pub(super) async fn delete_replica(replica: &RaftGroup<Replica>) {
     }
 }
 
+fn has_released_locks(reply: &Reply) -> bool {
+    match reply {
+        Reply::Batch(replies) => replies.iter().any(has_released_locks),
+        reply => matches!(reply, Reply::Finalized),
+    }
+}
+
 impl StateMachine for Replica {
     type Command = Command;
     type Reply = Reply;
@@ -133,7 +140,7 @@ impl StateMachine for Replica {
             context.changes_logged.notify_waiters();
         }
         if let Some(context) = &self.context
-            && reply == Reply::Finalized
+            && has_released_locks(&reply)
         {
             context.lock_released.notify_waiters();
         }
@@ -155,6 +162,7 @@ impl StateMachine for Replica {
             | Command::LogChanges { .. }
             | Command::Forget(_) => false,
             Command::Commit(commit) => !commit.participants.is_empty(),
+            Command::Batch(commands) => commands.iter().any(Self::needs_sync),
             _ => true,
         }
     }

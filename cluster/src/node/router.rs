@@ -4,9 +4,9 @@ use std::{num::NonZeroU16, sync::Arc, time::Duration};
 
 use tokio::{
     sync::{Notify, futures::OwnedNotified},
-    time::{Instant, sleep, sleep_until},
+    time::{Instant, sleep},
 };
-use trandb_common::{Key, TransactionId, limits::PEER_BODY_BYTES_MAX, wire::ListedKey};
+use trandb_common::{Key, TransactionId, wire::ListedKey};
 use trandb_engine::{
     AttemptId, BackupPage, Command, ListQuery, ListedEntry, LogTime, Query, QueryReply, ReadReply,
     Reply, Shard, ShardId, TransactionStatus,
@@ -14,49 +14,42 @@ use trandb_engine::{
 use trandb_trace::{Instrument as _, Stage};
 
 use crate::{
-    cluster_map::ClusterMap,
-    codec::decode,
     group::{Group as _, RaftGroup},
-    limits::READ_ATTEMPT_TIMEOUT,
-    peer::{
-        Peers,
-        network::{Network, Tcp},
-    },
+    peer::network::{Network, Tcp},
     protocol::{self, ProtocolVersion},
-    transport::{Address, Transport as _, TransportError},
 };
 
 use super::{
     groups::Groups,
-    lifecycle::Lifecycle,
-    local_shards::LocalShards,
-    peer_request::{ForwardedRequest, PeerRequest, TracedResult},
+    leader_client::LeaderClient,
     replica::Replica,
-    shard_request::{
-        RequestError, RouteError, RouteResult, ShardRequest, ShardResponse, Unresolved,
-    },
+    request_batcher::{self, RequestBatcher},
+    shard_request::{RequestError, ShardRequest, ShardResponse, Unresolved},
 };
-
-/// Delay before the next search for a leader. A notification of the group's next change would not
-/// do: every request to the group is a change too.
-const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// Time between two polls for the locks or changes of a shard that this node has no replica of.
 const REMOTE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Sends requests to any shard, whichever node leads it. Clones share their state.
 ///
-/// Dropping a returned future abandons the request. A command is then still applied as a whole or
-/// not at all.
+/// Dropping a returned future abandons the response. A command may then still be applied, as a whole.
 #[derive(Clone)]
 pub struct Router<N: Network = Tcp> {
-    pub(super) groups: Arc<Groups>,
-    pub(super) local_shards: Arc<LocalShards>,
-    pub(super) peers: Arc<Peers<N>>,
-    pub(super) lifecycle: Arc<Lifecycle>,
+    groups: Arc<Groups>,
+    leaders: Arc<LeaderClient<N>>,
+    batcher: RequestBatcher,
 }
 
 impl<N: Network> Router<N> {
+    pub(super) fn new(leaders: LeaderClient<N>) -> Self {
+        let leaders = Arc::new(leaders);
+        Self {
+            groups: Arc::clone(&leaders.groups),
+            batcher: RequestBatcher::spawn(Arc::clone(&leaders)),
+            leaders,
+        }
+    }
+
     /// Number of shards, fixed for the lifetime of the cluster.
     pub fn shard_count(&self) -> NonZeroU16 {
         self.groups.shard_count
@@ -178,7 +171,7 @@ impl<N: Network> Router<N> {
 
     /// The cluster's version of the protocol, as far as this node knows.
     pub fn protocol(&self) -> ProtocolVersion {
-        self.groups.map(ClusterMap::protocol)
+        self.leaders.protocol()
     }
 
     /// Returns the status of a transaction as `shard` has it.
@@ -285,163 +278,19 @@ impl<N: Network> Router<N> {
         group.is_some_and(|group| group.is_leader())
     }
 
-    fn route(
-        &self,
-        shard: ShardId,
-        operation: ShardRequest,
-        deadline: Instant,
-    ) -> impl Future<Output = Result<ShardResponse, RequestError>> {
-        self.send_to_leader(shard, operation, deadline)
-            .in_span(Stage::Shard(shard.0))
-    }
-
-    /// Finds the leader of the shard and sends it the request. Retries until the deadline.
-    async fn send_to_leader(
+    async fn route(
         &self,
         shard: ShardId,
         operation: ShardRequest,
         deadline: Instant,
     ) -> Result<ShardResponse, RequestError> {
-        if operation
-            .added_in()
-            .is_some_and(|version| version > self.protocol())
-        {
-            return Err(RequestError::Unavailable);
+        // A traced request travels alone, since its spans must be its own.
+        if request_batcher::may_share_batch(&operation) && !trandb_trace::is_recording() {
+            return self.batcher.send(shard, operation, deadline).await;
         }
-        let mut attempts = 0_usize;
-        loop {
-            let mut result = self.local_shards.run(shard, &operation, deadline).await;
-            if matches!(result, Err(RouteError::NotLeader(_))) && !self.groups.should_hold(shard) {
-                result = self
-                    .send_to_likely_leader(shard, &operation, deadline, attempts)
-                    .await;
-            }
-            // The first node may name a newer leader.
-            for _ in 0..2 {
-                let Err(RouteError::NotLeader(Some(leader))) = &result else {
-                    break;
-                };
-                if leader.node == self.groups.node {
-                    break;
-                }
-                result = self.send_to(leader, shard, &operation, deadline).await;
-            }
-            match result {
-                Ok(response) => return Ok(response),
-                Err(RouteError::Failed(error)) => return Err(error),
-                Err(RouteError::NotLeader(_)) => {}
-            }
-            let now = Instant::now();
-            if now >= deadline || self.lifecycle.is_stopping() {
-                return Err(RequestError::Unavailable);
-            }
-            sleep_until(deadline.min(now + RETRY_DELAY))
-                .in_span(Stage::Queue)
-                .await;
-            attempts += 1;
-        }
-    }
-
-    /// Sends the request of a shard without a replica here: first to the node that answered last,
-    /// then to the shard's voters in turn.
-    async fn send_to_likely_leader(
-        &self,
-        shard: ShardId,
-        operation: &ShardRequest,
-        deadline: Instant,
-        attempts: usize,
-    ) -> RouteResult {
-        let Some(slot) = self.groups.slot(shard) else {
-            return Err(RouteError::Failed(RequestError::Unavailable));
-        };
-        let next_voter = || {
-            let voters = self.groups.map(|map| map.voter_addresses(shard));
-            voters.get(attempts % voters.len().max(1)).cloned()
-        };
-        let Some(mut to) = slot.last_responder().or_else(next_voter) else {
-            return Err(RouteError::NotLeader(None));
-        };
-        let mut result = self.send_to(&to, shard, operation, deadline).await;
-        if let Err(RouteError::NotLeader(Some(leader))) = &result
-            && leader.node != self.groups.node
-        {
-            to = leader.clone();
-            result = self.send_to(&to, shard, operation, deadline).await;
-        }
-        let answered = !matches!(result, Err(RouteError::NotLeader(_)));
-        let last_responder = slot.last_responder();
-        if answered && last_responder.as_ref() != Some(&to) {
-            slot.set_last_responder(Some(to));
-        } else if !answered && last_responder.is_some() {
-            slot.set_last_responder(None);
-        }
-        result
-    }
-
-    fn send_to(
-        &self,
-        to: &Address,
-        shard: ShardId,
-        operation: &ShardRequest,
-        deadline: Instant,
-    ) -> impl Future<Output = RouteResult> {
-        self.forward(to, shard, operation, deadline)
-            .in_span(Stage::Peer)
-    }
-
-    /// Sends the request to another node.
-    async fn forward(
-        &self,
-        to: &Address,
-        shard: ShardId,
-        operation: &ShardRequest,
-        deadline: Instant,
-    ) -> RouteResult {
-        let now = Instant::now();
-        let until = if operation.is_command() {
-            deadline
-        } else {
-            deadline.min(now + READ_ATTEMPT_TIMEOUT)
-        };
-        let time_left = until.saturating_duration_since(now).as_millis();
-        let request = ForwardedRequest {
-            shard,
-            time_left: u64::try_from(time_left).unwrap_or(u64::MAX),
-            operation: operation.clone(),
-        };
-        let is_traced = trandb_trace::is_recording() && self.protocol() >= protocol::TRACES;
-        let request = if is_traced {
-            PeerRequest::TracedShard(request).to_request()
-        } else {
-            PeerRequest::Shard(request).to_request()
-        };
-        if request.body.len() > PEER_BODY_BYTES_MAX {
-            let bytes = request.body.len() as u64;
-            return Err(RouteError::Failed(RequestError::TooLarge { bytes }));
-        }
-        match self.peers.call(to, request, until).await {
-            Ok(response) if is_traced => {
-                let traced: TracedResult =
-                    decode(&response).ok_or_else(|| no_response(operation))?;
-                trandb_trace::adopt(&traced.node, &traced.spans);
-                traced.result
-            }
-            Ok(response) => {
-                decode::<RouteResult>(&response).unwrap_or_else(|| Err(no_response(operation)))
-            }
-            Err(error) if error.may_have_arrived() => Err(no_response(operation)),
-            Err(TransportError::Overloaded) => Err(RouteError::Failed(RequestError::Overloaded)),
-            Err(_) => Err(RouteError::NotLeader(None)),
-        }
-    }
-}
-
-/// The error of a request that may have arrived, but whose response is lost. A command must not be
-/// sent again, since it may be in the log.
-fn no_response(operation: &ShardRequest) -> RouteError {
-    if operation.is_command() {
-        RouteError::Failed(RequestError::Unknown)
-    } else {
-        RouteError::NotLeader(None)
+        // Boxed, so that a batched request does not reserve space for this future.
+        Box::pin(self.leaders.send_to_leader(shard, &operation, deadline))
+            .in_span(Stage::Shard(shard.0))
+            .await
     }
 }

@@ -10,6 +10,7 @@ use trandb_engine::{
 
 use crate::{
     group::{ProposeError, ReadError},
+    limits::BATCH_BYTES,
     protocol::{self, ProtocolVersion},
     transport::Address,
 };
@@ -93,6 +94,7 @@ pub(super) enum ShardRequest {
     },
     List(Box<ListQuery>),
     Query(Box<Query>),
+    ReadBatch(Vec<Key>),
 }
 
 /// The response to a [`ShardRequest`].
@@ -108,6 +110,8 @@ pub(super) enum ShardResponse {
     BackupPage(BackupPage),
     Listed(Vec<ListedEntry>),
     Query(QueryReply),
+    /// The replies for the first keys, up to [`BATCH_BYTES`].
+    ReadBatch(Vec<ReadReply>),
 }
 
 impl ShardRequest {
@@ -116,6 +120,7 @@ impl ShardRequest {
         Some(match self {
             Self::Execute(_) => return None,
             Self::Read(key) => ShardResponse::Read(shard.read(key)),
+            Self::ReadBatch(keys) => ShardResponse::ReadBatch(read_batch(shard, keys)),
             Self::ListForward {
                 prefix,
                 after,
@@ -164,6 +169,7 @@ impl ShardRequest {
     pub(super) fn added_in(&self) -> Option<ProtocolVersion> {
         match self {
             Self::Execute(Command::Backup(_)) | Self::BackupPage { .. } => Some(protocol::BACKUPS),
+            Self::Execute(Command::Batch(_)) | Self::ReadBatch(_) => Some(protocol::BATCHES),
             Self::Execute(Command::Prepare(prepare)) => operations_added_in(&prepare.part),
             Self::Execute(Command::Commit(commit)) => operations_added_in(&commit.part),
             Self::Execute(
@@ -181,6 +187,22 @@ impl ShardRequest {
     pub(super) fn is_command(&self) -> bool {
         matches!(self, Self::Execute(_))
     }
+}
+
+fn read_batch(shard: &Shard, keys: &[Key]) -> Vec<ReadReply> {
+    let mut replies = Vec::with_capacity(keys.len());
+    let mut bytes = 0;
+    for key in keys {
+        let reply = shard.read(key);
+        if let ReadReply::Done(Some(found)) | ReadReply::Expiring(found, _) = &reply {
+            bytes += found.value.len();
+        }
+        replies.push(reply);
+        if bytes >= BATCH_BYTES {
+            break;
+        }
+    }
+    replies
 }
 
 /// The version of the protocol that a transaction needs; `None` if every version will do.

@@ -392,7 +392,9 @@ impl ScriptRunner {
 
     fn reply(&self, reply: &Reply) -> String {
         match reply {
-            Reply::Updated(_) | Reply::Logging(_) => unreachable!("only puts and deletes are sent"),
+            Reply::Updated(_) | Reply::Logging(_) | Reply::Batch(_) => {
+                unreachable!("only puts and deletes are sent")
+            }
             Reply::Written(version) => format!("written {version}"),
             Reply::Deleted => "deleted".to_owned(),
             Reply::ConditionFailed(version) => format!("condition failed, {version:?}"),

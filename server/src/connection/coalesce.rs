@@ -46,7 +46,7 @@ impl<T: AsyncWrite + Unpin> Coalesce<T> {
     }
 
     /// Writes the whole buffer. The buffer is cleared even after an error, so that shutdown does not retry.
-    pub(super) fn poll_write_buffered(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll_write_buffered(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut result = Ok(());
         while result.is_ok() && self.written < self.buffered.len() {
             let rest = &self.buffered[self.written..];
@@ -59,6 +59,20 @@ impl<T: AsyncWrite + Unpin> Coalesce<T> {
         self.buffered.clear();
         self.written = 0;
         Poll::Ready(result)
+    }
+
+    /// Sends everything that was written.
+    pub(super) fn poll_send_all(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.poll_write_buffered(cx))?;
+        Pin::new(&mut self.inner).poll_flush(cx)
+    }
+
+    /// Sends the buffer, unless it is empty.
+    pub(super) fn poll_send_buffered(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.buffered.is_empty() {
+            return Poll::Ready(Ok(()));
+        }
+        self.poll_send_all(cx)
     }
 
     /// Returns the write buffer with room for `bytes` more, behind all earlier writes.
@@ -90,10 +104,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> AsyncRead for Coalesce<T> {
     ) -> Poll<io::Result<()>> {
         // Responses are sent before more requests are read: a client that does not read its responses is not
         // read from.
-        if !self.buffered.is_empty() {
-            ready!(self.poll_write_buffered(cx))?;
-            ready!(Pin::new(&mut self.inner).poll_flush(cx))?;
-        }
+        ready!(self.poll_send_buffered(cx))?;
         let read = Pin::new(&mut self.inner).poll_read(cx, buffer);
         self.read_blocked = read.is_pending();
         read
@@ -135,8 +146,7 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Coalesce<T> {
         if !self.state.is_handling() && !self.read_blocked {
             return Poll::Ready(Ok(()));
         }
-        ready!(self.poll_write_buffered(cx))?;
-        Pin::new(&mut self.inner).poll_flush(cx)
+        self.poll_send_all(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -135,8 +135,19 @@ async fn get<S: Shards>(
     Target { key, preconditions }: Target,
     head_only: bool,
 ) -> Result<Response<Body>, Rejection> {
-    let (found, ttl) = inner.database.get_with_ttl(&key).await?.unzip();
-    let mut response = read_response(&inner, &key, found, &preconditions, head_only)?;
+    let found = inner.database.get_with_ttl(&key).await?;
+    read_response(&inner, &key, found, &preconditions, head_only)
+}
+
+pub(super) fn read_response<S>(
+    inner: &Inner<S>,
+    key: &Key,
+    found: Option<database::ValueWithTtl>,
+    preconditions: &Preconditions,
+    head_only: bool,
+) -> Result<Response<Body>, Rejection> {
+    let (found, ttl) = found.unzip();
+    let mut response = value_response(inner, key, found, preconditions, head_only)?;
     if let Some(ttl) = ttl.flatten() {
         response
             .headers_mut()
@@ -145,7 +156,7 @@ async fn get<S: Shards>(
     Ok(response)
 }
 
-fn read_response<S>(
+fn value_response<S>(
     inner: &Inner<S>,
     key: &Key,
     found: Option<VersionedValue>,

@@ -45,7 +45,7 @@ use std::{
 use bytes::Bytes;
 use http::{HeaderValue, Request, Response, request};
 use tokio::time::Instant;
-use trandb_common::{ErrorCode, Problem, path, wire::Limits};
+use trandb_common::{ErrorCode, Key, Problem, path, wire::Limits};
 
 pub use self::{
     body::{Body, BoxError},
@@ -56,6 +56,7 @@ use self::{rejection::Rejection, upload::IncomingBody};
 use crate::{
     Database, Shards,
     access::{Principal, Tarpit},
+    database::{self, ValueWithTtl},
     in_flight::InFlightBytes,
     metrics::{Metrics, RequestLabels},
     monitoring::ProcessInfo,
@@ -178,6 +179,18 @@ impl<S: Shards> App<S> {
         self.inner.has_reached(Phase::Draining)
     }
 
+    /// The response to a GET without preconditions.
+    pub(crate) fn read_response(&self, key: &Key, found: Option<ValueWithTtl>) -> Response<Body> {
+        keys::read_response(
+            &self.inner,
+            key,
+            found,
+            &headers::Preconditions::default(),
+            false,
+        )
+        .unwrap_or_else(Rejection::into_response)
+    }
+
     /// Handles one request.
     pub fn handle<B: RequestBody>(&self, request: Request<B>) -> ResponseFuture {
         let (head, body) = request.into_parts();
@@ -297,9 +310,9 @@ pub(crate) fn key_segment(path: &str) -> Option<&str> {
     (!path::contains(segment, b'/')).then_some(segment)
 }
 
-/// The response to a write that may or may not have taken effect.
-pub(crate) fn outcome_unknown() -> Response<Body> {
-    Rejection::from(crate::database::Error::Unknown).into_response()
+/// The response to a failed request for one key without preconditions.
+pub(crate) fn error_response(error: database::Error) -> Response<Body> {
+    Rejection::from(error).into_response()
 }
 
 fn draining() -> Rejection {

@@ -10,10 +10,10 @@
 //! # Mechanism
 //!
 //! - [`request`] recognizes a simple request: GET, PUT or `add` of one key, without preconditions, idempotency
-//!   key, request id or any unknown header. It carries it out only if that succeeds at once.
+//!   key, request id or any unknown header. A single server carries it out only if that succeeds at once.
 //! - [`stream`] sits between hyper and the socket. Whenever hyper reads the next request, it first answers
 //!   the simple requests at the front of the input, then hands hyper exactly one other request.
-//! - [`unsynced`] holds the response to a write back until the disk has it. No input is handled meanwhile.
+//! - [`pending`] waits for the disk, or for the other nodes of a cluster. No input is handled meanwhile.
 //!
 //! To hyper the connection looks idle in the meantime, so header timeout, keep-alive and shutdown apply
 //! unchanged.
@@ -22,24 +22,22 @@
 //!
 //! Both paths must give the same responses. Four rules keep them alike:
 //!
-//! - The fast path has only successes. A request that would fail, wait for a lock or exceed a limit goes to
-//!   hyper untouched, so each error and each decision exists once, in [`http`](crate::http). The one
-//!   exception is a write whose sync takes too long, which takes its error from there.
+//! - The fast path makes only successes. A request that is known to fail, to wait for a lock or to exceed a limit
+//!   goes to hyper untouched, so each error and each decision exists once, in [`http`](crate::http). A pending
+//!   request that fails takes its response from there.
 //! - Tokens are checked by the same rules. A request that is metered or traced goes to hyper.
 //! - An allowlist names the headers that do not affect a response. Any other header sends the request to
 //!   hyper, so a new feature with a header of its own needs no change here.
 //! - If anything but a single `Content-Length` determines the end of a request, the rest of the connection
 //!   belongs to hyper. Two parsers that disagree on framing would allow request smuggling.
 //!
-//! What remains twice is the head of a successful response: [`request`] writes it as text, `http::keys` as a
+//! What remains twice is the head of a successful response: [`response`] writes it as text, `http::keys` as a
 //! header map. The fuzz target `connection_bytes` sends arbitrary bytes through both paths and compares the
 //! responses; `Settings::fast_path` turns this one off for it.
-//!
-//! Shards opt in with [`HAS_TRY_OPS`](crate::Shards::HAS_TRY_OPS). A replicated shard cannot answer without
-//! waiting for other nodes, so the cluster uses the regular path only.
 
+mod pending;
 mod request;
+mod response;
 mod stream;
-mod unsynced;
 
 pub(super) use self::stream::FastPathStream;

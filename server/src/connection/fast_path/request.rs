@@ -1,28 +1,22 @@
 //! Simple requests: GET, PUT or `add` of one key, answered from bytes to bytes.
 
-use std::{
-    cell::Cell,
-    mem::MaybeUninit,
-    time::{SystemTime, UNIX_EPOCH},
-};
+use std::mem::MaybeUninit;
 
-use http::HeaderValue;
 use httparse::{Header, Status};
-use trandb_common::{Mutation, Ttl, Update, Value, Version, mutation::parse_integer, path};
-use trandb_engine::{Reply, VersionedValue};
+use trandb_common::{Key, Mutation, Ttl, Update, Value, mutation::parse_integer, path};
+use trandb_engine::Reply;
 
+use super::{
+    pending::PendingResponse,
+    response::{ConnectionHeaders, VALUE_BYTES_MAX, write_head, write_value},
+};
 use crate::{
     App, Shards,
     access::{Right, TokenCache},
     database::Written,
     http::{key_action, key_segment},
+    metrics::RequestLabels,
 };
-
-/// The largest value that the fast path reads, in bytes. The regular path sends larger ones without a copy.
-const READ_VALUE_BYTES_MAX: usize = 7 * 1024;
-
-/// Upper bound of a response, in bytes.
-pub(super) const RESPONSE_BYTES_MAX: usize = READ_VALUE_BYTES_MAX + 1024;
 
 /// More headers than ordinary clients and their proxies send.
 const HEADERS_MAX: usize = 32;
@@ -224,26 +218,24 @@ fn is_pchars(segment: &str) -> bool {
 }
 
 /// The result of a simple request.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug)]
 pub(super) enum Handled {
     /// Nothing was done.
     No,
     /// The response is in the output.
     Responded,
-    /// The value is written with this version. The response must wait for the disk.
-    Unsynced(Version),
+    /// The request is under way.
+    Pending(PendingResponse),
 }
 
 impl SimpleRequest<'_> {
-    /// Carries out the request if it succeeds without waiting, and appends the response to `output`.
-    ///
-    /// The response has at most [`RESPONSE_BYTES_MAX`] bytes and the `Keep-Alive` header `keep_alive`, if
-    /// given.
-    pub(super) fn try_respond<S: Shards>(
+    /// Carries out the request, or begins to. A response appended to `output` has at most
+    /// [`RESPONSE_BYTES_MAX`](super::response::RESPONSE_BYTES_MAX) bytes.
+    pub(super) fn handle<S: Shards>(
         &self,
         app: &App<S>,
         tokens: &mut TokenCache,
-        keep_alive: Option<&HeaderValue>,
+        connection: ConnectionHeaders<'_>,
         output: &mut Vec<u8>,
     ) -> Handled {
         let Ok(key) = path::decode_key(self.segment) else {
@@ -265,115 +257,82 @@ impl SimpleRequest<'_> {
         {
             return Handled::No;
         }
+        let handled = if S::HAS_TRY_OPS {
+            self.try_respond(app, key, connection, output)
+        } else {
+            self.begin(app, key).map(Handled::Pending)
+        };
+        handled.unwrap_or(Handled::No)
+    }
+
+    /// Carries out the request if it succeeds without waiting for a lock.
+    fn try_respond<S: Shards>(
+        &self,
+        app: &App<S>,
+        key: Key,
+        connection: ConnectionHeaders<'_>,
+        output: &mut Vec<u8>,
+    ) -> Option<Handled> {
         match self.action {
             Action::Get => {
-                let Some(Some((VersionedValue { value, version }, ttl))) =
-                    app.database().try_get(&key)
-                else {
-                    return Handled::No;
-                };
-                let value = value.as_bytes();
-                if value.len() > READ_VALUE_BYTES_MAX || !app.in_flight().has_room(value.len()) {
-                    return Handled::No;
+                let (found, ttl) = app.database().try_get(&key)??;
+                let bytes = found.value.len();
+                if bytes > VALUE_BYTES_MAX || !app.in_flight().has_room(bytes) {
+                    return None;
                 }
-                app.metrics().record_read();
+                app.metrics().record_success(RequestLabels::GET_KEY);
                 app.database().count_read(&key);
-                let with_ttl = ttl.map(|ttl| format!("{VALUE_HEADERS}ttl: {ttl}\r\n"));
-                write_head(
-                    output,
-                    version,
-                    with_ttl.as_deref().unwrap_or(VALUE_HEADERS),
-                    keep_alive,
-                    value.len(),
-                );
-                output.extend_from_slice(value);
+                write_value(output, &found, ttl, connection);
             }
             Action::Add(amount) => {
-                let add = Mutation::Update {
-                    key,
-                    update: Update::Add(amount),
-                    ttl: self.ttl,
+                let Reply::Updated(sum) = app.database().try_mutate(self.addition(key, amount))?
+                else {
+                    return None;
                 };
-                let Some(Reply::Updated(sum)) = app.database().try_mutate(add) else {
-                    return Handled::No;
-                };
-                app.metrics().record_addition();
-                write_head(
-                    output,
-                    sum.version,
-                    VALUE_HEADERS,
-                    keep_alive,
-                    sum.value.len(),
-                );
-                output.extend_from_slice(sum.value.as_bytes());
+                app.metrics().record_success(RequestLabels::ADD);
+                write_value(output, &sum, None, connection);
             }
             Action::Put(bytes) => {
                 if !app.in_flight().has_room(bytes.len()) {
-                    return Handled::No;
+                    return None;
                 }
-                let Ok(value) = Value::copy_from(bytes) else {
-                    return Handled::No;
+                let value = Value::copy_from(bytes).ok()?;
+                let version = match app.database().try_put(key, value, self.ttl)? {
+                    Written::Settled(version) => version,
+                    Written::Unsynced(version) => {
+                        let pending = PendingResponse::unsynced(app, self.segment, version);
+                        return Some(Handled::Pending(pending));
+                    }
                 };
-                let version = match app.database().try_put(key, value, self.ttl) {
-                    Some(Written::Settled(version)) => version,
-                    Some(Written::Unsynced(version)) => return Handled::Unsynced(version),
-                    None => return Handled::No,
-                };
-                app.metrics().record_write();
-                write_head(output, version, "", keep_alive, 0);
+                app.metrics().record_success(RequestLabels::PUT_KEY);
+                write_head(output, version, "", connection, 0);
             }
         }
-        Handled::Responded
+        Some(Handled::Responded)
+    }
+
+    /// Begins the request at shards that always wait, unless its body exceeds a limit.
+    fn begin<S: Shards>(&self, app: &App<S>, key: Key) -> Option<PendingResponse> {
+        let (write, bytes) = match self.action {
+            Action::Get => return Some(PendingResponse::read(app, self.segment, key)),
+            Action::Add(amount) => (self.addition(key, amount), 0),
+            Action::Put(bytes) => (
+                Mutation::put(key, Value::copy_from(bytes).ok()?, self.ttl),
+                bytes.len(),
+            ),
+        };
+        let body = app.in_flight().try_acquire(bytes as u64)?;
+        Some(PendingResponse::write(app, self.segment, write, body))
+    }
+
+    fn addition(&self, key: Key, amount: i64) -> Mutation {
+        Mutation::Update {
+            key,
+            update: Update::Add(amount),
+            ttl: self.ttl,
+        }
     }
 }
-
-/// Additional headers of a response with a value.
-const VALUE_HEADERS: &str =
-    "content-type: application/octet-stream\r\nx-content-type-options: nosniff\r\n";
-
-pub(super) fn write_head(
-    output: &mut Vec<u8>,
-    version: Version,
-    headers: &str,
-    keep_alive: Option<&HeaderValue>,
-    content_length: usize,
-) {
-    let mut buffer = [0; Version::TEXT_BYTES_MAX];
-    let begin = version.write_text(&mut buffer);
-    output.extend_from_slice(b"HTTP/1.1 200 OK\r\netag: \"");
-    output.extend_from_slice(&buffer[begin..]);
-    output.extend_from_slice(b"\"\r\ncache-control: no-store\r\n");
-    output.extend_from_slice(headers.as_bytes());
-    if let Some(keep_alive) = keep_alive {
-        output.extend_from_slice(b"connection: keep-alive\r\nkeep-alive: ");
-        output.extend_from_slice(keep_alive.as_bytes());
-        output.extend_from_slice(b"\r\n");
-    }
-    output.extend_from_slice(b"content-length: ");
-    output.extend_from_slice(itoa::Buffer::new().format(content_length).as_bytes());
-    output.extend_from_slice(b"\r\ndate: ");
-    output.extend_from_slice(&http_date());
-    output.extend_from_slice(b"\r\n\r\n");
-}
-
-/// The current time as a `Date` header. Each thread formats it once a second.
-pub(super) fn http_date() -> [u8; DATE_BYTES] {
-    thread_local!(static CACHED: Cell<(u64, [u8; DATE_BYTES])> = const { Cell::new((u64::MAX, [0; DATE_BYTES])) });
-    #[expect(clippy::disallowed_methods, reason = "responses carry the time")]
-    let now = SystemTime::now();
-    let second = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-    let (cached_second, mut date) = CACHED.get();
-    if second != cached_second {
-        // The length is constant up to the year 9999.
-        let text = httpdate::fmt_http_date(now);
-        date = text.as_bytes().try_into().unwrap_or(date);
-        CACHED.set((second, date));
-    }
-    date
-}
-
-/// Length of a date such as `Sun, 06 Nov 1994 08:49:37 GMT`.
-const DATE_BYTES: usize = 29;
 
 #[cfg(test)]
 mod tests {
@@ -480,18 +439,5 @@ mod tests {
         );
         let many = "a: b\r\n".repeat(HEADERS_MAX);
         assert_eq!(parse("GET /keys/a", &many, ""), "UnknownLength");
-    }
-
-    #[test]
-    fn date_header_is_current() {
-        let date = http_date();
-        let date = std::str::from_utf8(&date).expect("text");
-        let date = httpdate::parse_http_date(date).expect("a date");
-        #[expect(
-            clippy::disallowed_methods,
-            reason = "the test compares with the clock"
-        )]
-        let since = SystemTime::now().duration_since(date).expect("not ahead");
-        assert!(since.as_secs() < 60, "{since:?}");
     }
 }

@@ -19,8 +19,9 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::{
     super::{READ_BUFFER_BYTES_MAX, coalesce::Coalesce, request_filter::RequestFilter},
-    request::{Handled, ParsedHead, RESPONSE_BYTES_MAX},
-    unsynced::UnsyncedWrite,
+    pending::PendingResponse,
+    request::{Handled, ParsedHead},
+    response::{ConnectionHeaders, RESPONSE_BYTES_MAX},
 };
 use crate::{App, Shards, access::TokenCache};
 
@@ -43,8 +44,8 @@ pub(in crate::connection) struct FastPathStream<T, S> {
     for_hyper: ForHyper,
     /// hyper has written bytes and not flushed them since.
     has_unflushed_write: bool,
-    /// The last request, while its response waits for the disk.
-    unsynced: Option<UnsyncedWrite>,
+    /// The response to the last request, until it is written.
+    pending: Option<PendingResponse>,
 }
 
 /// The part of the following input that belongs to hyper.
@@ -79,8 +80,8 @@ impl ForHyper {
 }
 
 impl<T, S: Shards> FastPathStream<T, S> {
-    /// Passes everything to hyper if the fast path is not `enabled`, if the shards cannot answer without
-    /// waiting, or if the client may only ask for the server's health.
+    /// Passes everything to hyper if the fast path is not `enabled`, or if the client may only ask for the
+    /// server's health.
     pub(in crate::connection) fn new(
         inner: Coalesce<T>,
         app: App<S>,
@@ -88,7 +89,7 @@ impl<T, S: Shards> FastPathStream<T, S> {
         keep_alive: Option<HeaderValue>,
         enabled: bool,
     ) -> Self {
-        let for_hyper = if enabled && S::HAS_TRY_OPS && !filter.is_health_only() {
+        let for_hyper = if enabled && !filter.is_health_only() {
             ForHyper::Nothing
         } else {
             ForHyper::Everything
@@ -103,7 +104,7 @@ impl<T, S: Shards> FastPathStream<T, S> {
             incomplete: 0,
             for_hyper,
             has_unflushed_write: false,
-            unsynced: None,
+            pending: None,
         }
     }
 }
@@ -136,29 +137,22 @@ impl<T: AsyncRead + AsyncWrite + Unpin, S: Shards> FastPathStream<T, S> {
                     }
                     *budget -= 1;
                     let output = ready!(self.inner.poll_reserve(cx, RESPONSE_BYTES_MAX))?;
-                    let keep_alive = self.keep_alive.as_ref();
-                    let keep_alive = keep_alive.filter(|_| request.wants_keep_alive);
+                    let connection = keep_alive(self.keep_alive.as_ref(), request.wants_keep_alive);
                     let handled = if self.filter.allows_host(request.host) {
-                        request.try_respond(&self.app, &mut self.tokens, keep_alive, output)
+                        request.handle(&self.app, &mut self.tokens, connection, output)
                     } else {
                         Handled::No
                     };
-                    if handled != Handled::No {
-                        self.inner.state().set_admitted();
+                    if matches!(handled, Handled::No) {
+                        self.for_hyper = ForHyper::Bytes(bytes as u64);
+                        break;
                     }
-                    match handled {
-                        Handled::No => self.for_hyper = ForHyper::Bytes(bytes as u64),
-                        Handled::Responded => *input = &input[bytes..],
-                        Handled::Unsynced(version) => {
-                            *input = &input[bytes..];
-                            self.unsynced = Some(UnsyncedWrite::new(
-                                self.app.clone(),
-                                request.segment,
-                                version,
-                                keep_alive.cloned(),
-                            ));
-                            ready!(self.poll_unsynced(cx))?;
-                        }
+                    self.inner.state().set_admitted();
+                    *input = &input[bytes..];
+                    if let Handled::Pending(mut pending) = handled {
+                        pending.wants_keep_alive = request.wants_keep_alive;
+                        self.pending = Some(pending);
+                        ready!(self.poll_pending(cx))?;
                     }
                 }
             }
@@ -166,15 +160,19 @@ impl<T: AsyncRead + AsyncWrite + Unpin, S: Shards> FastPathStream<T, S> {
         Poll::Ready(Ok(()))
     }
 
-    /// Waits for the disk and buffers the response, if a write is unsynced. Earlier responses are sent first.
-    fn poll_unsynced(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if let Some(write) = &mut self.unsynced {
-            ready!(self.inner.poll_write_buffered(cx))?;
-            let output = ready!(self.inner.poll_reserve(cx, RESPONSE_BYTES_MAX))?;
-            output.extend(ready!(write.poll(cx)));
-            self.unsynced = None;
-        }
-        Poll::Ready(Ok(()))
+    /// Completes the pending response, if there is one.
+    fn poll_pending(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let Some(pending) = &mut self.pending else {
+            return Poll::Ready(Ok(()));
+        };
+        let connection = if self.inner.state().is_closing() {
+            ConnectionHeaders::Close
+        } else {
+            keep_alive(self.keep_alive.as_ref(), pending.wants_keep_alive)
+        };
+        let responded = ready!(pending.poll_respond(cx, &self.app, &mut self.inner, connection));
+        self.pending = None;
+        Poll::Ready(responded)
     }
 
     /// Reads into the free part of `buffer` and returns the number of bytes. 0 means that the client has
@@ -240,6 +238,12 @@ impl<T: AsyncRead + AsyncWrite + Unpin, S: Shards> FastPathStream<T, S> {
     }
 }
 
+fn keep_alive(header: Option<&HeaderValue>, is_wanted: bool) -> ConnectionHeaders<'_> {
+    header
+        .filter(|_| is_wanted)
+        .map_or(ConnectionHeaders::None, ConnectionHeaders::KeepAlive)
+}
+
 /// Returns whether a head may end in `input`, given that none ends in its first `incomplete` bytes. A long
 /// head that arrives byte by byte is thus not parsed again for every byte.
 fn may_have_complete_head(input: &[u8], incomplete: usize) -> bool {
@@ -257,7 +261,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin, S: Shards> AsyncRead for FastPathStream<
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = &mut *self;
-        ready!(this.poll_unsynced(cx))?;
+        ready!(this.poll_pending(cx))?;
         let begin = buffer.filled().len();
         let mut budget = RESPONSES_PER_READ;
         loop {
@@ -313,7 +317,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin, S: Shards> AsyncWrite for FastPathStream
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        ready!(self.poll_unsynced(cx))?;
+        ready!(self.poll_pending(cx))?;
         Pin::new(&mut self.inner).poll_shutdown(cx)
     }
 }
