@@ -8,9 +8,9 @@ use trandb_common::{
 
 use crate::{LogTime, Mutation, undo_log::MemorySize};
 
-/// Memory of an entry beside its value and a long key, in bytes: its slot (48), its share of the
-/// hash index and the sorted keys (up to 30), and the allocator's overhead for the value (up to
-/// 40). `docs/performance.md` compares this with measurements.
+/// Memory of an entry beside its value and a long key, in bytes: its slot (64), its share of the
+/// hash index and the sorted keys (about 16), and the overhead of a shared value (about 32). A
+/// [packed](crate::slots) entry takes some 60 bytes less.
 const ENTRY_BYTES: u64 = 112;
 /// Keys up to this length are stored in the slot.
 const INLINE_KEY_BYTES: usize = 24;
@@ -46,45 +46,90 @@ pub(crate) fn written_bytes(write: &Mutation) -> u64 {
         + write.ttl().map_or(0, |_| DEADLINE_BYTES)
 }
 
-/// An entry. Its version consists of the shard's epoch and this counter.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(crate) struct Slot {
+/// A view of an entry. Its version consists of the shard's epoch and the counter.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) struct Entry<'a> {
+    pub(crate) key: &'a [u8],
+    pub(crate) value: &'a [u8],
+    /// The value, unless the entry is packed.
+    shared: Option<&'a Value>,
+    pub(crate) counter: u64,
+    pub(crate) deadline: Option<LogTime>,
+}
+
+impl<'a> Entry<'a> {
+    pub(crate) fn packed(key: &'a [u8], value: &'a [u8], counter: u64) -> Self {
+        Self {
+            key,
+            value,
+            shared: None,
+            counter,
+            deadline: None,
+        }
+    }
+
+    pub(crate) fn with_deadline(self, deadline: Option<LogTime>) -> Self {
+        Self { deadline, ..self }
+    }
+
+    pub(crate) fn is_due(self, now: LogTime) -> bool {
+        self.deadline.is_some_and(|deadline| deadline <= now)
+    }
+
+    pub(crate) fn to_key(self) -> Key {
+        let key = str::from_utf8(self.key)
+            .ok()
+            .and_then(|text| Key::new(text).ok());
+        key.expect("a stored key is valid")
+    }
+
+    /// Shares a large value, and copies a small one.
+    pub(crate) fn to_value(self) -> Value {
+        match self.shared {
+            Some(value) => value.clone(),
+            None => Value::copy_from(self.value).expect("a packed value is small"),
+        }
+    }
+
+    pub(crate) fn to_owned_entry(self) -> OwnedEntry {
+        OwnedEntry {
+            key: self.to_key(),
+            value: self.to_value(),
+            counter: self.counter,
+        }
+    }
+}
+
+/// An entry without its deadline.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct OwnedEntry {
     pub(crate) key: Key,
     pub(crate) value: Value,
     pub(crate) counter: u64,
 }
 
-/// An entry with its deadline.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) struct Entry<'a> {
-    pub(crate) slot: &'a Slot,
-    pub(crate) deadline: Option<LogTime>,
-}
-
-impl Entry<'_> {
-    pub(crate) fn is_due(self, now: LogTime) -> bool {
-        self.deadline.is_some_and(|deadline| deadline <= now)
-    }
-}
-
-impl std::ops::Deref for Entry<'_> {
-    type Target = Slot;
-
-    fn deref(&self) -> &Slot {
-        self.slot
+impl OwnedEntry {
+    pub(crate) fn as_entry(&self) -> Entry<'_> {
+        Entry {
+            shared: Some(&self.value),
+            ..Entry::packed(self.key.as_bytes(), self.value.as_bytes(), self.counter)
+        }
     }
 }
 
 /// An entry and its deadline in an undo log.
 #[derive(Debug, Clone)]
-pub(crate) struct BeforeImage(pub(crate) Slot, pub(crate) Option<LogTime>);
+pub(crate) struct BeforeImage(OwnedEntry, Option<LogTime>);
+
+impl From<Entry<'_>> for BeforeImage {
+    fn from(entry: Entry<'_>) -> Self {
+        Self(entry.to_owned_entry(), entry.deadline)
+    }
+}
 
 impl<'a> From<&'a BeforeImage> for Entry<'a> {
-    fn from(BeforeImage(slot, deadline): &'a BeforeImage) -> Self {
-        Self {
-            slot,
-            deadline: *deadline,
-        }
+    fn from(BeforeImage(entry, deadline): &'a BeforeImage) -> Self {
+        entry.as_entry().with_deadline(*deadline)
     }
 }
 
@@ -97,7 +142,7 @@ impl MemorySize for BeforeImage {
 /// The index of an entry in the map's slots. Its four bytes keep the hash index and the sorted keys
 /// small.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct SlotNumber(u32);
+pub(crate) struct SlotNumber(pub(crate) u32);
 
 impl SlotNumber {
     /// `2^32` entries in one shard would take about 500 GB without their values.

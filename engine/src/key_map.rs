@@ -2,21 +2,21 @@
 //!
 //! `slots` stores the entries densely, `index` finds a slot by the hash of its key, and
 //! `sorted_keys` lists the slots by key. The last entry moves into the slot of a deleted one, so
-//! that memory stays dense. With keys of up to 24 bytes an entry needs one allocation, that of its
-//! value (`docs/performance.md` lists the bytes per key).
+//! that memory stays dense. `docs/performance.md` lists the bytes per key.
 //!
 //! The expiring entries occupy the first slots, so only they need a place in `deadlines`.
 
 use std::{cmp::Ordering, hash::BuildHasher as _};
 
 use foldhash::fast::FixedState;
-use hashbrown::{HashTable, hash_table};
+use hashbrown::HashTable;
 use trandb_common::{Key, Value};
 
 use crate::{
     LogTime,
     deadlines::Deadlines,
-    entry::{BeforeImage, Entry, Slot, SlotNumber},
+    entry::{BeforeImage, Entry, SlotNumber},
+    slots::Slots,
     sorted_keys::SortedKeys,
     undo_log::{SnapshotHandle, UndoLog},
 };
@@ -24,7 +24,7 @@ use crate::{
 /// A map from keys to values that can be listed in byte order.
 #[derive(Debug, Clone)]
 pub(crate) struct KeyMap {
-    slots: Vec<Slot>,
+    slots: Slots,
     deadlines: Deadlines,
     index: HashTable<SlotNumber>,
     sorted_keys: SortedKeys,
@@ -39,7 +39,7 @@ impl KeyMap {
     /// it.
     pub(crate) fn new(seed: u64) -> Self {
         Self {
-            slots: Vec::new(),
+            slots: Slots::default(),
             deadlines: Deadlines::default(),
             index: HashTable::new(),
             sorted_keys: SortedKeys::default(),
@@ -53,25 +53,25 @@ impl KeyMap {
         self.slots.len()
     }
 
-    fn hash(&self, key: &Key) -> u64 {
-        self.hasher.hash_one(key.as_bytes())
+    fn hash(&self, key: &[u8]) -> u64 {
+        self.hasher.hash_one(key)
     }
 
-    fn find(&self, key: &Key) -> Option<SlotNumber> {
+    fn find_hashed(&self, hash: u64, key: &Key) -> Option<SlotNumber> {
         self.index
-            .find(self.hash(key), |&n| self.slots[n.index()].key == *key)
+            .find(hash, |&n| self.slots.key(n) == key.as_bytes())
             .copied()
     }
 
     pub(crate) fn get(&self, key: &Key) -> Option<Entry<'_>> {
-        self.find(key).map(|slot| self.entry(slot))
+        self.find_hashed(self.hash(key.as_bytes()), key)
+            .map(|slot| self.entry(slot))
     }
 
     fn entry(&self, slot: SlotNumber) -> Entry<'_> {
-        Entry {
-            slot: &self.slots[slot.index()],
-            deadline: self.deadlines.get(slot.index()),
-        }
+        self.slots
+            .get(slot)
+            .with_deadline(self.deadlines.get(slot.index()))
     }
 
     /// The number of entries with a deadline.
@@ -79,9 +79,11 @@ impl KeyMap {
         self.deadlines.len()
     }
 
-    /// The keys whose deadline is `now` or earlier. Their order depends on the map's history.
-    pub(crate) fn due(&self, now: LogTime) -> impl Iterator<Item = &Key> {
-        self.deadlines.due(now).map(|index| &self.slots[index].key)
+    /// The entries whose deadline is `now` or earlier. Their order depends on the map's history.
+    pub(crate) fn due(&self, now: LogTime) -> impl Iterator<Item = Entry<'_>> {
+        self.deadlines
+            .due(now)
+            .map(|index| self.entry(SlotNumber::new(index)))
     }
 
     /// Sets or removes the deadline of an entry, and returns the entry's new slot.
@@ -111,102 +113,92 @@ impl KeyMap {
     fn swap_slots(&mut self, one: SlotNumber, other: SlotNumber) {
         self.sorted_keys.swap(one, other, &self.slots);
         let both = [one, other];
-        let hashes = both.map(|slot| self.hash(&self.slots[slot.index()].key));
+        let hashes = both.map(|slot| self.hash(self.slots.key(slot)));
         let indexed = self
             .index
             .get_disjoint_mut(hashes, |which, &slot| slot == both[which]);
         let [first, second] = indexed.map(|slot| slot.expect("every slot is indexed"));
         std::mem::swap(first, second);
-        self.slots.swap(one.index(), other.index());
+        self.slots.swap(one, other);
     }
 
     /// Reads the slot that most likely has `key`.
     pub(crate) fn prefetch(&self, key: &Key) {
-        let likely = self.index.find(self.hash(key), |_| true);
-        std::hint::black_box(likely.map(|slot| self.slots[slot.index()].counter));
+        let likely = self.index.find(self.hash(key.as_bytes()), |_| true);
+        std::hint::black_box(likely.map(|&slot| self.slots.get(slot).counter));
     }
 
-    /// Sets the entry of `key` and returns the previous value.
+    /// Sets the entry of `key`. Shows the previous value to `replaced`.
     pub(crate) fn insert(
         &mut self,
         key: &Key,
-        value: Value,
+        value: &Value,
         counter: u64,
         deadline: Option<LogTime>,
-    ) -> Option<Value> {
-        self.record_for_backup(key);
-        let hash = self.hash(key);
-        let Self {
-            slots,
-            index,
-            sorted_keys,
-            hasher,
-            undo_log,
-            deadlines,
-            ..
-        } = self;
-        let entry = index.entry(
-            hash,
-            |&n| slots[n.index()].key == *key,
-            |&n| hasher.hash_one(slots[n.index()].key.as_bytes()),
-        );
-        let (number, old) = match entry {
-            hash_table::Entry::Occupied(found) => {
-                let number = *found.get();
-                let slot = &mut slots[number.index()];
-                undo_log.record(key, || {
-                    Some(BeforeImage(slot.clone(), deadlines.get(number.index())))
-                });
-                slot.counter = counter;
-                (number, Some(std::mem::replace(&mut slot.value, value)))
-            }
-            hash_table::Entry::Vacant(vacant) => {
-                undo_log.record(key, || None);
-                let number = SlotNumber::new(slots.len());
-                vacant.insert(number);
-                slots.push(Slot {
-                    key: key.clone(),
-                    value,
-                    counter,
-                });
-                sorted_keys.insert(number, slots);
-                (number, None)
-            }
+        replaced: impl FnOnce(&[u8]),
+    ) {
+        let hash = self.hash(key.as_bytes());
+        let found = self.find_hashed(hash, key);
+        self.record_change(key, found);
+        let slot = if let Some(slot) = found {
+            replaced(self.slots.get(slot).value);
+            self.slots.set(slot, key, value, counter);
+            slot
+        } else {
+            let slot = SlotNumber::new(self.slots.len());
+            self.slots.push(key, value, counter);
+            self.index
+                .insert_unique(hash, slot, |&n| self.hasher.hash_one(self.slots.key(n)));
+            self.sorted_keys.insert(slot, &self.slots);
+            slot
         };
-        self.set_deadline(number, deadline);
-        old
+        self.set_deadline(slot, deadline);
     }
 
-    /// Removes the entry of `key` and returns its value.
-    pub(crate) fn remove(&mut self, key: &Key) -> Option<Value> {
-        self.record_for_backup(key);
-        let found = self.find(key)?;
-        let before = || {
-            Some(BeforeImage(
-                self.slots[found.index()].clone(),
-                self.deadlines.get(found.index()),
-            ))
+    /// Removes the entry of `key`, and returns whether there was one. Shows its value to `removed`.
+    pub(crate) fn remove(&mut self, key: &Key, removed: impl FnOnce(&[u8])) -> bool {
+        let hash = self.hash(key.as_bytes());
+        let Some(found) = self.find_hashed(hash, key) else {
+            return false;
         };
-        self.undo_log.record(key, before);
-        let removed = self.set_deadline(found, None);
-        let indexed = self.index.find_entry(self.hash(key), |&n| n == removed);
+        self.record_change(key, Some(found));
+        removed(self.slots.get(found).value);
+        let freed = self.set_deadline(found, None);
+        let indexed = self.index.find_entry(hash, |&n| n == freed);
         indexed.expect("every slot is indexed").remove();
-        self.sorted_keys.remove(key, &self.slots);
+        self.sorted_keys.remove(key.as_bytes(), &self.slots);
 
         let last = SlotNumber::new(self.slots.len() - 1);
-        if removed != last {
-            let moved = &self.slots[last.index()].key;
-            let hash = self.hasher.hash_one(moved.as_bytes());
-            self.sorted_keys.relocate(moved, removed, &self.slots);
+        if freed != last {
+            let moved = self.slots.key(last);
+            let hash = self.hash(moved);
+            self.sorted_keys.relocate(moved, freed, &self.slots);
             let number = self
                 .index
                 .find_mut(hash, |&n| n == last)
                 .expect("every slot is indexed");
-            *number = removed;
+            *number = freed;
         }
-        let slot = self.slots.swap_remove(removed.index());
+        self.slots.swap_remove(freed);
         self.shrink();
-        Some(slot.value)
+        true
+    }
+
+    /// Records the before-image of `key`, whose entry is in the slot `found`.
+    fn record_change(&mut self, key: &Key, found: Option<SlotNumber>) {
+        let before = || {
+            let slot = found?;
+            Some(
+                self.slots
+                    .get(slot)
+                    .with_deadline(self.deadlines.get(slot.index()))
+                    .into(),
+            )
+        };
+        self.undo_log.record(key, before);
+        if let Some((_, log)) = &mut self.backup {
+            log.record(key, before);
+        }
     }
 
     /// Releases memory after many deletes. Shrinks only below a quarter of the capacity, so that
@@ -222,7 +214,7 @@ impl KeyMap {
                 hasher,
                 ..
             } = self;
-            index.shrink_to(room, |&n| hasher.hash_one(slots[n.index()].key.as_bytes()));
+            index.shrink_to(room, |&n| hasher.hash_one(slots.key(n)));
         }
     }
 
@@ -230,14 +222,14 @@ impl KeyMap {
     /// `inclusive`.
     pub(crate) fn iter_from(&self, from: &str, inclusive: bool) -> impl Iterator<Item = Entry<'_>> {
         self.sorted_keys
-            .iter_from(from, inclusive, &self.slots)
+            .iter_from(from.as_bytes(), inclusive, &self.slots)
             .map(|number| self.entry(number))
     }
 
     /// The entries of a range, in byte order. `locate` compares a key with the range.
     pub(crate) fn range(
         &self,
-        locate: impl Fn(&Key) -> Ordering,
+        locate: impl Fn(&[u8]) -> Ordering,
     ) -> impl DoubleEndedIterator<Item = Entry<'_>> {
         self.sorted_keys
             .range(locate, &self.slots)
@@ -246,7 +238,7 @@ impl KeyMap {
     }
 
     /// The number of entries in a [range](Self::range). Visits none of them.
-    pub(crate) fn count(&self, locate: impl Fn(&Key) -> Ordering) -> usize {
+    pub(crate) fn count(&self, locate: impl Fn(&[u8]) -> Ordering) -> usize {
         self.sorted_keys
             .range(locate, &self.slots)
             .map(<[_]>::len)
@@ -297,18 +289,6 @@ impl KeyMap {
         self.backup = None;
     }
 
-    fn record_for_backup(&mut self, key: &Key) {
-        let old = self.backup.as_ref().and_then(|_| self.find(key));
-        if let Some((_, log)) = &mut self.backup {
-            log.record(key, || {
-                Some(BeforeImage(
-                    self.slots[old?.index()].clone(),
-                    self.deadlines.get(old?.index()),
-                ))
-            });
-        }
-    }
-
     /// The entries after `after` as they were when the backup began, in byte order.
     pub(crate) fn iter_at_backup(
         &self,
@@ -325,8 +305,8 @@ impl KeyMap {
         after: Option<&Key>,
     ) -> Option<impl Iterator<Item = Entry<'a>>> {
         let now = self.iter_from(after.map_or("", Key::as_str), after.is_none());
-        let now = now.map(|entry| (&entry.slot.key, entry));
-        let entries = log.iter_at_snapshot(handle, after, now)?;
+        let now = now.map(|entry| (entry.key, entry));
+        let entries = log.iter_at_snapshot(handle, after, now, Key::as_bytes)?;
         Some(entries.map(|(_, entry)| entry))
     }
 }
@@ -347,9 +327,32 @@ mod tests {
         Value::try_from(text).expect("legal")
     }
 
+    fn insert(
+        map: &mut KeyMap,
+        key: &Key,
+        value: &Value,
+        counter: u64,
+        deadline: Option<LogTime>,
+    ) -> Option<Value> {
+        let mut old = None;
+        map.insert(key, value, counter, deadline, |value| {
+            old = Value::copy_from(value).ok()
+        });
+        old
+    }
+
+    fn remove(map: &mut KeyMap, key: &Key) -> Option<Value> {
+        let mut old = None;
+        assert_eq!(
+            map.remove(key, |value| old = Value::copy_from(value).ok()),
+            old.is_some()
+        );
+        old
+    }
+
     fn keys(map: &KeyMap) -> Vec<&str> {
         map.iter_from("", true)
-            .map(|entry| entry.slot.key.as_str())
+            .map(|entry| str::from_utf8(entry.key).expect("text"))
             .collect()
     }
 
@@ -357,12 +360,12 @@ mod tests {
     fn last_slot_fills_deleted_slot() {
         let mut map = KeyMap::new(0);
         for (i, k) in ["b", "a", "c"].into_iter().enumerate() {
-            map.insert(&key(k), value(k), i as u64, None);
+            insert(&mut map, &key(k), &value(k), i as u64, None);
         }
-        assert_eq!(map.remove(&key("b")), Some(value("b")));
+        assert_eq!(remove(&mut map, &key("b")), Some(value("b")));
         assert_eq!(keys(&map), ["a", "c"]);
-        assert_eq!(map.get(&key("c")).expect("there").value, value("c"));
-        assert_eq!(map.remove(&key("b")), None);
+        assert_eq!(map.get(&key("c")).expect("there").to_value(), value("c"));
+        assert_eq!(remove(&mut map, &key("b")), None);
     }
 
     #[test]
@@ -370,12 +373,12 @@ mod tests {
         let mut map = KeyMap::new(0);
         let name = |i: u32| key(&format!("{:05}", (i * 7919) % 10_000));
         for i in 0..10_000 {
-            map.insert(&name(i), value(""), 0, None);
+            insert(&mut map, &name(i), &value(""), 0, None);
         }
         assert!(map.sorted_keys.block_count() >= 10_000 / 512);
         assert!(keys(&map).is_sorted());
         for i in 0..9_900 {
-            assert!(map.remove(&name(i)).is_some());
+            assert!(remove(&mut map, &name(i)).is_some());
         }
         assert!(
             map.sorted_keys.block_count() <= 10,
@@ -395,11 +398,11 @@ mod tests {
     fn memory_shrinks_below_quarter_usage() {
         let mut map = KeyMap::new(0);
         for i in 0..20_000 {
-            map.insert(&key(&i.to_string()), value(""), 0, None);
+            insert(&mut map, &key(&i.to_string()), &value(""), 0, None);
         }
         for i in 0..20_000 {
             let before = map.slots.capacity();
-            assert!(map.remove(&key(&i.to_string())).is_some());
+            assert!(remove(&mut map, &key(&i.to_string())).is_some());
             let (after, used) = (map.slots.capacity(), map.len());
             if before > 1024 && used < before / 4 {
                 assert!(
@@ -416,11 +419,11 @@ mod tests {
     fn small_map_never_shrinks() {
         let mut map = KeyMap::new(0);
         for i in 0..1_000 {
-            map.insert(&key(&i.to_string()), value(""), 0, None);
+            insert(&mut map, &key(&i.to_string()), &value(""), 0, None);
         }
         assert_eq!(map.slots.capacity(), 1024);
         for i in 0..1_000 {
-            map.remove(&key(&i.to_string()));
+            remove(&mut map, &key(&i.to_string()));
         }
         assert_eq!(map.slots.capacity(), 1024);
     }
@@ -454,31 +457,31 @@ mod tests {
             let deadline = (step % 3 == 0).then_some(LogTime(step));
             if step % 5 == 0 {
                 assert_eq!(
-                    map.remove(&name(step)).is_some(),
+                    remove(&mut map, &name(step)).is_some(),
                     model.remove(&name(step)).is_some()
                 );
             } else {
-                map.insert(&name(step), value(""), step, deadline);
+                insert(&mut map, &name(step), &value(""), step, deadline);
                 model.insert(name(step), deadline);
             }
             if step % 97 == 0 {
                 let range = name(step + 1)..name(step + 2);
-                let locate = |key: &Key| {
-                    if *key < range.start {
+                let locate = |key: &[u8]| {
+                    if key < range.start.as_bytes() {
                         Ordering::Less
                     } else {
-                        (*key >= range.end).cmp(&false)
+                        (key >= range.end.as_bytes()).cmp(&false)
                     }
                 };
                 let expected = model
                     .iter()
                     .filter(|(key, _)| range.contains(key))
-                    .map(|(key, deadline)| (key, *deadline));
+                    .map(|(key, deadline)| (key.as_bytes(), *deadline));
                 assert_eq!(map.count(locate), expected.clone().count());
                 assert!(
                     map.range(locate)
                         .rev()
-                        .map(|entry| (&entry.slot.key, entry.deadline))
+                        .map(|entry| (entry.key, entry.deadline))
                         .eq(expected.rev()),
                     "step {step}"
                 );
@@ -504,13 +507,13 @@ mod tests {
                 match step {
                     Step::Insert(k, counter) => {
                         let v = value(&counter.to_string());
-                        let old = map.insert(&name(k), v.clone(), counter, None);
+                        let old = insert(&mut map, &name(k), &v, counter, None);
                         let expected = model.insert(name(k), (v, counter)).map(|(v, _)| v);
                         prop_assert_eq!(old, expected);
                     }
                     Step::Remove(k) => {
                         prop_assert_eq!(
-                            map.remove(&name(k)),
+                            remove(&mut map, &name(k)),
                             model.remove(&name(k)).map(|(v, _)| v)
                         );
                     }
@@ -519,19 +522,20 @@ mod tests {
                         let expected: Vec<_> = model
                             .keys()
                             .filter(|k| **k > from || (inclusive && **k == from))
+                            .map(Key::as_bytes)
                             .collect();
-                        let found: Vec<_> = map.iter_from(from.as_str(), inclusive).map(|s| &s.slot.key).collect();
+                        let found: Vec<_> = map.iter_from(from.as_str(), inclusive).map(|s| s.key).collect();
                         prop_assert_eq!(found, expected);
                     }
                 }
                 prop_assert_eq!(map.len(), model.len());
             }
             let found: Vec<_> =
-                map.iter_from("", true).map(|s| (s.key.clone(), (s.value.clone(), s.counter))).collect();
+                map.iter_from("", true).map(|s| (s.to_key(), (s.to_value(), s.counter))).collect();
             prop_assert_eq!(found, model.clone().into_iter().collect::<Vec<_>>());
             for (key, (value, counter)) in &model {
                 let slot = map.get(key).expect("the model has it");
-                prop_assert_eq!((&slot.value, &slot.counter), (value, counter));
+                prop_assert_eq!((&slot.to_value(), &slot.counter), (value, counter));
             }
         }
     }

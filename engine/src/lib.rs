@@ -62,6 +62,7 @@ mod query;
 mod resolver;
 mod route;
 mod shard;
+mod slots;
 mod sorted_keys;
 mod transaction;
 mod undo_log;

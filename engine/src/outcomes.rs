@@ -176,7 +176,7 @@ impl Outcomes {
     ) -> Option<impl Iterator<Item = (&TransactionId, &Record)>> {
         let range = (after.map_or(Unbounded, Excluded), Unbounded);
         let now = self.records.range::<TransactionId, _>(range);
-        self.undo_log.iter_at_snapshot(handle, after, now)
+        self.undo_log.iter_at_snapshot(handle, after, now, |id| id)
     }
 
     /// The memory of the records, in bytes.

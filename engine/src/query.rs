@@ -37,14 +37,23 @@ impl ListQuery {
     }
 
     /// Whether `key` lies below, within or above the selected range.
-    pub fn locate(&self, key: &Key) -> Ordering {
-        let is_below = key.as_str() < self.prefix.as_str()
-            || self.start.as_ref().is_some_and(|start| key < start)
-            || self.after.as_ref().is_some_and(|after| key <= after);
+    pub fn locate(&self, key: &[u8]) -> Ordering {
+        let is_below = key < self.prefix.as_bytes()
+            || self
+                .start
+                .as_ref()
+                .is_some_and(|start| key < start.as_bytes())
+            || self
+                .after
+                .as_ref()
+                .is_some_and(|after| key <= after.as_bytes());
         if is_below {
             Ordering::Less
-        } else if key.as_str().starts_with(&self.prefix)
-            && self.before.as_ref().is_none_or(|before| key < before)
+        } else if key.starts_with(self.prefix.as_bytes())
+            && self
+                .before
+                .as_ref()
+                .is_none_or(|before| key < before.as_bytes())
         {
             Ordering::Equal
         } else {

@@ -95,6 +95,14 @@ fn take_per_shard<T>(
     all.filter(has_room).collect()
 }
 
+/// Subtracts an old value from a shard's memory and fingerprint.
+fn uncount(bytes: &mut u64, fingerprint: &mut Option<Fingerprint>, key: &Key, old: &[u8]) {
+    *bytes -= entry_bytes(key, old.len());
+    if let Some(fingerprint) = fingerprint {
+        fingerprint.remove(key.as_bytes(), old);
+    }
+}
+
 fn writes_values(part: &TransactionOps) -> bool {
     puts(&part.writes).next().is_some()
 }
@@ -151,7 +159,7 @@ impl Shard {
     pub fn with_fingerprint(mut self) -> Self {
         let mut fingerprint = Fingerprint::default();
         for entry in self.entries.iter_from("", true) {
-            fingerprint.add(&entry.key, &entry.value);
+            fingerprint.add(entry.key, entry.value);
         }
         self.fingerprint = Some(fingerprint);
         self
@@ -353,7 +361,7 @@ impl Shard {
 
     fn versioned(&self, entry: Entry<'_>) -> VersionedValue {
         VersionedValue {
-            value: entry.value.clone(),
+            value: entry.to_value(),
             version: self.version(entry.counter),
         }
     }
@@ -445,7 +453,7 @@ impl Shard {
             return failed;
         }
         self.counter += 1;
-        self.set(key, value.clone(), self.counter, None);
+        self.set(key, value, self.counter, None);
         self.log_put(key, value);
         Reply::Written(self.version(self.counter))
     }
@@ -461,31 +469,21 @@ impl Shard {
         Reply::Deleted
     }
 
-    fn set(&mut self, key: &Key, value: Value, counter: u64, deadline: Option<LogTime>) {
+    fn set(&mut self, key: &Key, value: &Value, counter: u64, deadline: Option<LogTime>) {
         self.bytes += entry_bytes(key, value.len());
         if let Some(fingerprint) = &mut self.fingerprint {
-            fingerprint.add(key, &value);
+            fingerprint.add(key.as_bytes(), value.as_bytes());
         }
-        if let Some(old) = self.entries.insert(key, value, counter, deadline) {
-            self.uncount(key, &old);
-        }
-    }
-
-    /// Subtracts an old value from the memory and the fingerprint.
-    fn uncount(&mut self, key: &Key, old: &Value) {
-        self.bytes -= entry_bytes(key, old.len());
-        if let Some(fingerprint) = &mut self.fingerprint {
-            fingerprint.remove(key, old);
-        }
+        self.entries.insert(key, value, counter, deadline, |old| {
+            uncount(&mut self.bytes, &mut self.fingerprint, key, old);
+        });
     }
 
     /// Removes the value of a key. Returns whether there was one.
     fn unset(&mut self, key: &Key) -> bool {
-        let old = self.entries.remove(key);
-        if let Some(old) = &old {
-            self.uncount(key, old);
-        }
-        old.is_some()
+        self.entries.remove(key, |old| {
+            uncount(&mut self.bytes, &mut self.fingerprint, key, old);
+        })
     }
 
     /// The attempt that blocks plain writes and the expiry of `key`.

@@ -9,9 +9,7 @@
 
 use std::cmp::Ordering;
 
-use trandb_common::Key;
-
-use crate::entry::{Slot, SlotNumber};
+use crate::{entry::SlotNumber, slots::Slots};
 
 /// The slots in a block before it is split: 2 KiB, the most that one insertion moves.
 const BLOCK_SLOTS_MAX: usize = 512;
@@ -32,8 +30,8 @@ struct Position {
 }
 
 impl SortedKeys {
-    fn find(&self, key: &str, slots: &[Slot]) -> Position {
-        let key_of = |slot: SlotNumber| slots[slot.index()].key.as_str();
+    fn find(&self, key: &[u8], slots: &Slots) -> Position {
+        let key_of = |slot: SlotNumber| slots.key(slot);
         let next = self.blocks.partition_point(|block| key_of(block[0]) <= key);
         let block = next.saturating_sub(1);
         let found = match self.blocks.get(block) {
@@ -49,9 +47,9 @@ impl SortedKeys {
     }
 
     /// The end of the list, if `key` belongs there. The keys of a snapshot ascend, so they need no search.
-    fn find_end(&self, key: &str, slots: &[Slot]) -> Option<Position> {
+    fn find_end(&self, key: &[u8], slots: &Slots) -> Option<Position> {
         let last_block = self.blocks.last()?;
-        (slots[last_block.last()?.index()].key.as_str() < key).then(|| Position {
+        (slots.key(*last_block.last()?) < key).then(|| Position {
             block: self.blocks.len() - 1,
             offset: last_block.len(),
             occupied: false,
@@ -59,8 +57,8 @@ impl SortedKeys {
     }
 
     /// Adds `slot`, whose key must be new.
-    pub(crate) fn insert(&mut self, slot: SlotNumber, slots: &[Slot]) {
-        let key = slots[slot.index()].key.as_str();
+    pub(crate) fn insert(&mut self, slot: SlotNumber, slots: &Slots) {
+        let key = slots.key(slot);
         let position = self
             .find_end(key, slots)
             .unwrap_or_else(|| self.find(key, slots));
@@ -72,13 +70,15 @@ impl SortedKeys {
         block.insert(position.offset, slot);
         if block.len() > BLOCK_SLOTS_MAX {
             let upper = block.split_off(block.len() / 2);
+            // Ascending keys never return to the lower half.
+            block.shrink_to_fit();
             self.blocks.insert(position.block + 1, upper);
         }
     }
 
     /// Removes the slot of `key`. The entry must still be in `slots`.
-    pub(crate) fn remove(&mut self, key: &Key, slots: &[Slot]) {
-        let position = self.find(key.as_str(), slots);
+    pub(crate) fn remove(&mut self, key: &[u8], slots: &Slots) {
+        let position = self.find(key, slots);
         debug_assert!(position.occupied, "the key does not exist");
         let block = &mut self.blocks[position.block];
         block.remove(position.offset);
@@ -103,15 +103,15 @@ impl SortedKeys {
 
     /// Records that the entry of `key` moves to the slot `to`. The key must still be in its old
     /// slot.
-    pub(crate) fn relocate(&mut self, key: &Key, to: SlotNumber, slots: &[Slot]) {
-        let position = self.find(key.as_str(), slots);
+    pub(crate) fn relocate(&mut self, key: &[u8], to: SlotNumber, slots: &Slots) {
+        let position = self.find(key, slots);
         debug_assert!(position.occupied, "the key does not exist");
         self.blocks[position.block][position.offset] = to;
     }
 
     /// Records that two entries trade their slots. Both must still be in their old ones.
-    pub(crate) fn swap(&mut self, one: SlotNumber, other: SlotNumber, slots: &[Slot]) {
-        let positions = [one, other].map(|slot| self.find(slots[slot.index()].key.as_str(), slots));
+    pub(crate) fn swap(&mut self, one: SlotNumber, other: SlotNumber, slots: &Slots) {
+        let positions = [one, other].map(|slot| self.find(slots.key(slot), slots));
         for (position, to) in positions.into_iter().zip([other, one]) {
             self.blocks[position.block][position.offset] = to;
         }
@@ -120,11 +120,11 @@ impl SortedKeys {
     /// The slots of a range, block by block. `locate` compares a key with the range.
     pub(crate) fn range<'a>(
         &'a self,
-        locate: impl Fn(&Key) -> Ordering,
-        slots: &[Slot],
+        locate: impl Fn(&[u8]) -> Ordering,
+        slots: &Slots,
     ) -> impl DoubleEndedIterator<Item = &'a [SlotNumber]> {
         let boundary = |is_before: fn(Ordering) -> bool| {
-            let is_before = |slot: &SlotNumber| is_before(locate(&slots[slot.index()].key));
+            let is_before = |slot: &SlotNumber| is_before(locate(slots.key(*slot)));
             let block = self
                 .blocks
                 .partition_point(|block| is_before(&block[0]))
@@ -152,9 +152,9 @@ impl SortedKeys {
     /// `inclusive`.
     pub(crate) fn iter_from<'a>(
         &'a self,
-        from: &str,
+        from: &[u8],
         inclusive: bool,
-        slots: &[Slot],
+        slots: &Slots,
     ) -> impl Iterator<Item = SlotNumber> + 'a {
         let position = self.find(from, slots);
         let offset = position.offset + usize::from(position.occupied && !inclusive);
@@ -174,19 +174,19 @@ impl SortedKeys {
 
 #[cfg(test)]
 mod tests {
-    use trandb_common::Value;
+    use trandb_common::{Key, Value};
 
     use super::*;
 
     /// Slots with ascending keys, and their sorted list.
-    fn ascending(count: u32) -> (SortedKeys, Vec<Slot>) {
-        let (mut keys, mut slots) = (SortedKeys::default(), Vec::new());
+    fn ascending(count: u32) -> (SortedKeys, Slots) {
+        let (mut keys, mut slots) = (SortedKeys::default(), Slots::default());
         for i in 0..count {
-            slots.push(Slot {
-                key: Key::new(&format!("{i:04}")).expect("legal"),
-                value: Value::default(),
-                counter: 0,
-            });
+            slots.push(
+                &Key::new(&format!("{i:04}")).expect("legal"),
+                &Value::default(),
+                0,
+            );
             keys.insert(SlotNumber::new(slots.len() - 1), &slots);
         }
         (keys, slots)
@@ -208,7 +208,7 @@ mod tests {
         let (mut keys, slots) = ascending(700);
         let remove_from = |keys: &mut SortedKeys, block: usize| {
             let last = *keys.blocks[block].last().expect("no block is empty");
-            keys.remove(&slots[last.index()].key, &slots);
+            keys.remove(slots.key(last), &slots);
         };
         while keys.blocks[1].len() > second {
             remove_from(&mut keys, 1);
@@ -219,7 +219,7 @@ mod tests {
             if keys.blocks.len() == 1 {
                 assert_eq!(lengths(&keys), [first + second], "nothing is lost");
                 let kept: Vec<_> = keys
-                    .iter_from("", true, &slots)
+                    .iter_from(b"", true, &slots)
                     .map(SlotNumber::index)
                     .collect();
                 assert!(kept.is_sorted(), "{kept:?}");

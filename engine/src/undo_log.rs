@@ -82,21 +82,24 @@ impl<K: Ord + Clone, V: MemorySize> UndoLog<K, V> {
     }
 
     /// The entries after `after` as they were when the snapshot began, ordered by key. `now` must
-    /// yield the current entries after `after`, ordered by key. Returns `None` if a newer snapshot
+    /// yield the current entries after `after`, ordered by key, with the keys in the form that `borrow` gives them.
+    /// Returns `None` if a newer snapshot
     /// has replaced this one.
-    pub(crate) fn iter_at_snapshot<'a, T: From<&'a V>>(
+    pub(crate) fn iter_at_snapshot<'a, Q: Ord + ?Sized + 'a, T: From<&'a V>>(
         &'a self,
         handle: &SnapshotHandle,
         after: Option<&K>,
-        now: impl Iterator<Item = (&'a K, T)>,
-    ) -> Option<impl Iterator<Item = (&'a K, T)>> {
+        now: impl Iterator<Item = (&'a Q, T)>,
+        borrow: fn(&K) -> &Q,
+    ) -> Option<impl Iterator<Item = (&'a Q, T)>> {
         let images = self.0.as_ref()?;
         if !images.snapshot.ptr_eq(&Arc::downgrade(&handle.0)) {
             return None;
         }
         let mut now = now.peekable();
         let behind = (after.map_or(Unbounded, Excluded), Unbounded);
-        let mut changed = images.entries.range::<K, _>(behind).peekable();
+        let changed = images.entries.range::<K, _>(behind);
+        let mut changed = changed.map(move |(key, was)| (borrow(key), was)).peekable();
         Some(iter::from_fn(move || {
             loop {
                 let next = changed.peek().map(|(key, _)| *key);
@@ -167,7 +170,7 @@ mod tests {
                 .range((after.map_or(Unbounded, Excluded), Unbounded));
             let was = self
                 .undo_log
-                .iter_at_snapshot(handle, after.as_ref(), now)?;
+                .iter_at_snapshot(handle, after.as_ref(), now, |key| key)?;
             Some(was.take(1).map(|(key, value)| (*key, *value)).collect())
         }
     }

@@ -113,7 +113,7 @@ impl Shard {
             .take(TRANSACTION_OPERATIONS_MAX);
         let slots = slots.take_while(|slot| {
             let has_room = bytes < PAGE_BYTES;
-            bytes += slot.key.as_bytes().len() + slot.value.len();
+            bytes += slot.key.len() + slot.value.len();
             has_room
         });
         // A key that has expired meanwhile belongs to the backup's moment, and gets the shortest time.
@@ -122,8 +122,7 @@ impl Shard {
                 deadline.0.saturating_sub(self.clock.0),
             ))
         };
-        let entries =
-            slots.map(|slot| (slot.key.clone(), slot.value.clone(), slot.deadline.map(ttl)));
+        let entries = slots.map(|slot| (slot.to_key(), slot.to_value(), slot.deadline.map(ttl)));
         Some(BackupPage {
             entries: entries.collect(),
         })

@@ -1,6 +1,5 @@
 //! A hash of a shard's entries that is cheap to update with every write.
 
-use trandb_common::{Key, Value};
 use twox_hash::XxHash3_64;
 
 /// The sum of the hashes of all entries. It does not depend on the order of writes. Different
@@ -9,11 +8,11 @@ use twox_hash::XxHash3_64;
 pub(super) struct Fingerprint(u64);
 
 impl Fingerprint {
-    pub(super) fn add(&mut self, key: &Key, value: &Value) {
+    pub(super) fn add(&mut self, key: &[u8], value: &[u8]) {
         self.0 = self.0.wrapping_add(hash(key, value));
     }
 
-    pub(super) fn remove(&mut self, key: &Key, value: &Value) {
+    pub(super) fn remove(&mut self, key: &[u8], value: &[u8]) {
         self.0 = self.0.wrapping_sub(hash(key, value));
     }
 
@@ -23,7 +22,7 @@ impl Fingerprint {
     }
 }
 
-fn hash(key: &Key, value: &Value) -> u64 {
-    let seed = XxHash3_64::oneshot(key.as_bytes());
-    XxHash3_64::oneshot_with_seed(seed, value.as_ref())
+fn hash(key: &[u8], value: &[u8]) -> u64 {
+    let seed = XxHash3_64::oneshot(key);
+    XxHash3_64::oneshot_with_seed(seed, value)
 }

@@ -8,7 +8,7 @@ use trandb_common::{Key, Value, Version, limits::TRANSACTION_BYTES_MAX};
 
 use crate::{
     AttemptId, KeyChange, LogTime, Mutation, MutationError, Refusal, Reply, TimedWrite,
-    TransactionOps, VersionedValue, change_log::RecordKind, command::read_bytes,
+    TransactionOps, VersionedValue, change_log::RecordKind, command::read_bytes, entry::Entry,
 };
 
 use super::Shard;
@@ -40,7 +40,7 @@ impl Shard {
             Mutation::SetTtl { key, .. } => {
                 let old = self.entries.get(key).ok_or(MutationError::NoValue)?;
                 NewEntry {
-                    value: old.value.clone(),
+                    value: old.to_value(),
                     counter: old.counter,
                     deadline,
                 }
@@ -48,7 +48,7 @@ impl Shard {
             Mutation::Update { key, update, .. } => {
                 let old = self.entries.get(key);
                 NewEntry {
-                    value: update.apply(old.map(|old| &old.slot.value))?,
+                    value: update.apply(old.map(Entry::to_value).as_ref())?,
                     counter,
                     deadline: old.and_then(|old| old.deadline).or(deadline),
                 }
@@ -81,7 +81,7 @@ impl Shard {
             Err(error) => return Reply::Refused(Refusal::Inapplicable { write: 0, error }),
         };
         self.counter += 1;
-        self.set(key, value.clone(), counter, deadline);
+        self.set(key, &value, counter, deadline);
         if mutation.sets_value() {
             self.log_put(key, &value);
         }
@@ -134,7 +134,7 @@ impl Shard {
         for (counter, write) in (first.counter..).zip(writes) {
             match self.evaluate(write, counter, now) {
                 Ok(Some(entry)) => {
-                    self.set(write.key(), entry.value, entry.counter, entry.deadline);
+                    self.set(write.key(), &entry.value, entry.counter, entry.deadline);
                 }
                 Ok(None) => drop(self.unset(write.key())),
                 Err(error) => debug_assert!(false, "a locked key has changed: {error}"),

@@ -15,7 +15,7 @@ impl Shard {
     /// Lists keys. Does not wait for locks.
     pub fn list(&self, query: &ListQuery) -> Vec<ListedEntry> {
         let row = |entry: Entry<'_>| ListedEntry {
-            key: entry.key.clone(),
+            key: entry.to_key(),
             version: self.version(entry.counter),
             size: entry.value.len() as u64,
             ttl: entry
@@ -46,7 +46,7 @@ impl Shard {
                 let due = self
                     .entries
                     .due(range.now)
-                    .filter(|key| range.locate(key).is_eq());
+                    .filter(|entry| range.locate(entry.key).is_eq());
                 QueryReply::Count(
                     (self.entries.count(|key| range.locate(key)) - due.count()) as u64,
                 )
@@ -55,8 +55,9 @@ impl Shard {
                 let unlocked = self
                     .entries
                     .due(*now)
+                    .map(Entry::to_key)
                     .filter(|key| self.write_blocker(key).is_none());
-                QueryReply::DueKeys(unlocked.take(*limit).cloned().collect())
+                QueryReply::DueKeys(unlocked.take(*limit).collect())
             }
             Query::LogEnd => QueryReply::LogEnd(log?.end(), self.attempts.writers().collect()),
             Query::Changes { after, bytes } => QueryReply::Changes(ChangePage {
@@ -74,7 +75,7 @@ impl Shard {
             }
             Query::Unchanged { after, range, last } => {
                 let is_selected = |key: &Key| {
-                    range.locate(key).is_eq()
+                    range.locate(key.as_bytes()).is_eq()
                         && last
                             .as_ref()
                             .is_none_or(|last| range.order(key, last).is_le())

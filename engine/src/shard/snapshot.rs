@@ -111,7 +111,7 @@ enum Item {
 
 impl Item {
     fn entry(entry: Entry<'_>) -> Self {
-        let (key, value) = (entry.key.clone(), entry.value.clone());
+        let (key, value) = (entry.to_key(), entry.to_value());
         match entry.deadline {
             None => Self::Entry(key, value, entry.counter),
             Some(deadline) => Self::ExpiringEntry(key, value, entry.counter, deadline),
@@ -294,7 +294,7 @@ impl SnapshotRestorer {
                 if !ascends || counter > shard.counter {
                     return Err(malformed("entries"));
                 }
-                shard.set(&key, value, counter, deadline);
+                shard.set(&key, &value, counter, deadline);
                 self.last_key = Some(key);
             }
             Item::Outcome(transaction, record) => {
