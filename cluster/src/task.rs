@@ -1,5 +1,31 @@
 //! Background tasks. In simulations their random numbers derive from the seed of the spawning task.
 
+use std::time::Duration;
+
+use tokio::time::Sleep;
+
+/// Sleeps for `time` and up to 50 ms more. All such sleeps of a process end on one grid, so that its periodic
+/// tasks share their wake-ups.
+#[cfg(not(simulation))]
+pub fn sleep_coalesced(time: Duration) -> Sleep {
+    use std::sync::LazyLock;
+
+    use tokio::time::{Instant, sleep_until};
+
+    const GRID: Duration = Duration::from_millis(50);
+    /// Differs between nodes, so that their elections rarely begin together.
+    static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+    let (origin, end) = (*ORIGIN, Instant::now() + time);
+    let past_line = end.duration_since(origin).as_nanos() % GRID.as_nanos();
+    sleep_until(end + GRID.saturating_sub(Duration::from_nanos_u128(past_line)))
+}
+
+/// Simulated nodes share their process, and a grid would tie a run to the earlier ones.
+#[cfg(simulation)]
+pub fn sleep_coalesced(time: Duration) -> Sleep {
+    tokio::time::sleep(time)
+}
+
 /// Spawns a detached task, like `tokio::spawn`.
 #[cfg(not(simulation))]
 pub fn spawn(task: impl Future<Output = ()> + Send + 'static) {

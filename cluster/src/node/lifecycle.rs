@@ -6,11 +6,12 @@ use std::{
     time::Duration,
 };
 
-use tokio::{sync::watch, time::sleep};
+use tokio::sync::watch;
 
 use crate::{
     ids::{ClusterId, GroupId, NodeId},
     protocol::ProtocolVersion,
+    task,
 };
 
 /// A phase of a node. Phases may be skipped, but never come back.
@@ -93,7 +94,7 @@ impl Lifecycle {
     /// Sleeps between two rounds of a background loop. Returns `false` if the loop must end, since
     /// the node stops.
     pub(super) async fn next_round(&self, interval: Duration) -> bool {
-        sleep(interval).await;
+        task::sleep_coalesced(interval).await;
         !self.is_stopping()
     }
 

@@ -63,6 +63,8 @@ mod replica_client;
 mod replica_state;
 mod rpc;
 mod rpc_handler;
+#[cfg(not(simulation))]
+mod runtime;
 mod settings;
 mod snapshot_permits;
 mod snapshot_receiver;
