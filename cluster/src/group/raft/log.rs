@@ -299,6 +299,11 @@ impl<S: StateMachine> Log<S> {
         self.lock().vote.map_or(0, |vote| vote.leader_id.term)
     }
 
+    /// Whether the entry `last` is known to be committed.
+    pub(super) fn has_committed(&self, last: Option<LogId>) -> bool {
+        self.lock().committed >= last
+    }
+
     /// Whether the entry at `index` is purged.
     pub(super) fn is_purged(&self, index: u64) -> bool {
         index < self.lock().first_index()
