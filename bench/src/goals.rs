@@ -330,7 +330,7 @@ fn compare_memory(
     let ours = bytes_per_key(&launcher.trandb(&[])?, settings)?;
     let note = format!("{ours:.0} / {theirs:.0} bytes of resident memory");
     let figure = Quartiles::exact(ours / theirs);
-    report.add(Row::new(name, Goal::AtMost(1.0), figure, Some(note)));
+    report.add(Row::new(name, Goal::AtMost(0.72), figure, Some(note)));
     Ok(())
 }
 

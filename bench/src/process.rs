@@ -310,6 +310,21 @@ pub fn machine_cpu_time() -> anyhow::Result<Duration> {
     ticks_to_duration(total.user + total.nice + total.system + irq)
 }
 
+/// Returns the number of TCP segments with data that the machine has sent. On the loopback interface
+/// each small send makes one.
+pub(crate) fn machine_tcp_sends() -> anyhow::Result<u64> {
+    let statistics = std::fs::read_to_string("/proc/net/netstat")?;
+    let mut lines = statistics
+        .lines()
+        .filter(|line| line.starts_with("TcpExt:"))
+        .map(str::split_whitespace);
+    let mut counters = lines.next().into_iter().flatten().zip(lines.flatten());
+    let (_, sends) = counters
+        .find(|(name, _)| *name == "TCPOrigDataSent")
+        .context("the kernel does not count TCP segments")?;
+    Ok(sends.parse()?)
+}
+
 /// Converts clock ticks.
 fn ticks_to_duration(ticks: u64) -> anyhow::Result<Duration> {
     let per_second = procfs::ticks_per_second();

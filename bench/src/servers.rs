@@ -131,17 +131,6 @@ impl Server {
         self.leaders = leaders;
     }
 
-    /// Adds an `X-Request-Id` to the requests to a TranDB server. A single node then does not use
-    /// its fast path, which a cluster does not have.
-    #[must_use]
-    pub fn traced(self) -> Self {
-        Self {
-            name: format!("{}, both with ids", self.name),
-            protocol: Protocol::TrandbTraced,
-            ..self
-        }
-    }
-
     /// Returns the name of the server for reports.
     pub fn name(&self) -> &str {
         &self.name

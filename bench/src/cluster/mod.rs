@@ -21,7 +21,8 @@ use self::nodes::Nodes;
 use crate::{
     compare::{Comparison, Ratio, Row, Settings, Side},
     goals::compare,
-    process::{Directory, sleep},
+    load::{self, Load},
+    process::{Directory, machine_tcp_sends, sleep},
     report::Report,
     servers::{Peer, Server, ServerLauncher},
     stats::{Goal, Quartiles},
@@ -57,6 +58,7 @@ pub fn measure(launcher: &ServerLauncher, settings: &Settings) -> anyhow::Result
     let mut cluster = nodes.into_server()?;
     measure_idle(&cluster, settings, &mut report)?;
     settings.fill(&cluster)?;
+    count_sends(settings, &mut cluster, &mut report)?;
     compare_with_etcd(launcher, settings, &mut cluster, &mut report)?;
     let single = launcher.trandb_on_both_cores()?;
     settings.fill(&single)?;
@@ -64,18 +66,13 @@ pub fn measure(launcher: &ServerLauncher, settings: &Settings) -> anyhow::Result
         settings,
         (&mut cluster, &single),
         &mut report,
-        |operation| match operation {
-            "writes" => Goal::AtLeast(0.3),
+        |operation, at_leaders| match (operation, at_leaders) {
+            ("writes", false) => Goal::AtLeast(0.65),
+            ("writes", true) => Goal::AtLeast(0.8),
             _ => Goal::None,
         },
     )?;
     compare_transactions(settings, shards, [&cluster, &single], &mut report)?;
-    // With request ids a single node does not use its fast path either. So this comparison shows
-    // the cost of replication alone.
-    let (mut cluster, single) = (cluster.traced(), single.traced());
-    compare_reads_and_writes(settings, (&mut cluster, &single), &mut report, |_| {
-        Goal::None
-    })?;
     Ok(report)
 }
 
@@ -103,9 +100,19 @@ fn compare_with_etcd(
     settings.fill(&filled)?;
     filled.stop()?;
     let etcd = etcd_cluster.start(&program)?;
-    compare_reads_and_writes(settings, (cluster, &etcd), report, |operation| {
-        Goal::AtLeast(if operation == "writes" { 2.0 } else { 1.5 })
-    })
+    compare_reads_and_writes(
+        settings,
+        (cluster, &etcd),
+        report,
+        |operation, at_leaders| {
+            Goal::AtLeast(match (operation, at_leaders) {
+                ("writes", false) => 4.5,
+                ("writes", true) => 6.0,
+                (_, false) => 3.5,
+                (_, true) => 4.2,
+            })
+        },
+    )
 }
 
 /// Compares synced writes with etcd. All data directories are in `parent`.
@@ -162,13 +169,10 @@ fn compare_reads_and_writes(
     settings: &Settings,
     (ours, peer): (&mut Server, &Server),
     report: &mut Report,
-    goal: impl Fn(&str) -> Goal,
+    goal: impl Fn(&str, bool) -> Goal,
 ) -> anyhow::Result<()> {
     for (operation, connections, at_leaders) in cases() {
-        let mix = match operation {
-            "writes" => Mix::puts(settings.keys),
-            _ => Mix::gets(settings.keys),
-        };
+        let mix = mix(operation, settings);
         let settings = Settings {
             connections,
             ..settings.clone()
@@ -181,7 +185,7 @@ fn compare_reads_and_writes(
             report,
             &settings,
             &name,
-            goal(operation),
+            goal(operation, at_leaders),
             [&*ours, peer],
             load,
         );
@@ -226,7 +230,7 @@ fn compare_transactions(
     };
     let comparison = Comparison {
         name: &name,
-        goal: Goal::None,
+        goal: Goal::AtLeast(0.5),
         ratio: Ratio::Throughput,
         ours: side(cluster),
         peer: side(single),
@@ -244,6 +248,49 @@ fn compare_transactions(
         read.context("cannot read all values back")?;
     }
     Ok(())
+}
+
+/// Counts the sends between nodes per request, in all [`cases`].
+fn count_sends(
+    settings: &Settings,
+    cluster: &mut Server,
+    report: &mut Report,
+) -> anyhow::Result<()> {
+    /// The request of the client, and its response.
+    const CLIENT_SENDS: f64 = 2.0;
+    let codec = cluster.protocol.codec(settings.value_size);
+    for (operation, connections, at_leaders) in cases() {
+        let at = if at_leaders { " at the leaders" } else { "" };
+        let name =
+            format!("sends between nodes per request: {operation}, {connections} clients{at}");
+        if settings.skips(&name) {
+            continue;
+        }
+        let leaders = at_leaders.then(|| nodes::leaders(cluster.address()));
+        cluster.set_leaders(leaders.transpose()?);
+        let load = Load {
+            connections,
+            ..settings.load(mix(operation, settings), 1)
+        };
+        let before = machine_tcp_sends()?;
+        let result = load::run(cluster.targets(), &*codec, &load)?.ensure_success()?;
+        let sends = (machine_tcp_sends()? - before) as f64 / result.succeeded as f64;
+        report.add(Row::new(
+            &name,
+            Goal::None,
+            Quartiles::exact(sends - CLIENT_SENDS),
+            None,
+        ));
+    }
+    cluster.set_leaders(None);
+    Ok(())
+}
+
+fn mix(operation: &str, settings: &Settings) -> Mix {
+    match operation {
+        "writes" => Mix::puts(settings.keys),
+        _ => Mix::gets(settings.keys),
+    }
 }
 
 /// Measures the CPU time of a cluster without clients.
@@ -264,6 +311,6 @@ fn measure_idle(cluster: &Server, settings: &Settings, report: &mut Report) -> a
         shares.push(used.as_secs_f64() / WINDOW.as_secs_f64());
     }
     let figure = Quartiles::from_samples(shares).context("there are no windows")?;
-    report.add(Row::new(name, Goal::AtMost(0.1), figure, None));
+    report.add(Row::new(name, Goal::AtMost(0.03), figure, None));
     Ok(())
 }
