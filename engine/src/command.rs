@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use trandb_common::{Key, Value, Version};
 
 use crate::{
-    AttemptId, Check, Condition, Digest, FailedCheck, LogTime, Mutation, MutationError, ShardId,
-    Stamp, TransactionId, TransactionOps,
+    AttemptId, Batch, Check, Condition, Digest, FailedCheck, LogTime, Mutation, MutationError,
+    ShardId, Stamp, TransactionId, TransactionOps,
 };
 
 /// A command that changes a shard.
@@ -60,9 +60,8 @@ pub enum Command {
     },
     /// Another command, with the earliest stamp of its records in the change log.
     Stamped(Stamp, Box<Command>),
-    /// Independent commands that share an entry of a replicated log. They are applied in order. Reply:
-    /// [`Batch`](Reply::Batch).
-    Batch(Arc<[Command]>),
+    /// Independent commands, which are applied in order. Reply: [`Batch`](Reply::Batch).
+    Batch(Batch),
 }
 
 /// Any write of one key. A key that is due counts as absent.
@@ -112,6 +111,22 @@ impl Command {
             Self::Write(write) => Some(write.mutation.key()),
             Self::Stamped(_, command) => command.key(),
             _ => None,
+        }
+    }
+
+    /// Whether other shards may rely on the command: it is a step of two-phase commit, or of a backup.
+    pub fn spans_shards(&self) -> bool {
+        match self {
+            Self::Put { .. }
+            | Self::Delete { .. }
+            | Self::Write(_)
+            | Self::Expire { .. }
+            | Self::LogChanges { .. }
+            | Self::Forget(_) => false,
+            Self::Commit(commit) => !commit.participants.is_empty(),
+            Self::Prepare(_) | Self::Resolve(_) | Self::Finalize(_) | Self::Backup(_) => true,
+            Self::Stamped(_, command) => command.spans_shards(),
+            Self::Batch(batch) => batch.spans_shards,
         }
     }
 

@@ -336,7 +336,7 @@ mod tests {
     ) -> Option<Value> {
         let mut old = None;
         map.insert(key, value, counter, deadline, |value| {
-            old = Value::copy_from(value).ok()
+            old = Value::copy_from(value).ok();
         });
         old
     }

@@ -46,6 +46,7 @@
 //! [versions]: trandb_common::Version
 
 mod attempts;
+mod batch;
 mod change_log;
 mod change_merger;
 mod command;
@@ -67,6 +68,7 @@ mod sorted_keys;
 mod transaction;
 mod undo_log;
 
+pub use batch::Batch;
 pub use change_log::{ChangePage, ChangeRecord, KeyChange};
 pub use change_merger::{ChangeMerger, Cursor, CursorExpired, LinkedRecords, MergedRecord};
 pub use command::{

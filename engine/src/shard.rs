@@ -218,7 +218,7 @@ impl Shard {
             Command::Put { key, value, .. } => entry_bytes(key, value.len()),
             Command::Write(write) if write.mutation.sets_value() => written_bytes(&write.mutation),
             Command::Stamped(_, command) => Self::growth_max(command),
-            Command::Batch(commands) => commands.iter().map(Self::growth_max).sum(),
+            Command::Batch(batch) => batch.growth_max,
             Command::Prepare(prepare) => prepared_bytes(&prepare.part),
             Command::Commit(commit) if writes_values(&commit.part) => {
                 record_bytes(commit.participants.len())
@@ -243,7 +243,7 @@ impl Shard {
             Command::Write(write) => write.mutation.sets_value(),
             Command::Prepare(prepare) => writes_values(&prepare.part),
             Command::Commit(commit) => writes_values(&commit.part),
-            Command::Batch(commands) => commands.iter().any(Self::writes_values),
+            Command::Batch(batch) => batch.writes_values,
             _ => false,
         }
     }
@@ -413,9 +413,12 @@ impl Shard {
                 self.lease_change_log(*expires)
             }
             Command::Stamped(stamp, command) => self.apply_stamped(*stamp, command, Self::apply),
-            Command::Batch(commands) => {
-                Reply::Batch(commands.iter().map(|command| self.apply(command)).collect())
-            }
+            Command::Batch(batch) => Reply::Batch(
+                batch
+                    .commands()
+                    .map(|command| self.apply(&command))
+                    .collect(),
+            ),
         }
     }
 

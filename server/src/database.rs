@@ -8,6 +8,7 @@ mod ranges;
 
 use std::{sync::Arc, time::Duration};
 
+use futures_util::FutureExt as _;
 use trandb_cluster::protocol;
 use trandb_common::{
     Key, TransactionId, Value, Version,
@@ -413,12 +414,11 @@ fn write_result(reply: Reply) -> Option<Result<Reply, Error>> {
     }
 }
 
-async fn wait_for_release(
+/// Boxed, because every request of a cluster would reserve space for this rare future.
+fn wait_for_release(
     released: impl Future<Output = ()>,
     deadline: Instant,
-) -> Result<(), Error> {
-    timeout_at(deadline, released)
-        .in_span(Stage::Lock)
-        .await
-        .map_err(|_| Error::LockTimeout)
+) -> impl Future<Output = Result<(), Error>> {
+    let waited = timeout_at(deadline, released).in_span(Stage::Lock);
+    Box::pin(waited.map(|waited| waited.map_err(|_| Error::LockTimeout)))
 }

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, Either};
 use trandb_cluster::{
     node::{Node, RequestError, Router},
     peer::network::{Network, Tcp},
@@ -300,9 +300,6 @@ fn allow_for_election(deadline: Instant) -> Instant {
     deadline.max(Instant::now() + ELECTION_ALLOWANCE)
 }
 
-async fn or_pending(event: Option<impl Future<Output = ()>>) {
-    match event {
-        Some(event) => event.await,
-        None => std::future::pending().await,
-    }
+fn or_pending(event: Option<impl Future<Output = ()>>) -> impl Future<Output = ()> {
+    event.map_or(Either::Right(std::future::pending()), Either::Left)
 }

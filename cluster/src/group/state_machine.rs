@@ -126,7 +126,7 @@ impl StateMachine for Shard {
                 .map(|key| ITEM_BYTES + key.as_bytes().len())
                 .sum(),
             Command::Stamped(_, command) => return Self::command_bytes(command),
-            Command::Batch(commands) => return commands.iter().map(Self::command_bytes).sum(),
+            Command::Batch(batch) => batch.bytes(),
             Command::Finalize(_) | Command::Backup(_) | Command::LogChanges { .. } => 0,
             Command::Forget(forget) => {
                 ITEM_BYTES * (forget.finalized.len() + forget.acknowledged.len())

@@ -18,6 +18,11 @@ use super::{Config, Node, RecoveryMode};
 
 /// Starts the nodes and waits until all are ready.
 pub(super) async fn cluster() -> Vec<Node> {
+    cluster_with_memory(u64::MAX).await
+}
+
+/// Like [`cluster`], with a memory limit in bytes.
+pub(super) async fn cluster_with_memory(memory_limit: u64) -> Vec<Node> {
     let mut listeners = Vec::new();
     for _ in 0..3 {
         listeners.push(TcpListener::bind("127.0.0.1:0").await.expect("a port"));
@@ -43,7 +48,7 @@ pub(super) async fn cluster() -> Vec<Node> {
                 outcome_bytes: 1_000_000,
                 protocol: crate::protocol::SUPPORTED.newest,
             },
-            memory_limit: u64::MAX,
+            memory_limit,
             settings: Settings::default(),
             dead_after: Duration::from_secs(30),
             recovery: RecoveryMode::Manual,

@@ -154,17 +154,7 @@ impl StateMachine for Replica {
     /// Groups lose their unsynced entries independently. So the steps of two-phase commit are synced:
     /// otherwise a crash could keep a transaction in one shard and undo it in another.
     fn needs_sync(command: &Command) -> bool {
-        match command.unstamped() {
-            Command::Put { .. }
-            | Command::Delete { .. }
-            | Command::Write(_)
-            | Command::Expire { .. }
-            | Command::LogChanges { .. }
-            | Command::Forget(_) => false,
-            Command::Commit(commit) => !commit.participants.is_empty(),
-            Command::Batch(commands) => commands.iter().any(Self::needs_sync),
-            _ => true,
-        }
+        command.spans_shards()
     }
 
     fn inherit_local_state(&mut self, old: &Self) {

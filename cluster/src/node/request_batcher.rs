@@ -14,7 +14,8 @@ use tokio::{
     task::yield_now,
     time::Instant,
 };
-use trandb_engine::{Command, Mutation, Reply, Shard, ShardId, TransactionOps, Update};
+use trandb_common::Key;
+use trandb_engine::{Batch, Command, Mutation, Reply, Shard, ShardId, TransactionOps, Update};
 
 use crate::{
     group::StateMachine as _,
@@ -103,13 +104,13 @@ async fn run<N: Network>(leaders: Arc<LeaderClient<N>>, mut queue: mpsc::Receive
         yield_now().await;
         let requests = iter::once(first).chain(iter::from_fn(|| queue.try_recv().ok()));
         let has_batches = leaders.protocol() >= protocol::BATCHES;
-        let mut open = BTreeMap::<(ShardId, bool), Batch>::new();
+        let mut open = BTreeMap::<(ShardId, bool), OpenBatch>::new();
         for queued in requests.take(BATCH_QUEUE_MAX) {
             let kind = (queued.shard, queued.request.is_command());
             match open.get_mut(&kind) {
                 Some(batch) if has_batches && batch.accepts(&queued) => batch.push(queued),
                 _ => {
-                    if let Some(full) = open.insert(kind, Batch::new(queued)) {
+                    if let Some(full) = open.insert(kind, OpenBatch::new(queued)) {
                         full.spawn(&leaders);
                     }
                 }
@@ -122,22 +123,22 @@ async fn run<N: Network>(leaders: Arc<LeaderClient<N>>, mut queue: mpsc::Receive
 }
 
 /// Commands, or reads, for one shard.
-struct Batch {
+struct OpenBatch {
     shard: ShardId,
     /// The deadline of the first request.
     deadline: Instant,
-    requests: Vec<ShardRequest>,
+    requests: Requests,
     responders: Vec<Responder>,
     /// The size of the requests.
     bytes: usize,
 }
 
-impl Batch {
+impl OpenBatch {
     fn new(first: QueuedRequest) -> Self {
         let mut batch = Self {
             shard: first.shard,
             deadline: first.deadline,
-            requests: Vec::new(),
+            requests: Requests::default(),
             responders: Vec::new(),
             bytes: 0,
         };
@@ -151,12 +152,7 @@ impl Batch {
     }
 
     fn push(&mut self, queued: QueuedRequest) {
-        self.bytes += match &queued.request {
-            ShardRequest::Execute(command) => Shard::command_bytes(command),
-            ShardRequest::Read(key) => key.as_bytes().len(),
-            _ => 0,
-        };
-        self.requests.push(queued.request);
+        self.bytes += self.requests.push(queued.request);
         self.responders.push(queued.responder);
     }
 
@@ -167,26 +163,20 @@ impl Batch {
     /// Sends the requests, and hands each response to its caller. Callers may have given up.
     async fn send<N: Network>(self, leaders: Arc<LeaderClient<N>>) {
         let Self {
-            shard,
-            deadline,
-            requests,
-            responders,
-            ..
+            shard, deadline, ..
         } = self;
-        let request = combine(requests);
+        let (count, request) = (self.responders.len(), self.requests.combine());
         let result = leaders.send_to_leader(shard, &request, deadline).await;
-        let mut responders = responders.into_iter();
-        let count = responders.len();
+        let mut responders = self.responders.into_iter();
         let mut respond = |result| drop(responders.next().map(|responder| responder.send(result)));
         match result {
-            result if count == 1 => respond(result),
+            result if count == 1 => return respond(result),
             Ok(ShardResponse::Executed(Reply::Batch(replies))) => {
-                replies
+                return replies
                     .into_iter()
                     .map(ShardResponse::Executed)
                     .map(Ok)
                     .for_each(respond);
-                return;
             }
             Ok(ShardResponse::ReadBatch(replies)) => {
                 replies
@@ -196,11 +186,14 @@ impl Batch {
                     .for_each(respond);
             }
             Err(RequestError::MemoryFull { .. } | RequestError::DiskFull) => {}
-            result => iter::repeat_n(result, count).for_each(respond),
+            result => return iter::repeat_n(result, count).for_each(respond),
+        }
+        if responders.len() == 0 {
+            return;
         }
         // The rest has had no effect.
-        for (index, responder) in (count - responders.len()..).zip(responders) {
-            let request = member(&request, index);
+        let answered = count - responders.len();
+        for (request, responder) in split(request).skip(answered).zip(responders) {
             Self::new(QueuedRequest {
                 shard,
                 request,
@@ -212,33 +205,126 @@ impl Batch {
     }
 }
 
-/// Combines requests of one kind. A single request stays as it is.
-fn combine(mut requests: Vec<ShardRequest>) -> ShardRequest {
-    if requests.len() == 1 {
-        return requests.remove(0);
-    }
-    let (mut commands, mut keys) = (Vec::new(), Vec::new());
-    for request in requests {
+/// The requests of a batch. One of the lists is empty.
+#[derive(Default)]
+struct Requests {
+    commands: Vec<Command>,
+    reads: Vec<Key>,
+}
+
+impl Requests {
+    /// Adds a request, and returns its size in bytes.
+    fn push(&mut self, request: ShardRequest) -> usize {
         match request {
-            ShardRequest::Execute(command) => commands.push(command),
-            ShardRequest::Read(key) => keys.push(key),
+            ShardRequest::Execute(command) => Shard::command_bytes(self.commands.push_mut(command)),
+            ShardRequest::Read(key) => self.reads.push_mut(key).as_bytes().len(),
             other => unreachable!("{other:?} shares no batch"),
         }
     }
-    if keys.is_empty() {
-        ShardRequest::Execute(Command::Batch(commands.into()))
-    } else {
-        ShardRequest::ReadBatch(keys)
+
+    /// A single request stays as it is, so that every version of the protocol has it.
+    fn combine(mut self) -> ShardRequest {
+        match (self.commands.len(), self.reads.len()) {
+            (1, _) => ShardRequest::Execute(self.commands.remove(0)),
+            (_, 1) => ShardRequest::Read(self.reads.remove(0)),
+            (_, 0) => ShardRequest::Execute(Command::Batch(Batch::new(&self.commands))),
+            _ => ShardRequest::ReadBatch(self.reads),
+        }
     }
 }
 
-/// Returns one of the requests that were [combined](combine).
-fn member(batch: &ShardRequest, index: usize) -> ShardRequest {
-    match batch {
-        ShardRequest::Execute(Command::Batch(commands)) => {
-            ShardRequest::Execute(commands[index].clone())
+/// Returns the requests that were [combined](Requests::combine).
+fn split(batch: ShardRequest) -> impl Iterator<Item = ShardRequest> {
+    let requests: Vec<_> = match batch {
+        ShardRequest::Execute(Command::Batch(batch)) => {
+            batch.commands().map(ShardRequest::Execute).collect()
         }
-        ShardRequest::ReadBatch(keys) => ShardRequest::Read(keys[index].clone()),
-        single => single.clone(),
+        ShardRequest::ReadBatch(keys) => keys.into_iter().map(ShardRequest::Read).collect(),
+        single => vec![single],
+    };
+    requests.into_iter()
+}
+
+#[cfg(all(test, not(simulation)))]
+mod tests {
+    use std::time::Duration;
+
+    use futures_util::future::join_all;
+    use trandb_common::Value;
+    use trandb_engine::{Condition, ReadReply};
+
+    use super::*;
+    use crate::node::{Router, loopback_cluster::cluster_with_memory};
+
+    const SHARD: ShardId = ShardId(0);
+
+    fn key(number: usize) -> Key {
+        Key::new(&number.to_string()).expect("legal")
+    }
+
+    fn put(number: usize, bytes: usize) -> Command {
+        Command::Put {
+            key: key(number),
+            value: Value::try_from(vec![7; bytes]).expect("legal"),
+            condition: Condition::default(),
+        }
+    }
+
+    /// Sends all commands in one turn of the scheduler.
+    async fn execute_all(
+        router: &Router,
+        commands: &[Command],
+    ) -> Vec<Result<Reply, RequestError>> {
+        let deadline = Instant::now() + Duration::from_mins(1);
+        join_all(
+            commands
+                .iter()
+                .map(|command| router.execute(SHARD, command, deadline)),
+        )
+        .await
+    }
+
+    /// The values exceed the size of one response, so the last reads are sent again.
+    #[tokio::test]
+    async fn each_request_gets_its_own_response() {
+        let size = |number| BATCH_BYTES / 8 + number;
+        for node in cluster_with_memory(u64::MAX).await {
+            let router = node.joined().await.expect("a member");
+            let puts: Vec<_> = (0..20).map(|number| put(number, size(number))).collect();
+            let written = execute_all(&router, &puts).await;
+            let deadline = Instant::now() + Duration::from_mins(1);
+            let reads =
+                (0..20).map(async |number| router.read(SHARD, &key(number), deadline).await);
+            for (number, read) in join_all(reads).await.into_iter().enumerate() {
+                let Ok(ReadReply::Done(Some(found))) = read else {
+                    panic!("{number}: {read:?}");
+                };
+                assert_eq!(found.value.len(), size(number));
+                assert_eq!(written[number], Ok(Reply::Written(found.version)));
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn refused_put_spares_its_batch() {
+        for node in cluster_with_memory(10_000).await {
+            let router = node.joined().await.expect("a member");
+            let delete = Command::Delete {
+                key: key(1),
+                condition: Condition::default(),
+            };
+            let results = execute_all(&router, &[put(0, 10), put(1, 20_000), delete]).await;
+            assert!(
+                matches!(
+                    results[..],
+                    [
+                        Ok(Reply::Written(_)),
+                        Err(RequestError::MemoryFull { .. }),
+                        Ok(Reply::Deleted)
+                    ]
+                ),
+                "{results:?}"
+            );
+        }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::{num::NonZeroU16, sync::Arc, time::Duration};
 
+use futures_util::future::Either;
 use tokio::{
     sync::{Notify, futures::OwnedNotified},
     time::{Instant, sleep},
@@ -263,11 +264,9 @@ impl<N: Network> Router<N> {
         let replica = self.groups.replica(shard).filter(RaftGroup::is_member);
         let notified: Option<OwnedNotified> =
             replica.and_then(|group| Some(group.read_with(notifier)?.notified_owned()));
-        async move {
-            match notified {
-                Some(notified) => notified.await,
-                None => sleep(REMOTE_POLL_INTERVAL).await,
-            }
+        match notified {
+            Some(notified) => Either::Left(notified),
+            None => Either::Right(async { sleep(REMOTE_POLL_INTERVAL).await }),
         }
     }
 

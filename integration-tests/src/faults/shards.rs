@@ -487,7 +487,7 @@ impl fmt::Display for CommandSummary<'_> {
             Command::Expire { keys, .. } => write!(f, "expire {keys:?}"),
             Command::LogChanges { .. } => f.write_str("log changes"),
             Command::Stamped(_, command) => CommandSummary(command).fmt(f),
-            Command::Batch(commands) => write!(f, "batch of {}", commands.len()),
+            Command::Batch(batch) => write!(f, "batch of {} bytes", batch.bytes()),
             Command::Forget(_) => f.write_str("forget"),
         }
     }

@@ -5,6 +5,7 @@
 mod availability;
 mod backups;
 mod disks;
+mod fast_path;
 mod growth;
 mod histories;
 mod memory;

@@ -1,0 +1,146 @@
+//! Independent commands that share an entry of a replicated log.
+//!
+//! A batch stays encoded until it is applied. It is thus forwarded, replicated and written to disk by one copy,
+//! and takes one allocation in a log.
+
+use std::{fmt, iter, sync::Arc};
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+
+use crate::{Command, Shard};
+
+/// A sequence of commands, with the properties that a leader needs to admit and log it.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Batch {
+    commands: Encoded,
+    pub(crate) growth_max: u64,
+    pub(crate) writes_values: bool,
+    pub(crate) spans_shards: bool,
+}
+
+impl Batch {
+    /// Encodes `commands`.
+    pub fn new(commands: &[Command]) -> Self {
+        let growth_max = commands.iter().map(Shard::growth_max).sum::<u64>();
+        let mut bytes = Vec::with_capacity(usize::try_from(growth_max).unwrap_or(0));
+        for command in commands {
+            postcard::to_io(command, &mut bytes).expect("writing to memory cannot fail");
+        }
+        Self {
+            commands: Encoded(bytes.into()),
+            growth_max,
+            writes_values: commands.iter().any(Shard::writes_values),
+            spans_shards: commands.iter().any(Command::spans_shards),
+        }
+    }
+
+    /// The size of the encoded commands, in bytes.
+    pub fn bytes(&self) -> usize {
+        self.commands.0.len()
+    }
+
+    /// Decodes the commands, up to the first invalid one.
+    pub fn commands(&self) -> impl Iterator<Item = Command> {
+        let mut rest = &self.commands.0[..];
+        iter::from_fn(move || {
+            let command;
+            (command, rest) = postcard::take_from_bytes(rest).ok()?;
+            Some(command)
+        })
+    }
+}
+
+/// Bytes that are serialized by one copy.
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct Encoded(Arc<[u8]>);
+
+impl fmt::Debug for Encoded {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} bytes", self.0.len())
+    }
+}
+
+impl Serialize for Encoded {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(&self.0)
+    }
+}
+
+impl<'de> Deserialize<'de> for Encoded {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_bytes(EncodedVisitor)
+    }
+}
+
+struct EncodedVisitor;
+
+impl de::Visitor<'_> for EncodedVisitor {
+    type Value = Encoded;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("encoded commands")
+    }
+
+    fn visit_bytes<E: de::Error>(self, bytes: &[u8]) -> Result<Encoded, E> {
+        Ok(Encoded(bytes.into()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use trandb_common::{Key, Value};
+
+    use super::*;
+    use crate::{AttemptId, Condition, Decision, Finalize, LogTime, Reply};
+
+    fn commands() -> [Command; 4] {
+        let key = Key::new("k").expect("legal");
+        let put = |condition| Command::Put {
+            key: key.clone(),
+            value: Value::try_from("value").expect("legal"),
+            condition,
+        };
+        let finalize = Command::Finalize(Finalize {
+            attempt: AttemptId(1),
+            decision: Decision::Abort,
+            expires: LogTime(9),
+            now: LogTime(1),
+        });
+        let delete = Command::Delete {
+            key: key.clone(),
+            condition: Condition::default(),
+        };
+        [
+            delete,
+            put(Condition::absent()),
+            put(Condition::absent()),
+            finalize,
+        ]
+    }
+
+    #[test]
+    fn batch_equals_its_commands_in_order() {
+        let (mut batched, mut single) = (Shard::new(1), Shard::new(1));
+        let sent = postcard::to_stdvec(&Command::Batch(Batch::new(&commands()))).expect("bytes");
+        let reply = batched.apply(&postcard::from_bytes(&sent).expect("a command"));
+        let replies = commands().map(|command| single.apply(&command));
+        assert_eq!(reply, Reply::Batch(replies.into()));
+        assert_eq!(batched, single);
+    }
+
+    #[test]
+    fn batch_inherits_needs_of_any_command() {
+        let needs = |count| {
+            let batch = Command::Batch(Batch::new(&commands()[..count]));
+            (
+                Shard::growth_max(&batch),
+                Shard::writes_values(&batch),
+                batch.spans_shards(),
+            )
+        };
+        let growth = Shard::growth_max(&commands()[1]);
+        assert_eq!(needs(1), (0, false, false));
+        assert_eq!(needs(3), (2 * growth, true, false));
+        assert_eq!(needs(4), (2 * growth, true, true));
+    }
+}
