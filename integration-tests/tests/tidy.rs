@@ -22,12 +22,14 @@ const RANKS: &[(&str, u32)] = &[
     ("trandb-client", 2),
     ("trandb-cluster", 2),
     ("trandb-server", 3),
-    ("trandb-cli", 3),
+    ("trandb-verify", 3),
+    ("trandb-testcontainers", 3),
     ("trandb-simulation", 3),
-    ("trandb-bench", 4),
-    ("trandb-planted", 4),
-    ("trandb-integration-tests", 4),
-    ("trandb-soak", 5),
+    ("trandb-cli", 4),
+    ("trandb-bench", 5),
+    ("trandb-planted", 5),
+    ("trandb-integration-tests", 5),
+    ("trandb-soak", 6),
 ];
 
 /// Dependencies that are forbidden despite their rank.

@@ -1,0 +1,1 @@
+//! A TranDB server in a container, for tests.

@@ -1,0 +1,1 @@
+//! Checks that a running store keeps its consistency guarantees.
