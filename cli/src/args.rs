@@ -9,20 +9,20 @@ use std::{ffi::OsString, path::PathBuf, time::Duration};
 
 use clap::{
     ArgGroup, Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand,
-    builder::Resettable,
+    builder::Resettable, error::ErrorKind,
 };
 use trandb_client::{Endpoint, Key, TransactionId, Ttl, Version};
 
 use crate::{
     certs::Certs, credentials::CredentialFlags, ranges, slow::Slow, token::TokenCommand, updates,
-    watch,
+    verify, watch,
 };
 
 const AFTER_HELP: &str = "\
 Exit codes:
     0  done
-    1  the key has no value
-    2  the command line is not understood
+    1  the key has no value; verify: an anomaly
+    2  the command line is not understood; verify: no verdict
     3  a condition failed (--if-version, --if-absent, check): nothing is written
     4  the request is illegal or not permitted: nothing is written
     5  the server is unreachable or busy, retry later: nothing is written
@@ -103,7 +103,23 @@ impl Arguments {
     /// Parses the command line and the environment. Ends the process if they are not understood.
     pub(crate) fn read() -> Self {
         let matches = without_empty_variables(Self::command()).get_matches();
-        Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
+        let arguments = Self::from_arg_matches(&matches).and_then(Self::with_endpoints);
+        arguments.unwrap_or_else(|error| error.exit())
+    }
+
+    /// Parses the URLs as HTTP endpoints, unless the command speaks another protocol.
+    fn with_endpoints(mut self) -> Result<Self, clap::Error> {
+        if matches!(&self.command, Command::Verify(options) if !options.uses_http()) {
+            return Ok(self);
+        }
+        for url in &self.global.urls {
+            let endpoint = url.parse().map_err(|error| {
+                let message = format!("invalid value for '--endpoint <URL>': {error}");
+                Self::command().error(ErrorKind::ValueValidation, message)
+            })?;
+            self.global.endpoint.push(endpoint);
+        }
+        Ok(self)
     }
 }
 
@@ -126,13 +142,17 @@ fn without_empty_variables(command: clap::Command) -> clap::Command {
 pub(crate) struct Global {
     /// URL of the server; with several, separated by commas, the next is used when one fails
     #[arg(
-        long,
+        long = "endpoint",
         global = true,
         env = "TRANDB_ENDPOINT",
         value_name = "URL",
         value_delimiter = ',',
         default_value = "http://127.0.0.1:8080"
     )]
+    pub(crate) urls: Vec<String>,
+
+    /// The parsed `urls`.
+    #[arg(skip)]
     pub(crate) endpoint: Vec<Endpoint>,
 
     /// Longest time of each request, retries included
@@ -221,6 +241,12 @@ pub(crate) enum Command {
     ///
     /// Each finding comes with its remedy. Nothing is changed.
     Doctor(crate::doctor::Options),
+    /// Check under load that the database keeps its guarantees: exit code 0, 1 or 2
+    ///
+    /// Clients read and write through every node, and their history is judged while they run. They
+    /// use a few hundred small keys below --prefix, which are removed at the end.
+    #[command(after_help = verify::AFTER_HELP)]
+    Verify(verify::Options),
     /// Print the latest slow requests of a node, and where their time went
     Slow(Slow),
     /// Create tokens
@@ -517,7 +543,7 @@ pub(crate) struct Restore {
     pub(crate) resume: bool,
 }
 
-fn time_limit(text: &str) -> Result<Duration, String> {
+pub(crate) fn time_limit(text: &str) -> Result<Duration, String> {
     let limit = humantime::parse_duration(text)
         .map_err(|error| format!("{error}; a time looks like 500ms, 10s or 1m"))?;
     if limit.is_zero() {

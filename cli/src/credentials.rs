@@ -88,6 +88,14 @@ impl Credentials {
         builder
     }
 
+    /// Drops the token, which is a secret of TranDB, for requests to another system.
+    pub(crate) fn without_token(self) -> Self {
+        Self {
+            token: None,
+            ..self
+        }
+    }
+
     /// Configures an HTTP client for requests that bypass the library. The library has checked the credentials.
     pub(crate) fn http_client(&self, uses_tls: bool) -> reqwest::Result<reqwest::ClientBuilder> {
         let header = self

@@ -38,12 +38,17 @@ pub(crate) enum Exit {
     NotAtomic,
     /// `doctor` has found problems.
     Unhealthy,
+    /// `verify` has found an anomaly.
+    Anomaly,
+    /// `verify` has no verdict.
+    Undecided,
 }
 
 impl Exit {
     pub(crate) const fn code(self) -> u8 {
         match self {
-            Self::KeyNotFound => 1,
+            Self::KeyNotFound | Self::Anomaly => 1,
+            Self::Undecided => 2,
             Self::Conflict => 3,
             Self::Refused => 4,
             Self::RetryLater => 5,
@@ -69,6 +74,8 @@ impl Exit {
             Self::PipeClosed => "pipe_closed",
             Self::NotAtomic => "not_atomic",
             Self::Unhealthy => "unhealthy",
+            Self::Anomaly => "anomaly",
+            Self::Undecided => "undecided",
         }
     }
 }
@@ -117,7 +124,9 @@ impl Failure {
                 | Exit::Interrupted
                 | Exit::PipeClosed
                 | Exit::NotAtomic
-                | Exit::Unhealthy => None,
+                | Exit::Unhealthy
+                | Exit::Anomaly
+                | Exit::Undecided => None,
             },
             line: None,
         }

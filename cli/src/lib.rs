@@ -43,6 +43,7 @@ mod text;
 mod token;
 mod txn;
 mod updates;
+mod verify;
 mod watch;
 
 use std::process::ExitCode;
@@ -100,6 +101,7 @@ fn run(global: &Global, command: Command) -> Result<(), Failure> {
             Command::Cluster(Cluster::Recover(dead)) => cluster::recover(&session()?, &dead).await,
             Command::Cluster(Cluster::Transfer(to)) => cluster::transfer(&session()?, &to).await,
             Command::Doctor(options) => doctor::doctor(global, &options).await,
+            Command::Verify(options) => verify::verify(global, &options).await,
             Command::Slow(options) => slow::run(&session()?, &options).await,
             Command::Token(command) => token::run(command, global.json),
             Command::Certs(options) => certs::run(&options, global.json),

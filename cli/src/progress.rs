@@ -81,7 +81,7 @@ impl KeyProgress {
     }
 }
 
-/// A bar of a known length, followed by a text: for `trandb bank`.
+/// A bar of a known length, followed by a text: for `trandb bank` and `trandb verify`.
 pub(crate) struct Bar(ProgressBar);
 
 impl Bar {

@@ -1,1 +1,53 @@
 //! Checks that a running store keeps its consistency guarantees.
+//!
+//! [`run`] sends [workloads](Workload) through all [nodes](Node) of a store, records each call and
+//! its result, and judges that history with `trandb-checker`. A system takes part by implementing
+//! [`Store`]; [`stores`] has TranDB, etcd and Redis. `trandb verify` is the command for it.
+//!
+//! A run is a sequence of *rounds*. Each round has fresh keys and a history of its own, which is
+//! judged and dropped while the clients are in later rounds.
+//!
+//! Invariants:
+//!
+//! - A write counts as failed only if it certainly did not happen. Any other write without a
+//!   response may take effect at any later time, or never.
+//! - A run writes and deletes only below a prefix of its own, `PREFIX/run-ID/`.
+//! - Keys, bytes and memory are bounded by the open rounds, whatever the duration.
+//! - A run without enough evidence is [undecided](Verdict::Undecided), never passed.
+//!
+//! Tests: `tests/simulated` has a store with a defect for each check; `integration-tests/tests/verify`
+//! runs the command against real servers.
+
+mod anomaly;
+mod audit;
+mod clients;
+mod history;
+mod keyspace;
+mod node;
+mod report;
+mod round;
+mod run;
+mod statistics;
+mod store;
+pub mod stores;
+mod watchers;
+mod workloads;
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+pub use tokio_util::sync::CancellationToken;
+
+pub use crate::{
+    anomaly::{Anomaly, Step},
+    keyspace::SetupError,
+    node::Node,
+    report::{Counts, NodeReport, Phase, PhaseReport, Report, Verdict},
+    run::{Control, Options, run},
+    store::{Check, Entry, Error, Store, Watch, WatchEvent, Write},
+    workloads::Workload,
+};
+
+/// Locks a mutex. A panic ends the whole run, so poisoning carries no information.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

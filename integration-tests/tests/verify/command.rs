@@ -1,0 +1,145 @@
+//! `trandb verify --json` as a child process, whose load lasts until the test ends it.
+
+use std::{
+    env,
+    fs::{self, File},
+    path::PathBuf,
+    process::{Child, Command},
+};
+
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
+use serde_json::Value as Json;
+use tempfile::TempDir;
+use trandb_integration_tests::eventually;
+use trandb_verify::Store;
+
+/// The command of `--while`. It also ends if a failed test removes the folder.
+const HOLD: &str = "touch held; while [ -e held ]; do sleep 0.05; done";
+
+pub(crate) struct Verify {
+    child: Child,
+    folder: TempDir,
+}
+
+pub(crate) struct Ended {
+    code: Option<i32>,
+    /// Null if the run did not start.
+    pub(crate) report: Json,
+    pub(crate) stderr: String,
+}
+
+impl Verify {
+    pub(crate) fn start(endpoints: &str, arguments: &[&str]) -> Self {
+        let folder = tempfile::tempdir().expect("a folder");
+        let file = |name| File::create(folder.path().join(name)).expect("a file");
+        let child = Command::new(binary("trandb"))
+            .env_clear()
+            .envs(env::var_os("PATH").map(|path| ("PATH", path)))
+            .args(["verify", "--json", "--duration=1s", "--timeout=30s"])
+            .args(["--endpoint", endpoints, "--while", HOLD])
+            .args(arguments)
+            .current_dir(folder.path())
+            .stdout(file("stdout"))
+            .stderr(file("stderr"))
+            .spawn()
+            .expect("`cargo build --workspace` has built the command");
+        Self { child, folder }
+    }
+
+    /// Waits until the command of `--while` runs.
+    pub(crate) async fn held(&mut self) {
+        eventually("the run has reached its fault", async || {
+            let exit = self.child.try_wait().expect("a child");
+            assert!(exit.is_none(), "{}", self.read("stderr"));
+            self.folder.path().join("held").exists()
+        })
+        .await;
+    }
+
+    pub(crate) fn interrupt(&self) {
+        let pid = Pid::from_raw(self.child.id().try_into().expect("a pid"));
+        kill(pid, Signal::SIGINT).expect("a running child");
+    }
+
+    /// Ends the command of `--while`, and waits for the result.
+    pub(crate) async fn finish(&mut self) -> Ended {
+        fs::remove_file(self.folder.path().join("held")).expect("a held run");
+        self.wait().await
+    }
+
+    pub(crate) async fn wait(&mut self) -> Ended {
+        eventually("the run has ended", async || {
+            self.child.try_wait().expect("a child").is_some()
+        })
+        .await;
+        Ended {
+            code: self.child.wait().expect("a child").code(),
+            report: serde_json::from_str(&self.read("stdout")).unwrap_or_default(),
+            stderr: self.read("stderr"),
+        }
+    }
+
+    /// Asserts that each anomaly has a picture, and a history that `trandb-check` finds illegal.
+    pub(crate) fn assert_saved(&self, ended: &Ended) {
+        let anomalies = ended.report["anomalies"].as_array().expect("a list");
+        assert!(!anomalies.is_empty());
+        for anomaly in anomalies {
+            let field = |name: &str| anomaly[name].as_str().expect("text");
+            assert!(self.read(field("picture")).contains("<svg"));
+            let check = Command::new(binary("trandb-check"))
+                .args(["--no-html", "--model", field("model"), field("history")])
+                .current_dir(self.folder.path())
+                .output()
+                .expect("`cargo build --workspace` has built the checker");
+            assert_eq!(check.status.code(), Some(1), "{check:?}");
+        }
+    }
+
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.folder.path().join(name)).expect("a file")
+    }
+}
+
+impl Drop for Verify {
+    fn drop(&mut self) {
+        // Both fail if the child has ended.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+impl Ended {
+    #[track_caller]
+    pub(crate) fn assert_exit(&self, code: i32) {
+        assert_eq!(self.code, Some(code), "{:#}\n{}", self.report, self.stderr);
+    }
+}
+
+/// This test is in `target/PROFILE/deps`, the commands are one folder above.
+fn binary(name: &str) -> PathBuf {
+    let test = env::current_exe().expect("a path");
+    test.ancestors().nth(2).expect("a folder").join(name)
+}
+
+/// Waits until the run has written in a later round than now.
+pub(crate) async fn next_round(store: &impl Store) {
+    let latest = async || {
+        let keys = store.list("verify/", 1000).await.ok()?;
+        let round = |key: &String| key.rsplit('/').nth(1)?.parse::<u64>().ok();
+        keys.iter().filter_map(round).max()
+    };
+    let mut first = None;
+    eventually("the run has begun another round", async || {
+        latest()
+            .await
+            .is_some_and(|round| round > *first.get_or_insert(round))
+    })
+    .await;
+}
+
+pub(crate) async fn assert_no_keys(store: &impl Store) {
+    assert_eq!(store.list("verify/", 1000).await, Ok(Vec::new()));
+}

@@ -1,0 +1,5 @@
+//! `trandb verify` against real servers.
+
+mod command;
+mod other_systems;
+mod trandb;

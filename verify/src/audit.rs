@@ -1,0 +1,271 @@
+//! The end of each round: final checks, the verdict, and the deletion of its keys.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    panic::resume_unwind,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use futures_util::{StreamExt as _, stream};
+use tokio::{sync::mpsc, task::spawn_blocking, time::sleep};
+use tokio_util::sync::CancellationToken;
+use trandb_checker::Verdict as Judgement;
+
+use crate::{
+    Anomaly, Node, Verdict, Workload,
+    history::{Actor, History, Operation, Record},
+    keyspace, lock,
+    round::Round,
+    run::Context,
+    workloads::{self, watch},
+};
+
+/// The time between a round's last write and its final reads. A failover loses the latest writes,
+/// which must therefore be read after it, also at the end of a round.
+const SETTLE_DELAY: Duration = Duration::from_secs(1);
+
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// The timeout of a first attempt, and its growth with each further one.
+const TIMEOUT_STEP: Duration = Duration::from_secs(1);
+
+/// Attempts of a round's last watched write. Each one is part of the history.
+const MARKER_ATTEMPTS_MAX: usize = 100;
+
+/// The results of all audits.
+#[derive(Default)]
+pub(crate) struct Findings {
+    /// The earliest anomaly of each workload, with its round.
+    anomalies: BTreeMap<Workload, (u64, Anomaly)>,
+    /// The first reason why a round has no verdict.
+    undecided: Option<String>,
+    /// Workloads with a round that could have shown an anomaly.
+    exercised: BTreeSet<Workload>,
+    pub(crate) watch_events: u64,
+}
+
+impl Findings {
+    pub(crate) fn verdict(self, workloads: &[Workload], fault: Result<(), String>) -> Verdict {
+        if !self.anomalies.is_empty() {
+            let anomalies = self.anomalies.into_values().map(|(_, anomaly)| anomaly);
+            return Verdict::Anomalies(anomalies.collect());
+        }
+        let idle = workloads
+            .iter()
+            .find(|workload| !self.exercised.contains(workload));
+        let idle = idle.map(|workload| {
+            format!("the workload {workload} had no successful write that was read back")
+        });
+        fault
+            .err()
+            .or(self.undecided)
+            .or(idle)
+            .map_or(Verdict::Passed, Verdict::Undecided)
+    }
+}
+
+/// Audits each closed round. Requests are retried until `give_up`.
+pub(crate) async fn run(
+    context: &Context<'_>,
+    mut closed: mpsc::Receiver<Arc<Round>>,
+    give_up: &CancellationToken,
+) -> Findings {
+    let findings = Mutex::default();
+    let rounds = stream::poll_fn(|task| closed.poll_recv(task));
+    let audits = rounds.for_each_concurrent(None, |round| {
+        let auditor = Auditor {
+            context,
+            findings: &findings,
+            round,
+            attempts: 0,
+        };
+        auditor.audit(give_up)
+    });
+    audits.await;
+    std::mem::take(&mut lock(&findings))
+}
+
+struct Auditor<'a> {
+    context: &'a Context<'a>,
+    findings: &'a Mutex<Findings>,
+    round: Arc<Round>,
+    /// Failed requests so far. They select the node and the timeout of the next one.
+    attempts: u32,
+}
+
+impl Auditor<'_> {
+    async fn audit(mut self, give_up: &CancellationToken) {
+        let Context { options, ended, .. } = self.context;
+        self.round.drained().await;
+        ended.run_until_cancelled(sleep(SETTLE_DELAY)).await;
+
+        if give_up.run_until_cancelled(self.read_all()).await.is_none() {
+            self.undecided(
+                "the store did not respond to the final reads, so lost writes may be unnoticed",
+            );
+        }
+        for &workload in &options.workloads {
+            if workload == Workload::Watch {
+                self.collect_watches(give_up).await;
+            } else {
+                let history = History::new(self.round.take_records(workload));
+                self.judge(workload, history, None).await;
+            }
+        }
+        give_up.run_until_cancelled(self.delete_keys()).await;
+    }
+
+    /// Reads all keys of the round, which shows writes that were lost after their last read.
+    async fn read_all(&mut self) {
+        for &workload in &self.context.options.workloads {
+            for index in 0..workload.read_count(&self.round) {
+                loop {
+                    let round = Arc::clone(&self.round);
+                    let record = self
+                        .send(async |node| workload.read(node, &round, index).await)
+                        .await;
+                    if record.operation.result.is_ok() {
+                        self.round.record(workload, record);
+                        break;
+                    }
+                    self.back_off().await;
+                }
+            }
+        }
+    }
+
+    /// Writes a marker after all other watched writes, and judges the watchers once they have it.
+    /// A change that is still missing then was skipped, not delayed.
+    async fn collect_watches(&mut self, give_up: &CancellationToken) {
+        let (feeds, number) = (&self.context.feeds, self.round.number);
+        if let Some(marker) = self.write_marker(give_up).await {
+            let delivered = feeds.delivered(number, &marker);
+            if give_up.run_until_cancelled(delivered).await.is_none() {
+                self.undecided("a watch has stopped delivering changes");
+            }
+        } else {
+            self.undecided("the store did not accept the final write for the watches");
+        }
+        let feeds = feeds.close_round(number);
+        let mut records = self.round.take_records(Workload::Watch);
+        records.extend(watch::deliveries(
+            &feeds,
+            self.round.start,
+            self.context.clock.now(),
+        ));
+        let history = History::new(records);
+        let events: usize = feeds.values().map(|feed| feed.events.len()).sum();
+        lock(self.findings).watch_events += events as u64;
+        let split = watch::find_split_event(&feeds, &history);
+        self.judge(Workload::Watch, history, split).await;
+    }
+
+    /// Returns the value of the marker that was acknowledged.
+    async fn write_marker(&mut self, give_up: &CancellationToken) -> Option<String> {
+        let round = Arc::clone(&self.round);
+        for _ in 0..MARKER_ATTEMPTS_MAX {
+            if give_up.is_cancelled() {
+                break;
+            }
+            let value = round.unique_value();
+            // Never cancelled: a watcher may deliver a write that the history would then lack.
+            let record = self
+                .send(async |node| watch::write_all(node, &round, value).await)
+                .await;
+            let is_acknowledged = record.operation.result.is_ok();
+            round.record(Workload::Watch, record);
+            if is_acknowledged {
+                return Some(value.to_string());
+            }
+            self.back_off().await;
+        }
+        None
+    }
+
+    /// Checks a history. `found` is an anomaly that the checker has no model for.
+    async fn judge(
+        &self,
+        workload: Workload,
+        history: History,
+        found: Option<trandb_checker::Evidence>,
+    ) {
+        let check = spawn_blocking(move || (workload.check(&history), history));
+        let (judgement, history) = check
+            .await
+            .unwrap_or_else(|error| resume_unwind(error.into_panic()));
+        let evidence = match judgement {
+            Ok(Judgement::Ok) => found,
+            Ok(Judgement::Illegal(evidence)) => {
+                evidence.into_iter().min_by_key(|it| it.operations.len())
+            }
+            Ok(Judgement::Unknown(reason)) | Err(reason) => {
+                self.undecided(&format!(
+                    "the checker has no verdict on the workload {workload}: {reason}"
+                ));
+                found
+            }
+        };
+        let mut findings = lock(self.findings);
+        if workloads::is_exercised(&history) {
+            findings.exercised.insert(workload);
+        }
+        let number = self.round.number;
+        let is_earliest = findings
+            .anomalies
+            .get(&workload)
+            .is_none_or(|(known, _)| number < *known);
+        if let Some(evidence) = evidence.filter(|_| is_earliest) {
+            let prefix = self.round.key(workload, "");
+            let anomaly = Anomaly::new(workload, prefix, &evidence, &history, self.context.nodes);
+            findings.anomalies.insert(workload, (number, anomaly));
+            self.context.stop.cancel();
+        }
+    }
+
+    async fn delete_keys(&mut self) {
+        let workloads = self.context.options.workloads.iter();
+        let keys: Vec<_> = workloads
+            .flat_map(|workload| workload.keys(&self.round))
+            .collect();
+        while keyspace::delete(&self.node().1, &keys).await.is_err() {
+            self.back_off().await;
+        }
+    }
+
+    async fn send(&self, request: impl AsyncFnOnce(&Node) -> Operation) -> Record {
+        let (index, node) = self.node();
+        let call = self.context.clock.now();
+        let operation = request(&node).await;
+        let ret = self.context.clock.now();
+        Record {
+            actor: Actor::Auditor,
+            node: Some(index),
+            call,
+            ret,
+            operation,
+        }
+    }
+
+    /// Returns the node for the next request, and its index. Rounds begin at different nodes.
+    fn node(&self) -> (usize, Node) {
+        let nodes = self.context.nodes;
+        let turn = (self.round.number + u64::from(self.attempts)) % nodes.len() as u64;
+        let index = usize::try_from(turn).unwrap_or_default();
+        (
+            index,
+            nodes[index].within(TIMEOUT_STEP * (self.attempts + 1)),
+        )
+    }
+
+    async fn back_off(&mut self) {
+        self.attempts += 1;
+        sleep(RETRY_DELAY).await;
+    }
+
+    fn undecided(&self, reason: &str) {
+        lock(self.findings)
+            .undecided
+            .get_or_insert_with(|| reason.to_owned());
+    }
+}

@@ -1,0 +1,216 @@
+//! A run from its first check to its report.
+
+use std::{
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use futures_util::future::BoxFuture;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use crate::{
+    Node, Phase, Report, SetupError, Workload, audit, clients,
+    history::{Clock, Record},
+    keyspace::Keyspace,
+    lock,
+    round::{Round, Rounds},
+    statistics::Statistics,
+    watchers::{self, Feeds},
+};
+
+/// The settings of a run.
+#[derive(Debug, Clone)]
+pub struct Options {
+    /// The time for which clients send operations. A long fault extends it.
+    pub duration: Duration,
+    /// The number of clients. Each node has a read-only client in addition.
+    pub clients: usize,
+    /// The upper limit of the clients' operations per second, together.
+    pub rate: u32,
+    /// The workloads, which run at the same time.
+    pub workloads: Vec<Workload>,
+    /// The prefix of all keys. It must hold no keys except those of runs.
+    pub prefix: String,
+    /// The longest wait for the store at the end: once for the final checks, once for the cleanup.
+    pub patience: Duration,
+    /// The seed of the operations and of the run's id. Runs on one prefix need different seeds.
+    pub seed: u64,
+}
+
+impl Default for Options {
+    /// A minute of all workloads, with a random seed.
+    fn default() -> Self {
+        Self {
+            duration: Duration::from_mins(1),
+            clients: 8,
+            rate: 2000,
+            workloads: Workload::ALL.to_vec(),
+            prefix: "verify/".to_owned(),
+            patience: Duration::from_secs(30),
+            seed: fastrand::u64(..),
+        }
+    }
+}
+
+/// The caller's means to disturb, end and observe a run.
+#[derive(Default)]
+pub struct Control<'a> {
+    /// A fault, such as a rolling restart. It starts after a third of the duration, and is never
+    /// cancelled. The clients go on for at least another third after it. Its error makes the run
+    /// undecided.
+    pub fault: Option<BoxFuture<'a, Result<(), String>>>,
+    /// Ends the load early. The history so far is judged, and the keys are removed.
+    pub stop: CancellationToken,
+    /// The number of operations so far.
+    pub operations: Arc<AtomicU64>,
+}
+
+/// The state that clients, watchers and audits share. They all run in one task, so that the load
+/// takes about one core at most.
+pub(crate) struct Context<'a> {
+    pub(crate) nodes: &'a [Node],
+    pub(crate) options: &'a Options,
+    pub(crate) keyspace: &'a Keyspace,
+    pub(crate) clock: Clock,
+    pub(crate) feeds: Feeds,
+    pub(crate) statistics: Mutex<Statistics>,
+    /// Ends the load.
+    pub(crate) stop: CancellationToken,
+    /// Signals that both the load and the fault have ended.
+    pub(crate) ended: CancellationToken,
+    operations: Arc<AtomicU64>,
+}
+
+impl Context<'_> {
+    /// Counts an operation, and adds it to its round.
+    pub(crate) fn record(&self, round: &Round, workload: Workload, record: Record) {
+        self.operations.fetch_add(1, Ordering::Relaxed);
+        lock(&self.statistics).count(&record);
+        round.record(workload, record);
+    }
+
+    fn begin(&self, phase: Phase) {
+        lock(&self.statistics).begin(phase, self.clock.now().elapsed);
+    }
+}
+
+/// Runs the workloads through `nodes`, which must be nodes of one store. The first anomaly ends
+/// the run.
+pub async fn run(
+    nodes: &[Node],
+    options: &Options,
+    control: Control<'_>,
+) -> Result<Report, SetupError> {
+    validate(nodes, options)?;
+    let id = fastrand::Rng::with_seed(options.seed).u32(..);
+    let keyspace = Keyspace::new(&options.prefix, id);
+    let (writer, other_run) = keyspace.inspect(nodes).await?;
+    let report = match keyspace.probe(writer, nodes).await {
+        Ok(()) => load_and_audit(nodes, options, &keyspace, control).await,
+        Err(error) => Err(error),
+    };
+    let is_cleaned_up = timeout(options.patience, keyspace.remove(nodes)).await == Ok(true);
+    Ok(Report {
+        other_run,
+        is_cleaned_up,
+        ..report?
+    })
+}
+
+fn validate(nodes: &[Node], options: &Options) -> Result<(), SetupError> {
+    let problem = if options.prefix.is_empty() {
+        "the prefix must not be empty"
+    } else if options.clients == 0 || options.rate == 0 || options.workloads.is_empty() {
+        "a run needs at least one client, one workload and one operation per second"
+    } else if options.workloads.contains(&Workload::Watch) && !nodes.iter().all(Node::can_watch) {
+        "this system has no watches: choose other workloads"
+    } else {
+        return Ok(());
+    };
+    Err(SetupError::Options(problem))
+}
+
+async fn load_and_audit(
+    nodes: &[Node],
+    options: &Options,
+    keyspace: &Keyspace,
+    control: Control<'_>,
+) -> Result<Report, SetupError> {
+    let feeds = Feeds::default();
+    let watchers = watchers::begin(nodes, options, keyspace, &feeds).await?;
+    let context = Context {
+        nodes,
+        options,
+        keyspace,
+        clock: Clock::start(),
+        feeds,
+        statistics: Mutex::new(Statistics::new(nodes)),
+        stop: control.stop.child_token(),
+        ended: CancellationToken::new(),
+        operations: control.operations,
+    };
+    // Few keys make clients collide. Too few would make the checker's search explode.
+    let width = (options.clients / 2).max(4);
+    let (rounds, closed) = Rounds::new(keyspace, &context.clock, &context.feeds, width);
+    let (give_up, audited) = (CancellationToken::new(), CancellationToken::new());
+    let load = async {
+        let clients = clients::run(&context, &rounds);
+        let (fault, ()) = tokio::join!(biased; schedule(&context, control.fault), clients);
+        rounds.finish();
+        context.ended.cancel();
+        audited.run_until_cancelled(sleep(options.patience)).await;
+        give_up.cancel();
+        fault
+    };
+    let audit = async {
+        let findings = audit::run(&context, closed, &give_up).await;
+        audited.cancel();
+        findings
+    };
+    let watch = audited.run_until_cancelled(watchers::follow(&context, watchers));
+    let (fault, findings, _) = tokio::join!(biased; load, audit, watch);
+
+    let watch_restarts = context.feeds.restarts();
+    let (phases, nodes) = lock(&context.statistics).reports();
+    Ok(Report {
+        watch_events: findings.watch_events,
+        verdict: findings.verdict(&options.workloads, fault),
+        prefix: keyspace.prefix.clone(),
+        phases,
+        nodes,
+        watch_restarts,
+        other_run: None,
+        is_cleaned_up: false,
+    })
+}
+
+/// Runs the fault at its time, and ends the load. Returns the fault's result.
+async fn schedule(
+    context: &Context<'_>,
+    fault: Option<BoxFuture<'_, Result<(), String>>>,
+) -> Result<(), String> {
+    let duration = context.options.duration;
+    let wait = |time| context.stop.run_until_cancelled(sleep(time));
+    let mut result = Ok(());
+    let mut rest = duration;
+    if let Some(fault) = fault {
+        if wait(duration / 3).await.is_some() {
+            context.begin(Phase::During);
+            result = fault.await;
+            context.begin(Phase::After);
+        } else {
+            result = Err("the run ended before its fault began".to_owned());
+        }
+        rest = duration
+            .saturating_sub(context.clock.now().elapsed)
+            .max(duration / 3);
+    }
+    wait(rest).await;
+    context.stop.cancel();
+    lock(&context.statistics).end_phase(context.clock.now().elapsed);
+    result
+}

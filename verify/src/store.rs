@@ -1,0 +1,136 @@
+//! The interface between the workloads and a system under test.
+
+use async_trait::async_trait;
+use futures_util::stream::BoxStream;
+
+/// A client of one node of a key-value store.
+///
+/// An implementation sends each write at most once, and never fails over: the run does that. It
+/// needs no timeouts either, since the run drops a call that takes too long.
+#[async_trait]
+pub trait Store: Send + Sync {
+    /// Returns the entries of `keys` at one moment, in the order of the keys.
+    async fn read(&self, keys: &[String]) -> Result<Vec<Option<Entry>>, Error>;
+
+    /// Applies all `writes` atomically, or returns [`Error::Conflict`] if a check fails.
+    async fn commit(&self, checks: &[Check], writes: &[Write]) -> Result<(), Error>;
+
+    /// Returns up to `limit` keys that start with `prefix`, in any order.
+    async fn list(&self, prefix: &str, limit: usize) -> Result<Vec<String>, Error>;
+
+    /// Adds to the decimal integer under `key`, which counts as 0 without a value. The default is
+    /// one attempt of compare-and-set.
+    async fn add(&self, key: &str, amount: i64) -> Result<(), Error> {
+        let key = key.to_owned();
+        let entries = self.read(std::slice::from_ref(&key)).await;
+        let entry = entries.map_err(Error::of_read)?.pop().flatten();
+        let current = entry
+            .as_ref()
+            .map_or(Ok(0), |entry| entry.value.parse::<i64>());
+        let current = current.map_err(|_| Error::Failed(format!("{key} is no integer")))?;
+        let write = Write::put(key.clone(), current.saturating_add(amount));
+        self.commit(&[Check::unchanged(key, entry)], &[write]).await
+    }
+
+    /// Whether [`watch`](Self::watch) is implemented.
+    fn can_watch(&self) -> bool {
+        false
+    }
+
+    /// Follows the keys that start with `prefix`, from now on or `after` a cursor of any node.
+    /// Returns when the watch has begun. An expired cursor is [`Error::Refused`].
+    async fn watch(&self, _prefix: &str, _after: Option<&str>) -> Result<Watch, Error> {
+        Err(Error::Refused("this system has no watches".to_owned()))
+    }
+}
+
+/// A value and its version.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Entry {
+    /// The value. The workloads write short ASCII texts.
+    pub value: String,
+    /// The store's token for a [`Check`]. The value itself will do, since no value is written twice.
+    pub version: String,
+}
+
+/// A condition of a commit.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Check {
+    /// The key.
+    pub key: String,
+    /// The version that the key must have; `None` if it must have no value.
+    pub version: Option<String>,
+}
+
+impl Check {
+    /// Creates the check that `key` is still as it was read.
+    pub(crate) fn unchanged(key: String, read: Option<Entry>) -> Self {
+        let version = read.map(|entry| entry.version);
+        Self { key, version }
+    }
+}
+
+/// A change of one key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Write {
+    /// The key.
+    pub key: String,
+    /// The new value; `None` deletes the key.
+    pub value: Option<String>,
+}
+
+impl Write {
+    pub(crate) fn put(key: String, value: impl std::fmt::Display) -> Self {
+        let value = Some(value.to_string());
+        Self { key, value }
+    }
+
+    pub(crate) fn delete(key: String) -> Self {
+        Self { key, value: None }
+    }
+}
+
+/// A watch that has begun.
+pub struct Watch {
+    /// The position before the first event.
+    pub cursor: String,
+    /// The events. After an error or their end the run resumes at another node.
+    pub events: BoxStream<'static, Result<WatchEvent, Error>>,
+}
+
+/// The changes of one commit.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WatchEvent {
+    /// The changes below the watched prefix.
+    pub changes: Vec<Write>,
+    /// The position after this event.
+    pub cursor: String,
+}
+
+/// The failure of a request. In doubt it is [`Unknown`](Self::Unknown): any other variant for a
+/// write that has happened causes a false alarm.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    /// A check failed. Nothing was written.
+    #[error("a check failed")]
+    Conflict,
+    /// The request did not happen and never will. A later one may succeed.
+    #[error("{0}")]
+    Failed(String),
+    /// The request did not happen, and would be refused again.
+    #[error("{0}")]
+    Refused(String),
+    /// The write may have happened, or may still happen.
+    #[error("{0}")]
+    Unknown(String),
+}
+
+impl Error {
+    /// Converts the error of a read, which cannot have changed anything.
+    pub(crate) fn of_read(self) -> Self {
+        match self {
+            Self::Unknown(message) => Self::Failed(message),
+            certain => certain,
+        }
+    }
+}
