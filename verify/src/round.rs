@@ -34,7 +34,7 @@ const OPEN_MAX: usize = 16;
 pub(crate) struct Round {
     pub(crate) number: u64,
     pub(crate) start: Moment,
-    /// The number of registers, and of lists.
+    /// The number of registers. The number of lists grows with it.
     pub(crate) width: usize,
     /// The latest read of each register, which the next compare-and-set expects.
     pub(crate) last_reads: Mutex<Vec<Option<Entry>>>,

@@ -201,7 +201,9 @@ async fn schedule(
         if wait(duration / 3).await.is_some() {
             context.begin(Phase::During);
             result = fault.await;
-            context.begin(Phase::After);
+            if !context.stop.is_cancelled() {
+                context.begin(Phase::After);
+            }
         } else {
             result = Err("the run ended before its fault began".to_owned());
         }

@@ -63,9 +63,10 @@ impl Statistics {
         *last_error = Some(error.trim_start_matches(&format!("{name}: ")).to_owned());
     }
 
-    /// Notes a reader's error, unless the node has one. The errors of clients say more.
+    /// Notes a reader's error while it is the only news of its node. Its short timeout also ends
+    /// reads of a node that is merely slow.
     pub(crate) fn note_reader_error(&mut self, node: usize, error: &Error) {
-        if self.nodes[node].last_error.is_none() {
+        if self.nodes[node].counts.total() == 0 {
             self.note_error(node, error);
         }
     }

@@ -1,6 +1,7 @@
 //! `trandb verify --json` as a child process, whose load lasts until the test ends it.
 
 use std::{
+    collections::BTreeSet,
     env,
     fs::{self, File},
     path::PathBuf,
@@ -124,18 +125,27 @@ fn binary(name: &str) -> PathBuf {
     test.ancestors().nth(2).expect("a folder").join(name)
 }
 
-/// Waits until the run has written in a later round than now.
-pub(crate) async fn next_round(store: &impl Store) {
-    let latest = async || {
-        let keys = store.list("verify/", 1000).await.ok()?;
-        let round = |key: &String| key.rsplit('/').nth(1)?.parse::<u64>().ok();
-        keys.iter().filter_map(round).max()
-    };
-    let mut first = None;
-    eventually("the run has begun another round", async || {
-        latest()
-            .await
-            .is_some_and(|round| round > *first.get_or_insert(round))
+/// Waits until the run's counters have changed more often than it has clients. Some of these
+/// writes were therefore acknowledged.
+pub(crate) async fn progress(store: &impl Store) {
+    const CHANGES: usize = 20;
+    let mut seen = BTreeSet::new();
+    eventually("the run makes progress", async || {
+        let mut keys = store.list("verify/", 1000).await.unwrap_or_default();
+        keys.retain(|key| key.contains("/counters/"));
+        for key in keys {
+            let entries = store
+                .read(std::slice::from_ref(&key))
+                .await
+                .unwrap_or_default();
+            seen.extend(
+                entries
+                    .into_iter()
+                    .flatten()
+                    .map(|entry| (key.clone(), entry.value)),
+            );
+        }
+        seen.len() > CHANGES
     })
     .await;
 }

@@ -9,7 +9,7 @@ use trandb_verify::{
     stores::{Etcd, Redis},
 };
 
-use crate::command::{Verify, assert_no_keys, next_round};
+use crate::command::{Verify, assert_no_keys, progress};
 
 /// A server in a folder of its own. It is killed on drop.
 struct Server {
@@ -78,9 +78,9 @@ async fn etcd_passes_despite_a_crash() {
 
     let mut verify = Verify::start(&clients.join(","), &["--system=etcd"]);
     verify.held().await;
-    next_round(&stores[1]).await;
+    progress(&stores[1]).await;
     drop(crashing);
-    next_round(&stores[1]).await;
+    progress(&stores[1]).await;
 
     let ended = verify.finish().await;
     ended.assert_exit(0);
@@ -135,7 +135,7 @@ async fn replicated_redis() -> (RedisNode, RedisNode, Verify) {
         .join(",");
     let mut verify = Verify::start(&endpoints, &["--system=redis"]);
     verify.held().await;
-    next_round(&primary.store).await;
+    progress(&primary.store).await;
     (primary, replica, verify)
 }
 
@@ -156,7 +156,7 @@ async fn redis_loses_writes_in_a_failover() {
     let (primary, replica, mut verify) = replicated_redis().await;
     // The replica loses its link, and the primary goes on acknowledging writes.
     replica.send(&format!("REPLICAOF 127.0.0.1 {}", free_port()));
-    next_round(&primary.store).await;
+    progress(&primary.store).await;
     drop(primary);
     replica.send("REPLICAOF NO ONE");
 

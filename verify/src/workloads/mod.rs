@@ -60,7 +60,8 @@ impl Workload {
     /// Returns all keys that the workload may write in a round.
     pub(crate) fn keys(self, round: &Round) -> Vec<String> {
         let count = match self {
-            Self::Registers | Self::Transactions => round.width,
+            Self::Registers => round.width,
+            Self::Transactions => transactions::list_count(round),
             Self::Counters => 1,
             Self::Watch => watch::KEYS,
         };
@@ -81,7 +82,8 @@ impl Workload {
     pub(crate) fn read_count(self, round: &Round) -> usize {
         match self {
             Self::Registers => round.width,
-            Self::Transactions | Self::Counters => 1,
+            Self::Transactions => transactions::list_count(round) / 2,
+            Self::Counters => 1,
             Self::Watch => 0,
         }
     }
@@ -90,7 +92,7 @@ impl Workload {
     pub(crate) async fn read(self, node: &Node, round: &Round, index: usize) -> Operation {
         match self {
             Self::Registers => registers::read(node, round, index).await,
-            Self::Transactions => transactions::read_all(node, round).await,
+            Self::Transactions => transactions::read_pair(node, round, index).await,
             Self::Counters => counters::read(node, round).await,
             Self::Watch => unreachable!("watchers are the only readers of their keys"),
         }

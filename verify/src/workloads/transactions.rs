@@ -19,9 +19,14 @@ use crate::{
 /// Lists in a random transaction.
 const KEYS_MAX: usize = 3;
 
+/// Returns the number of lists. With fewer, transactions across shards mostly wait for locks.
+pub(super) fn list_count(round: &Round) -> usize {
+    4 * round.width
+}
+
 pub(super) async fn step(node: &Node, round: &Round, rng: &mut Rng) -> Operation {
     let count = rng.usize(1..=KEYS_MAX);
-    let indexes = choose_keys(rng, round.width, count);
+    let indexes = choose_keys(rng, list_count(round), count);
     // Lists that are read but not extended make write skew possible.
     let elements: Vec<_> = (0..rng.usize(0..=count))
         .map(|_| round.unique_value())
@@ -29,8 +34,8 @@ pub(super) async fn step(node: &Node, round: &Round, rng: &mut Rng) -> Operation
     transact(node, round, &indexes, &elements).await
 }
 
-pub(super) async fn read_all(node: &Node, round: &Round) -> Operation {
-    transact(node, round, &Vec::from_iter(0..round.width), &[]).await
+pub(super) async fn read_pair(node: &Node, round: &Round, pair: usize) -> Operation {
+    transact(node, round, &[2 * pair, 2 * pair + 1], &[]).await
 }
 
 /// Reads the lists at `indexes`, and appends one of the `elements` to each of the first ones.

@@ -23,10 +23,10 @@ use crate::{
 };
 
 /// Watched keys in a round.
-pub(super) const KEYS: usize = 3;
+pub(super) const KEYS: usize = 8;
 
 pub(super) async fn step(node: &Node, round: &Round, rng: &mut Rng) -> Operation {
-    let count = rng.usize(1..=2);
+    let count = if rng.u8(..4) == 0 { 2 } else { 1 };
     write(
         node,
         round,

@@ -46,8 +46,8 @@ async fn a_correct_store_passes_within_bounds() {
     );
     assert!(report.nodes.iter().all(|node| node.counts.ok > 2000));
     assert!(report.watch_events > 3000);
-    // Ten rounds have 120 keys.
-    assert!(store.state().peak_keys < 40);
+    // Ten rounds have 290 keys.
+    assert!(store.state().peak_keys < 100);
     assert!(report.is_cleaned_up && store.state().entries.is_empty());
 }
 
