@@ -94,7 +94,8 @@ impl Store for Etcd {
             Some(value) => json!({"request_put": {"key": encode(key), "value": encode(value)}}),
             None => json!({"request_delete_range": {"key": encode(key)}}),
         });
-        let body = json!({"compare": Vec::from_iter(compare), "success": Vec::from_iter(success)});
+        let body =
+            json!({"compare": compare.collect::<Json>(), "success": success.collect::<Json>()});
         let response: TxnResponse = self.call("kv/txn", &body).await?;
         response.succeeded.then_some(()).ok_or(Error::Conflict)
     }

@@ -40,7 +40,36 @@ pub(super) fn check(history: &History) -> Result<Verdict, String> {
         return Ok(Verdict::Illegal(vec![evidence]));
     }
     let operations = counter::decode(history.operations()).map_err(|bad| bad.reason)?;
-    Ok(counter::check(&operations))
+    let mut verdict = counter::check(&operations);
+    if let Verdict::Illegal(evidence) = &mut verdict {
+        for evidence in evidence {
+            let latest = evidence
+                .operations
+                .first()
+                .and_then(|read| latest_addition(&operations, read.id));
+            evidence.operations.splice(..0, latest);
+        }
+    }
+    Ok(verdict)
+}
+
+/// Returns the last addition that was acknowledged before a read, as context for it.
+fn latest_addition(operations: &[counter::Operation], read: OperationId) -> Option<Shown> {
+    let read = operations.iter().find(|operation| operation.id == read)?;
+    let earlier = operations
+        .iter()
+        .filter(|operation| operation.interval.ret < read.interval.call);
+    let additions = earlier.filter_map(|operation| match operation.action {
+        counter::Action::Add(amount) => Some((operation.interval.ret, operation.id, amount)),
+        counter::Action::Read(_) => None,
+    });
+    let (_, id, amount) = additions.max()?;
+    let text = format!("add {amount}, the last one acknowledged before the read");
+    Some(Shown {
+        id,
+        text,
+        offending: false,
+    })
 }
 
 /// Finds a read that returned no integer. The checker would refuse its history as malformed.

@@ -38,7 +38,7 @@ pub(super) async fn step(node: &Node, round: &Round, rng: &mut Rng) -> Operation
 
 /// Writes `value` to all watched keys.
 pub(crate) async fn write_all(node: &Node, round: &Round, value: i64) -> Operation {
-    write(node, round, &Vec::from_iter(0..KEYS), value).await
+    write(node, round, &(0..KEYS).collect::<Vec<_>>(), value).await
 }
 
 async fn write(node: &Node, round: &Round, indexes: &[usize], value: i64) -> Operation {

@@ -40,7 +40,11 @@ async fn stale_reads_are_found() {
     assert!(anomaly.picture.contains("<svg"));
 
     find(Behavior::StaleReads, Transactions).await;
-    find(Behavior::StaleReads, Counters).await;
+    let steps = find(Behavior::StaleReads, Counters).await.steps;
+    assert!(
+        steps[0].text.starts_with("add") && steps[1].is_offending,
+        "{steps:#?}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
