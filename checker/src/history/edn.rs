@@ -4,7 +4,7 @@
 //! values, which would need another conversion.
 //!
 //! Tags and metadata are dropped. Keywords and characters become strings, sets become lists, and
-//! numbers that are not whole become text.
+//! numbers that are not whole or exceed 64 bits become text.
 //!
 //! Invariants: nesting is bounded by [`DEPTH_MAX`], and every error has an offset.
 //!
@@ -347,18 +347,16 @@ fn number(word: &str) -> Result<Value, String> {
     let whole = word.strip_suffix('N').unwrap_or(word);
     let digits = whole.trim_start_matches(['+', '-']);
     if digits.bytes().all(|byte| byte.is_ascii_digit()) {
-        return match whole.parse() {
-            Ok(number) => Ok(Value::Int(number)),
-            Err(_) => Err(format!("the number {word} is too large")),
-        };
+        return Ok(value::integer(whole));
     }
     let decimal = word.strip_suffix('M').unwrap_or(word);
     if let Ok(number) = decimal.parse::<f64>() {
-        return value::decimal(number).map_err(|()| format!("the number {word} is too large"));
+        return value::decimal(number).ok_or_else(|| format!("the number {word} is too large"));
     }
-    let is_ratio = word
-        .split_once('/')
-        .is_some_and(|(above, below)| above.parse::<i64>().is_ok() && below.parse::<u64>().is_ok());
+    let is_digits = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
+    let is_ratio = word.split_once('/').is_some_and(|(above, below)| {
+        is_digits(above.trim_start_matches(['+', '-'])) && is_digits(below)
+    });
     if is_ratio {
         Ok(Value::Text(word.into()))
     } else {
@@ -389,6 +387,8 @@ mod tests {
             ("12N", Value::Int(12)),
             ("9223372036854775807", Value::Int(i64::MAX)),
             ("-9223372036854775808N", Value::Int(i64::MIN)),
+            ("9223372036854775808N", text("9223372036854775808")),
+            ("-09223372036854775809", text("-9223372036854775809")),
             ("1.50", text("1.5")),
             ("1.5M", text("1.5")),
             ("-1e3", text("-1000.0")),
@@ -453,11 +453,6 @@ mod tests {
             (r"\foo", 4, "unknown character `\\foo`"),
             ("\\", 1, "a character is missing after `\\`"),
             (":", 0, "a keyword has no name"),
-            (
-                "[9223372036854775808]",
-                1,
-                "the number 9223372036854775808 is too large",
-            ),
             ("1e999", 0, "the number 1e999 is too large"),
             ("1x", 0, "`1x` is not a number"),
             ("1/x", 0, "`1/x` is not a number"),

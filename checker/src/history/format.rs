@@ -2,7 +2,10 @@
 
 use std::{fmt, str::FromStr};
 
-use super::log;
+use super::{
+    log,
+    scan::{is_comment, is_delimiter},
+};
 
 /// The format of a history. `docs/histories.md` describes each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -66,7 +69,7 @@ impl Format {
             b'{' => match skip_blank(&start[1..]).first()? {
                 b'"' if contains(line, b"\"session\"") => Some(Self::Sessions),
                 b'"' => Some(Self::JsonLines),
-                _ if contains(line, b":key ") => Some(Self::Porcupine),
+                _ if is_porcupine(line) => Some(Self::Porcupine),
                 _ => Some(Self::Edn),
             },
             b'[' => match skip_blank(&start[1..]).first() {
@@ -83,11 +86,11 @@ impl Format {
     }
 }
 
-/// Strips leading whitespace and EDN comments.
+/// Strips leading whitespace and comments.
 fn skip_blank(mut bytes: &[u8]) -> &[u8] {
     loop {
         match bytes.first() {
-            Some(b';') => {
+            Some(_) if is_comment(bytes) => {
                 let end = bytes
                     .iter()
                     .position(|&byte| byte == b'\n')
@@ -98,6 +101,15 @@ fn skip_blank(mut bytes: &[u8]) -> &[u8] {
             _ => return bytes,
         }
     }
+}
+
+/// Returns whether an EDN event is one of Porcupine's. Events of Jepsen may have a `:key`, too.
+fn is_porcupine(line: &[u8]) -> bool {
+    let functions: [&[u8]; 4] = [b":get", b":put", b":append", b":delete"];
+    let is_function = |pair: &[&[u8]]| pair[0] == b":f" && functions.contains(&pair[1]);
+    let words = line.split(|&byte| is_delimiter(byte));
+    let words: Vec<_> = words.filter(|word| !word.is_empty()).collect();
+    contains(line, b":key ") && words.windows(2).any(is_function)
 }
 
 fn contains(bytes: &[u8], part: &[u8]) -> bool {

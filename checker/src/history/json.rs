@@ -10,13 +10,14 @@ use serde::{
     de::{DeserializeSeed, Error as _, IgnoredAny, MapAccess, Visitor},
 };
 
-use super::{Field, Kind, Value, parsed_event::ParsedEvent};
+use super::{Field, Kind, Value, parsed_event::ParsedEvent, value::WHOLE_MAX};
 
 /// Annotations that TranDB's format allows and the checker ignores.
 const ANNOTATION_FIELDS: [&str; 3] = ["error", "node", "note"];
 
 /// Deserializes an event. In strict mode unknown fields are errors and times are read, as TranDB's
 /// format requires.
+#[derive(Clone, Copy)]
 pub(crate) struct ParsedEventSeed {
     pub(crate) is_strict: bool,
 }
@@ -104,6 +105,47 @@ pub(crate) enum Access {
     /// Writes a version.
     #[serde(rename = "w")]
     Write,
+}
+
+/// Parses `text`. Serde rounds numbers beyond 64 bits, and [`Value`] then refuses them. So after an error the
+/// text is parsed again with such numbers as strings.
+pub(crate) fn parse_exactly<T>(
+    text: &str,
+    parse: impl Fn(&str) -> serde_json::Result<T>,
+) -> serde_json::Result<T> {
+    parse(text).or_else(|_| parse(&quote_large_numbers(text)))
+}
+
+/// Replaces each number beyond 64 bits by the string that it is in EDN.
+fn quote_large_numbers(mut rest: &str) -> String {
+    let mut quoted = String::with_capacity(rest.len());
+    while let Some(start) = rest.find(|c: char| c == '"' || c == '-' || c.is_ascii_digit()) {
+        let length = token_length(&rest[start..]);
+        let token = &rest[start..start + length];
+        quoted.push_str(&rest[..start]);
+        let is_large = token
+            .parse()
+            .is_ok_and(|number: f64| number.abs() >= WHOLE_MAX);
+        match is_large.then(|| Value::from_edn(token)) {
+            Some(Ok(Value::Text(number))) => quoted.extend(["\"", &number, "\""]),
+            _ => quoted.push_str(token),
+        }
+        rest = &rest[start + length..];
+    }
+    quoted + rest
+}
+
+/// Returns the length of the string or number that `text` begins with.
+fn token_length(text: &str) -> usize {
+    if text.starts_with('"') {
+        let mut strings = serde_json::Deserializer::from_str(text).into_iter::<IgnoredAny>();
+        return match strings.next() {
+            Some(Ok(_)) => strings.byte_offset(),
+            _ => text.len(),
+        };
+    }
+    let end = text.find(|c: char| !c.is_ascii_digit() && !"+-.eE".contains(c));
+    end.unwrap_or(text.len())
 }
 
 /// Returns the line offset and the message of an error, without serde's own position.

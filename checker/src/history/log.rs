@@ -4,7 +4,7 @@
 //! ```text
 //! INFO  jepsen.util - 4 :invoke :cas [1 2]
 //! INFO [2026-04-17 17:38:16,855] jepsen worker 4 - jepsen.util 4 :invoke :cas [1 2]
-//! 2026-04-17 17:38:16,855{GMT} INFO [jepsen worker 4] jepsen.util: 4 :invoke :cas [1 2]
+//! 2026-04-17 17:38:16,855{GMT} INFO [jepsen worker 4] jepsen.print: 4 :invoke :cas [1 2]
 //! ```
 //!
 //! All other lines are skipped, such as messages and stack traces.
@@ -15,8 +15,8 @@ use compact_str::CompactString;
 
 use super::{Format, Kind, Value, edn, edn_event, parsed_event::ParsedEvent};
 
-/// The logger that writes events.
-const LOGGER: &str = "jepsen.util";
+/// The loggers that write events: that of recent releases of Jepsen, and that of earlier ones.
+const LOGGERS: [&str; 2] = ["jepsen.print", "jepsen.util"];
 
 /// Detects the format of a log. Returns `None` if it has neither an event nor a Jepsen message.
 pub(crate) fn detect(start: &[u8]) -> Option<Format> {
@@ -106,7 +106,8 @@ impl<'a> LogEvent<'a> {
 
 /// Returns the message of a line from the event logger.
 fn logged_message(line: &str) -> Option<&str> {
-    let (before, message) = line.split_once(LOGGER)?;
+    let splits = LOGGERS.iter().filter_map(|logger| line.split_once(logger));
+    let (before, message) = splits.min_by_key(|(before, _)| before.len())?;
     let is_word = before.ends_with([' ', '\t']);
     let separated = message
         .strip_prefix(" -")

@@ -120,7 +120,7 @@ impl<'a> Events<'a> {
             return parse_json(piece.line, piece.text, ParsedEventSeed { is_strict: true })
                 .map(Some);
         }
-        let session = serde_json::from_str::<Session>(piece.text);
+        let session = json::parse_exactly(piece.text, |text| serde_json::from_str::<Session>(text));
         let session =
             session.map_err(|e| BadHistory::at(piece.line, json::describe_error(&e).1))?;
         Ok(Some((piece.line, session_event(session))))
@@ -261,9 +261,11 @@ fn parse_json(
 ) -> Result<(u64, ParsedEvent), BadHistory> {
     use serde::de::DeserializeSeed as _;
 
-    let mut deserializer = serde_json::Deserializer::from_str(text);
-    let parsed = seed.deserialize(&mut deserializer);
-    let parsed = parsed.and_then(|parsed| deserializer.end().map(|()| parsed));
+    let parsed = json::parse_exactly(text, |text| {
+        let mut deserializer = serde_json::Deserializer::from_str(text);
+        let parsed = seed.deserialize(&mut deserializer)?;
+        deserializer.end().map(|()| parsed)
+    });
     match parsed {
         Ok(parsed) => Ok((line, parsed)),
         Err(error) => {

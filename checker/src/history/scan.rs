@@ -64,7 +64,7 @@ impl<R: BufRead> Scanner<R> {
         self.sequence == Sequence::Closed
     }
 
-    /// Returns the next line that is not blank.
+    /// Returns the next line that is neither blank nor a comment.
     pub(crate) fn next_line(&mut self) -> Result<Option<Piece<'_>>, BadHistory> {
         loop {
             self.buffer.clear();
@@ -79,7 +79,8 @@ impl<R: BufRead> Scanner<R> {
                 return Err(oversized_event(begin));
             }
             self.line += u64::from(whole);
-            if !self.buffer.trim_ascii().is_empty() {
+            let content = self.buffer.trim_ascii();
+            if !content.is_empty() && !content.starts_with(b"#") && !is_comment(content) {
                 let text = utf8(&self.buffer, begin)?;
                 return Ok(Some(Piece {
                     line: begin,
@@ -102,13 +103,21 @@ impl<R: BufRead> Scanner<R> {
             match byte {
                 b',' => self.consume(1),
                 _ if byte.is_ascii_whitespace() => self.consume(1),
+                b';' => self.skip_while(|byte| byte != b'\n')?,
+                b'/' => {
+                    self.consume(1);
+                    if self.peek()? != Some(b'/') {
+                        return Err(BadHistory::at(self.line, "an event must be a map"));
+                    }
+                    self.skip_while(|byte| byte != b'\n')?;
+                }
+                b'#' if !edn => self.skip_while(|byte| byte != b'\n')?,
                 _ if self.sequence == Sequence::Closed => {
                     return Err(BadHistory::at(
                         self.line,
                         "unexpected data after the last event",
                     ));
                 }
-                b';' if edn => self.skip_while(|byte| byte != b'\n')?,
                 b'^' if edn => {
                     self.consume(1);
                     discards += 1;
@@ -116,6 +125,7 @@ impl<R: BufRead> Scanner<R> {
                 b'#' if edn => match self.dispatch()? {
                     Dispatch::Discard => discards += 1,
                     Dispatch::Tag => {}
+                    Dispatch::Comment => self.skip_while(|byte| byte != b'\n')?,
                     Dispatch::Form => self.discard_form(&mut discards)?,
                 },
                 b'[' | b'(' if self.sequence == Sequence::Start && discards == 0 => {
@@ -185,6 +195,7 @@ impl<R: BufRead> Scanner<R> {
                 self.consume(1);
                 Ok(Dispatch::Discard)
             }
+            Some(byte) if byte == b'#' || byte.is_ascii_whitespace() => Ok(Dispatch::Comment),
             // A set or a regular expression.
             Some(b'{' | b'"') => {
                 self.read_form(Notation::Edn)?;
@@ -271,6 +282,8 @@ enum Dispatch {
     Discard,
     /// The next form is tagged.
     Tag,
+    /// The rest of the line is skipped.
+    Comment,
     /// The form was read completely.
     Form,
 }
@@ -335,6 +348,15 @@ impl BracketBalance {
             };
         }
         (chunk.len(), false)
+    }
+}
+
+/// Returns whether the bytes begin with a comment. A `#` directly before a word is a tag of EDN instead.
+pub(crate) fn is_comment(bytes: &[u8]) -> bool {
+    match bytes {
+        [b';', ..] | [b'/', b'/', ..] => true,
+        [b'#', next, ..] => *next == b'#' || next.is_ascii_whitespace(),
+        _ => false,
     }
 }
 

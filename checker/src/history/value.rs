@@ -16,6 +16,9 @@ pub const DEPTH_MAX: usize = 32;
 
 pub(crate) const TOO_DEEP: &str = "nested deeper than 32";
 
+/// The least number beyond `i64`.
+pub(crate) const WHOLE_MAX: f64 = 9_223_372_036_854_775_808.0;
+
 /// The only key of a map that is written as a list of pairs.
 const PAIRS_KEY: &str = "#map";
 
@@ -30,7 +33,7 @@ pub enum Value {
     Bool(bool),
     /// A whole number.
     Int(i64),
-    /// Text, a keyword or a symbol. Also numbers that are not whole, as text.
+    /// Text, a keyword or a symbol. Also numbers that are not whole or exceed 64 bits, as text.
     Text(Box<str>),
     /// A list, a vector or a set, in written order.
     List(Vec<Value>),
@@ -95,15 +98,23 @@ pub(crate) fn duplicate_key(pairs: &[(Value, Value)]) -> Option<&Value> {
         .map(|two| two[0])
 }
 
-/// Converts a number with a fraction or an exponent to its shortest text. Numbers beyond the range
-/// of `i64` are errors, because different ones could have the same text.
-pub(crate) fn decimal(number: f64) -> Result<Value, ()> {
-    const WHOLE_MAX: f64 = 9_223_372_036_854_775_808.0;
-    if number.is_finite() && number.abs() < WHOLE_MAX {
-        Ok(Value::Text(format!("{number:?}").into()))
-    } else {
-        Err(())
-    }
+/// Converts a number with a fraction or an exponent to its shortest text. Returns `None` if it is not finite.
+pub(crate) fn decimal(number: f64) -> Option<Value> {
+    number
+        .is_finite()
+        .then(|| Value::Text(format!("{number:?}").into()))
+}
+
+/// Converts an optional sign and digits. A number beyond `i64` becomes its shortest text.
+pub(crate) fn integer(text: &str) -> Value {
+    text.parse().map_or_else(
+        |_| {
+            let sign = if text.starts_with('-') { "-" } else { "" };
+            let digits = text.trim_start_matches(['+', '-', '0']);
+            Value::Text(format!("{sign}{digits}").into())
+        },
+        Value::Int,
+    )
 }
 
 impl fmt::Display for Value {
@@ -206,15 +217,14 @@ impl<'de> Visitor<'de> for ValueSeed {
         Ok(Value::Int(value))
     }
 
-    fn visit_u64<E: serde::de::Error>(self, value: u64) -> Result<Value, E> {
-        let whole = i64::try_from(value);
-        whole
-            .map(Value::Int)
-            .map_err(|_| E::custom(format!("the number {value} is too large")))
+    fn visit_u64<E>(self, value: u64) -> Result<Value, E> {
+        Ok(i64::try_from(value).map_or_else(|_| Value::Text(value.to_string().into()), Value::Int))
     }
 
     fn visit_f64<E: serde::de::Error>(self, value: f64) -> Result<Value, E> {
-        decimal(value).map_err(|()| E::custom(format!("the number {value:?} is too large")))
+        // serde has rounded it, so different whole numbers could get the same text.
+        let exact = decimal(value).filter(|_| value.abs() < WHOLE_MAX);
+        exact.ok_or_else(|| E::custom(format!("the number {value:?} is too large")))
     }
 
     fn visit_str<E>(self, text: &str) -> Result<Value, E> {
@@ -335,10 +345,6 @@ mod tests {
     fn unrepresentable_json_is_rejected() {
         let deep = format!("{}{}", "[".repeat(DEPTH_MAX + 1), "]".repeat(DEPTH_MAX + 1));
         let cases = [
-            (
-                "9223372036854775808",
-                "the number 9223372036854775808 is too large",
-            ),
             (
                 "123456789012345678901234567890",
                 "the number 1.2345678901234568e29 is too large",

@@ -62,7 +62,8 @@ fn decode_read(completed: &Completed) -> Result<Option<Read>, BadHistory> {
     };
     for (account, balance) in balances {
         if !matches!(balance, Value::Int(_) | Value::Nil) {
-            let reason = format!("the balance `{balance}` of {account} is not a whole number");
+            let reason =
+                format!("the balance `{balance}` of {account} is not a whole number of 64 bits");
             return Err(BadHistory::at(ret.line, reason));
         }
     }

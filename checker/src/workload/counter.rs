@@ -56,7 +56,7 @@ pub fn decode(
             _ => return Err(unknown_function(call, "add and read")),
         };
         let Some(number) = event.value.as_int() else {
-            let reason = format!("`{}` is not a whole number", event.value);
+            let reason = format!("`{}` is not a whole number of 64 bits", event.value);
             return Err(BadHistory::at(event.line, reason));
         };
         operations.push(Operation {

@@ -62,8 +62,9 @@ pub fn decode(
             return Err(BadHistory::at(call.line, reason));
         };
         match call.f.as_str() {
-            "add" if completed.outcome == Outcome::Failed => {}
-            "add" => history.adds.push(Add {
+            // Maelstrom calls it `broadcast`.
+            "add" | "broadcast" if completed.outcome == Outcome::Failed => {}
+            "add" | "broadcast" => history.adds.push(Add {
                 id,
                 element: call.value.clone(),
                 interval,

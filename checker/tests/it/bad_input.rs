@@ -91,12 +91,8 @@ fn malformed_jsonl_is_rejected() {
             "line 1: the index `0` is not a whole number",
         ),
         (
-            "{\"process\":1,\"type\":\"invoke\",\"value\":9223372036854775808}\n",
-            "line 1: the number 9223372036854775808 is too large",
-        ),
-        (
             "{\"process\":99999999999999999999,\"type\":\"invoke\"}\n",
-            "line 1: the number 1e20 is too large",
+            "line 1: the process `99999999999999999999` is a name, but calls and returns need a number",
         ),
     ]);
     let deep = format!(
@@ -545,12 +541,12 @@ fn invalid_transactions_and_workloads_are_rejected() {
         (
             &bank,
             "{:type :invoke :f :read}\n{:type :ok :f :read :value {0 :x}}",
-            "line 2: the balance `x` of 0 is not a whole number",
+            "line 2: the balance `x` of 0 is not a whole number of 64 bits",
         ),
         (
             &counter,
             "{:type :invoke :f :add :value :x}",
-            "line 1: `x` is not a whole number",
+            "line 1: `x` is not a whole number of 64 bits",
         ),
         (
             &sets,

@@ -6,6 +6,7 @@ mod bad_input;
 mod command;
 mod decode;
 mod encodings;
+mod formats;
 mod ignored_forms;
 mod independent;
 mod linearizability;
