@@ -38,6 +38,10 @@ pub(crate) struct Sender {
     pub(crate) pending_acks: PendingAcks,
 }
 
+/// Marks a response if an earlier attempt of its call may still reach the server.
+#[derive(Clone, Copy)]
+pub(crate) struct FollowsOpenAttempt;
+
 impl Sender {
     /// Sends `request`, which concerns `key`, until `read` accepts a response.
     pub(crate) async fn send<A>(
@@ -120,7 +124,13 @@ impl Sender {
             };
             let start = Instant::now();
             let response = self.attempt(at, effect, request.clone(), deadline);
-            let failure = match response.await.and_then(|response| read(&response)) {
+            let read = |mut response: Response<Bytes>| {
+                if open.is_some() {
+                    response.extensions_mut().insert(FollowsOpenAttempt);
+                }
+                read(&response)
+            };
+            let failure = match response.await.and_then(read) {
                 Ok(response) => return Ok(response),
                 Err(failure) => failure,
             };

@@ -21,6 +21,7 @@ use crate::{
     error::Kind,
     response::{self, AttemptError},
     retry::Effect,
+    sender::FollowsOpenAttempt,
     transaction::parse_key,
 };
 
@@ -201,7 +202,12 @@ impl Client {
         };
         let request = post_request(&request, Effect::IdempotentWrite)?;
         let reads = &operations.reads;
-        let read = |response: &Response<Bytes>| read_committed(response, Some(reads));
+        let read = |response: &Response<Bytes>| {
+            if response.extensions().get::<FollowsOpenAttempt>().is_some() {
+                self.sender.pending_acks.withhold(id);
+            }
+            read_committed(response, Some(reads))
+        };
         let home = operations.home();
         let sent = self
             .send(home, Effect::IdempotentWrite, request.clone(), read)
@@ -209,6 +215,9 @@ impl Client {
         let committed = match sent {
             // The server does not keep reads, so a repeated response lacks them.
             Err(error) => {
+                if error.outcome() == Outcome::Unknown {
+                    self.sender.pending_acks.withhold(id);
+                }
                 let again = |response: &Response<Bytes>| read_committed(response, None);
                 self.resolve_outcome(id, error, request, again).await
             }

@@ -3,7 +3,7 @@
 
 use std::{
     collections::VecDeque,
-    sync::{Mutex, PoisonError},
+    sync::{Mutex, MutexGuard, PoisonError},
 };
 
 use trandb_common::{Key, TransactionId, wire::transaction::Acknowledged};
@@ -17,11 +17,35 @@ const BATCH_MAX: usize = 64;
 
 /// Acknowledgements that have not been sent.
 #[derive(Debug, Default)]
-pub(crate) struct PendingAcks(Mutex<VecDeque<(TransactionId, Key)>>);
+pub(crate) struct PendingAcks(Mutex<Queues>);
+
+#[derive(Debug, Default)]
+struct Queues {
+    waiting: VecDeque<(TransactionId, Key)>,
+    /// The latest [`PENDING_MAX`] transactions that are never acknowledged.
+    withheld: VecDeque<TransactionId>,
+}
 
 impl PendingAcks {
+    fn queues(&self) -> MutexGuard<'_, Queues> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records that a copy of the transaction may still be on its way. The server would run that copy again
+    /// if it had forgotten the outcome.
+    pub(super) fn withhold(&self, id: TransactionId) {
+        let withheld = &mut self.queues().withheld;
+        if withheld.len() == PENDING_MAX {
+            withheld.pop_front();
+        }
+        withheld.push_back(id);
+    }
+
     pub(super) fn add(&self, id: TransactionId, home: Key) {
-        let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let Queues { waiting, withheld } = &mut *self.queues();
+        if withheld.contains(&id) {
+            return;
+        }
         if waiting.len() == PENDING_MAX {
             waiting.pop_front();
         }
@@ -31,7 +55,7 @@ impl PendingAcks {
     /// Takes the acknowledgements for the next request. If that is lost, the outcomes simply
     /// expire.
     pub(super) fn take(&self) -> Vec<Acknowledged> {
-        let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let waiting = &mut self.queues().waiting;
         let batch = waiting.len().min(BATCH_MAX);
         let batch = waiting.drain(..batch);
         batch
