@@ -308,7 +308,7 @@ pub(crate) fn read_request(method: Method, path_and_query: &str) -> Result<Reque
 
 /// Builds a request that changes the cluster. The body is empty, but its content type is JSON:
 /// servers reject requests that a web page could send without a preflight.
-fn admin_request(path_and_query: &str, effect: Effect) -> Result<Request<Bytes>, Error> {
+pub(crate) fn admin_request(path_and_query: &str, effect: Effect) -> Result<Request<Bytes>, Error> {
     let request = Request::builder().method(Method::POST).uri(path_and_query);
     let request = request.header(CONTENT_TYPE, JSON_CONTENT_TYPE);
     build_request(request, Bytes::new(), effect)

@@ -76,6 +76,8 @@
 //! | broken connection or timeout | unknown | reads |
 //! | any other response | unknown | no |
 //!
+//! [`patterns`] shows three ways to write that survive all of these.
+//!
 //! # Invariants
 //!
 //! - Invalid keys and oversized values are rejected before anything is sent.
@@ -93,9 +95,11 @@ mod leader_cache;
 mod list;
 mod lock;
 mod monitoring;
+pub mod patterns;
 mod response;
 mod retry;
 mod sender;
+mod testing;
 mod transaction;
 mod transport;
 mod update;
@@ -134,5 +138,5 @@ pub use write::{Delete, Put};
 
 /// Compiles the README's example.
 #[cfg(doctest)]
-#[doc = include_str!("../../README.md")]
+#[doc = include_str!("../README.md")]
 struct Readme;

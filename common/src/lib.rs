@@ -7,6 +7,8 @@
 //!
 //! The crate depends on no other crate of TranDB and on no async runtime.
 
+#[cfg(feature = "export")]
+pub mod export;
 pub mod limits;
 pub mod mutation;
 pub mod path;

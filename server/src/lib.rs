@@ -9,6 +9,7 @@
 //!   http          parsing requests, building responses
 //!     access          tokens, rules for browsers, the audit log
 //!     telemetry       traces and the slow log
+//!     testing         faults on request
 //!     database        routing keys to shards, waiting for locked keys
 //!       transactions      two-phase commit over several shards
 //!       backup            one moment of all shards, as a stream
@@ -20,6 +21,7 @@
 //! ```
 //!
 //! [`App`] is the whole service without sockets, which tests and simulations call directly.
+//! [`TestServer`] is a server for the tests of other programs.
 
 pub mod access;
 pub mod backup;
@@ -29,6 +31,7 @@ pub mod connection;
 pub mod database;
 pub mod http;
 pub mod in_flight;
+pub mod load;
 pub mod local;
 pub mod logging;
 pub mod memory;
@@ -42,6 +45,7 @@ pub mod replicated;
 pub mod shards;
 pub mod sync;
 pub mod telemetry;
+pub mod testing;
 pub mod tls;
 pub mod transactions;
 pub mod watch;
@@ -53,4 +57,10 @@ pub use self::{
     http::{App, Body},
     local::LocalShards,
     shards::Shards,
+    testing::TestServer,
 };
+
+/// Compiles the README's example.
+#[cfg(doctest)]
+#[doc = include_str!("../../README.md")]
+struct Readme;

@@ -16,7 +16,6 @@ mod shutdown;
 mod state;
 
 use std::{
-    convert::Infallible,
     pin::{Pin, pin},
     task::{Context, Poll},
     time::Duration,
@@ -46,7 +45,7 @@ use self::{
 };
 use crate::{
     App, Body, Config, Shards,
-    http::{Arrival, Phase, ResponseFuture},
+    http::{Arrival, Phase, ResponseFuture, ResponseLost},
 };
 
 /// During shutdown an idle connection stays open this long for one last request, whose response carries
@@ -73,7 +72,7 @@ pub struct Settings {
     pub drain_delay: Duration,
     /// Time for requests in flight to finish.
     pub drain_timeout: Duration,
-    /// Answers simple requests without hyper. Only tests that compare both paths turn it off.
+    /// Answers simple requests without hyper. It injects no faults, so fault rates turn it off.
     pub fast_path: bool,
 }
 
@@ -86,7 +85,7 @@ impl From<&Config> for Settings {
             write_timeout: config.write_timeout,
             drain_delay: config.drain_delay,
             drain_timeout: config.drain_timeout,
-            fast_path: true,
+            fast_path: config.testing.testing_faults.is_none(),
         }
     }
 }
@@ -270,7 +269,7 @@ struct ConnectionService<S> {
 
 impl<S: Shards> hyper::service::Service<Request<Incoming>> for ConnectionService<S> {
     type Response = Response<Body>;
-    type Error = Infallible;
+    type Error = ResponseLost;
     type Future = Exchange;
 
     fn call(&self, request: Request<Incoming>) -> Self::Future {
@@ -313,10 +312,13 @@ struct Exchange {
 }
 
 impl Future for Exchange {
-    type Output = Result<Response<Body>, Infallible>;
+    type Output = Result<Response<Body>, ResponseLost>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         Pin::new(&mut self.response).poll(cx).map(|mut response| {
+            if response.body().is_lost() {
+                return Err(ResponseLost);
+            }
             if http_body::Body::size_hint(response.body())
                 .exact()
                 .is_some()

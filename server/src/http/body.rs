@@ -29,7 +29,13 @@ enum Kind {
         _permit: Option<Permit>,
     },
     Axum(axum::body::Body),
+    Lost,
 }
+
+/// An injected fault: the connection ends before the response is complete.
+#[derive(Debug, thiserror::Error)]
+#[error("the connection ended before the response was complete")]
+pub(crate) struct ResponseLost;
 
 impl Body {
     /// An empty body.
@@ -38,6 +44,15 @@ impl Body {
             rest: Bytes::new(),
             _permit: None,
         })
+    }
+
+    /// The body of a response that is never sent: its connection closes instead.
+    pub(super) fn lost() -> Self {
+        Self(Kind::Lost)
+    }
+
+    pub(crate) fn is_lost(&self) -> bool {
+        matches!(self.0, Kind::Lost)
     }
 
     /// A body of bytes made for this response. They count as in flight until the body is dropped.
@@ -87,6 +102,7 @@ impl http_body::Body for Body {
                 Poll::Ready(Some(Ok(Frame::data(chunk))))
             }
             Kind::Axum(body) => Pin::new(body).poll_frame(cx),
+            Kind::Lost => Poll::Ready(Some(Err(axum::Error::new(ResponseLost)))),
         }
     }
 
@@ -94,6 +110,7 @@ impl http_body::Body for Body {
         match &self.0 {
             Kind::Buffered { rest, .. } => rest.is_empty(),
             Kind::Axum(body) => body.is_end_stream(),
+            Kind::Lost => false,
         }
     }
 
@@ -101,6 +118,7 @@ impl http_body::Body for Body {
         match &self.0 {
             Kind::Buffered { rest, .. } => SizeHint::with_exact(rest.len() as u64),
             Kind::Axum(body) => body.size_hint(),
+            Kind::Lost => SizeHint::default(),
         }
     }
 }

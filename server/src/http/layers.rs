@@ -1,8 +1,8 @@
-//! The layers around a handler: access control, the audit log and telemetry.
+//! The layers around a handler: access control, the audit log, telemetry and injected faults.
 //!
 //! A layer wraps the handler's future only if it has work for that request. So a layer that is off costs a branch.
 
-use std::{future::ready, net::SocketAddr};
+use std::{future::ready, net::SocketAddr, sync::Arc};
 
 use http::{HeaderValue, Response, StatusCode, header::WWW_AUTHENTICATE, request};
 use http_body::Body as _;
@@ -20,6 +20,7 @@ use crate::{
     access::{AccessControl, Audience, Principal},
     metrics::RequestLabels,
     telemetry::{Observation, Telemetry},
+    testing::Testing,
 };
 
 /// The settings of the layers.
@@ -29,6 +30,8 @@ pub struct Layers {
     pub access: AccessControl,
     /// Records where their time goes.
     pub telemetry: Telemetry,
+    /// Makes requests fail on purpose. `None` without `--testing`.
+    pub testing: Option<Arc<Testing>>,
 }
 
 impl Layers {
@@ -151,9 +154,10 @@ impl<S: Shards> App<S> {
         if let Some(payer) = &payer {
             body.charge_to(payer);
         }
-        let mut handler = match self.handle_data(&head, body, &principal) {
-            Some(handler) => handler,
-            None => self.handle_with_router(head, principal),
+        let mut handler = if self.may_inject_fault(&head.headers, audience) {
+            self.handle_with_fault(head, body, principal)
+        } else {
+            self.dispatch(head, body, principal)
         };
         if let Some(payer) = payer {
             handler = after(handler, move |response| {

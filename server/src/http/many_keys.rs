@@ -116,14 +116,18 @@ pub(super) async fn delete<S: Shards>(
             })?)
             .await;
         deleted.map_err(|error| match error {
-            transactions::Error::Unknown { .. } => Rejection::new(
-                ErrorCode::OutcomeUnknown,
-                "The keys of this step may have been deleted. Send the request again.",
-            ),
+            transactions::Error::Unknown { .. } => deletion_unknown(),
             error => error.into(),
         })?;
     }
     Ok(encode_response(&inner, Format::Json, &result).map(axum::body::Body::new))
+}
+
+pub(super) fn deletion_unknown() -> Rejection {
+    Rejection::new(
+        ErrorCode::OutcomeUnknown,
+        "The keys of this step may have been deleted. Send the request again.",
+    )
 }
 
 /// Returns the range of one step, and whether it is a dry run.

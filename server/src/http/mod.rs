@@ -11,6 +11,7 @@ mod admin;
 mod backup;
 mod body;
 mod diagnostics;
+mod faults;
 mod headers;
 mod json;
 mod keys;
@@ -23,6 +24,7 @@ mod ops;
 mod page;
 mod query;
 mod rejection;
+mod reset;
 mod routes;
 mod slow;
 mod transactions;
@@ -47,11 +49,13 @@ use http::{HeaderValue, Request, Response, request};
 use tokio::time::Instant;
 use trandb_common::{ErrorCode, Problem, path, wire::Limits};
 
+pub(crate) use self::{
+    body::ResponseLost, layers::Arrival, routes::is_health_path, updates::key_action,
+};
 pub use self::{
     body::{Body, BoxError},
     layers::Layers,
 };
-pub(crate) use self::{layers::Arrival, routes::is_health_path, updates::key_action};
 use self::{rejection::Rejection, upload::IncomingBody};
 use crate::{
     Database, Shards,
@@ -202,6 +206,20 @@ impl<S: Shards> App<S> {
             metrics: Arc::clone(&self.inner.metrics),
             labels,
             waiting_since: None,
+        }
+    }
+
+    /// Handles an admitted request.
+    #[inline]
+    fn dispatch<B: RequestBody>(
+        &self,
+        head: request::Parts,
+        body: IncomingBody<B>,
+        principal: Principal,
+    ) -> HandlerFuture {
+        match self.handle_data(&head, body, &principal) {
+            Some(handler) => handler,
+            None => self.handle_with_router(head, principal),
         }
     }
 

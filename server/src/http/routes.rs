@@ -20,7 +20,7 @@ use utoipa::OpenApi;
 
 use super::{
     Inner, Phase, admin, backup, diagnostics, draining, key_segment, keys, listing, many_keys,
-    metrics, openapi, ops, page, rejection::Rejection, slow, transactions, updates, watch,
+    metrics, openapi, ops, page, rejection::Rejection, reset, slow, transactions, updates, watch,
 };
 use crate::{Shards, access::Audience};
 
@@ -181,6 +181,7 @@ routes! {
                 InvalidQuery ClusterConflict Overloaded NotReady ShardUnavailable DiskFull
             ]
         }
+        "/testing/reset" { post reset::reset [InvalidQuery Overloaded NotReady OutcomeUnknown] }
         "/slow" { get slow::show [Overloaded NotReady] }
         "/limits" { get ops::limits [Overloaded NotReady] }
         "/openapi.json" { get openapi::document [Overloaded NotReady] }

@@ -179,7 +179,7 @@ async fn commit<S: Shards, B: RequestBody>(
 }
 
 /// Reads a whole body within the limits on size and time.
-async fn read_body<S: Shards, B: RequestBody>(
+pub(super) async fn read_body<S: Shards, B: RequestBody>(
     inner: &Inner<S>,
     body: &mut IncomingBody<B>,
 ) -> Result<(Vec<u8>, Permit), Rejection> {
@@ -215,7 +215,7 @@ fn body_too_large(limit: u64, actual: Option<u64>) -> Rejection {
 
 type Acknowledged = Vec<(TransactionId, trandb_common::Key)>;
 
-fn parse_body(
+pub(super) fn parse_body(
     head: CommitHead,
     bytes: &[u8],
 ) -> Result<(transactions::TransactionSpec, Acknowledged), Rejection> {
@@ -400,7 +400,7 @@ async fn abort<S: Shards>(
 }
 
 /// The error for a transaction whose outcome the reachable shards do not know.
-fn status_unknown(error: &Error) -> Rejection {
+pub(super) fn status_unknown(error: &Error) -> Rejection {
     let no_response =
         "Some shards did not respond, so the outcome of the transaction is unknown. Try again.";
     let (code, detail) = match error {

@@ -59,6 +59,12 @@ fn settings(config: &Config) -> BTreeMap<String, String> {
         ("cors-origin", config.access.cors_origin.join(",")),
         ("insecure", config.access.insecure.to_string()),
     ];
+    all.extend(
+        config
+            .testing
+            .testing
+            .then(|| ("testing", true.to_string())),
+    );
     all.extend(config.threads.map(|count| ("threads", count.to_string())));
     all.extend(
         config
@@ -72,6 +78,7 @@ fn settings(config: &Config) -> BTreeMap<String, String> {
         ("peer-tls-cert", &config.access.peer_tls_cert),
         ("tokens", &config.access.tokens),
         ("audit-log", &config.access.audit_log),
+        ("load", &config.testing.load),
     ] {
         all.extend(file.as_deref().map(|file| (name, path(file))));
     }

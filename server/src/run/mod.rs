@@ -18,6 +18,7 @@ use trandb_server::{
     config::{ByteLimits, Command, CommandLine, ListenSource, unknown_variables},
     connection,
     http::Layers,
+    load::load,
     local::{new_epoch, outcome_bytes, wall_clock},
     logging,
     memory::MemoryBudget,
@@ -100,9 +101,11 @@ async fn serve(config: &Config) -> anyhow::Result<()> {
     signals::ignore_other_signals()?;
     let limits = config.byte_limits()?;
     let directory = config.data.directory()?;
+    config.check_load()?;
     let layers = &Layers {
         access: config.start_access_control()?,
         telemetry: config.start_telemetry()?,
+        testing: config.start_testing()?,
     };
     if let Some(warning) = config.exposure_warning() {
         warn!("{warning}");
@@ -125,6 +128,9 @@ async fn serve_in_memory(
     let shards = LocalShards::new(config.shards(), new_epoch(), memory);
     let context = TransactionContext::new(new_epoch(), wall_clock());
     let database = Database::new(shards, context);
+    if let Some(path) = &config.testing.load {
+        load(path, &database, layers.testing.as_deref()).await?;
+    }
     serve_database(config, limits, layers, database, pending(), pending()).await
 }
 

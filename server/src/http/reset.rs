@@ -1,0 +1,66 @@
+//! `POST /testing/reset`: removes all keys between two tests.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use axum::extract::State;
+use http::{StatusCode, Uri};
+use trandb_common::{ErrorCode, Key, Value, limits::LIST_LIMIT_MAX};
+use trandb_engine::{Condition, ListQuery};
+
+use super::{Inner, query, rejection::Rejection};
+use crate::{Database, Shards, access::forbidden, database};
+
+#[utoipa::path(
+    post, path = "/testing/reset", tag = "operation", operation_id = "reset",
+    summary = "Remove all keys between two tests",
+    description = "Only a server that was started with `--testing` allows it. It is not atomic.",
+    params(("reload" = Option<bool>, Query, description = "Then writes the keys of `--load` again")),
+    responses((status = 204, description = "The keys are removed")),
+)]
+pub(super) async fn reset<S: Shards>(
+    State(inner): State<Arc<Inner<S>>>,
+    uri: Uri,
+) -> Result<StatusCode, Rejection> {
+    let Some(testing) = &inner.layers.testing else {
+        return Err(forbidden("A reset needs a server that was started with --testing.").into());
+    };
+    let [reload] = query::values(uri.query().unwrap_or_default(), ["reload"])?;
+    let keys = if query::flag("reload", reload.as_deref())? {
+        let detail = "The server was started without --load. This request changed nothing.";
+        let loaded = testing.loaded();
+        loaded.ok_or_else(|| query::invalid_query(detail.to_owned()))?
+    } else {
+        &BTreeMap::new()
+    };
+    testing.reset();
+    replace_keys(&inner.database, keys).await.map_err(|_| {
+        Rejection::new(
+            ErrorCode::OutcomeUnknown,
+            "The reset has not finished, and some keys may remain. Stop all other clients, and send the \
+             request again.",
+        )
+    })?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+async fn replace_keys<S: Shards>(
+    database: &Database<S>,
+    keys: &BTreeMap<Key, Value>,
+) -> Result<(), database::Error> {
+    let mut range = ListQuery::new("", LIST_LIMIT_MAX);
+    loop {
+        let page = database.list(range.clone()).await?;
+        for listed in page.keys {
+            database.delete(listed.key, Condition::default()).await?;
+        }
+        range.after = page.next;
+        if range.after.is_none() {
+            break;
+        }
+    }
+    for (key, value) in keys {
+        let put = database.put(key.clone(), value.clone(), Condition::default());
+        put.await?;
+    }
+    Ok(())
+}

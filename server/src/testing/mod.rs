@@ -1,0 +1,110 @@
+//! The server as a double for the tests of other programs. `docs/test-double.md` is its manual.
+//!
+//! This module decides which [`Fault`] a request gets, and `http/faults` carries it out. [`TestServer`] runs a
+//! server in the test's own process.
+
+mod fault;
+mod rates;
+mod server;
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::{Mutex, MutexGuard, OnceLock, PoisonError},
+};
+
+use fastrand::Rng;
+use trandb_common::{Key, Value};
+
+pub(crate) use self::fault::{Committed, Failure};
+pub use self::{
+    fault::{Fault, InvalidFault},
+    rates::FaultRates,
+    server::{TestServer, TestServerBuilder},
+};
+
+/// The state of a server with `--testing`.
+#[derive(Debug)]
+pub struct Testing {
+    state: Mutex<State>,
+    /// The keys of `--load`.
+    loaded: OnceLock<BTreeMap<Key, Value>>,
+}
+
+#[derive(Debug)]
+struct State {
+    rates: FaultRates,
+    random: Rng,
+    /// Faults for the next requests. They precede the rates.
+    scheduled: VecDeque<Fault>,
+    /// The number of injected faults by name.
+    injected: BTreeMap<&'static str, u64>,
+    resets: u64,
+}
+
+impl Testing {
+    /// Creates the state of a server whose requests fail at `rates`.
+    pub fn new(rates: FaultRates) -> Self {
+        Self {
+            state: Mutex::new(State {
+                random: rates.random(),
+                rates,
+                scheduled: VecDeque::new(),
+                injected: BTreeMap::new(),
+                resets: 0,
+            }),
+            loaded: OnceLock::new(),
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns whether a request may get a fault without asking for one.
+    pub(crate) fn has_faults(&self) -> bool {
+        let state = self.state();
+        !state.rates.is_empty() || !state.scheduled.is_empty()
+    }
+
+    /// Takes the next scheduled fault, if it `is_possible` for the request.
+    pub(crate) fn take_scheduled(&self, is_possible: impl Fn(Failure) -> bool) -> Option<Fault> {
+        let fits = |fault: &mut Fault| fault.failure.is_none_or(is_possible);
+        self.state().scheduled.pop_front_if(fits)
+    }
+
+    /// Draws a fault by the rates.
+    pub(crate) fn draw(&self) -> Fault {
+        let State { rates, random, .. } = &mut *self.state();
+        rates.draw(random)
+    }
+
+    pub(crate) fn count(&self, fault: Fault) {
+        let mut state = self.state();
+        for name in fault.names() {
+            *state.injected.entry(name).or_default() += 1;
+        }
+    }
+
+    /// Begins the next test: the rates draw the same faults again.
+    pub(crate) fn reset(&self) {
+        let mut state = self.state();
+        state.random = state.rates.random();
+        state.scheduled.clear();
+        state.injected.clear();
+        state.resets += 1;
+    }
+
+    /// Returns the number of resets. A delayed request is dropped if it has changed.
+    pub(crate) fn resets(&self) -> u64 {
+        self.state().resets
+    }
+
+    pub(crate) fn keep_loaded(&self, keys: BTreeMap<Key, Value>) {
+        self.loaded.get_or_init(|| keys);
+    }
+
+    /// Returns the keys of `--load`, or `None` without that flag.
+    pub(crate) fn loaded(&self) -> Option<&BTreeMap<Key, Value>> {
+        self.loaded.get()
+    }
+}
