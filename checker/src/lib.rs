@@ -1,4 +1,6 @@
-//! Checks whether a correct database could have produced a history of concurrent operations.
+#![doc = include_str!("../README.md")]
+//!
+//! # Modules
 //!
 //! - [`linearizability`]: single operations against a sequential model (Herlihy and Wing 1990).
 //! - [`serializability`]: transactions, by cycles of their dependencies (Adya 1999; Elle, 2020).
