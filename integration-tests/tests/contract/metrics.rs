@@ -73,6 +73,7 @@ async fn requests_are_counted_by_route_and_result() {
         "{method=GET,route=/keys/{key},status=404,error=key_not_found} 1",
         "{method=GET,route=/transactions/{id},status=404,error=transaction_not_found} 1",
         "{method=GET,route=other,status=404,error=route_not_found} 1",
+        "{method=POST,route=/keys/{key}/add,status=200,error=} 0",
         "{method=POST,route=/transactions,status=200,error=} 0",
         "{method=POST,route=/transactions,status=409,error=conflict} 1",
         "{method=PUT,route=/keys/{key},status=200,error=} 1",
