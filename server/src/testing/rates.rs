@@ -67,15 +67,13 @@ impl FaultRates {
 )]
 fn parse_rate(name: &str, text: &str) -> Result<u32, InvalidFault> {
     let percent = text.strip_suffix('%').map(|number| number.trim().parse());
-    match percent {
-        Some(Ok(percent @ 0.0..=100.0)) => Ok((f64::from(ONE_PERCENT) * percent).round() as u32),
-        _ => {
-            let length = if name == "delay" { ":300ms" } else { "" };
-            Err(InvalidFault(format!(
-                "{name} needs a rate from 0% to 100%, such as {name}=5%{length}"
-            )))
-        }
+    if let Some(Ok(percent @ 0.0..=100.0)) = percent {
+        return Ok((f64::from(ONE_PERCENT) * percent).round() as u32);
     }
+    let length = if name == "delay" { ":300ms" } else { "" };
+    Err(InvalidFault(format!(
+        "{name} needs a rate from 0% to 100%, such as {name}=5%{length}"
+    )))
 }
 
 impl FromStr for FaultRates {

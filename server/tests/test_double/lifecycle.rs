@@ -1,6 +1,10 @@
 //! Start, loaded files, reset and end.
 
-use std::{io::Write as _, net::TcpStream, time::Duration};
+use std::{
+    io::{ErrorKind, Read as _, Write as _},
+    net::TcpStream,
+    time::Duration,
+};
 
 use flate2::{Compression, write::GzEncoder};
 use tokio::time::sleep;
@@ -125,8 +129,13 @@ fn drop_closes_the_connections() {
     let server = TestServer::start();
     let mut stream = TcpStream::connect(server.address()).expect("a connection");
     drop(server);
-    let read = std::io::Read::read(&mut stream, &mut [0]);
-    assert!(matches!(read, Ok(0) | Err(_)), "{read:?}");
+    let hang = Some(Duration::from_mins(1));
+    stream.set_read_timeout(hang).expect("a socket");
+    let read = stream.read(&mut [0]).map_err(|error| error.kind());
+    assert!(
+        matches!(read, Ok(0) | Err(ErrorKind::ConnectionReset)),
+        "{read:?}"
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -171,17 +171,11 @@ impl Rival {
             .filter(|check| principal.has_right(Right::Write, &check.key))
             .min_by_key(|check| (check.version.is_none(), write_of(&check.key).is_none()))?;
         let (key, write) = (check.key.clone(), write_of(&check.key));
-        Some(match check.version {
-            Some(version) => Self::Rewrite(key, Tags::OneOf([version].into())),
-            None => {
-                let value = write.and_then(Mutation::value).cloned();
-                Self::Create(
-                    key,
-                    value.unwrap_or_default(),
-                    write.and_then(Mutation::ttl),
-                )
-            }
-        })
+        if let Some(version) = check.version {
+            return Some(Self::Rewrite(key, Tags::OneOf([version].into())));
+        }
+        let value = write.and_then(Mutation::value).cloned().unwrap_or_default();
+        Some(Self::Create(key, value, write.and_then(Mutation::ttl)))
     }
 
     /// Carries the write out, unless the request's condition fails without it.
