@@ -14,7 +14,7 @@ use trandb_checker::{
         models::{Condition as RecordedCondition, Kv, KvAction, KvOp},
     },
 };
-use trandb_common::{Key, Value, Version, wire::ListedKey};
+use trandb_common::{Key, Value, Version, wire::keys::KeyInfo};
 use trandb_engine::{AttemptId, Command, Condition, Shard, VersionedValue};
 use trandb_server::{
     Database, LocalShards, database::Error, memory::MemoryBudget, shards::ListQuery,
@@ -213,7 +213,7 @@ impl Harness {
     }
 
     /// Returns all keys.
-    pub(crate) async fn list(&self) -> Vec<ListedKey> {
+    pub(crate) async fn list(&self) -> Vec<KeyInfo> {
         let all = ListQuery {
             prefix: String::new(),
             limit: 100,
@@ -265,6 +265,8 @@ fn refused(error: &Error, condition: Option<RecordedCondition>) -> Option<KvActi
         Error::LockTimeout
         | Error::MemoryFull { .. }
         | Error::DiskFull
+        | Error::Inapplicable(_)
+        | Error::ProtocolTooOld
         | Error::ShardUnavailable
         | Error::Unknown => None,
         Error::PreconditionFailed(current) => Some(KvAction::ConditionFailed {
