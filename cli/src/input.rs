@@ -4,20 +4,21 @@
 //!
 //! The import itself never waits for a file or a pipe, except for its first bytes.
 //!
-//! Bounded: a record longer than [`RECORD_BYTES_MAX`] is refused without being read to its end, and
+//! Bounded: a record longer than [`export::RECORD_BYTES_MAX`] is refused without being read to its end, and
 //! a few batches are held at a time.
 //!
 //! Tests: at the end of this file; the fuzz target `import_lines`.
 
 use std::{
-    io::{BufRead, BufReader, Read},
+    io::{BufReader, Read},
     thread,
 };
 
 use tokio::sync::mpsc;
+pub use trandb_common::export::NumberedRecord;
+use trandb_common::export::{self, ReadError};
 
 use crate::{
-    export_format::{self, InvalidRecord, RECORD_BYTES_MAX, Record},
     failure::{Exit, Failure},
     source::cannot_read,
     text::Text,
@@ -26,25 +27,6 @@ use crate::{
 const BATCHES_AHEAD: usize = 2;
 const BATCH_RECORDS_MAX: usize = 256;
 const BATCH_BYTES_MAX: u64 = 1024 * 1024;
-
-/// A byte-order mark in UTF-8. Joined files have them in the middle, too.
-const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
-
-/// A record and its place in the input.
-#[derive(Debug)]
-pub struct NumberedRecord {
-    /// Line that the record begins in; the first is 1.
-    pub line: u64,
-    /// Line to resume from while the record is not written. It is an earlier one than `line` if
-    /// the record begins in a line that another record ends in.
-    pub resume_line: u64,
-    /// Line to resume from once the record is written.
-    pub next_line: u64,
-    /// Bytes of text read for the record, white space and skipped lines around it included.
-    pub bytes: u64,
-    /// The record itself.
-    pub record: Record,
-}
 
 /// Records in their order. An error is the last.
 pub type Batch = Vec<Result<NumberedRecord, Failure>>;
@@ -68,183 +50,66 @@ pub(crate) fn read(text: Text, from: u64) -> Result<mpsc::Receiver<Batch>, Failu
     Ok(receiver)
 }
 
-/// Reader of records in UTF-8 text.
+/// Reader of batches of records in UTF-8 text.
 #[derive(Debug)]
 pub struct Records<R> {
-    input: BufReader<R>,
+    reader: export::Records<R>,
     name: String,
-    /// Lines before this one are skipped.
     from: u64,
-    /// Text that is read. It ends with a line, except for very long ones.
-    buffer: Vec<u8>,
-    /// Length of the part of `buffer` that is parsed.
-    parsed: usize,
-    /// Line of the first byte that is not parsed; the first is 1.
-    line: u64,
-    /// Bytes before it in its line.
-    column: usize,
-    /// The last line that begins outside of a record.
-    resume_line: u64,
-    /// Bytes passed since the last record.
-    bytes: u64,
-    ended: bool,
 }
 
 impl<R: Read> Records<R> {
     /// Reads from `input`, called `name` in messages. Lines before `from` are skipped; the first
     /// is 1.
     pub fn new(input: BufReader<R>, name: String, from: u64) -> Self {
-        Self {
-            input,
-            name,
-            from,
-            buffer: Vec::new(),
-            parsed: 0,
-            line: 1,
-            column: 0,
-            resume_line: from,
-            bytes: 0,
-            ended: false,
-        }
+        let reader = export::Records::new(input, from);
+        Self { reader, name, from }
     }
 
     /// Returns the records that are there, up to the limits of a batch, or `None` at the end.
     pub fn next_batch(&mut self) -> Option<Batch> {
         let mut batch = Batch::new();
         let mut bytes = 0;
-        while !self.ended && batch.len() < BATCH_RECORDS_MAX && bytes < BATCH_BYTES_MAX {
-            let Some(record) = self.next().transpose() else {
-                self.ended = true;
-                break;
-            };
-            self.ended = record.is_err();
+        while batch.len() < BATCH_RECORDS_MAX
+            && bytes < BATCH_BYTES_MAX
+            && let Some(record) = self.reader.next()
+        {
             bytes += record.as_ref().map_or(0, |record| record.bytes);
-            batch.push(record);
+            batch.push(record.map_err(|error| self.failure(error)));
             // A slow pipe must not delay the records that have arrived.
-            if self.input.buffer().is_empty() {
+            if self.reader.may_block() {
                 break;
             }
         }
         (!batch.is_empty()).then_some(batch)
     }
 
-    fn next(&mut self) -> Result<Option<NumberedRecord>, Failure> {
-        self.skip_lines()?;
-        loop {
-            self.skip_white_space();
-            if self.unparsed().is_empty() {
-                if self.read_more()? {
-                    continue;
+    fn failure(&self, error: ReadError) -> Failure {
+        let refused = |message| Failure::new(Exit::Refused, message);
+        match error {
+            ReadError::Io { line, error } => cannot_read(&self.name, &error).at_line(line),
+            ReadError::Invalid {
+                line,
+                first_line,
+                error,
+            } => {
+                let failure = refused(error.to_string()).at_line(line);
+                if line == first_line {
+                    return failure;
                 }
-                return Ok(None);
+                failure.with_hint(format!("the object begins in line {first_line}"))
             }
-            match export_format::parse(self.unparsed()) {
-                Ok((record, length)) => return Ok(Some(self.take(record, length))),
-                Err(InvalidRecord::Truncated) if self.unparsed().len() > RECORD_BYTES_MAX => {
-                    let message = format!(
-                        "the object is longer than {RECORD_BYTES_MAX} bytes, more than any key and value need"
-                    );
-                    return Err(Failure::new(Exit::Refused, message).at_line(self.line));
-                }
-                Err(InvalidRecord::Truncated) if self.read_more()? => {}
-                Err(error) => return Err(self.refuse(error)),
-            }
+            ReadError::TooLong { line } => refused(format!(
+                "the object is longer than {} bytes, more than any key and value need",
+                export::RECORD_BYTES_MAX
+            ))
+            .at_line(line),
+            ReadError::NoSuchLine { lines } => refused(format!(
+                "{} has {lines} lines, and no line {}",
+                self.name, self.from
+            )),
         }
     }
-
-    fn skip_lines(&mut self) -> Result<(), Failure> {
-        while self.line < self.from {
-            let skipped = self.input.skip_until(b'\n');
-            match skipped.map_err(|error| self.cannot_read(&error))? {
-                // To resume directly after the last line is legal: everything is done.
-                0 => {
-                    let (lines, from) = (self.line - 1, self.from);
-                    let message = format!("{} has {lines} lines, and no line {from}", self.name);
-                    return Err(Failure::new(Exit::Refused, message));
-                }
-                bytes => self.bytes += bytes as u64,
-            }
-            self.line += 1;
-        }
-        Ok(())
-    }
-
-    fn unparsed(&self) -> &[u8] {
-        &self.buffer[self.parsed..]
-    }
-
-    /// Appends the rest of the line to the buffer, or the part of it that a record may need.
-    /// Returns whether there was any.
-    fn read_more(&mut self) -> Result<bool, Failure> {
-        self.buffer.drain(..self.parsed);
-        self.parsed = 0;
-        let read = (&mut self.input)
-            .take(RECORD_BYTES_MAX as u64 + 1)
-            .read_until(b'\n', &mut self.buffer)
-            .map_err(|error| self.cannot_read(&error))?;
-        Ok(read > 0)
-    }
-
-    fn skip_white_space(&mut self) {
-        let mut text = self.unparsed().trim_ascii_start();
-        while let Some(marked) = text.strip_prefix(BYTE_ORDER_MARK) {
-            text = marked.trim_ascii_start();
-        }
-        let line = self.line;
-        self.advance(self.unparsed().len() - text.len());
-        if self.line > line {
-            self.resume_line = self.line;
-        }
-    }
-
-    fn take(&mut self, record: Record, length: usize) -> NumberedRecord {
-        let (line, resume_line) = (self.line, self.resume_line);
-        self.advance(length);
-        self.skip_white_space();
-        NumberedRecord {
-            line,
-            resume_line,
-            next_line: self.resume_line,
-            bytes: std::mem::take(&mut self.bytes),
-            record,
-        }
-    }
-
-    fn advance(&mut self, length: usize) {
-        let passed = &self.unparsed()[..length];
-        let (lines, column) = match passed.iter().rposition(|byte| *byte == b'\n') {
-            Some(newline) => (newlines(passed), length - newline - 1),
-            None => (0, self.column + length),
-        };
-        self.line += lines;
-        self.column = column;
-        self.parsed += length;
-        self.bytes += length as u64;
-    }
-
-    fn refuse(&self, mut error: InvalidRecord) -> Failure {
-        let mut lines_before = 0;
-        if let InvalidRecord::Syntax { line, column, .. } = &mut error {
-            lines_before = *line as u64 - 1;
-            if lines_before == 0 {
-                *column += self.column;
-            }
-        }
-        let failure = Failure::new(Exit::Refused, error.to_string());
-        let failure = failure.at_line(self.line + lines_before);
-        if lines_before == 0 {
-            return failure;
-        }
-        failure.with_hint(format!("the object begins in line {}", self.line))
-    }
-
-    fn cannot_read(&self, error: &std::io::Error) -> Failure {
-        cannot_read(&self.name, error).at_line(self.line + newlines(self.unparsed()))
-    }
-}
-
-fn newlines(text: &[u8]) -> u64 {
-    text.iter().filter(|byte| **byte == b'\n').count() as u64
 }
 
 #[cfg(test)]

@@ -143,3 +143,12 @@ fn newcomer_commands_print_what_it_says() {
     );
     check(&examples, &server.address().to_string(), folder.path());
 }
+
+#[test]
+fn test_double_commands_print_what_it_says() {
+    let examples = examples(&read_page("docs/test-double.md"));
+    assert!(examples.len() > 3, "{examples:?}");
+    let server = ServerProcess::start(&["--testing"]);
+    let folder = tempfile::tempdir().expect("a folder");
+    check(&examples, &server.address().to_string(), folder.path());
+}
