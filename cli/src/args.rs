@@ -210,7 +210,7 @@ pub(crate) enum Command {
     /// Write keys and values as lines of JSON, in byte order
     ///
     /// The export is not a snapshot: a key written meanwhile is exported with its old or its new
-    /// value. A key deleted meanwhile is skipped and counted.
+    /// value. A key deleted meanwhile is skipped and counted. A key that expires has its remaining seconds as `ttl`.
     Export(Export),
     /// Put keys and values from JSON, as export writes it
     #[command(after_help = IMPORT_HELP)]

@@ -196,11 +196,11 @@ async fn next_line(ahead: &mut VecDeque<Fetch>) -> Option<FetchedLine> {
 
 /// Reads a key. Returns `None` if it has no value any more.
 async fn line_of(client: Client, key: Key) -> Result<Option<ExportedLine>, Failure> {
-    let Some(entry) = client.get(&key).await? else {
+    let Some((entry, ttl)) = client.get_with_ttl(&key).await? else {
         return Ok(None);
     };
     let mut line = Vec::new();
-    export_format::append(&mut line, &key, &entry.value)
+    export_format::append(&mut line, &key, &entry.value, ttl)
         .map_err(|error| Failure::internal(&error))?;
     Ok(Some(ExportedLine {
         line,

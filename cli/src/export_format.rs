@@ -7,8 +7,8 @@
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde::Serialize;
-use trandb_common::Key;
 pub use trandb_common::export::{RECORD_BYTES_MAX, Record, parse};
+use trandb_common::{Key, Ttl};
 
 use crate::json;
 
@@ -47,7 +47,12 @@ fn json_length_of(c: char) -> usize {
 }
 
 /// Appends the record of `key` and `value` as a line, newline included.
-pub fn append(out: &mut Vec<u8>, key: &Key, value: &[u8]) -> serde_json::Result<()> {
+pub fn append(
+    out: &mut Vec<u8>,
+    key: &Key,
+    value: &[u8],
+    ttl: Option<Ttl>,
+) -> serde_json::Result<()> {
     #[derive(Serialize)]
     struct Written<'a> {
         key: &'a Key,
@@ -55,12 +60,22 @@ pub fn append(out: &mut Vec<u8>, key: &Key, value: &[u8]) -> serde_json::Result<
         text: Option<&'a str>,
         #[serde(skip_serializing_if = "Option::is_none")]
         value: Option<String>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        ttl: Option<Ttl>,
     }
     let (text, value) = match Payload::of(value) {
         Payload::Text(text) => (Some(text), None),
         Payload::Value(base64) => (None, Some(base64)),
     };
-    json::append(out, &Written { key, text, value })?;
+    json::append(
+        out,
+        &Written {
+            key,
+            text,
+            value,
+            ttl,
+        },
+    )?;
     out.push(b'\n');
     Ok(())
 }
@@ -77,7 +92,7 @@ mod tests {
 
     fn written(key: &str, value: &[u8]) -> String {
         let mut out = Vec::new();
-        append(&mut out, &Key::new(key).expect("legal"), value).expect("JSON");
+        append(&mut out, &Key::new(key).expect("legal"), value, None).expect("JSON");
         String::from_utf8(out).expect("UTF-8")
     }
 
@@ -112,14 +127,15 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_key_and_value_come_back(key in "\\PC{1,20}|[\0-\u{ff}]{1,20}", value: Vec<u8>) {
+        fn any_key_and_value_come_back(key in "\\PC{1,20}|[\0-\u{ff}]{1,20}", value: Vec<u8>, seconds: Option<u32>) {
+            let ttl = seconds.and_then(|seconds| Ttl::try_from(u64::from(seconds)).ok());
             let Ok(key) = Key::new(&key) else { return Ok(()) };
             let mut line = Vec::new();
-            append(&mut line, &key, &value).expect("JSON");
+            append(&mut line, &key, &value, ttl).expect("JSON");
             let value = Value::try_from(value).expect("small");
             // The length is without the newline.
             let length = line.len() - 1;
-            prop_assert_eq!(parse(&line).expect("a record"), (Record { key, value }, length));
+            prop_assert_eq!(parse(&line).expect("a record"), (Record { key, value, ttl }, length));
         }
 
         #[test]

@@ -195,9 +195,12 @@ impl Run {
 }
 
 async fn put(client: Client, number: u64, sent: NumberedRecord, if_absent: bool) -> Answer {
-    let Record { key, value } = sent.record;
+    let Record { key, value, ttl } = sent.record;
     let value_bytes = value.len();
-    let write = client.put(&key, value);
+    let mut write = client.put(&key, value);
+    if let Some(ttl) = ttl {
+        write = write.ttl(ttl.into());
+    }
     let result = if if_absent {
         write.if_absent().await
     } else {

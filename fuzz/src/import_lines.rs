@@ -65,7 +65,13 @@ fn newlines(text: &[u8]) -> u64 {
 /// Checks that a record can be exported and read again.
 fn check_round_trip(record: &Record) {
     let mut written = Vec::new();
-    export_format::append(&mut written, &record.key, record.value.as_bytes()).expect("it is JSON");
+    export_format::append(
+        &mut written,
+        &record.key,
+        record.value.as_bytes(),
+        record.ttl,
+    )
+    .expect("it is JSON");
     assert_eq!(written.pop(), Some(b'\n'));
     assert!(written.len() <= RECORD_BYTES_MAX);
     let text = std::str::from_utf8(&written).expect("it is text");
@@ -76,8 +82,12 @@ fn check_round_trip(record: &Record) {
     assert_eq!(expected_of_fields(fields).as_ref(), Some(record));
 }
 
-/// Converts an object with exactly two text fields: `key`, and either `text` or `value`.
+/// Converts an object with exactly two text fields: `key`, and either `text` or `value`. It may have a `ttl`.
 fn expected_of_fields(Fields(mut fields): Fields) -> Option<Record> {
+    let ttl = match fields.iter().position(|(name, _)| name == "ttl") {
+        Some(index) => Some(fields.remove(index).1.as_u64()?.try_into().ok()?),
+        None => None,
+    };
     fields.sort_by(|(a, _), (b, _)| a.cmp(b));
     let [(key_name, Json::String(key)), (name, Json::String(value))] = fields.as_slice() else {
         return None;
@@ -90,6 +100,7 @@ fn expected_of_fields(Fields(mut fields): Fields) -> Option<Record> {
     Some(Record {
         key: expected_of_bytes(key.as_bytes()).ok()?,
         value: Value::try_from(value).ok()?,
+        ttl,
     })
 }
 

@@ -10,7 +10,7 @@ use std::{
 use anyhow::{Context as _, anyhow, ensure};
 use tracing::info;
 use trandb_common::export::{ReadError, Record, Records, Text};
-use trandb_engine::Condition;
+use trandb_engine::{Condition, Mutation};
 
 use crate::{Database, Shards, database, testing::Testing};
 
@@ -43,12 +43,15 @@ async fn write_records<S: Shards>(
     let (mut count, mut kept) = (0, BTreeMap::new());
     for read in Records::new(Text::new(file)?.reader, 1) {
         let read = read.map_err(|error| with_remedy(&error))?;
-        let Record { key, value } = read.record;
+        let Record { key, value, ttl } = read.record;
+        let put = Mutation::put(key, value, ttl);
         if testing.is_some() {
-            kept.insert(key.clone(), value.clone());
+            kept.insert(put.key().clone(), put.clone());
         }
-        let written = database.put(key, value, Condition::default()).await;
-        written.map_err(|error| write_error(error).context(format!("line {}", read.line)))?;
+        let written = database.write(put, Condition::default()).await;
+        written
+            .map(drop)
+            .map_err(|error| write_error(error).context(format!("line {}", read.line)))?;
         count += 1;
     }
     if let Some(testing) = testing {

@@ -4,7 +4,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde::{Deserialize, Deserializer};
 
 use crate::{
-    Key, Value, ValueTooLarge,
+    Key, Ttl, Value, ValueTooLarge,
     limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX},
 };
 
@@ -19,6 +19,8 @@ pub struct Record {
     pub key: Key,
     /// The bytes under `text`, or under `value` in base64.
     pub value: Value,
+    /// The seconds under `ttl`, after which the key expires.
+    pub ttl: Option<Ttl>,
 }
 
 /// Reason why a text does not begin with a record.
@@ -62,6 +64,8 @@ pub fn parse(text: &[u8]) -> Result<(Record, usize), InvalidRecord> {
         text: Option<String>,
         #[serde(default, deserialize_with = "present")]
         value: Option<String>,
+        #[serde(default, deserialize_with = "present")]
+        ttl: Option<Ttl>,
     }
     // Serde would take an array of the fields' values for an object.
     if text.starts_with(b"[") {
@@ -83,13 +87,16 @@ pub fn parse(text: &[u8]) -> Result<(Record, usize), InvalidRecord> {
     let record = Record {
         key: read.key,
         value,
+        ttl: read.ttl,
     };
     Ok((record, length))
 }
 
-/// A field that is there is a text, and never `null`.
-fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
-    String::deserialize(deserializer).map(Some)
+/// A field that is there is never `null`.
+fn present<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<T>, D::Error> {
+    T::deserialize(deserializer).map(Some)
 }
 
 impl From<serde_json::Error> for InvalidRecord {
@@ -117,6 +124,16 @@ mod tests {
 
     fn error(text: &str) -> String {
         parse(text.as_bytes()).expect_err(text).to_string()
+    }
+
+    #[test]
+    fn ttl_is_optional_and_positive() {
+        assert_eq!(record(r#"{"key":"a","text":""}"#).ttl, None);
+        assert_eq!(
+            record(r#"{"key":"a","text":"","ttl":60}"#).ttl,
+            "60".parse().ok()
+        );
+        assert!(error(r#"{"key":"a","text":"","ttl":0}"#).contains("seconds from 1"));
     }
 
     #[test]

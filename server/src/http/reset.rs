@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use axum::extract::State;
 use http::{StatusCode, Uri};
-use trandb_common::{ErrorCode, Key, Value, limits::LIST_LIMIT_MAX};
+use trandb_common::{ErrorCode, Key, Mutation, limits::LIST_LIMIT_MAX};
 use trandb_engine::{Condition, ListQuery};
 
 use super::{Inner, query, rejection::Rejection};
@@ -45,7 +45,7 @@ pub(super) async fn reset<S: Shards>(
 
 async fn replace_keys<S: Shards>(
     database: &Database<S>,
-    keys: &BTreeMap<Key, Value>,
+    keys: &BTreeMap<Key, Mutation>,
 ) -> Result<(), database::Error> {
     let mut range = ListQuery::new("", LIST_LIMIT_MAX);
     loop {
@@ -58,9 +58,8 @@ async fn replace_keys<S: Shards>(
             break;
         }
     }
-    for (key, value) in keys {
-        let put = database.put(key.clone(), value.clone(), Condition::default());
-        put.await?;
+    for put in keys.values() {
+        let _ = database.write(put.clone(), Condition::default()).await?;
     }
     Ok(())
 }

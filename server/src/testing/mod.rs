@@ -13,7 +13,7 @@ use std::{
 };
 
 use fastrand::Rng;
-use trandb_common::{Key, Value};
+use trandb_common::{Key, Mutation};
 
 pub(crate) use self::fault::{Committed, Failure};
 pub use self::{
@@ -26,8 +26,8 @@ pub use self::{
 #[derive(Debug)]
 pub struct Testing {
     state: Mutex<State>,
-    /// The keys of `--load`.
-    loaded: OnceLock<BTreeMap<Key, Value>>,
+    /// The writes of `--load`.
+    loaded: OnceLock<BTreeMap<Key, Mutation>>,
 }
 
 #[derive(Debug)]
@@ -99,12 +99,12 @@ impl Testing {
         self.state().resets
     }
 
-    pub(crate) fn keep_loaded(&self, keys: BTreeMap<Key, Value>) {
+    pub(crate) fn keep_loaded(&self, keys: BTreeMap<Key, Mutation>) {
         self.loaded.get_or_init(|| keys);
     }
 
-    /// Returns the keys of `--load`, or `None` without that flag.
-    pub(crate) fn loaded(&self) -> Option<&BTreeMap<Key, Value>> {
+    /// Returns the writes of `--load`, or `None` without that flag.
+    pub(crate) fn loaded(&self) -> Option<&BTreeMap<Key, Mutation>> {
         self.loaded.get()
     }
 }
