@@ -65,7 +65,7 @@ test: && integration-test
 
 # Build the image and test it in containers (needs Docker)
 integration-test: image
-    cargo test --workspace --test containers -- --ignored
+    cargo test --workspace --test containers --test module -- --ignored
 
 # Let schemathesis test a server against /openapi.json; another SEED draws other requests
 contract SEED="1" EXAMPLES="50":
@@ -86,6 +86,16 @@ _monitoring-test *ARGUMENTS:
     [ -x "$environment/bin/pip" ] || python3 -m venv "$environment"
     "$environment/bin/pip" install --quiet --disable-pip-version-check --only-binary :all: --requirement requirements.txt
     "$environment/bin/python" -B -m pytest -p no:cacheprovider {{ ARGUMENTS }}
+
+# Run `trandb verify` against etcd and Redis (needs etcd-server and redis-server)
+verify-others:
+    cargo build --workspace --bin trandb-server --bin trandb --bin trandb-check --test verify
+    cargo test --workspace --test verify -- --ignored
+
+# Build the published crates alone, and a program that gets them from git
+packages:
+    cargo build --workspace --bin trandb-server --test packages
+    cargo test --workspace --test packages -- --ignored --test-threads 1
 
 # Run the simulated clients with one SEED, and print its scenario and trace
 sim SEED:
