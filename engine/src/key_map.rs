@@ -63,6 +63,7 @@ impl KeyMap {
             .copied()
     }
 
+    #[inline]
     pub(crate) fn get(&self, key: &Key) -> Option<Entry<'_>> {
         self.find_hashed(self.hash(key.as_bytes()), key)
             .map(|slot| self.entry(slot))
@@ -145,6 +146,9 @@ impl KeyMap {
             self.slots.set(slot, key, value, counter);
             slot
         } else {
+            if self.index.len() == self.index.capacity() {
+                self.rebuild_index(self.len() + self.len() / 2 + 1);
+            }
             let slot = SlotNumber::new(self.slots.len());
             self.slots.push(key, value, counter);
             self.index
@@ -208,13 +212,17 @@ impl KeyMap {
         if self.slots.capacity() > SMALL && self.slots.len() < self.slots.capacity() / 4 {
             let room = self.slots.len() * 2;
             self.slots.shrink_to(room);
-            let Self {
-                slots,
-                index,
-                hasher,
-                ..
-            } = self;
-            index.shrink_to(room, |&n| hasher.hash_one(slots.key(n)));
+            self.rebuild_index(room);
+        }
+    }
+
+    /// Replaces the index by one with room for `capacity` slots. The table's own resize would visit the slots in
+    /// random order, and miss the cache twice for each.
+    fn rebuild_index(&mut self, capacity: usize) {
+        self.index = HashTable::with_capacity(capacity);
+        let hash = |slot: &SlotNumber| self.hasher.hash_one(self.slots.key(*slot));
+        for slot in (0..self.slots.len()).map(SlotNumber::new) {
+            self.index.insert_unique(hash(&slot), slot, hash);
         }
     }
 
