@@ -46,24 +46,23 @@ pub(super) fn measure(launcher: &ServerLauncher, settings: &Settings) -> anyhow:
         duration: spread + GRACE,
         ..settings.load(Mix::puts(1), 1)
     };
-    let longest_ms = |server: &Server| {
+    let slowest_ms = |server: &Server| {
+        let latency = load::run(server.addresses(), &AdditionCodec, &probe)?
+            .ensure_success()?
+            .latency;
         anyhow::Ok(
-            load::run(server.addresses(), &AdditionCodec, &probe)?
-                .ensure_success()?
-                .latency
-                .max() as f64
-                / 1e6,
+            [latency.max(), latency.value_at_quantile(0.9999)].map(|nanos| nanos as f64 / 1e6),
         )
     };
-    let longest = longest_ms(&expiring)?;
+    let [longest, tail] = slowest_ms(&expiring)?;
     anyhow::ensure!(
         stored_bytes(&expiring)? < 1_000,
         "expired keys still take memory"
     );
+    let [plain_longest, plain_tail] = slowest_ms(&plain)?;
     let note = format!(
-        "they expired within {:.0} s; without expiries {:.1} ms",
+        "they expired within {:.0} s; p99.99 {tail:.1} ms; without expiries {plain_longest:.1} and {plain_tail:.1} ms",
         spread.as_secs_f64(),
-        longest_ms(&plain)?
     );
     Ok(vec![
         Row::new(

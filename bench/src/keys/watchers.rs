@@ -9,13 +9,16 @@ use std::{
 use super::writers;
 use crate::{
     compare::{Ratio, Row, Settings, evaluate, measure_window},
-    load::DRAIN_TIMEOUT,
+    load::{self, DRAIN_TIMEOUT, Load},
     process::sleep,
     protocol::{Protocol, find},
     servers::{Server, ServerLauncher},
     stats::{Goal, Quartiles},
     workload::key_text,
 };
+
+/// The writes that fill the change logs of a server with the default settings.
+const WARM_UP_WRITES: u64 = 1_500_000;
 
 fn connect(server: &Server) -> anyhow::Result<TcpStream> {
     let stream = TcpStream::connect(server.address())?;
@@ -93,6 +96,18 @@ pub(super) fn cost(launcher: &ServerLauncher, settings: &Settings) -> anyhow::Re
             .map(|_| watch(&watched, prefix))
             .collect::<Result<Vec<_>, _>>()?;
         let mut writer = connect(&watched)?;
+        // The change logs grow to their limit first.
+        for server in [&watched, &plain] {
+            let side = writers(server, &*codec, settings);
+            let warm_up = Load {
+                duration: load::DURATION_MAX,
+                mix: side.load.mix.with_limit(WARM_UP_WRITES),
+                pipeline_depth: 16,
+                ..side.load
+            };
+            load::run(server.addresses(), &*codec, &warm_up)?.ensure_success()?;
+        }
+        deliver(&mut writer, prefix, &mut watchers)?;
         let (mut with, mut without, mut longest) = (Vec::new(), Vec::new(), Duration::ZERO);
         for _ in 0..settings.pairs {
             without.push(measure_window(&writers(&plain, &*codec, settings))?);

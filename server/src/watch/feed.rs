@@ -179,6 +179,9 @@ impl Feed {
             let paid_at = self.charge(DELIVERY_COST);
             if paid_at > Instant::now() + BURST_COST {
                 sleep_until(paid_at - BURST_COST).await;
+            } else if self.topics().is_crowded() {
+                // A crowd gets one delivery per turn of the scheduler. Turns are long while requests fill the thread.
+                yield_now().await;
             }
         }
     }

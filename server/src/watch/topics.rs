@@ -20,6 +20,9 @@ const EVENT_OVERHEAD_BYTES: usize = 160;
 /// The size at which a delivery ends, in bytes. Its last event may exceed it.
 const DELIVERY_BYTES: usize = 16 * 1024;
 
+/// The number of waiting topics, or of waiting watchers of one topic, beyond which they are a crowd.
+const CROWD: usize = 16;
+
 pub(super) type Prefix = Arc<[u8]>;
 
 /// An event, encoded once for all watchers of its topic.
@@ -194,6 +197,16 @@ impl Topics {
 
     pub(super) fn has_turns(&self) -> bool {
         !self.turns.is_empty()
+    }
+
+    /// Whether many watchers wait for their turn.
+    pub(super) fn is_crowded(&self) -> bool {
+        let is_crowded = |prefix| {
+            self.by_prefix
+                .get(prefix)
+                .is_some_and(|topic| topic.ready.len() > CROWD)
+        };
+        self.turns.len() > CROWD || self.turns.iter().any(is_crowded)
     }
 
     /// Removes the next ready watcher from its queue.
