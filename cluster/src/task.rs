@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Sleep;
 
-/// Sleeps for `time` and up to 50 ms more. All such sleeps of a process end on one grid, so that its periodic
+/// Sleeps for `time` and up to 25 ms more. All such sleeps of a process end on one grid, so that its periodic
 /// tasks share their wake-ups.
 #[cfg(not(simulation))]
 pub fn sleep_coalesced(time: Duration) -> Sleep {
@@ -12,7 +12,7 @@ pub fn sleep_coalesced(time: Duration) -> Sleep {
 
     use tokio::time::{Instant, sleep_until};
 
-    const GRID: Duration = Duration::from_millis(50);
+    const GRID: Duration = Duration::from_millis(25);
     /// Differs between nodes, so that their elections rarely begin together.
     static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
     let (origin, end) = (*ORIGIN, Instant::now() + time);

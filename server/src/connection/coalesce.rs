@@ -62,12 +62,14 @@ impl<T: AsyncWrite + Unpin> Coalesce<T> {
     }
 
     /// Sends everything that was written.
+    #[inline]
     pub(super) fn poll_send_all(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.poll_write_buffered(cx))?;
         Pin::new(&mut self.inner).poll_flush(cx)
     }
 
     /// Sends the buffer, unless it is empty.
+    #[inline]
     pub(super) fn poll_send_buffered(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.buffered.is_empty() {
             return Poll::Ready(Ok(()));

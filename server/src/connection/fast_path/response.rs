@@ -46,6 +46,7 @@ pub(super) fn write_value(
 }
 
 /// Writes the head of a successful response, with additional `headers`.
+#[inline]
 pub(super) fn write_head(
     output: &mut Vec<u8>,
     version: Version,
