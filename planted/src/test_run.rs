@@ -31,7 +31,14 @@ const TIMEOUT_PER_SEED: Duration = Duration::from_millis(200);
 const SIMULATED_NETWORK_TIMEOUT: Duration = Duration::from_mins(6);
 
 /// The test binaries that start the server, whose binary must then be built too.
-const TESTS_WITH_SERVER: &[&str] = &["client", "contract", "faults", "resource_use"];
+const TESTS_WITH_SERVER: &[&str] = &[
+    "access",
+    "client",
+    "cluster",
+    "contract",
+    "faults",
+    "resource_use",
+];
 
 /// The seeds of a run, passed to the test as environment variables.
 #[derive(Debug, Clone, Copy)]
