@@ -30,7 +30,8 @@ use crate::{
     description = "The head of a request has at most 64 KiB. The `reads` of a transaction take longer lists.",
     params(("key" = Vec<String>, Query, min_items = 1, max_items = 1024, description = "Once for each key")),
     responses((status = 200, description = "The values", body = KeyValues,
-        headers(("Cache-Control" = String, description = "`no-store`")))),
+        headers(("Cache-Control" = String, description = "`no-store`"))),
+        (status = 414, description = "The list of keys is too long. The response has no body")),
 )]
 pub(super) async fn get<S: Shards>(
     State(inner): State<Arc<Inner<S>>>,
