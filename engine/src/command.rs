@@ -114,6 +114,24 @@ impl Command {
         }
     }
 
+    /// The latest time that the command carries.
+    pub fn time(&self) -> Option<LogTime> {
+        match self {
+            Self::Put { .. } | Self::Delete { .. } => None,
+            Self::Prepare(prepare) => Some(prepare.now),
+            Self::Commit(commit) => Some(commit.now),
+            Self::Write(write) => Some(write.now),
+            Self::Resolve(Resolve { now, .. })
+            | Self::Finalize(Finalize { now, .. })
+            | Self::Forget(Forget { now, .. })
+            | Self::Backup(Backup { now, .. })
+            | Self::Expire { now, .. }
+            | Self::LogChanges { now, .. } => Some(*now),
+            Self::Stamped(stamp, command) => command.time().max(Some((*stamp).into())),
+            Self::Batch(batch) => batch.commands().filter_map(|command| command.time()).max(),
+        }
+    }
+
     /// Whether other shards may rely on the command: it is a step of two-phase commit, or of a backup.
     pub fn spans_shards(&self) -> bool {
         match self {

@@ -108,6 +108,12 @@ impl<N: Network> MemberBuilder<N> {
         let groups = Arc::new(self.start_groups(&factory, node, stored).await?);
         // The cluster's time stands still while all nodes are down.
         for replica in groups.replicas() {
+            // The last entries are applied only after an election. Their time counts now: it would otherwise
+            // reach the other shards later, as a jump.
+            let times = replica
+                .unapplied_commands()
+                .filter_map(|command| command.time());
+            self.clock.advance_to(times.max().unwrap_or_default());
             self.clock
                 .advance_to(replica.read_with(|replica| replica.shard().clock()));
             self.clock.advance_to(

@@ -111,6 +111,26 @@ async fn node_of_format_1_opens() {
     }
 }
 
+/// The disk does not know that the last entry is committed.
+#[tokio::test]
+async fn restart_resumes_time_of_last_entry() {
+    const LATE: LogTime = LogTime(1_000_000_000);
+    let folder = tempfile::tempdir().expect("a folder");
+    let (first, second) = (folder.path().join("first"), folder.path().join("second"));
+    let (_node, router) = start(&first, 7, u64::MAX).await;
+    let command = Command::Expire {
+        keys: Vec::new(),
+        now: LATE,
+    };
+    let _ = router
+        .execute(SHARD, &command, deadline())
+        .await
+        .expect("a leader");
+    copy_folder(&first, &second);
+    let (restarted, _) = start(&second, 8, u64::MAX).await;
+    assert!(restarted.clock().now() >= LATE);
+}
+
 /// Leaves snapshots of both groups, and after them a recovery, votes and entries.
 #[tokio::test]
 #[ignore = "writes tests/data_format/new, the directory for a new format"]

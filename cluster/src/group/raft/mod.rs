@@ -17,7 +17,7 @@ use std::{
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use openraft::{
-    AsyncRuntime as _, ServerState,
+    AsyncRuntime as _, EntryPayload, LogIdOptionExt as _, ServerState,
     async_runtime::WatchReceiver as _,
     errors::{ForwardToLeader, RaftError},
 };
@@ -360,6 +360,19 @@ impl<S: StateMachine> RaftGroup<S> {
     /// The position of the last entry, even if it was purged.
     pub fn last_position(&self) -> Option<LogPosition> {
         self.inner.log.last_position()
+    }
+
+    /// The commands in the log that are not applied yet. Some of them may never be.
+    pub fn unapplied_commands(&self) -> impl Iterator<Item = Arc<S::Command>> + use<S> {
+        let applied = self
+            .inner
+            .state_machine
+            .with(|applied| applied.last_applied);
+        let entries = self.inner.log.entries(applied.next_index(), u64::MAX);
+        entries.into_iter().filter_map(|entry| match entry.payload {
+            EntryPayload::Normal(proposal) => Some(proposal.0),
+            _ => None,
+        })
     }
 
     /// Whether this replica is a member of its group, as far as it knows.
