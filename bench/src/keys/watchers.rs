@@ -92,11 +92,8 @@ pub(super) fn cost(launcher: &ServerLauncher, settings: &Settings) -> anyhow::Re
             launcher.trandb(&["--connections-max=12000"])?,
             launcher.trandb(&[])?,
         );
-        let mut watchers = (0..count)
-            .map(|_| watch(&watched, prefix))
-            .collect::<Result<Vec<_>, _>>()?;
-        let mut writer = connect(&watched)?;
-        // The change logs grow to their limit first.
+        // The change logs grow to their limit first. They outlast this watcher.
+        drop(watch(&watched, prefix)?);
         for server in [&watched, &plain] {
             let side = writers(server, &*codec, settings);
             let warm_up = Load {
@@ -107,7 +104,10 @@ pub(super) fn cost(launcher: &ServerLauncher, settings: &Settings) -> anyhow::Re
             };
             load::run(server.addresses(), &*codec, &warm_up)?.ensure_success()?;
         }
-        deliver(&mut writer, prefix, &mut watchers)?;
+        let mut watchers = (0..count)
+            .map(|_| watch(&watched, prefix))
+            .collect::<Result<Vec<_>, _>>()?;
+        let mut writer = connect(&watched)?;
         let (mut with, mut without, mut longest) = (Vec::new(), Vec::new(), Duration::ZERO);
         for _ in 0..settings.pairs {
             without.push(measure_window(&writers(&plain, &*codec, settings))?);
