@@ -30,6 +30,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::{group::StateMachine, transport::Transport};
 
 use super::{
+    log::needs_sync,
     replica_client::ReplicaClient,
     types::{TypeConfig, position},
 };
@@ -63,9 +64,11 @@ pub(super) fn send_appends<'s, S: StateMachine, T: Transport>(
             let first = first.map_or(u64::MAX, |entry| entry.log_id().index());
             let last = request.entries.last().map(RaftEntry::log_id).or(before);
             let log = &peer.local.log;
-            // A follower that is catching up must not be slowed down.
-            let completes_log =
-                !request.entries.is_empty() && log.last_position() == last.as_ref().map(position);
+            // A follower that is catching up must not be slowed down. Nor must one that learns of locks: the
+            // requests at its node wait until it has applied their release.
+            let may_trail = !request.entries.iter().any(needs_sync::<S>)
+                && !request.entries.is_empty()
+                && log.last_position() == last.as_ref().map(position);
             let response = tokio::select! {
                 biased;
                 response = peer.append(request) => response,
@@ -85,7 +88,7 @@ pub(super) fn send_appends<'s, S: StateMachine, T: Transport>(
             let pin = took_all.then(|| log.pin(last.next_index())).flatten();
             // openraft has given up a stream whose next entries are purged, and would feed it empty requests.
             let goes_on = took_all && !log.is_purged(last.next_index());
-            let trails = completes_log && log.has_committed(last);
+            let trails = may_trail && log.has_committed(last);
             Some((Ok(result), (goes_on.then_some(requests), pin, trails)))
         },
     ))

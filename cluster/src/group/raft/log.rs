@@ -93,7 +93,7 @@ fn entry_bytes<S: StateMachine>(entry: &EntryOf<S>) -> usize {
     }
 }
 
-fn needs_sync<S: StateMachine>(entry: &EntryOf<S>) -> bool {
+pub(super) fn needs_sync<S: StateMachine>(entry: &EntryOf<S>) -> bool {
     match &entry.payload {
         EntryPayload::Normal(proposal) => S::needs_sync(&proposal.0),
         _ => true,
