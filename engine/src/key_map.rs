@@ -123,10 +123,14 @@ impl KeyMap {
         self.slots.swap(one, other);
     }
 
-    /// Reads the slot that most likely has `key`.
+    /// Reads the start, the middle and the end of the entry that most likely has `key`.
     pub(crate) fn prefetch(&self, key: &Key) {
         let likely = self.index.find(self.hash(key.as_bytes()), |_| true);
-        std::hint::black_box(likely.map(|&slot| self.slots.get(slot).counter));
+        if let Some(&slot) = likely {
+            let Entry { counter, value, .. } = self.slots.get(slot);
+            let middle = value.get(value.len() / 2);
+            std::hint::black_box((counter, middle.copied(), value.last().copied()));
+        }
     }
 
     /// Sets the entry of `key`. Shows the previous value to `replaced`.
@@ -319,6 +323,48 @@ impl KeyMap {
     }
 }
 
+/// Builds a map from ascending keys. The hash index is built once, at the end.
+#[derive(Debug, Default)]
+pub(crate) struct KeyMapBuilder {
+    slots: Slots,
+    deadlines: Deadlines,
+    sorted_keys: SortedKeys,
+}
+
+impl KeyMapBuilder {
+    /// Adds an entry, whose key must follow all earlier ones.
+    pub(crate) fn push(
+        &mut self,
+        key: &Key,
+        value: &Value,
+        counter: u64,
+        deadline: Option<LogTime>,
+    ) {
+        let slot = SlotNumber::new(self.slots.len());
+        self.slots.push(key, value, counter);
+        self.sorted_keys.insert(slot, &self.slots);
+        let Some(deadline) = deadline else { return };
+        let first_permanent = SlotNumber::new(self.deadlines.len());
+        self.deadlines.push(deadline);
+        if first_permanent != slot {
+            self.sorted_keys.swap(slot, first_permanent, &self.slots);
+            self.slots.swap(slot, first_permanent);
+        }
+    }
+
+    /// Returns the map. See [`KeyMap::new`] for the `seed`.
+    pub(crate) fn build(self, seed: u64) -> KeyMap {
+        let mut map = KeyMap {
+            slots: self.slots,
+            deadlines: self.deadlines,
+            sorted_keys: self.sorted_keys,
+            ..KeyMap::new(seed)
+        };
+        map.rebuild_index(map.len());
+        map
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
@@ -434,6 +480,24 @@ mod tests {
             remove(&mut map, &key(&i.to_string()));
         }
         assert_eq!(map.slots.capacity(), 1024);
+    }
+
+    #[test]
+    fn built_map_finds_entries_with_their_deadlines() {
+        let entries = (0..2_000).map(|number| {
+            let deadline = (number % 3 == 1).then_some(LogTime(number));
+            (key(&format!("{number:04}")), number, deadline)
+        });
+        let mut builder = KeyMapBuilder::default();
+        for (key, counter, deadline) in entries.clone() {
+            builder.push(&key, &value("v"), counter, deadline);
+        }
+        let map = builder.build(1);
+        assert!(keys(&map).is_sorted());
+        for (key, counter, deadline) in entries {
+            let found = map.get(&key).map(|entry| (entry.counter, entry.deadline));
+            assert_eq!(found, Some((counter, deadline)));
+        }
     }
 
     #[derive(Debug, Clone)]

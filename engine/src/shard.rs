@@ -24,8 +24,8 @@ use std::{
 use trandb_common::{Key, Value, Version, limits};
 
 use crate::{
-    AttemptId, Command, Condition, KeyChange, LockTable, LogTime, Mutation, ReadReply, Reply,
-    ShardId, Stamp, TransactionOps, Update, VersionedValue,
+    AttemptId, Batch, Command, Condition, KeyChange, LockTable, LogTime, Mutation, ReadReply,
+    Reply, ShardId, Stamp, TransactionOps, Update, VersionedValue,
     attempts::{Attempts, prepared_bytes},
     change_log::{ChangeLog, RecordKind},
     entry::{DEADLINE_BYTES, ENTRY_BYTES_MAX, Entry, entry_bytes, written_bytes},
@@ -413,13 +413,16 @@ impl Shard {
                 self.lease_change_log(*expires)
             }
             Command::Stamped(stamp, command) => self.apply_stamped(*stamp, command, Self::apply),
-            Command::Batch(batch) => Reply::Batch(
-                batch
-                    .commands()
-                    .map(|command| self.apply(&command))
-                    .collect(),
-            ),
+            Command::Batch(batch) => self.apply_batch(batch),
         }
+    }
+
+    fn apply_batch(&mut self, batch: &Batch) -> Reply {
+        let commands: Vec<_> = batch.commands().collect();
+        for key in commands.iter().filter_map(Command::key) {
+            self.prefetch(key);
+        }
+        Reply::Batch(commands.iter().map(|command| self.apply(command)).collect())
     }
 
     /// Applies a command that is neither logged nor sent over a network, so that it is never

@@ -30,7 +30,8 @@ use crate::{
     AttemptId, ChangeRecord, LockTable, LogTime, Stamp, VersionedValue,
     attempts::Prepared,
     change_log::ChangeLog,
-    entry::Entry,
+    entry::{Entry, entry_bytes},
+    key_map::KeyMapBuilder,
     locks::Lock,
     outcomes::{Outcomes, Record},
     undo_log::SnapshotHandle,
@@ -79,6 +80,7 @@ pub struct SnapshotRestorer {
     /// Present once the head has arrived.
     shard: Option<Shard>,
     locks: BTreeMap<Key, Lock>,
+    entries: KeyMapBuilder,
     /// The last entry that has arrived.
     last_key: Option<Key>,
     /// The checksum of the previous chunk.
@@ -294,7 +296,8 @@ impl SnapshotRestorer {
                 if !ascends || counter > shard.counter {
                     return Err(malformed("entries"));
                 }
-                shard.set(&key, &value, counter, deadline);
+                shard.bytes += entry_bytes(&key, value.len());
+                self.entries.push(&key, &value, counter, deadline);
                 self.last_key = Some(key);
             }
             Item::Outcome(transaction, record) => {
@@ -321,6 +324,7 @@ impl SnapshotRestorer {
             Item::End => {
                 let locks = std::mem::take(&mut self.locks);
                 shard.locks = LockTable::from_locks(locks).ok_or(malformed("locks"))?;
+                shard.entries = std::mem::take(&mut self.entries).build(shard.epoch);
                 return Ok(self.shard.take());
             }
         }
