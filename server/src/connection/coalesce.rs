@@ -32,6 +32,8 @@ pub(super) struct Coalesce<T> {
     state: ConnectionState,
     /// The last read returned no bytes: all input has been parsed, and the next read waits for more.
     read_blocked: bool,
+    /// A flush has begun and is incomplete. TLS may hold records although `buffered` is empty.
+    is_flushing: bool,
 }
 
 impl<T: AsyncWrite + Unpin> Coalesce<T> {
@@ -42,6 +44,7 @@ impl<T: AsyncWrite + Unpin> Coalesce<T> {
             written: 0,
             state,
             read_blocked: false,
+            is_flushing: false,
         }
     }
 
@@ -65,13 +68,15 @@ impl<T: AsyncWrite + Unpin> Coalesce<T> {
     #[inline]
     pub(super) fn poll_send_all(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.poll_write_buffered(cx))?;
-        Pin::new(&mut self.inner).poll_flush(cx)
+        let flushed = Pin::new(&mut self.inner).poll_flush(cx);
+        self.is_flushing = flushed.is_pending();
+        flushed
     }
 
-    /// Sends the buffer, unless it is empty.
+    /// Sends the buffer and completes a flush, if there is either.
     #[inline]
     pub(super) fn poll_send_buffered(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.buffered.is_empty() {
+        if self.buffered.is_empty() && !self.is_flushing {
             return Poll::Ready(Ok(()));
         }
         self.poll_send_all(cx)
@@ -160,9 +165,26 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Coalesce<T> {
 #[cfg(test)]
 mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-    use tokio_test::io::Builder;
+    use tokio_test::{assert_pending, assert_ready_ok, io::Builder, task::spawn};
 
     use super::*;
+
+    /// Like TLS, the inner stream accepts more than the socket takes.
+    #[tokio::test]
+    async fn read_completes_a_blocked_flush() {
+        let (mut client, server) = tokio::io::duplex(4);
+        let mut io = Coalesce::new(
+            tokio::io::BufWriter::new(server),
+            ConnectionState::default(),
+        );
+        io.write_all(b"one two ").await.expect("buffered");
+        for expected in [b"one ", b"two "] {
+            assert_pending!(spawn(io.read(&mut [0])).poll());
+            let mut received = [0; 4];
+            assert_ready_ok!(spawn(client.read_exact(&mut received)).poll());
+            assert_eq!(&received, expected);
+        }
+    }
 
     #[tokio::test]
     async fn small_writes_are_coalesced_until_next_read() {

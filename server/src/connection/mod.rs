@@ -16,8 +16,9 @@ mod shutdown;
 mod state;
 
 use std::{
+    future::poll_fn,
     pin::{Pin, pin},
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
     time::Duration,
 };
 
@@ -37,7 +38,7 @@ pub use self::open_files::clamp_connections;
 use self::{
     acceptor::Acceptor,
     coalesce::Coalesce,
-    fast_path::FastPathStream,
+    fast_path::{Bypass, FastPathStream},
     header_timeout::HeaderTimeout,
     request_filter::RequestFilter,
     shutdown::ShutdownSignal,
@@ -175,13 +176,14 @@ fn serve_connection<S: Shards>(
     let stream = HeaderTimeout::new(Box::pin(stream), state.clone(), settings.header_timeout);
     let io = Coalesce::new(stream, state.clone());
     let keep_alive = keep_alive_header(settings.header_timeout);
-    let mut io = FastPathStream::new(
+    let io = FastPathStream::new(
         io,
         app.clone(),
         filter.clone(),
         keep_alive.clone(),
         settings.fast_path,
     );
+    let bypass = Bypass::new(io);
     if app.is_draining() || filter.is_health_only() {
         state.begin_close();
     }
@@ -201,8 +203,13 @@ fn serve_connection<S: Shards>(
     // Lives as long as the connection: `serve` counts open connections by their receivers.
     let mut shutdown = ShutdownSignal::new(drain);
     async move {
+        let mut io = &bypass;
         let ended = {
-            let mut connection = pin!(http.serve_connection(TokioIo::new(&mut io), service));
+            let mut connection = pin!(http.serve_connection(TokioIo::new(io), service));
+            let served = poll_fn(|cx| {
+                ready!(io.poll_hyper_needed(cx));
+                connection.as_mut().poll(cx)
+            });
             let ended = tokio::select! {
                 biased;
                 () = &mut shutdown => {
@@ -218,7 +225,7 @@ fn serve_connection<S: Shards>(
                         }
                     }
                 }
-                ended = connection.as_mut() => ended,
+                ended = served => ended,
             };
             // After a request for an upgrade hyper returns early, for the new owner of the connection, and keeps
             // unsent bytes. No upgrade is supported, and polling again completes the connection as usual.

@@ -14,6 +14,7 @@
 //! - [`stream`] sits between hyper and the socket. Whenever hyper reads the next request, it first answers
 //!   the simple requests at the front of the input, then hands hyper exactly one other request.
 //! - [`pending`] waits for the disk, or for the other nodes of a cluster. No input is handled meanwhile.
+//! - [`bypass`] reads in place of hyper while simple requests follow each other.
 //!
 //! To hyper the connection looks idle in the meantime, so header timeout, keep-alive and shutdown apply
 //! unchanged.
@@ -35,9 +36,10 @@
 //! header map. The fuzz target `connection_bytes` sends arbitrary bytes through both paths and compares the
 //! responses; `Settings::fast_path` turns this one off for it.
 
+mod bypass;
 mod pending;
 mod request;
 mod response;
 mod stream;
 
-pub(super) use self::stream::FastPathStream;
+pub(super) use self::{bypass::Bypass, stream::FastPathStream};

@@ -44,6 +44,8 @@ pub(in crate::connection) struct FastPathStream<T, S> {
     for_hyper: ForHyper,
     /// hyper has written bytes and not flushed them since.
     has_unflushed_write: bool,
+    /// hyper has got no input since the latest simple request.
+    last_was_simple: bool,
     /// The response to the last request, until it is written.
     pending: Option<PendingResponse>,
 }
@@ -104,8 +106,19 @@ impl<T, S: Shards> FastPathStream<T, S> {
             incomplete: 0,
             for_hyper,
             has_unflushed_write: false,
+            last_was_simple: false,
             pending: None,
         }
+    }
+
+    fn count_hypers_input(&mut self, bytes: usize) {
+        self.for_hyper = self.for_hyper.after(bytes);
+        self.last_was_simple = false;
+    }
+
+    /// Returns whether the latest request was a simple one. hyper is idle then.
+    pub(super) fn follows_simple_request(&self) -> bool {
+        self.last_was_simple && self.for_hyper == ForHyper::Nothing
     }
 }
 
@@ -148,6 +161,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin, S: Shards> FastPathStream<T, S> {
                         break;
                     }
                     self.inner.state().set_admitted();
+                    self.last_was_simple = true;
                     *input = &input[bytes..];
                     if let Handled::Pending(mut pending) = handled {
                         pending.wants_keep_alive = request.wants_keep_alive;
@@ -216,7 +230,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin, S: Shards> FastPathStream<T, S> {
             if share > 0 {
                 buffer.put_slice(&self.leftover[..share]);
                 self.leftover.advance(share);
-                self.for_hyper = self.for_hyper.after(share);
+                self.count_hypers_input(share);
                 break;
             }
             if self.leftover.len() >= READ_BUFFER_BYTES_MAX {
@@ -278,7 +292,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin, S: Shards> AsyncRead for FastPathStream<
             let share = this.for_hyper.share_of(left);
             if left == read && share == read {
                 // All of the input is for hyper, and already in place; or the input has ended.
-                this.for_hyper = this.for_hyper.after(share);
+                this.count_hypers_input(share);
                 return Poll::Ready(Ok(()));
             }
             this.leftover.extend_from_slice(input);
@@ -323,7 +337,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin, S: Shards> AsyncWrite for FastPathStream
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
     use tokio_test::{assert_pending, assert_ready_ok, task::spawn};
 
@@ -333,11 +347,12 @@ mod tests {
         connection::{state::ConnectionState, tests::app},
     };
 
-    const GET: &str = "GET /keys/a HTTP/1.1\r\nhost: h\r\n\r\n";
-    const DELETE: &str = "DELETE /keys/a HTTP/1.1\r\n\r\n";
+    pub(in super::super) const GET: &str = "GET /keys/a HTTP/1.1\r\nhost: h\r\n\r\n";
+    pub(in super::super) const DELETE: &str = "DELETE /keys/a HTTP/1.1\r\n\r\n";
 
     /// The client's end, and what hyper would have.
-    fn connection() -> (DuplexStream, FastPathStream<DuplexStream, LocalShards>) {
+    pub(in super::super) fn connection() -> (DuplexStream, FastPathStream<DuplexStream, LocalShards>)
+    {
         let (client, server) = duplex(64 * 1024);
         let server = Coalesce::new(server, ConnectionState::default());
         let filter = RequestFilter::new(&[], false);
@@ -347,7 +362,7 @@ mod tests {
         )
     }
 
-    fn put(value: &str) -> String {
+    pub(in super::super) fn put(value: &str) -> String {
         let length = value.len();
         format!("PUT /keys/a HTTP/1.1\r\nhost: h\r\ncontent-length: {length}\r\n\r\n{value}")
     }
@@ -364,7 +379,7 @@ mod tests {
         Some(String::from_utf8_lossy(&buffer[..length]).into_owned())
     }
 
-    async fn responses(client: &mut DuplexStream) -> Vec<String> {
+    pub(in super::super) async fn responses(client: &mut DuplexStream) -> Vec<String> {
         let mut buffer = [0; 4096];
         let length = client.read(&mut buffer).await.expect("answered");
         let text = String::from_utf8_lossy(&buffer[..length]).into_owned();
