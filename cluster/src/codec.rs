@@ -3,13 +3,10 @@
 use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
 
-/// Initial capacity of an encoded message: a command with a small value fits. It saves about six
-/// reallocations.
-const INITIAL_CAPACITY: usize = 256;
-
 /// Encodes a message. Never fails: memory accepts any number of bytes, and every length is known.
 pub(crate) fn encode(message: &impl Serialize) -> Bytes {
-    let body = postcard::to_extend(message, Vec::with_capacity(INITIAL_CAPACITY));
+    let bytes = postcard::experimental::serialized_size(message).expect("counting never fails");
+    let body = postcard::to_extend(message, Vec::with_capacity(bytes));
     body.expect("writing to memory never fails").into()
 }
 

@@ -131,8 +131,8 @@ pub(super) async fn receive_chunk<S: StateMachine>(
     let snapshot = Snapshot::<S> {
         meta: header.meta,
         snapshot: Some(ReceivedState {
-            state,
-            file: receiving.file.take(),
+            state: Box::new(state),
+            file: receiving.file.take().map(Box::new),
         }),
     };
     let response = install_snapshot(inner, header.vote, snapshot).await?;

@@ -38,11 +38,11 @@ use super::{
 pub(super) type Snapshot<S> =
     openraft::Snapshot<LeaderTerm, ReplicaId, String, Option<ReceivedState<S>>>;
 
-/// A state that the leader has sent.
+/// A state that the leader has sent. Its parts are boxed, since each of openraft's commands has room for it.
 pub(super) struct ReceivedState<S> {
-    pub(super) state: S,
+    pub(super) state: Box<S>,
     /// Its copy on disk, which becomes valid when the state is installed.
-    pub(super) file: Option<SnapshotFile>,
+    pub(super) file: Option<Box<SnapshotFile>>,
 }
 
 /// The state with its position in the log.
@@ -260,7 +260,7 @@ impl<S: StateMachine> RaftStateMachine<TypeConfig<S>> for StateMachineStore<S> {
             None => None,
         };
         let old = self.update(|applied| {
-            let mut state = state;
+            let mut state = *state;
             state.inherit_local_state(&applied.state);
             applied.last_applied = meta.last_log_id;
             applied.membership = meta.last_membership.clone();
