@@ -99,6 +99,12 @@ impl StateMachine for Shard {
         Shard::apply(self, command)
     }
 
+    /// Groups lose their unsynced entries independently. So the steps of two-phase commit are synced:
+    /// otherwise a crash could keep a transaction in one shard and undo it in another.
+    fn needs_sync(command: &Command) -> bool {
+        command.spans_shards()
+    }
+
     fn command_bytes(command: &Command) -> usize {
         /// Everything but keys and values.
         const COMMAND_BYTES: usize = 256;

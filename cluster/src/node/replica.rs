@@ -151,10 +151,8 @@ impl StateMachine for Replica {
         Shard::command_bytes(command)
     }
 
-    /// Groups lose their unsynced entries independently. So the steps of two-phase commit are synced:
-    /// otherwise a crash could keep a transaction in one shard and undo it in another.
     fn needs_sync(command: &Command) -> bool {
-        command.spans_shards()
+        Shard::needs_sync(command)
     }
 
     fn inherit_local_state(&mut self, old: &Self) {

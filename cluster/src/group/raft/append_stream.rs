@@ -13,7 +13,7 @@
 //! limit. openraft postpones the purge of entries that are in flight. So if such a purge is due, the
 //! stream ends with an error: openraft then purges the entries and sends a snapshot.
 //!
-//! Tested with whole groups in `simulation/tests`.
+//! Whole groups are tested in `simulation/tests`.
 
 use std::time::Duration;
 
@@ -41,7 +41,7 @@ const EMPTY_APPEND_DELAY: Duration = Duration::from_millis(2);
 
 /// Delay of the next request to a trailing follower. Writes wait this long once if the follower becomes
 /// needed.
-const TRAILING_DELAY: Duration = Duration::from_millis(4);
+const TRAILING_DELAY: Duration = Duration::from_millis(10);
 
 type AppendRequest<S> = AppendEntriesRequest<TypeConfig<S>>;
 type AppendResult<S> = Result<StreamAppendResult<TypeConfig<S>>, RPCError<TypeConfig<S>>>;
@@ -111,4 +111,98 @@ async fn next_request<S: StateMachine>(
         }
     }
     Some(request)
+}
+
+#[cfg(all(test, not(simulation)))]
+mod tests {
+    use std::sync::Arc;
+
+    use bytes::Bytes;
+    use openraft::{EntryPayload, storage::RaftLogStorage as _};
+    use trandb_common::Key;
+    use trandb_engine::{AttemptId, Command, Condition, Decision, Finalize, LogTime, Shard};
+
+    use super::{
+        super::{
+            log::Log,
+            replica_client::LocalReplica,
+            rpc::AppendResponseOf,
+            state_machine_store::StateMachineStore,
+            types::{EntryOf, Proposal, VoteOf, log_id},
+        },
+        *,
+    };
+    use crate::{
+        codec::encode,
+        group::{LogPosition, ReplicaId, SnapshotPermits},
+        ids::{Epoch, GroupId, NodeId},
+        transport::{Address, Request, TransportError},
+    };
+
+    /// Accepts every request at once.
+    struct Follower;
+
+    impl Transport for Follower {
+        async fn call(&self, _: &Address, _: Request, _: Instant) -> Result<Bytes, TransportError> {
+            Ok(encode(&AppendResponseOf::<Shard>::Success))
+        }
+    }
+
+    /// Sends `command` twice, and returns the time between the requests.
+    async fn delay_after(command: Command, is_committed: bool) -> Duration {
+        let (id, follower) = (ReplicaId::first(NodeId(1)), ReplicaId::first(NodeId(2)));
+        let entry = EntryOf::<Shard> {
+            log_id: log_id(LogPosition { term: 1, index: 0 }),
+            payload: EntryPayload::Normal(Proposal(Arc::new(command))),
+        };
+        let mut log = Log::new(usize::MAX, usize::MAX);
+        log.replay_entry(entry.clone()).expect("the first entry");
+        let committed = is_committed.then_some(entry.log_id);
+        log.save_committed(committed).await.expect("in memory");
+        let peer = ReplicaClient {
+            local: Arc::new(LocalReplica {
+                transport: Arc::new(Follower),
+                group: GroupId::META,
+                epoch: Epoch::FIRST,
+                id,
+                log,
+                state_machine: StateMachineStore::new(Shard::new(1)),
+                snapshot_permits: SnapshotPermits::default(),
+                snapshot_chunk_bytes: 1,
+            }),
+            id: follower,
+            address: Address {
+                node: follower.node,
+                addr: String::new(),
+            },
+            snapshot_permit: None,
+        };
+        let request = AppendRequest::<Shard> {
+            vote: VoteOf::new_committed(1, id),
+            prev_log_id: None,
+            entries: vec![entry],
+            leader_commit: None,
+        };
+        let start = Instant::now();
+        let responses = send_appends(&peer, stream::iter([request.clone(), request]));
+        assert_eq!(responses.take(2).count().await, 2);
+        start.elapsed()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_an_unneeded_follower_trails() {
+        let delete = Command::Delete {
+            key: Key::new("k").expect("legal"),
+            condition: Condition::default(),
+        };
+        let finalize = Command::Finalize(Finalize {
+            attempt: AttemptId(1),
+            decision: Decision::Abort,
+            expires: LogTime(9),
+            now: LogTime(1),
+        });
+        assert_eq!(delay_after(delete.clone(), true).await, TRAILING_DELAY);
+        assert_eq!(delay_after(delete, false).await, Duration::ZERO);
+        assert_eq!(delay_after(finalize, true).await, Duration::ZERO);
+    }
 }
