@@ -12,6 +12,7 @@
 //! | 2 | the commands and pages of backups |
 //! | 3 | forwarded requests that return their spans |
 //! | 4 | expiry, updates, ranges, change logs, the time in nanoseconds, batches of requests |
+//! | 5 | forwarded reads that confirm their leader |
 
 use std::fmt;
 
@@ -50,10 +51,13 @@ pub const KEY_FEATURES: ProtocolVersion = ProtocolVersion(4);
 /// The first version with batches of commands and of reads.
 pub const BATCHES: ProtocolVersion = KEY_FEATURES;
 
+/// The first version in which a forwarded read confirms its leader.
+pub const CONFIRMING_READS: ProtocolVersion = ProtocolVersion(5);
+
 /// The versions that this release speaks.
 pub const SUPPORTED: VersionRange = VersionRange {
     oldest: ProtocolVersion(1),
-    newest: KEY_FEATURES,
+    newest: CONFIRMING_READS,
 };
 
 impl VersionRange {

@@ -20,7 +20,8 @@ use super::{
     groups::Groups,
     lifecycle::Lifecycle,
     local_shards::LocalShards,
-    peer_request::{ForwardedRequest, PeerRequest, TracedResult},
+    peer_request::{ForwardedRequest, LeadershipClaim, PeerRequest, TracedResult},
+    read_index::confirmed_claim,
     shard_request::{RequestError, RouteError, RouteResult, ShardRequest, ShardResponse},
 };
 
@@ -57,7 +58,10 @@ impl<N: Network> LeaderClient<N> {
         }
         let mut attempts = 0_usize;
         loop {
-            let mut result = self.local_shards.run(shard, operation, deadline).await;
+            let mut result = self
+                .local_shards
+                .run(shard, operation, None, deadline)
+                .await;
             if matches!(result, Err(RouteError::NotLeader(_))) && !self.groups.should_hold(shard) {
                 result = self
                     .send_to_likely_leader(shard, operation, deadline, attempts)
@@ -136,6 +140,18 @@ impl<N: Network> LeaderClient<N> {
             .in_span(Stage::Peer)
     }
 
+    /// The claim of the leader `to` that a read can confirm on its way.
+    fn claim_to_confirm(
+        &self,
+        to: &Address,
+        request: &ForwardedRequest,
+    ) -> Option<LeadershipClaim> {
+        if request.operation.is_command() || self.protocol() < protocol::CONFIRMING_READS {
+            return None;
+        }
+        confirmed_claim(&self.groups, request.shard, to.node)
+    }
+
     /// Sends the request to another node.
     async fn forward(
         &self,
@@ -158,10 +174,13 @@ impl<N: Network> LeaderClient<N> {
         };
         let is_traced = trandb_trace::is_recording() && self.protocol() >= protocol::TRACES;
         let request = if is_traced {
-            PeerRequest::TracedShard(request).to_request()
+            PeerRequest::TracedShard(request)
+        } else if let Some(claim) = self.claim_to_confirm(to, &request) {
+            PeerRequest::ConfirmingRead(request, claim)
         } else {
-            PeerRequest::Shard(request).to_request()
+            PeerRequest::Shard(request)
         };
+        let request = request.to_request();
         if request.body.len() > PEER_BODY_BYTES_MAX {
             let bytes = request.body.len() as u64;
             return Err(RouteError::Failed(RequestError::TooLarge { bytes }));

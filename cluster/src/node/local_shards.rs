@@ -16,7 +16,7 @@ use super::{
     admission::AdmissionControl,
     groups::Groups,
     lifecycle::Lifecycle,
-    read_index::{self, ReadIndexSender},
+    read_index::{self, Confirmation, ReadIndexSender},
     replica::Replica,
     shard_request::{RequestError, RouteError, RouteResult, ShardRequest, ShardResponse},
 };
@@ -31,11 +31,12 @@ pub(super) struct LocalShards {
 }
 
 impl LocalShards {
-    /// Runs a request if this node leads the shard.
+    /// Runs a request if this node leads the shard. A forwarded read may come with a `confirmation`.
     pub(super) async fn run(
         &self,
         shard: ShardId,
         operation: &ShardRequest,
+        confirmation: Option<Confirmation>,
         deadline: Instant,
     ) -> RouteResult {
         let slot = self.groups.slot(shard);
@@ -50,10 +51,16 @@ impl LocalShards {
         if let ShardRequest::Execute(command) = operation {
             return self.propose(&group, command, deadline).await;
         }
-        let until = deadline.min(Instant::now() + READ_ATTEMPT_TIMEOUT);
-        read_index::barrier(&self.read_index, shard, until)
-            .in_span(Stage::Consensus)
-            .await?;
+        let is_confirmed = confirmation.is_some_and(|confirmation| {
+            let leadership = group.leadership();
+            leadership.is_ok_and(|leadership| confirmation.suffices(shard, &leadership))
+        });
+        if !is_confirmed {
+            let until = deadline.min(Instant::now() + READ_ATTEMPT_TIMEOUT);
+            read_index::barrier(&self.read_index, shard, until)
+                .in_span(Stage::Consensus)
+                .await?;
+        }
         let response = group.read_with(|replica| operation.read_from(replica.shard()));
         response.ok_or(RouteError::Failed(RequestError::Unknown))
     }

@@ -56,6 +56,8 @@ pub(super) enum PeerRequest {
     TracedShard(ForwardedRequest),
     /// Fetches the receiver's time as a `Stamp`.
     Time,
+    /// A read, with a claim of the receiver that the sender's vote confirms. The response is a `RouteResult`.
+    ConfirmingRead(ForwardedRequest, LeadershipClaim),
 }
 
 /// A request for a shard that the receiver leads.
@@ -100,16 +102,16 @@ pub(super) enum MembershipCheck {
     Unknown(Option<Address>),
 }
 
-/// The claim that the sender leads a shard in a term. The receiver confirms it if its last vote was
-/// for the sender in that term.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+/// The claim that a node leads a shard in a term. A voter confirms it if its last vote was for that node in
+/// that term.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct LeadershipClaim {
     pub(super) shard: ShardId,
     pub(super) epoch: Epoch,
     pub(super) term: u64,
-    /// The creation of the sender's replica.
+    /// The creation of the leader's replica.
     pub(super) leader: LogPosition,
-    /// The creation of the receiver's replica, which voted.
+    /// The creation of the voter's replica.
     pub(super) voter: LogPosition,
 }
 

@@ -14,6 +14,9 @@
 //! A read that arrives during a batch waits for the next one, since peers may have answered before
 //! it arrived. A batch that an unresponsive peer delays runs on beside the next.
 //!
+//! A voter that forwards a read sends its confirmation along. With three voters that completes the majority,
+//! so the read takes one round trip instead of two.
+//!
 //! Tests: `simulation/tests`, with isolated leaders while other nodes write.
 
 use std::{
@@ -29,7 +32,7 @@ use tokio::{
 use trandb_engine::ShardId;
 
 use crate::{
-    group::{Leadership, ReadError, ReplicaId},
+    group::{Leadership, ReadError, Voter},
     ids::NodeId,
     limits::{READ_INDEX_OVERLAP_AFTER, READ_INDEX_READS_MAX, READ_INDEX_TIMEOUT},
     peer::{Peers, network::Network},
@@ -158,16 +161,8 @@ impl ReadIndexBatch {
         let mut claims = BTreeMap::<Address, Vec<LeadershipClaim>>::new();
         for (&shard, ShardReads { leadership, .. }) in &self.shards {
             for voter in leadership.voters() {
-                claims
-                    .entry(voter.address)
-                    .or_default()
-                    .push(LeadershipClaim {
-                        shard,
-                        epoch: leadership.epoch(),
-                        term: leadership.term(),
-                        leader: leadership.id().created,
-                        voter: voter.id.created,
-                    });
+                let claim = claim_for(&voter, shard, leadership);
+                claims.entry(voter.address).or_default().push(claim);
             }
         }
         claims
@@ -205,6 +200,52 @@ impl ReadIndexBatch {
     }
 }
 
+/// The claim that `voter` has to confirm.
+fn claim_for(voter: &Voter, shard: ShardId, leadership: &Leadership) -> LeadershipClaim {
+    LeadershipClaim {
+        shard,
+        epoch: leadership.epoch(),
+        term: leadership.term(),
+        leader: leadership.id().created,
+        voter: voter.id.created,
+    }
+}
+
+/// A claim that a voter has confirmed after a read had arrived.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Confirmation {
+    pub(super) voter: NodeId,
+    pub(super) claim: LeadershipClaim,
+}
+
+impl Confirmation {
+    /// Whether it confirms the current leadership of `shard`, and is a majority together with the leader.
+    pub(super) fn suffices(&self, shard: ShardId, leadership: &Leadership) -> bool {
+        let is_author = |voter: Voter| {
+            voter.id.node == self.voter && claim_for(&voter, shard, leadership) == self.claim
+        };
+        leadership.voters().any(is_author)
+            && leadership.is_majority(&[leadership.id().node, self.voter].into())
+    }
+}
+
+/// Returns the claim of `leader` that the last vote of this node confirms, if there is one.
+pub(super) fn confirmed_claim(
+    groups: &Groups,
+    shard: ShardId,
+    leader: NodeId,
+) -> Option<LeadershipClaim> {
+    let group = groups.replica(shard)?;
+    let (candidate, term) = group.last_vote()?;
+    (candidate.node == leader).then(|| LeadershipClaim {
+        shard,
+        epoch: group.epoch(),
+        term,
+        leader: candidate.created,
+        voter: group.id().created,
+    })
+}
+
 /// Returns the shards whose claims `voter` confirms.
 async fn request_confirmation<N: Network>(
     peers: &Peers<N>,
@@ -223,16 +264,8 @@ pub(super) fn confirm_claims(
     from: NodeId,
     claims: &[LeadershipClaim],
 ) -> Vec<ShardId> {
-    let confirmed = claims.iter().filter(|claim| {
-        let group = groups.replica(claim.shard);
-        let leader = ReplicaId {
-            node: from,
-            created: claim.leader,
-        };
-        group.is_some_and(|group| {
-            (group.epoch(), group.id().created) == (claim.epoch, claim.voter)
-                && group.has_voted_for(leader, claim.term)
-        })
-    });
+    let confirmed = claims
+        .iter()
+        .filter(|claim| confirmed_claim(groups, claim.shard, from) == Some(**claim));
     confirmed.map(|claim| claim.shard).collect()
 }

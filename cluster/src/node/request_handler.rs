@@ -25,7 +25,7 @@ use super::{
     local_shards::LocalShards,
     member::Member,
     peer_request::{ForwardedRequest, NODE_EPOCH, PeerRequest, TracedResult},
-    read_index::confirm_claims,
+    read_index::{Confirmation, confirm_claims},
     recovery::{begin_meta_epoch, replica_summaries},
     replica_creation::find_or_create_replica,
     replica_retirement::check_membership,
@@ -79,12 +79,21 @@ async fn handle_peer_request<N: Network>(
     let groups = &member.groups;
     Ok(match decode(&request.body).ok_or(Refusal::Malformed)? {
         PeerRequest::Shard(request) => {
-            let result = run_forwarded(&member.local_shards, &request).await;
+            let result = run_forwarded(&member.local_shards, &request, None).await;
+            encode_within_limit(result, &request.operation, |result| encode(&result))
+        }
+        PeerRequest::ConfirmingRead(request, claim) => {
+            let confirmation = Confirmation { voter: from, claim };
+            let result = run_forwarded(&member.local_shards, &request, Some(confirmation)).await;
             encode_within_limit(result, &request.operation, |result| encode(&result))
         }
         PeerRequest::TracedShard(request) => {
-            let (result, spans) =
-                Box::pin(Recorder::run(run_forwarded(&member.local_shards, &request))).await;
+            let (result, spans) = Box::pin(Recorder::run(run_forwarded(
+                &member.local_shards,
+                &request,
+                None,
+            )))
+            .await;
             encode_within_limit(result, &request.operation, |result| {
                 encode(&TracedResult {
                     result,
@@ -120,9 +129,10 @@ async fn handle_peer_request<N: Network>(
 fn run_forwarded(
     local_shards: &LocalShards,
     request: &ForwardedRequest,
+    confirmation: Option<Confirmation>,
 ) -> impl Future<Output = RouteResult> {
     let deadline = Instant::now() + Duration::from_millis(request.time_left);
-    local_shards.run(request.shard, &request.operation, deadline)
+    local_shards.run(request.shard, &request.operation, confirmation, deadline)
 }
 
 /// Encodes the result of `operation`, or an error if the response would be too large.

@@ -105,7 +105,7 @@ impl<S: StateMachine> Inner<S> {
         }
         let term = applied.as_ref().map(|last| position(last).term);
         match term {
-            Some(term) if self.log.has_voted_for(self.id, term) => Ok(Leadership {
+            Some(term) if self.log.last_vote() == Some((self.id, term)) => Ok(Leadership {
                 id: self.id,
                 epoch: self.epoch,
                 term,

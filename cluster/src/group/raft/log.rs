@@ -278,12 +278,10 @@ impl<S: StateMachine> Log<S> {
         inner.unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether the latest vote is for `candidate` in `term`.
-    pub(super) fn has_voted_for(&self, candidate: ReplicaId, term: u64) -> bool {
-        let vote = self.lock().vote;
-        vote.is_some_and(|vote| {
-            (vote.leader_id.term, vote.leader_id.voted_for) == (term, candidate)
-        })
+    /// The candidate and the term of the latest vote.
+    pub(super) fn last_vote(&self) -> Option<(ReplicaId, u64)> {
+        let candidate = self.lock().vote?.leader_id;
+        Some((candidate.voted_for, candidate.term))
     }
 
     /// Whether the log contains this entry, received from the leader with this vote.

@@ -393,7 +393,7 @@ impl<S: StateMachine> RaftGroup<S> {
         self.inner.other_leader()
     }
 
-    /// The claim of leadership that a majority must [confirm](Self::has_voted_for) before this
+    /// The claim of leadership that a majority must [confirm](Self::last_vote) before this
     /// replica may answer a read from its state. The read must have arrived before this call.
     /// [`read_barrier`](Group::read_barrier) gives the same guarantee for a single group; with
     /// claims, one message can confirm many groups.
@@ -405,9 +405,9 @@ impl<S: StateMachine> RaftGroup<S> {
         self.inner.leadership()
     }
 
-    /// Whether the latest vote of this replica is for `candidate` in `term`.
-    pub fn has_voted_for(&self, candidate: ReplicaId, term: u64) -> bool {
-        self.inner.log.has_voted_for(candidate, term)
+    /// The candidate and the term of this replica's latest vote.
+    pub fn last_vote(&self) -> Option<(ReplicaId, u64)> {
+        self.inner.log.last_vote()
     }
 }
 

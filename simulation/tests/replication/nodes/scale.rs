@@ -1,9 +1,9 @@
-//! Measures how costs grow with nodes and shards, for `docs/performance.md`. It checks only that the
-//! cluster becomes ready.
+//! Counts the sends between nodes, and how they grow with nodes and shards.
 
 use std::{
     collections::BTreeMap,
     num::{NonZeroU8, NonZeroU16},
+    ops::Range,
     sync::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicU64, Ordering},
@@ -34,13 +34,13 @@ const FOUNDERS: usize = 3;
 /// The size of the written values.
 const VALUE_BYTES: usize = 100;
 
-/// The number of sequential writes, each through the next node.
-const WRITES: usize = 500;
+/// The number of sequential writes, and then of reads. Each goes through the next node.
+const REQUESTS: usize = 500;
 
 /// The duration of the measurement without load.
 const IDLE: Duration = Duration::from_secs(5);
 
-/// The nodes by host, each with a channel for the numbers of its writes. A node must write within
+/// The nodes by host, each with a channel for the numbers of its requests. A node must send within
 /// its own runtime, where simulated time passes correctly.
 type Nodes = Arc<Mutex<BTreeMap<usize, (Node<SimulatedNetwork>, mpsc::UnboundedSender<usize>)>>>;
 
@@ -85,6 +85,7 @@ struct Figures {
     idle_bytes: f64,
     sends_a_write: f64,
     bytes_a_write: f64,
+    sends_a_read: f64,
 }
 
 #[allow(clippy::cast_precision_loss)] // Figures for people.
@@ -92,13 +93,13 @@ fn measure(hosts: usize, shards: u16) -> Figures {
     let nodes = Nodes::default();
     let mut sim = network(1).build();
     let joins = Arc::new(AtomicU64::new(0));
-    let written = Arc::new(AtomicU64::new(0));
+    let answered = Arc::new(AtomicU64::new(0));
     for host in 1..=hosts {
         let (nodes, joins) = (Arc::clone(&nodes), Arc::clone(&joins));
-        let written = Arc::clone(&written);
+        let answered = Arc::clone(&answered);
         sim.host(host_name(host), move || {
             let (nodes, joins) = (Arc::clone(&nodes), Arc::clone(&joins));
-            let written = Arc::clone(&written);
+            let answered = Arc::clone(&answered);
             let live = async move {
                 while host > FOUNDERS && joins.load(Ordering::Relaxed) == 0 {
                     sleep(Duration::from_millis(10)).await;
@@ -112,8 +113,8 @@ fn measure(hosts: usize, shards: u16) -> Figures {
                     .insert(host, (node.clone(), asked));
                 let router = node.joined().await.expect("the node runs");
                 while let Some(number) = numbers.recv().await {
-                    write(&router, number).await;
-                    written.fetch_add(1, Ordering::Relaxed);
+                    request(&router, number).await;
+                    answered.fetch_add(1, Ordering::Relaxed);
                 }
                 Ok(())
             };
@@ -151,41 +152,60 @@ fn measure(hosts: usize, shards: u16) -> Figures {
     let before = sent_totals();
     run(&mut sim, IDLE);
     let idle = (sent_totals().0 - before.0, sent_totals().1 - before.1);
-    let (before, began) = (sent_totals(), sim.elapsed());
-    for number in 0..WRITES {
-        let host = 1 + number % hosts;
-        let nodes = nodes.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        nodes[&host].1.send(number).expect("the node runs");
-        while written.load(Ordering::Relaxed) <= number as u64 {
-            let _ = sim.step().expect("no process fails");
+    // Returns the sends and bytes of each request, without those of an idle cluster.
+    let mut send = |numbers: Range<usize>| {
+        let (before, began) = (sent_totals(), sim.elapsed());
+        for number in numbers {
+            let host = 1 + number % hosts;
+            let nodes = nodes.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            nodes[&host].1.send(number).expect("the node runs");
+            while answered.load(Ordering::Relaxed) <= number as u64 {
+                let _ = sim.step().expect("no process fails");
+            }
         }
-    }
-    let busy = (sent_totals().0 - before.0, sent_totals().1 - before.1);
-    let share = (sim.elapsed().saturating_sub(began)).as_secs_f64() / IDLE.as_secs_f64();
+        let busy = (sent_totals().0 - before.0, sent_totals().1 - before.1);
+        let share = (sim.elapsed().saturating_sub(began)).as_secs_f64() / IDLE.as_secs_f64();
+        let of_one = |busy: u64, idle: u64| (busy as f64 - idle as f64 * share) / REQUESTS as f64;
+        (of_one(busy.0, idle.0), of_one(busy.1, idle.1))
+    };
+    let (sends_a_write, bytes_a_write) = send(0..REQUESTS);
+    let (sends_a_read, _) = send(REQUESTS..2 * REQUESTS);
     nodes.lock().unwrap_or_else(PoisonError::into_inner).clear();
     let each = |count: u64| count as f64 / IDLE.as_secs_f64() / hosts as f64;
-    let of_one = |busy: u64, idle: u64| (busy as f64 - idle as f64 * share) / WRITES as f64;
     Figures {
         founded,
         grown,
         idle_sends: each(idle.0),
         idle_bytes: each(idle.1),
-        sends_a_write: of_one(busy.0, idle.0),
-        bytes_a_write: of_one(busy.1, idle.1),
+        sends_a_write,
+        bytes_a_write,
+        sends_a_read,
     }
 }
 
-async fn write(router: &Router<SimulatedNetwork>, number: usize) {
+async fn request(router: &Router<SimulatedNetwork>, number: usize) {
     let key = Key::new(&format!("key {number}")).expect("legal");
+    let shard = route(&key, router.shard_count());
+    let deadline = Instant::now() + Duration::from_secs(10);
+    if number >= REQUESTS {
+        let _ = router.read(shard, &key, deadline).await.expect("no faults");
+        return;
+    }
     let command = Command::Put {
-        key: key.clone(),
+        key,
         value: Value::try_from(vec![b'x'; VALUE_BYTES]).expect("legal"),
         condition: Condition::default(),
     };
-    let shard = route(&key, router.shard_count());
-    let deadline = Instant::now() + Duration::from_secs(10);
     let reply = router.execute(shard, &command, deadline).await;
     let _ = reply.expect("no faults");
+}
+
+/// A read takes 4 sends at the leader and 2 at a follower. With a confirmation after the forwarding it would take
+/// 6 there.
+#[test]
+fn forwarded_read_takes_one_round_trip() {
+    let sends = measure(3, 1).sends_a_read;
+    assert!((2.0..3.0).contains(&sends), "{sends}");
 }
 
 #[test]

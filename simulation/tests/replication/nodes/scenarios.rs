@@ -491,6 +491,32 @@ fn isolated_node_refuses_requests() {
     }
 }
 
+/// Among five replicas, a leader and the follower that forwards a read are no majority.
+#[test]
+fn minority_serves_no_stale_reads() {
+    let cut_off = |first: usize| {
+        let at_ms = 4_000 * first as u64;
+        let pair = [first, first % 5 + 1];
+        let others = (1..=5).filter(move |host| !pair.contains(host));
+        let cuts = others.flat_map(move |b| pair.map(|a| (at_ms, Fault::Partition { a, b })));
+        cuts.chain([(at_ms + 3_000, Fault::Heal)])
+    };
+    let plan = NodesPlan {
+        hosts: 5,
+        founders: 5,
+        replicas: 5,
+        shards: 3,
+        clients: 4,
+        pause_ms: 60,
+        dead_after_ms: 30_000,
+        faults: (1..=3).flat_map(cut_off).collect(),
+        faults_end_ms: 16_000,
+        ..NodesPlan::fault_free(1)
+    };
+    let counts = run_without_violation(&plan).counts;
+    assert!(counts.refused > 0 && counts.read > 100, "{counts:?}");
+}
+
 /// The older process must neither disturb the newer one nor serve stale reads.
 #[test]
 fn later_node_takes_over_duplicate_name() {
