@@ -4,20 +4,26 @@ use std::time::Duration;
 
 use tokio::time::Sleep;
 
-/// Sleeps for `time` and up to 25 ms more. All such sleeps of a process end on one grid, so that its periodic
-/// tasks share their wake-ups.
+/// Sleeps for about `time`. All such sleeps of a process end on one grid of 100 ms, so that its periodic tasks
+/// share their wake-ups.
 #[cfg(not(simulation))]
 pub fn sleep_coalesced(time: Duration) -> Sleep {
     use std::sync::LazyLock;
 
     use tokio::time::{Instant, sleep_until};
 
-    const GRID: Duration = Duration::from_millis(25);
-    /// Differs between nodes, so that their elections rarely begin together.
     static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
-    let (origin, end) = (*ORIGIN, Instant::now() + time);
-    let past_line = end.duration_since(origin).as_nanos() % GRID.as_nanos();
-    sleep_until(end + GRID.saturating_sub(Duration::from_nanos_u128(past_line)))
+    let origin = *ORIGIN;
+    sleep_until(origin + nearest_line(origin.elapsed(), time))
+}
+
+/// Returns the line of the grid after `now` that is nearest to `now + time`.
+#[cfg(not(simulation))]
+fn nearest_line(now: Duration, time: Duration) -> Duration {
+    const GRID: Duration = Duration::from_millis(100);
+    let earliest = now + time.saturating_sub(GRID / 2);
+    let past_line = Duration::from_nanos_u128(earliest.as_nanos() % GRID.as_nanos());
+    (earliest + GRID).saturating_sub(past_line)
 }
 
 /// Simulated nodes share their process, and a grid would tie a run to the earlier ones.
@@ -59,4 +65,25 @@ pub(crate) async fn run_blocking<R: Send + 'static>(
 #[cfg(simulation)]
 pub(crate) async fn run_blocking<R>(work: impl FnOnce() -> R) -> R {
     work()
+}
+
+#[cfg(all(test, not(simulation)))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sleeps_end_on_the_nearest_later_line() {
+        // Now, the time to sleep, and its end; in milliseconds.
+        for case in [
+            [300, 100, 400],
+            [302, 100, 400],
+            [360, 100, 500],
+            [300, 0, 400],
+            [302, 50, 400],
+            [302, 1_000, 1_300],
+        ] {
+            let [now, time, end] = case.map(Duration::from_millis);
+            assert_eq!(nearest_line(now, time), end, "{case:?}");
+        }
+    }
 }

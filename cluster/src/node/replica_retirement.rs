@@ -19,7 +19,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use trandb_engine::ShardId;
 
 use crate::{
@@ -27,6 +27,7 @@ use crate::{
     ids::{Epoch, NodeId},
     limits::PEER_REQUEST_TIMEOUT,
     peer::{Peers, network::Network},
+    task::sleep_coalesced,
     transport::Address,
 };
 
@@ -52,7 +53,7 @@ pub(super) struct ReplicaRetirement<N: Network> {
 impl<N: Network> ReplicaRetirement<N> {
     pub(super) async fn run(self) {
         loop {
-            sleep(POLL_INTERVAL).await;
+            sleep_coalesced(POLL_INTERVAL).await;
             for (shard, slot) in self.groups.shards() {
                 if self.lifecycle.is_stopping() {
                     return;

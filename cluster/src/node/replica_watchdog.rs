@@ -8,11 +8,10 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use tokio::time::sleep;
-
 use crate::{
     ids::GroupId,
     peer::{Peers, network::Network},
+    task::sleep_coalesced,
 };
 
 use super::{
@@ -36,7 +35,7 @@ impl<N: Network> ReplicaWatchdog<N> {
     pub(super) async fn run(self) {
         let mut failed_before = BTreeMap::new();
         loop {
-            sleep(POLL_INTERVAL).await;
+            sleep_coalesced(POLL_INTERVAL).await;
             let failed = failed_replicas(&self.groups);
             // Checked afterwards: replicas that a stopping node shuts down have not failed.
             if self.lifecycle.is_stopping() {

@@ -56,6 +56,7 @@ mod leadership;
 mod log;
 mod maintenance;
 mod membership;
+mod pacemaker;
 mod proposal_batcher;
 mod proposals;
 mod read_barrier;
@@ -63,8 +64,6 @@ mod replica_client;
 mod replica_state;
 mod rpc;
 mod rpc_handler;
-#[cfg(not(simulation))]
-mod runtime;
 mod settings;
 mod snapshot_permits;
 mod snapshot_receiver;
@@ -265,6 +264,7 @@ impl<S: StateMachine> RaftGroup<S> {
             shut_down: AtomicBool::new(false),
         });
         Runtime::spawn(batcher);
+        Runtime::spawn(pacemaker::run(Arc::downgrade(&inner), settings.heartbeat));
         Runtime::spawn(maintenance::compact_log_when_due(Arc::clone(&inner)));
         Runtime::spawn(snapshot_receiver::drop_stalled_snapshots(Arc::clone(
             &inner,

@@ -56,6 +56,8 @@ impl Settings {
             heartbeat_interval: millis(self.heartbeat),
             election_timeout_min: millis(self.election_min),
             election_timeout_max: millis(self.election_max),
+            // The pacemaker sends them.
+            enable_heartbeat: false,
             enable_pre_vote: Some(true),
             enable_leader_restore: Some(false),
             // A crash under a lazy `--fsync` shortens a follower's log. The follower then abstains.

@@ -15,7 +15,7 @@ use crate::group::{LogPosition, ReplicaId, StateMachine};
 
 /// The async runtime. In the simulator its random numbers come from a seed.
 #[cfg(not(simulation))]
-pub(super) type Runtime = super::runtime::CoalescingRuntime;
+pub(super) type Runtime = openraft_rt_tokio::TokioRuntime;
 #[cfg(simulation)]
 pub(super) type Runtime =
     openraft_rt::deterministic_rng::DeterministicRng<openraft_rt_tokio::TokioRuntime>;
