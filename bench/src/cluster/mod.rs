@@ -59,35 +59,46 @@ pub fn measure(launcher: &ServerLauncher, settings: &Settings) -> anyhow::Result
     measure_idle(&cluster, settings, &mut report)?;
     settings.fill(&cluster)?;
     count_sends(settings, &mut cluster, &mut report)?;
-    compare_with_etcd(launcher, settings, &mut cluster, &mut report)?;
     let single = launcher.trandb_on_both_cores()?;
     settings.fill(&single)?;
-    compare_reads_and_writes(
-        settings,
-        (&mut cluster, &single),
-        &mut report,
-        |operation, at_leaders| match (operation, at_leaders) {
-            ("writes", false) => Goal::AtLeast(0.65),
-            ("writes", true) => Goal::AtLeast(0.8),
-            _ => Goal::None,
-        },
-    )?;
+    compare_with_etcd(launcher, settings, (&mut cluster, &single), &mut report)?;
+    for (operation, goals) in [
+        ("reads", [Goal::None; 2]),
+        ("writes", [0.65, 0.8].map(Goal::AtLeast)),
+    ] {
+        compare_operation(
+            settings,
+            operation,
+            (&mut cluster, &single),
+            goals,
+            &mut report,
+        )?;
+    }
     compare_transactions(settings, shards, [&cluster, &single], &mut report)?;
     Ok(report)
 }
 
-/// Compares reads and writes with etcd.
+/// Compares reads and writes with etcd: those of the cluster, and those of a single node as their upper bound.
 ///
 /// After many writes, etcd 3.4 reads at a quarter of its normal speed. So it is restarted after the
 /// keys are written, and writes are measured last.
 fn compare_with_etcd(
     launcher: &ServerLauncher,
     settings: &Settings,
-    cluster: &mut Server,
+    (cluster, single): (&mut Server, &Server),
     report: &mut Report,
 ) -> anyhow::Result<()> {
+    let bound_name = |operation, clients| {
+        case_name(
+            &format!("a single node's {operation}"),
+            etcd::NAME,
+            clients,
+            false,
+        )
+    };
     let is_skipped = |(operation, clients, at_leaders)| {
         settings.skips(&case_name(operation, etcd::NAME, clients, at_leaders))
+            && settings.skips(&bound_name(operation, clients))
     };
     if cases().all(is_skipped) {
         return Ok(());
@@ -100,19 +111,25 @@ fn compare_with_etcd(
     settings.fill(&filled)?;
     filled.stop()?;
     let etcd = etcd_cluster.start(&program)?;
-    compare_reads_and_writes(
-        settings,
-        (cluster, &etcd),
-        report,
-        |operation, at_leaders| {
-            Goal::AtLeast(match (operation, at_leaders) {
-                ("writes", false) => 4.5,
-                ("writes", true) => 6.0,
-                (_, false) => 3.5,
-                (_, true) => 4.2,
-            })
-        },
-    )
+    for (operation, goals) in [("reads", [3.5, 4.2]), ("writes", [4.5, 6.0])] {
+        compare_operation(
+            settings,
+            operation,
+            (cluster, &etcd),
+            goals.map(Goal::AtLeast),
+            report,
+        )?;
+        for connections in CLIENT_COUNTS {
+            let settings = Settings {
+                connections,
+                ..settings.clone()
+            };
+            let load = settings.load(mix(operation, &settings), 1);
+            let name = bound_name(operation, connections);
+            compare(report, &settings, &name, Goal::None, [single, &etcd], load)?;
+        }
+    }
+    Ok(())
 }
 
 /// Compares synced writes with etcd. All data directories are in `parent`.
@@ -164,14 +181,15 @@ fn cases() -> impl Iterator<Item = (&'static str, usize, bool)> {
     })
 }
 
-/// Compares two servers in all [`cases`].
-fn compare_reads_and_writes(
+/// Compares two servers in the [`cases`] of `operation`. The goals are for clients anywhere, and at the leaders.
+fn compare_operation(
     settings: &Settings,
+    operation: &str,
     (ours, peer): (&mut Server, &Server),
+    goals: [Goal; 2],
     report: &mut Report,
-    goal: impl Fn(&str, bool) -> Goal,
 ) -> anyhow::Result<()> {
-    for (operation, connections, at_leaders) in cases() {
+    for (_, connections, at_leaders) in cases().filter(|case| case.0 == operation) {
         let mix = mix(operation, settings);
         let settings = Settings {
             connections,
@@ -185,7 +203,7 @@ fn compare_reads_and_writes(
             report,
             &settings,
             &name,
-            goal(operation, at_leaders),
+            goals[usize::from(at_leaders)],
             [&*ours, peer],
             load,
         );

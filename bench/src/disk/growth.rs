@@ -2,14 +2,20 @@
 //!
 //! The server is filled, overwritten, restarted and backed up once for each number of keys. It runs
 //! with `--fsync everysec`, so that latencies show the stalls of snapshots instead of syncs.
+//!
+//! Two controls keep the sizes comparable. A server without a directory shows the stalls of the machine itself,
+//! whose maximum grows with the length of a run. Every start reads from the disk, since only the smaller
+//! directories stay in the page cache.
 
 use std::{
     collections::BTreeSet,
+    fs::File,
     path::Path,
     time::{Duration, Instant},
 };
 
 use anyhow::Context;
+use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 
 use super::{
     backup, monitor,
@@ -32,6 +38,7 @@ const DISK_GOAL_MIN_BYTES: f64 = 128.0 * MIB;
 const MIB: f64 = 1024.0 * 1024.0;
 
 const LATENCY: &str = "overwrites: longest latency, ms";
+const LATENCY_IN_MEMORY: &str = "overwrites without a directory: longest latency, ms";
 const DISK_FINAL: &str = "directory vs raw data, after overwrites";
 const DISK_PEAK: &str = "directory vs raw data, peak";
 const SNAPSHOT_TIME: &str = "snapshot of a shard: seconds";
@@ -83,6 +90,12 @@ pub(super) fn measure(
             run.measure(&store)
                 .with_context(|| format!("{keys} keys"))?;
         }
+        if run.selects_any(&[LATENCY_IN_MEMORY]) {
+            let server = launcher.trandb(&[])?;
+            write_all(&server, &run.settings)?;
+            let longest = run.overwrite(&server)?;
+            run.add(LATENCY_IN_MEMORY, Goal::None, longest.as_secs_f64() * 1e3);
+        }
     }
     let mut key_counts = key_counts.into_iter();
     let (Some(smallest), Some(largest)) = (key_counts.next(), key_counts.next_back()) else {
@@ -103,6 +116,17 @@ pub(super) fn measure(
     Ok(())
 }
 
+/// Drops the files below `path` from the page cache.
+fn evict_from_page_cache(path: &Path) -> anyhow::Result<()> {
+    if path.is_dir() {
+        return path
+            .read_dir()?
+            .try_for_each(|entry| evict_from_page_cache(&entry?.path()));
+    }
+    let advice = PosixFadviseAdvice::POSIX_FADV_DONTNEED;
+    Ok(posix_fadvise(File::open(path)?, 0, 0, advice)?)
+}
+
 /// The measurements of one number of keys.
 struct GrowthRun<'a> {
     settings: Settings,
@@ -116,6 +140,7 @@ impl GrowthRun<'_> {
         self.measure_overwrites(&server, store.path())?;
         server.stop()?;
 
+        evict_from_page_cache(store.path())?;
         let (server, elapsed) = store.restart(&self.settings)?;
         self.add_peak_memory(START_MEMORY, &server)?;
         self.add(START_TIME, Goal::None, elapsed.as_secs_f64());
@@ -132,13 +157,16 @@ impl GrowthRun<'_> {
         Ok(())
     }
 
+    /// Overwrites all keys, and returns the longest latency.
+    fn overwrite(&self, server: &Server) -> anyhow::Result<Duration> {
+        (0..OVERWRITES).try_fold(Duration::ZERO, |longest, _| {
+            write_all(server, &self.settings).map(|latency| latency.max(longest))
+        })
+    }
+
     fn measure_overwrites(&mut self, server: &Server, directory: &Path) -> anyhow::Result<()> {
         server.take_peak_resident_bytes()?;
-        let (longest, activity) = monitor::observe(directory, || {
-            (0..OVERWRITES).try_fold(Duration::ZERO, |longest, _| {
-                write_all(server, &self.settings).map(|latency| latency.max(longest))
-            })
-        });
+        let (longest, activity) = monitor::observe(directory, || self.overwrite(server));
         self.add(LATENCY, Goal::AtMost(22.0), longest?.as_secs_f64() * 1e3);
         self.add_peak_memory(OVERWRITE_MEMORY, server)?;
 
