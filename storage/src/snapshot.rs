@@ -16,7 +16,7 @@ use twox_hash::XxHash3_64;
 
 use crate::{
     OpenError, Position, SnapshotError, StreamId,
-    disk::{Disk, DiskFile},
+    disk::{Disk, DiskFile, SYNC_BYTES},
     journal::Shared,
 };
 
@@ -24,10 +24,6 @@ const MAGIC: &[u8; 16] = b"trandb snapshot1";
 const HEADER: usize = 40;
 const CHUNK_HEADER: usize = 12;
 const END: u32 = u32::MAX;
-
-/// Bytes after which a snapshot in progress is synced. One large sync at the end would delay those of
-/// the journal.
-const SYNC_BYTES: u64 = 16 << 20;
 
 const FOLDER: &str = "snapshots";
 const EXTENSION: &str = ".snapshot";
@@ -94,7 +90,7 @@ impl SnapshotWriter {
         self.buffer.extend(chunk);
         self.write_buffer()?;
         self.chunks += 1;
-        if self.offset - self.synced >= SYNC_BYTES {
+        if self.offset - self.synced >= SYNC_BYTES as u64 {
             self.file.sync_data().map_err(|e| self.error(e))?;
             self.synced = self.offset;
         }

@@ -9,6 +9,10 @@ pub use real::RealDisk;
 pub(crate) use real::sync_dir;
 pub use simulated::SimulatedDisk;
 
+/// Bytes after which a file that is written in the background is synced. One large sync would delay those of the
+/// journal, and keep a core from requests for milliseconds.
+pub(crate) const SYNC_BYTES: usize = 2 << 20;
+
 /// The files below one folder. Names are relative to it, with at most one `/`.
 ///
 /// As with POSIX, a file's content survives a crash after [`DiskFile::sync_data`], and its name

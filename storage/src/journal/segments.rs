@@ -12,7 +12,7 @@ use super::{
     reader::segment_name,
     streams::Streams,
 };
-use crate::disk::Disk;
+use crate::disk::{Disk, SYNC_BYTES};
 
 /// Bytes written at once while a segment is filled with zeros. Linux caches a file in folios as large as its
 /// writes, and each later write and sync walks a whole folio.
@@ -161,6 +161,9 @@ fn fill_with_zeros(file: &dyn crate::disk::DiskFile, bytes: usize) -> io::Result
         let length = zeros.len().min(bytes - offset);
         file.write_at(offset as u64, &zeros[..length])?;
         offset += length;
+        if offset % SYNC_BYTES == 0 && offset < bytes {
+            file.sync_data()?;
+        }
     }
     Ok(())
 }
