@@ -48,16 +48,22 @@ impl Version {
 }
 
 /// Writes the digits to the end of `room` and returns their start.
-fn write_hexadecimal(mut number: u64, room: &mut [u8]) -> usize {
-    let mut begin = room.len();
-    loop {
-        begin -= 1;
-        room[begin] = b"0123456789abcdef"[(number & 0xf) as usize];
-        number >>= 4;
-        if number == 0 {
-            return begin;
-        }
-    }
+fn write_hexadecimal(number: u64, room: &mut [u8]) -> usize {
+    let padded = [number >> 32, number & 0xffff_ffff].map(eight_digits);
+    let digits = &padded.as_flattened()[(number | 1).leading_zeros() as usize / 4..];
+    let begin = room.len() - digits.len();
+    room[begin..].copy_from_slice(digits);
+    begin
+}
+
+/// Converts 32 bits to hexadecimal digits without a loop: each byte of a word holds one of them.
+fn eight_digits(bits: u64) -> [u8; 8] {
+    const EACH_BYTE: u64 = u64::from_ne_bytes([1; 8]);
+    let halves = (bits | bits << 16) & 0x0000_ffff_0000_ffff;
+    let bytes = (halves | halves << 8) & 0x00ff_00ff_00ff_00ff;
+    let nibbles = (bytes | bytes << 4) & 0x0f0f_0f0f_0f0f_0f0f;
+    let above_nine = (nibbles + 6 * EACH_BYTE) >> 4 & EACH_BYTE;
+    (nibbles + u64::from(b'0') * EACH_BYTE + u64::from(b'a' - b'9' - 1) * above_nine).to_be_bytes()
 }
 
 impl fmt::Display for Version {

@@ -56,6 +56,7 @@ proptest! {
     fn version_round_trips_through_text(epoch in any_number(), counter in any_number()) {
         let version = Version { epoch, counter };
         let text = version.to_string();
+        prop_assert_eq!(&text, &format!("e{epoch:x}-{counter:x}"));
         prop_assert!(text.len() <= Version::TEXT_BYTES_MAX);
         let mut room = [0; Version::TEXT_BYTES_MAX];
         let begin = version.write_text(&mut room);

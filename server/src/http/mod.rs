@@ -323,7 +323,7 @@ impl<S> Inner<S> {
 }
 
 /// Returns the last segment of `/keys/{key}`, still encoded, and `None` for every other path.
-pub(crate) fn key_segment(path: &str) -> Option<&str> {
+fn key_segment(path: &str) -> Option<&str> {
     let segment = path.strip_prefix(path::KEYS)?.strip_prefix('/')?;
     (!path::contains(segment, b'/')).then_some(segment)
 }

@@ -14,7 +14,7 @@ use crate::{
     App, Shards,
     access::{Right, TokenCache},
     database::Written,
-    http::{key_action, key_segment},
+    http::key_action,
     metrics::RequestLabels,
 };
 
@@ -93,7 +93,9 @@ impl<'a> ParsedHead<'a> {
                 .path
                 .and_then(key_action)
                 .and_then(|(segment, action)| (action == "add").then_some(segment)),
-            _ => head.path.and_then(key_segment),
+            _ => head
+                .path
+                .and_then(|path| path.strip_prefix(path::KEYS)?.strip_prefix('/')),
         };
         let segment = segment.filter(|s| is_pchars(s));
         let Some(headers) = ParsedHeaders::parse(head.headers, segment.is_some()) else {
@@ -196,10 +198,14 @@ impl<'a> ParsedHeaders<'a> {
 }
 
 fn parse_decimal(digits: &[u8]) -> Option<u64> {
-    // `parse` accepts a sign.
-    let digits = std::str::from_utf8(digits).ok()?;
-    let is_number = digits.bytes().all(|byte| byte.is_ascii_digit());
-    digits.parse().ok().filter(|_| is_number)
+    let append = |number: u64, digit: &u8| {
+        let digit = char::from(*digit).to_digit(10)?;
+        number.checked_mul(10)?.checked_add(digit.into())
+    };
+    digits
+        .iter()
+        .try_fold(0, append)
+        .filter(|_| !digits.is_empty())
 }
 
 /// Returns whether a segment has only characters that a path may contain (RFC 3986, `pchar`). hyper decides
@@ -208,8 +214,7 @@ fn is_pchars(segment: &str) -> bool {
     const IS_PCHAR: [bool; 256] = {
         let (mut table, mut byte) = ([false; 256], 0_u8);
         while byte.is_ascii() {
-            table[byte as usize] =
-                matches!(byte, b'!' | b'$'..=b';' | b'=' | b'@'..=b'Z' | b'_' | b'a'..=b'z' | b'~');
+            table[byte as usize] = matches!(byte, b'!' | b'$'..=b'.' | b'0'..=b';' | b'=' | b'@'..=b'Z' | b'_' | b'a'..=b'z' | b'~');
             byte += 1;
         }
         table
