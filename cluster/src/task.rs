@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::Sleep;
 
 /// Sleeps for about `time`. All such sleeps of a process end on one grid of 100 ms, so that its periodic tasks
-/// share their wake-ups.
+/// share their wake-ups. Not for code that tests simulate without `cfg(simulation)`: their runs would differ.
 #[cfg(not(simulation))]
 pub fn sleep_coalesced(time: Duration) -> Sleep {
     use std::sync::LazyLock;
@@ -13,8 +13,10 @@ pub fn sleep_coalesced(time: Duration) -> Sleep {
     use tokio::time::{Instant, sleep_until};
 
     static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
-    let origin = *ORIGIN;
-    sleep_until(origin + nearest_line(origin.elapsed(), time))
+    let (origin, now) = (*ORIGIN, Instant::now());
+    // A paused clock may be behind the origin.
+    let elapsed = now.saturating_duration_since(origin);
+    sleep_until(now + nearest_line(elapsed, time).saturating_sub(elapsed))
 }
 
 /// Returns the line of the grid after `now` that is nearest to `now + time`.

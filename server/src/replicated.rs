@@ -9,10 +9,12 @@ use std::{
 };
 
 use futures_util::future::{BoxFuture, Either};
+use tokio::time::Sleep;
 use trandb_cluster::{
     node::{Node, RequestError, Router},
     peer::network::{Network, Tcp},
     protocol::ProtocolVersion,
+    task::sleep_coalesced,
 };
 use trandb_common::{
     Key, TransactionId,
@@ -217,6 +219,10 @@ impl<N: Network> Shards for ReplicatedShards<N> {
         self.router
             .get()
             .is_some_and(|router| router.is_leader_of(shard))
+    }
+
+    fn sleep_between_rounds(&self, interval: Duration) -> Sleep {
+        sleep_coalesced(interval)
     }
 
     /// The replies of a group are replicated already.

@@ -4,8 +4,9 @@
 //! implementation decides *where* commands are ordered, never *what* they do. `local` uses a lock
 //! and a function call, `replicated` a Raft group per shard.
 
-use std::{future::Future, num::NonZeroU16};
+use std::{future::Future, num::NonZeroU16, time::Duration};
 
+use tokio::time::{Sleep, sleep};
 pub use trandb_cluster::node::{ListQuery, Unresolved};
 use trandb_cluster::protocol::ProtocolVersion;
 use trandb_common::{Key, TransactionId};
@@ -180,6 +181,11 @@ pub trait Shards: Send + Sync + 'static {
     /// shard is enough.
     fn is_responsible_for(&self, _shard: ShardId) -> bool {
         true
+    }
+
+    /// Sleeps for about `interval`, in a background loop.
+    fn sleep_between_rounds(&self, interval: Duration) -> Sleep {
+        sleep(interval)
     }
 
     /// Returns the bytes stored by this process that count against the memory limit.

@@ -47,7 +47,6 @@ use crate::{
         CALLS_MAX, CONNECT_TIMEOUT, CONNECTION_IDLE_TIMEOUT, HANDSHAKE_TIMEOUT, PING_INTERVAL,
         PING_TIMEOUT, QUEUE_BYTES_MAX, RECONNECT_DELAY_MAX, RECONNECT_DELAY_MIN,
     },
-    task::sleep_coalesced,
     transport::{Address, Refusal, Request, TransportError},
 };
 
@@ -466,7 +465,7 @@ impl<N: Network> LinkTask<N> {
     async fn keep_alive(&self) -> CloseReason {
         let mut used = Instant::now();
         loop {
-            sleep_coalesced(PING_INTERVAL).await;
+            sleep(PING_INTERVAL).await;
             let mut state = self.link.state();
             if state.calls.is_empty() {
                 drop(state);

@@ -5,7 +5,6 @@
 use std::time::Duration;
 
 use tokio::task::yield_now;
-use trandb_cluster::task::sleep_coalesced;
 use trandb_common::{Key, limits::LOCK_WAIT_MAX};
 use trandb_engine::{Command, Query, QueryReply, Reply, ShardId};
 
@@ -30,7 +29,7 @@ impl<S: Shards> Database<S> {
                 has_more |= self.shards.is_responsible_for(shard) && self.expire_batch(shard).await;
             }
             if !has_more {
-                sleep_coalesced(EXPIRY_INTERVAL).await;
+                self.shards.sleep_between_rounds(EXPIRY_INTERVAL).await;
             }
         }
     }
