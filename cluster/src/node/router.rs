@@ -36,7 +36,7 @@ const REMOTE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Dropping a returned future abandons the response. A command may then still be applied, as a whole.
 #[derive(Clone)]
 pub struct Router<N: Network = Tcp> {
-    groups: Arc<Groups>,
+    pub(super) groups: Arc<Groups>,
     leaders: Arc<LeaderClient<N>>,
     batcher: RequestBatcher,
 }

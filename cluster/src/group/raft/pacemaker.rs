@@ -1,7 +1,7 @@
 //! Sends a leader's heartbeats, and runs a follower's election timer only while its leader is silent.
 //!
 //! openraft does both on ticks: fifty a second for each replica, in a phase of its own. They would be most of the
-//! cost of an idle node. The pacemakers of a node wake together, so one message to a peer carries the heartbeats
+//! cost of an idle node. The pacemakers of a node wake together, so one send to a peer carries the heartbeats
 //! of all groups.
 
 use std::{sync::Weak, time::Duration};
@@ -17,7 +17,6 @@ const SILENT_INTERVALS: u32 = 2;
 
 /// Runs until the replica is dropped or has stopped.
 pub(super) async fn run<S: StateMachine>(replica: Weak<Inner<S>>, heartbeat: Duration) {
-    let mut is_ticking = true;
     loop {
         sleep_coalesced(heartbeat).await;
         let Some(replica) = replica.upgrade().filter(|replica| !replica.is_shut_down()) else {
@@ -28,11 +27,7 @@ pub(super) async fn run<S: StateMachine>(replica: Weak<Inner<S>>, heartbeat: Dur
         if is_leader && raft.trigger().heartbeat().await.is_err() {
             return;
         }
-        let needs_ticks =
-            !is_leader && !replica.leader_contact.within(SILENT_INTERVALS * heartbeat);
-        if needs_ticks != is_ticking {
-            raft.runtime_config().tick(needs_ticks);
-            is_ticking = needs_ticks;
-        }
+        let hears_leader = replica.leader_contact.within(SILENT_INTERVALS * heartbeat);
+        raft.runtime_config().tick(!is_leader && !hears_leader);
     }
 }

@@ -93,6 +93,7 @@ impl<'a> ParsedHead<'a> {
                 .path
                 .and_then(key_action)
                 .and_then(|(segment, action)| (action == "add").then_some(segment)),
+            // `is_pchars` refuses a further slash, which saves the search of `key_segment`.
             _ => head
                 .path
                 .and_then(|path| path.strip_prefix(path::KEYS)?.strip_prefix('/')),

@@ -111,7 +111,7 @@ impl<T, S: Shards> FastPathStream<T, S> {
         }
     }
 
-    fn count_hypers_input(&mut self, bytes: usize) {
+    fn count_input_for_hyper(&mut self, bytes: usize) {
         self.for_hyper = self.for_hyper.after(bytes);
         self.last_was_simple = false;
     }
@@ -230,7 +230,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin, S: Shards> FastPathStream<T, S> {
             if share > 0 {
                 buffer.put_slice(&self.leftover[..share]);
                 self.leftover.advance(share);
-                self.count_hypers_input(share);
+                self.count_input_for_hyper(share);
                 break;
             }
             if self.leftover.len() >= READ_BUFFER_BYTES_MAX {
@@ -292,7 +292,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin, S: Shards> AsyncRead for FastPathStream<
             let share = this.for_hyper.share_of(left);
             if left == read && share == read {
                 // All of the input is for hyper, and already in place; or the input has ended.
-                this.count_hypers_input(share);
+                this.count_input_for_hyper(share);
                 return Poll::Ready(Ok(()));
             }
             this.leftover.extend_from_slice(input);
