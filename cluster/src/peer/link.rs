@@ -21,6 +21,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    pin::pin,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
@@ -238,6 +239,29 @@ impl Link {
         state.closed
     }
 
+    /// Sends a ping if calls are pending. Fails if the connection is unresponsive or idle.
+    fn keep_alive(&self) -> Result<(), CloseReason> {
+        let mut state = self.state();
+        let silence = state.silent_since.elapsed();
+        if state.calls.is_empty() {
+            drop(state);
+            let is_closed = silence >= CONNECTION_IDLE_TIMEOUT && self.close_if_unused();
+            return if is_closed {
+                Err(CloseReason::Idle)
+            } else {
+                Ok(())
+            };
+        }
+        if silence >= PING_TIMEOUT {
+            return Err(CloseReason::Silent);
+        }
+        let call = state.next_number();
+        state.outbox.push(call, Message::Ping { call });
+        drop(state);
+        self.work.notify_one();
+        Ok(())
+    }
+
     /// Handles a message from the peer.
     fn handle_message(&self, message: Message) -> Result<(), CloseReason> {
         let (number, response) = match message {
@@ -437,19 +461,11 @@ impl<N: Network> LinkTask<N> {
             state.outbox.put_batch(output);
             WriterAction::Write
         };
-        let read = async {
-            loop {
-                if let Err(end) = async { self.link.handle_message(reader.next().await?) }.await {
-                    return end;
-                }
-            }
-        };
         let end = tokio::select! {
             biased;
-            end = read => end,
+            end = self.read_messages(&mut reader) => end,
             () = self.link.wait_broken() => CloseReason::Unanswered,
             end = write_batches(writer, &self.link.work, put_batch) => end,
-            end = self.keep_alive() => end,
         };
         if matches!(end, CloseReason::Idle) {
             debug!(to = %self.to.node, addr = self.to.addr, "closed an unused connection to a peer");
@@ -461,27 +477,23 @@ impl<N: Network> LinkTask<N> {
         true
     }
 
-    /// Sends pings while calls are pending. Ends an unresponsive or idle connection.
-    async fn keep_alive(&self) -> CloseReason {
-        let mut used = Instant::now();
+    /// Handles the peer's messages until the connection ends, and keeps it alive.
+    async fn read_messages(&self, reader: &mut Reader<impl AsyncRead + Unpin>) -> CloseReason {
+        let mut timer = pin!(sleep(PING_INTERVAL));
         loop {
-            sleep(PING_INTERVAL).await;
-            let mut state = self.link.state();
-            if state.calls.is_empty() {
-                drop(state);
-                if used.elapsed() >= CONNECTION_IDLE_TIMEOUT && self.link.close_if_unused() {
-                    return CloseReason::Idle;
-                }
-                continue;
+            // Messages come first: after a pause of this process the responses may be waiting.
+            let (result, is_due) = tokio::select! {
+                biased;
+                message = reader.next() => (message.and_then(|message| self.link.handle_message(message)), false),
+                () = &mut timer => (self.link.keep_alive(), true),
+            };
+            if let Err(end) = result {
+                return end;
             }
-            used = Instant::now();
-            if state.silent_since.elapsed() >= PING_TIMEOUT {
-                return CloseReason::Silent;
+            // A connection whose calls are answered in time needs no timer to wake its node.
+            if is_due || self.link.state().calls.is_empty() {
+                timer.set(sleep(PING_INTERVAL));
             }
-            let call = state.next_number();
-            state.outbox.push(call, Message::Ping { call });
-            drop(state);
-            self.link.work.notify_one();
         }
     }
 }

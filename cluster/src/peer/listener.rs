@@ -10,7 +10,7 @@ use tokio::{
     io::{AsyncRead, split},
     sync::{Notify, watch},
     task::JoinSet,
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 use tracing::{debug, error, info, warn};
 use trandb_common::limits::PEER_BODY_BYTES_MAX;
@@ -180,6 +180,8 @@ impl<H: Handler> IncomingConnection<H> {
     ) -> CloseReason {
         const IDLE_TIMEOUT: Duration =
             CONNECTION_IDLE_TIMEOUT.saturating_add(PING_INTERVAL.saturating_mul(10));
+        let mut stop = pin!(async move { drop(stopped.wait_for(|stopped| *stopped).await) });
+        let mut idle = pin!(sleep(IDLE_TIMEOUT));
         loop {
             if self.draining && self.handlers.is_empty() {
                 self.responses.finish();
@@ -188,19 +190,14 @@ impl<H: Handler> IncomingConnection<H> {
             tokio::select! {
                 biased;
                 Some(_) = self.handlers.join_next(), if !self.handlers.is_empty() => {}
-                _ = stopped.wait_for(|stopped| *stopped), if !self.draining => {
-                    self.draining = true;
-                }
-                message = timeout(IDLE_TIMEOUT, reader.next()) => {
-                    let taken = match message {
-                        Ok(Ok(message)) => self.handle_message(message),
-                        Ok(Err(end)) => Err(end),
-                        Err(_) => Err(CloseReason::Idle),
-                    };
-                    if let Err(end) = taken {
+                () = &mut stop, if !self.draining => self.draining = true,
+                message = reader.next() => {
+                    if let Err(end) = message.and_then(|message| self.handle_message(message)) {
                         return end;
                     }
+                    idle.as_mut().reset(Instant::now() + IDLE_TIMEOUT);
                 }
+                () = &mut idle => return CloseReason::Idle,
             }
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! openraft does both on ticks: fifty a second for each replica, in a phase of its own. They would be most of the
 //! cost of an idle node. The pacemakers of a node wake together, so one send to a peer carries the heartbeats
-//! of all groups.
+//! of all groups. A group without new entries skips every second heartbeat.
 
 use std::{sync::Weak, time::Duration};
 
@@ -13,10 +13,11 @@ use crate::{group::StateMachine, task::sleep_coalesced};
 
 /// The heartbeat intervals without contact after which a follower's ticks begin. They begin one interval
 /// later at most. No election is due before the leader's lease and an election timeout have passed.
-const SILENT_INTERVALS: u32 = 2;
+const SILENT_INTERVALS: u32 = 3;
 
 /// Runs until the replica is dropped or has stopped.
 pub(super) async fn run<S: StateMachine>(replica: Weak<Inner<S>>, heartbeat: Duration) {
+    let (mut log_end, mut skips) = (None, false);
     loop {
         sleep_coalesced(heartbeat).await;
         let Some(replica) = replica.upgrade().filter(|replica| !replica.is_shut_down()) else {
@@ -24,7 +25,9 @@ pub(super) async fn run<S: StateMachine>(replica: Weak<Inner<S>>, heartbeat: Dur
         };
         let raft = &replica.raft;
         let is_leader = raft.metrics().borrow_watched().state == ServerState::Leader;
-        if is_leader && raft.trigger().heartbeat().await.is_err() {
+        let previous_end = std::mem::replace(&mut log_end, replica.log.last_position());
+        skips = !skips && log_end == previous_end;
+        if is_leader && !skips && raft.trigger().heartbeat().await.is_err() {
             return;
         }
         let hears_leader = replica.leader_contact.within(SILENT_INTERVALS * heartbeat);
