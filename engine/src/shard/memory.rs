@@ -1,0 +1,128 @@
+//! Estimates of a shard's memory, and of the memory that a command adds.
+
+use trandb_common::{Key, limits};
+
+use crate::{
+    Command, Mutation, TransactionOps, Update,
+    attempts::prepared_bytes,
+    entry::{DEADLINE_BYTES, ENTRY_BYTES_MAX, entry_bytes, written_bytes},
+    outcomes::record_bytes,
+};
+
+use super::Shard;
+
+impl Shard {
+    /// The estimated memory of the entries, the prepared attempts with their locks, and the
+    /// outcomes, in bytes. A pure function of the state. During a [snapshot](Self::begin_snapshot)
+    /// it includes the old versions of everything that has changed since. The change log has its own
+    /// budget and is not included.
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+            + self.entries.expiring_count() as u64 * DEADLINE_BYTES
+            + self.attempts.bytes()
+            + self.outcomes.bytes()
+            + self.snapshot_bytes()
+    }
+
+    /// The share of [`bytes`](Self::bytes) that is held only for a running snapshot or backup.
+    pub fn snapshot_bytes(&self) -> u64 {
+        self.entries.undo_bytes() + self.outcomes.undo_bytes()
+    }
+
+    /// The most that one plain write can add to [`bytes`](Self::bytes).
+    pub const GROWTH_MAX: u64 = ENTRY_BYTES_MAX;
+
+    /// An upper bound of [`growth`](Self::growth) for any shard. Needs no lookup.
+    pub fn growth_max(command: &Command) -> u64 {
+        match command {
+            Command::Put { key, value, .. } => entry_bytes(key, value.len()),
+            Command::Write(write) if write.mutation.sets_value() => written_bytes(&write.mutation),
+            Command::Stamped(_, command) => Self::growth_max(command),
+            Command::Batch(batch) => batch.growth_max,
+            Command::Prepare(prepare) => prepared_bytes(&prepare.part),
+            Command::Commit(commit) if writes_values(&commit.part) => {
+                record_bytes(commit.participants.len())
+                    + puts(&commit.part.writes).map(written_bytes).sum::<u64>()
+            }
+            Command::Delete { .. }
+            | Command::Commit(_)
+            | Command::Resolve(_)
+            | Command::Finalize(_)
+            | Command::Forget(_)
+            | Command::Backup(_)
+            | Command::Write(_)
+            | Command::Expire { .. }
+            | Command::LogChanges { .. } => 0,
+        }
+    }
+
+    /// Whether `command` may store a value.
+    pub fn writes_values(command: &Command) -> bool {
+        match command.unstamped() {
+            Command::Put { .. } => true,
+            Command::Write(write) => write.mutation.sets_value(),
+            Command::Prepare(prepare) => writes_values(&prepare.part),
+            Command::Commit(commit) => writes_values(&commit.part),
+            Command::Batch(batch) => batch.writes_values,
+            _ => false,
+        }
+    }
+
+    /// An upper bound of the bytes by which applying `command` increases [`bytes`](Self::bytes).
+    ///
+    /// 0 for commands that free memory, and for those that must work even without free memory
+    /// although they may take a little: changes of an expiry, transactions that write no value, repeated commits of a
+    /// decided transaction, decisions and finalizes. Their memory is limited by the budget for
+    /// outcomes, [`OUTCOME_RESERVE_BYTES`](limits::OUTCOME_RESERVE_BYTES),
+    /// [`PREPARED_RESERVE_BYTES`](limits::PREPARED_RESERVE_BYTES) and
+    /// [`ATTEMPTS_MAX`](limits::ATTEMPTS_MAX).
+    pub fn growth(&self, command: &Command) -> u64 {
+        match command.unstamped() {
+            Command::Put { key, value, .. } => {
+                entry_bytes(key, value.len()).saturating_sub(self.freed_by_put(key))
+            }
+            Command::Write(write) if write.mutation.sets_value() => {
+                self.write_growth(&write.mutation)
+            }
+            Command::Prepare(prepare) if self.attempts.prepared(prepare.attempt).is_some() => 0,
+            Command::Prepare(prepare) if !writes_values(&prepare.part) => {
+                let bytes = prepared_bytes(&prepare.part);
+                let has_room = self.attempts.bytes() + bytes <= limits::PREPARED_RESERVE_BYTES;
+                if has_room { 0 } else { bytes }
+            }
+            Command::Commit(commit) if self.outcomes.is_decided(commit.transaction) => 0,
+            Command::Commit(commit) if writes_values(&commit.part) => {
+                record_bytes(commit.participants.len())
+                    + puts(&commit.part.writes)
+                        .map(|write| self.write_growth(write))
+                        .sum::<u64>()
+            }
+            command => Self::growth_max(command),
+        }
+    }
+
+    fn write_growth(&self, write: &Mutation) -> u64 {
+        match write {
+            Mutation::Update {
+                update: Update::Append(_),
+                ..
+            } => written_bytes(write),
+            _ => written_bytes(write).saturating_sub(self.freed_by_put(write.key())),
+        }
+    }
+
+    /// The memory of the entry that a put replaces, unless an undo log keeps it.
+    fn freed_by_put(&self, key: &Key) -> u64 {
+        let old = self.entries.get(key);
+        let freed = old.filter(|_| !self.entries.would_record(key));
+        freed.map_or(0, |entry| entry_bytes(key, entry.value.len()))
+    }
+}
+
+fn puts(writes: &[Mutation]) -> impl Iterator<Item = &Mutation> {
+    writes.iter().filter(|write| write.sets_value())
+}
+
+fn writes_values(part: &TransactionOps) -> bool {
+    puts(&part.writes).next().is_some()
+}
