@@ -149,21 +149,23 @@ impl<S: Shards> Database<S> {
 
     /// Returns the key's value, its version and the time that it has left.
     pub async fn get_with_ttl(&self, key: &Key) -> Result<Option<ValueWithTtl>, Error> {
-        self.count_read(key);
-        match self.try_get(key) {
+        let shard = self.shard_of(key);
+        self.count_read(shard);
+        match self.try_get(shard, key) {
             Some(found) => Ok(found),
             // Boxed, because this future is large and rarely needed.
-            None => Box::pin(self.wait_and_get(key)).await,
+            None => Box::pin(self.wait_and_get(shard, key)).await,
         }
     }
 
-    /// Like [`get_with_ttl`](Self::get_with_ttl), but returns `None` instead of waiting.
+    /// Like [`get_with_ttl`](Self::get_with_ttl), but returns `None` instead of waiting. `shard` is the
+    /// [shard of the key](Self::shard_of).
     #[expect(
         clippy::option_option,
         reason = "whether it is known, and whether there is a value"
     )]
-    pub fn try_get(&self, key: &Key) -> Option<Option<ValueWithTtl>> {
-        match self.shards.try_read(self.shard_of(key), key)? {
+    pub fn try_get(&self, shard: ShardId, key: &Key) -> Option<Option<ValueWithTtl>> {
+        match self.shards.try_read(shard, key)? {
             ReadReply::Done(found) => Some(found.map(|found| (found, None))),
             ReadReply::Expiring(found, deadline) => self
                 .now()
@@ -173,8 +175,7 @@ impl<S: Shards> Database<S> {
         }
     }
 
-    async fn wait_and_get(&self, key: &Key) -> Result<Option<ValueWithTtl>, Error> {
-        let shard = self.shard_of(key);
+    async fn wait_and_get(&self, shard: ShardId, key: &Key) -> Result<Option<ValueWithTtl>, Error> {
         let deadline = Instant::now() + LOCK_WAIT_MAX;
         loop {
             // Subscribed before the attempt, so that no release is missed.
@@ -377,9 +378,9 @@ impl<S: Shards> Database<S> {
         self.transactions.in_doubt()
     }
 
-    /// Counts a read of `key`. A caller of [`try_get`](Self::try_get) does so if it uses the result.
-    pub(crate) fn count_read(&self, key: &Key) {
-        self.reads.record(self.shard_of(key));
+    /// Counts a read of one key. A caller of [`try_get`](Self::try_get) does so if it uses the result.
+    pub(crate) fn count_read(&self, shard: ShardId) {
+        self.reads.record(shard);
     }
 
     /// Returns the number of this process's reads of single keys of `shard`.

@@ -55,7 +55,9 @@ fn holders(harness: &Arc<Harness>) -> Vec<JoinHandle<()>> {
                     .await
                     .expect("nobody else locks");
                 assert_eq!(
-                    transaction.database.try_get(&key("k")),
+                    transaction
+                        .database
+                        .try_get(transaction.database.shard_of(&key("k")), &key("k")),
                     None,
                     "read past a lock"
                 );

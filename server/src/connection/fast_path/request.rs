@@ -66,6 +66,8 @@ pub(super) struct SimpleRequest<'a> {
     /// The only `Authorization` header.
     authorization: Option<&'a [u8]>,
     has_traceparent: bool,
+    /// Whether the segment differs from the key.
+    has_escapes: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -93,12 +95,13 @@ impl<'a> ParsedHead<'a> {
                 .path
                 .and_then(key_action)
                 .and_then(|(segment, action)| (action == "add").then_some(segment)),
-            // `is_pchars` refuses a further slash, which saves the search of `key_segment`.
+            // A further slash is no `pchar`, which saves the search of `key_segment`.
             _ => head
                 .path
                 .and_then(|path| path.strip_prefix(path::KEYS)?.strip_prefix('/')),
         };
-        let segment = segment.filter(|s| is_pchars(s));
+        let classes = segment.map_or(NO_PCHAR, character_classes);
+        let segment = segment.filter(|_| classes & NO_PCHAR == 0);
         let Some(headers) = ParsedHeaders::parse(head.headers, segment.is_some()) else {
             return Self::UnknownLength;
         };
@@ -127,6 +130,7 @@ impl<'a> ParsedHead<'a> {
                 wants_keep_alive: headers.wants_keep_alive,
                 authorization: headers.authorization,
                 has_traceparent: headers.has_traceparent,
+                has_escapes: classes & ESCAPE != 0,
             };
             Some(Self::Simple(request, head_bytes + body.len()))
         };
@@ -209,18 +213,35 @@ fn parse_decimal(digits: &[u8]) -> Option<u64> {
         .filter(|_| !digits.is_empty())
 }
 
-/// Returns whether a segment has only characters that a path may contain (RFC 3986, `pchar`). hyper decides
-/// about all others.
-fn is_pchars(segment: &str) -> bool {
-    const IS_PCHAR: [bool; 256] = {
-        let (mut table, mut byte) = ([false; 256], 0_u8);
+/// A character that a segment may not contain (RFC 3986, `pchar`). hyper decides about such paths.
+const NO_PCHAR: u8 = 1;
+/// The percent sign.
+const ESCAPE: u8 = 2;
+
+/// Returns the union of the classes of a segment's characters.
+fn character_classes(segment: &str) -> u8 {
+    const CLASSES: [u8; 256] = {
+        let (mut table, mut byte) = ([NO_PCHAR; 256], 0_u8);
         while byte.is_ascii() {
-            table[byte as usize] = matches!(byte, b'!' | b'$'..=b'.' | b'0'..=b';' | b'=' | b'@'..=b'Z' | b'_' | b'a'..=b'z' | b'~');
+            table[byte as usize] = match byte {
+                b'%' => ESCAPE,
+                b'!'
+                | b'$'..=b'.'
+                | b'0'..=b';'
+                | b'='
+                | b'@'..=b'Z'
+                | b'_'
+                | b'a'..=b'z'
+                | b'~' => 0,
+                _ => NO_PCHAR,
+            };
             byte += 1;
         }
         table
     };
-    segment.bytes().all(|byte| IS_PCHAR[usize::from(byte)])
+    segment
+        .bytes()
+        .fold(0, |classes, byte| classes | CLASSES[usize::from(byte)])
 }
 
 /// The result of a simple request.
@@ -244,7 +265,12 @@ impl SimpleRequest<'_> {
         connection: ConnectionHeaders<'_>,
         output: &mut Vec<u8>,
     ) -> Handled {
-        let Ok(key) = path::decode_key(self.segment) else {
+        let key = if self.has_escapes {
+            path::decode_key(self.segment)
+        } else {
+            Key::new(self.segment)
+        };
+        let Ok(key) = key else {
             return Handled::No;
         };
         if app.is_draining() {
@@ -281,13 +307,14 @@ impl SimpleRequest<'_> {
     ) -> Option<Handled> {
         match self.action {
             Action::Get => {
-                let (found, ttl) = app.database().try_get(&key)??;
+                let shard = app.database().shard_of(&key);
+                let (found, ttl) = app.database().try_get(shard, &key)??;
                 let bytes = found.value.len();
                 if bytes > VALUE_BYTES_MAX || !app.in_flight().has_room(bytes) {
                     return None;
                 }
                 app.metrics().record_success(RequestLabels::GET_KEY);
-                app.database().count_read(&key);
+                app.database().count_read(shard);
                 write_value(output, &found, ttl, connection);
             }
             Action::Add(amount) => {
