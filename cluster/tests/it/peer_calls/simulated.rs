@@ -547,6 +547,23 @@ fn silent_listener_is_unreachable() {
 }
 
 #[test]
+fn short_calls_keep_their_connection() {
+    let mut sim = simulation(14);
+    serve(&mut sim, identity(2), echoing());
+    run(sim, async {
+        let peers = peers(1);
+        for _ in 0..4 {
+            let response = peers
+                .call(&server(2), request("1"), deadline_in_ms(1000))
+                .await;
+            assert_eq!(response, Ok(Bytes::from("1")));
+            sleep(CONNECTION_IDLE_TIMEOUT * 2 / 3 + Duration::from_millis(50)).await;
+            assert_ne!(turmoil::established_tcp_stream_count(), 0);
+        }
+    });
+}
+
+#[test]
 fn idle_connection_closes_and_reopens() {
     let mut sim = simulation(14);
     serve(&mut sim, identity(2), echoing());
