@@ -41,6 +41,9 @@ const CLIENT_COUNTS: [usize; 2] = [64, 256];
 /// Measured operations, in this order.
 const OPERATIONS: [&str; 2] = ["reads", "writes"];
 
+/// The reads of a cluster with `--read-lease`.
+const LEASED_READS: &str = "leased reads";
+
 fn case_name(operation: &str, peer: &str, clients: usize, at_leaders: bool) -> String {
     let at = if at_leaders { " at the leaders" } else { "" };
     format!("{operation} vs {peer}, {clients} clients{at}")
@@ -100,7 +103,8 @@ fn compare_with_etcd(
         settings.skips(&case_name(operation, etcd::NAME, clients, at_leaders))
             && settings.skips(&bound_name(operation, clients))
     };
-    if cases().all(is_skipped) {
+    let skips_leased = cases_of(LEASED_READS).all(is_skipped);
+    if skips_leased && cases().all(is_skipped) {
         return Ok(());
     }
     let Some(program) = Peer::Etcd.find_or_skip(report) else {
@@ -111,6 +115,17 @@ fn compare_with_etcd(
     settings.fill(&filled)?;
     filled.stop()?;
     let etcd = etcd_cluster.start(&program)?;
+    if !skips_leased {
+        let mut leased = Nodes::start(launcher, &["--read-lease"])?.into_server()?;
+        settings.fill(&leased)?;
+        compare_operation(
+            settings,
+            LEASED_READS,
+            (&mut leased, &etcd),
+            [Goal::None; 2],
+            report,
+        )?;
+    }
     for (operation, goals) in [("reads", [3.5, 4.2]), ("writes", [4.5, 6.0])] {
         compare_operation(
             settings,
@@ -162,8 +177,13 @@ pub(crate) fn compare_on_disk(
     settings.fill(&cluster)?;
     settings.fill(&etcd)?;
     let load = settings.load(Mix::puts(settings.keys), 1);
-    let goal = Goal::AtLeast(2.5);
     for (name, at_leaders) in cases {
+        // The goal is for clients that are placed like those of etcd.
+        let goal = if at_leaders {
+            Goal::AtLeast(2.5)
+        } else {
+            Goal::None
+        };
         let leaders = at_leaders.then(|| nodes::leaders(cluster.address()));
         cluster.set_leaders(leaders.transpose()?);
         compare(report, settings, &name, goal, [&cluster, &etcd], load)?;
@@ -174,11 +194,13 @@ pub(crate) fn compare_on_disk(
 /// Returns all compared cases: the operation, the number of clients, and whether they connect to
 /// the leaders.
 fn cases() -> impl Iterator<Item = (&'static str, usize, bool)> {
-    OPERATIONS.into_iter().flat_map(|operation| {
-        let clients = CLIENT_COUNTS.into_iter();
-        clients
-            .flat_map(move |count| [false, true].map(|at_leaders| (operation, count, at_leaders)))
-    })
+    OPERATIONS.into_iter().flat_map(cases_of)
+}
+
+/// Returns the [`cases`] of one operation.
+fn cases_of(operation: &str) -> impl Iterator<Item = (&str, usize, bool)> {
+    let clients = CLIENT_COUNTS.into_iter();
+    clients.flat_map(move |count| [false, true].map(|at_leaders| (operation, count, at_leaders)))
 }
 
 /// Compares two servers in the [`cases`] of `operation`. The goals are for clients anywhere, and at the leaders.
@@ -189,7 +211,7 @@ fn compare_operation(
     goals: [Goal; 2],
     report: &mut Report,
 ) -> anyhow::Result<()> {
-    for (_, connections, at_leaders) in cases().filter(|case| case.0 == operation) {
+    for (_, connections, at_leaders) in cases_of(operation) {
         let mix = mix(operation, settings);
         let settings = Settings {
             connections,

@@ -6,6 +6,9 @@
 //! Two controls keep the sizes comparable. A server without a directory shows the stalls of the machine itself,
 //! whose maximum grows with the length of a run. Every start reads from the disk, since only the smaller
 //! directories stay in the page cache.
+//!
+//! The machine's speed drifts while the directories are filled. So starts and backups of the smallest and the largest
+//! one are compared afterwards, in the order A B B A.
 
 use std::{
     collections::BTreeSet,
@@ -52,13 +55,17 @@ const BACKUP_MEMORY: &str = "backup: peak memory, MiB";
 /// Measurements that should not grow with the number of keys.
 const BOUNDED: [&str; 3] = [LATENCY, DISK_FINAL, DISK_PEAK];
 
-/// Measurements that should grow linearly.
-const LINEAR: [&str; 7] = [
+/// Times that should grow linearly, and are compared in pairs.
+const PAIRED: [&str; 2] = [START_TIME, BACKUP_TIME];
+
+/// The pairs of such a comparison. A start with 10 million keys takes many seconds.
+const PAIRS: usize = 4;
+
+/// Other measurements that should grow linearly.
+const LINEAR: [&str; 5] = [
     OVERWRITE_MEMORY,
     SNAPSHOT_TIME,
-    START_TIME,
     START_MEMORY,
-    BACKUP_TIME,
     BACKUP_SIZE,
     BACKUP_MEMORY,
 ];
@@ -77,6 +84,7 @@ pub(super) fn measure(
     report: &mut Report,
 ) -> anyhow::Result<()> {
     let key_counts: BTreeSet<u64> = key_counts.iter().copied().collect();
+    let mut stores = Vec::new();
     for &keys in &key_counts {
         let mut run = GrowthRun {
             settings: Settings {
@@ -85,10 +93,11 @@ pub(super) fn measure(
             },
             report,
         };
-        if run.selects_any(&BOUNDED) || run.selects_any(&LINEAR) {
+        if run.selects_any(&BOUNDED) || run.selects_any(&PAIRED) || run.selects_any(&LINEAR) {
             let store = Store::trandb(launcher, parent, "everysec")?;
             run.measure(&store)
                 .with_context(|| format!("{keys} keys"))?;
+            stores.push((store, run.settings.clone()));
         }
         if run.selects_any(&[LATENCY_IN_MEMORY]) {
             let server = launcher.trandb(&[])?;
@@ -97,10 +106,15 @@ pub(super) fn measure(
             run.add(LATENCY_IN_MEMORY, Goal::None, longest.as_secs_f64() * 1e3);
         }
     }
-    let mut key_counts = key_counts.into_iter();
-    let (Some(smallest), Some(largest)) = (key_counts.next(), key_counts.next_back()) else {
+    let [small, .., large] = &stores[..] else {
         return Ok(());
     };
+    let (smallest, largest) = (small.1.keys, large.1.keys);
+    let ratio_name = |measurement| format!("{measurement} (per key, {largest} vs {smallest} keys)");
+    for (measurement, ratios) in PAIRED.into_iter().zip(compare_times([small, large])?) {
+        let figure = Quartiles::from_samples(ratios).context("no pairs")?;
+        report.add(Row::new(&ratio_name(measurement), Goal::None, figure, None));
+    }
     for measurement in LINEAR {
         let per_key = |keys| {
             let name = row_name(measurement, keys);
@@ -108,12 +122,32 @@ pub(super) fn measure(
             Some(row.figure.median / keys as f64)
         };
         if let (Some(small), Some(large)) = (per_key(smallest), per_key(largest)) {
-            let name = format!("{measurement} (per key, {largest} vs {smallest} keys)");
             let figure = Quartiles::exact(large / small);
-            report.add(Row::new(&name, Goal::None, figure, None));
+            report.add(Row::new(&ratio_name(measurement), Goal::None, figure, None));
         }
     }
     Ok(())
+}
+
+/// Returns the ratios of each [`PAIRED`] time per key: the second store's to the first one's.
+fn compare_times(stores: [&(Store, Settings); 2]) -> anyhow::Result<[Vec<f64>; 2]> {
+    let mut times = [Vec::new(), Vec::new()];
+    for side in [0, 1, 1, 0].repeat(PAIRS / 2) {
+        let (store, settings) = stores[side];
+        evict_from_page_cache(store.path())?;
+        let (server, start_time) = store.restart(settings)?;
+        let backup_start = Instant::now();
+        backup::download(server.address())?;
+        let both = [start_time, backup_start.elapsed()];
+        times[side].push(both.map(|time| time.as_secs_f64() / settings.keys as f64));
+        server.stop()?;
+    }
+    let pairs = || times[0].iter().zip(&times[1]);
+    Ok([0, 1].map(|time| {
+        pairs()
+            .map(|(first, second)| second[time] / first[time])
+            .collect()
+    }))
 }
 
 /// Drops the files below `path` from the page cache.
@@ -154,7 +188,7 @@ impl GrowthRun<'_> {
             self.add(BACKUP_SIZE, Goal::None, bytes as f64 / MIB);
             self.add_peak_memory(BACKUP_MEMORY, &server)?;
         }
-        Ok(())
+        server.stop()
     }
 
     /// Overwrites all keys, and returns the longest latency.
