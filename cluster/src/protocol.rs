@@ -13,6 +13,7 @@
 //! | 3 | forwarded requests that return their spans |
 //! | 4 | expiry, updates, ranges, change logs, the time in nanoseconds, batches of requests |
 //! | 5 | forwarded reads that confirm their leader |
+//! | 6 | no message: a restarted voter respects its leader's lease |
 
 use std::fmt;
 
@@ -54,10 +55,13 @@ pub const BATCHES: ProtocolVersion = KEY_FEATURES;
 /// The first version in which a forwarded read confirms its leader.
 pub const CONFIRMING_READS: ProtocolVersion = ProtocolVersion(5);
 
+/// The first version in which leaders may serve reads under a lease.
+pub const READ_LEASES: ProtocolVersion = ProtocolVersion(6);
+
 /// The versions that this release speaks.
 pub const SUPPORTED: VersionRange = VersionRange {
     oldest: ProtocolVersion(1),
-    newest: CONFIRMING_READS,
+    newest: READ_LEASES,
 };
 
 impl VersionRange {

@@ -8,8 +8,10 @@ use trandb_trace::{Instrument as _, Stage};
 
 use crate::{
     clock::Clock,
-    group::{Group as _, RaftGroup},
+    cluster_map::ClusterMap,
+    group::{Group as _, Leadership, RaftGroup},
     limits::READ_ATTEMPT_TIMEOUT,
+    protocol,
 };
 
 use super::{
@@ -51,9 +53,10 @@ impl LocalShards {
         if let ShardRequest::Execute(command) = operation {
             return self.propose(&group, command, deadline).await;
         }
-        let is_confirmed = confirmation.is_some_and(|confirmation| {
-            let leadership = group.leadership();
-            leadership.is_ok_and(|leadership| confirmation.suffices(shard, &leadership))
+        let is_confirmed = group.leadership().is_ok_and(|leadership| {
+            self.may_use_lease(&leadership)
+                || confirmation
+                    .is_some_and(|confirmation| confirmation.suffices(shard, &leadership))
         });
         if !is_confirmed {
             let until = deadline.min(Instant::now() + READ_ATTEMPT_TIMEOUT);
@@ -63,6 +66,10 @@ impl LocalShards {
         }
         let response = group.read_with(|replica| operation.read_from(replica.shard()));
         response.ok_or(RouteError::Failed(RequestError::Unknown))
+    }
+
+    fn may_use_lease(&self, leadership: &Leadership) -> bool {
+        leadership.has_lease() && self.groups.map(ClusterMap::protocol) >= protocol::READ_LEASES
     }
 
     async fn propose(

@@ -175,6 +175,24 @@ async fn slow_log_attributes_syncs_to_disk() {
     assert!(!server.log().contains("private"));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn leased_read_waits_for_no_consensus() {
+    let cluster = ProcessCluster::start_with(3, &["--read-lease", "--slow-log=0s"]).await;
+    // A lease lapses if heartbeats are late.
+    eventually("a read is served under a lease", async || {
+        send_request(cluster.address(0), &Request::get("/keys/k")).await;
+        let printed = run_cli(
+            cluster.address(0),
+            &["slow", "--json", "-n1"],
+            Stdio::null(),
+        )
+        .stdout;
+        let latest: SlowRequest = serde_json::from_str(&printed).expect("one request");
+        latest.status == 404 && latest.consensus_us == 0
+    })
+    .await;
+}
+
 #[tokio::test]
 async fn slow_log_skips_fast_requests() {
     let server = ServerProcess::start(&["--slow-log", "1h"]);

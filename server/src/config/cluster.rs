@@ -79,6 +79,13 @@ pub struct ClusterFlags {
         value_parser = recovery_mode())]
     pub recovery: Option<RecoveryMode>,
 
+    /// Serve the reads of this node's shards under a lease of 200 ms, without asking other nodes
+    ///
+    /// Reads then rely on clocks. They may be stale if this node's clock stands still, as in a
+    /// suspended virtual machine, or runs more than 20 % slower than that of a peer.
+    #[arg(long, env = "TRANDB_READ_LEASE", value_parser = clap::builder::FalseyValueParser::new())]
+    pub read_lease: bool,
+
     /// Keep the cluster at its protocol version, so that the previous release can come back
     ///
     /// The version rises once all nodes run a release with a later one, and none has this flag.
@@ -155,8 +162,8 @@ impl ClusterFlags {
         if peers.is_empty() && expect.is_none() {
             anyhow::ensure!(
                 *self == Self::default(),
-                "--name, --zone, --replicas, --dead-after, --recovery, --hold-version, --advertise, \
-                 --peer-listen and --peer-advertise configure a cluster node: add --peers with \
+                "--name, --zone, --replicas, --dead-after, --recovery, --read-lease, --hold-version, \
+                 --advertise, --peer-listen and --peer-advertise configure a cluster node: add --peers with \
                  the addresses of the other nodes, or omit them"
             );
             return Ok(None);

@@ -110,6 +110,7 @@ fn settings(config: &Config) -> BTreeMap<String, String> {
             ("peer-listen", member.peer_listen.to_string()),
             ("dead-after", time(member.dead_after)),
             ("recovery", recovery.to_owned()),
+            ("read-lease", config.cluster.read_lease.to_string()),
             ("hold-version", config.cluster.hold_version.to_string()),
         ]);
     }

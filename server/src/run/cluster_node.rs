@@ -158,7 +158,10 @@ fn node_config(config: &Config, limits: ByteLimits, member: MemberConfig) -> nod
             },
         },
         memory_limit: limits.memory_limit,
-        settings: group::Settings::default(),
+        settings: group::Settings {
+            read_lease: config.cluster.read_lease,
+            ..group::Settings::default()
+        },
         dead_after: member.dead_after,
         recovery: member.recovery,
         random: Arc::new(random_id),

@@ -124,6 +124,7 @@ mod tests {
 
     use super::{
         super::{
+            lease::Lease,
             log::Log,
             replica_client::LocalReplica,
             rpc::AppendResponseOf,
@@ -134,7 +135,7 @@ mod tests {
     };
     use crate::{
         codec::encode,
-        group::{LogPosition, ReplicaId, SnapshotPermits},
+        group::{LogPosition, ReplicaId, Settings, SnapshotPermits},
         ids::{Epoch, GroupId, NodeId},
         transport::{Address, Request, TransportError},
     };
@@ -169,6 +170,7 @@ mod tests {
                 state_machine: StateMachineStore::new(Shard::new(1)),
                 snapshot_permits: SnapshotPermits::default(),
                 snapshot_chunk_bytes: 1,
+                lease: Arc::new(Lease::new(&Settings::default(), false)),
             }),
             id: follower,
             address: Address {

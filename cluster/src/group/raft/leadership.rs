@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use openraft::{ServerState, async_runtime::WatchReceiver as _};
+use openraft::{Instant as _, ServerState, async_runtime::WatchReceiver as _};
 
 use crate::{
     group::{ReadError, ReplicaId, StateMachine},
@@ -23,6 +23,7 @@ pub struct Leadership {
     epoch: Epoch,
     term: u64,
     membership: Arc<StoredMembership>,
+    has_lease: bool,
 }
 
 /// Another replica with a vote.
@@ -48,6 +49,12 @@ impl Leadership {
     /// The term in which it leads.
     pub fn term(&self) -> u64 {
         self.term
+    }
+
+    /// Whether the leader held a lease when it made the claim. The claim then needs no confirmation, unless the
+    /// leader's clock is more than 20 % slower than that of a voter.
+    pub fn has_lease(&self) -> bool {
+        self.has_lease
     }
 
     /// The other voters.
@@ -110,6 +117,9 @@ impl<S: StateMachine> Inner<S> {
                 epoch: self.epoch,
                 term,
                 membership: Arc::clone(membership),
+                has_lease: metrics
+                    .last_quorum_acked
+                    .is_some_and(|sent| self.lease.is_held(term, sent.elapsed())),
             }),
             // The leader has applied no entry of its term yet, or has been deposed.
             _ => Err(ReadError::NoMajority),
@@ -136,6 +146,7 @@ mod tests {
             id: id(&1),
             epoch: Epoch::FIRST,
             term: 1,
+            has_lease: false,
             membership: Arc::new(StoredMembership::new(None, membership)),
         }
     }

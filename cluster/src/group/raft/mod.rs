@@ -39,6 +39,7 @@ use super::{
 
 use self::{
     leader_contact::LeaderContact,
+    lease::Lease,
     log::Log,
     proposal_batcher::ProposalBatcher,
     read_barrier::BarrierWaiter,
@@ -53,6 +54,7 @@ mod disk;
 mod fingerprints;
 mod leader_contact;
 mod leadership;
+mod lease;
 mod log;
 mod maintenance;
 mod membership;
@@ -119,6 +121,7 @@ struct Inner<S: StateMachine> {
     snapshot_started: Notify,
     snapshot_permits: SnapshotPermits,
     leader_contact: LeaderContact,
+    lease: Arc<Lease>,
     /// Held while this replica changes the membership.
     membership_lock: Mutex<()>,
     /// Held while a snapshot is installed.
@@ -231,6 +234,7 @@ impl<S: StateMachine> RaftGroup<S> {
         if let Some(store) = store {
             log.attach(store);
         }
+        let lease = Arc::new(Lease::new(settings, log.last_vote().is_some()));
         let network = ReplicaClientFactory(Arc::new(LocalReplica {
             transport,
             group,
@@ -240,6 +244,7 @@ impl<S: StateMachine> RaftGroup<S> {
             state_machine: machine.clone(),
             snapshot_permits: permits.clone(),
             snapshot_chunk_bytes: settings.snapshot_chunk_bytes,
+            lease: Arc::clone(&lease),
         }));
         let raft = Raft::<S>::new(id, Arc::new(config), network, log.clone(), machine.clone());
         let raft = raft.await.map_err(|error| refused(&error))?;
@@ -259,12 +264,13 @@ impl<S: StateMachine> RaftGroup<S> {
             snapshot_started: Notify::new(),
             snapshot_permits: permits,
             leader_contact: LeaderContact::default(),
+            lease,
             membership_lock: Mutex::new(()),
             install_lock: Arc::default(),
             shut_down: AtomicBool::new(false),
         });
         Runtime::spawn(batcher);
-        Runtime::spawn(pacemaker::run(Arc::downgrade(&inner), settings.heartbeat));
+        Runtime::spawn(pacemaker::run(Arc::downgrade(&inner), settings.clone()));
         Runtime::spawn(maintenance::compact_log_when_due(Arc::clone(&inner)));
         Runtime::spawn(snapshot_receiver::drop_stalled_snapshots(Arc::clone(
             &inner,

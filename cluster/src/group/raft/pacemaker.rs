@@ -2,13 +2,14 @@
 //!
 //! openraft does both on ticks: fifty a second for each replica, in a phase of its own. They would be most of the
 //! cost of an idle node. The pacemakers of a node wake together, so one send to a peer carries the heartbeats
-//! of all groups. A group without new entries skips every second heartbeat.
+//! of all groups. A group without new entries skips every second heartbeat, unless they renew a
+//! [lease](super::lease).
 
-use std::{sync::Weak, time::Duration};
+use std::sync::Weak;
 
 use openraft::{ServerState, async_runtime::WatchReceiver as _};
 
-use super::Inner;
+use super::{Inner, Settings};
 use crate::{group::StateMachine, task::sleep_coalesced};
 
 /// The heartbeat intervals without contact after which a follower's ticks begin. They begin one interval
@@ -16,7 +17,8 @@ use crate::{group::StateMachine, task::sleep_coalesced};
 const SILENT_INTERVALS: u32 = 3;
 
 /// Runs until the replica is dropped or has stopped.
-pub(super) async fn run<S: StateMachine>(replica: Weak<Inner<S>>, heartbeat: Duration) {
+pub(super) async fn run<S: StateMachine>(replica: Weak<Inner<S>>, settings: Settings) {
+    let heartbeat = settings.heartbeat;
     let (mut log_end, mut skips) = (None, false);
     loop {
         sleep_coalesced(heartbeat).await;
@@ -26,7 +28,7 @@ pub(super) async fn run<S: StateMachine>(replica: Weak<Inner<S>>, heartbeat: Dur
         let raft = &replica.raft;
         let is_leader = raft.metrics().borrow_watched().state == ServerState::Leader;
         let previous_end = std::mem::replace(&mut log_end, replica.log.last_position());
-        skips = !skips && log_end == previous_end;
+        skips = !skips && log_end == previous_end && !settings.read_lease;
         if is_leader && !skips && raft.trigger().heartbeat().await.is_err() {
             return;
         }

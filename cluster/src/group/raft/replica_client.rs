@@ -27,6 +27,7 @@ use crate::{
 
 use super::{
     append_stream,
+    lease::Lease,
     log::Log,
     rpc::{AppendResponseOf, RaftRequest, VoteResponseOf},
     snapshot_permits::{SnapshotPermit, SnapshotPermits},
@@ -48,6 +49,7 @@ pub(super) struct LocalReplica<S: StateMachine, T> {
     pub(super) snapshot_permits: SnapshotPermits,
     /// The size of a snapshot's chunk.
     pub(super) snapshot_chunk_bytes: usize,
+    pub(super) lease: Arc<Lease>,
 }
 
 /// The return type that openraft requires of `stream_append`.
@@ -180,6 +182,9 @@ impl<S: StateMachine, T: Transport> RaftNetworkV2<TypeConfig<S>> for ReplicaClie
         request: TransferLeaderRequest<TypeConfig<S>>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig<S>>, RPCError<TypeConfig<S>>> {
+        self.local
+            .lease
+            .give_up(request.from_leader().leader_id.term);
         self.call(&RaftRequest::TransferLeader(request), option.soft_ttl())
             .await
     }

@@ -23,7 +23,7 @@ pub(super) async fn handle_rpc<S: StateMachine>(
     let raft = &inner.raft;
     let response = match request {
         RaftRequest::Vote(_) | RaftRequest::PreVote(_) | RaftRequest::TransferLeader(_)
-            if inner.log.abstains() =>
+            if inner.log.abstains() || !inner.lease.may_vote() =>
         {
             return Err(Refusal::Busy);
         }
@@ -77,18 +77,54 @@ pub(super) fn shutting_down(_: impl std::error::Error) -> Refusal {
 
 #[cfg(all(test, not(simulation)))]
 mod tests {
+    use std::time::Duration;
+
+    use openraft::raft::VoteRequest;
+    use tokio::time::sleep;
     use trandb_engine::Shard;
 
     use crate::{
+        codec::decode,
         group::{
-            Group as _, LogPosition, SnapshotPermits,
-            raft::snapshot_receiver::tests::{GROUP, replica},
+            Group as _, LogPosition, RaftGroup, ReplicaId, ReplicaState, Settings, SnapshotPermits,
+            raft::{
+                rpc::VoteResponseOf,
+                snapshot_receiver::tests::{GROUP, UnreachableTransport, replica},
+                types::VoteOf,
+            },
         },
         ids::{Epoch, NodeId},
         transport::Request,
     };
 
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn restarted_voter_respects_a_lease() {
+        let settings = Settings::default();
+        let [leader, me, candidate] = [1, 2, 3].map(|node| ReplicaId::first(NodeId(node)));
+        let state = ReplicaState::new(GROUP, Epoch::FIRST, me, Shard::new(1), &settings);
+        state.log.replay_vote(VoteOf::new_committed(1, leader));
+        let replica = RaftGroup::start_from(
+            state,
+            None,
+            Arc::new(UnreachableTransport),
+            SnapshotPermits::default(),
+            &settings,
+        );
+        let replica = replica.await.expect("valid settings");
+        let is_granted = async || {
+            let vote =
+                RaftRequest::<Shard>::Vote(VoteRequest::new(VoteOf::new(2, candidate), None));
+            let response = handle_rpc(&replica.inner, encode(&vote)).await.ok();
+            let response = response.and_then(|response| decode::<VoteResponseOf<Shard>>(&response));
+            response.is_some_and(|response| response.vote_granted)
+        };
+        sleep(Duration::from_millis(249)).await;
+        assert!(!is_granted().await);
+        sleep(Duration::from_millis(1)).await;
+        assert!(is_granted().await);
+    }
 
     #[tokio::test]
     async fn request_for_another_replica_is_refused() {

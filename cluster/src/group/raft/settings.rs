@@ -21,6 +21,8 @@ pub struct Settings {
     pub election_min: Duration,
     /// Maximum election timeout.
     pub election_max: Duration,
+    /// Whether the replica, as the leader, holds a [lease](super::Leadership::has_lease). May differ between replicas.
+    pub read_lease: bool,
     /// Log size at which compaction starts, in bytes. Changed only by tests.
     pub log_compact_at_bytes: usize,
     /// Applied entries that a compaction keeps, in bytes. Changed only by tests.
@@ -39,6 +41,7 @@ impl Default for Settings {
             heartbeat: Duration::from_millis(100),
             election_min: Duration::from_millis(250),
             election_max: Duration::from_millis(500),
+            read_lease: false,
             log_compact_at_bytes: LOG_COMPACT_AT_BYTES,
             log_retain_bytes: LOG_RETAIN_BYTES,
             log_pinned_bytes_max: LOG_PINNED_BYTES_MAX,

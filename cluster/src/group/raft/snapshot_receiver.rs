@@ -209,7 +209,7 @@ pub(super) mod tests {
 
     use super::*;
 
-    struct UnreachableTransport;
+    pub(in crate::group::raft) struct UnreachableTransport;
 
     impl Transport for UnreachableTransport {
         async fn call(&self, _: &Address, _: Request, _: Instant) -> Result<Bytes, TransportError> {

@@ -169,8 +169,9 @@ mod tests {
     use crate::{
         codec::{decode_prefix, encode},
         group::{
-            LogPosition, ReplicaId,
+            LogPosition, ReplicaId, Settings,
             raft::{
+                lease::Lease,
                 log::Log,
                 replica_client::LocalReplica,
                 snapshot_permits::SnapshotPermits,
@@ -304,6 +305,7 @@ mod tests {
             state_machine: StateMachineStore::new(CountingStateMachine(Arc::clone(&snapshots))),
             snapshot_permits: permits.clone(),
             snapshot_chunk_bytes: 1,
+            lease: Arc::new(Lease::new(&Settings::default(), false)),
         };
         let address = Address {
             node: NodeId(2),

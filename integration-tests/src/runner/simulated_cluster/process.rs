@@ -272,6 +272,7 @@ fn node_config(host: usize, incarnation: u64, context: &RunContext) -> Config {
         dead_after: Duration::from_secs(if scenario.setup.epoch % 2 == 0 { 3 } else { 30 }),
         recovery: RecoveryMode::Manual,
         settings: group::Settings {
+            read_lease: scenario.setup.epoch % 3 == 0,
             log_compact_at_bytes: plan.log_compact_at_bytes,
             log_retain_bytes: plan.log_compact_at_bytes / 4,
             // Small chunks, so that a snapshot has several.

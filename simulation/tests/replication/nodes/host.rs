@@ -203,6 +203,7 @@ fn config(host: usize, process: u64, plan: &NodesPlan) -> Config {
         dead_after: Duration::from_millis(plan.dead_after_ms),
         recovery: RecoveryMode::Manual,
         settings: Settings {
+            read_lease: plan.read_lease,
             log_compact_at_bytes: plan.log_compact_at_bytes,
             log_retain_bytes: plan.log_compact_at_bytes / 4,
             // Small enough for several chunks.

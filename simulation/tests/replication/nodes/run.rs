@@ -90,6 +90,7 @@ pub(crate) struct NodesPlan {
     pub(crate) duplicate_name: Option<(u64, usize)>,
     /// The time after which an unresponsive node is marked as dead.
     pub(crate) dead_after_ms: u64,
+    pub(crate) read_lease: bool,
     /// Quorum losses, one after another.
     pub(crate) quorum_losses: Vec<QuorumLoss>,
     /// Removed members: the time, the host, and the downtime in milliseconds before a new process
@@ -128,6 +129,7 @@ impl NodesPlan {
             } else {
                 30_000
             },
+            read_lease: seed.is_multiple_of(3),
             quorum_losses: Vec::new(),
             removals: Vec::new(),
             changes: Vec::new(),

@@ -44,7 +44,7 @@ const IDLE: Duration = Duration::from_secs(5);
 /// its own runtime, where simulated time passes correctly.
 type Nodes = Arc<Mutex<BTreeMap<usize, (Node<SimulatedNetwork>, mpsc::UnboundedSender<usize>)>>>;
 
-fn config(host: usize, shards: u16) -> Config {
+fn config(host: usize, shards: u16, read_lease: bool) -> Config {
     let rng = Mutex::new(fastrand::Rng::with_seed(host as u64));
     Config {
         info: NodeInfo {
@@ -67,7 +67,10 @@ fn config(host: usize, shards: u16) -> Config {
             protocol: trandb_cluster::protocol::SUPPORTED.newest,
         },
         memory_limit: u64::MAX,
-        settings: Settings::default(),
+        settings: Settings {
+            read_lease,
+            ..Settings::default()
+        },
         dead_after: Duration::from_secs(30),
         recovery: RecoveryMode::Manual,
         random: Arc::new(move || {
@@ -89,7 +92,7 @@ struct Figures {
 }
 
 #[allow(clippy::cast_precision_loss)] // Figures for people.
-fn measure(hosts: usize, shards: u16) -> Figures {
+fn measure(hosts: usize, shards: u16, read_lease: bool) -> Figures {
     let nodes = Nodes::default();
     let mut sim = network(1).build();
     let joins = Arc::new(AtomicU64::new(0));
@@ -105,7 +108,7 @@ fn measure(hosts: usize, shards: u16) -> Figures {
                     sleep(Duration::from_millis(10)).await;
                 }
                 let listener = SimulatedListener::bind().await?;
-                let node = start_node(None, config(host, shards), listener)?;
+                let node = start_node(None, config(host, shards, read_lease), listener)?;
                 let (asked, mut numbers) = mpsc::unbounded_channel();
                 nodes
                     .lock()
@@ -204,8 +207,22 @@ async fn request(router: &Router<SimulatedNetwork>, number: usize) {
 /// 6 there.
 #[test]
 fn forwarded_read_takes_one_round_trip() {
-    let sends = measure(3, 1).sends_a_read;
+    let sends = measure(3, 1, false).sends_a_read;
     assert!((2.0..3.0).contains(&sends), "{sends}");
+}
+
+/// A read takes no send at the leader and 2 at a follower.
+#[test]
+fn leased_read_asks_no_voter() {
+    let sends = measure(3, 1, true).sends_a_read;
+    assert!((1.0..1.5).contains(&sends), "{sends}");
+}
+
+/// Under a lease no heartbeat is skipped.
+#[test]
+fn quiet_groups_skip_heartbeats() {
+    let [quiet, leased] = [false, true].map(|read_lease| measure(3, 1, read_lease).idle_sends);
+    assert!(quiet < 0.75 * leased, "{quiet}, {leased}");
 }
 
 #[test]
@@ -223,7 +240,7 @@ fn cost_by_nodes_and_shards() {
         (20, 64),
         (30, 64),
     ] {
-        let figures = measure(hosts, shards);
+        let figures = measure(hosts, shards, false);
         println!(
             "{hosts:5}  {shards:6}  {:7.2}  {:5.1}  {:7.0}  {:11.0}  {:9.1}  {:6.0}",
             figures.founded.as_secs_f64(),

@@ -517,6 +517,47 @@ fn minority_serves_no_stale_reads() {
     assert!(counts.refused > 0 && counts.read > 100, "{counts:?}");
 }
 
+#[test]
+fn isolated_leader_loses_its_lease() {
+    let plan = NodesPlan {
+        read_lease: true,
+        shards: 1,
+        clients: 8,
+        keys: 1,
+        faults: vec![(3_000, Fault::IsolateLeader), (6_000, Fault::Heal)],
+        faults_end_ms: 7_000,
+        ..NodesPlan::fault_free(1)
+    };
+    let counts = run_without_violation(&plan).counts;
+    assert!(counts.refused > 0 && counts.read > 100, "{counts:?}");
+}
+
+/// The old leader does not hear of its successor, which is elected long before the lease would end.
+#[test]
+fn leadership_transfer_ends_the_lease() {
+    let transfer = |at_ms| {
+        [
+            (at_ms, Fault::DeafenLeader),
+            (at_ms, Fault::TransferLeader),
+            (at_ms + 500, Fault::Heal),
+        ]
+    };
+    let plan = NodesPlan {
+        read_lease: true,
+        shards: 1,
+        clients: 8,
+        keys: 1,
+        faults: [3_000, 6_000, 9_000]
+            .into_iter()
+            .flat_map(transfer)
+            .collect(),
+        faults_end_ms: 10_000,
+        ..NodesPlan::fault_free(1)
+    };
+    let counts = run_without_violation(&plan).counts;
+    assert!(counts.elections > 3 && counts.read > 100, "{counts:?}");
+}
+
 /// The older process must neither disturb the newer one nor serve stale reads.
 #[test]
 fn later_node_takes_over_duplicate_name() {
