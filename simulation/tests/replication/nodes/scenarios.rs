@@ -517,15 +517,22 @@ fn minority_serves_no_stale_reads() {
     assert!(counts.refused > 0 && counts.read > 100, "{counts:?}");
 }
 
+/// The clients are many and slow, so that some of them are not blocked in a write when the next leader is elected.
 #[test]
 fn isolated_leader_loses_its_lease() {
+    let isolate = |at_ms| [(at_ms, Fault::IsolateLeader), (at_ms + 2_000, Fault::Heal)];
     let plan = NodesPlan {
         read_lease: true,
         shards: 1,
-        clients: 8,
+        clients: 60,
+        pause_ms: 600,
         keys: 1,
-        faults: vec![(3_000, Fault::IsolateLeader), (6_000, Fault::Heal)],
-        faults_end_ms: 7_000,
+        dead_after_ms: 30_000,
+        faults: [3_000, 7_000, 11_000]
+            .into_iter()
+            .flat_map(isolate)
+            .collect(),
+        faults_end_ms: 14_000,
         ..NodesPlan::fault_free(1)
     };
     let counts = run_without_violation(&plan).counts;
