@@ -111,9 +111,12 @@ pub(super) fn measure(
     };
     let (smallest, largest) = (small.1.keys, large.1.keys);
     let ratio_name = |measurement| format!("{measurement} (per key, {largest} vs {smallest} keys)");
-    for (measurement, ratios) in PAIRED.into_iter().zip(compare_times([small, large])?) {
-        let figure = Quartiles::from_samples(ratios).context("no pairs")?;
-        report.add(Row::new(&ratio_name(measurement), Goal::None, figure, None));
+    let names = PAIRED.map(ratio_name);
+    if !names.iter().all(|name| settings.skips(name)) {
+        for (name, ratios) in names.iter().zip(compare_times([small, large])?) {
+            let figure = Quartiles::from_samples(ratios).context("no pairs")?;
+            report.add(Row::new(name, Goal::None, figure, None));
+        }
     }
     for measurement in LINEAR {
         let per_key = |keys| {
