@@ -175,22 +175,36 @@ async fn slow_log_attributes_syncs_to_disk() {
     assert!(!server.log().contains("private"));
 }
 
+/// Reads a key at each node. Returns whether a leader has answered without asking its followers.
+async fn reads_under_lease(cluster: &ProcessCluster) -> bool {
+    let mut is_leased = false;
+    for address in (0..3).map(|node| cluster.address(node)) {
+        send_request(address, &Request::get("/keys/k")).await;
+        let printed = run_cli(address, &["slow", "--json", "-n1"], Stdio::null()).stdout;
+        let latest: SlowRequest = serde_json::from_str(&printed).expect("one request");
+        is_leased |= (latest.status, latest.peer_us, latest.consensus_us) == (404, 0, 0);
+    }
+    is_leased
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn leased_read_waits_for_no_consensus() {
     let cluster = ProcessCluster::start_with(3, &["--read-lease", "--slow-log=0s"]).await;
     // A lease lapses if heartbeats are late.
     eventually("a read is served under a lease", async || {
-        send_request(cluster.address(0), &Request::get("/keys/k")).await;
-        let printed = run_cli(
-            cluster.address(0),
-            &["slow", "--json", "-n1"],
-            Stdio::null(),
-        )
-        .stdout;
-        let latest: SlowRequest = serde_json::from_str(&printed).expect("one request");
-        latest.status == 404 && latest.consensus_us == 0
+        reads_under_lease(&cluster).await
     })
     .await;
+}
+
+/// Voters of an earlier release may break a lease when they restart.
+#[tokio::test(flavor = "multi_thread")]
+async fn held_version_prevents_leases() {
+    let flags = ["--read-lease", "--slow-log=0s", "--hold-version"];
+    let cluster = ProcessCluster::start_with(3, &flags).await;
+    for _ in 0..5 {
+        assert!(!reads_under_lease(&cluster).await);
+    }
 }
 
 #[tokio::test]

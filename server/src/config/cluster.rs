@@ -79,7 +79,7 @@ pub struct ClusterFlags {
         value_parser = recovery_mode())]
     pub recovery: Option<RecoveryMode>,
 
-    /// Serve the reads of this node's shards under a lease of 200 ms, without asking other nodes
+    /// As a shard's leader, serve reads under a lease of 200 ms, without asking other nodes
     ///
     /// Reads then rely on clocks. They may be stale if this node's clock stands still, as in a
     /// suspended virtual machine, or runs more than 20 % slower than that of a peer.

@@ -16,6 +16,7 @@ use crate::{
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
     /// Interval of the leader's heartbeats. It is rounded to the [grid](crate::task::sleep_coalesced) of 100 ms.
+    /// A group without new entries and without a lease doubles it.
     pub heartbeat: Duration,
     /// Minimum election timeout. Should be several heartbeats.
     pub election_min: Duration,
