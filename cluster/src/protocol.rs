@@ -14,6 +14,7 @@
 //! | 4 | expiry, updates, ranges, change logs, the time in nanoseconds, batches of requests |
 //! | 5 | forwarded reads that confirm their leader |
 //! | 6 | no message: a restarted voter respects its leader's lease |
+//! | 7 | health reports with the state of the disk; recovery from a removed node |
 
 use std::fmt;
 
@@ -58,10 +59,13 @@ pub const CONFIRMING_READS: ProtocolVersion = ProtocolVersion(5);
 /// The first version in which leaders may serve reads under a lease.
 pub const READ_LEASES: ProtocolVersion = ProtocolVersion(6);
 
+/// The first version with health reports, and with recovery from the replica of a removed node.
+pub const HEALTH_REPORTS: ProtocolVersion = ProtocolVersion(7);
+
 /// The versions that this release speaks.
 pub const SUPPORTED: VersionRange = VersionRange {
     oldest: ProtocolVersion(1),
-    newest: READ_LEASES,
+    newest: HEALTH_REPORTS,
 };
 
 impl VersionRange {
