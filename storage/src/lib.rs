@@ -35,7 +35,7 @@ mod snapshot;
 pub use data_dir::DataDir;
 pub use error::{DiskFull, JournalFailed, OpenError, SnapshotError};
 pub use journal::{
-    Drive, Fsync, Journal, JournalOptions, JournalStats, Position, Record, Recovery, Reservation,
-    StreamId,
+    DiskState, Drive, Fsync, Journal, JournalOptions, JournalStats, Position, Record, Recovery,
+    Reservation, StreamId,
 };
 pub use snapshot::{SnapshotReader, SnapshotWriter};

@@ -44,6 +44,11 @@ pub trait Disk: Send + Sync + 'static {
 
     /// Returns a random number.
     fn random(&self) -> u64;
+
+    /// Returns whether a call would block now. Only a simulated disk knows that beforehand.
+    fn is_stalled(&self) -> bool {
+        false
+    }
 }
 
 /// An open file.

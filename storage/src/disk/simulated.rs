@@ -1,4 +1,4 @@
-//! A disk in memory that crashes, runs full, fails and decays on demand.
+//! A disk in memory that crashes, runs full, stalls, fails and decays on demand.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -47,6 +47,7 @@ struct State {
     crash_at: Option<u64>,
     crashed: bool,
     free_bytes: u64,
+    stalled: bool,
     failing_sync: Option<u64>,
 }
 
@@ -85,6 +86,7 @@ impl SimulatedDisk {
             crash_at: None,
             crashed: false,
             free_bytes: 1 << 30,
+            stalled: false,
             failing_sync: None,
         };
         Self {
@@ -137,6 +139,14 @@ impl SimulatedDisk {
     /// Sets the space that is left.
     pub fn set_free_bytes(&self, bytes: u64) {
         self.lock().free_bytes = bytes;
+    }
+
+    /// Stalls the disk or releases it. A stall outlasts crashes.
+    ///
+    /// A simulation has one thread, so no call blocks. Instead [`Journal::step`](crate::Journal::step)
+    /// writes nothing. Calls that block by contract, such as those of snapshots, still succeed.
+    pub fn set_stalled(&self, stalled: bool) {
+        self.lock().stalled = stalled;
     }
 
     /// Lets one sync fail, after `successes` more. As on Linux, the next read may still return the data,
@@ -371,6 +381,10 @@ impl Disk for SimulatedDisk {
 
     fn random(&self) -> u64 {
         self.lock().random.u64(..)
+    }
+
+    fn is_stalled(&self) -> bool {
+        self.lock().stalled
     }
 }
 

@@ -51,6 +51,18 @@ pub enum Drive {
     Owner,
 }
 
+/// The condition of a journal's disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum DiskState {
+    /// The disk responds and has space.
+    #[default]
+    Healthy,
+    /// The disk has no room for another segment.
+    Full,
+    /// A write or sync has not returned for 2 s. The disk may be full as well.
+    Stalled,
+}
+
 /// Settings of a [`Journal`].
 #[derive(Debug, Clone)]
 pub struct JournalOptions {
@@ -104,6 +116,8 @@ pub struct JournalStats {
     pub syncs: u64,
     /// Time since the last snapshot of any stream, or since the start.
     pub snapshot_age: Duration,
+    /// The condition of the disk.
+    pub disk_state: DiskState,
 }
 
 impl Journal {
@@ -123,6 +137,7 @@ impl Journal {
         if journal.shared.options.drive == Drive::Threads {
             journal.spawn("journal writer", Shared::run_writer)?;
             journal.spawn("journal files", Shared::run_allocator)?;
+            journal.spawn("journal watch", Shared::run_watchdog)?;
         }
         Ok((journal, recovery))
     }
@@ -294,6 +309,11 @@ impl Journal {
         self.shared.is_disk_full()
     }
 
+    /// Returns the condition of the disk. Costs a few atomic loads, and never waits for the disk.
+    pub fn disk_state(&self) -> DiskState {
+        self.shared.disk_state()
+    }
+
     /// Fails the journal, because a snapshot that later records depend on was not written.
     pub fn fail(&self, cause: SnapshotError) {
         self.shared
@@ -325,6 +345,8 @@ impl Journal {
 
     /// Writes the waiting records, syncs them under [`Fsync::Always`], and allocates and deletes
     /// segments. Only for [`Drive::Owner`].
+    ///
+    /// On a [stalled](crate::disk::Disk::is_stalled) disk it only times the stall, by tokio's clock.
     pub fn step(&self) -> Result<(), JournalFailed> {
         self.shared.step()
     }

@@ -9,7 +9,7 @@ use super::{
     log::{Log, OpenSegment},
     reader::{Reader, UnusedSegment, UsedSegment, segment_name},
     segments::{FullSegment, Segments, allocate, is_full},
-    shared::lock,
+    shared::{Calls, lock},
     streams::Streams,
 };
 use crate::{
@@ -250,7 +250,7 @@ fn continue_log(
     } else {
         let number = segments.next_number;
         segments.next_number += 1;
-        allocate(disk, number, None, segment_bytes).map_err(|cause| {
+        allocate(disk, &Calls::default(), number, None, segment_bytes).map_err(|cause| {
             let path = disk.path(&segment_name(number));
             if is_full(&cause) {
                 let bytes = segment_bytes as u64;

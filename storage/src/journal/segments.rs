@@ -10,9 +10,10 @@ use super::{
     format::{SEGMENT_HEADER, SegmentHeader, next_frame},
     log::{Log, OpenSegment, payload_room},
     reader::segment_name,
+    shared::Calls,
     streams::Streams,
 };
-use crate::disk::{Disk, SYNC_BYTES};
+use crate::disk::{Disk, DiskFile, SYNC_BYTES};
 
 /// Bytes written at once while a segment is filled with zeros. Linux caches a file in folios as large as its
 /// writes, and each later write and sync walks a whole folio.
@@ -124,45 +125,47 @@ impl Segments {
 /// disk shows before a record depends on it.
 pub(super) fn allocate(
     disk: &dyn Disk,
+    calls: &Calls,
     number: u64,
     old: Option<u64>,
     segment_bytes: usize,
 ) -> io::Result<OpenSegment> {
     let name = segment_name(number);
     let temporary = format!("{name}.new");
-    let file = if let Some(old) = old {
+    let file = calls.run(|| {
+        let Some(old) = old else {
+            return disk.create(&temporary);
+        };
         disk.rename(&segment_name(old), &temporary)?;
         disk.sync_dir("log")?;
-        disk.open(&temporary)?
-    } else {
-        disk.create(&temporary)?
-    };
+        disk.open(&temporary)
+    })?;
     let header = SegmentHeader {
         number,
         salt: disk.random(),
     };
-    let written = fill_with_zeros(&*file, segment_bytes)
-        .and_then(|()| file.write_at(0, &header.encode()))
-        .and_then(|()| file.sync_data());
+    let written = fill_with_zeros(&*file, calls, segment_bytes)
+        .and_then(|()| calls.run(|| file.write_at(0, &header.encode())))
+        .and_then(|()| calls.run(|| file.sync_data()));
     if let Err(error) = written {
         // A later attempt empties the file if it remains.
         let _ = disk.remove(&temporary);
         return Err(error);
     }
-    disk.rename(&temporary, &name)?;
-    disk.sync_dir("log")?;
+    calls.run(|| disk.rename(&temporary, &name))?;
+    calls.run(|| disk.sync_dir("log"))?;
     Ok(OpenSegment { header, file })
 }
 
-fn fill_with_zeros(file: &dyn crate::disk::DiskFile, bytes: usize) -> io::Result<()> {
+fn fill_with_zeros(file: &dyn DiskFile, calls: &Calls, bytes: usize) -> io::Result<()> {
     let zeros = vec![0; ZEROS.min(bytes)];
     let mut offset = 0;
     while offset < bytes {
         let length = zeros.len().min(bytes - offset);
-        file.write_at(offset as u64, &zeros[..length])?;
+        calls.run(|| file.write_at(offset as u64, &zeros[..length]))?;
         offset += length;
         if offset % SYNC_BYTES == 0 && offset < bytes {
-            file.sync_data()?;
+            calls.run(|| file.sync_data())?;
         }
     }
     Ok(())

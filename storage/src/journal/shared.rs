@@ -20,12 +20,17 @@ use super::{
 use crate::{DataDir, JournalFailed, disk::Disk};
 
 mod allocator;
+mod watchdog;
 mod writer;
+
+pub(super) use watchdog::Calls;
+use watchdog::Watchdog;
 
 /// Unless each record is synced, records are acknowledged while no more than this waits in memory.
 const BACKLOG_BYTES: u64 = 16 << 20;
 
-/// The child modules write the records (`writer`) and care for the files (`allocator`).
+/// The child modules write the records (`writer`), care for the files (`allocator`), and notice
+/// a stalled disk (`watchdog`).
 ///
 /// Locks are taken in the order `maintenance`, `log`, `segments`, `buffer`.
 pub(crate) struct Shared {
@@ -38,6 +43,11 @@ pub(crate) struct Shared {
     pub(super) segments: Mutex<Segments>,
     /// Held while files are allocated or deleted.
     maintenance: Mutex<()>,
+    /// The calls to the disk under `log`.
+    writes: Calls,
+    /// The calls to the disk under `maintenance`.
+    allocations: Calls,
+    watchdog: Mutex<Watchdog>,
 
     /// Position after the last record appended.
     end: AtomicU64,
@@ -67,6 +77,8 @@ pub(crate) struct Shared {
     allocator: Condvar,
     /// With `segments`: `durable` has advanced.
     synced: Condvar,
+    /// With `watchdog`: the journal is closed or has failed.
+    ended: Condvar,
 }
 
 /// Records that wait to be written.
@@ -113,6 +125,9 @@ impl Shared {
             log: Mutex::new(log),
             segments: Mutex::new(segments),
             maintenance: Mutex::new(()),
+            writes: Calls::default(),
+            allocations: Calls::default(),
+            watchdog: Mutex::default(),
             end: AtomicU64::new(end),
             written: AtomicU64::new(end),
             durable: AtomicU64::new(end),
@@ -129,6 +144,7 @@ impl Shared {
             writer: Condvar::new(),
             allocator: Condvar::new(),
             synced: Condvar::new(),
+            ended: Condvar::new(),
         };
         shared.publish(&lock(&shared.log), &mut lock(&shared.segments));
         shared
@@ -160,8 +176,9 @@ impl Shared {
     pub(super) fn has_room(&self, left: usize) -> bool {
         let has_room =
             || self.reserved_until() + left as u64 <= self.allocated_until.load(Ordering::Relaxed);
+        let may_maintain = || self.options.drive == Drive::Owner && !self.disk().is_stalled();
         // The next step reports an error.
-        has_room() || (self.options.drive == Drive::Owner && self.maintain().is_ok() && has_room())
+        has_room() || (may_maintain() && self.maintain().is_ok() && has_room())
     }
 
     /// Returns the position after the record, or `u64::MAX` if the journal is closed.
@@ -202,6 +219,7 @@ impl Shared {
             snapshot_bytes: segments.snapshots_bytes(),
             syncs: self.syncs.load(Ordering::Relaxed),
             snapshot_age: lock(&self.last_snapshot).elapsed(),
+            disk_state: self.disk_state(),
         }
     }
 
@@ -247,6 +265,7 @@ impl Shared {
         self.synced.notify_all();
         self.wake_allocator();
         self.wake_writer();
+        self.stop_watchdog();
         failure
     }
 

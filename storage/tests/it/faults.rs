@@ -1,10 +1,10 @@
-//! A full disk, a failed sync, and a log that must stay short.
+//! A full disk, a stalled disk, a failed sync, and a log that must stay short.
 
-use std::{error::Error, sync::Arc};
+use std::{error::Error, sync::Arc, time::Duration};
 
 use trandb_storage::{
-    DataDir, DiskFull, Drive, Fsync, Journal, JournalOptions, OpenError, Position, SnapshotWriter,
-    StreamId, disk::SimulatedDisk,
+    DataDir, DiskFull, DiskState, Drive, Fsync, Journal, JournalOptions, OpenError, Position,
+    SnapshotWriter, StreamId, disk::SimulatedDisk,
 };
 
 use crate::model::poll;
@@ -45,6 +45,7 @@ fn full_disk_refuses_reservations_until_it_has_space() {
     assert_eq!(journal.durable(), end, "{accepted} records have no room");
     let refused = poll(journal.reserve(record.len(), 0));
     assert!(matches!(refused, Some(Err(DiskFull))));
+    assert_eq!(journal.disk_state(), DiskState::Full);
     assert!(
         accepted > 40,
         "one segment and a part of another had room, not {accepted} records"
@@ -100,6 +101,32 @@ fn first_records_need_space() {
         journal.append(StreamId(1), &[0; 10_000]);
         let refused = journal.sync_first_records();
         assert!(matches!(refused, Err(OpenError::DiskFull { .. })));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn call_that_does_not_return_is_a_stall() {
+    for fsync in [Fsync::Always, Fsync::EverySecond, Fsync::Never] {
+        let disk = SimulatedDisk::new(1);
+        let journal = open(&disk, fsync);
+        let state_after = async |seconds| {
+            journal.step().expect("a stall is no failure");
+            tokio::time::advance(Duration::from_secs(seconds)).await;
+            journal.step().expect("a stall is no failure");
+            journal.disk_state()
+        };
+        disk.set_stalled(true);
+        assert_eq!(state_after(5).await, DiskState::Healthy, "no call yet");
+        let position = journal.append(StreamId(1), b"record");
+        assert_eq!(state_after(1).await, DiskState::Healthy);
+        assert_eq!(state_after(1).await, DiskState::Stalled);
+        assert!(poll(journal.sync_to(position)).is_none());
+        assert_eq!(state_after(60).await, DiskState::Stalled);
+        assert!(journal.durable() < position);
+
+        disk.set_stalled(false);
+        assert_eq!(state_after(0).await, DiskState::Healthy);
+        assert_eq!(journal.durable(), position);
     }
 }
 

@@ -83,12 +83,12 @@ impl Shared {
                 None => break,
                 Some(Task::Delete { number }) => {
                     let name = segment_name(number);
-                    disk.remove(&name)
-                        .and_then(|()| disk.sync_dir("log"))
+                    self.allocations
+                        .run(|| disk.remove(&name).and_then(|()| disk.sync_dir("log")))
                         .map_err(|e| self.fail("delete", &name, e))?;
                 }
                 Some(Task::Allocate { number, old }) => {
-                    match allocate(disk, number, old, self.segment_bytes) {
+                    match allocate(disk, &self.allocations, number, old, self.segment_bytes) {
                         Ok(segment) => {
                             let mut segments = lock(&self.segments);
                             segments.spare.push_back(segment);

@@ -95,6 +95,16 @@ impl Shared {
     /// Writes what waits and allocates and deletes files, on the calling thread.
     pub(crate) fn step(&self) -> Result<(), JournalFailed> {
         let sync = self.sync_until.load(Ordering::Relaxed) > self.durable();
+        if self.disk().is_stalled() {
+            // The call that a thread would be blocked in.
+            if sync || self.end() > self.written.load(Ordering::Acquire) {
+                self.writes.begin();
+            }
+            self.inspect_calls(tokio::time::Instant::now().into_std());
+            return self.check();
+        }
+        self.writes.end();
+        self.inspect_calls(tokio::time::Instant::now().into_std());
         self.maintain()?;
         while !self.flush(sync || self.options.fsync == Fsync::Always)? {
             self.maintain()?;
@@ -156,7 +166,8 @@ impl Shared {
         loop {
             let frame = log.begin_frame(&mut lock(&self.segments).streams);
             if let Some(frame) = frame {
-                log.write_frame(&frame).map_err(|e| ("write", e))?;
+                let written = self.writes.run(|| log.write_frame(&frame));
+                written.map_err(|e| ("write", e))?;
             }
             if log.is_written() {
                 return Ok(true);
@@ -191,7 +202,8 @@ impl Shared {
             log.fill_table(&segments.streams, log_start);
             log_start
         };
-        let written = log.write_table().map_err(|e| ("write", e))?;
+        let written = self.writes.run(|| log.write_table());
+        let written = written.map_err(|e| ("write", e))?;
         self.sync(log)?;
         if written {
             lock(&self.segments).log_start = log_start;
@@ -201,7 +213,7 @@ impl Shared {
     }
 
     fn sync(&self, log: &mut Log) -> Result<(), (&'static str, io::Error)> {
-        if log.sync().map_err(|e| ("sync", e))? {
+        if self.writes.run(|| log.sync()).map_err(|e| ("sync", e))? {
             self.syncs.fetch_add(1, Ordering::Relaxed);
         }
         Ok(())
@@ -265,6 +277,7 @@ impl Shared {
         self.closed.store(true, Ordering::Release);
         self.progress.send_replace(());
         self.wake_allocator();
+        self.stop_watchdog();
         finished
     }
 }
