@@ -71,8 +71,8 @@ impl Shard {
     /// An upper bound of the bytes by which applying `command` increases [`bytes`](Self::bytes).
     ///
     /// 0 for commands that free memory, and for those that must work even without free memory
-    /// although they may take a little: changes of an expiry, transactions that write no value, repeated commits of a
-    /// decided transaction, decisions and finalizes. Their memory is limited by the budget for
+    /// although they may take a little: changes of an expiry, transactions that write no value, commits whose values
+    /// do not grow, repeated commits of a decided transaction, decisions and finalizes. Their memory is limited by the budget for
     /// outcomes, [`OUTCOME_RESERVE_BYTES`](limits::OUTCOME_RESERVE_BYTES),
     /// [`PREPARED_RESERVE_BYTES`](limits::PREPARED_RESERVE_BYTES) and
     /// [`ATTEMPTS_MAX`](limits::ATTEMPTS_MAX).
@@ -92,10 +92,11 @@ impl Shard {
             }
             Command::Commit(commit) if self.outcomes.is_decided(commit.transaction) => 0,
             Command::Commit(commit) if writes_values(&commit.part) => {
-                record_bytes(commit.participants.len())
-                    + puts(&commit.part.writes)
-                        .map(|write| self.write_growth(write))
-                        .sum::<u64>()
+                let writes = puts(&commit.part.writes);
+                match writes.map(|write| self.write_growth(write)).sum::<u64>() {
+                    0 => 0,
+                    entries => entries + record_bytes(commit.participants.len()),
+                }
             }
             command => Self::growth_max(command),
         }

@@ -110,14 +110,24 @@ fn commit_growth_covers_record_and_values() {
         assert_eq!(growth, shard.bytes(), "{text}: all entries are new");
         assert_eq!(most, growth, "{text}: the shard was empty");
         let record = shard.bytes() - entries(&shard);
-        let again = commit_of(TransactionId(200), text, true, participants);
+        let longer = text.replace("=a", "=abc");
+        let longer = commit_of(TransactionId(200), &longer, true, participants);
         assert_eq!(
-            shard.growth(&again),
-            record,
+            shard.growth(&longer),
+            record + 2,
             "{text}: replaced values are subtracted"
         );
-        assert_eq!(Shard::growth_max(&again), most);
+        assert_eq!(Shard::growth_max(&longer), most + 2);
     }
+}
+
+/// The budget for outcomes bounds its record, so it works at the memory limit like a plain write.
+#[test]
+fn overwrite_of_equal_size_needs_no_memory() {
+    let mut shard = Shard::new(EPOCH);
+    let _ = shard.apply(&commit("x@0=a", true, &[]));
+    let again = commit_of(TransactionId(200), "x@0=b", true, &[]);
+    assert_eq!(shard.growth(&again), 0);
 }
 
 /// Otherwise a retry would be told that nothing happened, and reads and deletes would fail when
@@ -129,7 +139,7 @@ fn decided_or_valueless_commits_need_no_memory() {
     assert!(shard.growth(&write) > 0);
     let _ = shard.apply(&write);
     assert_eq!(shard.growth(&write), 0, "it is committed");
-    let failing = commit_of(TransactionId(200), "x@0? x@0=b", true, &[]);
+    let failing = commit_of(TransactionId(200), "x@0? x@0=longer", true, &[]);
     assert!(shard.growth(&failing) > 0);
     let _ = shard.apply(&failing);
     assert_eq!(shard.growth(&failing), 0, "it is aborted");

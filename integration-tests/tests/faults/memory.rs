@@ -81,7 +81,7 @@ async fn full_memory_rejects_only_writes() {
 
 /// A retry after a lost response must report the commit, even with full memory.
 #[tokio::test]
-async fn full_memory_allows_retries_and_identified_deletes() {
+async fn full_memory_allows_identified_writes_that_do_not_grow() {
     let server = InProcessServer::new(&["--memory-limit", "6000000B"]);
     let id = |last: u8| format!("01978f00-0000-7000-8000-0000000000{last:02}");
     let write = Request::put("/keys/early", "value").header("idempotency-key", id(1));
@@ -100,7 +100,9 @@ async fn full_memory_allows_retries_and_identified_deletes() {
         .header("content-type", "application/json")
         .body(Body::Sized(read.into()));
     server.send_request(&read).await.assert_status(200);
-    let late = Request::put("/keys/early", "other").header("idempotency-key", id(2));
+    let overwrite = put(1, VALUE).header("idempotency-key", id(4));
+    server.send_request(&overwrite).await.assert_status(200);
+    let late = Request::put("/keys/early", "longer").header("idempotency-key", id(2));
     let refused = server.send_request(&late).await;
     refused.assert_problem(507, "memory_full");
     let delete = Request::delete("/keys/0").header("idempotency-key", id(3));
