@@ -14,7 +14,7 @@
 //! | 4 | expiry, updates, ranges, change logs, the time in nanoseconds, batches of requests |
 //! | 5 | forwarded reads that confirm their leader |
 //! | 6 | no message: a restarted voter respects its leader's lease |
-//! | 7 | health reports with the state of the disk; recovery from a removed node |
+//! | 7 | health reports with the state of the disk; recovery from a removed node; optimistic reads |
 
 use std::fmt;
 
@@ -61,6 +61,9 @@ pub const READ_LEASES: ProtocolVersion = ProtocolVersion(6);
 
 /// The first version with health reports, and with recovery from the replica of a removed node.
 pub const HEALTH_REPORTS: ProtocolVersion = ProtocolVersion(7);
+
+/// The first version in which a transaction without writes needs no log entry.
+pub const OPTIMISTIC_READS: ProtocolVersion = ProtocolVersion(7);
 
 /// The versions that this release speaks.
 pub const SUPPORTED: VersionRange = VersionRange {

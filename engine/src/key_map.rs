@@ -163,14 +163,14 @@ impl KeyMap {
         self.set_deadline(slot, deadline);
     }
 
-    /// Removes the entry of `key`, and returns whether there was one. Shows its value to `removed`.
-    pub(crate) fn remove(&mut self, key: &Key, removed: impl FnOnce(&[u8])) -> bool {
+    /// Removes the entry of `key`, and returns whether there was one. Shows it to `removed`.
+    pub(crate) fn remove(&mut self, key: &Key, removed: impl FnOnce(Entry<'_>)) -> bool {
         let hash = self.hash(key.as_bytes());
         let Some(found) = self.find_hashed(hash, key) else {
             return false;
         };
         self.record_change(key, Some(found));
-        removed(self.slots.get(found).value);
+        removed(self.slots.get(found));
         let freed = self.set_deadline(found, None);
         let indexed = self.index.find_entry(hash, |&n| n == freed);
         indexed.expect("every slot is indexed").remove();
@@ -398,7 +398,7 @@ mod tests {
     fn remove(map: &mut KeyMap, key: &Key) -> Option<Value> {
         let mut old = None;
         assert_eq!(
-            map.remove(key, |value| old = Value::copy_from(value).ok()),
+            map.remove(key, |entry| old = Some(entry.to_value())),
             old.is_some()
         );
         old

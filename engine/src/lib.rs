@@ -8,6 +8,8 @@
 //! [`Resolver`] completes the transactions that a coordinator has abandoned. Both take events
 //! ([`Input`]) and return actions ([`Effect`]).
 //!
+//! An [`OptimisticRead`] runs a transaction without writes by queries alone.
+//!
 //! A [`ChangeMerger`] turns the change logs of all shards into the one stream that watchers get.
 //!
 //! The crate has no IO, tasks, clocks, randomness or waiting. The driver supplies time and ids, and
@@ -41,6 +43,7 @@
 //! - **I11** A key expires by a command, as if it were deleted, and never while it is locked.
 //! - **I12** The merged change logs contain each committed change once, with the other changes of its
 //!   transaction, and after all changes that it depends on.
+//! - **I13** A confirmed optimistic read shows all its keys at one moment between its two rounds.
 //! - A plain write whose reply is not [`Reply::Written`], [`Reply::Updated`] or [`Reply::Deleted`] had no effect.
 //!
 //! [versions]: trandb_common::Version
@@ -57,6 +60,7 @@ mod entry;
 mod key_map;
 mod locks;
 mod log_time;
+mod optimistic_read;
 mod outcomes;
 mod protocol;
 mod query;
@@ -80,6 +84,7 @@ pub use condition::{Condition, Tags};
 pub use coordinator::Coordinator;
 pub use locks::{AttemptId, LockTable};
 pub use log_time::{LogTime, Stamp};
+pub use optimistic_read::{Observation, OptimisticRead, Unsettled};
 pub use protocol::{
     Call, Effect, Input, NotCommittedReason, SendFailure, Step, Transaction, TransactionOutcome,
 };

@@ -5,7 +5,10 @@ use std::{cmp::Ordering, sync::Arc};
 use serde::{Deserialize, Serialize};
 use trandb_common::{Key, Version};
 
-use crate::{AttemptId, ChangePage, ChangeRecord, LogTime, Stamp, Ttl};
+use crate::{
+    AttemptId, ChangePage, ChangeRecord, Check, LogTime, Observation, Stamp, TransactionOps, Ttl,
+    Unsettled,
+};
 
 /// Selects the keys that start with `prefix` and lie within all bounds.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -122,6 +125,22 @@ pub enum Query {
         /// The last key of interest, in the order of the listing.
         last: Option<Key>,
     },
+    /// The first round of an [optimistic read](crate::OptimisticRead).
+    Observe {
+        /// The checks and reads of this shard.
+        part: Arc<TransactionOps>,
+        /// The reader's time.
+        now: LogTime,
+    },
+    /// The second round of an optimistic read.
+    Confirm {
+        /// The observed versions.
+        checks: Vec<Check>,
+        /// The shard's latest version at the observation.
+        since: Version,
+        /// The reader's time.
+        now: LogTime,
+    },
 }
 
 /// The reply to a [`Query`].
@@ -141,4 +160,8 @@ pub enum QueryReply {
     Unchanged(bool),
     /// The shard keeps no change log, or has dropped the records.
     CursorExpired,
+    /// The state of the keys.
+    Observe(Result<Observation, Unsettled>),
+    /// Whether the observation has held until now.
+    Confirm(Result<(), Unsettled>),
 }

@@ -40,6 +40,7 @@ mod fingerprint;
 mod home;
 mod memory;
 mod mutations;
+mod observations;
 mod participant;
 mod queries;
 mod snapshot;
@@ -64,6 +65,8 @@ pub struct Shard {
     change_log: Option<ChangeLog>,
     /// The stamp of the command that is being applied.
     command_stamp: Stamp,
+    /// An upper bound of the counters of all removed values. Replicas may have different bounds.
+    newest_removed: u64,
     /// The memory of the entries, in bytes.
     bytes: u64,
     /// The fingerprint of the entries; `None` if it is not maintained.
@@ -122,6 +125,7 @@ impl Shard {
             backup: None,
             change_log: None,
             command_stamp: Stamp::default(),
+            newest_removed: 0,
             bytes: 0,
             fingerprint: None,
         }
@@ -376,7 +380,8 @@ impl Shard {
     /// Removes the value of a key. Returns whether there was one.
     fn unset(&mut self, key: &Key) -> bool {
         self.entries.remove(key, |old| {
-            uncount(&mut self.bytes, &mut self.fingerprint, key, old);
+            self.newest_removed = self.newest_removed.max(old.counter);
+            uncount(&mut self.bytes, &mut self.fingerprint, key, old.value);
         })
     }
 

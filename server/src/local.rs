@@ -412,7 +412,11 @@ impl Shards for LocalShards {
             let state = self.read_lock(shard, deadline).await?;
             (state.shard.query(query), state.log_tail.end())
         };
-        if !matches!(query, Query::DueKeys { .. }) {
+        let may_come_early = matches!(
+            query,
+            Query::DueKeys { .. } | Query::Observe { .. } | Query::Confirm { .. }
+        );
+        if !may_come_early {
             self.wait_for_log(position).await?;
         }
         Ok(reply)

@@ -69,7 +69,7 @@ pub(crate) fn speaks(shards: &impl Shards, version: ProtocolVersion) -> bool {
 /// A caller may drop a future before it completes. The command is then applied either completely or
 /// not at all.
 ///
-/// A crash undoes nothing that a reply has shown, with one exception. Replies to the commands of
+/// A crash undoes nothing that a reply has shown, with one exception. Replies to the commands and queries of
 /// transactions and to [`transaction_status`](Self::transaction_status) come early: their caller
 /// awaits [`wait_durable`](Self::wait_durable) before it answers a client.
 pub trait Shards: Send + Sync + 'static {

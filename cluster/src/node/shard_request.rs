@@ -172,6 +172,11 @@ impl ShardRequest {
             Self::Execute(Command::Batch(_)) | Self::ReadBatch(_) => Some(protocol::BATCHES),
             Self::Execute(Command::Prepare(prepare)) => operations_added_in(&prepare.part),
             Self::Execute(Command::Commit(commit)) => operations_added_in(&commit.part),
+            Self::Query(query)
+                if matches!(**query, Query::Observe { .. } | Query::Confirm { .. }) =>
+            {
+                Some(protocol::OPTIMISTIC_READS)
+            }
             Self::Execute(
                 Command::Write(_)
                 | Command::Expire { .. }

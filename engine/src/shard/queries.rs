@@ -59,6 +59,10 @@ impl Shard {
                     .filter(|key| self.write_blocker(key).is_none());
                 QueryReply::DueKeys(unlocked.take(*limit).collect())
             }
+            Query::Observe { part, now } => QueryReply::Observe(self.observe(part, *now)),
+            Query::Confirm { checks, since, now } => {
+                QueryReply::Confirm(self.confirm(checks, *since, *now))
+            }
             Query::LogEnd => QueryReply::LogEnd(log?.end(), self.attempts.writers().collect()),
             Query::Changes { after, bytes } => QueryReply::Changes(ChangePage {
                 records: fill_page(log?.after(*after)?.cloned(), *bytes, |record| {

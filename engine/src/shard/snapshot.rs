@@ -345,6 +345,7 @@ fn shard_from_head(item: &Item) -> Result<Shard, InvalidSnapshot> {
     };
     let mut shard = Shard::new(epoch);
     shard.counter = counter;
+    shard.newest_removed = counter;
     shard.clock = clock;
     shard.outcomes = Outcomes::new(outcome_budget);
     Ok(shard)

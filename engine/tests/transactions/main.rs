@@ -11,6 +11,7 @@ mod expiry;
 mod keys;
 mod log_time;
 mod model;
+mod optimistic_reads;
 mod oracle;
 mod random;
 mod resolver;

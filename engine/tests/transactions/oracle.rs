@@ -74,6 +74,11 @@ impl Oracle {
         &self.violations
     }
 
+    /// The value of `key` in the serial execution.
+    pub(crate) fn value(&self, key: &Key) -> Option<VersionedValue> {
+        self.values.get(key).cloned()
+    }
+
     fn require(&mut self, holds: bool, invariant: Invariant, why: impl FnOnce() -> String) {
         if !holds {
             self.violations.entry(invariant).or_insert_with(why);

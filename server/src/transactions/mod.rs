@@ -5,6 +5,7 @@
 //! backoffs.
 //!
 //! - `driver` runs one coordinator or resolver to its end.
+//! - `optimistic_read` runs a transaction without writes and without an id, unless writers interfere.
 //! - [`TransactionContext`] provides ids and the time.
 //! - `resolver_task` finishes abandoned transactions, and advances log time so that outcomes
 //!   expire.
@@ -16,6 +17,7 @@
 
 mod context;
 mod driver;
+mod optimistic_read;
 mod pending_acks;
 mod resolver_task;
 
@@ -27,15 +29,15 @@ use std::{
 
 use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 use tokio::sync::oneshot;
-use trandb_cluster::{node::operations_added_in, task};
+use trandb_cluster::{node::operations_added_in, protocol, task};
 use trandb_common::{
     Key, TransactionId, Version,
     limits::{ATTEMPT_GRACE, LOCK_WAIT_MAX, TRANSACTION_TIMEOUT_MAX},
 };
 use trandb_engine::{
-    Body, Command, FailedCheck, Forget, HomeDecision, MutationError, NotCommittedReason, Refusal,
-    Reply, Resolve, ResolveScope, ShardId, Transaction, TransactionOutcome, TransactionStatus,
-    VersionedValue, route,
+    Body, Command, FailedCheck, Forget, HomeDecision, MutationError, NotCommittedReason,
+    OptimisticRead, Refusal, Reply, Resolve, ResolveScope, ShardId, Transaction,
+    TransactionOutcome, TransactionStatus, VersionedValue, route,
 };
 use trandb_trace::Instrument as _;
 
@@ -189,8 +191,54 @@ impl<S: Shards> Transactions<S> {
             retain_outcome: spec.id.is_some(),
             body: spec.body,
         };
+        let may_skip_log = spec.id.is_none() && speaks(&*self.shards, protocol::OPTIMISTIC_READS);
+        let read =
+            may_skip_log.then(|| OptimisticRead::new(&transaction.body, self.shards.count()));
+        match read.flatten() {
+            // Boxed, so that other transactions reserve no space for this future.
+            Some(read) => Box::pin(self.read(read, transaction, spec.timeout)).await,
+            None => self.coordinate(transaction, spec.timeout).await,
+        }
+    }
+
+    /// Runs a transaction without writes: optimistically, and under locks if writers interfere. Locks need
+    /// space for their log entries and for the outcome. Without that space the optimistic tries go on.
+    async fn read(
+        &self,
+        read: OptimisticRead,
+        transaction: Transaction,
+        timeout: Duration,
+    ) -> Result<Committed, Error> {
+        let (id, deadline) = (transaction.id, tokio::time::Instant::now() + timeout);
+        let mut may_lock = true;
+        loop {
+            let outcome = self.read_optimistically(&read, deadline).await;
+            if let Some(outcome) = outcome.map_err(|error| Error::from_shard_error(id, error))? {
+                self.wait_durable(id).await?;
+                return transaction_result(id, false, (outcome, None));
+            }
+            let left = deadline.saturating_duration_since(tokio::time::Instant::now());
+            if may_lock {
+                match self.coordinate(transaction.clone(), left).await {
+                    Err(Error::DiskFull | Error::MemoryFull { .. } | Error::Overloaded) => {
+                        may_lock = false;
+                    }
+                    result => return result,
+                }
+            } else if left.is_zero() {
+                return Err(Error::LockTimeout);
+            }
+        }
+    }
+
+    /// Runs a transaction by two-phase commit.
+    async fn coordinate(
+        &self,
+        transaction: Transaction,
+        timeout: Duration,
+    ) -> Result<Committed, Error> {
         let (id, has_client_id) = (transaction.id, transaction.retain_outcome);
-        let progress = driver::start(&self.shards, &self.context, transaction, spec.timeout);
+        let progress = driver::start(&self.shards, &self.context, transaction, timeout);
         let completion = match progress {
             Progress::Completed(completion) => Some(completion),
             Progress::Pending(pending) => {

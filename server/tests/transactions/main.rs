@@ -2,6 +2,7 @@
 
 mod backups;
 mod harness;
+mod reads;
 
 use std::time::Duration;
 

@@ -1,0 +1,219 @@
+//! Optimistic reads show one moment (I13), whatever happens between their queries.
+
+use std::num::NonZeroU16;
+
+use proptest::prelude::*;
+use trandb_common::Key;
+use trandb_engine::{
+    Command, Condition, LogTime, Mutation, Observation, OptimisticRead, Query, QueryReply, Shard,
+    ShardId, SnapshotRestorer, TimedWrite, TransactionOutcome, Unsettled, route,
+};
+
+use super::{
+    cases::body,
+    keys::{key, value},
+    random::any_config,
+    simulation::{EPOCH, NOW, Simulation},
+};
+
+const TWO: NonZeroU16 = NonZeroU16::new(2).expect("not 0");
+
+/// One try of a read, a query at a time.
+struct Reader {
+    read: OptimisticRead,
+    /// The remaining queries of the round.
+    queries: Vec<(ShardId, Query)>,
+    observations: Vec<Observation>,
+}
+
+impl Reader {
+    fn new(text: &str, shards: NonZeroU16) -> Self {
+        let read = OptimisticRead::new(&body(text, shards), shards).expect("no writes");
+        Self {
+            queries: read.observe(NOW),
+            observations: Vec::new(),
+            read,
+        }
+    }
+
+    /// Sends the next query. Returns whether it has completed the first round.
+    fn step(&mut self, shards: &[Shard], now: LogTime) -> Result<bool, Unsettled> {
+        let (shard, query) = self.queries.remove(0);
+        match shards[usize::from(shard.0)].query(&query) {
+            QueryReply::Observe(observed) => self.observations.push(observed?),
+            QueryReply::Confirm(confirmed) => return confirmed.map(|()| false),
+            other => panic!("{other:?}"),
+        }
+        let is_observed = self.queries.is_empty();
+        if is_observed {
+            self.queries = self.read.confirm(&self.observations, now);
+        }
+        Ok(is_observed)
+    }
+
+    fn outcome(&self) -> Option<TransactionOutcome> {
+        let outcome = || self.read.outcome(self.observations.clone());
+        self.queries.is_empty().then(outcome)
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(1000))]
+
+    #[test]
+    fn confirmed_read_shows_the_moment_between_its_rounds(
+        config in any_config(),
+        choices in prop::collection::vec(any::<(bool, prop::sample::Index)>(), 0..160),
+    ) {
+        let names = (0..config.shards.get()).map(|shard| format!("x@{shard} y@{shard}"));
+        let text = names.collect::<Vec<_>>().join(" ");
+        let keys = body(&text, config.shards).operations().reads.clone();
+        let mut system = Simulation::new(&config);
+        let (mut reader, mut expected) = (Reader::new(&text, config.shards), Vec::new());
+        for (is_readers_turn, choice) in choices {
+            let actions = system.actions();
+            if !is_readers_turn && !actions.is_empty() {
+                system.act(&config, choice.get(&actions));
+                continue;
+            }
+            let stepped = reader.step(&system.shards, NOW);
+            if stepped == Ok(true) {
+                expected = keys.iter().map(|key| system.oracle.value(key)).collect();
+            }
+            if let Some(outcome) = stepped.is_ok().then(|| reader.outcome()).flatten() {
+                let (versions, reads) = (Vec::new(), Some(expected.clone()));
+                prop_assert_eq!(outcome, TransactionOutcome::Committed { versions, reads });
+            }
+            if stepped.is_err() || reader.queries.is_empty() {
+                reader = Reader::new(&text, config.shards);
+            }
+        }
+    }
+}
+
+fn write(shards: &mut [Shard], mutation: Mutation) {
+    let shard = usize::from(route(mutation.key(), TWO).0);
+    let _ = shards[shard].apply(&Command::Write(Box::new(TimedWrite {
+        mutation,
+        condition: Condition::default(),
+        now: NOW,
+    })));
+}
+
+fn put(shards: &mut [Shard], name: &str, text: &str) {
+    write(shards, Mutation::put(key(name, TWO), value(text), None));
+}
+
+fn delete(shards: &mut [Shard], name: &str) {
+    let key = key(name, TWO);
+    write(shards, Mutation::Delete { key });
+}
+
+/// Runs one try at `now`, with `between` between its rounds.
+fn try_read(
+    shards: &mut [Shard],
+    text: &str,
+    now: LogTime,
+    between: impl FnOnce(&mut [Shard]),
+) -> Result<TransactionOutcome, Unsettled> {
+    let mut reader = Reader::new(text, TWO);
+    while !reader.step(shards, now)? {}
+    between(shards);
+    loop {
+        match reader.outcome() {
+            Some(outcome) => return Ok(outcome),
+            None => reader.step(shards, now)?,
+        };
+    }
+}
+
+fn two_shards() -> [Shard; 2] {
+    [Shard::new(EPOCH), Shard::new(EPOCH)]
+}
+
+fn restored(shard: &mut Shard) -> Shard {
+    let mut snapshot = shard.begin_snapshot();
+    let all = shard
+        .next_chunk(&mut snapshot, usize::MAX)
+        .expect("a chunk");
+    let restored = SnapshotRestorer::default().add(&all);
+    restored.expect("valid").expect("complete")
+}
+
+/// A new leader, which has started from a snapshot, must notice it too.
+#[test]
+fn value_that_came_and_went_is_a_change() {
+    for has_new_leader in [false, true] {
+        let read = try_read(&mut two_shards(), "x@0 y@1", NOW, |shards| {
+            put(shards, "x@0", "1");
+            delete(shards, "x@0");
+            if has_new_leader {
+                shards[0] = restored(&mut shards[0]);
+            }
+        });
+        assert_eq!(read, Err(Unsettled::Changed), "{has_new_leader}");
+    }
+}
+
+#[test]
+fn recovery_is_a_change() {
+    let recover = |shards: &mut [Shard]| shards[0].begin_epoch(EPOCH + 1);
+    let read = try_read(&mut two_shards(), "x@0 y@1", NOW, recover);
+    assert_eq!(read, Err(Unsettled::Changed));
+}
+
+#[test]
+fn writes_of_other_keys_are_no_change() {
+    let mut shards = two_shards();
+    put(&mut shards, "old@0", "1");
+    put(&mut shards, "y@1", "1");
+    let read = try_read(&mut shards, "x@0 y@1", NOW, |shards| {
+        delete(shards, "old@0");
+        put(shards, "new@0", "1");
+        put(shards, "new@1", "1");
+        delete(shards, "new@1");
+    });
+    assert!(read.is_ok(), "{read:?}");
+}
+
+#[test]
+fn due_key_is_neither_shown_nor_hidden() {
+    let (mut shards, due) = (two_shards(), key("x@0", TWO));
+    write(
+        &mut shards,
+        Mutation::put(due.clone(), value("1"), "1".parse().ok()),
+    );
+    let deadline = LogTime(NOW.0 + 1_000);
+    let read = |shards: &mut [Shard], now| try_read(shards, "x@0 y@1", now, |_| {});
+    assert!(read(&mut shards, LogTime(deadline.0 - 1)).is_ok());
+    let keys: Vec<Key> = vec![due];
+    assert_eq!(
+        read(&mut shards, deadline),
+        Err(Unsettled::Due(keys.clone()))
+    );
+    let _ = shards[0].apply(&Command::Expire {
+        keys,
+        now: deadline,
+    });
+    let (versions, reads) = (Vec::new(), Some(vec![None, None]));
+    let absent = TransactionOutcome::Committed { versions, reads };
+    assert_eq!(
+        read(&mut shards, NOW),
+        Ok(absent),
+        "also by an earlier clock"
+    );
+}
+
+#[test]
+fn failed_checks_of_all_shards_precede_the_limit_of_reads() {
+    let mut shards = two_shards();
+    for name in ["a@0", "b@0", "c@0", "d@0", "e@0", "y@1"] {
+        put(&mut shards, name, "*4000000");
+    }
+    let mut read = |text| try_read(&mut shards, text, NOW, |_| {});
+    let too_much = |bytes| Ok(TransactionOutcome::TooMuchRead { bytes });
+    assert_eq!(read("a@0 b@0 c@0 d@0 y@1"), too_much(20_000_000));
+    assert_eq!(read("a@0 b@0 c@0 d@0 e@0 y@1"), too_much(24_000_000));
+    let conflict = read("a@0? b@0?2 y@1?7 a@0 b@0 c@0 d@0 e@0");
+    assert!(matches!(conflict, Ok(TransactionOutcome::Conflict { failed }) if failed.len() == 2));
+}
