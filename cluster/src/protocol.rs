@@ -14,7 +14,7 @@
 //! | 4 | expiry, updates, ranges, change logs, the time in nanoseconds, batches of requests |
 //! | 5 | forwarded reads that confirm their leader |
 //! | 6 | no message: a restarted voter respects its leader's lease |
-//! | 7 | health reports with the state of the disk; recovery from a removed node; optimistic reads |
+//! | 7 | health reports with the state of the disk; recovery from a removed node; optimistic reads, lock queues, aborts within the budget for outcomes |
 
 use std::fmt;
 
@@ -64,6 +64,12 @@ pub const HEALTH_REPORTS: ProtocolVersion = ProtocolVersion(7);
 
 /// The first version in which a transaction without writes needs no log entry.
 pub const OPTIMISTIC_READS: ProtocolVersion = ProtocolVersion(7);
+
+/// The first version in which waiting requests have priority by age.
+pub const LOCK_QUEUES: ProtocolVersion = ProtocolVersion(7);
+
+/// The first version in which retained aborts stay within the budget for outcomes.
+pub const BUDGETED_ABORTS: ProtocolVersion = ProtocolVersion(7);
 
 /// The versions that this release speaks.
 pub const SUPPORTED: VersionRange = VersionRange {

@@ -29,9 +29,13 @@ pub const OUTCOME_KEPT: Duration = Duration::from_mins(10);
 /// are refused.
 pub const OUTCOME_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
-/// Additional memory for short-lived outcomes per shard, in bytes: aborts, and outcomes that need
-/// no retention. Both are dropped soon after their attempts expire.
+/// Additional memory for short-lived outcomes per shard, in bytes: those of transactions without
+/// a client's id. They are dropped soon after their attempts expire.
 pub const OUTCOME_RESERVE_BYTES: u64 = 4 * 1024 * 1024;
+
+/// Memory for the requests that wait for locks, per shard, in bytes. Beyond it the youngest requests
+/// wait without a place in the queue.
+pub const LOCK_QUEUE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
 /// Memory that read-only and deleting attempts may take per shard when the memory limit is reached,
 /// in bytes. Keeps reads and deletes working.

@@ -4,6 +4,8 @@
 //! the home's decision overtakes the `Prepare`. A finalized attempt is forgotten once the shard's
 //! log time passes its expiry. A later `Prepare` is then refused as expired (I5).
 //!
+//! A home whose budget for outcomes is full also keeps its own aborted attempts here, as finalized (I15).
+//!
 //! Prepared and finalized attempts together are limited to [`ATTEMPTS_MAX`].
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use trandb_common::{Key, Value, Version};
 
 use crate::{
-    AttemptId, Batch, Check, Condition, Digest, FailedCheck, LogTime, Mutation, MutationError,
-    ShardId, Stamp, TransactionId, TransactionOps,
+    AttemptId, Batch, Check, Condition, Digest, FailedCheck, LockRequest, LogTime, Mutation,
+    MutationError, ShardId, Stamp, Ticket, TransactionId, TransactionOps,
 };
 
 /// A command that changes a shard.
@@ -33,8 +33,9 @@ pub enum Command {
     Prepare(Box<Prepare>),
     /// Home: the commit point.
     Commit(Box<Commit>),
-    /// Home: returns the decision, and records an abort if there is none yet.
-    Resolve(Resolve),
+    /// [`Resolve`](Self::Resolve) as in older logs and clusters: every abort may use the reserve for
+    /// short-lived records.
+    LegacyResolve(Resolve),
     /// Participant: carries out the home's decision.
     Finalize(Finalize),
     /// Home: drops outcomes that are no longer needed.
@@ -62,6 +63,24 @@ pub enum Command {
     Stamped(Stamp, Box<Command>),
     /// Independent commands, which are applied in order. Reply: [`Batch`](Reply::Batch).
     Batch(Batch),
+    /// Home: returns the decision, and records an abort if there is none yet.
+    Resolve(Resolve),
+    /// Adds a request to the lock queue, or renews its lease. Reply: [`Ack`](Reply::Ack).
+    Enqueue {
+        /// The request.
+        request: Arc<LockRequest>,
+        /// The end of the lease.
+        expires: LogTime,
+        /// The proposer's time.
+        now: LogTime,
+    },
+    /// Removes a request from the lock queue. Reply: [`Finalized`](Reply::Finalized).
+    Dequeue {
+        /// The request's ticket.
+        ticket: Ticket,
+        /// The proposer's time.
+        now: LogTime,
+    },
 }
 
 /// Any write of one key. A key that is due counts as absent.
@@ -122,6 +141,9 @@ impl Command {
             Self::Commit(commit) => Some(commit.now),
             Self::Write(write) => Some(write.now),
             Self::Resolve(Resolve { now, .. })
+            | Self::LegacyResolve(Resolve { now, .. })
+            | Self::Enqueue { now, .. }
+            | Self::Dequeue { now, .. }
             | Self::Finalize(Finalize { now, .. })
             | Self::Forget(Forget { now, .. })
             | Self::Backup(Backup { now, .. })
@@ -132,7 +154,8 @@ impl Command {
         }
     }
 
-    /// Whether other shards may rely on the command: it is a step of two-phase commit, or of a backup.
+    /// Whether other shards may rely on the command: it is a step of two-phase commit or of a backup, or it
+    /// lets the next transaction begin.
     pub fn spans_shards(&self) -> bool {
         match self {
             Self::Put { .. }
@@ -140,9 +163,15 @@ impl Command {
             | Self::Write(_)
             | Self::Expire { .. }
             | Self::LogChanges { .. }
+            | Self::Enqueue { .. }
             | Self::Forget(_) => false,
             Self::Commit(commit) => !commit.participants.is_empty(),
-            Self::Prepare(_) | Self::Resolve(_) | Self::Finalize(_) | Self::Backup(_) => true,
+            Self::Prepare(_)
+            | Self::Resolve(_)
+            | Self::LegacyResolve(_)
+            | Self::Dequeue { .. }
+            | Self::Finalize(_)
+            | Self::Backup(_) => true,
             Self::Stamped(_, command) => command.spans_shards(),
             Self::Batch(batch) => batch.spans_shards,
         }
@@ -359,14 +388,15 @@ pub enum Reply {
         /// The checks that failed, at least one.
         failed: Vec<FailedCheck>,
     },
-    /// Another attempt holds one of the keys. Nothing changed and nothing is locked.
+    /// Another attempt holds one of the keys, or an older request waits for it. Nothing changed and nothing
+    /// is locked.
     Busy {
-        /// The attempt that holds it.
+        /// The attempt that holds it, or that of the request's ticket.
         holder: AttemptId,
     },
     /// The home's recorded decision.
     Decided(Box<HomeDecision>),
-    /// The attempt is finalized here and holds no locks.
+    /// The attempt is finalized here and holds no locks. Requests that wait for keys should try again.
     Finalized,
     /// The command was carried out.
     Ack,

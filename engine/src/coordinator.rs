@@ -19,6 +19,7 @@
 //! | committing | anything else, or `Timeout` | `Resolve` of the attempt | resolving |
 //! | resolving | committed by this attempt | outcome; `Finalize` (commit) | finalizing |
 //! | resolving | any other decision | outcome or `RetryLater`; `Finalize` (abort) | done, backing off |
+//! | resolving | no room for the abort of the transaction | `Resolve` of the attempt | resolving |
 //! | resolving | no decision available | outcome | done |
 //! | backing off | `Retry` | as `start` | as `start` |
 //! | backing off | `Timeout` | outcome, or `Resolve` of the attempt | done, resolving |
@@ -55,7 +56,8 @@ use crate::{
     AttemptId, Call, Command, Commit, Decision, Digest, Effect, FailedCheck, Finalize,
     FinalizedPart, Forget, HomeDecision, Input, LogTime, MutationError, NotCommittedReason,
     PartVersions, Prepare, Refusal, Reply, Resolve, ResolveScope, SendFailure, ShardId, Step,
-    Transaction, TransactionOps, TransactionOutcome, VersionedValue, command::read_bytes,
+    Ticket, Transaction, TransactionOps, TransactionOutcome, VersionedValue, Waiter,
+    command::read_bytes,
 };
 
 /// The reason to give up an attempt.
@@ -71,6 +73,27 @@ enum AbortReason {
     Busy(Option<(ShardId, AttemptId)>),
     /// A shard cannot serve the attempt now.
     Unavailable(NotCommittedReason),
+    /// The home has no room for a permanent abort. The client cannot be told the failure, which would be
+    /// a promise for every copy of its request (I7).
+    Unrecorded,
+}
+
+impl AbortReason {
+    /// The step of the `Resolve` for this reason.
+    fn step(&self) -> Step {
+        match self {
+            Self::Unrecorded => Step::ResolveAgain,
+            _ => Step::Resolve,
+        }
+    }
+
+    /// Whether the whole transaction is aborted, and not only the attempt.
+    fn is_permanent(&self) -> bool {
+        match self {
+            Self::Conflict(_) | Self::TooMuchRead(_) | Self::Inapplicable(..) => true,
+            Self::Busy(_) | Self::Unavailable(_) | Self::Unrecorded => false,
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -103,6 +126,8 @@ pub struct Coordinator {
     parts: BTreeMap<ShardId, Arc<TransactionOps>>,
     /// The time from the start of an attempt to its expiry.
     attempt_ttl: Duration,
+    /// The time of the first attempt: the transaction's age in lock queues.
+    started: LogTime,
     /// The latest time seen in an input or a reply.
     clock: LogTime,
     attempt: AttemptId,
@@ -139,6 +164,7 @@ impl Coordinator {
             parts: transaction.body.parts(shards),
             transaction,
             attempt_ttl: timeout.saturating_add(ATTEMPT_GRACE),
+            started: now,
             clock: now,
             attempt,
             expires: now,
@@ -172,6 +198,16 @@ impl Coordinator {
     /// Whether a single command to one shard suffices.
     pub fn is_within_one_shard(&self) -> bool {
         self.parts.len() == 1
+    }
+
+    /// Creates a waiter that gives the later attempts priority by the age of the transaction. `attempt` must be
+    /// unused.
+    pub fn waiter(&self, attempt: AttemptId) -> Waiter {
+        let ticket = Ticket {
+            since: self.started,
+            attempt,
+        };
+        Waiter::for_transaction(ticket, self.transaction.id, self.home, &self.parts)
     }
 
     /// Starts an attempt.
@@ -215,7 +251,7 @@ impl Coordinator {
                 self.commit_in_log = true;
                 self.on_commit_reply(reply, now)
             }
-            (Step::Resolve, State::Resolving(reason)) => {
+            (step, State::Resolving(reason)) if step == reason.step() => {
                 let reason = reason.clone();
                 self.on_resolve_reply(reason, reply, now)
             }
@@ -248,9 +284,9 @@ impl Coordinator {
                 }
                 self.send_resolve(AbortReason::Unavailable(failure.reason()), now)
             }
-            (Step::Resolve, State::Resolving(reason)) => {
+            (step, State::Resolving(reason)) if step == reason.step() => {
                 let reason = reason.clone();
-                self.finish_undecided(&reason)
+                self.finish_undecided(&reason, failure.reason())
             }
             (Step::Finalize, State::Finalizing { pending, .. }) => {
                 pending.remove(&call.shard);
@@ -430,21 +466,22 @@ impl Coordinator {
                 let effects = self.send_finalize(Decision::Abort, now);
                 self.retry_or_finish(reason, effects)
             }
-            _ => self.finish_undecided(&reason),
+            Reply::Refused(Refusal::Overloaded) if reason.is_permanent() => {
+                self.send_resolve(AbortReason::Unrecorded, now)
+            }
+            Reply::Refused(Refusal::Overloaded) => {
+                self.finish_undecided(&reason, NotCommittedReason::Overloaded)
+            }
+            _ => self.finish_undecided(&reason, NotCommittedReason::ShardUnavailable),
         }
     }
 
-    /// The home's decision is unavailable: leaves the attempt to a resolver (I2).
-    fn finish_undecided(&mut self, reason: &AbortReason) -> Vec<Effect> {
+    /// The home's decision is unavailable because of `cause`: leaves the attempt to a resolver (I2).
+    fn finish_undecided(&mut self, reason: &AbortReason, cause: NotCommittedReason) -> Vec<Effect> {
         let outcome = match reason {
             _ if self.commit_in_log => TransactionOutcome::Unknown,
             AbortReason::Unavailable(reason) => TransactionOutcome::NotCommitted(*reason),
-            AbortReason::Busy(_)
-            | AbortReason::Conflict(_)
-            | AbortReason::TooMuchRead(_)
-            | AbortReason::Inapplicable(..) => {
-                TransactionOutcome::NotCommitted(NotCommittedReason::ShardUnavailable)
-            }
+            _ => TransactionOutcome::NotCommitted(cause),
         };
         self.finish(outcome, Vec::new())
     }
@@ -488,6 +525,7 @@ impl Coordinator {
                     }
                     AbortReason::Busy(_)
                     | AbortReason::Unavailable(_)
+                    | AbortReason::Unrecorded
                     | AbortReason::Inapplicable(..) => TransactionOutcome::Conflict { failed },
                 };
                 self.finish(outcome, effects)
@@ -509,6 +547,9 @@ impl Coordinator {
                 TransactionOutcome::NotCommitted(NotCommittedReason::LockTimeout)
             }
             AbortReason::Unavailable(reason) => TransactionOutcome::NotCommitted(reason),
+            AbortReason::Unrecorded => {
+                TransactionOutcome::NotCommitted(NotCommittedReason::Overloaded)
+            }
             AbortReason::Conflict(failed) => TransactionOutcome::Conflict { failed },
             AbortReason::Inapplicable(write, error) => {
                 TransactionOutcome::Inapplicable { write, error }
@@ -657,19 +698,19 @@ impl Coordinator {
     /// Otherwise the client could be told "conflict" for one copy of its request while another copy
     /// commits (I7).
     fn send_resolve(&mut self, reason: AbortReason, now: LogTime) -> Vec<Effect> {
-        let scope = match reason {
-            AbortReason::Conflict(_)
-            | AbortReason::TooMuchRead(_)
-            | AbortReason::Inapplicable(..) => ResolveScope::Transaction {
+        let scope = if reason.is_permanent() {
+            ResolveScope::Transaction {
                 retain_outcome: self.transaction.retain_outcome,
                 expires: self.expires,
                 checks: self.home_part().checks.clone(),
-            },
-            AbortReason::Busy(_) | AbortReason::Unavailable(_) => ResolveScope::Attempt {
+            }
+        } else {
+            ResolveScope::Attempt {
                 attempt: self.attempt,
                 expires: self.expires,
-            },
+            }
         };
+        let step = reason.step();
         self.state = State::Resolving(reason);
         let resolve = Command::Resolve(Resolve {
             transaction: self.transaction.id,
@@ -677,7 +718,7 @@ impl Coordinator {
             scope,
             now,
         });
-        vec![self.send(Step::Resolve, self.home, resolve)]
+        vec![self.send(step, self.home, resolve)]
     }
 
     /// Sends the home's decision to all participants.

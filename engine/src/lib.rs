@@ -8,7 +8,8 @@
 //! [`Resolver`] completes the transactions that a coordinator has abandoned. Both take events
 //! ([`Input`]) and return actions ([`Effect`]).
 //!
-//! An [`OptimisticRead`] runs a transaction without writes by queries alone.
+//! An [`OptimisticRead`] runs a transaction without writes by queries alone. A [`Waiter`] gives a request
+//! that keeps meeting locks priority by its age.
 //!
 //! A [`ChangeMerger`] turns the change logs of all shards into the one stream that watchers get.
 //!
@@ -44,6 +45,10 @@
 //! - **I12** The merged change logs contain each committed change once, with the other changes of its
 //!   transaction, and after all changes that it depends on.
 //! - **I13** A confirmed optimistic read shows all its keys at one moment between its two rounds.
+//! - **I14** No request starves: while it waits in a shard's lock queue, no younger request gets a
+//!   conflicting lock there. No request waits while it holds a lock.
+//! - **I15** Retained outcomes never take the room that transactions without an id need, or the room for
+//!   the abort of an attempt, which frees its locks.
 //! - A plain write whose reply is not [`Reply::Written`], [`Reply::Updated`] or [`Reply::Deleted`] had no effect.
 //!
 //! [versions]: trandb_common::Version
@@ -58,6 +63,7 @@ mod coordinator;
 mod deadlines;
 mod entry;
 mod key_map;
+mod lock_queue;
 mod locks;
 mod log_time;
 mod optimistic_read;
@@ -71,6 +77,7 @@ mod slots;
 mod sorted_keys;
 mod transaction;
 mod undo_log;
+mod waiter;
 
 pub use batch::Batch;
 pub use change_log::{ChangePage, ChangeRecord, KeyChange};
@@ -82,6 +89,7 @@ pub use command::{
 };
 pub use condition::{Condition, Tags};
 pub use coordinator::Coordinator;
+pub use lock_queue::{Blocker, LockMode, LockRequest, Ticket};
 pub use locks::{AttemptId, LockTable};
 pub use log_time::{LogTime, Stamp};
 pub use optimistic_read::{Observation, OptimisticRead, Unsettled};
@@ -97,3 +105,4 @@ pub use trandb_common::{
     transaction::Check, wire::transaction::FailedCheck,
 };
 pub use transaction::{Body, Digest};
+pub use waiter::Waiter;

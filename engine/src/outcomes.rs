@@ -11,8 +11,9 @@
 //! no late `Commit` is accepted. Every participant has finalized, so that none will ask. The client
 //! has acknowledged the outcome, or its retention has ended.
 //!
-//! Records live in a memory budget. When it is full, new transactions are refused, but no retained
-//! outcome is lost (see [`Outcomes::has_room`]).
+//! Records live in a memory budget. When it is full, new transactions with a client's id are refused,
+//! but no retained outcome is lost. A reserve beyond the budget keeps other requests working (I15): each
+//! record is admitted by the time for which it will stay, its [`Lifetime`].
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -38,6 +39,29 @@ const ITEM_BYTES: u64 = 64;
 /// the home.
 pub(crate) fn record_bytes(participants: usize) -> u64 {
     RECORD_BYTES + ITEM_BYTES * (2 * participants as u64 + 1)
+}
+
+/// The time for which a new record will stay. It determines the memory that the record may use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Lifetime {
+    /// [`OUTCOME_KEPT`], for a transaction with a client's id: only the budget.
+    Retained,
+    /// As long, for an abort by id: also a quarter of the reserve. Clients can thus settle unknown outcomes while the
+    /// budget is full.
+    AbortedById,
+    /// Until its attempts expire: also the whole reserve.
+    Short,
+}
+
+impl Lifetime {
+    /// The lifetime of the outcome of a transaction.
+    pub(crate) fn of_outcome(is_retained: bool) -> Self {
+        if is_retained {
+            Self::Retained
+        } else {
+            Self::Short
+        }
+    }
 }
 
 /// The decision about a transaction.
@@ -184,13 +208,12 @@ impl Outcomes {
         self.bytes
     }
 
-    /// Whether `bytes` more fit. Retained outcomes must fit into the budget. Short-lived records
-    /// (aborts, and outcomes without retention) may use [`OUTCOME_RESERVE_BYTES`] more.
-    pub(crate) fn has_room(&self, bytes: u64, retain_outcome: bool) -> bool {
-        let reserve = if retain_outcome {
-            0
-        } else {
-            OUTCOME_RESERVE_BYTES
+    /// Whether `bytes` more fit, for a record with this lifetime.
+    pub(crate) fn has_room(&self, bytes: u64, lifetime: Lifetime) -> bool {
+        let reserve = match lifetime {
+            Lifetime::Retained => 0,
+            Lifetime::AbortedById => OUTCOME_RESERVE_BYTES / 4,
+            Lifetime::Short => OUTCOME_RESERVE_BYTES,
         };
         self.bytes + bytes <= self.budget + reserve
     }
@@ -634,13 +657,17 @@ mod tests {
     }
 
     #[test]
-    fn only_unretained_records_use_the_reserve() {
+    fn lifetime_determines_the_share_of_the_reserve() {
         let outcomes = committed(true, 0);
         let left = 10_000 - outcomes.bytes();
-        assert!(outcomes.has_room(left, true));
-        assert!(!outcomes.has_room(left + 1, true));
-        assert!(outcomes.has_room(left + OUTCOME_RESERVE_BYTES, false));
-        assert!(!outcomes.has_room(left + OUTCOME_RESERVE_BYTES + 1, false));
+        for (lifetime, reserve) in [
+            (Lifetime::Retained, 0),
+            (Lifetime::AbortedById, OUTCOME_RESERVE_BYTES / 4),
+            (Lifetime::Short, OUTCOME_RESERVE_BYTES),
+        ] {
+            assert!(outcomes.has_room(left + reserve, lifetime));
+            assert!(!outcomes.has_room(left + reserve + 1, lifetime));
+        }
     }
 
     #[test]

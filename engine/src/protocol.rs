@@ -55,6 +55,8 @@ pub enum Step {
     Finalize,
     /// [`Command::Forget`]
     Forget,
+    /// [`Command::Resolve`] of the attempt, after the home had no room for the abort of the transaction
+    ResolveAgain,
 }
 
 /// An event that the driver reports.

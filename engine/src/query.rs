@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use trandb_common::{Key, Version};
 
 use crate::{
-    AttemptId, ChangePage, ChangeRecord, Check, LogTime, Observation, Stamp, TransactionOps, Ttl,
-    Unsettled,
+    AttemptId, Blocker, ChangePage, ChangeRecord, Check, LockRequest, LogTime, Observation, Stamp,
+    TransactionOps, Ttl, Unsettled,
 };
 
 /// Selects the keys that start with `prefix` and lie within all bounds.
@@ -141,6 +141,8 @@ pub enum Query {
         /// The reader's time.
         now: LogTime,
     },
+    /// Finds out why a request has to wait.
+    Blocker(Arc<LockRequest>),
 }
 
 /// The reply to a [`Query`].
@@ -164,4 +166,6 @@ pub enum QueryReply {
     Observe(Result<Observation, Unsettled>),
     /// Whether the observation has held until now.
     Confirm(Result<(), Unsettled>),
+    /// `None` if it is the request's turn.
+    Blocker(Option<Blocker>),
 }

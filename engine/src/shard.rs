@@ -31,6 +31,7 @@ use crate::{
     change_log::{ChangeLog, RecordKind},
     entry::{Entry, entry_bytes},
     key_map::KeyMap,
+    lock_queue::LockQueue,
     outcomes::Outcomes,
 };
 
@@ -59,6 +60,7 @@ pub struct Shard {
     clock: LogTime,
     entries: KeyMap,
     locks: LockTable,
+    lock_queue: LockQueue,
     attempts: Attempts,
     outcomes: Outcomes,
     backup: Option<BackupLease>,
@@ -120,6 +122,7 @@ impl Shard {
             clock: LogTime::default(),
             entries: KeyMap::new(epoch),
             locks: LockTable::default(),
+            lock_queue: LockQueue::default(),
             attempts: Attempts::default(),
             outcomes: Outcomes::new(budget),
             backup: None,
@@ -279,6 +282,24 @@ impl Shard {
                 self.advance_clock(resolve.now);
                 self.resolve(resolve)
             }
+            Command::LegacyResolve(resolve) => {
+                self.advance_clock(resolve.now);
+                self.legacy_resolve(resolve)
+            }
+            Command::Enqueue {
+                request,
+                expires,
+                now,
+            } => {
+                self.lock_queue.insert(request, *expires);
+                self.advance_clock(*now);
+                Reply::Ack
+            }
+            Command::Dequeue { ticket, now } => {
+                self.advance_clock(*now);
+                self.lock_queue.remove(*ticket);
+                Reply::Finalized
+            }
             Command::Finalize(finalize) => {
                 self.advance_clock(finalize.now);
                 self.finalize(finalize)
@@ -342,6 +363,7 @@ impl Shard {
             .remove_expired(self.clock, EXPIRED_PER_COMMAND_MAX);
         self.outcomes
             .remove_expired(self.clock, EXPIRED_PER_COMMAND_MAX);
+        self.lock_queue.remove_expired(self.clock);
         self.end_expired_backup();
         self.change_log.take_if(|log| self.clock > log.expires);
     }
@@ -437,6 +459,7 @@ impl PartialEq for Shard {
     fn eq(&self, other: &Self) -> bool {
         (self.epoch, self.counter, self.clock) == (other.epoch, other.counter, other.clock)
             && self.locks == other.locks
+            && self.lock_queue == other.lock_queue
             && self.attempts == other.attempts
             && self.backup == other.backup
             && self.outcomes == other.outcomes
@@ -454,6 +477,7 @@ impl Hash for Shard {
     fn hash<H: Hasher>(&self, state: &mut H) {
         (self.epoch, self.counter, self.clock).hash(state);
         self.locks.hash(state);
+        self.lock_queue.hash(state);
         self.attempts.hash(state);
         self.outcomes.hash(state);
         self.backup.hash(state);

@@ -4,11 +4,11 @@
 //! transaction. It works alike over all implementations of [`Shards`].
 
 mod expiry;
+mod key_wait;
 mod ranges;
 
 use std::{sync::Arc, time::Duration};
 
-use futures_util::FutureExt as _;
 use trandb_cluster::protocol;
 use trandb_common::{
     Key, TransactionId, Value, Version,
@@ -16,17 +16,18 @@ use trandb_common::{
     wire::cluster::{ClusterReport, ClusterStatus},
 };
 use trandb_engine::{
-    Command, Condition, LogTime, Mutation, MutationError, ReadReply, Refusal, Reply, ShardId,
-    TimedWrite, Ttl, VersionedValue, route,
+    Command, Condition, LockMode, LogTime, Mutation, MutationError, ReadReply, Refusal, Reply,
+    ShardId, TimedWrite, Ttl, VersionedValue, route,
 };
 use trandb_trace::{Instrument as _, Stage};
 
+use self::key_wait::KeyWait;
 use crate::{
     backup::{BackupError, BackupReader},
     cluster_admin::ClusterAdmin,
     monitoring::{ReadCounts, ShardStats},
     shards::{ShardError, Shards, shard_ids, speaks},
-    sync::{Instant, timeout_at},
+    sync::Instant,
     transactions::{self, Committed, Status, TransactionContext, TransactionSpec, Transactions},
     watch::Watches,
 };
@@ -177,6 +178,7 @@ impl<S: Shards> Database<S> {
 
     async fn wait_and_get(&self, shard: ShardId, key: &Key) -> Result<Option<ValueWithTtl>, Error> {
         let deadline = Instant::now() + LOCK_WAIT_MAX;
+        let mut wait = KeyWait::new(&self.transactions, LockMode::Shared);
         loop {
             // Subscribed before the attempt, so that no release is missed.
             let released = self.shards.lock_released(shard);
@@ -188,14 +190,14 @@ impl<S: Shards> Database<S> {
                     }
                     // The log decides the expiry, so that no later read finds the value again.
                     match self.expire(shard, vec![key.clone()], deadline).await {
-                        Ok(Reply::Locked(_)) => wait_for_release(released, deadline).await?,
+                        Ok(Reply::Locked(_)) => wait.until(released, key, deadline).await?,
                         Ok(_) => {}
                         // Reads go on while the disk is full.
                         Err(ShardError::DiskFull) => return Ok(None),
                         Err(_) => return Err(Error::ShardUnavailable),
                     }
                 }
-                ReadReply::Locked(_) => wait_for_release(released, deadline).await?,
+                ReadReply::Locked(_) => wait.until(released, key, deadline).await?,
             }
         }
     }
@@ -298,11 +300,15 @@ impl<S: Shards> Database<S> {
 
     async fn wait_and_write(&self, shard: ShardId, command: Command) -> Result<Reply, Error> {
         let deadline = Instant::now() + LOCK_WAIT_MAX;
+        let mut wait = KeyWait::new(&self.transactions, LockMode::Exclusive);
         loop {
             let released = self.shards.lock_released(shard);
             match write_result(self.shards.execute(shard, &command, deadline).await?) {
                 Some(done) => return done,
-                None => wait_for_release(released, deadline).await?,
+                None => {
+                    let key = command.key().expect("a plain write has a key");
+                    wait.until(released, key, deadline).await?;
+                }
             }
         }
     }
@@ -413,13 +419,4 @@ fn write_result(reply: Reply) -> Option<Result<Reply, Error>> {
         Reply::Written(_) | Reply::Updated(_) | Reply::Deleted => Some(Ok(reply)),
         other => unreachable!("a plain write is answered by {other:?}"),
     }
-}
-
-/// Boxed, because every request of a cluster would reserve space for this rare future.
-fn wait_for_release(
-    released: impl Future<Output = ()>,
-    deadline: Instant,
-) -> impl Future<Output = Result<(), Error>> {
-    let waited = timeout_at(deadline, released).in_span(Stage::Lock);
-    Box::pin(waited.map(|waited| waited.map_err(|_| Error::LockTimeout)))
 }

@@ -414,7 +414,10 @@ impl Shards for LocalShards {
         };
         let may_come_early = matches!(
             query,
-            Query::DueKeys { .. } | Query::Observe { .. } | Query::Confirm { .. }
+            Query::DueKeys { .. }
+                | Query::Blocker(_)
+                | Query::Observe { .. }
+                | Query::Confirm { .. }
         );
         if !may_come_early {
             self.wait_for_log(position).await?;

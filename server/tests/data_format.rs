@@ -96,7 +96,7 @@ fn prepare(id: u128, name: &str) -> Command {
 /// Commands of every kind, which leave something of every kind in the shard.
 fn commands() -> Vec<Command> {
     let resolve = |id, scope| {
-        Command::Resolve(Resolve {
+        Command::LegacyResolve(Resolve {
             transaction: TransactionId(id),
             digest: Some(Digest([7; 32])),
             scope,

@@ -116,7 +116,7 @@ impl StateMachine for Shard {
             Command::Delete { key, .. } => key.as_bytes().len(),
             Command::Prepare(prepare) => part(&prepare.part),
             Command::Commit(commit) => part(&commit.part) + ITEM_BYTES * commit.participants.len(),
-            Command::Resolve(resolve) => match &resolve.scope {
+            Command::Resolve(resolve) | Command::LegacyResolve(resolve) => match &resolve.scope {
                 ResolveScope::Attempt { .. } => 0,
                 ResolveScope::Transaction { checks, .. } => checks
                     .iter()
@@ -131,9 +131,16 @@ impl StateMachine for Shard {
                 .iter()
                 .map(|key| ITEM_BYTES + key.as_bytes().len())
                 .sum(),
+            Command::Enqueue { request, .. } => {
+                let keys = request.keys.iter();
+                keys.map(|(key, _)| ITEM_BYTES + key.as_bytes().len()).sum()
+            }
             Command::Stamped(_, command) => return Self::command_bytes(command),
             Command::Batch(batch) => batch.bytes(),
-            Command::Finalize(_) | Command::Backup(_) | Command::LogChanges { .. } => 0,
+            Command::Finalize(_)
+            | Command::Dequeue { .. }
+            | Command::Backup(_)
+            | Command::LogChanges { .. } => 0,
             Command::Forget(forget) => {
                 ITEM_BYTES * (forget.finalized.len() + forget.acknowledged.len())
             }

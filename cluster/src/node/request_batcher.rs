@@ -89,6 +89,8 @@ pub(super) fn may_share_batch(request: &ShardRequest) -> bool {
         Command::Put { .. }
         | Command::Delete { .. }
         | Command::Finalize(_)
+        | Command::Enqueue { .. }
+        | Command::Dequeue { .. }
         | Command::Forget(_) => true,
         Command::Write(write) => !is_append(&write.mutation),
         Command::Prepare(prepare) => !returns_values(&prepare.part),

@@ -98,7 +98,12 @@ impl<N: Network> Router<N> {
         command: &Command,
         deadline: Instant,
     ) -> Result<Reply, RequestError> {
-        let operation = ShardRequest::Execute(command.clone());
+        let operation = ShardRequest::Execute(match command.clone() {
+            Command::Resolve(resolve) if self.protocol() < protocol::BUDGETED_ABORTS => {
+                Command::LegacyResolve(resolve)
+            }
+            command => command,
+        });
         match self.route(shard, operation, deadline).await? {
             ShardResponse::Executed(reply) => Ok(reply),
             _ => Err(RequestError::Unknown),

@@ -177,6 +177,13 @@ impl ShardRequest {
             {
                 Some(protocol::OPTIMISTIC_READS)
             }
+            Self::Execute(Command::Resolve(_)) => Some(protocol::BUDGETED_ABORTS),
+            Self::Execute(Command::Enqueue { .. } | Command::Dequeue { .. }) => {
+                Some(protocol::LOCK_QUEUES)
+            }
+            Self::Query(query) if matches!(**query, Query::Blocker(_)) => {
+                Some(protocol::LOCK_QUEUES)
+            }
             Self::Execute(
                 Command::Write(_)
                 | Command::Expire { .. }

@@ -12,7 +12,7 @@ use crate::{
     Reply, Resolve, ResolveScope, TransactionId, TransactionStatus, UnfinalizedCommit,
     VersionedValue,
     change_log::RecordKind,
-    outcomes::{NewCommit, record_bytes},
+    outcomes::{Lifetime, NewCommit, record_bytes},
 };
 
 use super::{Shard, take_per_shard};
@@ -44,7 +44,8 @@ impl Shard {
             return Reply::Busy { holder };
         }
         let bytes = record_bytes(commit.participants.len());
-        if outcome == RecordOutcome::Yes && !self.outcomes.has_room(bytes, commit.retain_outcome) {
+        let lifetime = Lifetime::of_outcome(commit.retain_outcome);
+        if outcome == RecordOutcome::Yes && !self.outcomes.has_room(bytes, lifetime) {
             return Reply::Refused(Refusal::Overloaded);
         }
         self.decide(commit, outcome)
@@ -61,10 +62,13 @@ impl Shard {
         digest: Option<Digest>,
         expires: LogTime,
     ) -> Option<Reply> {
-        let decided = self
+        let recorded = self
             .outcomes
-            .decision(transaction, attempt, digest, expires)
-            .transpose()?;
+            .decision(transaction, attempt, digest, expires);
+        let decided = recorded.transpose().or_else(|| {
+            let is_aborted = self.attempts.is_finalized(attempt?);
+            is_aborted.then_some(Ok(HomeDecision::AttemptAborted))
+        })?;
         Some(match decided {
             Ok(HomeDecision::Aborted { .. }) if self.clock > expires => self.expired(),
             Ok(decided) => Reply::Decided(Box::new(decided)),
@@ -131,6 +135,38 @@ impl Shard {
     }
 
     pub(super) fn resolve(&mut self, resolve: &Resolve) -> Reply {
+        if let Some(reply) = self.resolved_earlier(resolve) {
+            return reply;
+        }
+        let lifetime = match resolve.scope {
+            // Refused transactions may come at any rate, and their locks must go. So their attempts
+            // leave the reserve alone while the table of attempts has room (I15).
+            ResolveScope::Attempt { attempt, expires }
+                if !self.outcomes.has_room(record_bytes(0), Lifetime::Retained)
+                    && !self.attempts.is_full() =>
+            {
+                self.attempts.insert_finalized(attempt, expires);
+                return Reply::Decided(Box::new(HomeDecision::AttemptAborted));
+            }
+            ResolveScope::Attempt { .. } => Lifetime::Short,
+            ResolveScope::Transaction {
+                retain_outcome: true,
+                ..
+            } if resolve.digest.is_none() => Lifetime::AbortedById,
+            ResolveScope::Transaction { retain_outcome, .. } => {
+                Lifetime::of_outcome(retain_outcome)
+            }
+        };
+        self.abort(resolve, lifetime)
+    }
+
+    pub(super) fn legacy_resolve(&mut self, resolve: &Resolve) -> Reply {
+        self.resolved_earlier(resolve)
+            .unwrap_or_else(|| self.abort(resolve, Lifetime::Short))
+    }
+
+    /// The reply to a `Resolve` that needs no new record.
+    fn resolved_earlier(&mut self, resolve: &Resolve) -> Option<Reply> {
         let transaction = resolve.transaction;
         let digest = resolve.digest;
         let (attempt, expires) = match &resolve.scope {
@@ -138,16 +174,19 @@ impl Shard {
             ResolveScope::Transaction { expires, .. } => (None, *expires),
         };
         if let Some(reply) = self.existing_decision(transaction, attempt, digest, expires) {
-            return reply;
+            return Some(reply);
         }
-        let is_expired = self.clock > expires;
         // A commit that participants have not finalized has a record. Without one the attempt has
         // not committed, or every participant has finalized. The expired attempt needs no record to
         // stay aborted.
-        if attempt.is_some() && is_expired {
-            return self.expired();
-        }
-        if !self.outcomes.has_room(record_bytes(0), false) {
+        (attempt.is_some() && self.clock > expires).then(|| self.expired())
+    }
+
+    /// Records the abort of an undecided attempt or transaction, if there is room for it.
+    fn abort(&mut self, resolve: &Resolve, lifetime: Lifetime) -> Reply {
+        let transaction = resolve.transaction;
+        let digest = resolve.digest;
+        if !self.outcomes.has_room(record_bytes(0), lifetime) {
             return Reply::Refused(Refusal::Overloaded);
         }
         Reply::Decided(Box::new(match &resolve.scope {
@@ -170,7 +209,7 @@ impl Shard {
                 );
                 // Later attempts are aborted. An earlier commit may have been removed from the
                 // records.
-                if is_expired {
+                if self.clock > *expires {
                     return self.expired();
                 }
                 let mut failed = self.failed_checks(checks);

@@ -12,7 +12,7 @@ use crate::{
 use super::Shard;
 
 impl Shard {
-    /// The estimated memory of the entries, the prepared attempts with their locks, and the
+    /// The estimated memory of the entries, the prepared attempts with their locks, the lock queue and the
     /// outcomes, in bytes. A pure function of the state. During a [snapshot](Self::begin_snapshot)
     /// it includes the old versions of everything that has changed since. The change log has its own
     /// budget and is not included.
@@ -20,6 +20,7 @@ impl Shard {
         self.bytes
             + self.entries.expiring_count() as u64 * DEADLINE_BYTES
             + self.attempts.bytes()
+            + self.lock_queue.bytes()
             + self.outcomes.bytes()
             + self.snapshot_bytes()
     }
@@ -50,6 +51,9 @@ impl Shard {
             | Command::Finalize(_)
             | Command::Forget(_)
             | Command::Backup(_)
+            | Command::LegacyResolve(_)
+            | Command::Enqueue { .. }
+            | Command::Dequeue { .. }
             | Command::Write(_)
             | Command::Expire { .. }
             | Command::LogChanges { .. } => 0,
@@ -72,9 +76,10 @@ impl Shard {
     ///
     /// 0 for commands that free memory, and for those that must work even without free memory
     /// although they may take a little: changes of an expiry, transactions that write no value, commits whose values
-    /// do not grow, repeated commits of a decided transaction, decisions and finalizes. Their memory is limited by the budget for
+    /// do not grow, repeated commits of a decided transaction, decisions, finalizes and waiting requests. Their memory is limited by the budget for
     /// outcomes, [`OUTCOME_RESERVE_BYTES`](limits::OUTCOME_RESERVE_BYTES),
-    /// [`PREPARED_RESERVE_BYTES`](limits::PREPARED_RESERVE_BYTES) and
+    /// [`PREPARED_RESERVE_BYTES`](limits::PREPARED_RESERVE_BYTES),
+    /// [`LOCK_QUEUE_BYTES_MAX`](limits::LOCK_QUEUE_BYTES_MAX) and
     /// [`ATTEMPTS_MAX`](limits::ATTEMPTS_MAX).
     pub fn growth(&self, command: &Command) -> u64 {
         match command.unstamped() {

@@ -14,8 +14,8 @@
 use trandb_common::{Key, Version};
 
 use crate::{
-    AttemptId, Check, Decision, FailedCheck, Finalize, InDoubtAttempt, LogTime, Prepare, Refusal,
-    Reply, TransactionOps,
+    AttemptId, Blocker, Check, Decision, FailedCheck, Finalize, InDoubtAttempt, LockMode,
+    LockRequest, LogTime, Prepare, Refusal, Reply, TransactionOps,
     attempts::{Prepared, prepared_bytes},
     change_log::RecordKind,
     command::failed_check,
@@ -54,6 +54,16 @@ impl Shard {
         let failed = self.failed_checks(&part.checks);
         if !failed.is_empty() {
             return Reply::VoteNo { failed };
+        }
+        // I14. After the checks: a transaction that fails them need not wait.
+        let (queue, own) = (
+            &self.lock_queue,
+            self.lock_queue.ticket_of(prepare.transaction),
+        );
+        if let Some(older) = queue.older_conflict(own, part.looked_at(), part.changed()) {
+            return Reply::Busy {
+                holder: older.attempt,
+            };
         }
         let reads = match self.results(part, self.version(self.counter + 1), 0) {
             Ok(reads) => reads,
@@ -148,6 +158,23 @@ impl Shard {
             .conflict(attempt, part.looked_at(), part.changed())
             .or_else(|| self.backup_lock().filter(|_| !part.writes.is_empty()))
             .or_else(|| self.expire(part.looked_at().chain(part.changed())))
+    }
+
+    /// The reason why `request` has to wait, if there is one.
+    pub(super) fn blocker(&self, request: &LockRequest) -> Option<Blocker> {
+        let ticket = request.ticket;
+        let shared = || request.keys_in(LockMode::Shared);
+        let exclusive = || request.keys_in(LockMode::Exclusive);
+        let holder = self.locks.conflict(ticket.attempt, shared(), exclusive());
+        let holder = holder.or_else(|| exclusive().next().and(self.backup_lock()));
+        holder.map(Blocker::Holder).or_else(|| {
+            // A request that takes no locks passes the queue.
+            request.transaction?;
+            let older = self
+                .lock_queue
+                .older_conflict(Some(ticket), shared(), exclusive());
+            older.map(Blocker::Waiter)
+        })
     }
 
     pub(super) fn failed_checks(&self, checks: &[Check]) -> Vec<FailedCheck> {

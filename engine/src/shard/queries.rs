@@ -63,6 +63,7 @@ impl Shard {
             Query::Confirm { checks, since, now } => {
                 QueryReply::Confirm(self.confirm(checks, *since, *now))
             }
+            Query::Blocker(request) => QueryReply::Blocker(self.blocker(request)),
             Query::LogEnd => QueryReply::LogEnd(log?.end(), self.attempts.writers().collect()),
             Query::Changes { after, bytes } => QueryReply::Changes(ChangePage {
                 records: fill_page(log?.after(*after)?.cloned(), *bytes, |record| {

@@ -2,8 +2,8 @@
 //!
 //! ```text
 //! chunk      "trandb shard 2", items, checksum
-//! items      head, locks, prepared attempts, finalized attempts, backup, change log, entries, outcomes,
-//!            end: in this order, each kind sorted by key; a chunk has whole items, at least one
+//! items      head, locks, prepared attempts, finalized attempts, backup, change log, lock queue,
+//!            entries, outcomes, end: in this order, each kind sorted by key; a chunk has whole items, at least one
 //! checksum   XXH3 (64 bits) of the items, 8 bytes, little-endian; its seed is the checksum of the
 //!            previous chunk, 0 for the first one
 //! ```
@@ -27,7 +27,7 @@ use trandb_common::{Key, TransactionId, Value};
 use twox_hash::XxHash3_64;
 
 use crate::{
-    AttemptId, ChangeRecord, LockTable, LogTime, Stamp, VersionedValue,
+    AttemptId, ChangeRecord, LockRequest, LockTable, LogTime, Stamp, VersionedValue,
     attempts::Prepared,
     change_log::ChangeLog,
     entry::{Entry, entry_bytes},
@@ -109,6 +109,7 @@ enum Item {
         expires: LogTime,
     },
     Change(Arc<ChangeRecord>),
+    LockRequest(Arc<LockRequest>, LogTime),
 }
 
 impl Item {
@@ -224,12 +225,16 @@ impl Shard {
             })
             .chain(log.records().cloned().map(Item::Change))
         });
+        let queue = self.lock_queue.requests();
+        let queue =
+            queue.map(|(request, expires)| Item::LockRequest(Arc::clone(request), *expires));
         iter::once(head)
             .chain(locks)
             .chain(prepared)
             .chain(finalized)
             .chain(self.backup.map(Item::Backup))
             .chain(changes)
+            .chain(queue)
     }
 }
 
@@ -320,6 +325,7 @@ impl SnapshotRestorer {
                     .filter(|log| log.end() < record.stamp);
                 log.ok_or(malformed("changes"))?.push(record);
             }
+            Item::LockRequest(request, expires) => shard.lock_queue.insert(&request, expires),
             Item::Backup(lease) => shard.backup = Some(lease),
             Item::End => {
                 let locks = std::mem::take(&mut self.locks);

@@ -15,6 +15,7 @@ const ALL: Limits = Limits {
     retries: 4,
     resolvers: 9,
     ticks: 9,
+    waiters: 0,
 };
 
 /// The faults that are possible now.

@@ -124,6 +124,7 @@ const CRASH: Limits = Limits {
     retries: 1,
     resolvers: 2,
     ticks: 0,
+    waiters: 0,
 };
 
 #[test]
@@ -173,6 +174,31 @@ fn faults_of_the_log() {
     };
     let case = config(2, "y@1=0", &["x@0=a y@1?1 y@1=a"], "y@1=p");
     explore("faults of the log", case, limits, true);
+}
+
+/// The abort of the attempt has no record, and must still stop a late `Commit`.
+#[test]
+fn full_budget_for_outcomes() {
+    let limits = Limits {
+        duplicates: 1,
+        time_outs: 1,
+        resolvers: 1,
+        ..Limits::default()
+    };
+    for (name, body, can_commit) in [
+        ("a write", "x@0=a y@1=a", true),
+        ("a conflict", "x@0=a y@1?9 z@2=a", false),
+    ] {
+        let mut case = config(3, "", &[body], "");
+        case.outcome_budget = 0;
+        case.clients[0].retain_outcome = !can_commit;
+        explore(
+            &format!("{name} and a full budget"),
+            case,
+            limits,
+            can_commit,
+        );
+    }
 }
 
 #[test]
@@ -250,6 +276,7 @@ fn two_transfers_and_everything() {
         retries: 1,
         resolvers: 2,
         ticks: 0,
+        waiters: 0,
     };
     let case = config(2, "", &["x@0=a y@1=a", "y@1 x@0=b"], "");
     explore("two transfers and everything", case, limits, true);

@@ -46,7 +46,9 @@ fn any_body(shards: u16) -> impl Strategy<Value = String> {
 pub(crate) fn any_config() -> impl Strategy<Value = Config> {
     (1_u16..4).prop_flat_map(|shards| {
         let bodies = prop::collection::vec((any_body(shards), 0_u8..3, any::<bool>()), 1..5);
-        (bodies, any::<bool>()).prop_map(move |(bodies, ids)| {
+        // Half of the runs have room for two outcomes at most.
+        let budget = prop_oneof![0_u64..1_000, Just(1_000_000)];
+        (bodies, any::<bool>(), budget).prop_map(move |(bodies, ids, budget)| {
             let texts: Vec<String> = bodies
                 .iter()
                 .enumerate()
@@ -64,6 +66,7 @@ pub(crate) fn any_config() -> impl Strategy<Value = Config> {
                 // No home can detect an id that is reused with another home.
                 client.id.0 += 100 * u128::from(client.body.home(config.shards).0);
             }
+            config.outcome_budget = budget;
             config.limits = Limits {
                 duplicates: 4,
                 faults: 2,
@@ -72,6 +75,7 @@ pub(crate) fn any_config() -> impl Strategy<Value = Config> {
                 retries: 3,
                 resolvers: 4,
                 ticks: 2,
+                waiters: 2,
             };
             config
         })

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use trandb_common::{Key, Value};
+use trandb_common::{Key, Value, limits::OUTCOME_BYTES_MAX};
 use trandb_engine::{
     AttemptId, Body, Call, Command, Condition, Coordinator, Effect, Forget, Input, LogTime,
     NotCommittedReason, Refusal, Reply, Resolver, SendFailure, Shard, ShardId, Step, Transaction,
@@ -36,6 +36,8 @@ pub(crate) struct Config {
     pub(crate) puts: Vec<(Key, Value)>,
     /// The keys of each shard.
     keys: Vec<Vec<Key>>,
+    /// The memory for outcomes of each shard, in bytes.
+    pub(crate) outcome_budget: u64,
     pub(crate) limits: Limits,
 }
 
@@ -53,6 +55,8 @@ pub(crate) struct Limits {
     pub(crate) resolvers: u8,
     /// Jumps of a shard's log time past every expiry.
     pub(crate) ticks: u8,
+    /// Waiting clients that enter the lock queues, and stay there.
+    pub(crate) waiters: u8,
 }
 
 impl Config {
@@ -77,6 +81,7 @@ impl Config {
             clients,
             puts,
             keys,
+            outcome_budget: OUTCOME_BYTES_MAX,
             limits,
         }
     }
@@ -97,6 +102,7 @@ pub(crate) enum Action {
     Reply(Sender, Call),
     Fail(Sender, Call, SendFailure),
     Retry(usize),
+    Enqueue(usize),
     Timeout(usize),
     Crash(usize),
     Resolve(ShardId, AttemptId),
@@ -151,7 +157,7 @@ pub(crate) struct Simulation {
 
 impl Simulation {
     pub(crate) fn new(config: &Config) -> Self {
-        let shard = |_| Shard::new(EPOCH);
+        let shard = |_| Shard::with_outcome_budget(EPOCH, config.outcome_budget);
         let client = Client {
             phase: Phase::Waiting,
             attempts: 0,
@@ -188,6 +194,9 @@ impl Simulation {
                 Phase::Running(_) => {
                     if client.pausing && client.attempts <= self.remaining.retries {
                         actions.push(Action::Retry(index));
+                    }
+                    if client.pausing && self.remaining.waiters > 0 {
+                        actions.push(Action::Enqueue(index));
                     }
                     if self.remaining.crashes > 0 {
                         actions.push(Action::Crash(index));
@@ -319,6 +328,7 @@ impl Simulation {
                 self.clients[client].pausing = false;
                 self.input(config, Sender::Client(client), &Input::Retry { attempt });
             }
+            Action::Enqueue(client) => self.enqueue(config, client),
             Action::Timeout(client) => {
                 self.remaining.time_outs = self.remaining.time_outs.saturating_sub(1);
                 self.clients[client].timed_out = true;
@@ -386,6 +396,17 @@ impl Simulation {
             Coordinator::start(transaction, config.shards, attempt, TIMEOUT, NOW);
         self.clients[client].phase = Phase::Running(Box::new(coordinator));
         self.run_effects(config, Sender::Client(client), effects);
+    }
+
+    fn enqueue(&mut self, config: &Config, client: usize) {
+        self.remaining.waiters -= 1;
+        let Phase::Running(coordinator) = &self.clients[client].phase else {
+            panic!("client {client} does not wait");
+        };
+        let unused = AttemptId((client as u128 + 2) * ATTEMPTS_EACH - 1);
+        for (shard, command) in coordinator.waiter(unused).commands(NOW) {
+            let _ = self.run(config, shard, &command, client);
+        }
     }
 
     pub(crate) fn tick(&mut self, config: &Config, shard: ShardId, now: LogTime) {

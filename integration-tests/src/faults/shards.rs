@@ -474,7 +474,9 @@ impl fmt::Display for CommandSummary<'_> {
             Command::Delete { key, .. } => write!(f, "delete {}", key.as_str()),
             Command::Prepare(prepare) => write!(f, "prepare {:?}", prepare.attempt),
             Command::Commit(commit) => write!(f, "commit {:?}", commit.attempt),
-            Command::Resolve(resolve) => write!(f, "resolve {:?}", resolve.scope),
+            Command::Resolve(resolve) | Command::LegacyResolve(resolve) => {
+                write!(f, "resolve {:?}", resolve.scope)
+            }
             Command::Finalize(finalize) => {
                 write!(
                     f,
@@ -488,6 +490,8 @@ impl fmt::Display for CommandSummary<'_> {
             Command::LogChanges { .. } => f.write_str("log changes"),
             Command::Stamped(_, command) => CommandSummary(command).fmt(f),
             Command::Batch(batch) => write!(f, "batch of {} bytes", batch.bytes()),
+            Command::Enqueue { request, .. } => write!(f, "enqueue {:?}", request.ticket),
+            Command::Dequeue { ticket, .. } => write!(f, "dequeue {ticket:?}"),
             Command::Forget(_) => f.write_str("forget"),
         }
     }

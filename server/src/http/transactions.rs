@@ -404,7 +404,11 @@ pub(super) fn status_unknown(error: &Error) -> Rejection {
     let no_response =
         "Some shards did not respond, so the outcome of the transaction is unknown. Try again.";
     let (code, detail) = match error {
-        Error::Overloaded => (ErrorCode::Overloaded, no_response),
+        Error::Overloaded => (
+            ErrorCode::Overloaded,
+            "A shard has no room for another outcome, so the transaction could not be aborted, and its outcome \
+             is unknown. Try again later: outcomes are kept for ten minutes.",
+        ),
         Error::LockTimeout => (ErrorCode::LockTimeout, no_response),
         Error::DiskFull => (
             ErrorCode::DiskFull,
@@ -504,8 +508,9 @@ impl From<Error> for Rejection {
             ),
             Error::Overloaded => Self::new(
                 ErrorCode::Overloaded,
-                "No memory is left to record the outcome of the transaction. This request changed nothing. \
-                 Try again later.",
+                "A shard has no room for the outcome of another transaction. This request changed nothing. \
+                 Try again later. Outcomes with an id are kept for ten minutes: acknowledge them, send \
+                 transactions without an id, or give the server more memory.",
             ),
             Error::MemoryFull { limit, used } => {
                 crate::database::Error::MemoryFull { limit, used }.into()

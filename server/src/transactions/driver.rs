@@ -13,12 +13,12 @@ use tokio::{
 };
 use trandb_common::limits::LOCK_WAIT_MAX;
 use trandb_engine::{
-    AttemptId, Call, Command, Coordinator, Effect, Input, LogTime, NotCommittedReason, Resolver,
-    SendFailure, ShardId, Transaction, TransactionOutcome,
+    Call, Command, Coordinator, Effect, Input, LogTime, NotCommittedReason, Resolver, SendFailure,
+    ShardId, Transaction, TransactionOutcome,
 };
 use trandb_trace::Stage;
 
-use super::TransactionContext;
+use super::{QUEUE_AFTER_TRIES, QueuePlace, TransactionContext};
 use crate::{Shards, shards::ShardError, sync};
 
 /// The first and the longest backoff between attempts, each plus up to 100 % jitter.
@@ -45,7 +45,7 @@ impl Machine {
 pub(super) type Completion = (TransactionOutcome, Option<ShardError>);
 
 /// The state of a transaction after its first synchronous steps.
-pub(super) enum Progress<S> {
+pub(super) enum Progress<S: Shards> {
     /// The transaction is finished.
     Completed(Completion),
     /// The transaction has to wait: [`PendingTransaction::finish`] must be awaited.
@@ -53,7 +53,7 @@ pub(super) enum Progress<S> {
 }
 
 /// A transaction in progress.
-pub(super) struct PendingTransaction<S> {
+pub(super) struct PendingTransaction<S: Shards> {
     driver: Driver<S>,
     deadline: tokio::time::Instant,
     is_within_one_shard: bool,
@@ -124,9 +124,12 @@ pub(super) async fn drive_resolver<S: Shards>(
     last_error.map_or(Ok(()), Err)
 }
 
+/// The wait before the next attempt. Returns the place in the lock queues that it has borrowed or taken.
+type Backoff<S> = Pin<Box<dyn Future<Output = Option<Box<QueuePlace<S>>>> + Send>>;
+
 type CommandFuture = Pin<Box<dyn Future<Output = (Input, Option<ShardError>)> + Send>>;
 
-struct Driver<S> {
+struct Driver<S: Shards> {
     shards: Arc<S>,
     context: Arc<TransactionContext>,
     machine: Machine,
@@ -138,7 +141,9 @@ struct Driver<S> {
     /// The completion, until it is handed over.
     completion: Option<Completion>,
     last_error: Option<ShardError>,
-    backoff: Option<Pin<Box<dyn Future<Output = AttemptId> + Send>>>,
+    backoff: Option<Backoff<S>>,
+    /// The place in the lock queues, during an attempt.
+    place: Option<Box<QueuePlace<S>>>,
     retries: u32,
 }
 
@@ -154,6 +159,7 @@ impl<S: Shards> Driver<S> {
             completion: None,
             last_error: None,
             backoff: None,
+            place: None,
             retries: 0,
         }
     }
@@ -190,6 +196,7 @@ impl<S: Shards> Driver<S> {
             if let Some(completion) = self.completion.take()
                 && let Some(sender) = sender.take()
             {
+                self.place = None;
                 // The client may have disconnected.
                 let _ = sender.send(completion);
             }
@@ -228,18 +235,42 @@ impl<S: Shards> Driver<S> {
         }
     }
 
-    /// Prepares the wait before the next attempt: until key locks of the shard `busy` are released,
-    /// or the backoff has passed.
+    /// Prepares the wait before the next attempt. The first waits are pauses; later ones last until it is the
+    /// transaction's turn in the lock queues.
     fn back_off(&mut self, busy: Option<ShardId>) {
-        let backoff = BACKOFF_MIN
-            .saturating_mul(1 << self.retries.min(10))
-            .min(BACKOFF_MAX);
         self.retries += 1;
-        let jitter = self.context.random() % (u64::from(backoff.subsec_micros()) + 1);
-        let jitter = Duration::from_micros(jitter);
-        let (shards, context) = (Arc::clone(&self.shards), Arc::clone(&self.context));
+        let mut place = self.place.take();
+        let mut pause = Some(self.pause(busy));
+        if let Machine::Coordinator(coordinator) = &self.machine
+            && place.is_none()
+            && self.retries >= QUEUE_AFTER_TRIES
+        {
+            let waiter = coordinator.waiter(self.context.new_attempt_id());
+            place = QueuePlace::new(&self.shards, &self.context, waiter);
+            // Only an attempt that has failed in spite of its turn pauses in the queues.
+            pause = pause.filter(|_| place.is_none());
+        }
         self.backoff = Some(Box::pin(async move {
             let _span = trandb_trace::open(busy.map_or(Stage::Queue, |_| Stage::Lock));
+            if let Some(pause) = pause {
+                pause.await;
+            }
+            if let Some(place) = &mut place {
+                place.wait_for_turn().await;
+            }
+            place
+        }));
+    }
+
+    /// Waits until key locks of the shard `busy` are released, or the backoff has passed.
+    fn pause(&self, busy: Option<ShardId>) -> impl Future<Output = ()> + Send + use<S> {
+        let backoff = BACKOFF_MIN
+            .saturating_mul(1 << (self.retries - 1).min(10))
+            .min(BACKOFF_MAX);
+        let jitter = self.context.random() % (u64::from(backoff.subsec_micros()) + 1);
+        let jitter = Duration::from_micros(jitter);
+        let shards = Arc::clone(&self.shards);
+        async move {
             if let Some(shard) = busy {
                 // A release just before this call is missed, and the timeout applies.
                 drop(timeout(backoff, shards.lock_released(shard)).await);
@@ -249,8 +280,7 @@ impl<S: Shards> Driver<S> {
             // A release wakes all waiters at once. Without jitter they would block each other again
             // and wake each other in a tight loop.
             tokio::time::sleep(jitter).await;
-            context.new_attempt_id()
-        }));
+        }
     }
 
     async fn next_input(&mut self, deadline: &mut Option<tokio::time::Instant>) -> Input {
@@ -280,9 +310,9 @@ impl<S: Shards> Driver<S> {
                 self.last_error = last_error.or(self.last_error);
                 input
             }
-            attempt = pause, if pausing => {
-                self.backoff = None;
-                Input::Retry { attempt }
+            place = pause, if pausing => {
+                (self.backoff, self.place) = (None, place);
+                Input::Retry { attempt: self.context.new_attempt_id() }
             }
             () = time_is_over, if timed => {
                 *deadline = None;

@@ -6,6 +6,7 @@
 //!
 //! - `driver` runs one coordinator or resolver to its end.
 //! - `optimistic_read` runs a transaction without writes and without an id, unless writers interfere.
+//! - `queue_place` gives a request that keeps meeting locks priority by its age.
 //! - [`TransactionContext`] provides ids and the time.
 //! - `resolver_task` finishes abandoned transactions, and advances log time so that outcomes
 //!   expire.
@@ -19,6 +20,7 @@ mod context;
 mod driver;
 mod optimistic_read;
 mod pending_acks;
+mod queue_place;
 mod resolver_task;
 
 use std::{
@@ -35,13 +37,14 @@ use trandb_common::{
     limits::{ATTEMPT_GRACE, LOCK_WAIT_MAX, TRANSACTION_TIMEOUT_MAX},
 };
 use trandb_engine::{
-    Body, Command, FailedCheck, Forget, HomeDecision, MutationError, NotCommittedReason,
-    OptimisticRead, Refusal, Reply, Resolve, ResolveScope, ShardId, Transaction,
-    TransactionOutcome, TransactionStatus, VersionedValue, route,
+    Body, Command, FailedCheck, Forget, HomeDecision, LockMode, MutationError, NotCommittedReason,
+    OptimisticRead, Refusal, Reply, Resolve, ResolveScope, ShardId, Ticket, Transaction,
+    TransactionOutcome, TransactionStatus, VersionedValue, Waiter, route,
 };
 use trandb_trace::Instrument as _;
 
 pub use self::context::TransactionContext;
+pub(crate) use self::queue_place::{QUEUE_AFTER_TRIES, QueuePlace};
 use self::{
     driver::{Completion, Progress},
     pending_acks::PendingAcks,
@@ -256,6 +259,18 @@ impl<S: Shards> Transactions<S> {
             // The disk does not respond, or the process is exiting.
             _ => Err(Error::Unknown { id, has_client_id }),
         }
+    }
+
+    /// Enters the lock queue for a plain read or write, so that no further transaction locks `key` before it.
+    pub(crate) async fn enqueue(&self, key: &Key, mode: LockMode) -> Option<Box<QueuePlace<S>>> {
+        let ticket = Ticket {
+            since: self.context.now(),
+            attempt: self.context.new_attempt_id(),
+        };
+        let waiter = Waiter::for_key(ticket, route(key, self.shards.count()), key.clone(), mode);
+        let mut place = QueuePlace::new(&self.shards, &self.context, waiter)?;
+        place.maintain().await;
+        Some(place)
     }
 
     /// See [`Database::transaction_status`](crate::Database::transaction_status).

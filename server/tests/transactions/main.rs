@@ -2,6 +2,7 @@
 
 mod backups;
 mod harness;
+mod queues;
 mod reads;
 
 use std::time::Duration;
@@ -307,7 +308,7 @@ async fn dropped_single_shard_transaction_is_atomic() {
 
 /// Another attempt locks a key of the last shard.
 #[tokio::test(start_paused = true)]
-async fn locked_key_is_retried_until_timeout() {
+async fn locked_key_is_awaited_until_timeout() {
     const OTHER: AttemptId = AttemptId(42);
     let [.., last] = keys();
     let harness = harness_with_old_values().await;
@@ -318,19 +319,10 @@ async fn locked_key_is_retried_until_timeout() {
     let result = harness.0.transact(write_to_all_shards("new")).await;
     assert_eq!(result, Err(Error::LockTimeout));
     assert_eq!(start.elapsed(), TIMEOUT);
+    // Each attempt sends two prepares. After three attempts the transaction waits for its turn.
     let prepares = harness.shards().times(Step::Prepare);
-    // Each attempt sends two prepares. Backoffs grow to 50 ms, plus up to 100 % jitter.
-    let starts: Vec<_> = prepares.iter().step_by(2).collect();
-    let pauses: Vec<_> = starts.windows(2).map(|two| *two[1] - *two[0]).collect();
-    assert!(pauses.len() > 40, "{} pauses", pauses.len());
-    let longest = pauses.iter().max().expect("some");
-    assert!(*longest <= Duration::from_millis(101), "{longest:?}");
-    assert!(pauses[0] <= Duration::from_millis(3), "{:?}", pauses[0]);
-    let mut late = pauses[10..].to_vec();
-    late.sort_unstable();
-    late.dedup();
-    assert!(late.len() > 10, "there is jitter: {late:?}");
-    assert!(late[0] >= Duration::from_millis(50), "{:?}", late[0]);
+    assert_eq!(prepares.len(), 6);
+    assert!(prepares[5] - start <= Duration::from_millis(10));
 
     local.unlock_keys(ShardId(2), OTHER).await;
     harness.run_for_seconds(10).await;
@@ -341,7 +333,7 @@ async fn locked_key_is_retried_until_timeout() {
 async fn released_key_is_locked_promptly() {
     const OTHER: AttemptId = AttemptId(42);
     let [.., last] = keys();
-    // Without the notification the key would be found free up to two backoffs later, depending on
+    // Without the notification the key would be found free by a later poll, depending on
     // the moment. Many moments are therefore tried.
     for held in (500..700).step_by(7).map(Duration::from_millis) {
         let harness = harness_with_old_values().await;
@@ -356,9 +348,7 @@ async fn released_key_is_locked_promptly() {
         let before = Instant::now();
         let result = waiting.await.expect("it ends");
         assert!(result.is_ok(), "{result:?}");
-        // Jitter spreads the waiters after a release.
-        let waited = before.elapsed();
-        assert!(waited <= Duration::from_millis(51), "{waited:?}");
+        assert_eq!(before.elapsed(), Duration::ZERO);
     }
 }
 
