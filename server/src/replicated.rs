@@ -182,16 +182,19 @@ impl<N: Network> Shards for ReplicatedShards<N> {
         query: &Query,
         deadline: Instant,
     ) -> Result<QueryReply, ShardError> {
-        let router = self.router()?;
         if matches!(query, Query::DueKeys { .. }) {
             // Without a read barrier, so that an idle cluster sends nothing.
-            return router
-                .inspect_replica(shard, |shard, _| shard.query(query))
-                .ok_or(ShardError::Unavailable);
+            return self.peek(shard, query).ok_or(ShardError::Unavailable);
         }
-        Ok(router
+        Ok(self
+            .router()?
             .query(shard, query, allow_for_election(deadline))
             .await?)
+    }
+
+    fn peek(&self, shard: ShardId, query: &Query) -> Option<QueryReply> {
+        let router = self.router.get()?;
+        router.inspect_replica(shard, |shard, _| shard.query(query))
     }
 
     fn changes_logged(&self, shard: ShardId) -> impl Future<Output = ()> + Send {

@@ -135,6 +135,12 @@ pub trait Shards: Send + Sync + 'static {
         deadline: Instant,
     ) -> impl Future<Output = Result<QueryReply, ShardError>> + Send;
 
+    /// Answers a query from this process's copy of a shard, which may be out of date. Returns `None` if
+    /// there is none, or if [`query`](Self::query) costs no more.
+    fn peek(&self, _shard: ShardId, _query: &Query) -> Option<QueryReply> {
+        None
+    }
+
     /// Completes when the change log of `shard` may have grown since the call. It can miss changes, so the caller
     /// also polls.
     fn changes_logged(&self, shard: ShardId) -> impl Future<Output = ()> + Send;

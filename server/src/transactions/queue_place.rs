@@ -1,22 +1,26 @@
 //! The driver of a [`Waiter`]: holds the place of a request in the lock queues.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use tokio::{runtime::Handle, time::timeout};
 use trandb_cluster::{protocol, task};
 use trandb_common::limits::LOCK_WAIT_MAX;
-use trandb_engine::{QueryReply, Waiter};
+use trandb_engine::{Query, QueryReply, ShardId, Waiter};
 
 use super::TransactionContext;
-use crate::{Shards, shards::speaks, sync::Instant};
+use crate::{
+    Shards,
+    shards::{ShardError, speaks},
+    sync::Instant,
+};
 
 /// A request enters the queues when it has met a lock this often. Most conflicts end sooner, and need
 /// no further log entries.
 pub(crate) const QUEUE_AFTER_TRIES: u32 = 3;
 
 /// The longest time between two queries. The end of a lease wakes nobody.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A place in the lock queues. Dropping it leaves them.
 pub(crate) struct QueuePlace<S: Shards> {
@@ -56,32 +60,51 @@ impl<S: Shards> QueuePlace<S> {
     /// next attempt then reports its error.
     pub(super) async fn wait_for_turn(&mut self) {
         let shards = Arc::clone(&self.shards);
+        let mut may_peek = true;
         loop {
             self.maintain().await;
-            let deadline = Instant::now() + LOCK_WAIT_MAX;
-            let ask = |(shard, query)| {
+            let subscribe_and_ask = |(shard, query)| {
                 // Subscribed before the query, so that no release is missed.
-                let (shards, released) = (&shards, shards.lock_released(shard));
-                async move { (shard, shards.query(shard, &query, deadline).await, released) }
+                let (shards, released) = (&*shards, shards.lock_released(shard));
+                async move { (shard, ask(shards, shard, &query, may_peek).await, released) }
             };
-            let mut releases = Vec::new();
+            let mut releases = BTreeMap::new();
             for (shard, reply, released) in
-                join_all(self.waiter.queries().into_iter().map(ask)).await
+                join_all(self.waiter.queries().into_iter().map(subscribe_and_ask)).await
             {
                 let Ok(QueryReply::Blocker(blocker)) = reply else {
                     return;
                 };
                 self.waiter.record(shard, blocker, self.context.now());
-                releases.push((shard, released));
+                releases.insert(shard, released);
             }
-            let blocked_at = self.waiter.blocked_at();
-            let Some((_, released)) = releases
-                .into_iter()
-                .find(|(shard, _)| Some(*shard) == blocked_at)
+            let Some(released) = self
+                .waiter
+                .blocked_at()
+                .and_then(|shard| releases.remove(&shard))
             else {
                 return;
             };
-            drop(timeout(POLL_INTERVAL, released).await);
+            // A copy of the shard that shows no releases may be cut off.
+            may_peek = timeout(POLL_INTERVAL, released).await.is_ok();
+        }
+    }
+}
+
+/// Asks for the blocker. A release wakes all waiters of its shard, and most of them stay blocked. The local
+/// copy of the shard tells them so without a message.
+async fn ask(
+    shards: &impl Shards,
+    shard: ShardId,
+    query: &Query,
+    may_peek: bool,
+) -> Result<QueryReply, ShardError> {
+    match may_peek.then(|| shards.peek(shard, query)).flatten() {
+        Some(blocked @ QueryReply::Blocker(Some(_))) => Ok(blocked),
+        _ => {
+            shards
+                .query(shard, query, Instant::now() + LOCK_WAIT_MAX)
+                .await
         }
     }
 }

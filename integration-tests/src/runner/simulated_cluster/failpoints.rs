@@ -212,6 +212,10 @@ impl<S: Shards> Shards for FailpointShards<S> {
         self.inner.query(shard, query, deadline).await
     }
 
+    fn peek(&self, shard: ShardId, query: &Query) -> Option<QueryReply> {
+        self.inner.peek(shard, query)
+    }
+
     fn changes_logged(&self, shard: ShardId) -> impl Future<Output = ()> + Send {
         self.inner.changes_logged(shard)
     }
