@@ -72,6 +72,8 @@ pub(crate) enum Bug {
     CommitDropped,
     /// A participant reads without a lock.
     ReadUnlocked,
+    /// A shard confirms an optimistic read whatever has changed.
+    ReadUnconfirmed,
     /// The home shard commits, but reports an abort.
     CommitDenied,
     /// The home shard returns wrong versions.
@@ -188,9 +190,22 @@ const CASES: &[Case] = &[
         &["wrong-total"],
         8,
     ),
-    case(Bug::CommitDropped, "bank", "G-single", &["wrong-total"], 8),
+    case(
+        Bug::CommitDropped,
+        "bank",
+        "lost-update",
+        &["wrong-total"],
+        8,
+    ),
     case(Bug::CommitDropped, "blind-writes", "G-single", &[], 8),
-    case(Bug::ReadUnlocked, "long-fork", "G1c-process", &[], 8),
+    case(Bug::ReadUnlocked, "mixed", "internal", &[], 8),
+    case(
+        Bug::ReadUnconfirmed,
+        "bank",
+        "G1c-process",
+        &["wrong-total"],
+        8,
+    ),
     case(
         Bug::CommitDenied,
         "mixed",
@@ -617,6 +632,9 @@ impl Shards for BuggyShards {
         query: &Query,
         deadline: Instant,
     ) -> Result<QueryReply, ShardError> {
+        if matches!(query, Query::Confirm { .. }) && self.triggers(Bug::ReadUnconfirmed) {
+            return Ok(QueryReply::Confirm(Ok(())));
+        }
         self.local.query(shard, query, deadline).await
     }
 
