@@ -12,6 +12,7 @@ mod codec;
 pub mod group;
 pub mod ids;
 pub mod limits;
+pub mod log_space;
 pub mod node;
 pub mod node_health;
 pub mod peer;

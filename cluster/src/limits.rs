@@ -159,13 +159,17 @@ const _: () = assert!(
 );
 const _: () = assert!(SNAPSHOT_CHUNK_TIMEOUT.as_secs() < SNAPSHOT_IDLE_TIMEOUT.as_secs());
 
-// A full disk. Each kind of record leaves a part of the journal's last segment to more important ones.
+// A full disk. Each kind of record leaves a part of the journal's last segment to more important ones:
+// see `log_space`.
 
-/// The part of a segment that writes of values leave, for deletes and the ends of transactions.
+/// The part of a segment that writes of values leave, even before the disk is known to be full.
 pub const VALUE_RESERVE_DIVISOR: u64 = 8;
 
-/// The part that a leader's other commands leave, for the entries of other leaders.
-pub const COMMAND_RESERVE_DIVISOR: u64 = 32;
+/// The part that the other requests of clients leave, for upkeep.
+pub const REQUEST_RESERVE_DIVISOR: u64 = 16;
+
+/// The part that upkeep leaves, for the entries of other leaders.
+pub const UPKEEP_RESERVE_DIVISOR: u64 = 32;
 
 /// The part that the entries of other leaders leave, for elections. Reads need a leader.
 pub const FOLLOWER_RESERVE_DIVISOR: u64 = 64;

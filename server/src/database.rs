@@ -192,8 +192,6 @@ impl<S: Shards> Database<S> {
                     match self.expire(shard, vec![key.clone()], deadline).await {
                         Ok(Reply::Locked(_)) => wait.until(released, key, deadline).await?,
                         Ok(_) => {}
-                        // Reads go on while the disk is full.
-                        Err(ShardError::DiskFull) => return Ok(None),
                         Err(_) => return Err(Error::ShardUnavailable),
                     }
                 }

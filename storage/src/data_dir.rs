@@ -10,7 +10,8 @@ use std::{
 
 use crate::{
     OpenError,
-    disk::{Disk, DiskFile, RealDisk, read_all, sync_dir},
+    disk::{Disk, DiskFile, RESERVE_FILE, RealDisk, is_full, is_gone, read_all, sync_dir},
+    reserve::Reserve,
 };
 
 /// Latest format that this version reads, and the one that it writes.
@@ -21,8 +22,11 @@ const FORMAT_FILE: &str = "FORMAT";
 const FORMAT_TEMPORARY: &str = "FORMAT.new";
 const FORMAT_PREFIX: &str = "trandb data ";
 
+/// The usual size of the file `FORMAT`.
+const FORMAT_BYTES: u64 = 64;
+
 /// Files that may stand in a directory without data. `lost+found` is in the root of each ext4 volume.
-const IGNORED: &[&str] = &[LOCK_FILE, FORMAT_TEMPORARY, "lost+found"];
+const IGNORED: &[&str] = &[LOCK_FILE, FORMAT_TEMPORARY, RESERVE_FILE, "lost+found"];
 
 /// A data directory that this process has locked. The lock is released when the last clone and the
 /// last [`Journal`](crate::Journal) on it are dropped, or the process ends.
@@ -30,6 +34,7 @@ const IGNORED: &[&str] = &[LOCK_FILE, FORMAT_TEMPORARY, "lost+found"];
 /// ```text
 /// LOCK                    process id of the holder
 /// FORMAT                  `trandb data 1`, then lines `name value`
+/// RESERVE                 space for snapshots on a full disk, without content
 /// log/<number>.segment    segments of the journal
 /// snapshots/<stream>-<position>.snapshot
 /// ```
@@ -41,6 +46,8 @@ pub struct DataDir {
 struct Inner {
     disk: Arc<dyn Disk>,
     properties: Mutex<BTreeMap<String, String>>,
+    reserve: Reserve,
+    lock_identity: (u64, u64),
     /// Locked while it is open.
     _lock: Box<dyn DiskFile>,
 }
@@ -76,6 +83,11 @@ impl DataDir {
             });
         }
         let lock = lock(&*disk)?;
+        let lock_identity = disk.identity(LOCK_FILE);
+        let lock_identity =
+            lock_identity.map_err(|e| OpenError::io("lock", disk.path(LOCK_FILE), e))?;
+        let reserve = Reserve::open(Arc::clone(&disk));
+        let reserve = reserve.map_err(|e| OpenError::io("open", disk.path(RESERVE_FILE), e))?;
         let properties = if has_data {
             read_format(&*disk)?
         } else {
@@ -96,6 +108,8 @@ impl DataDir {
             inner: Arc::new(Inner {
                 disk,
                 properties: Mutex::new(properties),
+                reserve,
+                lock_identity,
                 _lock: lock,
             }),
         })
@@ -119,9 +133,30 @@ impl DataDir {
         let mut properties = self.properties();
         let mut changed = properties.clone();
         changed.insert(name.to_owned(), value.to_owned());
-        write_format(&*self.inner.disk, &changed)?;
+        let write = || write_format(&*self.inner.disk, &changed);
+        self.reserve().lend_to(FORMAT_BYTES, write)?;
         *properties = changed;
         Ok(())
+    }
+
+    /// Returns a file that a restart needs and would not find, if there is one: the directory has
+    /// been removed, moved or replaced. Blocks for the disk.
+    pub(crate) fn find_missing(&self) -> Option<&'static str> {
+        match self.disk().identity(LOCK_FILE) {
+            Ok(identity) if identity != self.inner.lock_identity => Some(LOCK_FILE),
+            _ => [LOCK_FILE, FORMAT_FILE, "snapshots"]
+                .into_iter()
+                .find(|name| self.lacks(name)),
+        }
+    }
+
+    /// Returns whether a file is certainly absent. Blocks for the disk.
+    pub(crate) fn lacks(&self, name: &str) -> bool {
+        self.disk().identity(name).is_err_and(|e| is_gone(&e))
+    }
+
+    pub(crate) fn reserve(&self) -> &Reserve {
+        &self.inner.reserve
     }
 
     pub(crate) fn disk(&self) -> &Arc<dyn Disk> {
@@ -153,8 +188,11 @@ fn lock(disk: &dyn Disk) -> Result<Box<dyn DiskFile>, OpenError> {
         }
         // The spaces overwrite a longer number.
         let process = format!("{:<10}\n", std::process::id());
-        file.write_at(0, process.as_bytes())?;
-        Ok(Ok(file))
+        match file.write_at(0, process.as_bytes()) {
+            // The number serves only a message, and must not prevent a start on a full disk.
+            Err(error) if !is_full(&error) => Err(error),
+            _ => Ok(Ok(file)),
+        }
     };
     match lock().map_err(|e| OpenError::io("lock", disk.path(LOCK_FILE), e))? {
         Ok(file) => Ok(file),

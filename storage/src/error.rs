@@ -5,6 +5,8 @@
 
 use std::{io, sync::Arc};
 
+use crate::disk::is_gone;
+
 /// The data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
@@ -139,6 +141,13 @@ pub struct JournalFailed {
     pub path: String,
     /// The system's error.
     pub cause: Arc<io::Error>,
+}
+
+impl JournalFailed {
+    /// Whether files of the directory were removed or replaced. A restart will not find their data.
+    pub fn is_gone(&self) -> bool {
+        is_gone(&self.cause)
+    }
 }
 
 /// A snapshot was not completed. The previous snapshot and the records after it remain.

@@ -30,6 +30,7 @@ mod data_dir;
 pub mod disk;
 mod error;
 mod journal;
+mod reserve;
 mod snapshot;
 
 pub use data_dir::DataDir;

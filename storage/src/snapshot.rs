@@ -47,6 +47,12 @@ pub struct SnapshotWriter {
     offset: u64,
     synced: u64,
     buffer: Vec<u8>,
+    /// The bytes of the records that the snapshot replaces.
+    logged: u64,
+    /// The size up to which the file may use the reserve.
+    loan_max: u64,
+    /// The bytes that stand in for the reserve: of this file, then of the one that it replaces.
+    transient: u64,
 }
 
 impl SnapshotWriter {
@@ -57,7 +63,9 @@ impl SnapshotWriter {
     ) -> Result<Self, SnapshotError> {
         let name = format!("{}{TEMPORARY}", snapshot_name(stream, position.0));
         let disk = shared.disk();
-        let file = disk.create(&name).map_err(|cause| SnapshotError::Write {
+        let reserve = shared.directory.reserve();
+        let file = reserve.lend_to(HEADER as u64, || disk.create(&name));
+        let file = file.map_err(|cause| SnapshotError::Write {
             path: disk.path(&name),
             cause,
         })?;
@@ -73,6 +81,9 @@ impl SnapshotWriter {
             offset: 0,
             synced: 0,
             buffer: header.to_vec(),
+            logged: shared.replaced_bytes(stream).0,
+            loan_max: u64::MAX,
+            transient: 0,
             shared,
         };
         writer.write_buffer()?;
@@ -97,6 +108,13 @@ impl SnapshotWriter {
         Ok(())
     }
 
+    /// Tells that the state comes from elsewhere. It may use only about as much of the reserve as the
+    /// stream's own snapshot and records take, since the rest is needed for the other streams.
+    pub fn mark_as_received(&mut self) {
+        let (logged, latest) = self.shared.replaced_bytes(self.stream);
+        self.loan_max = logged + latest + self.shared.reserve_step();
+    }
+
     /// Lets [`finish`](Self::finish) sync the journal up to a later position than the snapshot's own.
     pub fn depend_on(&mut self, position: Position) {
         self.depends_on = self.depends_on.max(position.0);
@@ -118,14 +136,17 @@ impl SnapshotWriter {
         let name = snapshot_name(self.stream, self.position);
         let disk = self.shared.disk();
         let temporary = self.temporary.as_deref().unwrap_or_default();
-        disk.rename(temporary, &name)
+        let reserve = self.shared.directory.reserve();
+        reserve
+            .lend_to(HEADER as u64, || disk.rename(temporary, &name))
             .and_then(|()| disk.sync_dir(FOLDER))
             .map_err(|e| self.error(e))?;
         self.temporary = None;
 
-        let replaced = self
-            .shared
-            .add_snapshot(self.stream, self.position, self.offset);
+        let file = (self.position, self.offset);
+        let replaced =
+            self.shared
+                .add_snapshot(self.stream, file, self.logged, &mut self.transient);
         if let Some(older) = replaced.filter(|older| *older != self.position) {
             let name = snapshot_name(self.stream, older);
             if let Err(error) = self.shared.disk().remove(&name) {
@@ -137,11 +158,22 @@ impl SnapshotWriter {
     }
 
     fn write_buffer(&mut self) -> Result<(), SnapshotError> {
+        let bytes = self.buffer.len() as u64;
+        let end = self.offset + bytes;
+        // Counted first, or the reserve would seem short for a moment.
+        let transient = end.min(self.loan_max);
+        self.shared.count_transient(self.transient, transient);
+        self.transient = transient;
+        let write = || self.file.write_at(self.offset, &self.buffer);
         let space = self.shared.hold_last_space();
-        let written = self.file.write_at(self.offset, &self.buffer);
+        let written = if end <= self.loan_max {
+            self.shared.directory.reserve().lend_to(bytes, write)
+        } else {
+            write()
+        };
         drop(space);
         written.map_err(|e| self.error(e))?;
-        self.offset += self.buffer.len() as u64;
+        self.offset = end;
         Ok(())
     }
 
@@ -160,6 +192,9 @@ impl Drop for SnapshotWriter {
             // If it remains, the next start deletes it.
             let _ = self.shared.disk().remove(name);
         }
+        self.shared.count_transient(self.transient, 0);
+        // Takes the freed space back before another process does.
+        self.shared.wake_allocator();
     }
 }
 

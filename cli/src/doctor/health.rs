@@ -58,7 +58,12 @@ const MEMORY_FULL: Check = Check::problem(
     "memory_nearly_full",
     "Writes fail at the limit. Delete keys, or raise --memory-limit.",
 );
+const DISK_STALLED: Check = Check::problem("disk_stalled", "Check the disk of --data-dir.");
 const DISK_FULL: Check = Check::problem(
+    "disk_full",
+    "Free space on the disk of --data-dir, enlarge it, or delete keys. Writes then go on.",
+);
+const DISK_NEARLY_FULL: Check = Check::problem(
     "disk_nearly_full",
     "Writes fail on a full disk. Free space on the disk of --data-dir, or enlarge it.",
 );
@@ -218,13 +223,22 @@ fn capacity(node: &Node, report: &mut Report) {
         report.add_at(&node.name, MEMORY_FULL, detail);
     }
     let (free, size) = (get("disk_free_bytes"), get("disk_size_bytes"));
-    if is_full(size.saturating_sub(free), size) {
+    if get("disk_stalled") > 0 {
+        report.add_at(&node.name, DISK_STALLED, "a write or sync does not return");
+    }
+    if get("disk_full") > 0 {
+        report.add_at(
+            &node.name,
+            DISK_FULL,
+            "the disk is full, and values are refused",
+        );
+    } else if is_full(size.saturating_sub(free), size) {
         let detail = format!(
             "the disk has {} of {} free",
             HumanBytes(free),
             HumanBytes(size)
         );
-        report.add_at(&node.name, DISK_FULL, detail);
+        report.add_at(&node.name, DISK_NEARLY_FULL, detail);
     }
     let (open, limit) = (get("connections"), get("connections_max"));
     if is_full(open, limit) {

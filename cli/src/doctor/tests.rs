@@ -108,6 +108,8 @@ fn gauges_are_reported_beyond_their_thresholds() {
         ("stored_max_bytes 808", "memory_limit_too_high"),
         ("disk_free_bytes 100", ""),
         ("disk_free_bytes 99", "disk_nearly_full"),
+        ("disk_full 1", "disk_full"),
+        ("disk_stalled 1", "disk_stalled"),
         ("connections 91", "connections_nearly_full"),
         ("group_diverged{group=\"1\"} 1", "replicas_differ"),
         (

@@ -14,7 +14,7 @@ use trandb_storage::{DiskFull, Reservation};
 use crate::{
     group::{Group as _, RaftGroup, Role, StateMachine as _},
     ids::NodeId,
-    limits::{COMMAND_RESERVE_DIVISOR, VALUE_RESERVE_DIVISOR},
+    log_space::reserve_divisor,
     node_health::MemoryUsage,
 };
 
@@ -33,37 +33,29 @@ pub(super) struct AdmissionControl {
 }
 
 impl AdmissionControl {
-    /// Reserves space for `command` on this node's disk, if it has one. Refuses values as soon as any
-    /// voter's journal has begun its last segment, which leaves the rest of it to elections and deletes.
+    /// Reserves [space](crate::log_space) for `command` on this node's disk, if it has one. Refuses
+    /// values while the disk of any voter is full.
     pub(super) async fn reserve_disk<'a>(
         &self,
         group: &'a RaftGroup<Replica>,
         command: &Command,
     ) -> Result<Option<Reservation<'a>>, DiskFull> {
-        let writes_values = Shard::writes_values(command);
-        if writes_values && self.has_full_voter(group) {
+        if Shard::writes_values(command) && self.has_full_peer(group) {
             return Err(DiskFull);
         }
         let Some(store) = group.store() else {
             return Ok(None);
         };
-        let divisor = if writes_values {
-            VALUE_RESERVE_DIVISOR
-        } else {
-            COMMAND_RESERVE_DIVISOR
-        };
+        let divisor = reserve_divisor(store.journal(), command)?;
         store
             .reserve(Shard::command_bytes(command), divisor)
             .await
             .map(Some)
     }
 
-    fn has_full_voter(&self, group: &RaftGroup<Replica>) -> bool {
+    fn has_full_peer(&self, group: &RaftGroup<Replica>) -> bool {
         let is_voter = |node: &NodeId| group.status().membership.is_voter(*node);
-        group
-            .store()
-            .is_some_and(|store| store.journal().is_disk_full())
-            || self.full_disks.borrow().iter().any(is_voter)
+        self.full_disks.borrow().iter().any(is_voter)
     }
 
     /// Checks that every voter of a shard has the memory for `command`.
@@ -97,5 +89,80 @@ impl AdmissionControl {
         }
         let MemoryUsage { limit, used } = full;
         Err(RouteError::Failed(RequestError::MemoryFull { limit, used }))
+    }
+}
+
+#[cfg(all(test, not(simulation)))]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::time::{Instant, sleep};
+    use trandb_common::{Key, Value};
+    use trandb_engine::{Condition, LogTime, ShardId};
+    use trandb_storage::disk::SimulatedDisk;
+
+    use super::*;
+    use crate::node::{
+        Router,
+        loopback_cluster::{SEGMENT_BYTES, cluster_on_disks},
+    };
+
+    const KEY_BYTES: u64 = 200;
+
+    fn key(number: u64) -> Key {
+        Key::new(&format!("{number:0200}")).expect("legal")
+    }
+
+    fn put(number: u64) -> Command {
+        Command::Put {
+            key: key(number),
+            value: Value::try_from(vec![7; 1_000]).expect("legal"),
+            condition: Condition::default(),
+        }
+    }
+
+    async fn is_refused(router: &Router, command: &Command) -> bool {
+        let deadline = Instant::now() + Duration::from_mins(1);
+        router.execute(ShardId(0), command, deadline).await == Err(RequestError::DiskFull)
+    }
+
+    /// Sends a command until the disks have room for it. Snapshots take their time on other threads.
+    async fn await_room(router: &Router, command: &Command) {
+        let deadline = Instant::now() + Duration::from_mins(1);
+        while is_refused(router, command).await {
+            assert!(Instant::now() < deadline, "the log is full for good");
+            sleep(Duration::from_millis(10)).await;
+        }
+    }
+
+    #[tokio::test]
+    async fn upkeep_and_deletes_outlast_full_disks() {
+        for full_disks in [1, 3] {
+            let disks = [1, 2, 3].map(SimulatedDisk::new);
+            let nodes = cluster_on_disks(&disks).await;
+            let router = nodes[0].joined().await.expect("a member");
+            for number in 0..100 {
+                assert!(!is_refused(&router, &put(number)).await);
+            }
+            for disk in &disks[..full_disks] {
+                disk.set_free_bytes(0);
+            }
+            let mut keys = 100;
+            while !is_refused(&router, &put(keys)).await {
+                keys += 1;
+            }
+            let upkeep = Command::Expire {
+                keys: (0..5).map(key).collect(),
+                now: LogTime::default(),
+            };
+            for _ in 0..4 * SEGMENT_BYTES / (5 * KEY_BYTES) {
+                await_room(&router, &upkeep).await;
+            }
+            for key in (0..keys).map(key) {
+                let condition = Condition::default();
+                await_room(&router, &Command::Delete { key, condition }).await;
+            }
+            await_room(&router, &put(0)).await;
+        }
     }
 }

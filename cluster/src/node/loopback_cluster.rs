@@ -11,10 +11,11 @@ use std::{
 
 use tokio::{net::TcpListener, time::sleep};
 use trandb_engine::LogTime;
+use trandb_storage::{DataDir, JournalOptions, disk::SimulatedDisk};
 
 use crate::{bootstrap::ClusterConfig, cluster_map::NodeInfo, group::Settings, peer::network::Tcp};
 
-use super::{Config, Node, RecoveryMode};
+use super::{Config, Node, RecoveryMode, StoredNode};
 
 /// Starts the nodes and waits until all are ready.
 pub(super) async fn cluster() -> Vec<Node> {
@@ -23,6 +24,27 @@ pub(super) async fn cluster() -> Vec<Node> {
 
 /// Like [`cluster`], with a memory limit in bytes.
 pub(super) async fn cluster_with_memory(memory_limit: u64) -> Vec<Node> {
+    start_nodes(memory_limit, &[]).await
+}
+
+/// Like [`cluster`], with a disk for each node.
+pub(super) async fn cluster_on_disks(disks: &[SimulatedDisk; 3]) -> Vec<Node> {
+    start_nodes(u64::MAX, disks).await
+}
+
+/// The size of a segment on those disks.
+pub(super) const SEGMENT_BYTES: u64 = 64 << 10;
+
+fn load(disk: &SimulatedDisk, config: &Config) -> StoredNode {
+    let options = JournalOptions {
+        segment_bytes: SEGMENT_BYTES,
+        ..JournalOptions::default()
+    };
+    let directory = DataDir::on_disk(Arc::new(disk.clone())).expect("an empty disk");
+    StoredNode::load(&directory, options, config).expect("an empty disk")
+}
+
+async fn start_nodes(memory_limit: u64, disks: &[SimulatedDisk]) -> Vec<Node> {
     let mut listeners = Vec::new();
     for _ in 0..3 {
         listeners.push(TcpListener::bind("127.0.0.1:0").await.expect("a port"));
@@ -55,7 +77,8 @@ pub(super) async fn cluster_with_memory(memory_limit: u64) -> Vec<Node> {
             random: Arc::new(move || u128::from(random.fetch_add(1, Ordering::Relaxed))),
             wall_clock: Arc::new(LogTime::default),
         };
-        Node::start(config, Tcp, listener).expect("a legal configuration")
+        let stored = disks.get(index).map(|disk| load(disk, &config));
+        Node::start_from(stored, config, Tcp, listener).expect("a legal configuration")
     };
     let nodes: Vec<Node> = listeners.into_iter().enumerate().map(start).collect();
     for node in &nodes {

@@ -129,6 +129,8 @@ impl<N: Network> MemberBuilder<N> {
 
     fn spawn_snapshot_scheduler(&self, groups: &Arc<Groups>, factory: &ReplicaFactory<N>) {
         if let Some(disk) = &self.disk {
+            let memory = Arc::clone(&self.memory);
+            disk.journal().hold_reserve(move || memory.usage().used);
             let scheduler = SnapshotScheduler {
                 groups: Arc::clone(groups),
                 journal: Arc::clone(disk.journal()),

@@ -64,3 +64,13 @@ async fn damage_is_named_with_its_place() {
     let place: usize = place[..digits].parse().expect("a number");
     assert!(place <= offset && offset - place < 200, "{place} {offset}");
 }
+
+#[tokio::test]
+async fn removed_directory_ends_the_server() {
+    let mut server = DurableServer::start(&[]);
+    let elsewhere = tempfile::tempdir().expect("a folder");
+    fs::rename(server.directory(), elsewhere.path().join("data")).expect("one file system");
+    let (code, log) = server.wait_for_exit().await;
+    assert_eq!(code, Some(74), "{log}");
+    assert!(log.contains("Put the data directory back"), "{log}");
+}

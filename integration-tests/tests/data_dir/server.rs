@@ -70,6 +70,12 @@ impl DurableServer {
         assert!(status.success(), "{status}: {}", process.log());
     }
 
+    /// Waits until the process ends by itself. Returns its exit code and its log.
+    pub(crate) async fn wait_for_exit(&mut self) -> (Option<i32>, String) {
+        let mut process = self.process.take().expect("a running server");
+        (process.wait_for_exit().await.code(), process.log())
+    }
+
     pub(crate) fn log(&self) -> String {
         let process = self.process.as_ref();
         process.map(ServerProcess::log).unwrap_or_default()

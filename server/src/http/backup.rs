@@ -57,7 +57,7 @@ impl From<BackupError> for Rejection {
             BackupError::InProgress => (ErrorCode::Overloaded, " Try again later."),
             BackupError::Shard(ShardError::DiskFull) => (
                 ErrorCode::DiskFull,
-                " Free some space, or use `trandb export`.",
+                " Try again when a snapshot has shortened the log. If that lasts, free some space.",
             ),
             BackupError::LockTimeout | BackupError::Lost | BackupError::Shard(_) => {
                 (ErrorCode::ShardUnavailable, " Try again.")

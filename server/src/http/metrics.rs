@@ -23,7 +23,7 @@ use prometheus_client::{
 };
 use trandb_common::wire::cluster::{ClusterReport, GroupStatus, MemberState, ReplicaRole};
 use trandb_engine::ShardId;
-use trandb_storage::JournalStats;
+use trandb_storage::{DiskState, JournalStats};
 
 use super::Inner;
 use crate::{
@@ -136,6 +136,13 @@ fn register_log(log: &JournalStats, registry: &mut Registry) {
         "Size of the latest snapshots on disk",
         log.snapshot_bytes,
     );
+    let help = "Space held for snapshots on a full disk";
+    register_gauge(registry, "disk_reserve_bytes", help, log.reserve_bytes);
+    let is = |state| u64::from(log.disk_state == state);
+    let help = "1 while values are refused for lack of disk space";
+    register_gauge(registry, "disk_full", help, is(DiskState::Full));
+    let help = "1 while a write or sync of the log has not returned for two seconds";
+    register_gauge(registry, "disk_stalled", help, is(DiskState::Stalled));
     registry.register(
         "log_syncs",
         "Syncs of the log to the disk",

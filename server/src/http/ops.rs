@@ -12,6 +12,7 @@ use trandb_common::{
     ErrorCode, Problem,
     wire::{Limits, cluster::ClusterReport},
 };
+use trandb_storage::DiskState;
 
 use super::{Inner, Phase, draining, rejection::Rejection};
 use crate::Shards;
@@ -41,18 +42,20 @@ pub(super) async fn readyz<S: Shards>(State(inner): State<Arc<Inner<S>>>, uri: U
     let verbose = names.any(|name| name == "verbose");
     let serving = !inner.has_reached(Phase::LameDuck);
     let cluster = inner.database.cluster_report().status;
-    let mut checks = vec![ReadinessCheck {
-        name: "serving",
-        passed: serving,
-    }];
+    let log = inner.database.shards().log_stats();
+    let disk = log.map(|log| log.disk_state).filter(|_| !cluster.clustered);
+    let mut checks = vec![ReadinessCheck::new("serving", serving)];
     if cluster.clustered {
-        checks.push(ReadinessCheck {
-            name: "cluster",
-            passed: cluster.ready,
-        });
+        checks.push(ReadinessCheck::new("cluster", cluster.ready));
     }
-    let rejection = || if serving { not_joined() } else { draining() };
+    checks.extend(disk.map(ReadinessCheck::of_disk));
+    let rejection = || match disk {
+        _ if !serving => draining(),
+        Some(DiskState::Stalled) => disk_stalled(),
+        _ => not_joined(),
+    };
     match (checks.iter().all(|check| check.passed), verbose) {
+        (true, false) if disk == Some(DiskState::Full) => DISK_FULL.into_response(),
         (true, false) => "ok\n".into_response(),
         (true, true) => {
             let checks = checks.iter().map(|check| format!("{check}\n"));
@@ -67,6 +70,17 @@ pub(super) async fn readyz<S: Shards>(State(inner): State<Arc<Inner<S>>>, uri: U
     }
 }
 
+/// A full disk keeps the status 200: load balancers must go on sending reads and deletes.
+const DISK_FULL: &str = "disk full: values are refused, reads and deletes work\n";
+
+fn disk_stalled() -> Rejection {
+    Problem::new(
+        ErrorCode::NotReady,
+        "The disk of the data directory does not respond. Check the disk.",
+    )
+    .into()
+}
+
 fn not_joined() -> Rejection {
     Problem::new(
         ErrorCode::NotReady,
@@ -79,12 +93,36 @@ fn not_joined() -> Rejection {
 struct ReadinessCheck {
     name: &'static str,
     passed: bool,
+    found: &'static str,
+}
+
+impl ReadinessCheck {
+    fn new(name: &'static str, passed: bool) -> Self {
+        let found = if passed { "ok" } else { "failed" };
+        Self {
+            name,
+            passed,
+            found,
+        }
+    }
+
+    fn of_disk(state: DiskState) -> Self {
+        let (passed, found) = match state {
+            DiskState::Healthy => (true, "ok"),
+            DiskState::Full => (true, "full"),
+            DiskState::Stalled => (false, "stalled"),
+        };
+        Self {
+            name: "disk",
+            passed,
+            found,
+        }
+    }
 }
 
 impl fmt::Display for ReadinessCheck {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let found = if self.passed { "ok" } else { "failed" };
-        write!(f, "{}: {found}", self.name)
+        write!(f, "{}: {}", self.name, self.found)
     }
 }
 

@@ -181,12 +181,13 @@ impl From<database::Error> for Rejection {
             }
             database::Error::DiskFull => Self::new(
                 ErrorCode::DiskFull,
-                "A server's disk is full. This request changed nothing. Reads still work, and writes will \
-                 within seconds of free space. Free some on the disk that holds the data directory.",
+                "A server's disk is full. This request changed nothing. Values are refused until keys are \
+                 deleted, or space is freed on the disk of the data directory. A delete or a read is refused \
+                 only until a snapshot has shortened the log: try it again, and free space if that lasts.",
             ),
             database::Error::ShardUnavailable => Self::new(
                 ErrorCode::ShardUnavailable,
-                "The key's shard is unreachable, has no majority, or its disk does not respond. This request \
+                "The key's shard is unreachable, has no majority, or its disk is stalled or full. This request \
                  changed nothing. Try again.",
             ),
 database::Error::Inapplicable(error) => inapplicable(error).into(),

@@ -23,6 +23,7 @@ mod tests;
 
 use std::{cell::RefCell, fmt, sync::Arc};
 
+use trandb_cluster::log_space::reserve_divisor;
 use trandb_engine::{Command, Forget, HomeDecision, Reply, Shard, ShardId};
 use trandb_storage::{DiskFull, Fsync, Journal, Position, Reservation, StreamId};
 
@@ -40,7 +41,7 @@ pub struct ShardLog {
     waiters: Arc<SyncWaiters>,
     /// Whether replies wait until the disk has their records.
     replies_wait: bool,
-    segment_bytes: usize,
+    segment_bytes: u64,
 }
 
 impl fmt::Debug for ShardLog {
@@ -80,14 +81,6 @@ const CLOCK_RECORD_BYTES: usize = 32;
 /// Space for the stamp that a command may get. In bytes.
 const STAMP_BYTES: usize = 11;
 
-/// Writes of values leave this part of a segment on a full disk, so that deletes and the ends of
-/// transactions go on for a while.
-const DELETE_RESERVE_DIVISOR: usize = 8;
-
-/// All commands leave this part of a segment, so that snapshots, which free space, can still append
-/// the log time.
-const SNAPSHOT_RESERVE_DIVISOR: usize = 64;
-
 impl ShardLog {
     /// Creates the log of shards in `journal`, which has these options.
     fn new(journal: Arc<Journal>, fsync: Fsync, segment_bytes: u64) -> Self {
@@ -95,7 +88,7 @@ impl ShardLog {
             waiters: SyncWaiters::new(Arc::clone(&journal)),
             journal,
             replies_wait: fsync == Fsync::Always,
-            segment_bytes: usize::try_from(segment_bytes).expect("it fits into memory"),
+            segment_bytes,
         }
     }
 
@@ -105,28 +98,24 @@ impl ShardLog {
     }
 
     /// Returns the bytes that `command` needs in the log, and those that it has to leave.
-    fn space_for(&self, command: &Command) -> (usize, usize) {
-        let divisor = if Shard::writes_values(command) {
-            DELETE_RESERVE_DIVISOR
-        } else {
-            SNAPSHOT_RESERVE_DIVISOR
-        };
+    fn space_for(&self, command: &Command) -> Result<(usize, usize), DiskFull> {
+        let left = self.segment_bytes / reserve_divisor(&self.journal, command)?;
         let record = Record::Command(command).encoded_len();
-        (
+        Ok((
             CLOCK_RECORD_BYTES + STAMP_BYTES + record,
-            self.segment_bytes / divisor,
-        )
+            usize::try_from(left).unwrap_or(usize::MAX),
+        ))
     }
 
-    /// Reserves space for `command`, or returns `None` if that has to wait.
+    /// Reserves space for `command`, or returns `None` if that has to wait or fails.
     pub(crate) fn try_reserve(&self, command: &Command) -> Option<Reservation<'_>> {
-        let (bytes, left) = self.space_for(command);
+        let (bytes, left) = self.space_for(command).ok()?;
         self.journal.try_reserve(bytes, left)
     }
 
     /// Reserves space for `command`.
     pub(crate) async fn reserve(&self, command: &Command) -> Result<Reservation<'_>, DiskFull> {
-        let (bytes, left) = self.space_for(command);
+        let (bytes, left) = self.space_for(command)?;
         self.journal.reserve(bytes, left).await
     }
 

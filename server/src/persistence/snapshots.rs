@@ -28,7 +28,10 @@ pub struct SnapshotTask {
 }
 
 impl SnapshotTask {
+    /// Creates the task, and lets the journal hold the space for its snapshots.
     pub(crate) fn new(slots: Arc<[Slot]>, memory: Arc<MemoryBudget>, log: ShardLog) -> Self {
+        let budget = Arc::clone(&memory);
+        log.journal.hold_reserve(move || budget.used());
         Self { slots, memory, log }
     }
 

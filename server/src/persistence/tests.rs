@@ -25,6 +25,8 @@ use crate::{
     transactions::{self, TransactionContext, TransactionSpec},
 };
 
+mod disk_states;
+
 const SHARDS: NonZeroU16 = NonZeroU16::new(2).expect("not 0");
 const EPOCH: u64 = 1;
 const OUTCOME_BYTES: u64 = 100_000;

@@ -12,11 +12,13 @@ const EXIT_DISK_FAILED: i32 = 74;
 /// Ends the process at once if the journal fails: the disk no longer has what is in memory.
 pub(super) async fn exit_on_failure(journal: Arc<Journal>) {
     let error = journal.failed().await;
-    let _ = writeln!(
-        std::io::stderr(),
-        "trandb-server: {error}. The data is safe up to the last successful sync: check the disk, \
-         then start the server again"
-    );
+    let remedy = if error.is_gone() {
+        "Put the data directory back, then start the server again. If the directory is lost, a node \
+         rebuilds itself from its peers, and a single server needs a backup"
+    } else {
+        "The data is safe up to the last successful sync: check the disk, then start the server again"
+    };
+    let _ = writeln!(std::io::stderr(), "trandb-server: {error}. {remedy}");
     logging::flush();
     std::process::exit(EXIT_DISK_FAILED);
 }

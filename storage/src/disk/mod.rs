@@ -13,6 +13,9 @@ pub use simulated::SimulatedDisk;
 /// journal, and keep a core from requests for milliseconds.
 pub(crate) const SYNC_BYTES: usize = 2 << 20;
 
+/// The file that holds the [reserve](crate::reserve).
+pub(crate) const RESERVE_FILE: &str = "RESERVE";
+
 /// The files below one folder. Names are relative to it, with at most one `/`.
 ///
 /// As with POSIX, a file's content survives a crash after [`DiskFile::sync_data`], and its name
@@ -42,6 +45,16 @@ pub trait Disk: Send + Sync + 'static {
     /// Makes all names in a folder durable.
     fn sync_dir(&self, folder: &str) -> io::Result<()>;
 
+    /// Returns the device and the number of a file or folder. No other file gets them while this one
+    /// is open.
+    fn identity(&self, name: &str) -> io::Result<(u64, u64)>;
+
+    /// Returns the space that [`Disk::resize_reserve`] holds, in bytes.
+    fn reserve_bytes(&self) -> io::Result<u64>;
+
+    /// Holds `bytes` of the disk's space, which no other file can take. A failure changes nothing.
+    fn resize_reserve(&self, bytes: u64) -> io::Result<()>;
+
     /// Returns a random number.
     fn random(&self) -> u64;
 
@@ -67,6 +80,23 @@ pub trait DiskFile: Send + Sync {
 
     /// Locks the file until it is closed. Returns `false` if another process holds the lock.
     fn try_lock(&self) -> io::Result<bool>;
+}
+
+/// Returns whether an error says that space is lacking, which may change.
+pub(crate) fn is_full(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+    )
+}
+
+/// Returns whether an error says that a file has been removed.
+pub(crate) fn is_gone(error: &io::Error) -> bool {
+    use io::ErrorKind::{NotADirectory, NotFound, StaleNetworkFileHandle};
+    matches!(
+        error.kind(),
+        NotFound | NotADirectory | StaleNetworkFileHandle
+    )
 }
 
 /// Reads a whole file.

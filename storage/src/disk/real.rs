@@ -3,11 +3,16 @@
 use std::{
     fs::{self, File, OpenOptions, TryLockError},
     io,
-    os::unix::fs::FileExt,
+    os::unix::fs::{FileExt, MetadataExt},
     path::{Path, PathBuf},
 };
 
-use super::{Disk, DiskFile};
+use rustix::{
+    fs::{FallocateFlags, fallocate},
+    io::{Errno, retry_on_intr},
+};
+
+use super::{Disk, DiskFile, RESERVE_FILE};
 
 /// Files below a folder of the operating system.
 #[derive(Debug)]
@@ -73,8 +78,46 @@ impl Disk for RealDisk {
         sync_dir(&self.full(folder))
     }
 
+    fn identity(&self, name: &str) -> io::Result<(u64, u64)> {
+        let metadata = fs::metadata(self.full(name))?;
+        Ok((metadata.dev(), metadata.ino()))
+    }
+
+    fn reserve_bytes(&self) -> io::Result<u64> {
+        match fs::metadata(self.full(RESERVE_FILE)) {
+            Ok(file) if file.blocks() * 512 >= file.len() => Ok(file.len()),
+            // A copy of the directory may have holes in it, which hold no space.
+            Ok(_) => self.resize_reserve(0).map(|()| 0),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn resize_reserve(&self, bytes: u64) -> io::Result<()> {
+        let mut options = OpenOptions::new();
+        options.write(true).create(true).truncate(false);
+        let file = options.open(self.full(RESERVE_FILE))?;
+        let size = file.size()?;
+        if bytes <= size {
+            return file.set_len(bytes);
+        }
+        extend(&file, size, bytes - size).or_else(|error| file.set_len(size).and(Err(error)))
+    }
+
     fn random(&self) -> u64 {
         fastrand::u64(..)
+    }
+}
+
+/// Allocates `bytes` at the end of a file of `size`.
+fn extend(file: &File, size: u64, bytes: u64) -> io::Result<()> {
+    match retry_on_intr(|| fallocate(file, FallocateFlags::empty(), size, bytes)) {
+        Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => {
+            let zeros = vec![0; usize::try_from(bytes).map_err(io::Error::other)?];
+            file.write_all_at(&zeros, size)?;
+            file.sync_data()
+        }
+        allocated => Ok(allocated?),
     }
 }
 

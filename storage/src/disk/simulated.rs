@@ -47,6 +47,7 @@ struct State {
     crash_at: Option<u64>,
     crashed: bool,
     free_bytes: u64,
+    reserve_bytes: u64,
     stalled: bool,
     failing_sync: Option<u64>,
 }
@@ -86,6 +87,7 @@ impl SimulatedDisk {
             crash_at: None,
             crashed: false,
             free_bytes: 1 << 30,
+            reserve_bytes: 0,
             stalled: false,
             failing_sync: None,
         };
@@ -136,7 +138,7 @@ impl SimulatedDisk {
         self.lock().restart();
     }
 
-    /// Sets the space that is left.
+    /// Sets the space that is left, beside the reserve.
     pub fn set_free_bytes(&self, bytes: u64) {
         self.lock().free_bytes = bytes;
     }
@@ -376,6 +378,30 @@ impl Disk for SimulatedDisk {
         let folder = state.folder(folder)?;
         folder.durable.clone_from(&folder.entries);
         folder.changes.clear();
+        Ok(())
+    }
+
+    fn identity(&self, name: &str) -> io::Result<(u64, u64)> {
+        let mut state = self.lock();
+        let is_folder = state.folders.contains_key(name);
+        Ok(if is_folder {
+            (1, 0)
+        } else {
+            (0, state.find(name)?)
+        })
+    }
+
+    fn reserve_bytes(&self) -> io::Result<u64> {
+        Ok(self.lock().reserve_bytes)
+    }
+
+    /// The reserve is no file here, and is durable at once.
+    fn resize_reserve(&self, bytes: u64) -> io::Result<()> {
+        let state = &mut *self.lock();
+        state.running(state.boot)?;
+        let left = (state.free_bytes.saturating_add(state.reserve_bytes)).checked_sub(bytes);
+        state.free_bytes = left.ok_or(io::ErrorKind::StorageFull)?;
+        state.reserve_bytes = bytes;
         Ok(())
     }
 

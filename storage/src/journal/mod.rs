@@ -57,7 +57,7 @@ pub enum DiskState {
     /// The disk responds and has space.
     #[default]
     Healthy,
-    /// The disk has no room for another segment.
+    /// Records that add data must be refused: see [`Journal::is_disk_full`].
     Full,
     /// A write or sync has not returned for 2 s. The disk may be full as well.
     Stalled,
@@ -112,6 +112,8 @@ pub struct JournalStats {
     pub log_bytes: u64,
     /// Size of the latest snapshots, in bytes.
     pub snapshot_bytes: u64,
+    /// Space held for snapshots on a full disk, in bytes.
+    pub reserve_bytes: u64,
     /// Calls of `fdatasync` on the log since the start.
     pub syncs: u64,
     /// Time since the last snapshot of any stream, or since the start.
@@ -177,7 +179,7 @@ impl Journal {
             shared.wake_allocator();
         }
         while !shared.has_room(left) {
-            if shared.is_disk_full() {
+            if shared.lacks_segment() {
                 return Err(DiskFull);
             }
             let _ = progress.changed().await;
@@ -304,7 +306,16 @@ impl Journal {
         &self.shared.options
     }
 
-    /// Returns whether the disk has no room for another segment. The current one may still have some.
+    /// Holds enough space from now on to write snapshots on a full disk, so that the log can be used
+    /// again. `data_size` returns an upper bound of the size that snapshots of all streams would have
+    /// now, and must not block. Call it once, after the data is loaded.
+    pub fn hold_reserve(&self, data_size: impl Fn() -> u64 + Send + Sync + 'static) {
+        self.shared.data_size.get_or_init(|| Box::new(data_size));
+        self.shared.wake_allocator();
+    }
+
+    /// Returns whether records that add data must be refused: the disk lacks the space for the
+    /// [reserve](Journal::hold_reserve), or for the next segment. Other records still have room.
     pub fn is_disk_full(&self) -> bool {
         self.shared.is_disk_full()
     }

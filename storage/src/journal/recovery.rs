@@ -8,13 +8,13 @@ use super::{
     format::SEGMENT_HEADER,
     log::{Log, OpenSegment},
     reader::{Reader, UnusedSegment, UsedSegment, segment_name},
-    segments::{FullSegment, Segments, allocate, is_full},
+    segments::{FullSegment, Segments, allocate},
     shared::{Calls, lock},
     streams::Streams,
 };
 use crate::{
     DataDir, OpenError, SnapshotReader,
-    disk::Disk,
+    disk::{Disk, is_full},
     snapshot::{self, remove_temporary, snapshot_name},
 };
 
@@ -116,9 +116,10 @@ pub(super) fn open(
     check_start(&**disk, &reader, log_start)?;
     match_snapshots(&**disk, &mut snapshots, &mut streams, end)?;
 
-    let (log, mut segments) = continue_log(&**disk, &reader, segment_bytes)?;
+    let (log, mut segments) = continue_log(directory, &reader, segment_bytes)?;
     segments.log_start = log_start;
     segments.recovering = true;
+    segments.data_bytes_peak = snapshots.values().map(|(_, bytes)| bytes).sum();
     let recovery = Recovery {
         reader: Reader::again(Arc::clone(disk), &reader.used),
         snapshots: snapshots.iter().map(|(id, (at, _))| (*id, *at)).collect(),
@@ -208,10 +209,11 @@ fn match_snapshots(
 
 /// Makes the end of the log durable, and prepares the segment in which it goes on.
 fn continue_log(
-    disk: &dyn Disk,
+    directory: &DataDir,
     reader: &Reader,
     segment_bytes: usize,
 ) -> Result<(Log, Segments), OpenError> {
+    let disk = &**directory.disk();
     let end = reader.boundary();
     let mut segments = Segments {
         spare: take_unused(disk, &reader.unused)?.into(),
@@ -250,7 +252,9 @@ fn continue_log(
     } else {
         let number = segments.next_number;
         segments.next_number += 1;
-        allocate(disk, &Calls::default(), number, None, segment_bytes).map_err(|cause| {
+        let allocate = || allocate(disk, &Calls::default(), number, None, segment_bytes);
+        let allocated = directory.reserve().lend_to(segment_bytes as u64, allocate);
+        allocated.map_err(|cause| {
             let path = disk.path(&segment_name(number));
             if is_full(&cause) {
                 let bytes = segment_bytes as u64;

@@ -11,7 +11,7 @@ use super::{
     log::{Log, OpenSegment, payload_room},
     reader::segment_name,
     shared::Calls,
-    streams::Streams,
+    streams::{Stream, Streams},
 };
 use crate::disk::{Disk, DiskFile, SYNC_BYTES};
 
@@ -36,6 +36,12 @@ pub(super) struct Segments {
     pub(super) log_start: u64,
     /// Position and size of each stream's latest snapshot.
     pub(super) snapshots: BTreeMap<StreamId, (u64, u64)>,
+    /// Bytes of snapshot files that are unfinished or replaced. They stand in for the reserve.
+    pub(super) transient_bytes: u64,
+    /// A snapshot is due for each stream that needs records before this position.
+    pub(super) snapshots_due_before: u64,
+    /// The largest size of the data since `snapshots_due_before` was set.
+    pub(super) data_bytes_peak: u64,
     /// A `Recovery` reads the log.
     pub(super) recovering: bool,
     pub(super) allocator_called: bool,
@@ -87,17 +93,17 @@ impl Segments {
     }
 
     /// Returns the next task, if records up to `wanted` are to fit beside one empty segment. After a
-    /// failed allocation (`disk_full`) another one tells whether there is space again.
+    /// failed allocation (`has_failed`) another one tells whether there is space again.
     pub(super) fn next_task(
         &mut self,
         wanted: u64,
         segment_bytes: usize,
-        disk_full: bool,
+        has_failed: bool,
     ) -> Option<Task> {
         let oldest = self.full.front().copied();
         let old = oldest.filter(|oldest| oldest.end <= self.log_start && !self.recovering);
         let old = old.map(|oldest| oldest.number);
-        if self.spare.is_empty() || disk_full || self.allocated_until(segment_bytes) < wanted {
+        if self.spare.is_empty() || has_failed || self.allocated_until(segment_bytes) < wanted {
             let number = self.next_number;
             return Some(Task::Allocate { number, old });
         }
@@ -109,12 +115,32 @@ impl Segments {
         self.snapshots.values().map(|(_, bytes)| bytes).sum()
     }
 
-    /// Returns the stream whose snapshot would shorten a log that is longer than `length_max`.
+    /// Returns the size of a stream's latest snapshot, or 0.
+    pub(super) fn snapshot_bytes(&self, stream: StreamId) -> u64 {
+        self.snapshots.get(&stream).map_or(0, |(_, bytes)| *bytes)
+    }
+
+    /// Returns the space that snapshots of `data_bytes` need if they are renewed one after another,
+    /// again and again, plus `margin`.
+    pub(super) fn required_reserve(&self, data_bytes: u64, margin: u64) -> u64 {
+        let growth = data_bytes.saturating_sub(self.snapshots_bytes());
+        let next_bytes =
+            |(id, stream): (_, &Stream)| self.snapshot_bytes(id) + stream.logged.min(growth);
+        let largest = self.streams.iter().map(next_bytes).max().unwrap_or(0);
+        (growth + largest.min(data_bytes) + margin).saturating_sub(self.transient_bytes)
+    }
+
+    /// Returns the stream whose snapshot is outdated, or would shorten a log that is longer than
+    /// `length_max`.
     pub(super) fn snapshot_due(&self, segment_bytes: u64, length_max: u64) -> Option<StreamId> {
         let length = (self.full.len() as u64 + 1) * segment_bytes;
         let (needed_from, stream) = self.streams.oldest()?;
-        let holds_back = needed_from < self.full.front()?.end;
-        (holds_back && length > length_max).then_some(stream)
+        let holds_back = self
+            .full
+            .front()
+            .is_some_and(|oldest| needed_from < oldest.end);
+        let is_outdated = needed_from < self.snapshots_due_before;
+        (is_outdated || (holds_back && length > length_max)).then_some(stream)
     }
 }
 
@@ -169,12 +195,4 @@ fn fill_with_zeros(file: &dyn DiskFile, calls: &Calls, bytes: usize) -> io::Resu
         }
     }
     Ok(())
-}
-
-/// Returns whether an error says that space is lacking, which may change.
-pub(crate) fn is_full(error: &io::Error) -> bool {
-    matches!(
-        error.kind(),
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
-    )
 }

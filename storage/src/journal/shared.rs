@@ -20,9 +20,12 @@ use super::{
 use crate::{DataDir, JournalFailed, disk::Disk};
 
 mod allocator;
+mod presence;
+mod space;
 mod watchdog;
 mod writer;
 
+use space::DataSize;
 pub(super) use watchdog::Calls;
 use watchdog::Watchdog;
 
@@ -30,11 +33,11 @@ use watchdog::Watchdog;
 const BACKLOG_BYTES: u64 = 16 << 20;
 
 /// The child modules write the records (`writer`), care for the files (`allocator`), and notice
-/// a stalled disk (`watchdog`).
+/// a disk that is full (`space`), stalled (`watchdog`) or gone (`presence`).
 ///
 /// Locks are taken in the order `maintenance`, `log`, `segments`, `buffer`.
 pub(crate) struct Shared {
-    pub(super) directory: DataDir,
+    pub(crate) directory: DataDir,
     pub(super) options: JournalOptions,
     pub(super) segment_bytes: usize,
     buffer: Mutex<Buffer>,
@@ -58,7 +61,11 @@ pub(crate) struct Shared {
     reserved: AtomicU64,
     /// Position up to which the allocated segments have room.
     allocated_until: AtomicU64,
-    disk_full: AtomicBool,
+    lacks_segment: AtomicBool,
+    reserve_is_short: AtomicBool,
+    full_is_logged: AtomicBool,
+    /// Unset until the owner has loaded its data. The reserve keeps its size meanwhile.
+    pub(super) data_size: OnceLock<DataSize>,
     syncs: AtomicU64,
     /// The end of the last snapshot, or the start of the journal.
     last_snapshot: Mutex<Instant>,
@@ -133,7 +140,10 @@ impl Shared {
             durable: AtomicU64::new(end),
             reserved: AtomicU64::new(0),
             allocated_until: AtomicU64::new(end),
-            disk_full: AtomicBool::new(false),
+            lacks_segment: AtomicBool::new(false),
+            reserve_is_short: AtomicBool::new(false),
+            full_is_logged: AtomicBool::new(false),
+            data_size: OnceLock::new(),
             syncs: AtomicU64::new(0),
             last_snapshot: Mutex::new(Instant::now()),
             sync_until: AtomicU64::new(0),
@@ -173,9 +183,13 @@ impl Shared {
     }
 
     /// Returns whether the allocated segments have room for all records and `left` bytes.
+    fn is_allocated(&self, left: usize) -> bool {
+        self.reserved_until() + left as u64 <= self.allocated_until.load(Ordering::Relaxed)
+    }
+
+    /// Like [`Shared::is_allocated`], but first allocates segments if no thread does.
     pub(super) fn has_room(&self, left: usize) -> bool {
-        let has_room =
-            || self.reserved_until() + left as u64 <= self.allocated_until.load(Ordering::Relaxed);
+        let has_room = || self.is_allocated(left);
         let may_maintain = || self.options.drive == Drive::Owner && !self.disk().is_stalled();
         // The next step reports an error.
         has_room() || (may_maintain() && self.maintain().is_ok() && has_room())
@@ -217,6 +231,7 @@ impl Shared {
         JournalStats {
             log_bytes: (files * self.segment_bytes) as u64,
             snapshot_bytes: segments.snapshots_bytes(),
+            reserve_bytes: self.directory.reserve().bytes(),
             syncs: self.syncs.load(Ordering::Relaxed),
             snapshot_age: lock(&self.last_snapshot).elapsed(),
             disk_state: self.disk_state(),
@@ -290,13 +305,8 @@ impl Shared {
         self.writer.notify_one();
     }
 
-    pub(super) fn wake_allocator(&self) {
+    pub(crate) fn wake_allocator(&self) {
         lock(&self.segments).allocator_called = true;
         self.allocator.notify_one();
-    }
-
-    /// Returns whether the latest allocation found no space.
-    pub(super) fn is_disk_full(&self) -> bool {
-        self.disk_full.load(Ordering::Relaxed)
     }
 }

@@ -20,6 +20,8 @@ pub(super) struct Stream {
     needed: Option<u64>,
     /// The end of the stream's last record.
     end: u64,
+    /// An upper bound of the bytes of its records that are in no snapshot.
+    pub(super) logged: u64,
 }
 
 impl Streams {
@@ -28,6 +30,7 @@ impl Streams {
     pub(super) fn add_record(&mut self, stream: StreamId, begin: u64, end: u64) {
         let stream = self.streams.entry(stream).or_default();
         stream.end = end;
+        stream.logged += end - begin;
         if end > stream.released {
             stream.needed.get_or_insert(begin);
         }
@@ -42,6 +45,17 @@ impl Streams {
         stream.released = from;
         stream.needed =
             (stream.end > from).then(|| stream.needed.map_or(from, |needed| needed.max(from)));
+    }
+
+    /// Returns [`Stream::logged`].
+    pub(super) fn logged(&self, stream: StreamId) -> u64 {
+        self.streams.get(&stream).map_or(0, |s| s.logged)
+    }
+
+    /// Notes that a snapshot holds records of `bytes`.
+    pub(super) fn subtract_logged(&mut self, stream: StreamId, bytes: u64) {
+        let stream = self.streams.entry(stream).or_default();
+        stream.logged = stream.logged.saturating_sub(bytes);
     }
 
     /// Returns the stream that needs the oldest record, and where that begins.

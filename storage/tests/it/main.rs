@@ -6,6 +6,7 @@ mod faults;
 mod format;
 mod model;
 mod real_disk;
+mod reserve;
 
 /// Snapshots are written and loaded by several threads.
 const _: () = {

@@ -1,19 +1,56 @@
 //! The disk of the operating system, with the journal's own threads.
 
 use std::{
-    fs,
+    fs, io,
     os::unix::fs::FileExt,
+    path::Path,
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use trandb_storage::{DataDir, Fsync, Journal, JournalOptions, OpenError, Record, StreamId};
+use tokio::time::timeout;
+use trandb_storage::{
+    DataDir, Fsync, Journal, JournalOptions, OpenError, Record, SnapshotWriter, StreamId,
+};
 
 fn options(fsync: Fsync) -> JournalOptions {
     JournalOptions {
         fsync,
         segment_bytes: 64 << 10,
         ..JournalOptions::default()
+    }
+}
+
+#[tokio::test]
+async fn removed_or_replaced_files_fail_the_journal() {
+    let changes: [fn(&Path) -> io::Result<()>; 4] = [
+        |path| fs::remove_dir_all(path),
+        |path| fs::remove_file(path.join("log/00000001.segment")),
+        |path| fs::remove_file(path.join("snapshots/1-0.snapshot")),
+        |path| {
+            fs::copy(path.join("LOCK"), path.join("copy"))?;
+            fs::rename(path.join("copy"), path.join("LOCK"))
+        },
+    ];
+    let journals = changes.map(|change| {
+        let folder = tempfile::tempdir().expect("a temporary folder");
+        let directory = DataDir::open(folder.path()).expect("a new directory");
+        let (journal, _) =
+            Journal::open(&directory, options(Fsync::Always)).expect("a new journal");
+        let snapshot = journal.begin_snapshot(StreamId(1), journal.end());
+        snapshot.and_then(SnapshotWriter::finish).expect("space");
+        // The allocator creates no file during the change.
+        while journal.stats().log_bytes == journal.options().segment_bytes {
+            std::thread::yield_now();
+        }
+        change(folder.path()).expect("own files");
+        (journal, folder)
+    });
+    for (journal, _folder) in journals {
+        let failure = timeout(Duration::from_mins(1), journal.failed()).await;
+        assert!(failure.expect("the change is noticed").is_gone());
+        let position = journal.append(StreamId(1), b"late");
+        assert!(journal.wait_durable(position).await.is_err());
     }
 }
 

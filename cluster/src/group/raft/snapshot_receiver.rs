@@ -55,12 +55,10 @@ impl<S: StateMachine> IncomingSnapshot<S> {
                 .try_lock_snapshots()
                 .filter(|_| !inner.is_shut_down())?;
             let begun = store.begin_snapshot(lock, inner.log.snapshot_header(store, &header.meta));
-            file = Some(
-                begun
-                    .await
-                    .inspect_err(|error| tracing::warn!(%error, "cannot receive a snapshot"))
-                    .ok()?,
-            );
+            let begun = begun
+                .await
+                .inspect_err(|error| tracing::warn!(%error, "cannot receive a snapshot"));
+            file.insert(begun.ok()?).mark_as_received();
         }
         Some(Self {
             vote: header.vote,

@@ -111,6 +111,12 @@ function* clusterFindings(cluster, shards) {
 
 function* nodeFindings(scrape, traffic) {
   const FAILURE_SECONDS = 5;
+  if (scrape.value("disk_stalled") > 0) {
+    yield finding("problem", "This server's disk does not respond.", "Check the disk of `--data-dir`.");
+  }
+  if (scrape.value("disk_full") > 0) {
+    yield finding("problem", "This server's disk is full.", "Values are refused. Free space on the disk of `--data-dir`, or delete keys.");
+  }
   for (const { name, share, remedy } of resourcesOf(scrape)) {
     if (share > FULL_SHARE) yield finding("problem", `${name}: ${Math.floor(share * 100)} % of the limit is used.`, remedy);
   }

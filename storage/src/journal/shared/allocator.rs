@@ -9,13 +9,13 @@ use super::{
     super::{
         StreamId,
         reader::segment_name,
-        segments::{Segments, Task, allocate, is_full},
+        segments::{Segments, Task, allocate},
     },
     Shared, lock,
 };
-use crate::JournalFailed;
+use crate::{JournalFailed, disk::is_full};
 
-/// Time after which allocation is tried again on a full disk.
+/// Time after which allocation is tried again on a full disk, and the files are looked for again.
 const ALLOCATION_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Reservations leave at most this part of a segment.
@@ -24,8 +24,14 @@ const LEFT_DIVISOR: usize = 8;
 impl Shared {
     /// Allocates and deletes segments, until the journal is closed or has failed.
     pub(crate) fn run_allocator(&self) {
+        let mut checked_at = Instant::now();
         while !self.is_closed() && self.failure().is_none() {
-            if let Err(error) = self.maintain() {
+            let mut present = Ok(());
+            if checked_at.elapsed() >= ALLOCATION_INTERVAL {
+                present = self.check_presence();
+                checked_at = Instant::now();
+            }
+            if let Err(error) = present.and_then(|()| self.maintain()) {
                 tracing::error!("{error}");
                 return;
             }
@@ -50,10 +56,37 @@ impl Shared {
         }
     }
 
-    /// Takes over a durable snapshot, and returns the position of the one that it replaces.
-    pub(crate) fn add_snapshot(&self, stream: StreamId, position: u64, bytes: u64) -> Option<u64> {
+    /// Returns the bytes of a stream's records that a snapshot of this moment replaces, and the size
+    /// of its latest snapshot.
+    pub(crate) fn replaced_bytes(&self, stream: StreamId) -> (u64, u64) {
+        let segments = lock(&self.segments);
+        (
+            segments.streams.logged(stream),
+            segments.snapshot_bytes(stream),
+        )
+    }
+
+    /// Notes that a snapshot's files which are about to be deleted take `after` bytes, not `before`.
+    pub(crate) fn count_transient(&self, before: u64, after: u64) {
+        let mut segments = lock(&self.segments);
+        segments.transient_bytes = segments.transient_bytes + after - before;
+    }
+
+    /// Takes over a durable snapshot of `bytes`, which holds records of `logged` bytes. Returns the
+    /// position of the snapshot that it replaces, whose size becomes `transient`.
+    pub(crate) fn add_snapshot(
+        &self,
+        stream: StreamId,
+        (position, bytes): (u64, u64),
+        logged: u64,
+        transient: &mut u64,
+    ) -> Option<u64> {
         let older = {
             let mut segments = lock(&self.segments);
+            let older_bytes = segments.snapshot_bytes(stream);
+            segments.transient_bytes = segments.transient_bytes + older_bytes - *transient;
+            *transient = older_bytes;
+            segments.streams.subtract_logged(stream, logged);
             segments.snapshots.insert(stream, (position, bytes))
         };
         self.release(stream, position, true);
@@ -61,81 +94,82 @@ impl Shared {
         older.map(|(position, _)| position)
     }
 
-    /// Allocates and deletes segments until all is as it should be or the disk is full.
+    /// Adjusts the reserve, and allocates and deletes segments, until all is as it should be or the
+    /// disk is full.
     pub(crate) fn maintain(&self) -> Result<(), JournalFailed> {
         let _one_at_a_time = lock(&self.maintenance);
-        let disk = self.disk();
         loop {
             self.check()?;
-            let wanted = self.reserved_until() + (self.segment_bytes / LEFT_DIVISOR) as u64;
-            let task = {
-                let mut segments = lock(&self.segments);
-                let task = segments.next_task(wanted, self.segment_bytes, self.is_disk_full());
-                if let Some(Task::Delete { .. } | Task::Allocate { old: Some(_), .. }) = task {
-                    segments.full.pop_front();
-                    let log_start = segments.log_start;
-                    segments.streams.forget_ended(log_start);
-                }
-                self.update_due(&segments);
-                task
-            };
-            match task {
-                None => break,
-                Some(Task::Delete { number }) => {
-                    let name = segment_name(number);
-                    self.allocations
-                        .run(|| disk.remove(&name).and_then(|()| disk.sync_dir("log")))
-                        .map_err(|e| self.fail("delete", &name, e))?;
-                }
+            self.adjust_reserve()?;
+            match self.take_task() {
+                Some(Task::Delete { number }) => self.delete_segment(number)?,
                 Some(Task::Allocate { number, old }) => {
-                    match allocate(disk, &self.allocations, number, old, self.segment_bytes) {
-                        Ok(segment) => {
-                            let mut segments = lock(&self.segments);
-                            segments.spare.push_back(segment);
-                            segments.next_number += 1;
-                            self.publish_room(&segments);
-                            drop(segments);
-                            self.set_disk_full(false);
-                            self.progress.send_replace(());
-                            self.wake_writer();
-                        }
-                        Err(error) if is_full(&error) => {
-                            self.set_disk_full(true);
-                            self.progress.send_replace(());
-                            self.update_due(&lock(&self.segments));
-                            break;
-                        }
-                        Err(error) => {
-                            return Err(self.fail("allocate", &segment_name(number), error));
-                        }
+                    if !self.add_spare(number, old)? {
+                        break;
                     }
                 }
+                None => break,
             }
         }
+        self.log_fullness();
         Ok(())
+    }
+
+    fn take_task(&self) -> Option<Task> {
+        let wanted = self.reserved_until() + (self.segment_bytes / LEFT_DIVISOR) as u64;
+        let mut segments = lock(&self.segments);
+        let task = segments.next_task(wanted, self.segment_bytes, self.lacks_segment());
+        if let Some(Task::Delete { .. } | Task::Allocate { old: Some(_), .. }) = task {
+            segments.full.pop_front();
+            let log_start = segments.log_start;
+            segments.streams.forget_ended(log_start);
+        }
+        self.update_due(&segments);
+        task
+    }
+
+    fn delete_segment(&self, number: u64) -> Result<(), JournalFailed> {
+        let (disk, name) = (self.disk(), segment_name(number));
+        self.allocations
+            .run(|| disk.remove(&name).and_then(|()| disk.sync_dir("log")))
+            .map_err(|e| self.fail("delete", &name, e))
+    }
+
+    /// Allocates an empty segment. Returns `false` if the disk has no space for it.
+    fn add_spare(&self, number: u64, old: Option<u64>) -> Result<bool, JournalFailed> {
+        let spare = match allocate(
+            self.disk(),
+            &self.allocations,
+            number,
+            old,
+            self.segment_bytes,
+        ) {
+            Ok(segment) => Some(segment),
+            Err(error) if is_full(&error) => None,
+            Err(error) => return Err(self.fail("allocate", &segment_name(number), error)),
+        };
+        let is_added = spare.is_some();
+        let mut segments = lock(&self.segments);
+        segments.spare.extend(spare);
+        segments.next_number += u64::from(is_added);
+        self.publish_room(&segments);
+        self.lacks_segment.store(!is_added, Ordering::Relaxed);
+        self.update_due(&segments);
+        drop(segments);
+        self.progress.send_replace(());
+        if is_added {
+            self.wake_writer();
+        }
+        Ok(is_added)
     }
 
     /// Keeps the allocator from trying a full disk, which takes its last space for a moment.
     pub(crate) fn hold_last_space(&self) -> Option<MutexGuard<'_, ()>> {
-        self.is_disk_full().then(|| lock(&self.maintenance))
-    }
-
-    fn set_disk_full(&self, full: bool) {
-        if self.disk_full.swap(full, Ordering::Relaxed) != full {
-            let path = self.disk().path("log");
-            if full {
-                tracing::error!(
-                    "the disk of {path} has less than {} bytes left: writes are refused once the log is full",
-                    self.segment_bytes
-                );
-            } else {
-                tracing::info!("the disk of {path} has space again");
-            }
-        }
+        self.lacks_space().then(|| lock(&self.maintenance))
     }
 
     fn update_due(&self, segments: &Segments) {
-        let length_max = if self.is_disk_full() {
+        let length_max = if self.lacks_space() {
             0
         } else {
             segments.snapshots_bytes().max(self.options.log_bytes)

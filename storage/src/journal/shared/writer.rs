@@ -128,7 +128,11 @@ impl Shared {
     pub(crate) fn flush(&self, sync: bool) -> Result<bool, JournalFailed> {
         let mut log = lock(&self.log);
         self.check()?;
+        let steps_before = log.position / self.reserve_step();
         let flushed = self.flush_log(&mut log, sync);
+        if log.position / self.reserve_step() != steps_before && !self.lacks_space() {
+            self.wake_allocator();
+        }
         self.publish(&log, &mut lock(&self.segments));
         self.synced.notify_all();
         self.progress.send_replace(());
@@ -242,7 +246,7 @@ impl Shared {
         let mut segments = lock(&self.segments);
         while self.durable() < position {
             self.check()?;
-            if self.is_disk_full() && segments.allocated_until(self.segment_bytes) < position {
+            if self.lacks_segment() && segments.allocated_until(self.segment_bytes) < position {
                 return Ok(false);
             }
             let wait = self.synced.wait_timeout(segments, SYNC_INTERVAL);

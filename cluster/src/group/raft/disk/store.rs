@@ -171,6 +171,11 @@ pub(crate) struct SnapshotFile {
 }
 
 impl SnapshotFile {
+    /// See [`SnapshotWriter::mark_as_received`].
+    pub(crate) fn mark_as_received(&mut self) {
+        self.writer.mark_as_received();
+    }
+
     /// Writes a chunk of the state. Blocks for the disk.
     pub(crate) fn write_chunk(&mut self, chunk: &[u8]) -> Result<(), SnapshotError> {
         self.writer.write_chunk(chunk)
