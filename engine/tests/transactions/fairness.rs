@@ -2,12 +2,12 @@
 //!
 //! Each client repeats one transaction. A seed draws the delay of every message, in simulated time.
 
-use std::{collections::BTreeMap, num::NonZeroU16};
+use std::{collections::BTreeMap, num::NonZeroU16, sync::Arc};
 
 use trandb_engine::{
-    AttemptId, Blocker, Body, Call, Command, Coordinator, Effect, Input, LockMode, LogTime, Query,
-    QueryReply, Reply, Shard, ShardId, Ticket, Transaction, TransactionId, TransactionOutcome,
-    Waiter,
+    AttemptId, Blocker, Body, Call, Command, Coordinator, Effect, Input, LockMode, LockRequest,
+    LogTime, Prepare, Query, QueryReply, Reply, Shard, ShardId, Ticket, Transaction, TransactionId,
+    TransactionOutcome, Waiter,
 };
 
 use super::{
@@ -45,6 +45,8 @@ struct World {
     bodies: Vec<Body>,
     clients: Vec<Client>,
     shards: Vec<Shard>,
+    /// The requests that should be in the queues, with the ends of their leases.
+    queued: BTreeMap<(ShardId, Ticket), (Arc<LockRequest>, LogTime)>,
     events: BTreeMap<(LogTime, u128), (usize, Event)>,
     now: LogTime,
     /// The source of ids, and of the order of simultaneous events.
@@ -60,6 +62,7 @@ impl World {
             bodies: texts.iter().map(|text| body(text, SHARDS)).collect(),
             clients: texts.iter().map(|_| Client::default()).collect(),
             shards: (0..SHARDS.get()).map(|_| Shard::new(EPOCH)).collect(),
+            queued: BTreeMap::new(),
             events: BTreeMap::new(),
             now: NOW,
             counter: 0,
@@ -103,6 +106,7 @@ impl World {
             Event::Begin => self.begin(client),
             Event::Deliver(shard, command, call) => {
                 let reply = self.shards[usize::from(shard.0)].apply(&command);
+                self.observe(shard, command, &reply);
                 if let Some(call) = call {
                     self.step(client, Input::Replied { call, reply });
                 }
@@ -111,6 +115,41 @@ impl World {
             Event::Wake => {
                 let attempt = AttemptId(self.next_id());
                 self.step(client, Input::Retry { attempt });
+            }
+        }
+    }
+
+    fn observe(&mut self, shard: ShardId, command: Command, reply: &Reply) {
+        match (command, reply) {
+            (
+                Command::Enqueue {
+                    request, expires, ..
+                },
+                _,
+            ) => {
+                self.queued
+                    .insert((shard, request.ticket), (request, expires));
+            }
+            (Command::Dequeue { ticket, .. }, _) => drop(self.queued.remove(&(shard, ticket))),
+            (Command::Prepare(prepare), Reply::VoteYes { .. }) => {
+                self.assert_passes_nobody(shard, &prepare)
+            }
+            _ => {}
+        }
+    }
+
+    /// Checks that no older request waits for the locks that `prepare` has got.
+    fn assert_passes_nobody(&self, shard: ShardId, prepare: &Prepare) {
+        let queue = self
+            .queued
+            .iter()
+            .filter(|((at, _), (_, expires))| *at == shard && *expires >= self.now);
+        let queue = queue.map(|(_, (request, _))| request);
+        for older in queue.take_while(|request| request.transaction != Some(prepare.transaction)) {
+            for (key, mode) in &older.keys {
+                let conflicts = prepare.part.changed().any(|own| own == key)
+                    || (*mode == LockMode::Exclusive && prepare.part.reads.contains(key));
+                assert!(!conflicts, "{prepare:?} has passed {older:?}");
             }
         }
     }
