@@ -1,14 +1,13 @@
 //! The clock of a cluster, whose time its commands carry as log time.
 //!
-//! Shards keep transaction outcomes for ten minutes of log time, and log time is the latest time
-//! that any command has carried. A single node with a wall clock one hour ahead would make them
-//! forget these outcomes early. So the cluster starts with the wall clock of the node that
-//! bootstraps it, and ignores all others. A node receives the time when it joins and advances it by
-//! a monotonic clock. A node whose clock is slow or was suspended catches up, since every probe
-//! response carries the time.
+//! The cluster starts with the wall clock of the node that bootstraps it, and ignores all others. A
+//! node receives the time when it joins and advances it by a monotonic clock. A node whose clock is
+//! slow or was suspended catches up, since every probe response carries the time. A node that restarts
+//! without contact to any other one goes on from the time of its logs.
 //!
-//! So the time never runs backwards, nor faster than the fastest of those clocks. It need not match
-//! the real time: only its pace matters.
+//! So the time never runs backwards, and all nodes share it. It jumps when nodes meet that have counted
+//! apart. No promise depends on its pace: keys and outcomes expire by the [steady
+//! time](trandb_engine::Shard::steady_time) of their shard.
 //!
 //! Tests: below; `tests/it/nodes_on_loopback.rs`, where a node with a fast wall clock joins.
 

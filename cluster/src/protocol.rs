@@ -14,7 +14,7 @@
 //! | 4 | expiry, updates, ranges, change logs, the time in nanoseconds, batches of requests |
 //! | 5 | forwarded reads that confirm their leader |
 //! | 6 | no message: a restarted voter respects its leader's lease |
-//! | 7 | health reports with the state of the disk; recovery from a removed node; optimistic reads, lock queues, aborts within the budget for outcomes |
+//! | 7 | health reports, departing nodes, reserved memory, steady time, optimistic reads, lock queues, aborts within the budget for outcomes |
 
 use std::fmt;
 
@@ -59,8 +59,11 @@ pub const CONFIRMING_READS: ProtocolVersion = ProtocolVersion(5);
 /// The first version in which leaders may serve reads under a lease.
 pub const READ_LEASES: ProtocolVersion = ProtocolVersion(6);
 
-/// The first version with health reports, and with recovery from the replica of a removed node.
+/// The first version with health reports, departing nodes, and memory that is reserved for a new replica.
 pub const HEALTH_REPORTS: ProtocolVersion = ProtocolVersion(7);
+
+/// The first version in which keys and outcomes expire by a time that does not jump.
+pub const STEADY_TIME: ProtocolVersion = ProtocolVersion(7);
 
 /// The first version in which a transaction without writes needs no log entry.
 pub const OPTIMISTIC_READS: ProtocolVersion = ProtocolVersion(7);

@@ -81,6 +81,8 @@ pub enum Command {
         /// The proposer's time.
         now: LogTime,
     },
+    /// Another command, with the shard's [steady time](crate::Shard::steady_time) as its leader has counted it.
+    Steady(LogTime, Box<Command>),
 }
 
 /// Any write of one key. A key that is due counts as absent.
@@ -128,7 +130,7 @@ impl Command {
         match self {
             Self::Put { key, .. } | Self::Delete { key, .. } => Some(key),
             Self::Write(write) => Some(write.mutation.key()),
-            Self::Stamped(_, command) => command.key(),
+            Self::Stamped(_, command) | Self::Steady(_, command) => command.key(),
             _ => None,
         }
     }
@@ -150,6 +152,7 @@ impl Command {
             | Self::Expire { now, .. }
             | Self::LogChanges { now, .. } => Some(*now),
             Self::Stamped(stamp, command) => command.time().max(Some((*stamp).into())),
+            Self::Steady(_, command) => command.time(),
             Self::Batch(batch) => batch.commands().filter_map(|command| command.time()).max(),
         }
     }
@@ -172,15 +175,15 @@ impl Command {
             | Self::Dequeue { .. }
             | Self::Finalize(_)
             | Self::Backup(_) => true,
-            Self::Stamped(_, command) => command.spans_shards(),
+            Self::Stamped(_, command) | Self::Steady(_, command) => command.spans_shards(),
             Self::Batch(batch) => batch.spans_shards,
         }
     }
 
-    /// The command without its stamp.
+    /// The command without its stamp and its steady time.
     pub fn unstamped(&self) -> &Self {
         match self {
-            Self::Stamped(_, command) => command,
+            Self::Stamped(_, command) | Self::Steady(_, command) => command.unstamped(),
             command => command,
         }
     }

@@ -49,6 +49,8 @@
 //!   conflicting lock there. No request waits while it holds a lock.
 //! - **I15** Retained outcomes never take the room that transactions without an id need, or the room for
 //!   the abort of an attempt, which frees its locks.
+//! - **I16** A time to live and the retention of an outcome last at least as long as promised in real
+//!   time, however log time jumps.
 //! - A plain write whose reply is not [`Reply::Written`], [`Reply::Updated`] or [`Reply::Deleted`] had no effect.
 //!
 //! [versions]: trandb_common::Version

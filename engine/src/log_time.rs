@@ -8,8 +8,8 @@ use trandb_common::Ttl;
 /// Milliseconds since 1970 by the clock of a proposer. In a cluster that clock shows the cluster's
 /// time, which all nodes share.
 ///
-/// A shard's log time is the latest time of its commands. The expiry of keys, leases, the retention
-/// of outcomes and the start of resolvers depend on it.
+/// A shard's log time is the latest time of its commands. Attempts and leases expire by it. Keys and
+/// outcomes expire by [steady time](crate::Shard::steady_time), which leaves out its jumps.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]

@@ -9,13 +9,7 @@
 //!
 //! `participant` handles transactions that another shard decides, `home` those that this shard
 //! decides. `mutations` has the other kinds of writes and expiry, `changes` the change log, `memory` the estimates
-//! of memory.
-//!
-//! # Time
-//!
-//! Log time is the latest `now` of all commands. It never runs backwards, whatever the proposers'
-//! clocks do. A command with a time first advances log time, then removes expired attempts and
-//! outcomes, at most 64 of each. A single command adds fewer, so they cannot accumulate.
+//! of memory, `time` log time and steady time.
 
 use std::{
     collections::BTreeMap,
@@ -45,6 +39,7 @@ mod observations;
 mod participant;
 mod queries;
 mod snapshot;
+mod time;
 
 pub use self::backup::BackupPage;
 pub use self::snapshot::{InvalidSnapshot, SnapshotCursor, SnapshotRestorer};
@@ -58,6 +53,8 @@ pub struct Shard {
     epoch: u64,
     counter: u64,
     clock: LogTime,
+    /// Log time minus steady time; `None` before the first `Steady` command.
+    skipped_ms: Option<u64>,
     entries: KeyMap,
     locks: LockTable,
     lock_queue: LockQueue,
@@ -74,9 +71,6 @@ pub struct Shard {
     /// The fingerprint of the entries; `None` if it is not maintained.
     fingerprint: Option<Fingerprint>,
 }
-
-/// The number of expired attempts, and of expired outcomes, that one command removes.
-const EXPIRED_PER_COMMAND_MAX: usize = 64;
 
 /// Takes items until each shard that they need was needed `limit` times. An unavailable shard thus
 /// cannot starve the items of other shards.
@@ -120,6 +114,7 @@ impl Shard {
             epoch,
             counter: 0,
             clock: LogTime::default(),
+            skipped_ms: None,
             entries: KeyMap::new(epoch),
             locks: LockTable::default(),
             lock_queue: LockQueue::default(),
@@ -171,11 +166,6 @@ impl Shard {
     pub fn fingerprint(&self) -> Option<u64> {
         let fingerprint = self.fingerprint?;
         Some(fingerprint.with_versions(self.epoch, self.counter))
-    }
-
-    /// Log time: the latest time of any command.
-    pub fn clock(&self) -> LogTime {
-        self.clock
     }
 
     /// Whether no key is locked.
@@ -245,7 +235,7 @@ impl Shard {
                     deadline: Some(deadline),
                     ..
                 },
-            ) => ReadReply::Expiring(self.versioned(entry), deadline),
+            ) => ReadReply::Expiring(self.versioned(entry), self.to_log_time(deadline)),
             entry => ReadReply::Done(entry.map(|entry| self.versioned(entry))),
         }
     }
@@ -326,6 +316,10 @@ impl Shard {
                 self.lease_change_log(*expires)
             }
             Command::Stamped(stamp, command) => self.apply_stamped(*stamp, command, Self::apply),
+            Command::Steady(steady, command) => {
+                self.advance_steady_time(*steady);
+                self.apply(command)
+            }
             Command::Batch(batch) => self.apply_batch(batch),
         }
     }
@@ -354,18 +348,6 @@ impl Shard {
             }
             _ => self.apply(command),
         }
-    }
-
-    /// Advances log time and removes what has expired.
-    fn advance_clock(&mut self, now: LogTime) {
-        self.clock = self.clock.max(now);
-        self.attempts
-            .remove_expired(self.clock, EXPIRED_PER_COMMAND_MAX);
-        self.outcomes
-            .remove_expired(self.clock, EXPIRED_PER_COMMAND_MAX);
-        self.lock_queue.remove_expired(self.clock);
-        self.end_expired_backup();
-        self.change_log.take_if(|log| self.clock > log.expires);
     }
 
     fn put(&mut self, key: &Key, value: &Value, condition: &Condition) -> Reply {
@@ -458,6 +440,7 @@ impl Shard {
 impl PartialEq for Shard {
     fn eq(&self, other: &Self) -> bool {
         (self.epoch, self.counter, self.clock) == (other.epoch, other.counter, other.clock)
+            && self.skipped_ms == other.skipped_ms
             && self.locks == other.locks
             && self.lock_queue == other.lock_queue
             && self.attempts == other.attempts
@@ -475,7 +458,7 @@ impl Eq for Shard {}
 
 impl Hash for Shard {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        (self.epoch, self.counter, self.clock).hash(state);
+        (self.epoch, self.counter, self.clock, self.skipped_ms).hash(state);
         self.locks.hash(state);
         self.lock_queue.hash(state);
         self.attempts.hash(state);

@@ -135,7 +135,9 @@ impl StateMachine for Shard {
                 let keys = request.keys.iter();
                 keys.map(|(key, _)| ITEM_BYTES + key.as_bytes().len()).sum()
             }
-            Command::Stamped(_, command) => return Self::command_bytes(command),
+            Command::Stamped(_, command) | Command::Steady(_, command) => {
+                return Self::command_bytes(command);
+            }
             Command::Batch(batch) => batch.bytes(),
             Command::Finalize(_)
             | Command::Dequeue { .. }

@@ -1,15 +1,15 @@
 //! Runs requests at the shards that this node leads.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
-use tokio::time::{Instant, timeout_at};
-use trandb_engine::{Command, ShardId};
+use tokio::time::{Instant, sleep, timeout_at};
+use trandb_engine::{Command, LogTime, ShardId};
 use trandb_trace::{Instrument as _, Stage};
 
 use crate::{
     clock::Clock,
     cluster_map::ClusterMap,
-    group::{Group as _, Leadership, RaftGroup},
+    group::{Group as _, Leadership, RaftGroup, ReadError},
     limits::READ_ATTEMPT_TIMEOUT,
     protocol,
 };
@@ -18,10 +18,18 @@ use super::{
     admission::AdmissionControl,
     groups::Groups,
     lifecycle::Lifecycle,
+    pace::may_need_time,
     read_index::{self, Confirmation, ReadIndexSender},
     replica::Replica,
     shard_request::{RequestError, RouteError, RouteResult, ShardRequest, ShardResponse},
 };
+
+/// Time between two checks whether a new leader has applied the entries of earlier terms.
+const NEW_LEADER_POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// The lead of a shard's log time beyond which the cluster's time follows it, in milliseconds. Following the
+/// rounding errors below that would speed the time up.
+const LOG_TIME_LEAD_MAX_MS: u64 = 10;
 
 /// Runs requests at the shards that this node leads.
 pub(super) struct LocalShards {
@@ -90,10 +98,46 @@ impl LocalShards {
             None => command.clone(),
             Some(end) => Command::Stamped(self.clock.stamp_after(end), Box::new(command.clone())),
         };
+        let command = match self.steady_time(group, &command, deadline).await? {
+            Some(steady) => Command::Steady(steady, Box::new(command)),
+            None => command,
+        };
         let reply = group
             .propose(command, deadline)
             .in_span(Stage::Consensus)
             .await?;
         Ok(ShardResponse::Executed(reply))
+    }
+
+    /// The steady time for `command`, if it needs one. A new leader first waits until it knows the end of its log.
+    async fn steady_time(
+        &self,
+        group: &RaftGroup<Replica>,
+        command: &Command,
+        deadline: Instant,
+    ) -> Result<Option<LogTime>, ReadError> {
+        let is_paced = || {
+            group.read_with(|replica| replica.shard().is_paced())
+                || self.groups.map(ClusterMap::protocol) >= protocol::STEADY_TIME
+        };
+        if !may_need_time(command) || !is_paced() {
+            return Ok(None);
+        }
+        let until = deadline.min(Instant::now() + READ_ATTEMPT_TIMEOUT);
+        let leadership = loop {
+            match group.leadership() {
+                // Boxed because it is rare: its future would enlarge that of every request.
+                Err(ReadError::NoMajority) if Instant::now() < until => {
+                    Box::pin(sleep(NEW_LEADER_POLL_INTERVAL)).await;
+                }
+                leadership => break leadership?,
+            }
+        };
+        Ok(Some(group.read_with(|replica| {
+            let shard = replica.shard();
+            let log_time = shard.clock().0.saturating_sub(LOG_TIME_LEAD_MAX_MS);
+            self.clock.advance_to(LogTime(log_time));
+            replica.pace().steady_time(shard, &leadership)
+        })))
     }
 }

@@ -71,6 +71,7 @@ mod local_shards;
 mod loopback_cluster;
 mod member;
 mod memory;
+mod pace;
 mod peer_request;
 mod prober;
 mod read_index;

@@ -11,11 +11,12 @@ use crate::{
     ids::{Epoch, NodeId},
 };
 
-use super::memory::LocalMemory;
+use super::{memory::LocalMemory, pace::Pace};
 
 /// The state machine of a shard's group.
 pub(crate) struct Replica {
     shard: Shard,
+    pace: Pace,
     /// `None` for a restored snapshot that is not installed yet, and during a replay.
     context: Option<ReplicaContext>,
 }
@@ -39,6 +40,7 @@ impl StateLifecycle<Replica> for ClusterConfig {
         let shard = Shard::with_outcome_budget(versions, self.outcome_bytes).with_fingerprint();
         Replica {
             shard,
+            pace: Pace::new(),
             context: None,
         }
     }
@@ -67,6 +69,10 @@ impl Replica {
 
     pub(super) fn shard(&self) -> &Shard {
         &self.shard
+    }
+
+    pub(super) fn pace(&self) -> &Pace {
+        &self.pace
     }
 
     /// Returns the writes that the replica has applied or prepared since it was attached.
@@ -134,6 +140,7 @@ impl StateMachine for Replica {
     fn apply(&mut self, command: &Command) -> Reply {
         let log_end = self.shard.change_log_end();
         let reply = self.track_memory(|shard| shard.apply(command));
+        self.pace.record(command);
         if let Some(context) = &self.context
             && self.shard.change_log_end() != log_end
         {
@@ -198,6 +205,7 @@ impl StateMachine for Replica {
         let shard = restoring.add(chunk)?;
         Ok(shard.map(|shard| Self {
             shard: shard.with_fingerprint(),
+            pace: Pace::new(),
             context: None,
         }))
     }

@@ -119,7 +119,7 @@ impl Shard {
         // A key that has expired meanwhile belongs to the backup's moment, and gets the shortest time.
         let ttl = |deadline: LogTime| {
             Ttl::rounded_up(Duration::from_millis(
-                deadline.0.saturating_sub(self.clock.0),
+                deadline.0.saturating_sub(self.steady_time().0),
             ))
         };
         let entries = slots.map(|slot| (slot.to_key(), slot.to_value(), slot.deadline.map(ttl)));

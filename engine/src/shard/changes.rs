@@ -68,7 +68,7 @@ impl Shard {
             let mut room = TRANSACTION_BYTES_MAX;
             let change = |(counter, write): (u64, &Mutation)| {
                 let key = write.key();
-                let Some(entry) = shard.evaluate(write, counter, shard.clock).ok()? else {
+                let Some(entry) = shard.evaluate(write, counter, shard.steady_time()).ok()? else {
                     return shard
                         .entries
                         .get(key)

@@ -4,6 +4,8 @@
 //! reads its own part, applies its writes and records the outcome (I1). The other participants hold
 //! all their locks at that moment, because `Commit` is sent only after their yes votes (I4). The
 //! home itself needs no locks, because the command is atomic.
+//!
+//! All times in the records of outcomes are [steady](super::time).
 
 use trandb_common::mutation::INTEGER_BYTES_MAX;
 
@@ -62,9 +64,10 @@ impl Shard {
         digest: Option<Digest>,
         expires: LogTime,
     ) -> Option<Reply> {
+        let kept_until = self.to_steady_time(expires);
         let recorded = self
             .outcomes
-            .decision(transaction, attempt, digest, expires);
+            .decision(transaction, attempt, digest, kept_until);
         let decided = recorded.transpose().or_else(|| {
             let is_aborted = self.attempts.is_finalized(attempt?);
             is_aborted.then_some(Ok(HomeDecision::AttemptAborted))
@@ -92,8 +95,8 @@ impl Shard {
                     commit.transaction,
                     Some(commit.digest),
                     commit.retain_outcome,
-                    commit.expires,
-                    self.clock,
+                    self.to_steady_time(commit.expires),
+                    self.steady_time(),
                 );
             }
             return Reply::Decided(Box::new(HomeDecision::Aborted { failed }));
@@ -105,7 +108,7 @@ impl Shard {
         };
         self.log_writes(record_kind(commit), &part.writes, first_version);
         self.counter += part.writes.len() as u64;
-        self.apply_writes(&part.writes, first_version, self.clock);
+        self.apply_writes(&part.writes, first_version, self.steady_time());
         let own = PartVersions {
             shard: commit.home,
             first_version,
@@ -120,11 +123,11 @@ impl Shard {
                     retain_outcome: commit.retain_outcome,
                     digest: commit.digest,
                     attempt: commit.attempt,
-                    expires: commit.expires,
+                    expires: self.to_steady_time(commit.expires),
                     versions: versions.clone(),
                     result: retained_result(commit, &reads),
                 },
-                self.clock,
+                self.steady_time(),
             );
         }
         Reply::Decided(Box::new(HomeDecision::Committed {
@@ -191,8 +194,12 @@ impl Shard {
         }
         Reply::Decided(Box::new(match &resolve.scope {
             ResolveScope::Attempt { attempt, expires } => {
-                self.outcomes
-                    .record_aborted_attempt(transaction, *attempt, *expires, self.clock);
+                self.outcomes.record_aborted_attempt(
+                    transaction,
+                    *attempt,
+                    self.to_steady_time(*expires),
+                    self.steady_time(),
+                );
                 HomeDecision::AttemptAborted
             }
             ResolveScope::Transaction {
@@ -204,8 +211,8 @@ impl Shard {
                     transaction,
                     digest,
                     *retain_outcome,
-                    *expires,
-                    self.clock,
+                    self.to_steady_time(*expires),
+                    self.steady_time(),
                 );
                 // Later attempts are aborted. An earlier commit may have been removed from the
                 // records.
@@ -248,9 +255,12 @@ impl Shard {
     /// The transactions that were committed here at log time `not_after` or earlier and that some
     /// participants may not have finalized, ordered by id. At most `limit` per participant.
     pub fn unfinalized(&self, not_after: LogTime, limit: usize) -> Vec<UnfinalizedCommit> {
-        take_per_shard(self.outcomes.unfinalized(not_after), limit, |commit| {
-            &commit.shards
-        })
+        let all = self.outcomes.unfinalized(self.to_steady_time(not_after));
+        let all = all.map(|commit| UnfinalizedCommit {
+            expires: self.to_log_time(commit.expires),
+            ..commit
+        });
+        take_per_shard(all, limit, |commit| &commit.shards)
     }
 }
 

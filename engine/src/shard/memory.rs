@@ -38,7 +38,7 @@ impl Shard {
         match command {
             Command::Put { key, value, .. } => entry_bytes(key, value.len()),
             Command::Write(write) if write.mutation.sets_value() => written_bytes(&write.mutation),
-            Command::Stamped(_, command) => Self::growth_max(command),
+            Command::Stamped(_, command) | Command::Steady(_, command) => Self::growth_max(command),
             Command::Batch(batch) => batch.growth_max,
             Command::Prepare(prepare) => prepared_bytes(&prepare.part),
             Command::Commit(commit) if writes_values(&commit.part) => {

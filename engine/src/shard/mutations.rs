@@ -21,7 +21,7 @@ pub(super) struct NewEntry {
 }
 
 impl Shard {
-    /// Returns the entry that `write` would leave at `now`, or `None` for a delete. A new value gets the
+    /// Returns the entry that `write` would leave at the steady time `now`, or `None` for a delete. A new value gets the
     /// version `counter`.
     pub(super) fn evaluate(
         &self,
@@ -75,7 +75,7 @@ impl Shard {
             value,
             counter,
             deadline,
-        } = match self.evaluate(mutation, self.counter + 1, self.clock) {
+        } = match self.evaluate(mutation, self.counter + 1, self.steady_time()) {
             Ok(Some(entry)) => entry,
             Ok(None) => return self.delete(key, condition),
             Err(error) => return Reply::Refused(Refusal::Inapplicable { write: 0, error }),
@@ -110,12 +110,12 @@ impl Shard {
         bytes += read_bytes(&results);
         check_size(bytes)?;
         for (index, (counter, write)) in (first.counter..).zip(&part.writes).enumerate() {
-            let entry = self.evaluate(write, counter, self.clock).map_err(|error| {
-                Refusal::Inapplicable {
+            let entry = self
+                .evaluate(write, counter, self.steady_time())
+                .map_err(|error| Refusal::Inapplicable {
                     write: index,
                     error,
-                }
-            })?;
+                })?;
             if let Some(NewEntry { value, .. }) = entry.filter(|_| write.is_update()) {
                 bytes += value.len() as u64;
                 check_size(bytes)?;
@@ -129,7 +129,7 @@ impl Shard {
     }
 
     /// Applies writes with the consecutive versions that start at `first`. They must have
-    /// [results](Self::results), which their locks preserve. Times to live count from `now`.
+    /// [results](Self::results), which their locks preserve. Times to live count from the steady time `now`.
     pub(super) fn apply_writes(&mut self, writes: &[Mutation], first: Version, now: LogTime) {
         for (counter, write) in (first.counter..).zip(writes) {
             match self.evaluate(write, counter, now) {
@@ -155,7 +155,7 @@ impl Shard {
             if !self
                 .entries
                 .get(key)
-                .is_some_and(|entry| entry.is_due(self.clock))
+                .is_some_and(|entry| entry.is_due(self.steady_time()))
             {
                 continue;
             }

@@ -62,7 +62,7 @@ impl Shard {
         if self.entries.expiring_count() == 0 {
             return Ok(());
         }
-        let now = now.max(self.clock);
+        let now = self.to_steady_time(now.max(self.clock));
         let is_due = |key: &&Key| self.entries.get(key).is_some_and(|entry| entry.is_due(now));
         let due: Vec<_> = keys.filter(is_due).cloned().collect();
         due.is_empty().then_some(()).ok_or(Unsettled::Due(due))

@@ -101,7 +101,7 @@ impl Shard {
                 home: prepare.home,
                 expires: prepare.expires,
             },
-            voted_at: self.clock,
+            voted_at: self.steady_time(),
             writes: part.writes.clone(),
             first_version,
             bytes: prepared_bytes(part),
@@ -139,7 +139,7 @@ impl Shard {
     /// The attempts that were prepared at log time `not_after` or earlier and are undecided,
     /// ordered by id. At most `limit` per home.
     pub fn in_doubt(&self, not_after: LogTime, limit: usize) -> Vec<InDoubtAttempt> {
-        let all = self.attempts.in_doubt(not_after);
+        let all = self.attempts.in_doubt(self.to_steady_time(not_after));
         take_per_shard(all, limit, |doubt| std::slice::from_ref(&doubt.home))
     }
 

@@ -14,18 +14,17 @@ use super::Shard;
 impl Shard {
     /// Lists keys. Does not wait for locks.
     pub fn list(&self, query: &ListQuery) -> Vec<ListedEntry> {
+        let now = self.to_steady_time(query.now);
         let row = |entry: Entry<'_>| ListedEntry {
             key: entry.to_key(),
             version: self.version(entry.counter),
             size: entry.value.len() as u64,
-            ttl: entry
-                .deadline
-                .and_then(|deadline| query.now.ttl_until(deadline)),
+            ttl: entry.deadline.and_then(|deadline| now.ttl_until(deadline)),
         };
         let rows = self
             .entries
             .range(|key| query.locate(key))
-            .filter(|entry| !entry.is_due(query.now))
+            .filter(|entry| !entry.is_due(now))
             .map(row);
         if query.reverse {
             rows.rev().take(query.limit).collect()
@@ -45,7 +44,7 @@ impl Shard {
             Query::Count(range) => {
                 let due = self
                     .entries
-                    .due(range.now)
+                    .due(self.to_steady_time(range.now))
                     .filter(|entry| range.locate(entry.key).is_eq());
                 QueryReply::Count(
                     (self.entries.count(|key| range.locate(key)) - due.count()) as u64,
@@ -54,7 +53,7 @@ impl Shard {
             Query::DueKeys { now, limit } => {
                 let unlocked = self
                     .entries
-                    .due(*now)
+                    .due(self.to_steady_time(*now))
                     .map(Entry::to_key)
                     .filter(|key| self.write_blocker(key).is_none());
                 QueryReply::DueKeys(unlocked.take(*limit).collect())

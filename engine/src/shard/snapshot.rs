@@ -2,8 +2,8 @@
 //!
 //! ```text
 //! chunk      "trandb shard 2", items, checksum
-//! items      head, locks, prepared attempts, finalized attempts, backup, change log, lock queue,
-//!            entries, outcomes, end: in this order, each kind sorted by key; a chunk has whole items, at least one
+//! items      head, skipped time, locks, prepared attempts, finalized attempts, backup, change log,
+//!            lock queue, entries, outcomes, end: in this order, each kind sorted by key; a chunk has whole items, at least one
 //! checksum   XXH3 (64 bits) of the items, 8 bytes, little-endian; its seed is the checksum of the
 //!            previous chunk, 0 for the first one
 //! ```
@@ -110,6 +110,7 @@ enum Item {
     },
     Change(Arc<ChangeRecord>),
     LockRequest(Arc<LockRequest>, LogTime),
+    SkippedMs(u64),
 }
 
 impl Item {
@@ -229,6 +230,7 @@ impl Shard {
         let queue =
             queue.map(|(request, expires)| Item::LockRequest(Arc::clone(request), *expires));
         iter::once(head)
+            .chain(self.skipped_ms.map(Item::SkippedMs))
             .chain(locks)
             .chain(prepared)
             .chain(finalized)
@@ -326,6 +328,8 @@ impl SnapshotRestorer {
                 log.ok_or(malformed("changes"))?.push(record);
             }
             Item::LockRequest(request, expires) => shard.lock_queue.insert(&request, expires),
+            Item::SkippedMs(skipped) if skipped > shard.clock.0 => return Err(malformed("times")),
+            Item::SkippedMs(skipped) => shard.skipped_ms = Some(skipped),
             Item::Backup(lease) => shard.backup = Some(lease),
             Item::End => {
                 let locks = std::mem::take(&mut self.locks);

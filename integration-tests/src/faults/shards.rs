@@ -488,7 +488,9 @@ impl fmt::Display for CommandSummary<'_> {
             Command::Write(write) => write!(f, "{:?}", write.mutation),
             Command::Expire { keys, .. } => write!(f, "expire {keys:?}"),
             Command::LogChanges { .. } => f.write_str("log changes"),
-            Command::Stamped(_, command) => CommandSummary(command).fmt(f),
+            Command::Stamped(_, command) | Command::Steady(_, command) => {
+                CommandSummary(command).fmt(f)
+            }
             Command::Batch(batch) => write!(f, "batch of {} bytes", batch.bytes()),
             Command::Enqueue { request, .. } => write!(f, "enqueue {:?}", request.ticket),
             Command::Dequeue { ticket, .. } => write!(f, "dequeue {ticket:?}"),
