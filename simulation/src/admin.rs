@@ -29,6 +29,8 @@ pub enum AdminAction {
     },
     /// Drops applied entries from the logs of the node's replicas.
     CompactLogs,
+    /// Advances the node's cluster time.
+    AdvanceClock(Duration),
 }
 
 /// Runs each action once. An action may fail, for example without a leader.
@@ -50,6 +52,10 @@ pub async fn run_admin_actions(
                 }
                 AdminAction::CompactLogs => {
                     node.compact_logs().await;
+                    Ok(())
+                }
+                AdminAction::AdvanceClock(by) => {
+                    node.clock().advance_to(node.clock().now().after(by));
                     Ok(())
                 }
             };

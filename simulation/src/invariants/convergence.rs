@@ -56,7 +56,7 @@ pub fn find_membership_divergence<'a, N: Network>(
     if all.len() != hosts {
         return Some(format!("{} of {hosts} nodes are members", all.len()));
     }
-    let map = maps.max_by_key(ClusterMap::version)?;
+    let map = maps.max_by_key(ClusterMap::revision)?;
     let alive: BTreeSet<NodeId> = all.iter().map(|(_, status)| status.me.node).collect();
     if map.node_ids() != alive {
         return Some(format!(

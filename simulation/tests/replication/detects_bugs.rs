@@ -1,5 +1,7 @@
 //! Each invariant notices its violation.
 
+use std::time::Duration;
+
 use trandb_cluster::{
     group::{LogPosition, Progress, ReplicaId},
     ids::{ClusterId, Epoch, GroupId, NodeId},
@@ -16,7 +18,10 @@ use trandb_simulation::{
 };
 
 use super::{
-    invariants::{History, no_invented_values},
+    invariants::{
+        History, HonestStatus, no_invented_values,
+        real_time::{Kept, Promise, Promises},
+    },
     node::GROUP,
 };
 
@@ -31,6 +36,46 @@ fn detects_two_leaders_in_a_term() {
     assert!(invariant.check(GROUP, EPOCH, 1, NodeId(2)).is_err());
     assert_eq!(invariant.check(GROUP, EPOCH.next(), 1, NodeId(2)), Ok(true));
     assert_eq!(invariant.check(GroupId(2), EPOCH, 1, NodeId(3)), Ok(true));
+}
+
+#[test]
+fn detects_a_promise_that_ends_early() {
+    let mut shard = Shard::new(1);
+    let key = Key::new("lock").expect("legal");
+    let put = shard.apply(&Command::Put {
+        key: key.clone(),
+        value: Value::try_from("held".to_owned()).expect("legal"),
+        condition: Condition::default(),
+    });
+    let Reply::Written(version) = put else {
+        panic!("{put:?}");
+    };
+    for kept in [Kept::Lock(key), Kept::Outcome(TransactionId(1))] {
+        let (id, seconds) = (ShardId(0), Duration::from_secs);
+        let mut promises = Promises::default();
+        promises.add(Promise {
+            kept,
+            shard: id,
+            version,
+            until: seconds(2),
+        });
+        assert!(promises.check((id, EPOCH), &shard, seconds(1)).is_err());
+        assert_eq!(promises.check((id, EPOCH), &shard, seconds(2)), Ok(()));
+        let lagging = Shard::new(1);
+        assert_eq!(promises.check((id, EPOCH), &lagging, seconds(1)), Ok(()));
+    }
+}
+
+#[test]
+fn detects_a_well_node_that_cannot_write() {
+    let mut invariant = HonestStatus::default();
+    let mut write = |unexplained, second| {
+        invariant.check((1, ShardId(0)), unexplained, Duration::from_secs(second))
+    };
+    assert!((0..=8).all(|second| write(true, second).is_ok()));
+    assert!(write(true, 9).is_err());
+    assert_eq!(write(false, 10), Ok(()));
+    assert_eq!(write(true, 11), Ok(()));
 }
 
 #[test]

@@ -10,17 +10,22 @@
 //! | reads and writes are linearizable | section 8 | `linearizability` |
 //! | refused writes never appear | | `no_refused_writes` |
 //! | replicas hold no unwritten values | | `no_invented_values` |
+//! | locks and outcomes last as long as promised | | `real_time` |
+//! | a node that is well can write to every shard | | `honest_status` |
 //! | replicas agree without faults | | `convergence` |
 
 use super::{node::GROUP, world::World};
 
 mod convergence;
 pub(crate) mod durability;
+mod honest_status;
 mod linearizability;
 pub(crate) mod no_invented_values;
 pub(crate) mod no_refused_writes;
+pub(crate) mod real_time;
 
 pub(crate) use convergence::find_divergence;
+pub(crate) use honest_status::HonestStatus;
 pub(crate) use linearizability::History;
 
 use trandb_cluster::group::{Group as _, Membership, Role, Status};

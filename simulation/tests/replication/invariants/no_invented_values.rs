@@ -3,11 +3,11 @@
 use trandb_cluster::ids::NodeId;
 use trandb_engine::{ReadReply, Shard};
 
-use super::History;
+use super::{History, real_time};
 
 /// Checks all values, and that there are no other keys.
 pub(crate) fn check(node: NodeId, shard: &Shard, history: &History) -> Result<(), String> {
-    let mut known = 0;
+    let mut known = real_time::count_keys(shard);
     for key in history.keys() {
         let ReadReply::Done(Some(found)) = shard.read(key) else {
             continue;

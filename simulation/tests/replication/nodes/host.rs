@@ -15,7 +15,11 @@ use trandb_cluster::{
     bootstrap::ClusterConfig,
     cluster_map::NodeInfo,
     group::Settings,
-    node::{Config, ExitReason, ListQuery, LoadError, Node, RecoveryMode, Router, StoredNode},
+    ids::Epoch,
+    node::{
+        Config, ExitReason, ListQuery, LoadError, Node, NodeStatus, RecoveryMode, Router,
+        StoredNode,
+    },
 };
 use trandb_common::{Key, Value};
 use trandb_engine::{Command, Condition, LogTime, ReadReply, Reply, ShardId, route};
@@ -26,12 +30,17 @@ use trandb_simulation::{
 use trandb_storage::disk::{Disk as _, SimulatedDisk};
 
 use super::{
-    super::{invariants::History, world::Trace},
+    super::{
+        invariants::{History, HonestStatus, real_time::Promises},
+        world::Trace,
+    },
+    operator::{self, PendingRecovery},
     run::NodesPlan,
+    timed_client::TimedClient,
 };
 
 /// The timeout of a client's request.
-const CLIENT_TIMEOUT: Duration = Duration::from_millis(1_500);
+pub(super) const CLIENT_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// Events of a run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -55,6 +64,12 @@ pub(crate) struct NodeCounts {
     pub(crate) recovered: usize,
     /// Disks that were replaced, because a start found damage.
     pub(crate) damaged: usize,
+    /// Removed nodes that have started again from their disks.
+    pub(crate) returned: usize,
+    /// Locks that were taken.
+    pub(crate) locks: usize,
+    /// Transactions whose outcomes were retained.
+    pub(crate) outcomes: usize,
 }
 
 impl NodeCounts {
@@ -72,6 +87,9 @@ impl NodeCounts {
         self.presumed_dead |= other.presumed_dead;
         self.recovered += other.recovered;
         self.damaged += other.damaged;
+        self.returned += other.returned;
+        self.locks += other.locks;
+        self.outcomes += other.outcomes;
     }
 
     /// The events that must occur in enough seeds.
@@ -103,6 +121,8 @@ pub(crate) struct World {
     /// Hosts of stopped, removed members that will start again, with the downtime in milliseconds.
     pub(crate) removed: Vec<(usize, u64)>,
     pub(crate) history: History,
+    pub(crate) promises: Promises,
+    honest_status: HonestStatus,
     /// A violation that a process has found itself.
     pub(crate) violation: Option<String>,
     pub(crate) counts: NodeCounts,
@@ -110,6 +130,7 @@ pub(crate) struct World {
     pub(crate) last_written: BTreeMap<usize, Duration>,
     /// The host that has to recover the cluster.
     pub(crate) survivor: Option<usize>,
+    pub(crate) recovery: Option<PendingRecovery>,
     pub(crate) clients_paused: bool,
     pub(crate) trace: Trace,
 }
@@ -139,7 +160,7 @@ impl World {
     /// Live nodes that are members in the newest map, or have not joined yet.
     pub(crate) fn members(&self) -> impl Iterator<Item = (usize, &Node<SimulatedNetwork>)> + Clone {
         let statuses = self.nodes().filter_map(|(_, node)| node.status());
-        let newest = statuses.max_by_key(|status| status.map_version);
+        let newest = statuses.max_by_key(map_revision);
         let members = newest.map_or_else(Vec::new, |newest| newest.members);
         self.nodes().filter(move |(_, node)| {
             let Some(status) = node.status() else {
@@ -148,6 +169,11 @@ impl World {
             members.iter().any(|member| member.node == status.me.node)
         })
     }
+}
+
+/// Orders the maps of nodes across recoveries.
+pub(crate) fn map_revision(status: &NodeStatus) -> (Epoch, u64) {
+    (status.groups[0].epoch, status.map_version)
 }
 
 #[derive(Clone, Default)]
@@ -285,23 +311,8 @@ async fn run_process(
         world.admin_actions.insert(host, action);
     }
     spawn(run_admin_actions(node.clone(), actions));
-    for number in 0..plan.clients {
-        let client = Client {
-            host,
-            process,
-            number,
-            rng: fastrand::Rng::with_seed(plan.seed ^ (process << 16) ^ number),
-            written: 0,
-            plan: Arc::clone(&plan),
-            world: world.clone(),
-        };
-        let node = node.clone();
-        spawn(async move {
-            if let Some(router) = node.joined().await {
-                client.run(router).await;
-            }
-        });
-    }
+    spawn_clients((host, process), &node, &plan, &world);
+    spawn(operator::run(host, node.clone(), world.clone()));
     if let Some((at, stopping)) = plan.stops
         && stopping == host
         && process == host as u64
@@ -355,6 +366,49 @@ async fn run_process(
     let back_ms = removals.find_map(|(_, removed, back_ms)| back_ms.filter(|_| *removed == host));
     world.removed.extend(back_ms.map(|back_ms| (host, back_ms)));
     Ok(())
+}
+
+/// Spawns the clients of a process. They begin when its node has joined.
+fn spawn_clients(
+    (host, process): (usize, u64),
+    node: &Node<SimulatedNetwork>,
+    plan: &Arc<NodesPlan>,
+    world: &Shared,
+) {
+    let rng = |number| fastrand::Rng::with_seed(plan.seed ^ (process << 16) ^ number);
+    for number in 0..plan.clients {
+        let client = Client {
+            host,
+            process,
+            number,
+            node: node.clone(),
+            rng: rng(number),
+            written: 0,
+            plan: Arc::clone(plan),
+            world: world.clone(),
+        };
+        spawn(async move {
+            if let Some(router) = client.node.joined().await {
+                client.run(router).await;
+            }
+        });
+    }
+    if plan.takes_locks {
+        let (rng, node, world) = (rng(plan.clients), node.clone(), world.clone());
+        spawn(async move {
+            if let Some(router) = node.joined().await {
+                let clock = node.clock();
+                TimedClient {
+                    rng,
+                    clock,
+                    router,
+                    world,
+                }
+                .run()
+                .await;
+            }
+        });
+    }
 }
 
 /// Recovers the cluster whenever this node is its only survivor.
@@ -417,6 +471,7 @@ struct Client {
     host: usize,
     process: u64,
     number: u64,
+    node: Node<SimulatedNetwork>,
     rng: fastrand::Rng,
     written: u64,
     plan: Arc<NodesPlan>,
@@ -457,7 +512,14 @@ impl Client {
         let deadline = Instant::now() + CLIENT_TIMEOUT;
         let written = router.execute(shard, &command, deadline).await;
         let now = turmoil::sim_elapsed().unwrap_or_default();
+        let unexplained = written.is_err() && self.node.status().is_some_and(|status| status.ready);
         let mut world = self.world.lock();
+        if let Err(violation) = world
+            .honest_status
+            .check((process, shard), unexplained, now)
+        {
+            world.violation = Some(violation);
+        }
         match written {
             Ok(Reply::Written(version)) => {
                 world

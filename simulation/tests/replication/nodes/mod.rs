@@ -1,10 +1,13 @@
 //! Whole nodes in the simulated network. They use the real peer protocol, bootstrap their cluster
 //! and replace each other.
 
+mod disasters;
 mod disks;
 mod host;
 mod membership;
+mod operator;
 mod run;
 mod scale;
 mod scenarios;
 mod seeds;
+mod timed_client;

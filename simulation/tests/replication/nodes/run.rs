@@ -24,9 +24,11 @@ use super::{
 };
 
 mod changes;
+mod disasters;
 mod power_cuts;
 
 pub(crate) use changes::Change;
+pub(crate) use disasters::Disaster;
 pub(crate) use power_cuts::DiskPlan;
 
 /// The interval of checks that take longer than a tick.
@@ -58,6 +60,7 @@ pub(crate) struct QuorumLoss {
 
 /// The cluster, the load and the faults of a run.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "independent settings")]
 pub(crate) struct NodesPlan {
     pub(crate) seed: u64,
     /// The number of hosts. The initial members are the first ones.
@@ -71,6 +74,8 @@ pub(crate) struct NodesPlan {
     /// The number in each process.
     pub(crate) clients: u64,
     pub(crate) keys: u64,
+    /// Whether each process has a further client, which takes locks and commits under ids.
+    pub(crate) takes_locks: bool,
     /// The average pause between two requests of a client.
     pub(crate) pause_ms: u64,
     pub(crate) value_bytes: usize,
@@ -115,6 +120,7 @@ impl NodesPlan {
             replicas: 3,
             clients: 2,
             keys: 4,
+            takes_locks: false,
             pause_ms: 20,
             value_bytes: 40,
             log_compact_at_bytes: 20_000,
@@ -319,11 +325,16 @@ impl Run<'_> {
         }
         let nodes = world.nodes.iter();
         let nodes = nodes.map(|(host, (process, node))| (*host, *process, node));
+        let mut has_applied = false;
         let report = self.invariants.check_tick(nodes, |node, shard| {
+            has_applied = true;
             durability::check(node, shard, &world.history)?;
             no_invented_values::check(node, shard, &world.history)?;
             no_refused_writes::check(node, shard, &world.history)
         })?;
+        if has_applied {
+            check_promises(&world, now)?;
+        }
         if now.as_millis().is_multiple_of(500) {
             let mut maps = world.nodes.values().filter_map(|(_, node)| node.map());
             let is_dead = |map: ClusterMap| {
@@ -450,6 +461,21 @@ impl Run<'_> {
         let at = self.sim.elapsed() + Duration::from_millis(back_ms);
         self.restarts.push((at, host));
     }
+}
+
+/// Checks all replicas against the promises of their shards.
+fn check_promises(world: &World, now: Duration) -> Result<(), String> {
+    for (host, node) in world.nodes() {
+        for shard in world.promises.shards() {
+            let checked = node.replica(shard, |status, state| {
+                world.promises.check((shard, status.epoch), state, now)
+            });
+            checked
+                .unwrap_or(Ok(()))
+                .map_err(|broken| format!("host {host}: {broken}"))?;
+        }
+    }
+    Ok(())
 }
 
 /// Checks equal nodes: each key has the last version that a client has seen, or a later one.

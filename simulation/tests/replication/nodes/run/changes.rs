@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use trandb_simulation::{AdminAction, find_membership_divergence, host_name};
 
-use super::{CHECK_INTERVAL_TICKS, CONVERGENCE_TIMEOUT, Run};
+use super::{super::host::map_revision, CHECK_INTERVAL_TICKS, CONVERGENCE_TIMEOUT, Disaster, Run};
 
 /// The interval at which an unsuccessful removal is repeated.
 const REPEAT_REMOVAL: Duration = Duration::from_secs(2);
@@ -31,6 +31,8 @@ pub(crate) enum Change {
     Settle,
     /// Waits for a fixed time.
     Pause { ms: u64 },
+    /// Plays a disaster, whose details follow from `seed`.
+    Disaster { disaster: Disaster, seed: u64 },
 }
 
 impl Run<'_> {
@@ -100,12 +102,13 @@ impl Run<'_> {
             Change::CompactLogs => self.compact_logs(),
             Change::Settle => self.settle()?,
             Change::Pause { ms } => self.pause(ms)?,
+            Change::Disaster { disaster, seed } => self.play_disaster(disaster, seed)?,
         }
         Ok(())
     }
 
     /// Asks other members to remove the node of a host until the map confirms it.
-    fn remove(&mut self, host: usize) -> Result<(), String> {
+    pub(super) fn remove(&mut self, host: usize) -> Result<(), String> {
         self.members.remove(&host);
         let mut next_request = self.sim.elapsed();
         self.until(|run| {
@@ -130,7 +133,7 @@ impl Run<'_> {
     fn named_members(&self) -> BTreeSet<usize> {
         let world = self.world.lock();
         let statuses = world.nodes().filter_map(|(_, node)| node.status());
-        let newest = statuses.max_by_key(|status| status.map_version);
+        let newest = statuses.max_by_key(map_revision);
         let members = newest.map_or_else(Vec::new, |newest| newest.members);
         let is_named = |host: &usize| {
             let name = host_name(*host);
@@ -140,14 +143,14 @@ impl Run<'_> {
     }
 
     /// Waits until all members are ready and every group has its desired voters.
-    fn settle(&mut self) -> Result<(), String> {
+    pub(super) fn settle(&mut self) -> Result<(), String> {
         self.until(|run| {
             let world = run.world.lock();
             find_membership_divergence(world.members(), run.members.len())
         })
     }
 
-    fn pause(&mut self, ms: u64) -> Result<(), String> {
+    pub(super) fn pause(&mut self, ms: u64) -> Result<(), String> {
         let end = self.sim.elapsed() + Duration::from_millis(ms);
         while self.sim.elapsed() < end {
             self.inject();
@@ -158,7 +161,7 @@ impl Run<'_> {
 
     /// Waits until `missing` returns `None`. Fails with its last result after
     /// [`CONVERGENCE_TIMEOUT`].
-    fn until(
+    pub(super) fn until(
         &mut self,
         mut missing: impl FnMut(&mut Self) -> Option<String>,
     ) -> Result<(), String> {
