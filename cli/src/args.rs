@@ -283,7 +283,8 @@ pub(crate) enum Cluster {
     /// Recover groups that have lost their majority
     ///
     /// Each such group continues with the most complete replica that is left. Data that only the
-    /// dead members had is lost. Groups that have a leader, or can elect one, do not change.
+    /// dead members had is lost. Groups that have a leader, or can elect one, do not change. A shard without
+    /// any replica starts empty only with --allow-empty.
     ///
     /// Send this to a live node: --endpoint.
     Recover(Recover),
@@ -320,6 +321,10 @@ pub(crate) struct Recover {
     /// Accept the loss of data that only the dead members had
     #[arg(long)]
     pub(crate) yes: bool,
+
+    /// Accept that these shards lose all their keys, if no replica of them is left
+    #[arg(long, value_name = "SHARDS", value_delimiter = ',')]
+    pub(crate) allow_empty: Vec<u16>,
 }
 
 #[derive(Debug, Args)]

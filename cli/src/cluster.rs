@@ -5,7 +5,9 @@
 use std::collections::BTreeMap;
 
 use comfy_table::{CellAlignment, Table, presets};
-use trandb_client::cluster::{ClusterStatus, GroupStatus, MemberState, MemberStatus, ReplicaRole};
+use trandb_client::cluster::{
+    ClusterOverview, ClusterStatus, GroupStatus, MemberState, MemberStatus, ReplicaRole,
+};
 
 use crate::{
     args::{Recover, Remove, Transfer},
@@ -16,18 +18,24 @@ use crate::{
     session::Session,
 };
 
-/// Prints members and groups. The exit code is 5 unless the responding node is ready and all
-/// members are up.
+/// Prints members, groups and problems. The exit code is 5 unless the responding node is ready, all
+/// members are up, and no node has a problem.
 pub(crate) async fn status(session: &Session) -> Result<(), Failure> {
-    let status = session.client.cluster().await?;
-    show(session, &status, |status| {
+    let overview = session.client.cluster_overview().await?;
+    let status = &overview.report.status;
+    show(session, &overview, |overview| {
         format!(
-            "{}\n\n{}\n{}",
-            summary(status),
-            members_table(status),
-            groups_table(status)
+            "{}\n\n{}\n{}{}",
+            summary(overview),
+            members_table(overview),
+            groups_table(overview),
+            problems(overview)
         )
     })?;
+    if let Some(problem) = overview.problems.first() {
+        let what = escape::message(&format!("{}: {}", problem.member, problem.detail));
+        return Err(Failure::new(Exit::RetryLater, what));
+    }
     if !status.ready {
         let what = "the responding node is not ready: it is not a voter yet, a group has no leader, or replicas differ";
         let has_no_leader = |group: &GroupStatus| group.leader.is_none();
@@ -62,7 +70,8 @@ pub(crate) fn is_up(member: &MemberStatus) -> bool {
 
 /// Prints the members.
 pub(crate) async fn members(session: &Session) -> Result<(), Failure> {
-    let status = session.client.cluster().await?;
+    let overview = session.client.cluster_overview().await?;
+    let status = &overview.report.status;
     if session.json {
         let mut output = Output::stdout();
         for member in &status.members {
@@ -70,11 +79,11 @@ pub(crate) async fn members(session: &Session) -> Result<(), Failure> {
         }
         return output.finish();
     }
-    show(session, &status, |status| {
+    show(session, &overview, |overview| {
         if status.members.is_empty() {
-            summary(status) + "\n"
+            summary(overview) + "\n"
         } else {
-            members_table(status)
+            members_table(overview)
         }
     })
 }
@@ -116,7 +125,11 @@ pub(crate) async fn transfer(session: &Session, transfer: &Transfer) -> Result<(
 
 /// Recovers groups without a majority. Requires `--yes`, since data may be lost.
 pub(crate) async fn recover(session: &Session, recover: &Recover) -> Result<(), Failure> {
-    let Recover { dead, yes } = recover;
+    let Recover {
+        dead,
+        yes,
+        allow_empty,
+    } = recover;
     let runs_alone = !session.client.cluster().await?.clustered;
     if !yes && !runs_alone {
         let dead: Vec<_> = dead.iter().map(|name| escape::message(name)).collect();
@@ -133,8 +146,11 @@ pub(crate) async fn recover(session: &Session, recover: &Recover) -> Result<(), 
         };
         return Err(Failure::new(Exit::Refused, what));
     }
-    let groups = session.client.recover(dead).await?;
-    let status = session.client.cluster().await?;
+    let groups = session
+        .client
+        .recover_allowing_empty(dead, allow_empty)
+        .await?;
+    let overview = session.client.cluster_overview().await?;
     let mut output = Output::stdout();
     if session.json {
         output.write(&as_json(&groups)?)?;
@@ -143,7 +159,7 @@ pub(crate) async fn recover(session: &Session, recover: &Recover) -> Result<(), 
     if groups.is_empty() {
         output.write(b"No group needs recovery: each has a leader, or can elect one.\n")?;
     }
-    let names = Names::new(&status);
+    let names = Names::new(&overview);
     for group in &groups {
         let what = match group.shard {
             Some(shard) => format!("shard {shard}"),
@@ -173,14 +189,14 @@ pub(crate) fn done(session: &Session, text: &str) -> Result<(), Failure> {
 
 fn show(
     session: &Session,
-    status: &ClusterStatus,
-    text: impl Fn(&ClusterStatus) -> String,
+    overview: &ClusterOverview,
+    text: impl Fn(&ClusterOverview) -> String,
 ) -> Result<(), Failure> {
     let mut output = Output::stdout();
     if session.json {
-        output.write(&as_json(status)?)?;
-    } else if status.clustered {
-        output.write(text(status).as_bytes())?;
+        output.write(&as_json(overview)?)?;
+    } else if overview.report.status.clustered {
+        output.write(text(overview).as_bytes())?;
     } else {
         output.write(b"The server runs alone: it belongs to no cluster.\n")?;
     }
@@ -188,15 +204,16 @@ fn show(
 }
 
 /// The headline of the status.
-fn summary(status: &ClusterStatus) -> String {
-    let names = Names::new(status);
+fn summary(overview: &ClusterOverview) -> String {
+    let (status, names) = (&overview.report.status, Names::new(overview));
     let (Some(cluster), Some(node)) = (&status.cluster, status.node) else {
         return "The responding node has not joined its cluster yet.".to_owned();
     };
     let me = names.of(node);
     let trouble = status.groups.iter().filter(|group| !group.ready).count();
     let health = match trouble {
-        0 => "all of them well".to_owned(),
+        0 if overview.problems.is_empty() => "all of them well".to_owned(),
+        0 => "with PROBLEMS".to_owned(),
         _ => format!("{trouble} of them NOT WELL"),
     };
     let away = status
@@ -217,11 +234,24 @@ fn summary(status: &ClusterStatus) -> String {
     )
 }
 
-fn members_table(status: &ClusterStatus) -> String {
-    let mut members: Vec<&MemberStatus> = status.members.iter().collect();
+fn problems(overview: &ClusterOverview) -> String {
+    let problems = overview.problems.iter();
+    let lines = problems.map(|it| format!("{}: {}. {}", it.member, it.detail, it.remedy));
+    let lines: Vec<_> = lines.map(|line| escape::message(&line)).collect();
+    if lines.is_empty() {
+        return String::new();
+    }
+    format!("\n{}\n", lines.join("\n"))
+}
+
+fn members_table(overview: &ClusterOverview) -> String {
+    let mut members: Vec<&MemberStatus> = overview.report.status.members.iter().collect();
     members.sort_by(|a, b| a.name.cmp(&b.name));
-    let rows = members.into_iter().map(|member| {
+    let rows = members.into_iter().chain(&overview.removed).map(|member| {
+        let is_removed = overview.removed.contains(member);
         let state = match member.state {
+            MemberState::Up if is_removed => "REMOVED",
+            _ if is_removed => "REMOVED, SILENT",
             MemberState::Up => "up",
             MemberState::Silent => "SILENT",
             MemberState::Left => "LEFT",
@@ -248,9 +278,9 @@ fn members_table(status: &ClusterStatus) -> String {
     table(head, &[1, 3, 4], rows)
 }
 
-fn groups_table(status: &ClusterStatus) -> String {
-    let names = Names::new(status);
-    let rows = status.groups.iter().map(|group| {
+fn groups_table(overview: &ClusterOverview) -> String {
+    let names = Names::new(overview);
+    let rows = overview.report.status.groups.iter().map(|group| {
         [
             match group.shard {
                 Some(shard) => format!("shard {shard}"),
@@ -262,7 +292,7 @@ fn groups_table(status: &ClusterStatus) -> String {
             group.term.to_string(),
             names.all(&group.voters),
             behind(group, &names),
-            health(group).to_owned(),
+            health(group, overview).to_owned(),
         ]
     });
     let head = ["group", "leader", "term", "voters", "behind", "health"];
@@ -290,25 +320,45 @@ fn behind(group: &GroupStatus, names: &Names<'_>) -> String {
     behind.join(", ")
 }
 
-fn health(group: &GroupStatus) -> &'static str {
+fn health(group: &GroupStatus, overview: &ClusterOverview) -> &'static str {
+    let status = &overview.report.status;
+    let members = status.members.iter().chain(&overview.removed);
+    let voters: Vec<_> = members
+        .filter(|member| group.voters.contains(&member.node))
+        .collect();
+    let has = |kind: &str| {
+        let mut problems = overview
+            .problems
+            .iter()
+            .filter(|problem| problem.kind == kind);
+        problems.any(|problem| voters.iter().any(|voter| voter.name == problem.member))
+    };
     match group {
+        GroupStatus { leader: None, .. } => "NO LEADER",
+        _ if has("disk_stalled") => "A DISK HANGS",
+        GroupStatus { shard: Some(_), .. } if has("disk_full") => "A DISK IS FULL",
+        GroupStatus { shard: Some(_), .. } if has("memory_full") => "MEMORY IS FULL",
         GroupStatus {
             role: ReplicaRole::None,
             ..
         } => "elsewhere",
         GroupStatus { ready: true, .. } => "well",
-        GroupStatus { leader: None, .. } => "NO LEADER",
         GroupStatus { changing: true, .. } => "VOTERS CHANGE",
         _ => "NOT A VOTER YET, OR NOT FOLLOWED",
     }
 }
 
-/// The members' names, by node.
+/// The names of members and removed nodes.
 struct Names<'a>(BTreeMap<u64, &'a str>);
 
 impl<'a> Names<'a> {
-    fn new(status: &'a ClusterStatus) -> Self {
-        let members = status.members.iter();
+    fn new(overview: &'a ClusterOverview) -> Self {
+        let members = overview
+            .report
+            .status
+            .members
+            .iter()
+            .chain(&overview.removed);
         Self(
             members
                 .map(|member| (member.node, member.name.as_str()))
@@ -316,7 +366,7 @@ impl<'a> Names<'a> {
         )
     }
 
-    /// The name of `node`, or its number if it is no member any more.
+    /// The name of `node`, or its number if the cluster has forgotten it.
     fn of(&self, node: u64) -> String {
         match self.0.get(&node) {
             Some(name) => escape::message(name),

@@ -56,8 +56,24 @@ pub(crate) async fn shrink(
         sleep(POLL_INTERVAL).await;
     }
     let (removed, left) = (surplus.len(), kept.len());
-    let text = format!("{removed} removed: {left} members hold all data");
+    let text = if was_recovered(&sessions, &status).await {
+        format!(
+            "{removed} removed, {left} members remain. A shard was recovered meanwhile, and may have lost writes"
+        )
+    } else {
+        format!("{removed} removed: {left} members hold all data")
+    };
     done(session, &text)
+}
+
+/// Whether any shard is in a later epoch than `before`.
+async fn was_recovered(members: &[Session], before: &ClusterStatus) -> bool {
+    let views = join_all(members.iter().map(|member| member.client.cluster())).await;
+    let mut views = views.iter().flatten();
+    views.any(|view| {
+        let mut groups = view.groups.iter().zip(&before.groups);
+        groups.any(|(now, before)| now.shard.is_some() && now.epoch > before.epoch)
+    })
 }
 
 /// Returns the view of a ready node. Nodes are briefly unready while voters change.

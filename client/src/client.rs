@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use trandb_common::{
     path,
     wire::{
-        cluster::{ClusterStatus, RecoveredGroup},
+        cluster::{ClusterOverview, ClusterStatus, RecoveredGroup},
         slow::SlowRequests,
         transaction::JSON_CONTENT_TYPE,
     },
@@ -187,6 +187,12 @@ impl Client {
     ///
     /// The view may be slightly out of date.
     pub async fn cluster(&self) -> Result<ClusterStatus, Error> {
+        Ok(self.cluster_overview().await?.report.status)
+    }
+
+    /// Like [`cluster`](Self::cluster), with the problems of all nodes and the removed nodes that still have
+    /// a part.
+    pub async fn cluster_overview(&self) -> Result<ClusterOverview, Error> {
         let request = read_request(Method::GET, "/cluster")?;
         self.send(None, Effect::Read, request, response::parse_cluster)
             .await
@@ -224,11 +230,27 @@ impl Client {
     ///
     /// **Data that only the dead members held is lost.** Name only members that never come back: a
     /// live one may go on serving its clients, and those writes would be lost too.
+    ///
+    /// A shard without any replica is not recovered. The call then fails with `cluster_conflict`, after it has
+    /// recovered the other groups: see [`recover_allowing_empty`](Self::recover_allowing_empty).
     pub async fn recover(&self, dead: &[impl AsRef<str>]) -> Result<Vec<RecoveredGroup>, Error> {
+        self.recover_allowing_empty(dead, &[]).await
+    }
+
+    /// Like [`recover`](Self::recover). Each of `shards` **starts empty** if no replica of it is left.
+    pub async fn recover_allowing_empty(
+        &self,
+        dead: &[impl AsRef<str>],
+        shards: &[u16],
+    ) -> Result<Vec<RecoveredGroup>, Error> {
         let dead = dead.iter().map(|name| path::encode(name.as_ref()));
-        let dead: Vec<String> = dead.map(|name| format!("dead={name}")).collect();
+        let empty = shards.iter().map(|shard| format!("allow_empty={shard}"));
+        let query: Vec<String> = dead
+            .map(|name| format!("dead={name}"))
+            .chain(empty)
+            .collect();
         let effect = Effect::IdempotentWrite;
-        let request = admin_request(&format!("/cluster/recover?{}", dead.join("&")), effect)?;
+        let request = admin_request(&format!("/cluster/recover?{}", query.join("&")), effect)?;
         // Sent once: the response to a second request would not show what the first one did.
         let endpoints = &self.sender.endpoints;
         let endpoint = endpoints.get(endpoints.current());

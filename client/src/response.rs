@@ -12,7 +12,7 @@ use trandb_common::{
     ErrorCode, PROBLEM_CONTENT_TYPE, Problem, Version,
     limits::VALUE_BYTES_MAX,
     wire::{
-        cluster::{ClusterStatus, RecoveredGroup},
+        cluster::{ClusterOverview, RecoveredGroup},
         transaction::{self as wire, Decision},
     },
 };
@@ -125,7 +125,7 @@ pub(crate) fn parse_slow(
 }
 
 /// `GET /cluster`.
-pub(crate) fn parse_cluster(response: &Response<Bytes>) -> Result<ClusterStatus, AttemptError> {
+pub(crate) fn parse_cluster(response: &Response<Bytes>) -> Result<ClusterOverview, AttemptError> {
     parse_json(response)
 }
 

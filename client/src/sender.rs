@@ -81,7 +81,7 @@ impl Sender {
             .await
             .and_then(|response| response::parse_cluster(&response))
         {
-            Ok(status) => leaders.update(&status),
+            Ok(overview) => leaders.update(&overview.report.status),
             Err(failure) if is_endpoint_failure(&failure.kind) => {
                 self.endpoints.fail_over(current);
             }

@@ -1,9 +1,14 @@
-//! Health of a member, as every probe response reports it.
+//! Health of a node, as its probe responses report it.
+
+use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use trandb_engine::LogTime;
+use trandb_engine::{LogTime, ShardId};
 
-use crate::protocol::ProtocolVersion;
+use crate::{
+    ids::{Epoch, NodeId},
+    protocol::ProtocolVersion,
+};
 
 /// Health of a member.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,12 +25,64 @@ pub struct NodeHealth {
     pub cluster_version: ProtocolVersion,
 }
 
+/// The part of a node's health that [version 7](crate::protocol::HEALTH_REPORTS) has added.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HealthReport {
+    /// The reporting node.
+    pub node: NodeId,
+    /// The [revision](crate::cluster_map::ClusterMap::revision) of its cluster map.
+    pub map_revision: (Epoch, u64),
+    /// The condition of its disk.
+    pub disk: DiskCondition,
+    /// Whether its memory is [full](MemoryUsage::is_full).
+    pub is_memory_full: bool,
+    /// The shards that it leads with a majority.
+    pub leads: Vec<LedShard>,
+    /// The shards that should move to it, and for which it lacks the memory.
+    pub declined: Vec<ShardId>,
+}
+
+/// The condition of a node's disk.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DiskCondition {
+    /// The disk responds and has space, or the node has none.
+    #[default]
+    Healthy,
+    /// The disk is full.
+    Full,
+    /// The disk hangs.
+    Stalled,
+}
+
+/// A shard's group, as its leader knows it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LedShard {
+    /// The shard.
+    pub shard: ShardId,
+    /// The group's epoch.
+    pub epoch: Epoch,
+    /// The leader's term.
+    pub term: u64,
+    /// The voters: one set, or two during a joint change.
+    pub voters: Vec<BTreeSet<NodeId>>,
+    /// The members without a vote.
+    pub learners: BTreeSet<NodeId>,
+}
+
+impl LedShard {
+    /// Whether `node` is a member of the group.
+    pub fn contains(&self, node: NodeId) -> bool {
+        let mut sets = self.voters.iter().chain([&self.learners]);
+        sets.any(|members| members.contains(&node))
+    }
+}
+
 /// Memory of a node's shards, in bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemoryUsage {
     /// Memory that the shards may use.
     pub limit: u64,
-    /// Memory that they use. It exceeds the limit if leaders on other nodes admitted too many
+    /// Memory that they use, or that is reserved for shards on their way to the node. It exceeds the limit if leaders on other nodes admitted too many
     /// writes.
     pub used: u64,
 }
@@ -34,5 +91,10 @@ impl MemoryUsage {
     /// Returns the free memory.
     pub fn available(self) -> u64 {
         self.limit.saturating_sub(self.used)
+    }
+
+    /// Whether less than 1 % of the memory is free.
+    pub fn is_full(self) -> bool {
+        self.available() < self.limit / 100
     }
 }

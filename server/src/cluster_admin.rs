@@ -3,7 +3,7 @@
 use futures_util::future::BoxFuture;
 pub use trandb_cluster::node::AdminError;
 use trandb_cluster::protocol::ProtocolVersion;
-use trandb_common::wire::cluster::{ClusterReport, RecoveredGroup};
+use trandb_common::wire::cluster::{ClusterOverview, RecoveredGroup};
 use trandb_engine::ShardId;
 
 use crate::sync::Instant;
@@ -29,10 +29,12 @@ pub trait ClusterAdmin: Send + Sync {
     ) -> BoxFuture<'a, Result<(), AdminError>>;
 
     /// Recovers the groups that have lost their majorities from the remaining replicas. Data that
-    /// only the members `dead` held is lost.
+    /// only the members `dead` held is lost. A shard without any replica starts empty only if it is in
+    /// `may_start_empty`.
     fn recover<'a>(
         &'a self,
         dead: &'a [String],
+        may_start_empty: &'a [ShardId],
         deadline: Instant,
     ) -> BoxFuture<'a, Result<Vec<RecoveredGroup>, AdminError>>;
 
@@ -40,5 +42,8 @@ pub trait ClusterAdmin: Send + Sync {
     fn protocol(&self) -> Option<ProtocolVersion>;
 
     /// Returns this node's view of the cluster.
-    fn report(&self) -> ClusterReport;
+    fn report(&self) -> ClusterOverview;
+
+    /// Returns whether this node was removed or replaced. It must then serve no clients.
+    fn is_evicted(&self) -> bool;
 }

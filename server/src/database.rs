@@ -13,7 +13,7 @@ use trandb_cluster::protocol;
 use trandb_common::{
     Key, TransactionId, Value, Version,
     limits::LOCK_WAIT_MAX,
-    wire::cluster::{ClusterReport, ClusterStatus},
+    wire::cluster::{ClusterOverview, ClusterReport, ClusterStatus},
 };
 use trandb_engine::{
     Command, Condition, LockMode, LogTime, Mutation, MutationError, ReadReply, Refusal, Reply,
@@ -126,16 +126,22 @@ impl<S: Shards> Database<S> {
     }
 
     /// Returns the state of the cluster, or that of a single server.
-    pub fn cluster_report(&self) -> ClusterReport {
+    pub fn cluster_report(&self) -> ClusterOverview {
         let single_server = || {
             let status = ClusterStatus {
                 ready: true,
                 ..ClusterStatus::default()
             };
-            status.into()
+            ClusterReport::from(status).into()
         };
         let admin = self.shards.cluster_admin();
         admin.map_or_else(single_server, ClusterAdmin::report)
+    }
+
+    /// Returns whether this is a node that was removed or replaced.
+    pub(crate) fn is_evicted(&self) -> bool {
+        let admin = self.shards.cluster_admin();
+        admin.is_some_and(ClusterAdmin::is_evicted)
     }
 
     /// Returns the shard of `key`.

@@ -18,7 +18,7 @@ use trandb_cluster::{
 };
 use trandb_common::{
     Key, TransactionId,
-    wire::cluster::{ClusterReport, ClusterStatus, RecoveredGroup},
+    wire::cluster::{ClusterOverview, ClusterReport, ClusterStatus, RecoveredGroup},
 };
 use trandb_engine::{
     AttemptId, BackupPage, Command, ListedEntry, LogTime, Query, QueryReply, ReadReply, Reply,
@@ -277,11 +277,15 @@ impl<N: Network> ClusterAdmin for ReplicatedShards<N> {
     fn recover<'a>(
         &'a self,
         dead: &'a [String],
+        may_start_empty: &'a [ShardId],
         deadline: Instant,
     ) -> BoxFuture<'a, Result<Vec<RecoveredGroup>, AdminError>> {
         let deadline = deadline.max(Instant::now() + RECOVERY_TIMEOUT_MIN);
         Box::pin(async move {
-            let recovered = self.joined_node()?.recover(dead, deadline).await?;
+            let recovered = self
+                .joined_node()?
+                .recover(dead, may_start_empty, deadline)
+                .await?;
             Ok(recovered.into_iter().map(Into::into).collect())
         })
     }
@@ -290,17 +294,21 @@ impl<N: Network> ClusterAdmin for ReplicatedShards<N> {
         self.router.get().map(Router::protocol)
     }
 
-    fn report(&self) -> ClusterReport {
+    fn report(&self) -> ClusterOverview {
         let Some(status) = self.node.status() else {
             let joining = ClusterStatus {
                 clustered: true,
                 ..ClusterStatus::default()
             };
-            return joining.into();
+            return ClusterReport::from(joining).into();
         };
-        let mut report = status.report();
-        report.status.ready &= self.router.get().is_some();
-        report
+        let mut overview = status.report();
+        overview.report.status.ready &= self.router.get().is_some();
+        overview
+    }
+
+    fn is_evicted(&self) -> bool {
+        self.node.is_evicted()
     }
 }
 

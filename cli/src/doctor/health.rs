@@ -1,6 +1,6 @@
 //! Checks of the current state: members, shards, transactions, capacity and certificates.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use indicatif::HumanBytes;
 use trandb_client::cluster::{GroupStatus, MemberState, ReplicaRole};
@@ -67,6 +67,14 @@ const DISK_NEARLY_FULL: Check = Check::problem(
     "disk_nearly_full",
     "Writes fail on a full disk. Free space on the disk of --data-dir, or enlarge it.",
 );
+const SHARDS_DECLINED: Check = Check::problem(
+    "shards_declined",
+    "Add a node, raise --memory-limit, or delete keys.",
+);
+const REMOVED_VOTER_DOWN: Check = Check::problem(
+    "removed_voter_down",
+    "Start it again if a shard has no leader. If it is gone for good: `trandb cluster recover --help`.",
+);
 const CONNECTIONS_FULL: Check = Check::problem(
     "connections_nearly_full",
     "Make clients reuse their connections, or raise --connections-max and `ulimit -n`.",
@@ -85,6 +93,7 @@ const RECENT_ERROR: Check = Check::warning(
 
 pub(super) fn check(survey: &Survey, report: &mut Report) {
     members(survey, report);
+    node_problems(survey, report);
     groups(survey, report);
     transactions(survey, report);
     for node in &survey.nodes {
@@ -132,6 +141,27 @@ fn members(survey: &Survey, report: &mut Report) {
     }
 }
 
+/// Reports the problems that nodes see at each other. The metrics of a node that has responded show its
+/// disk and memory.
+fn node_problems(survey: &Survey, report: &mut Report) {
+    let seen = survey.nodes.iter().flat_map(|node| &node.problems);
+    let seen: BTreeMap<_, _> = seen
+        .map(|it| ((&it.member, it.kind.as_str()), &it.detail))
+        .collect();
+    for ((member, kind), detail) in seen {
+        let check = match kind {
+            "shards_declined" => SHARDS_DECLINED,
+            "removed_voter_down" => REMOVED_VOTER_DOWN,
+            _ if survey.nodes.iter().any(|node| node.name == *member) => continue,
+            "disk_stalled" => DISK_STALLED,
+            "disk_full" => DISK_FULL,
+            "memory_full" => MEMORY_FULL,
+            _ => continue,
+        };
+        report.add_at(member, check, detail.clone());
+    }
+}
+
 fn groups(survey: &Survey, report: &mut Report) {
     let groups = survey.cluster.groups.iter();
     let leaderless: Vec<_> = groups
@@ -160,8 +190,8 @@ fn groups(survey: &Survey, report: &mut Report) {
     }
 }
 
-/// A node without a replica only guesses the leader. If no replica has responded, the states of the
-/// voters decide.
+/// A node without a replica may only guess the leader. If no replica has responded, the states of the
+/// voters decide too.
 fn has_leader(survey: &Survey, group: &GroupStatus) -> bool {
     let views = survey.nodes.iter().flat_map(|node| &node.cluster.groups);
     let mut replicas = views
@@ -173,7 +203,7 @@ fn has_leader(survey: &Survey, group: &GroupStatus) -> bool {
     let members = survey.cluster.members.iter();
     let up = members
         .filter(|member| member.state == MemberState::Up && group.voters.contains(&member.node));
-    up.count() * 2 > group.voters.len()
+    group.leader.is_some() && up.count() * 2 > group.voters.len()
 }
 
 fn group_name(group: &GroupStatus) -> String {

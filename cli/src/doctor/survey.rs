@@ -8,7 +8,7 @@ use std::{
 use futures_util::future::join_all;
 use trandb_client::{
     Client, Endpoint, RetryPolicy,
-    cluster::{ClusterStatus, MemberStatus},
+    cluster::{ClusterStatus, MemberStatus, NodeProblem},
     diagnostics::Diagnostics,
     slow::SlowRequests,
 };
@@ -43,6 +43,8 @@ pub(super) struct Node {
     pub(super) name: String,
     pub(super) ready: bool,
     pub(super) cluster: ClusterStatus,
+    /// The problems that it sees at all nodes.
+    pub(super) problems: Vec<NodeProblem>,
     pub(super) metrics: Metrics,
     /// Fails without an admin token, and on older releases.
     pub(super) diagnostics: Result<Diagnostics, String>,
@@ -141,7 +143,8 @@ impl Node {
             .timeout(global.timeout)
             .retries(retries);
         let client = credentials.apply(builder).build()?;
-        let cluster = client.cluster().await?;
+        let overview = client.cluster_overview().await?;
+        let cluster = overview.report.status;
         let ready = client.is_ready().await?;
         let metrics = Metrics(client.metrics().await?);
         let before = wall_clock();
@@ -152,6 +155,7 @@ impl Node {
             name: member.map_or_else(|| endpoint.to_string(), |member| member.name.clone()),
             ready,
             cluster,
+            problems: overview.problems,
             metrics,
             diagnostics: diagnostics.map_err(|error| error.to_string()),
             asked_ms: before..=wall_clock(),

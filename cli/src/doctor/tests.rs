@@ -2,7 +2,7 @@
 
 use serde_json::{from_value, json};
 use trandb_client::{
-    cluster::{ClusterStatus, MemberState, ReplicaRole},
+    cluster::{ClusterStatus, MemberState, NodeProblem, ReplicaRole},
     diagnostics::{Diagnostics, InDoubtTransaction, LogLine},
 };
 
@@ -53,6 +53,7 @@ fn healthy() -> Survey {
         name: format!("n{n}"),
         ready: true,
         cluster: view(n),
+        problems: Vec::new(),
         metrics: Metrics(METRICS.to_owned()),
         diagnostics: Ok(from_value(diagnostics.clone()).expect("diagnostics")),
         asked_ms: NOW_MS..=NOW_MS,
@@ -124,6 +125,23 @@ fn gauges_are_reported_beyond_their_thresholds() {
     ] {
         finds(expected, |survey| {
             survey.nodes[0].metrics.0 = format!("trandb_{sample}\n{METRICS}");
+        });
+    }
+}
+
+#[test]
+fn problems_that_nodes_see_at_each_other_are_reported_once() {
+    for (member, kind, expected) in [
+        ("n2", "shards_declined", "shards_declined"),
+        ("n9", "removed_voter_down", "removed_voter_down"),
+        ("n9", "disk_stalled", "disk_stalled"),
+        // Its own metrics decide.
+        ("n2", "disk_stalled", ""),
+    ] {
+        finds(expected, |survey| {
+            for node in &mut survey.nodes {
+                node.problems = vec![NodeProblem::new(member, kind, String::new(), "")];
+            }
         });
     }
 }

@@ -1,7 +1,9 @@
 //! Commands for clusters.
 
 use serde_json::{Value, json};
-use trandb_common::wire::cluster::{ClusterStatus, MemberState};
+use trandb_common::wire::cluster::{
+    ClusterOverview, ClusterReport, ClusterStatus, MemberState, NodeProblem,
+};
 
 use crate::{
     fake::Fake,
@@ -64,6 +66,42 @@ shard 0  n1         2  n1      -       well
         stderr.contains("`trandb cluster recover --help`"),
         "{stderr}"
     );
+}
+
+#[test]
+fn status_names_problems_and_removed_nodes() {
+    let fake = Fake::start();
+    let mut overview = ClusterOverview::from(ClusterReport::from(cluster(true)));
+    let mut removed = overview.report.status.members[0].clone();
+    (removed.name, removed.node) = ("n2".to_owned(), 2);
+    overview.removed.push(removed);
+    overview.report.status.groups[0].voters.push(2);
+    let full = NodeProblem::new(
+        "n2",
+        "disk_full",
+        "its disk is full".to_owned(),
+        "Free space.",
+    );
+    overview.problems.push(full);
+    fake.set_overview(overview);
+    let ran = trandb_at(&fake.url(), &["cluster", "status"]);
+    assert_eq!(
+        String::from_utf8_lossy(&ran.stdout),
+        "\
+cluster c0ffee: 1 members, 1 groups, with PROBLEMS
+as n1 sees it, which is ready
+
+member  node  state    leads  holds  zone  clients  peers
+n1         1  up           1      1  a     n1:8080  n1:8081
+n2         2  REMOVED      1      1  a     n1:8080  n1:8081
+
+group    leader  term  voters  behind  health
+shard 0  n1         2  n1 n2   -       A DISK IS FULL
+
+n2: its disk is full. Free space.
+"
+    );
+    assert!(ran.fails_with(5).contains("n2: its disk is full"));
 }
 
 #[test]

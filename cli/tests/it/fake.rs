@@ -37,7 +37,7 @@ struct State {
     delays: HashMap<String, Duration>,
     not_ready: bool,
     /// The cluster status, by default that of a single process.
-    cluster: wire::cluster::ClusterStatus,
+    cluster: wire::cluster::ClusterOverview,
     /// A response that replaces those of all transactions.
     instead_of_transactions: Option<ResponseTemplate>,
     /// The interval of transactions that lose their last write.
@@ -136,7 +136,11 @@ impl Fake {
     }
 
     pub(crate) fn set_cluster(&self, cluster: wire::cluster::ClusterStatus) {
-        self.state().cluster = cluster;
+        self.set_overview(wire::cluster::ClusterReport::from(cluster).into());
+    }
+
+    pub(crate) fn set_overview(&self, overview: wire::cluster::ClusterOverview) {
+        self.state().cluster = overview;
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

@@ -13,7 +13,7 @@ use crate::{
 
 use super::{
     BootstrapPlan, BootstrapRequest, BootstrapResponse, ClusterConfig, IncarnationId,
-    InitialMember, UnjoinedNode,
+    InitialMember, JOIN_ONLY, UnjoinedNode,
 };
 
 /// The promise of an incarnation that is not free. It must survive a restart.
@@ -336,6 +336,9 @@ impl Bootstrapper {
             let Some(BootstrapResponse::Unjoined(unjoined)) = response else {
                 return NextStep::Discover;
             };
+            if unjoined.pledged_to.is_none() && unjoined.bootstrap_expect == JOIN_ONLY {
+                continue;
+            }
             if unjoined.pledged_to.is_some() || unjoined.bootstrap_expect != self.bootstrap_expect {
                 return NextStep::Discover;
             }

@@ -2,7 +2,7 @@
 //!
 //! Every node knows the addresses of its *seeds* and the number of nodes that a new cluster needs
 //! (`--bootstrap-expect`). It sends `Discover` to all seeds, round after round, and applies these
-//! rules to the responses:
+//! rules to the responses. A seed that [only joins](JOIN_ONLY) does not count.
 //!
 //! ```text
 //! a cluster member responds                     ──> register there (join)
@@ -78,7 +78,7 @@ use trandb_engine::LogTime;
 use crate::{
     cluster_map::Registration,
     ids::{ClusterId, NodeId},
-    node_health::NodeHealth,
+    node_health::{HealthReport, NodeHealth},
     protocol::ProtocolVersion,
 };
 
@@ -88,6 +88,9 @@ mod tests;
 
 pub use crate::cluster_map::{BootstrapPlan, ClusterConfig, IncarnationId, InitialMember};
 pub use bootstrapper::{Bootstrapper, Commitment, NextStep, discovered_clusters};
+
+/// The number of initial members that a node expects if it only joins. No cluster has that many.
+pub const JOIN_ONLY: usize = usize::MAX;
 
 /// A request between nodes that may not know each other's ids yet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -112,6 +115,11 @@ pub enum BootstrapRequest {
     Register(Registration),
     /// Asks for the receiver's node id.
     Identify,
+    /// Like `Discover`, from a member. It also asks for the receiver's [`HealthReport`].
+    Probe {
+        /// The sender's member name.
+        name: String,
+    },
 }
 
 /// The response to a [`BootstrapRequest`].
@@ -164,6 +172,8 @@ pub enum BootstrapResponse {
     Identity(NodeId),
     /// To `Register`: the sender does not speak this version, which is the cluster's.
     UnsupportedProtocol(ProtocolVersion),
+    /// To `Probe`: the response to `Discover`, and the receiver's report.
+    Probed(Box<BootstrapResponse>, HealthReport),
 }
 
 /// A node that belongs to no cluster yet.

@@ -277,6 +277,7 @@ impl World {
                         },
                         None => BootstrapResponse::TryAgain,
                     },
+                    BootstrapRequest::Probe { .. } => unreachable!("only members probe"),
                 };
                 let from_here = to;
                 let response = Message::Response {
@@ -592,6 +593,28 @@ fn bootstrap_waits_for_surplus_seeds() {
     assert_eq!(
         first.end_round(round, &all, IncarnationId(99)),
         NextStep::Discover
+    );
+}
+
+#[test]
+fn seed_that_only_joins_does_not_block_the_founders() {
+    let expecting = |bootstrap_expect, host: usize| {
+        Some(BootstrapResponse::Unjoined(UnjoinedNode {
+            member: InitialMember {
+                incarnation: IncarnationId(1 + host as u128),
+                info: node_info(host),
+            },
+            bootstrap_expect,
+            pledged_to: None,
+        }))
+    };
+    let all = responses([expecting(2, 0), expecting(2, 1), expecting(JOIN_ONLY, 2)]);
+    let mut first = Bootstrapper::new(IncarnationId(1), node_info(0), 2, cluster_config());
+    let (round, _) = first.begin_round();
+    let next = first.end_round(round, &all, IncarnationId(99));
+    assert!(
+        matches!(&next, NextStep::Propose { plan, .. } if plan.members.len() == 2),
+        "{next:?}"
     );
 }
 

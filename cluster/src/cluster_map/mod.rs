@@ -15,6 +15,9 @@
 //! | `SetLiveness` | | | no change | the member is dead, or up again |
 //! | `Remove` | | | no change | `Removed`, or `LastMember` |
 //!
+//! A removed member is *departing*: it votes, leads and holds data until other nodes have taken over
+//! its replicas. `Retire` ends that state.
+//!
 //! `Recover` starts a new epoch of a shard that has lost its quorum, from one replica. The command
 //! names the epoch, so only one of two concurrent recoveries succeeds; the other one gets
 //! `StaleEpoch`. The meta group itself has no quorum to commit such a command:
@@ -31,9 +34,11 @@
 //!   node that it replaces or changes.
 //! - Every desired voter is a member. A group has as many voters as the configuration says, or all
 //!   members if there are fewer.
+//! - From [version 7](HEALTH_REPORTS) on, each voter of a group is a member, a predecessor of one, or
+//!   departing.
 //! - The version grows with each change.
 //! - The size is bounded by [`MEMBERS_MAX`], [`PREDECESSORS_MAX`] for each member, and
-//!   [`REMOVED_MEMBERS_MAX`].
+//!   [`REMOVED_MEMBERS_MAX`] each for removed names and departing nodes.
 //!
 //! The map holds the desired voters only. Each group has its actual membership, which the
 //! reconciler at its leader adapts to the map.
@@ -50,16 +55,18 @@ use crate::{
     group::{StateLifecycle, StateMachine},
     ids::{Epoch, NodeId},
     limits::{MEMBERS_MAX, NODE_TEXT_BYTES_MAX, PREDECESSORS_MAX, REMOVED_MEMBERS_MAX},
-    protocol::{ProtocolVersion, VersionRange},
+    protocol::{HEALTH_REPORTS, ProtocolVersion},
     transport::Address,
 };
 
 mod bootstrap_plan;
+mod command;
 mod placement;
 #[cfg(test)]
 pub(crate) mod tests;
 
 pub use bootstrap_plan::{BootstrapPlan, ClusterConfig, IncarnationId, InitialMember};
+pub use command::{MapCommand, MapReply, Registration};
 use placement::PlacementNode;
 
 /// The number of node ids that a recovery of the meta group skips. The lost majority may have
@@ -85,91 +92,6 @@ impl NodeInfo {
         let all = [&self.name, &self.peer_addr, &self.client_addr, &self.zone];
         !self.name.is_empty() && all.iter().all(|text| text.len() <= NODE_TEXT_BYTES_MAX)
     }
-}
-
-/// A change of the map.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum MapCommand {
-    /// Assigns a node id to a process that has started.
-    Register(Registration),
-    /// Marks a node that shuts down as planned.
-    Leave {
-        /// The node.
-        node: NodeId,
-    },
-    /// Marks an unresponsive node as dead, or a responsive one as up again.
-    SetLiveness {
-        /// The node.
-        node: NodeId,
-        /// Whether it is dead.
-        dead: bool,
-    },
-    /// Removes a member; other nodes take over its replicas.
-    Remove {
-        /// The node. The command changes nothing if its name has a new owner.
-        node: NodeId,
-    },
-    /// Continues a shard that has lost its quorum with a single replica.
-    Recover {
-        /// The shard.
-        shard: ShardId,
-        /// The new epoch. The command changes nothing unless it is later than the current one.
-        epoch: Epoch,
-        /// The node whose replica continues.
-        survivor: NodeId,
-    },
-    /// Marks a node that has restarted with its data as up.
-    Return {
-        /// The node.
-        node: NodeId,
-        /// Its client address and zone may have changed.
-        info: NodeInfo,
-    },
-    /// Raises the version of the protocol.
-    RaiseProtocol {
-        /// The new version.
-        to: ProtocolVersion,
-        /// The members that offer it. The command changes nothing if there are others.
-        members: BTreeSet<NodeId>,
-    },
-}
-
-/// A request for a node id.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Registration {
-    /// The start that asks.
-    pub incarnation: IncarnationId,
-    /// The last known owner of the name.
-    pub predecessor: NodeId,
-    /// The node's name and addresses.
-    pub info: NodeInfo,
-    /// The versions of the protocol that it speaks.
-    pub versions: VersionRange,
-}
-
-/// The result of a command.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum MapReply {
-    /// The process has this node id.
-    Registered(NodeId),
-    /// No change: this node owns the name, or owned it before its removal.
-    WrongPredecessor(NodeId),
-    /// No change: there are [`MEMBERS_MAX`] members.
-    Full,
-    /// No change: the cluster would be empty.
-    LastMember,
-    /// No change: the command names an invalid address, an unknown shard or an unknown node.
-    Invalid,
-    /// The member is removed.
-    Removed,
-    /// The epoch has begun.
-    Recovered,
-    /// No change: the shard is already in this epoch, which is not earlier.
-    StaleEpoch(Epoch),
-    /// The command is done, or its node is no member any more.
-    Ack,
-    /// No change: the node does not speak this version, which is the cluster's.
-    UnsupportedProtocol(ProtocolVersion),
 }
 
 /// The last known state of a member.
@@ -235,6 +157,9 @@ pub struct ClusterMap {
     /// The placement of the meta group.
     meta: Placement,
     shards: Vec<Placement>,
+    /// Not in the encoding of earlier versions: see [`encode`](Self::encode).
+    #[serde(skip)]
+    departing: BTreeMap<NodeId, NodeInfo>,
 }
 
 impl ClusterMap {
@@ -267,9 +192,29 @@ impl ClusterMap {
             meta: placement.clone(),
             shards: vec![placement; usize::from(plan.config.shards.get())],
             plan: plan.clone(),
+            departing: BTreeMap::new(),
         };
         map.place_groups();
         map
+    }
+
+    /// Encodes the map. The departing nodes follow the other fields, if there are any.
+    pub fn encode(&self) -> Vec<u8> {
+        let encoded = if self.departing.is_empty() {
+            postcard::to_stdvec(self)
+        } else {
+            postcard::to_stdvec(&(self, &self.departing))
+        };
+        encoded.expect("a map can always be encoded")
+    }
+
+    /// Decodes the result of [`encode`](Self::encode).
+    pub fn decode(bytes: &[u8]) -> Result<Self, postcard::Error> {
+        let (mut map, rest): (Self, _) = postcard::take_from_bytes(bytes)?;
+        if !rest.is_empty() {
+            map.departing = postcard::from_bytes(rest)?;
+        }
+        Ok(map)
     }
 
     /// The plan that the cluster was created from.
@@ -361,12 +306,39 @@ impl ClusterMap {
         self.removed.values().copied()
     }
 
+    /// The removed members that may still vote, lead and hold data. Always empty before
+    /// [version 7](HEALTH_REPORTS).
+    pub fn departing(&self) -> &BTreeMap<NodeId, NodeInfo> {
+        &self.departing
+    }
+
+    /// The name and addresses of a member or a departing node.
+    pub fn info(&self, node: NodeId) -> Option<&NodeInfo> {
+        let member = self.member(node).map(|member| &member.info);
+        member.or_else(|| self.departing.get(&node))
+    }
+
+    /// The addresses of all members and departing nodes.
+    pub fn addresses(&self) -> impl Iterator<Item = Address> {
+        let members = self.members.values().map(|one| (&one.node, &one.info));
+        members.chain(&self.departing).map(|(node, info)| Address {
+            node: *node,
+            addr: info.peer_addr.clone(),
+        })
+    }
+
     /// The name of a current or removed member.
     pub fn name_of(&self, node: NodeId) -> Option<&str> {
         let members = self.members.iter().map(|(name, one)| (name, one.node));
         let removed = self.removed.iter().map(|(name, removed)| (name, *removed));
         let mut all = members.chain(removed);
         all.find_map(|(name, one)| (one == node).then_some(name.as_str()))
+    }
+
+    /// Whether a member has taken the name of `node`, which was not removed before.
+    pub fn is_superseded(&self, node: NodeId) -> bool {
+        let mut members = self.members.values();
+        members.any(|member| member.predecessors.contains(&node))
     }
 
     /// The member with this node id.
@@ -481,7 +453,13 @@ impl ClusterMap {
         if self.members.len() == 1 {
             return MapReply::LastMember;
         }
-        self.members.remove(&name);
+        let member = self.members.remove(&name);
+        if let Some(member) = member.filter(|_| self.protocol >= HEALTH_REPORTS) {
+            self.departing.insert(node, member.info);
+            if self.departing.len() > REMOVED_MEMBERS_MAX {
+                self.departing.pop_first();
+            }
+        }
         self.removed.insert(name, node);
         if self.removed.len() > REMOVED_MEMBERS_MAX {
             let earliest = self.removed.iter().min_by_key(|(_, node)| **node);
@@ -494,6 +472,13 @@ impl ClusterMap {
         MapReply::Removed
     }
 
+    fn retire(&mut self, node: NodeId) -> MapReply {
+        if self.departing.remove(&node).is_some() {
+            self.version += 1;
+        }
+        MapReply::Ack
+    }
+
     /// Starts an epoch of the meta group after the loss of its quorum, from the replica of
     /// `survivor`.
     pub fn begin_epoch(&mut self, epoch: Epoch, survivor: NodeId) {
@@ -503,7 +488,7 @@ impl ClusterMap {
     }
 
     fn recover(&mut self, shard: ShardId, epoch: Epoch, survivor: NodeId) -> MapReply {
-        if self.member(survivor).is_none() {
+        if self.info(survivor).is_none() {
             return MapReply::Invalid;
         }
         let Some(placement) = self.shards.get_mut(usize::from(shard.0)) else {
@@ -573,6 +558,7 @@ impl StateMachine for ClusterMap {
             MapCommand::Return { node, info } => self.mark_returned(*node, info),
             MapCommand::RaiseProtocol { to, members } => self.raise_protocol(*to, members),
             MapCommand::Remove { node } => self.remove(*node),
+            MapCommand::Retire { node } => self.retire(*node),
             MapCommand::Recover {
                 shard,
                 epoch,
@@ -600,12 +586,13 @@ impl StateMachine for ClusterMap {
             MapCommand::Leave { .. }
             | MapCommand::SetLiveness { .. }
             | MapCommand::Remove { .. }
+            | MapCommand::Retire { .. }
             | MapCommand::Recover { .. } => COMMAND_BYTES,
         }
     }
 
     fn begin_snapshot(&mut self) -> Option<Vec<u8>> {
-        Some(postcard::to_stdvec(self).expect("a map can always be encoded"))
+        Some(self.encode())
     }
 
     fn next_chunk(&self, snapshot: &mut Option<Vec<u8>>, _: usize) -> Option<Vec<u8>> {
@@ -613,6 +600,6 @@ impl StateMachine for ClusterMap {
     }
 
     fn restore_chunk((): &mut (), part: &[u8]) -> Result<Option<Self>, postcard::Error> {
-        postcard::from_bytes(part).map(Some)
+        Self::decode(part).map(Some)
     }
 }

@@ -410,3 +410,30 @@ fn protocol_rises_only_with_all_members() {
         MapReply::UnsupportedProtocol(later)
     );
 }
+
+#[test]
+fn removed_node_departs_until_it_is_retired() {
+    let (mut map, node) = (initial_map(), NodeId(2));
+    let recover = |epoch| MapCommand::Recover {
+        shard: ShardId(0),
+        epoch: Epoch(epoch),
+        survivor: node,
+    };
+    assert_eq!(map.apply(&MapCommand::Remove { node }), MapReply::Removed);
+    let _ = map.apply(&register(20, "b", 2));
+    assert_eq!(map.info(node), Some(&node_info("b")), "its name is taken");
+    assert_eq!(ClusterMap::decode(&map.encode()).as_ref(), Ok(&map));
+    assert_eq!(map.apply(&recover(2)), MapReply::Recovered);
+    let _ = map.apply(&MapCommand::Retire { node });
+    assert_eq!(map.info(node), None);
+    assert_eq!(map.apply(&recover(3)), MapReply::Invalid);
+}
+
+#[test]
+fn map_of_version_6_keeps_its_encoding_after_a_removal() {
+    let mut plan = bootstrap_plan();
+    plan.config.protocol = ProtocolVersion(6);
+    let mut map = ClusterMap::new(&plan);
+    let _ = map.apply(&MapCommand::Remove { node: NodeId(2) });
+    assert_eq!(crate::codec::decode(&map.encode()), Some(map));
+}

@@ -1,6 +1,6 @@
 //! Operator commands: any node accepts them and finds the leader that runs them.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use tokio::{
     sync::watch,
@@ -20,6 +20,7 @@ use crate::{
 use super::{
     admin_command::{AdminCommand, AdminError, AdminReply},
     groups::Groups,
+    peer_health::PeerHealth,
     peer_request::{self, PeerRequest},
     replica_slot::ReplicaSlot,
 };
@@ -31,7 +32,7 @@ const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub(super) struct Admin<N: Network> {
     pub(super) groups: Arc<Groups>,
     pub(super) peers: Arc<Peers<N>>,
-    pub(super) suspects: watch::Receiver<BTreeSet<NodeId>>,
+    pub(super) peer_health: watch::Receiver<PeerHealth>,
 }
 
 impl<N: Network> Admin<N> {
@@ -73,7 +74,7 @@ impl<N: Network> Admin<N> {
             let mut reply = self.run_locally(command).await;
             if matches!(reply, AdminReply::NotLeader(None)) {
                 if others.is_empty() {
-                    others = self.groups.other_members();
+                    others = self.groups.other_nodes();
                 }
                 reply = AdminReply::NotLeader(others.pop());
             }
@@ -114,7 +115,9 @@ impl<N: Network> Admin<N> {
                 epoch,
                 survivor,
             } => recover_shard(groups, *shard, *epoch, *survivor).await,
-            AdminCommand::TransferLeadership { to, .. } if self.suspects.borrow().contains(to) => {
+            AdminCommand::TransferLeadership { to, .. }
+                if self.peer_health.borrow().unfit().contains(to) =>
+            {
                 AdminReply::Failed(AdminError::CannotLead)
             }
             AdminCommand::TransferLeadership { shard: None, to } => {
@@ -123,7 +126,7 @@ impl<N: Network> Admin<N> {
             AdminCommand::TransferLeadership {
                 shard: Some(shard),
                 to,
-            } => match groups.slot(*shard).map(ReplicaSlot::replica) {
+            } => match groups.slot(*shard).map(ReplicaSlot::current_replica) {
                 Some(Some(group)) => transfer_leadership(&group, *to).await,
                 Some(None) => AdminReply::NotLeader(None),
                 None => AdminReply::Failed(AdminError::UnknownShard),

@@ -20,8 +20,10 @@ pub enum AdminError {
     /// The shard does not exist.
     #[error("there is no such shard")]
     UnknownShard,
-    /// The member has no vote in the group, lacks too many entries, or does not answer.
-    #[error("this member cannot lead the group now: it has no vote there, or lacks entries")]
+    /// The member has no vote in the group, lacks too many entries, has a bad disk, or does not answer.
+    #[error(
+        "this member cannot lead the group now: it has no vote there, lacks entries, or has a bad disk"
+    )]
     CannotLead,
     /// The member was declared dead, but it answers.
     #[error("the member {0} is not dead: it answers")]
@@ -37,6 +39,26 @@ pub enum AdminError {
     /// No leader confirmed the command in time: it may have run, or may still run.
     #[error("no leader answered in time: the change may still happen, see /cluster")]
     Unknown,
+    /// No node that answers has any data of these shards, and the operator has not accepted that.
+    #[error(
+        "no node that answers has any data of shard {shards}: start a node that has it, or accept the loss of \
+         all its keys with `trandb cluster recover --allow-empty {shards}` (`allow_empty` in the query). No other \
+         group needs recovery now",
+        shards = listed(.0)
+    )]
+    WouldStartEmpty(Vec<ShardId>),
+    /// A node that the map no longer knows has the most complete replica: another one has taken its name, or it
+    /// was removed before version 7 of the protocol.
+    #[error(
+        "the former member {0} has the most complete replica, and cannot continue a shard: start the \
+         missing nodes, or stop {0} and declare it dead"
+    )]
+    SurvivorRemoved(String),
+}
+
+fn listed(shards: &[ShardId]) -> String {
+    let shards: Vec<_> = shards.iter().map(|shard| shard.0.to_string()).collect();
+    shards.join(",")
 }
 
 /// An operator's command, run by the leader of the group that it concerns.

@@ -12,6 +12,7 @@ use crate::{
     cluster_map::{ClusterMap, MapCommand, MapReply, Registration},
     codec::{decode, encode},
     group::{Group as _, ProposeError},
+    ids::ClusterId,
     limits::PEER_REQUEST_TIMEOUT,
     node_health::NodeHealth,
     peer::network::Network,
@@ -19,16 +20,13 @@ use crate::{
     transport::Refusal,
 };
 
-use super::{
-    bootstrap_client::BootstrapClient, disk::NodeDisk, groups::Groups, memory::LocalMemory,
-};
+use super::{bootstrap_client::BootstrapClient, groups::Groups, local_health::LocalHealth};
 
 /// Answers bootstrap requests.
 pub(super) struct BootstrapHandler<N: Network> {
     pub(super) client: Arc<BootstrapClient<N>>,
     pub(super) clock: Clock,
-    pub(super) memory: Arc<LocalMemory>,
-    pub(super) disk: Option<Arc<NodeDisk>>,
+    pub(super) health: Arc<LocalHealth>,
     pub(super) offered_version: ProtocolVersion,
 }
 
@@ -42,23 +40,15 @@ impl<N: Network> BootstrapHandler<N> {
         let response = match decode(body).ok_or(Refusal::Malformed)? {
             BootstrapRequest::Discover {
                 name, abandoned, ..
-            } => {
-                let owner = groups.and_then(|groups| groups.map(|map| map.name_owner(&name)));
-                let health = NodeHealth {
-                    time: self.clock.now(),
-                    memory: self.memory.usage(),
-                    disk_full: self
-                        .disk
-                        .as_ref()
-                        .is_some_and(|disk| disk.journal().is_disk_full()),
-                    offered_version: self.offered_version,
-                    cluster_version: groups
-                        .map(|groups| groups.map(ClusterMap::protocol))
-                        .unwrap_or_default(),
-                };
-                self.client
-                    .bootstrapper()
-                    .handle_discover(&name, abandoned, owner, health)
+            } => self.discover(groups, &name, abandoned),
+            BootstrapRequest::Probe { name } => {
+                let response = self.discover(groups, &name, None);
+                match groups {
+                    Some(groups) => {
+                        BootstrapResponse::Probed(Box::new(response), self.health.report(groups))
+                    }
+                    None => response,
+                }
             }
             BootstrapRequest::Pledge { to, plan } => {
                 let unreachable = self.client.unreachable_members(&plan.members).await;
@@ -80,6 +70,28 @@ impl<N: Network> BootstrapHandler<N> {
         Ok(encode(&response))
     }
 
+    fn discover(
+        &self,
+        groups: Option<&Groups>,
+        name: &str,
+        abandoned: Option<ClusterId>,
+    ) -> BootstrapResponse {
+        let owner = groups.and_then(|groups| groups.map(|map| map.name_owner(name)));
+        let journal = self.health.journal.as_ref();
+        let health = NodeHealth {
+            time: self.clock.now(),
+            memory: self.health.memory.usage(),
+            disk_full: journal.is_some_and(|journal| journal.is_disk_full()),
+            offered_version: self.offered_version,
+            cluster_version: groups
+                .map(|groups| groups.map(ClusterMap::protocol))
+                .unwrap_or_default(),
+        };
+        self.client
+            .bootstrapper()
+            .handle_discover(name, abandoned, owner, health)
+    }
+
     async fn register(&self, groups: &Groups, registration: Registration) -> BootstrapResponse {
         let addr = &registration.info.peer_addr;
         let is_reachable = self.client.is_reachable(registration.incarnation, addr);
@@ -87,7 +99,9 @@ impl<N: Network> BootstrapHandler<N> {
             return BootstrapResponse::Unreachable;
         }
         let deadline = Instant::now() + PEER_REQUEST_TIMEOUT;
-        let meta = groups.meta_group();
+        let Some(meta) = groups.meta.current_replica() else {
+            return BootstrapResponse::TryAgain;
+        };
         let registered = meta.propose(MapCommand::Register(registration), deadline);
         match registered.await {
             Ok(MapReply::Registered(node)) => BootstrapResponse::Registered {

@@ -85,6 +85,6 @@ pub enum RecoveryMode {
     /// If all members answer, other nodes have taken the names of all missing voters, and the
     /// survivor is the last leader. Acknowledged writes are then hardly ever lost.
     AutoIfLeader,
-    /// Like `AutoIfLeader`, but the survivor need not be the last leader.
+    /// Like `AutoIfLeader`, but the survivor need not be the last leader. It must have data.
     Auto,
 }

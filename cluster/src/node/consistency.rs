@@ -51,7 +51,7 @@ pub(super) struct ConsistencyCheck<N: Network> {
 impl<N: Network> ConsistencyCheck<N> {
     pub(super) async fn run(self) {
         while self.lifecycle.next_round(COMPARE_INTERVAL).await {
-            let others = self.groups.other_members();
+            let others = self.groups.other_nodes();
             let others: Vec<(_, Vec<Fingerprints>)> =
                 peer_request::send_to_all(&self.peers, &others, &PeerRequest::Fingerprints).await;
             let others = others.into_iter().flat_map(|(_, replicas)| replicas);

@@ -1,74 +1,63 @@
 //! Eviction: another node has taken the name of this one, or an operator has removed it.
 //!
-//! An evicted node learns this from probe responses, since its groups stop sending to it. This
-//! happens to a process that was suspended for long, and to one of two processes with the same
-//! name. Node ids only grow, so a higher id is a successor however old the responder's map is. An
-//! evicted node keeps running until no group needs its votes.
+//! The newest cluster map decides. An evicted node has to fetch that map, since its groups stop
+//! sending to it. It does so at its start, and whenever a probe response suggests an eviction. This
+//! happens to a removed node that starts again, to a process that was suspended for long, and to one of two
+//! processes with the same name.
+//!
+//! An evicted node serves no clients. It votes, leads and keeps its data until no group needs it,
+//! and then exits.
+
+use futures_util::future::join_all;
+use tokio::time::Instant;
 
 use crate::{
     bootstrap::BootstrapResponse,
     cluster_map::ClusterMap,
+    ids::NodeId,
+    limits::PEER_REQUEST_TIMEOUT,
     peer::{MemberId, Peers, network::Network},
-    transport::Address,
+    transport::Transport as _,
 };
 
-use super::{
-    groups::Groups,
-    lifecycle::{ExitReason, Lifecycle},
-    peer_request::{self, PeerRequest},
-    replica_retirement,
-};
+use super::{bootstrap_client::BootstrapClient, lifecycle::ExitReason, peer_request::PeerRequest};
 
-/// Returns why `me` is no longer a member according to a probe response, or `None` if it still is.
-pub(super) fn find_eviction(me: MemberId, response: &BootstrapResponse) -> Option<ExitReason> {
-    match response {
-        BootstrapResponse::Member {
-            cluster,
-            name_owner: Some(owner),
-            owner_removed,
-            ..
-        } if *cluster == me.cluster => {
-            if *owner > me.node {
-                Some(ExitReason::Superseded(*owner))
-            } else {
-                (*owner_removed && *owner == me.node).then_some(ExitReason::Removed)
-            }
-        }
-        _ => None,
+/// Returns why the node `me` called `name` is no member in `map`. Returns `None` if it is one, or if the
+/// map is older than its registration.
+pub(super) fn find_eviction(map: &ClusterMap, me: NodeId, name: &str) -> Option<ExitReason> {
+    if map.last_node_id() < me || map.member(me).is_some() {
+        return None;
     }
+    // Node ids only grow, so a higher id is a successor.
+    let successor = map.name_owner(name).filter(|owner| owner.node > me);
+    Some(successor.map_or(ExitReason::Removed, |owner| {
+        ExitReason::Superseded(owner.node)
+    }))
 }
 
-/// Asks the process to exit if no group needs this evicted node any more. Returns whether that is
-/// so. `informants` are the members that have reported the eviction.
-pub(super) async fn try_exit<N: Network>(
-    groups: &Groups,
+/// Whether a probe response says that `me` is no longer a member.
+pub(super) fn suggests_eviction(me: MemberId, response: &BootstrapResponse) -> bool {
+    matches!(
+        response,
+        BootstrapResponse::Member { cluster, name_owner: Some(owner), owner_removed, .. }
+            if *cluster == me.cluster && (*owner > me.node || *owner_removed && *owner == me.node)
+    )
+}
+
+/// Fetches the cluster maps of the nodes at `addresses`, and returns the newest.
+pub(super) async fn fetch_newest_map<N: Network>(
+    client: &BootstrapClient<N>,
     peers: &Peers<N>,
-    lifecycle: &Lifecycle,
-    reason: ExitReason,
-    informants: &[Address],
-) -> bool {
-    if lifecycle.evict() {
-        if let ExitReason::Superseded(by) = reason {
-            tracing::error!(%by, "another node has taken this node's name");
-        } else {
-            tracing::warn!("this node was removed from the cluster");
-        }
-    }
-    // The meta group no longer sends map changes here, and retiring replicas needs the placements.
-    if let Some(map) = fetch_newest_map(peers, informants).await {
-        groups.set_newer_map(map);
-    }
-    let may_exit = replica_retirement::may_exit(groups, peers).await;
-    if may_exit {
-        lifecycle.request_exit(reason);
-    }
-    may_exit
-}
-
-/// Fetches the cluster maps of `members` and returns the newest.
-async fn fetch_newest_map<N: Network>(peers: &Peers<N>, members: &[Address]) -> Option<ClusterMap> {
-    let maps = peer_request::send_to_all(peers, members, &PeerRequest::ClusterMap).await;
-    let maps = maps.into_iter().map(|(_, map): (_, ClusterMap)| map);
+    addresses: impl IntoIterator<Item = String>,
+) -> Option<ClusterMap> {
+    let fetches = addresses.into_iter().map(async |addr| {
+        // A member that has restarted has another id than this node's map says.
+        let node = client.identify(addr).await?;
+        let deadline = Instant::now() + PEER_REQUEST_TIMEOUT;
+        let response = peers.call(&node, PeerRequest::ClusterMap.to_request(), deadline);
+        ClusterMap::decode(&response.await.ok()?).ok()
+    });
+    let maps = join_all(fetches).await.into_iter().flatten();
     maps.max_by_key(ClusterMap::revision)
 }
 
@@ -76,19 +65,36 @@ async fn fetch_newest_map<N: Network>(peers: &Peers<N>, members: &[Address]) -> 
 mod tests {
     use crate::{
         bootstrap::IncarnationId,
-        ids::{ClusterId, NodeId},
+        cluster_map::{
+            MapCommand,
+            tests::{initial_map, register},
+        },
+        group::StateMachine as _,
+        ids::ClusterId,
         node_health::NodeHealth,
     };
 
     use super::*;
 
     #[test]
-    fn replaced_or_removed_node_must_exit() {
+    fn map_evicts_replaced_and_removed_nodes() {
+        let mut map = initial_map();
+        let _ = map.apply(&register(20, "b", 2));
+        let _ = map.apply(&MapCommand::Remove { node: NodeId(3) });
+        let eviction = |node, name| find_eviction(&map, NodeId(node), name);
+        assert_eq!(eviction(1, "a"), None);
+        assert_eq!(eviction(2, "b"), Some(ExitReason::Superseded(NodeId(4))));
+        assert_eq!(eviction(3, "c"), Some(ExitReason::Removed));
+        assert_eq!(eviction(5, "c"), None, "the map is older than the node");
+    }
+
+    #[test]
+    fn responses_suggest_an_eviction() {
         let me = MemberId {
             cluster: ClusterId(1),
             node: NodeId(5),
         };
-        let eviction = |cluster, owner: Option<u64>, owner_removed| {
+        let suggests = |cluster, owner: Option<u64>, owner_removed| {
             let response = BootstrapResponse::Member {
                 incarnation: IncarnationId(1),
                 name: "b".to_owned(),
@@ -97,17 +103,16 @@ mod tests {
                 owner_removed,
                 health: NodeHealth::default(),
             };
-            find_eviction(me, &response)
+            suggests_eviction(me, &response)
         };
-        let superseded = Some(ExitReason::Superseded(NodeId(6)));
-        assert_eq!(eviction(1, Some(5), false), None);
-        assert_eq!(eviction(1, Some(5), true), Some(ExitReason::Removed));
-        assert_eq!(eviction(1, Some(6), false), superseded);
-        assert_eq!(eviction(1, Some(6), true), superseded);
+        assert!(!suggests(1, Some(5), false));
+        assert!(suggests(1, Some(5), true));
+        assert!(suggests(1, Some(6), false));
+        assert!(suggests(1, Some(6), true));
         // These maps are older than the node's registration.
-        assert_eq!(eviction(1, Some(4), false), None);
-        assert_eq!(eviction(1, Some(4), true), None);
-        assert_eq!(eviction(1, None, false), None);
-        assert_eq!(eviction(2, Some(6), true), None);
+        assert!(!suggests(1, Some(4), false));
+        assert!(!suggests(1, Some(4), true));
+        assert!(!suggests(1, None, false));
+        assert!(!suggests(2, Some(6), true));
     }
 }

@@ -2,7 +2,10 @@
 
 use std::{
     num::NonZeroU16,
-    sync::{PoisonError, RwLock, atomic::AtomicU64},
+    sync::{
+        PoisonError, RwLock,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
 };
 
 use tokio::time::Instant;
@@ -16,7 +19,9 @@ use crate::{
     transport::Address,
 };
 
-use super::{replica::Replica, replica_slot::ReplicaSlot};
+use super::{
+    eviction::find_eviction, lifecycle::ExitReason, replica::Replica, replica_slot::ReplicaSlot,
+};
 
 /// The replicas of a member.
 pub(super) struct Groups {
@@ -32,6 +37,8 @@ pub(super) struct Groups {
     /// A map fetched from another node, newer than that of the meta group's replica here. An
     /// evicted node needs it, since it receives no more changes.
     newer_map: RwLock<Option<ClusterMap>>,
+    /// Whether the newest map has evicted this node.
+    evicted: AtomicBool,
 }
 
 impl Groups {
@@ -42,7 +49,7 @@ impl Groups {
         meta: RaftGroup<ClusterMap>,
         shards: Vec<ReplicaSlot<Replica>>,
     ) -> Self {
-        Self {
+        let groups = Self {
             node,
             info,
             requested_meta_epoch: AtomicU64::new(0),
@@ -50,7 +57,10 @@ impl Groups {
             meta: ReplicaSlot::with(meta),
             shards: shards.into(),
             newer_map: RwLock::new(None),
-        }
+            evicted: AtomicBool::new(false),
+        };
+        groups.follow_map();
+        groups
     }
 
     pub(super) fn meta_group(&self) -> RaftGroup<ClusterMap> {
@@ -68,12 +78,18 @@ impl Groups {
         self.shards.get(usize::from(shard.0))
     }
 
-    /// The replica of a shard, if this node holds one.
+    /// The replica of a shard, if this node holds one that is not outdated.
     pub(super) fn replica(&self, shard: ShardId) -> Option<RaftGroup<Replica>> {
-        self.slot(shard)?.replica()
+        self.slot(shard)?.current_replica()
     }
 
-    /// All shard replicas of this node.
+    /// The size of this node's replica of a shard, in bytes; 0 without one.
+    pub(super) fn replica_bytes(&self, shard: ShardId) -> u64 {
+        let replica = self.slot(shard).and_then(ReplicaSlot::replica);
+        replica.map_or(0, |replica| replica.read_with(Replica::data_bytes))
+    }
+
+    /// All shard replicas of this node, outdated ones included.
     pub(super) fn replicas(&self) -> impl Iterator<Item = RaftGroup<Replica>> {
         self.shards.iter().filter_map(ReplicaSlot::replica)
     }
@@ -91,11 +107,52 @@ impl Groups {
         })
     }
 
-    pub(super) fn set_newer_map(&self, map: ClusterMap) {
-        *self
-            .newer_map
-            .write()
-            .unwrap_or_else(PoisonError::into_inner) = Some(map);
+    /// Keeps `map` beside the meta group's replica, unless a newer one is kept already.
+    pub(super) fn adopt_map(&self, map: ClusterMap) {
+        {
+            let mut newer = self
+                .newer_map
+                .write()
+                .unwrap_or_else(PoisonError::into_inner);
+            if newer.as_ref().map(ClusterMap::revision) < Some(map.revision()) {
+                *newer = Some(map);
+            }
+        }
+        self.follow_map();
+    }
+
+    /// Takes the epochs of all groups and this node's eviction from the newest map. Requests check them
+    /// without a look at the map.
+    pub(super) fn follow_map(&self) {
+        self.map(|map| {
+            self.meta.set_map_epoch(map.meta_placement().epoch);
+            for (shard, slot) in self.shards() {
+                if let Some(placement) = map.placement(shard) {
+                    slot.set_map_epoch(placement.epoch);
+                }
+            }
+        });
+        let eviction = self.eviction();
+        let was_evicted = self.evicted.swap(eviction.is_some(), Ordering::Relaxed);
+        match eviction.filter(|_| !was_evicted) {
+            Some(ExitReason::Superseded(by)) => {
+                tracing::error!(%by, "another node has taken this node's name");
+            }
+            Some(_) => tracing::warn!(
+                "this node was removed from the cluster: it serves no clients, and ends once no shard needs it"
+            ),
+            None => {}
+        }
+    }
+
+    /// Why this node is no member in the newest map.
+    pub(super) fn eviction(&self) -> Option<ExitReason> {
+        self.map(|map| find_eviction(map, self.node, &self.info.name))
+    }
+
+    /// Whether another node has taken this node's name, or it was removed.
+    pub(super) fn is_evicted(&self) -> bool {
+        self.evicted.load(Ordering::Relaxed)
     }
 
     /// Proposes a change of the cluster map. Fails unless this node leads the meta group.
@@ -104,7 +161,9 @@ impl Groups {
         command: MapCommand,
     ) -> Result<MapReply, ProposeError> {
         let deadline = Instant::now() + META_PROPOSE_TIMEOUT;
-        self.meta_group().propose(command, deadline).await
+        let meta = self.meta.current_replica();
+        let meta = meta.ok_or(ProposeError::NotLeader { leader: None })?;
+        meta.propose(command, deadline).await
     }
 
     /// Whether the cluster map places a replica of `shard` on this node.
@@ -113,6 +172,25 @@ impl Groups {
             let placement = map.placement(shard);
             placement.is_some_and(|placement| placement.voters.contains(&self.node))
         })
+    }
+
+    /// The addresses of all other members and departing nodes.
+    pub(super) fn other_nodes(&self) -> Vec<Address> {
+        let others = |map: &ClusterMap| map.addresses().filter(|to| to.node != self.node).collect();
+        self.map(others)
+    }
+
+    /// The addresses of all other nodes that may hold a replica: those of the map, and the members of the
+    /// groups here.
+    pub(super) fn other_holders(&self) -> Vec<Address> {
+        let mut holders = self.meta_group().status().membership.members;
+        for replica in self.replicas() {
+            holders.extend(replica.status().membership.members);
+        }
+        holders.extend(self.other_nodes().into_iter().map(|to| (to.node, to.addr)));
+        holders.remove(&self.node);
+        let holders = holders.into_iter();
+        holders.map(|(node, addr)| Address { node, addr }).collect()
     }
 
     /// The addresses of all other members.

@@ -35,12 +35,22 @@ pub(super) struct Joiner<N: Network> {
     pub(super) client: Arc<BootstrapClient<N>>,
     pub(super) clock: Clock,
     pub(super) lifecycle: Arc<Lifecycle>,
+    /// The peer addresses in the cluster map of the data directory. They are asked beside the seeds.
+    pub(super) stored_peers: Vec<String>,
+}
+
+/// The place of a node in its cluster.
+pub(super) struct Joined {
+    /// The plan that the cluster was created from.
+    pub(super) plan: BootstrapPlan,
+    pub(super) node: NodeId,
+    /// After a restart with data: the peer addresses of the nodes that have responded.
+    pub(super) responders: Vec<String>,
 }
 
 impl<N: Network> Joiner<N> {
-    /// Runs until this node is a member. Returns the plan that its cluster was created from, and
-    /// the id of this node. Returns `None` if the node stops before.
-    pub(super) async fn run(&self) -> Option<(BootstrapPlan, NodeId)> {
+    /// Runs until this node is a member. Returns `None` if the node stops before.
+    pub(super) async fn run(&self) -> Option<Joined> {
         let commitment = self.client.bootstrapper().commitment();
         if let Some(Commitment {
             plan,
@@ -49,10 +59,14 @@ impl<N: Network> Joiner<N> {
         }) = commitment
         {
             let checked = self.check_peers(plan.cluster).await;
-            checked
+            let responders = checked
                 .map_err(|reason| self.lifecycle.request_exit(reason))
                 .ok()?;
-            return Some((plan, node));
+            return Some(Joined {
+                plan,
+                node,
+                responders,
+            });
         }
         let mut progress = JoinProgress::new();
         while !self.lifecycle.is_stopping() {
@@ -68,7 +82,12 @@ impl<N: Network> Joiner<N> {
                 next = self.register(addr, predecessor).await;
             }
             if let NextStep::Member { plan, node } = next {
-                return Some((plan, node));
+                let responders = Vec::new();
+                return Some(Joined {
+                    plan,
+                    node,
+                    responders,
+                });
             }
             sleep(ROUND_INTERVAL).await;
         }
@@ -76,34 +95,36 @@ impl<N: Network> Joiner<N> {
     }
 
     /// Checks that a member which has restarted with its data may take part, and fetches the time. No
-    /// seed has to respond: all of them may be starting.
-    async fn check_peers(&self, ours: ClusterId) -> Result<(), ExitReason> {
+    /// seed has to respond: all of them may be starting. Returns the addresses of the other nodes of its cluster that
+    /// have responded.
+    async fn check_peers(&self, ours: ClusterId) -> Result<Vec<String>, ExitReason> {
         let (_, responses) = self.begin_round().await;
         let mut own = BTreeSet::from([self.client.bootstrapper().incarnation()]);
-        let mut foreign = Vec::new();
-        for response in responses.into_values().flatten() {
-            let BootstrapResponse::Member {
+        let (mut responders, mut foreign) = (Vec::new(), Vec::new());
+        for (addr, response) in responses {
+            let Some(BootstrapResponse::Member {
                 incarnation,
                 cluster,
                 health,
                 ..
-            } = response
+            }) = response
             else {
                 continue;
             };
             if cluster != ours {
-                foreign.push(cluster);
+                // The address of a former peer may have a new owner.
+                foreign.extend(self.config.seeds.contains(&addr).then_some(cluster));
             } else if health.cluster_version > SUPPORTED.newest {
                 return Err(ExitReason::UnsupportedProtocol(health.cluster_version));
-            } else {
-                own.insert(incarnation);
+            } else if own.insert(incarnation) {
+                responders.push(addr);
                 self.clock.advance_to(health.time);
             }
         }
         // A single stranger among the seeds must not keep the members from starting.
         match foreign.get(own.len()) {
             Some(&theirs) => Err(ExitReason::OtherCluster { ours, theirs }),
-            None => Ok(()),
+            None => Ok(responders),
         }
     }
 
@@ -121,6 +142,7 @@ impl<N: Network> Joiner<N> {
         };
         let mut addresses: BTreeSet<String> = self.config.seeds.iter().cloned().collect();
         addresses.extend(others);
+        addresses.extend(self.stored_peers.iter().cloned());
         let sent = addresses.into_iter().map(|addr| {
             let request = &request;
             async move {

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
 
 use crate::{
-    bootstrap::{BootstrapResponse, UnjoinedNode, discovered_clusters},
+    bootstrap::{BootstrapResponse, JOIN_ONLY, UnjoinedNode, discovered_clusters},
     peer::network::Network,
 };
 
@@ -56,7 +56,7 @@ impl JoinProgress {
         let silent = responses.iter().filter(|(_, response)| response.is_none());
         let silent: Vec<&str> = silent.map(|(addr, _)| addr.as_str()).collect();
         let answered = responses.len() - silent.len();
-        let expect = bootstrap_expect;
+        let expect = Some(bootstrap_expect).filter(|expect| *expect != JOIN_ONLY);
         tracing::info!(answered, ?silent, expect, "still looking for the cluster");
         self.next_log = Instant::now() + LOG_INTERVAL;
     }
@@ -98,7 +98,8 @@ fn log_conflict<N: Network>(
 ) {
     let name = &client.info.name;
     let is_same_name = node.member.info.name == *name;
-    if node.bootstrap_expect != bootstrap_expect {
+    let both_found = node.bootstrap_expect != JOIN_ONLY && bootstrap_expect != JOIN_ONLY;
+    if both_found && node.bootstrap_expect != bootstrap_expect {
         tracing::warn!(
             at,
             theirs = node.bootstrap_expect,

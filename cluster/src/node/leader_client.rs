@@ -62,7 +62,7 @@ impl<N: Network> LeaderClient<N> {
                 .local_shards
                 .run(shard, operation, None, deadline)
                 .await;
-            if matches!(result, Err(RouteError::NotLeader(_))) && !self.groups.should_hold(shard) {
+            if matches!(result, Err(RouteError::NotLeader(_))) && !self.follows_leader(shard) {
                 result = self
                     .send_to_likely_leader(shard, operation, deadline, attempts)
                     .await;
@@ -93,8 +93,19 @@ impl<N: Network> LeaderClient<N> {
         }
     }
 
-    /// Sends the request of a shard without a replica here: first to the node that answered last,
-    /// then to the shard's voters in turn.
+    /// Whether a replica here learns of each new leader of `shard`. A replica that is still arriving does not,
+    /// nor one that is leaving, nor one whose disk hangs.
+    fn follows_leader(&self, shard: ShardId) -> bool {
+        self.groups.should_hold(shard)
+            && self
+                .groups
+                .replica(shard)
+                .is_some_and(|replica| replica.is_member())
+            && !self.local_shards.health.is_stalled()
+    }
+
+    /// Sends the request of a shard whose leader this node does not follow: first to the node that answered
+    /// last, then to the shard's other voters in turn.
     async fn send_to_likely_leader(
         &self,
         shard: ShardId,
@@ -106,7 +117,8 @@ impl<N: Network> LeaderClient<N> {
             return Err(RouteError::Failed(RequestError::Unavailable));
         };
         let next_voter = || {
-            let voters = self.groups.map(|map| map.voter_addresses(shard));
+            let mut voters = self.groups.map(|map| map.voter_addresses(shard));
+            voters.retain(|voter| voter.node != self.groups.node);
             voters.get(attempts % voters.len().max(1)).cloned()
         };
         let Some(mut to) = slot.last_responder().or_else(next_voter) else {

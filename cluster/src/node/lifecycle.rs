@@ -1,10 +1,6 @@
-//! Lifecycle of a node: its phases, its eviction, and the reason why it must exit.
+//! Lifecycle of a node: its phases, and the reason why it must exit.
 
-use std::{
-    future::pending,
-    sync::atomic::{AtomicBool, Ordering},
-    time::Duration,
-};
+use std::{future::pending, time::Duration};
 
 use tokio::sync::watch;
 
@@ -54,8 +50,6 @@ pub enum ExitReason {
 #[derive(Debug)]
 pub(super) struct Lifecycle {
     phase: watch::Sender<Phase>,
-    /// Whether another node has taken its name, or it was removed.
-    evicted: AtomicBool,
     exit_reason: watch::Sender<Option<ExitReason>>,
 }
 
@@ -64,7 +58,6 @@ impl Lifecycle {
     pub(super) fn new() -> Self {
         Self {
             phase: watch::Sender::new(Phase::Joining),
-            evicted: AtomicBool::new(false),
             exit_reason: watch::Sender::new(None),
         }
     }
@@ -96,16 +89,6 @@ impl Lifecycle {
     pub(super) async fn next_round(&self, interval: Duration) -> bool {
         task::sleep_coalesced(interval).await;
         !self.is_stopping()
-    }
-
-    /// Marks the node as evicted. Returns whether it was not.
-    pub(super) fn evict(&self) -> bool {
-        !self.evicted.swap(true, Ordering::Relaxed)
-    }
-
-    /// Whether another node has taken this node's name, or it was removed.
-    pub(super) fn is_evicted(&self) -> bool {
-        self.evicted.load(Ordering::Relaxed)
     }
 
     /// Asks the process to exit.

@@ -24,8 +24,12 @@ pub(super) async fn update_map(groups: &Groups, liveness: Vec<Liveness>) {
     }
 }
 
-/// Whether the map has another state of this member.
+/// Whether the map has another state of this member. A member that has left as planned keeps its shards.
 fn is_news(map: &ClusterMap, liveness: Liveness) -> bool {
     let member = map.member(liveness.node);
-    member.is_some_and(|member| (member.state == MemberState::Dead) != liveness.dead)
+    member.is_some_and(|member| match member.state {
+        MemberState::Up => liveness.dead,
+        MemberState::Dead => !liveness.dead,
+        MemberState::Left => false,
+    })
 }

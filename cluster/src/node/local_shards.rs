@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep, timeout_at};
-use trandb_engine::{Command, LogTime, ShardId};
+use trandb_engine::{Command, ListQuery, LogTime, ShardId};
 use trandb_trace::{Instrument as _, Stage};
 
 use crate::{
@@ -18,6 +18,7 @@ use super::{
     admission::AdmissionControl,
     groups::Groups,
     lifecycle::Lifecycle,
+    local_health::LocalHealth,
     pace::may_need_time,
     read_index::{self, Confirmation, ReadIndexSender},
     replica::Replica,
@@ -36,6 +37,7 @@ pub(super) struct LocalShards {
     pub(super) groups: Arc<Groups>,
     pub(super) lifecycle: Arc<Lifecycle>,
     pub(super) admission: AdmissionControl,
+    pub(super) health: Arc<LocalHealth>,
     pub(super) clock: Clock,
     pub(super) read_index: ReadIndexSender,
 }
@@ -51,7 +53,7 @@ impl LocalShards {
     ) -> RouteResult {
         let slot = self.groups.slot(shard);
         let slot = slot.ok_or(RouteError::Failed(RequestError::Unavailable))?;
-        let group = slot.replica().ok_or(RouteError::NotLeader(None))?;
+        let group = slot.current_replica().ok_or(RouteError::NotLeader(None))?;
         if let Some(leader) = group.other_leader() {
             return Err(RouteError::NotLeader(Some(leader)));
         }
@@ -72,8 +74,31 @@ impl LocalShards {
                 .in_span(Stage::Consensus)
                 .await?;
         }
+        if let Some(range) = operation.range() {
+            // Boxed because it is rare: its future would enlarge that of every request.
+            Box::pin(self.decide_expiry(&group, range, deadline)).await?;
+        }
         let response = group.read_with(|replica| operation.read_from(replica.shard()));
         response.ok_or(RouteError::Failed(RequestError::Unknown))
+    }
+
+    /// Logs the reader's time if a key of `range` seems due. The reader's time may have jumped, and a key that
+    /// was seen expired must not return under another leader.
+    async fn decide_expiry(
+        &self,
+        group: &RaftGroup<Replica>,
+        range: &ListQuery,
+        deadline: Instant,
+    ) -> Result<(), RouteError> {
+        if !group.read_with(|replica| replica.shard().has_undecided_expiry(range)) {
+            return Ok(());
+        }
+        let (keys, now) = (Vec::new(), range.now);
+        let logged = self
+            .propose(group, &Command::Expire { keys, now }, deadline)
+            .await;
+        // The read is repeated, which is safe.
+        logged.map(drop).map_err(|_| RouteError::NotLeader(None))
     }
 
     fn may_use_lease(&self, leadership: &Leadership) -> bool {
@@ -86,8 +111,8 @@ impl LocalShards {
         command: &Command,
         deadline: Instant,
     ) -> RouteResult {
-        if self.lifecycle.is_stopping() {
-            // This node may stop before it could reply. The next leader can.
+        if self.lifecycle.is_stopping() || self.health.is_stalled() {
+            // This node may never reply. The next leader can.
             return Err(RouteError::NotLeader(None));
         }
         self.admission.check(group, command)?;

@@ -10,7 +10,7 @@ use trandb_engine::ShardId;
 
 use crate::{
     clock::Clock,
-    cluster_map::BootstrapPlan,
+    cluster_map::{BootstrapPlan, ClusterMap},
     group::{
         ChangeError, Group as _, RaftGroup, ReplicaId, SlotState, SnapshotPermits, StateMachine,
     },
@@ -33,8 +33,10 @@ use super::{
     groups::Groups,
     leader_client::LeaderClient,
     lifecycle::Lifecycle,
+    local_health::LocalHealth,
     local_shards::LocalShards,
-    memory::{LocalMemory, PeerMemory},
+    memory::PeerMemory,
+    peer_health::PeerHealth,
     prober::Prober,
     read_index::{self, ReadIndex, ReadIndexSender},
     reconciler::Reconciler,
@@ -66,8 +68,10 @@ pub(super) struct MemberBuilder<N: Network> {
     pub(super) peers: Arc<Peers<N>>,
     pub(super) lifecycle: Arc<Lifecycle>,
     pub(super) clock: Clock,
-    pub(super) memory: Arc<LocalMemory>,
+    pub(super) health: Arc<LocalHealth>,
     pub(super) disk: Option<Arc<NodeDisk>>,
+    /// The newest cluster map of the other nodes, after a restart with data.
+    pub(super) newest_map: Option<ClusterMap>,
 }
 
 impl<N: Network> MemberBuilder<N> {
@@ -97,7 +101,7 @@ impl<N: Network> MemberBuilder<N> {
             plan,
             settings: self.config.settings.clone(),
             peers: Arc::clone(&self.peers),
-            memory: Arc::clone(&self.memory),
+            memory: Arc::clone(&self.health.memory),
             snapshot_permits: SnapshotPermits::default(),
             stores: self
                 .disk
@@ -106,6 +110,9 @@ impl<N: Network> MemberBuilder<N> {
                 .unwrap_or_default(),
         });
         let groups = Arc::new(self.start_groups(&factory, node, stored).await?);
+        if let Some(map) = &self.newest_map {
+            groups.adopt_map(map.clone());
+        }
         // The cluster's time stands still while all nodes are down.
         for replica in groups.replicas() {
             // The last entries are applied only after an election. Their time counts now: it would otherwise
@@ -129,8 +136,8 @@ impl<N: Network> MemberBuilder<N> {
 
     fn spawn_snapshot_scheduler(&self, groups: &Arc<Groups>, factory: &ReplicaFactory<N>) {
         if let Some(disk) = &self.disk {
-            let memory = Arc::clone(&self.memory);
-            disk.journal().hold_reserve(move || memory.usage().used);
+            let memory = Arc::clone(&self.health.memory);
+            disk.journal().hold_reserve(move || memory.stored());
             let scheduler = SnapshotScheduler {
                 groups: Arc::clone(groups),
                 journal: Arc::clone(disk.journal()),
@@ -165,15 +172,16 @@ impl<N: Network> MemberBuilder<N> {
     ) -> Member<N> {
         let read_index = self.spawn_read_index(&groups);
         let creations = self.spawn_replica_creator(&groups, &factory);
-        let (suspects_sender, suspects) = watch::channel(BTreeSet::new());
-        self.spawn_reconciler(&groups, suspects.clone());
-        let admission = self.spawn_prober(me, &groups, suspects_sender);
+        let (peer_health_sender, peer_health) = watch::channel(PeerHealth::default());
+        self.spawn_reconciler(&groups, peer_health.clone());
+        let admission = self.spawn_prober(me, &groups, peer_health_sender);
         let diverged = self.spawn_consistency_check(&groups);
         self.spawn_replica_loops(&groups, factory);
         let local_shards = Arc::new(LocalShards {
             groups: Arc::clone(&groups),
             lifecycle: Arc::clone(&self.lifecycle),
             admission,
+            health: Arc::clone(&self.health),
             clock: self.clock.clone(),
             read_index,
         });
@@ -187,13 +195,13 @@ impl<N: Network> MemberBuilder<N> {
             admin: Admin {
                 groups: Arc::clone(&groups),
                 peers: Arc::clone(&self.peers),
-                suspects: suspects.clone(),
+                peer_health: peer_health.clone(),
             },
             status: StatusReporter {
                 me,
                 groups: Arc::clone(&groups),
-                lifecycle: Arc::clone(&self.lifecycle),
-                suspects,
+                local_health: Arc::clone(&self.health),
+                peer_health,
                 diverged,
                 has_been_ready: AtomicBool::new(false),
                 has_caught_up,
@@ -277,11 +285,13 @@ impl<N: Network> MemberBuilder<N> {
         creations
     }
 
-    fn spawn_reconciler(&self, groups: &Arc<Groups>, suspects: watch::Receiver<BTreeSet<NodeId>>) {
+    fn spawn_reconciler(&self, groups: &Arc<Groups>, peer_health: watch::Receiver<PeerHealth>) {
         let reconciler = Reconciler {
             groups: Arc::clone(groups),
             lifecycle: Arc::clone(&self.lifecycle),
-            suspects,
+            peers: Arc::clone(&self.peers),
+            local_health: Arc::clone(&self.health),
+            peer_health,
             change_permits: Semaphore::new(MEMBERSHIP_CHANGES_MAX),
         };
         reconciler.spawn();
@@ -292,7 +302,7 @@ impl<N: Network> MemberBuilder<N> {
         &self,
         me: MemberId,
         groups: &Arc<Groups>,
-        suspects: watch::Sender<BTreeSet<NodeId>>,
+        peer_health: watch::Sender<PeerHealth>,
     ) -> AdmissionControl {
         let (full_disks_sender, full_disks) = watch::channel(BTreeSet::new());
         let peer_memory = Arc::new(PeerMemory::default());
@@ -308,7 +318,8 @@ impl<N: Network> MemberBuilder<N> {
             full_disks: full_disks_sender,
             offered_version: self.config.cluster.protocol,
             detector: FailureDetector::new(self.config.dead_after),
-            suspects,
+            local_health: Arc::clone(&self.health),
+            peer_health,
         };
         task::spawn(prober.run());
         let sync = ClockSync {
@@ -319,7 +330,7 @@ impl<N: Network> MemberBuilder<N> {
         };
         task::spawn(sync.run());
         AdmissionControl {
-            local_memory: Arc::clone(&self.memory),
+            local_memory: Arc::clone(&self.health.memory),
             peer_memory,
             full_disks,
         }

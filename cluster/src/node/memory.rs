@@ -16,13 +16,18 @@ pub(super) struct LocalMemory {
     limit: u64,
     /// Bytes used by all shards.
     used: AtomicU64,
+    /// Bytes [reserved](super::room) for shards that move here.
+    reserved: AtomicU64,
 }
 
 impl LocalMemory {
     /// Creates the account of a node with `limit` bytes, all of them free.
     pub(super) fn new(limit: u64) -> Self {
-        let used = AtomicU64::new(0);
-        Self { limit, used }
+        Self {
+            limit,
+            used: AtomicU64::new(0),
+            reserved: AtomicU64::new(0),
+        }
     }
 
     /// Records that a shard now uses `after` bytes instead of `before`.
@@ -32,11 +37,20 @@ impl LocalMemory {
             .fetch_add(after.wrapping_sub(before), Ordering::Relaxed);
     }
 
-    /// Memory of this node's shards.
+    pub(super) fn set_reserved(&self, bytes: u64) {
+        self.reserved.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Bytes that the shards of this node hold.
+    pub(super) fn stored(&self) -> u64 {
+        self.used.load(Ordering::Relaxed)
+    }
+
+    /// Memory of this node's shards, the reserved part included.
     pub(super) fn usage(&self) -> MemoryUsage {
         MemoryUsage {
             limit: self.limit,
-            used: self.used.load(Ordering::Relaxed),
+            used: self.stored() + self.reserved.load(Ordering::Relaxed),
         }
     }
 }

@@ -11,18 +11,25 @@
 //! - A command is proposed again only if it certainly entered no log.
 //! - A node only takes part in groups as the member that its cluster registered, and after it has
 //!   received the cluster's time.
+//! - A node has a part until its last replica is retired, also after its removal. Probes, status,
+//!   catching up, upgrades and recovery include it so long.
+//! - A replica behind the newest epoch that its node knows serves nothing. A node that restarts with its
+//!   data first fetches the cluster map from all nodes that respond.
+//! - A node is ready only while every shard has a leader and a majority of voters whose disks respond. A
+//!   node with a bad disk hands its leaderships over.
 //!
 //! # Files
 //!
 //! ```text
 //! Node ──> join ──> member, which starts          request_handler <── other nodes
 //!            for callers    router ──> local_shards ──> admission, read_index
-//!                           admin, status
-//!            in background  prober ──> failure_detector, liveness, eviction, upgrade
+//!                           admin, status ──> problems
+//!            in background  prober ──> failure_detector, peer_health, liveness, departures,
+//!                                      eviction, upgrade
 //!                           reconciler, recovery, consistency
 //!                           replica_creation, replica_retirement, replica_watchdog
 //!            with a disk    catch_up, snapshot_scheduler
-//! all share groups, lifecycle, peer_request
+//! all share groups, lifecycle, peer_request, local_health ──> memory, room
 //! ```
 //!
 //! Tests: beside each module; `simulation/tests` has whole nodes in a simulated network.
@@ -56,6 +63,7 @@ mod catch_up;
 mod clock_sync;
 mod config;
 mod consistency;
+mod departures;
 mod disk;
 mod eviction;
 mod failure_detector;
@@ -66,14 +74,17 @@ mod join_progress;
 mod leader_client;
 mod lifecycle;
 mod liveness;
+mod local_health;
 mod local_shards;
 #[cfg(test)]
 mod loopback_cluster;
 mod member;
 mod memory;
 mod pace;
+mod peer_health;
 mod peer_request;
 mod prober;
+mod problems;
 mod read_index;
 mod reconciler;
 mod recovery;
@@ -86,6 +97,7 @@ mod replica_watchdog;
 mod report;
 mod request_batcher;
 mod request_handler;
+mod room;
 mod router;
 mod shard_request;
 mod snapshot_scheduler;
@@ -96,6 +108,7 @@ pub use admin_command::AdminError;
 pub use config::{Config, InvalidConfig, RecoveryMode};
 pub use disk::{LoadError, StoredNode, is_node_directory};
 pub use lifecycle::ExitReason;
+pub use problems::{NodeProblem, ProblemKind};
 pub use recovery::RecoveredGroup;
 pub use router::Router;
 pub use shard_request::{RequestError, Unresolved, operations_added_in};
@@ -106,18 +119,20 @@ use bootstrap_client::BootstrapClient;
 use bootstrap_handler::BootstrapHandler;
 use disk::{NodeDisk, StoredGroups};
 use groups::Groups;
-use join::Joiner;
+use join::{Joined, Joiner};
 use lifecycle::{Lifecycle, Phase};
+use local_health::LocalHealth;
 use member::{Member, MemberBuilder};
 use memory::LocalMemory;
 use request_handler::RequestHandler;
+use room::IncomingShards;
 
 /// One process of a cluster. It runs until [`stop`](Self::stop). Clones are the same node.
 #[derive(Clone)]
 pub struct Node<N: Network = Tcp> {
     peers: Arc<Peers<N>>,
     clock: Clock,
-    memory: Arc<LocalMemory>,
+    health: Arc<LocalHealth>,
     lifecycle: Arc<Lifecycle>,
     disk: Option<Arc<NodeDisk>>,
     /// Set when the node joins its cluster.
@@ -159,7 +174,11 @@ impl<N: Network> Node<N> {
         let node = Self {
             peers: Arc::new(Peers::new(network, identity.clone())),
             clock: Clock::unset(),
-            memory: Arc::new(LocalMemory::new(config.memory_limit)),
+            health: Arc::new(LocalHealth {
+                journal: disk.as_ref().map(|disk| Arc::clone(disk.journal())),
+                memory: Arc::new(LocalMemory::new(config.memory_limit)),
+                incoming: IncomingShards::default(),
+            }),
             lifecycle: Arc::new(Lifecycle::new()),
             disk: disk.clone(),
             member: Arc::default(),
@@ -195,8 +214,7 @@ impl<N: Network> Node<N> {
             bootstrap: BootstrapHandler {
                 client,
                 clock: self.clock,
-                memory: self.memory,
-                disk: self.disk,
+                health: self.health,
                 offered_version,
             },
             member: self.member,
@@ -223,19 +241,34 @@ impl<N: Network> Node<N> {
             client: Arc::clone(&client),
             clock: self.clock.clone(),
             lifecycle: Arc::clone(&self.lifecycle),
+            stored_peers: stored
+                .iter()
+                .flat_map(StoredGroups::peer_addresses)
+                .collect(),
         };
-        let Some((plan, node)) = joiner.run().await else {
+        let Some(Joined {
+            plan,
+            node,
+            responders,
+        }) = joiner.run().await
+        else {
             return;
         };
         let cluster = plan.cluster;
+        if stored.is_some() {
+            // The fetch needs an identity. No request is answered before `member` is set.
+            let _ = identity.assign(MemberId { cluster, node });
+        }
+        let newest_map = eviction::fetch_newest_map(&client, &self.peers, responders).await;
         let builder = MemberBuilder {
             config,
             client,
             peers: self.peers,
             lifecycle: Arc::clone(&self.lifecycle),
             clock: self.clock,
-            memory: self.memory,
+            health: self.health,
             disk: self.disk,
+            newest_map,
         };
         let member = match builder.start(plan, node, stored).await {
             Ok(member) => member,
@@ -270,7 +303,17 @@ impl<N: Network> Node<N> {
 
     /// Memory used by the shards of this node.
     pub fn memory(&self) -> MemoryUsage {
-        self.memory.usage()
+        let memory = &self.health.memory;
+        MemoryUsage {
+            used: memory.stored(),
+            ..memory.usage()
+        }
+    }
+
+    /// Whether this node knows that it was removed, or that another node has taken its name. It must then
+    /// serve no clients.
+    pub fn is_evicted(&self) -> bool {
+        self.groups().is_some_and(Groups::is_evicted)
     }
 
     /// Figures about the data directory, if there is one.
@@ -347,6 +390,8 @@ impl<N: Network> Node<N> {
     /// where an error reports one. Data that only they hold is lost. If they still run, they may go
     /// on by themselves for a while.
     ///
+    /// A shard without any replica starts empty only if it is in `may_start_empty`.
+    ///
     /// Nodes that join meanwhile must answer too. They could only be ignored if no shard had made
     /// them voters and acknowledged writes with them before it lost its majority.
     ///
@@ -355,15 +400,17 @@ impl<N: Network> Node<N> {
     ///
     /// # Errors
     ///
-    /// [`AdminError::MemberAlive`] and [`AdminError::MayHoldNewerData`] name a member. Some groups
+    /// [`AdminError::MemberAlive`] and [`AdminError::MayHoldNewerData`] name a member, and
+    /// [`AdminError::WouldStartEmpty`] names shards. Some groups
     /// may be recovered already. Repeating the call is safe.
     pub async fn recover(
         &self,
         dead: &[String],
+        may_start_empty: &[ShardId],
         deadline: Instant,
     ) -> Result<Vec<RecoveredGroup>, AdminError> {
         let member = self.member.get().ok_or(AdminError::Unknown)?;
-        recovery::recover(&member.admin, dead, deadline).await
+        recovery::recover(&member.admin, dead, may_start_empty, deadline).await
     }
 
     /// Reads the replica of a shard, for tests.
@@ -373,7 +420,7 @@ impl<N: Network> Node<N> {
         shard: ShardId,
         read: impl FnOnce(&crate::group::Status, &trandb_engine::Shard) -> R,
     ) -> Option<R> {
-        let group = self.groups()?.replica(shard)?;
+        let group = self.groups()?.slot(shard)?.replica()?;
         let status = group.status();
         Some(group.read_with(|replica| read(&status, replica.shard())))
     }

@@ -68,10 +68,4 @@ impl Pace {
         });
         origin.time.after(origin.at.elapsed())
     }
-
-    /// The log time that `shard` has certainly reached. A reader's time is later after a jump that no command has
-    /// carried yet.
-    pub(super) fn log_time(&self, shard: &Shard) -> LogTime {
-        shard.clock().after(self.applied_at.elapsed())
-    }
 }

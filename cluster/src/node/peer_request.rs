@@ -36,7 +36,7 @@ pub(super) enum PeerRequest {
     Leave,
     /// Runs an operator's command. The response is an `AdminReply`.
     Admin(AdminCommand),
-    /// Fetches the cluster map.
+    /// Fetches the [encoded](crate::cluster_map::ClusterMap::encode) cluster map.
     ClusterMap,
     /// Asks whether the sender's replica is a member of its group. The response is a
     /// [`MembershipCheck`].
@@ -58,6 +58,8 @@ pub(super) enum PeerRequest {
     Time,
     /// A read, with a claim of the receiver that the sender's vote confirms. The response is a `RouteResult`.
     ConfirmingRead(ForwardedRequest, LeadershipClaim),
+    /// Asks for the [room](super::room) for a shard of this many bytes. The response is whether it is reserved.
+    ReserveMemory(ShardId, u64),
 }
 
 /// A request for a shard that the receiver leads.

@@ -1,9 +1,9 @@
-//! Prober: asks every other member for its health, once a second.
+//! Prober: asks every other member and every departing node for its health, once a second.
 //!
-//! The results feed the [failure detector](super::failure_detector). The responses also carry the
-//! cluster's time, which keeps every [clock](crate::clock) from falling behind, the [free
-//! memory](super::memory) of the responder, and the owner of this node's name, which tells of an
-//! [eviction](super::eviction).
+//! The results feed the [failure detector](super::failure_detector) and the [health of the
+//! peers](super::peer_health). The responses also carry the cluster's time, which keeps every
+//! [clock](crate::clock) from falling behind, the [free memory](super::memory) of the responder, and the
+//! owner of this node's name, which tells of an [eviction](super::eviction).
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -11,31 +11,35 @@ use futures_util::future::join_all;
 use tokio::{sync::watch, time::Instant};
 
 use crate::{
-    bootstrap::BootstrapResponse,
+    bootstrap::{BootstrapRequest, BootstrapResponse},
     clock::Clock,
     cluster_map::ClusterMap,
     group::Group as _,
     ids::NodeId,
+    node_health::{HealthReport, NodeHealth},
     peer::{MemberId, Peers, network::Network},
-    protocol::{ProtocolVersion, SUPPORTED},
+    protocol::{self, ProtocolVersion, SUPPORTED},
     transport::Address,
 };
 
 use super::{
     bootstrap_client::{BootstrapClient, member_health},
-    eviction::{find_eviction, try_exit},
+    departures,
+    eviction::{fetch_newest_map, suggests_eviction},
     failure_detector::FailureDetector,
     groups::Groups,
     lifecycle::{ExitReason, Lifecycle},
     liveness,
+    local_health::LocalHealth,
     memory::PeerMemory,
-    upgrade,
+    peer_health::PeerHealth,
+    replica_retirement, upgrade,
 };
 
 /// Time between two rounds of probes.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Probes all other members until the node stops, or is evicted and no longer needed.
+/// Probes all other nodes until this one stops, or is evicted and no longer needed.
 pub(super) struct Prober<N: Network> {
     pub(super) me: MemberId,
     /// The peer addresses that this node was started with.
@@ -45,116 +49,173 @@ pub(super) struct Prober<N: Network> {
     pub(super) client: Arc<BootstrapClient<N>>,
     pub(super) lifecycle: Arc<Lifecycle>,
     pub(super) clock: Clock,
+    pub(super) local_health: Arc<LocalHealth>,
     pub(super) peer_memory: Arc<PeerMemory>,
     /// The responsive members whose disks are full.
     pub(super) full_disks: watch::Sender<BTreeSet<NodeId>>,
     pub(super) offered_version: ProtocolVersion,
     pub(super) detector: FailureDetector,
-    pub(super) suspects: watch::Sender<BTreeSet<NodeId>>,
+    pub(super) peer_health: watch::Sender<PeerHealth>,
 }
 
-type Responses = Vec<(Address, Option<BootstrapResponse>)>;
+/// The result of one probe.
+struct Probe {
+    to: Address,
+    /// The health of the process at that address, if it belongs to this cluster.
+    health: Option<NodeHealth>,
+    report: Option<HealthReport>,
+    suggests_eviction: bool,
+}
+
+impl Probe {
+    /// The health of the probed node, unless another one has taken its address.
+    fn own_health(&self) -> Option<NodeHealth> {
+        let is_other = |report: &HealthReport| report.node != self.to.node;
+        self.health
+            .filter(|_| !self.report.as_ref().is_some_and(is_other))
+    }
+}
 
 impl<N: Network> Prober<N> {
     pub(super) async fn run(mut self) {
         while self.lifecycle.next_round(PROBE_INTERVAL).await {
-            let mut responses = self.probe(self.groups.other_members()).await;
-            self.update_protocol(&responses).await;
+            let probes = self.probe(self.groups.other_nodes()).await;
+            self.update_protocol(&probes).await;
             let now = Instant::now();
-            self.record(now, &responses);
+            self.record(now, &probes);
             liveness::update_map(&self.groups, self.detector.liveness(now)).await;
-            // Without a leader the map may be outdated, and name only members that are gone.
-            if !self.groups.meta_group().status().leader_is_active {
-                responses.extend(self.probe(self.seeds_outside_map()).await);
-            }
-            if self.exit_if_evicted(responses).await {
+            self.retire_departed().await;
+            self.update_map(probes).await;
+            if let Some(reason) = self.groups.eviction()
+                && replica_retirement::may_exit(&self.groups, &self.peers).await
+            {
+                self.lifecycle.request_exit(reason);
                 return;
             }
         }
     }
 
-    async fn probe(&self, targets: Vec<Address>) -> Responses {
-        let request = self.client.discover_request();
-        let probes = targets.into_iter().map(async |target| {
-            let response = self.client.send(&target.addr, &request).await;
-            (target, response)
+    async fn probe(&self, targets: Vec<Address>) -> Vec<Probe> {
+        let request = if self.groups.map(ClusterMap::protocol) >= protocol::HEALTH_REPORTS {
+            let name = self.groups.info.name.clone();
+            BootstrapRequest::Probe { name }
+        } else {
+            self.client.discover_request()
+        };
+        let probes = targets.into_iter().map(async |to| {
+            let (response, report) = match self.client.send(&to.addr, &request).await {
+                Some(BootstrapResponse::Probed(response, report)) => {
+                    (Some(*response), Some(report))
+                }
+                response => (response, None),
+            };
+            let health = member_health(self.me.cluster, response.as_ref());
+            Probe {
+                to,
+                health,
+                report: report.filter(|_| health.is_some()),
+                suggests_eviction: response.is_some_and(|it| suggests_eviction(self.me, &it)),
+            }
         });
         join_all(probes).await
     }
 
-    async fn update_protocol(&self, responses: &Responses) {
+    async fn update_protocol(&self, probes: &[Probe]) {
         // The version may have risen while this node was downgraded.
         let version = self.groups.map(ClusterMap::protocol);
         if version > SUPPORTED.newest {
             self.lifecycle
                 .request_exit(ExitReason::UnsupportedProtocol(version));
         }
-        let offers = responses.iter().filter_map(|(from, response)| {
-            Some((
-                from.node,
-                member_health(self.me.cluster, response.as_ref())?.offered_version,
-            ))
-        });
-        let offers = offers
+        let offers = probes
+            .iter()
+            .filter_map(|probe| Some((probe.to.node, probe.own_health()?.offered_version)))
             .chain([(self.me.node, self.offered_version)])
             .collect();
-        upgrade::raise_protocol(&self.groups, &offers).await;
+        upgrade::raise_protocol(&self.groups, &self.peers, &offers).await;
+    }
+
+    async fn retire_departed(&self) {
+        if self.groups.map(|map| !map.departing().is_empty()) {
+            let peers = self.peer_health.borrow().clone();
+            let own = self.local_health.report(&self.groups);
+            departures::retire_departed(&self.groups, &peers, &own).await;
+        }
+    }
+
+    /// Fetches the newest cluster map if the meta group may no longer send its changes here.
+    async fn update_map(&self, mut probes: Vec<Probe>) {
+        let has_leader = self.groups.meta_group().status().leader_is_active;
+        // Without a leader the map may name only members that are gone.
+        if !has_leader {
+            probes.extend(self.probe(self.seeds_outside_map()).await);
+        }
+        let revision = self.groups.map(ClusterMap::revision);
+        let is_cut_off = !has_leader || self.groups.is_evicted();
+        let has_news = |probe: &Probe| match &probe.report {
+            // A leader of an earlier epoch may still be active.
+            Some(report) => {
+                report.map_revision > revision
+                    && (is_cut_off || probe.suggests_eviction || report.map_revision.0 > revision.0)
+            }
+            None => probe.health.is_some() && (is_cut_off || probe.suggests_eviction),
+        };
+        let informants = probes.into_iter().filter(has_news);
+        let informants: Vec<_> = informants.map(|probe| probe.to.addr).collect();
+        if let Some(map) = fetch_newest_map(&self.client, &self.peers, informants).await {
+            self.groups.adopt_map(map);
+        }
     }
 
     fn seeds_outside_map(&self) -> Vec<Address> {
-        let members = self.groups.other_members();
+        let nodes = self.groups.other_nodes();
         let is_known = |addr: &String| {
-            *addr == self.groups.info.peer_addr || members.iter().any(|member| member.addr == *addr)
+            *addr == self.groups.info.peer_addr || nodes.iter().any(|node| node.addr == *addr)
         };
         let unknown = self.seeds.iter().filter(|addr| !is_known(addr)).cloned();
         let node = NodeId::NONE;
         unknown.map(|addr| Address { node, addr }).collect()
     }
 
-    /// Returns whether this node is evicted and no longer needed.
-    async fn exit_if_evicted(&self, responses: Responses) -> bool {
-        let evictions = responses
-            .into_iter()
-            .filter_map(|(from, response)| Some((from.addr, find_eviction(self.me, &response?)?)));
-        let (addresses, reasons): (Vec<_>, Vec<_>) = evictions.unzip();
-        let Some(reason) = reasons.into_iter().next() else {
-            return false;
+    /// Records one round of probes that ended at `now`.
+    fn record(&mut self, now: Instant, probes: &[Probe]) {
+        let health = || {
+            probes
+                .iter()
+                .map(|probe| (probe.to.node, probe.own_health()))
         };
-        // A member that has restarted has another id than this node's map says.
-        let informants = addresses.into_iter().map(|addr| self.client.identify(addr));
-        let informants: Vec<_> = join_all(informants).await.into_iter().flatten().collect();
-        try_exit(
-            &self.groups,
-            &self.peers,
-            &self.lifecycle,
-            reason,
-            &informants,
-        )
-        .await
+        let answered = health().map(|(node, health)| (node, health.is_some()));
+        self.detector.record_round(now, answered);
+        let suspects = self.detector.suspects();
+        let memory = health().map(|(node, health)| (node, health.map(|health| health.memory)));
+        self.peer_memory.update(memory, &suspects);
+        self.local_health.release_reservations(&self.groups);
+        // The full disk of a removed node does not refuse the writes of its shards.
+        let members = self.groups.map(ClusterMap::node_ids);
+        let full = health().filter(|(node, health)| {
+            members.contains(node) && health.is_some_and(|health| health.disk_full)
+        });
+        self.full_disks
+            .send_replace(full.map(|(node, _)| node).collect());
+        for health in probes.iter().filter_map(|probe| probe.health) {
+            self.clock.advance_to(health.time);
+        }
+        self.record_reports(now, probes, suspects);
     }
 
-    /// Records one round of probes that ended at `now`.
-    fn record(&mut self, now: Instant, responses: &Responses) {
-        let health: Vec<_> = responses
-            .iter()
-            .map(|(from, response)| (from.node, member_health(self.me.cluster, response.as_ref())))
+    fn record_reports(&self, now: Instant, probes: &[Probe], suspects: BTreeSet<NodeId>) {
+        let probed = probes.iter().map(|probe| probe.to.node).collect();
+        let answered = || probes.iter().filter(|probe| probe.own_health().is_some());
+        let reports = answered()
+            .filter_map(|probe| probe.report.clone())
             .collect();
-        let results = health.iter();
-        let results = results.map(|(node, health)| (*node, health.is_some()));
-        self.detector.record_round(now, results);
-        let suspects = self.detector.suspects();
-        let memory = health.iter();
-        let memory = memory.map(|(node, health)| (*node, health.map(|health| health.memory)));
-        self.peer_memory.update(memory, &suspects);
-        self.suspects.send_replace(suspects);
-        let full = health
-            .iter()
-            .filter(|(_, health)| health.is_some_and(|health| health.disk_full));
-        self.full_disks
-            .send_replace(full.map(|(node, _)| *node).collect());
-        for (_, health) in health {
-            if let Some(health) = health {
-                self.clock.advance_to(health.time);
+        self.peer_health
+            .send_modify(|health| health.record_round(now, &probed, suspects, reports));
+        let health = self.peer_health.borrow();
+        for (shard, slot) in self.groups.shards() {
+            let leader = health.leader(shard).map(|leader| leader.node);
+            if let Some(probe) = answered().find(|probe| Some(probe.to.node) == leader) {
+                slot.set_last_responder(Some(probe.to.clone()));
             }
         }
     }

@@ -75,6 +75,11 @@ impl Replica {
         &self.pace
     }
 
+    /// The memory that a copy of the shard takes, in bytes.
+    pub(super) fn data_bytes(&self) -> u64 {
+        self.shard.bytes() - self.shard.snapshot_bytes()
+    }
+
     /// Returns the writes that the replica has applied or prepared since it was attached.
     pub(super) fn writes(&self) -> u64 {
         self.context.as_ref().map_or(0, |context| context.writes)
@@ -187,7 +192,7 @@ impl StateMachine for Replica {
         let share = context.map_or(0, |context| {
             context.memory.usage().available() / context.shard_count
         });
-        share.min(self.shard.bytes() - self.shard.snapshot_bytes())
+        share.min(self.data_bytes())
     }
 
     fn fingerprint(&self) -> u64 {

@@ -58,7 +58,7 @@ impl<N: Network> ReplicaRetirement<N> {
                 if self.lifecycle.is_stopping() {
                     return;
                 }
-                let should_hold = !self.lifecycle.is_evicted() && self.groups.should_hold(shard);
+                let should_hold = self.groups.should_hold(shard);
                 if let Some(replica) = slot.replica().filter(|_| !should_hold) {
                     self.retire_replica(shard, slot, &replica).await;
                 }
@@ -78,8 +78,8 @@ impl<N: Network> ReplicaRetirement<N> {
         let created = id.created;
         let query = MembershipQuery::Shard { shard, created };
         let removed = removal_epoch(&self.peers, candidates, query).await;
-        // A recovery in another epoch may need the replica.
-        if removed != Some(replica.epoch()) {
+        // The leader of an earlier epoch knows nothing of the replica. One of a later epoch goes on without it.
+        if removed < Some(replica.epoch()) {
             return;
         }
         let fence = slot.fence().await;

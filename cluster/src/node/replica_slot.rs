@@ -3,6 +3,9 @@
 //! A leader that adds a replica to this node gives it an id that is new to the group. The first
 //! message to that id creates the replica. Messages to earlier ids are refused for good, so that no
 //! replica ever answers for a deleted one.
+//!
+//! A replica is *outdated* once the cluster map has a later epoch of its group. It then serves nothing and
+//! answers no other replica. It keeps its data, which a further recovery may need.
 
 use std::sync::{
     PoisonError, RwLock, RwLockReadGuard,
@@ -26,7 +29,9 @@ pub(super) struct ReplicaSlot<S: StateMachine> {
     replacing: Mutex<()>,
     /// The latest epoch in a message of another replica.
     latest_peer_epoch: AtomicU64,
-    /// The node that last answered a request to the shard.
+    /// The group's epoch in the newest cluster map.
+    map_epoch: AtomicU64,
+    /// The node that last answered a request to the shard, or reported to lead it.
     last_responder: RwLock<Option<Address>>,
 }
 
@@ -58,6 +63,7 @@ impl<S: StateMachine> ReplicaSlot<S> {
             fenced: AtomicBool::new(false),
             replacing: Mutex::default(),
             latest_peer_epoch: AtomicU64::new(0),
+            map_epoch: AtomicU64::new(0),
             last_responder: RwLock::new(None),
         }
     }
@@ -96,9 +102,25 @@ impl<S: StateMachine> ReplicaSlot<S> {
         content.replica = replica;
     }
 
-    /// The current replica.
+    /// The replica, even if it is outdated.
     pub(super) fn replica(&self) -> Option<RaftGroup<S>> {
         self.content().replica.clone()
+    }
+
+    /// The replica, unless it is outdated.
+    pub(super) fn current_replica(&self) -> Option<RaftGroup<S>> {
+        let content = self.content();
+        let is_current = content.epoch >= self.map_epoch();
+        content.replica.clone().filter(|_| is_current)
+    }
+
+    fn map_epoch(&self) -> Epoch {
+        Epoch(self.map_epoch.load(Ordering::Relaxed))
+    }
+
+    /// Records the group's epoch in the newest cluster map.
+    pub(super) fn set_map_epoch(&self, epoch: Epoch) {
+        self.map_epoch.store(epoch.0, Ordering::Relaxed);
     }
 
     /// The epoch of the slot.
@@ -111,7 +133,7 @@ impl<S: StateMachine> ReplicaSlot<S> {
     ///
     /// # Errors
     ///
-    /// The slot is fenced, is in another epoch, or has had a later replica.
+    /// The slot is fenced or outdated, is in another epoch, or has had a later replica.
     pub(super) fn look_up(&self, epoch: Epoch, created: LogPosition) -> Result<Lookup<S>, Refusal> {
         self.latest_peer_epoch.fetch_max(epoch.0, Ordering::SeqCst);
         if self.fenced.load(Ordering::SeqCst) {
@@ -122,8 +144,8 @@ impl<S: StateMachine> ReplicaSlot<S> {
 
     fn find(&self, epoch: Epoch, created: LogPosition) -> Result<Lookup<S>, Refusal> {
         let content = self.content();
-        if epoch != content.epoch {
-            let here = content.epoch;
+        let here = content.epoch.max(self.map_epoch());
+        if epoch != content.epoch || epoch != here {
             return Err(Refusal::WrongEpoch { here });
         }
         match &content.replica {

@@ -5,18 +5,26 @@ use trandb_common::wire::cluster as wire;
 use crate::{cluster_map::MemberState, group::Role, ids::NodeId};
 
 use super::{
+    problems::NodeProblem,
     recovery::RecoveredGroup,
-    status::{GroupStatus, NodeStatus},
+    status::{GroupStatus, MemberStatus, NodeStatus},
 };
 
 impl NodeStatus {
     /// Returns the response of `GET /cluster`.
-    pub fn report(&self) -> wire::ClusterReport {
-        wire::ClusterReport {
+    pub fn report(&self) -> wire::ClusterOverview {
+        let mut overview = wire::ClusterOverview::from(wire::ClusterReport {
             status: cluster_status(self),
             protocol_version: Some(self.protocol.0),
             fingerprints: self.groups.iter().filter_map(shard_fingerprint).collect(),
-        }
+        });
+        let departing = self.departing.iter();
+        overview.removed = departing.map(|node| member_status(self, node)).collect();
+        let problems = self.problems.iter().map(|NodeProblem { member, kind }| {
+            wire::NodeProblem::new(member, kind.name(), kind.to_string(), kind.remedy())
+        });
+        overview.problems = problems.collect();
+        overview
     }
 }
 
@@ -31,7 +39,7 @@ impl From<RecoveredGroup> for wire::RecoveredGroup {
     }
 }
 
-fn cluster_status(status: &NodeStatus) -> wire::ClusterStatus {
+fn member_status(status: &NodeStatus, member: &MemberStatus) -> wire::MemberStatus {
     let leads = |node| {
         let groups = status.groups.iter();
         groups.filter(|group| group.leader == Some(node)).count()
@@ -42,7 +50,7 @@ fn cluster_status(status: &NodeStatus) -> wire::ClusterStatus {
             .filter(|group| group.voters.iter().any(|voters| voters.contains(&node)))
             .count()
     };
-    let members = status.members.iter().map(|member| wire::MemberStatus {
+    wire::MemberStatus {
         name: member.info.name.clone(),
         node: member.node.0,
         address: member.info.client_addr.clone(),
@@ -56,7 +64,14 @@ fn cluster_status(status: &NodeStatus) -> wire::ClusterStatus {
             MemberState::Up => wire::MemberState::Up,
         },
         leads: leads(member.node),
-    });
+    }
+}
+
+fn cluster_status(status: &NodeStatus) -> wire::ClusterStatus {
+    let members = status
+        .members
+        .iter()
+        .map(|member| member_status(status, member));
     wire::ClusterStatus {
         clustered: true,
         ready: status.ready,

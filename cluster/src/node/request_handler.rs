@@ -11,7 +11,7 @@ use trandb_common::limits::PEER_BODY_BYTES_MAX;
 use trandb_trace::Recorder;
 
 use crate::{
-    cluster_map::MapCommand,
+    cluster_map::{ClusterMap, MapCommand},
     codec::{decode, encode},
     group::{Group as _, target_created},
     ids::{GroupId, NodeId},
@@ -106,7 +106,13 @@ async fn handle_peer_request<N: Network>(
         PeerRequest::Time => encode(&member.local_shards.clock.precise_now()),
         PeerRequest::ReplicaSummaries => encode(&replica_summaries(groups)),
         PeerRequest::Fingerprints => encode(&fingerprints(groups)),
-        PeerRequest::ClusterMap => encode(&groups.map(Clone::clone)),
+        PeerRequest::ClusterMap => groups.map(ClusterMap::encode).into(),
+        PeerRequest::ReserveMemory(shard, bytes) => encode(
+            &member
+                .local_shards
+                .health
+                .reserve_memory(groups, shard, bytes),
+        ),
         PeerRequest::BeginMetaEpoch(epoch) => {
             encode(&Box::pin(begin_meta_epoch(groups, epoch)).await)
         }

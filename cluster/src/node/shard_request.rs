@@ -196,6 +196,18 @@ impl ShardRequest {
         }
     }
 
+    /// The keys of a listing or a count, which leave out the keys that are due.
+    pub(super) fn range(&self) -> Option<&ListQuery> {
+        match self {
+            Self::List(range) => Some(range),
+            Self::Query(query) => match &**query {
+                Query::Count(range) => Some(range),
+                _ => None,
+            },
+            _ => None,
+        }
+    }
+
     pub(super) fn is_command(&self) -> bool {
         matches!(self, Self::Execute(_))
     }

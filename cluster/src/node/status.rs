@@ -15,11 +15,19 @@ use crate::{
     cluster_map::{ClusterMap, MemberState, NodeInfo},
     group::{Group as _, RaftGroup, Role, StateMachine, Status},
     ids::{Epoch, GroupId, NodeId},
+    node_health::HealthReport,
     peer::MemberId,
-    protocol::ProtocolVersion,
+    protocol::{self, ProtocolVersion},
 };
 
-use super::{groups::Groups, lifecycle::Lifecycle, replica::Replica, replica_slot::ReplicaSlot};
+use super::{
+    groups::Groups,
+    local_health::LocalHealth,
+    peer_health::PeerHealth,
+    problems::{NodeProblem, ProblemKind, reported_problems},
+    replica::Replica,
+    replica_slot::ReplicaSlot,
+};
 
 /// Status of a node and its cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,12 +40,17 @@ pub struct NodeStatus {
     pub protocol: ProtocolVersion,
     /// All members, ordered by name.
     pub members: Vec<MemberStatus>,
+    /// The removed nodes that may still vote, lead and hold data.
+    pub departing: Vec<MemberStatus>,
+    /// The problems of all nodes, this one included.
+    pub problems: Vec<NodeProblem>,
     /// The meta group, then the shards.
     pub groups: Vec<GroupStatus>,
     /// Whether another node has taken this node's name, or it was removed. It should exit.
     pub evicted: bool,
-    /// Whether each group has a leader and no change in progress. A new node is not ready until it
-    /// votes wherever it should. Later it stays ready while it receives more shards.
+    /// Whether this node's disk responds, each group is available, and those in which the node votes have no
+    /// change in progress. A new node is not ready until it votes wherever it should. Later it stays ready
+    /// while it receives more shards.
     pub ready: bool,
 }
 
@@ -67,8 +80,8 @@ pub struct GroupStatus {
     pub role: Option<Role>,
     /// The latest term that the replica knows.
     pub term: u64,
-    /// The leader, if it was active recently. Without a replica here, the node that answered last
-    /// or the preferred leader.
+    /// The leader, if it was active recently. Without a replica here, the node that has reported to lead;
+    /// before version 7 of the protocol, a guess.
     pub leader: Option<NodeId>,
     /// The voters: one set, or two during a membership change.
     pub voters: Vec<BTreeSet<NodeId>>,
@@ -81,8 +94,10 @@ pub struct GroupStatus {
     /// The latest fingerprint of the replica, with its log index. Other replicas must have the same
     /// fingerprint there.
     pub fingerprint: Option<(u64, u64)>,
-    /// Whether the replica votes if it should, the group has an active leader and no membership
-    /// change in progress, and all replicas are equal.
+    /// Whether the group has an active leader, and a majority of voters whose disks respond.
+    pub available: bool,
+    /// Whether the group is available and has no membership change in progress, the replica votes if it
+    /// should, and all replicas are equal.
     pub ready: bool,
 }
 
@@ -90,8 +105,8 @@ pub struct GroupStatus {
 pub(super) struct StatusReporter {
     pub(super) me: MemberId,
     pub(super) groups: Arc<Groups>,
-    pub(super) lifecycle: Arc<Lifecycle>,
-    pub(super) suspects: watch::Receiver<BTreeSet<NodeId>>,
+    pub(super) local_health: Arc<LocalHealth>,
+    pub(super) peer_health: watch::Receiver<PeerHealth>,
     /// Shards whose replicas differ.
     pub(super) diverged: watch::Receiver<BTreeSet<ShardId>>,
     /// Whether the node was ready at some time.
@@ -102,44 +117,56 @@ pub(super) struct StatusReporter {
 
 impl StatusReporter {
     pub(super) fn status(&self) -> NodeStatus {
-        let node = self.me.node;
-        let (map_version, members, is_removed) = self.groups.map(|map| {
-            (
-                map.version(),
-                member_statuses(map, &self.suspects.borrow()),
-                map.last_node_id() >= node && map.member(node).is_none(),
-            )
-        });
-        let groups = self.group_statuses();
-        let evicted = is_removed || self.lifecycle.is_evicted();
-        NodeStatus {
+        let peers = self.peer_health.borrow();
+        let groups = self.group_statuses(&peers);
+        let own = self.local_health.report(&self.groups);
+        let evicted = self.groups.eviction().is_some();
+        let ready = !evicted
+            && !self.local_health.is_stalled()
+            && self.has_caught_up.load(Ordering::Relaxed)
+            && self.is_ready(&groups);
+        self.groups.map(|map| NodeStatus {
             me: self.me,
-            map_version,
-            protocol: self.groups.map(ClusterMap::protocol),
-            members,
+            map_version: map.version(),
+            protocol: map.protocol(),
+            members: member_statuses(map, &peers.suspects),
+            departing: departing_statuses(map, &peers.suspects),
+            problems: find_problems(map, &peers, &own, &groups),
             evicted,
-            ready: !evicted && self.has_caught_up.load(Ordering::Relaxed) && self.is_ready(&groups),
+            ready,
             groups,
-        }
+        })
     }
 
-    fn group_statuses(&self) -> Vec<GroupStatus> {
-        let shards = self.groups.shards().map(|(shard, slot)| {
-            let status = shard_status(&self.groups, shard, slot);
-            let diverged = self.diverged.borrow().contains(&shard);
-            GroupStatus {
-                diverged,
-                ready: status.ready && !diverged,
-                ..status
-            }
+    fn group_statuses(&self, peers: &PeerHealth) -> Vec<GroupStatus> {
+        let shards = self.groups.shards().map(|(shard, slot)| GroupStatus {
+            diverged: self.diverged.borrow().contains(&shard),
+            ..shard_status(&self.groups, peers, shard, slot)
         });
-        std::iter::once(meta_group_status(&self.groups))
-            .chain(shards)
-            .collect()
+        let all = std::iter::once(meta_group_status(&self.groups)).chain(shards);
+        all.map(|mut status| {
+            status.available &= self.can_commit(peers, &status.voters);
+            status.ready &= status.available && !status.diverged;
+            status
+        })
+        .collect()
     }
 
-    /// Whether all groups are ready. Once they were, those in which this node has no vote yet no
-    /// longer count.
+    /// Whether stalled disks leave a majority of each set of `voters`. A node with a stalled disk answers
+    /// heartbeats, so its leader stays active.
+    fn can_commit(&self, peers: &PeerHealth, voters: &[BTreeSet<NodeId>]) -> bool {
+        let is_stalled = |node: &NodeId| {
+            peers.is_stalled(*node) || *node == self.me.node && self.local_health.is_stalled()
+        };
+        let stores = |node: &&NodeId| !is_stalled(node) && !peers.suspects.contains(node);
+        voters.iter().all(|voters| {
+            !voters.iter().any(is_stalled)
+                || 2 * voters.iter().filter(stores).count() > voters.len()
+        })
+    }
+
+    /// Whether all groups are ready. Once they were, those in which this node has no vote only have to be
+    /// available.
     fn is_ready(&self, groups: &[GroupStatus]) -> bool {
         if groups.iter().all(|group| group.ready) {
             self.has_been_ready.store(true, Ordering::Relaxed);
@@ -150,7 +177,9 @@ impl StatusReporter {
             sets.any(|voters| voters.contains(&self.me.node))
         };
         self.has_been_ready.load(Ordering::Relaxed)
-            && groups.iter().all(|group| group.ready || !votes(group))
+            && groups
+                .iter()
+                .all(|group| group.ready || group.available && !votes(group))
     }
 }
 
@@ -164,40 +193,123 @@ fn member_statuses(map: &ClusterMap, suspects: &BTreeSet<NodeId>) -> Vec<MemberS
     members.collect()
 }
 
+fn departing_statuses(map: &ClusterMap, suspects: &BTreeSet<NodeId>) -> Vec<MemberStatus> {
+    let departing = map.departing().iter().map(|(node, info)| MemberStatus {
+        node: *node,
+        info: info.clone(),
+        state: MemberState::Up,
+        suspect: suspects.contains(node),
+    });
+    departing.collect()
+}
+
+fn find_problems(
+    map: &ClusterMap,
+    peers: &PeerHealth,
+    own: &HealthReport,
+    groups: &[GroupStatus],
+) -> Vec<NodeProblem> {
+    let reports = peers.reports.values().chain([own]);
+    let reported =
+        reports.flat_map(|report| reported_problems(report).map(|kind| (report.node, kind)));
+    let votes = |node: &&NodeId| {
+        groups
+            .iter()
+            .flat_map(|group| &group.voters)
+            .any(|voters| voters.contains(node))
+    };
+    let down = map
+        .departing()
+        .keys()
+        .filter(|node| peers.suspects.contains(node))
+        .filter(votes);
+    let all = reported.chain(down.map(|node| (*node, ProblemKind::RemovedVoterDown)));
+    let mut problems: Vec<_> = all
+        .map(|(node, kind)| NodeProblem::new(map, node, kind))
+        .collect();
+    problems.sort_by(|a, b| a.member.cmp(&b.member));
+    problems
+}
+
 fn meta_group_status(groups: &Groups) -> GroupStatus {
     let should_vote = |map: &ClusterMap| map.meta_placement().voters.contains(&groups.node);
     let should_vote = groups.map(should_vote);
     replica_status(GroupId::META, &groups.meta_group(), should_vote)
 }
 
-fn shard_status(groups: &Groups, shard: ShardId, slot: &ReplicaSlot<Replica>) -> GroupStatus {
-    if let Some(replica) = slot.replica() {
-        return replica_status(GroupId::of_shard(shard), &replica, true);
-    }
+fn shard_status(
+    groups: &Groups,
+    peers: &PeerHealth,
+    shard: ShardId,
+    slot: &ReplicaSlot<Replica>,
+) -> GroupStatus {
+    let replica = slot.current_replica();
+    let local = replica.map(|replica| replica_status(GroupId::of_shard(shard), &replica, true));
     let should_hold = groups.should_hold(shard);
-    let placement = groups.map(|map| map.placement(shard).cloned());
-    let epoch = placement
-        .as_ref()
-        .map_or(Epoch::FIRST, |placement| placement.epoch);
+    let follows = |local: &GroupStatus| {
+        let mut voters = local.voters.iter();
+        local.available || should_hold && voters.any(|voters| voters.contains(&groups.node))
+    };
+    match local {
+        Some(local) if follows(&local) => local,
+        // The replica is arriving or leaving.
+        Some(local) => {
+            let remote = remote_status(groups, peers, shard, slot);
+            GroupStatus {
+                leader: remote.leader,
+                available: remote.available,
+                ..local
+            }
+        }
+        None => GroupStatus {
+            role: should_hold.then_some(Role::Learner),
+            ready: !should_hold,
+            ..remote_status(groups, peers, shard, slot)
+        },
+    }
+}
+
+/// The status of a shard as other nodes report it. Without reports it is a guess from the cluster map.
+fn remote_status(
+    groups: &Groups,
+    peers: &PeerHealth,
+    shard: ShardId,
+    slot: &ReplicaSlot<Replica>,
+) -> GroupStatus {
+    let (placement, version) = groups.map(|map| (map.placement(shard).cloned(), map.protocol()));
+    let epoch = placement.as_ref().map_or(Epoch::FIRST, |it| it.epoch);
     // Before the leader adds this node, the map does not tell the actual voters.
-    let placement = placement.filter(|_| !should_hold);
-    let responder = slot.last_responder().map(|responder| responder.node);
+    let placement = placement.filter(|placement| !placement.voters.contains(&groups.node));
+    let has_reports = version >= protocol::HEALTH_REPORTS;
+    let reported = peers
+        .leader(shard)
+        .filter(|leader| leader.group.epoch >= epoch);
+    let leader = if has_reports {
+        reported.map(|leader| leader.node)
+    } else {
+        let responder = slot.last_responder().map(|responder| responder.node);
+        responder.or_else(|| Some(placement.as_ref()?.leader))
+    };
     GroupStatus {
         group: GroupId::of_shard(shard),
         shard: Some(shard),
         epoch,
-        role: should_hold.then_some(Role::Learner),
+        role: None,
         term: 0,
-        leader: responder.or_else(|| Some(placement.as_ref()?.leader)),
-        voters: placement
-            .into_iter()
-            .map(|placement| placement.voters)
-            .collect(),
+        leader,
+        voters: match reported {
+            Some(leader) => leader.group.voters.clone(),
+            None => placement
+                .into_iter()
+                .map(|placement| placement.voters)
+                .collect(),
+        },
         lag: 0,
         lagging: Vec::new(),
         diverged: false,
         fingerprint: None,
-        ready: !should_hold,
+        available: leader.is_some() || !has_reports,
+        ready: true,
     }
 }
 
@@ -228,6 +340,7 @@ fn replica_status<S: StateMachine>(
             .collect(),
         diverged: false,
         fingerprint: replica.fingerprints().first().copied(),
+        available: status.leader_is_active,
         ready: is_ready(&status, should_vote),
         voters: status.membership.voters,
     }

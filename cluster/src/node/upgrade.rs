@@ -5,20 +5,28 @@ use std::collections::BTreeMap;
 use crate::{
     cluster_map::{ClusterMap, MapCommand},
     ids::NodeId,
+    peer::{Peers, network::Network},
     protocol::ProtocolVersion,
 };
 
-use super::groups::Groups;
+use super::{groups::Groups, recovery::has_removed_voter};
 
 /// Raises the version to the lowest of `offers`, if this node leads the meta group and all members
-/// have made one.
-pub(super) async fn raise_protocol(groups: &Groups, offers: &BTreeMap<NodeId, ProtocolVersion>) {
+/// have made one. A removed node may run an earlier release, and would exit: the version waits while one votes.
+pub(super) async fn raise_protocol<N: Network>(
+    groups: &Groups,
+    peers: &Peers<N>,
+    offers: &BTreeMap<NodeId, ProtocolVersion>,
+) {
     let Some(&to) = offers.values().min() else {
         return;
     };
     let members = offers.keys().copied().collect();
     let is_due = |map: &ClusterMap| to > map.protocol() && map.node_ids().is_subset(&members);
-    if groups.meta_group().is_leader() && groups.map(is_due) {
+    if groups.meta_group().is_leader()
+        && groups.map(is_due)
+        && !has_removed_voter(groups, peers).await
+    {
         // After an error the next round tries again.
         let _ = groups
             .propose_map_change(MapCommand::RaiseProtocol { to, members })

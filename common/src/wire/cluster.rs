@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 pub struct ClusterStatus {
     /// Whether the node belongs to a cluster. If `false`, the other fields have no meaning.
     pub clustered: bool,
-    /// Whether each of this node's groups has a leader, and the node has become a voter in every
-    /// group that it should replicate.
+    /// Whether every group has a leader and can commit, this node's disk responds, and the node has become a
+    /// voter in every group that it should replicate.
     pub ready: bool,
     /// The cluster's id: 32 hexadecimal digits, generated at bootstrap; `null` until this node has
     /// found its cluster.
@@ -94,12 +94,66 @@ pub struct GroupStatus {
     /// Leader only: the number of log entries that each other replica lacks; `null` if it lacks the
     /// whole log.
     pub lagging: BTreeMap<u64, Option<u64>>,
-    /// Whether the group has a leader and no membership change, and this replica votes if it
+    /// Whether the group has a leader, can commit, has no membership change, and this replica votes if it
     /// should.
     pub ready: bool,
 }
 
 /// The response of `GET /cluster`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct ClusterOverview {
+    /// The members, groups and fingerprints.
+    #[serde(flatten)]
+    pub report: ClusterReport,
+    /// The removed nodes that may still vote, lead and hold data; absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub removed: Vec<MemberStatus>,
+    /// The problems that keep shards from taking writes or from having all replicas; absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub problems: Vec<NodeProblem>,
+}
+
+impl From<ClusterReport> for ClusterOverview {
+    /// Creates an overview without removed nodes and problems.
+    fn from(report: ClusterReport) -> Self {
+        Self {
+            report,
+            ..Self::default()
+        }
+    }
+}
+
+/// A problem of one node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct NodeProblem {
+    /// The name of the node.
+    pub member: String,
+    /// `disk_stalled`, `disk_full`, `memory_full`, `shards_declined` or `removed_voter_down`. Later releases
+    /// may add kinds.
+    pub kind: String,
+    /// The problem and its effect, in words.
+    pub detail: String,
+    /// What an operator can do.
+    pub remedy: String,
+}
+
+impl NodeProblem {
+    /// Creates a problem of the node `member`.
+    pub fn new(member: &str, kind: &str, detail: String, remedy: &str) -> Self {
+        Self {
+            member: member.to_owned(),
+            kind: kind.to_owned(),
+            detail,
+            remedy: remedy.to_owned(),
+        }
+    }
+}
+
+/// A node's view of its cluster, with the fingerprints of its replicas.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ClusterReport {

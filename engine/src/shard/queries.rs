@@ -33,6 +33,14 @@ impl Shard {
         }
     }
 
+    /// Whether a key of `range` is due at the reader's time, but not yet at log time. A command with the reader's
+    /// time decides whether it has expired.
+    pub fn has_undecided_expiry(&self, range: &ListQuery) -> bool {
+        let mut due = self.entries.due(self.to_steady_time(range.now));
+        range.now > self.clock
+            && due.any(|entry| !entry.is_due(self.steady_time()) && range.locate(entry.key).is_eq())
+    }
+
     /// Answers a query.
     pub fn query(&self, query: &Query) -> QueryReply {
         self.try_query(query).unwrap_or(QueryReply::CursorExpired)

@@ -157,6 +157,19 @@ mod tests {
     }
 
     #[test]
+    fn reader_whose_time_has_jumped_leaves_an_expiry_to_the_log() {
+        let mut shard = after_a_jump();
+        let listing = ListQuery {
+            now: LogTime(2 * HOUR_MS),
+            ..ListQuery::new("", 1)
+        };
+        assert!(shard.has_undecided_expiry(&listing));
+        let _ = apply_at(&mut shard, 2_000, expire(listing.now.0));
+        assert!(!shard.has_undecided_expiry(&listing));
+        assert_eq!(shard.list(&listing).len(), 1);
+    }
+
+    #[test]
     fn jump_does_not_end_the_retention_of_an_outcome() {
         let mut shard = after_a_jump();
         let end = LogTime(0).after(OUTCOME_KEPT).0;

@@ -17,7 +17,7 @@ fn groups(status: &Json) -> &Vec<Json> {
 }
 
 /// Waits until each shard has three replicas that are up to date.
-async fn wait_until_replicated(cluster: &ProcessCluster, nodes: usize) {
+pub(crate) async fn wait_until_replicated(cluster: &ProcessCluster, nodes: usize) {
     eventually("all replicas are up to date", async || {
         for number in 0..nodes {
             let status = cluster_status(cluster, number).await;
@@ -38,7 +38,7 @@ async fn wait_until_replicated(cluster: &ProcessCluster, nodes: usize) {
     .await;
 }
 
-async fn recover(cluster: &ProcessCluster, at: usize, dead: &str) -> Json {
+pub(crate) async fn recover(cluster: &ProcessCluster, at: usize, dead: &str) -> Json {
     let response = post(cluster, at, &format!("/cluster/recover?{dead}")).await;
     response.assert_status(200);
     serde_json::from_str(&response.text()).expect("JSON")
@@ -192,6 +192,46 @@ async fn member_two_epochs_behind_catches_up() {
     for group in groups(&cluster_status(&cluster, 1).await) {
         assert_eq!(group["epoch"], 3, "{group}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn shard_starts_empty_only_after_its_own_confirmation() {
+    let mut cluster = ProcessCluster::start_with(3, &["--replicas=1", "--shards=3"]).await;
+    eventually("each node holds one shard", async || {
+        let status = cluster_status(&cluster, 0).await;
+        let members = status["members"].as_array().expect("a list");
+        members.iter().all(|member| member["holds"] == 1)
+    })
+    .await;
+    let status = cluster_status(&cluster, 0).await;
+    let lost = groups(&status)
+        .iter()
+        .find(|group| group["voters"] == json!([3]));
+    let lost = &lost.expect("a shard of n3")["shard"];
+    cluster.kill(2);
+    eventually("a node without the shard is not ready", async || {
+        cluster_status(&cluster, 0).await["ready"] == false
+    })
+    .await;
+    let other = (lost.as_u64().expect("a number") + 1) % 3;
+    for query in ["dead=n3".to_owned(), format!("dead=n3&allow_empty={other}")] {
+        let refusal = post(&cluster, 0, &format!("/cluster/recover?{query}")).await;
+        refusal.assert_status(409);
+        let detail = refusal.problem().detail;
+        assert!(
+            detail.contains(&format!("--allow-empty {lost}`")),
+            "{detail}"
+        );
+    }
+    let recovered = recover(&cluster, 0, &format!("dead=n3&allow_empty={lost}")).await;
+    assert_eq!(
+        (&recovered[0]["shard"], &recovered[0]["empty"]),
+        (lost, &json!(true))
+    );
+    eventually("the node is ready", async || {
+        cluster_status(&cluster, 0).await["ready"] == true
+    })
+    .await;
 }
 
 /// The missing members have been replaced, which proves that they have ended.

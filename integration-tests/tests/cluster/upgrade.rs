@@ -2,6 +2,7 @@
 
 use std::{env, path::PathBuf};
 
+use serde_json::json;
 use trandb_cluster::protocol::SUPPORTED;
 use trandb_integration_tests::{
     cluster::ProcessCluster,
@@ -81,4 +82,63 @@ async fn previous_release_upgrades_and_comes_back() {
     }
     release_holds(&mut cluster, &writers).await;
     writers.stop_and_verify(&cluster).await;
+}
+
+/// Without a hold the nodes of both releases share the newest version of the previous one.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the binary of the previous release: just upgrade-test"]
+async fn previous_release_upgrades_from_its_newest_version() {
+    let previous = PathBuf::from(env::var_os("TRANDB_PREVIOUS").expect("a binary"));
+    let mut cluster = ProcessCluster::on_disk(3, &[]);
+    cluster.set_binary(Some(previous));
+    cluster.ensure_ready().await;
+    let lock = Request::put("/keys/lock", "held").header("ttl", "3600");
+    send_until_available(&cluster, 0, &lock)
+        .await
+        .assert_status(200);
+    let writers = BackgroundWriters::start(&cluster);
+    cluster.set_binary(None);
+    for number in 0..3 {
+        restart(&mut cluster, number, &writers).await;
+        use_all_features(&cluster, number).await;
+    }
+    eventually("the version rises", async || {
+        cluster_status(&cluster, 0).await["protocol_version"] == SUPPORTED.newest.0
+    })
+    .await;
+    use_all_features(&cluster, 3).await;
+    writers.stop_and_verify(&cluster).await;
+}
+
+/// Sends each kind of request to each node. `round` makes the keys unique.
+async fn use_all_features(cluster: &ProcessCluster, round: usize) {
+    for number in 0..3 {
+        let send = async |request: Request| {
+            let response = send_until_available(cluster, number, &request).await;
+            response.assert_status(200);
+            response
+        };
+        let prefix = format!("job{round}{number}-");
+        let put = |n| json!({"op": "put", "key": format!("{prefix}{n}"), "text": "v", "ttl": 600});
+        let body = json!({"writes": (0..8).map(put).collect::<Vec<_>>()}).to_string();
+        send(Request::post("/transactions", body).header("content-type", "application/json")).await;
+        let keys = (0..8)
+            .map(|n| format!("key={prefix}{n}"))
+            .collect::<Vec<_>>();
+        let values = send(Request::get(format!("/values?{}", keys.join("&")))).await;
+        assert_eq!(values.text().matches("\"v\"").count(), 8);
+        let count = send(Request::get(format!(
+            "/count?prefix={prefix}&consistent=true"
+        )))
+        .await;
+        assert!(count.text().contains("\"count\":8"), "{}", count.text());
+        let lock = send(Request::get("/keys/lock")).await;
+        let ttl: u32 = lock
+            .header("ttl")
+            .expect("an expiry")
+            .parse()
+            .expect("seconds");
+        assert!(ttl <= 3_600, "{ttl}");
+        send(Request::get("/backup")).await;
+    }
 }

@@ -65,13 +65,9 @@ pub(super) async fn transfer<S: Shards>(
     require_json_content_type(&headers)?;
     let [to, shard] = query::values(uri.query().unwrap_or_default(), ["to", "shard"])?;
     let to = to.ok_or_else(|| missing_parameter("to"))?;
-    let shard = shard.map(|shard| {
-        let number = shard.parse::<u16>().map(ShardId);
-        number.map_err(|_| {
-            query::invalid_query("`shard` must be a number from 0 to 65535.".to_owned())
-        })
-    });
-    let shard = shard.transpose()?;
+    let shard = shard
+        .map(|shard| parse_shard("shard", &shard))
+        .transpose()?;
     let admin = cluster_admin(&inner)?;
     admin
         .transfer_leadership(shard, &to, Instant::now())
@@ -85,11 +81,14 @@ pub(super) async fn transfer<S: Shards>(
     description = "Each group without a majority continues from its most complete reachable replica, in a \
         new epoch. Data that only the dead members had is lost. Name only members that never come back: a \
         living one may continue the old group. Groups that have a leader or can elect one stay unchanged, so \
-        the request may be repeated.",
+        the request may be repeated. A shard without any replica is not recovered unless `allow_empty` names \
+        it: the response is then `cluster_conflict`, after the other groups are recovered.",
     request_body(content = Value, content_type = "application/json", description = "Ignored. The content \
         type is required because browsers send it to another site only after a CORS preflight"),
     params(("dead" = Option<Vec<String>>, Query, description = "Name of a dead member that was not \
-        restarted. Repeat it for each")),
+        restarted. Repeat it for each"),
+        ("allow_empty" = Option<Vec<u16>>, Query, description = "Number of a shard that may start empty, \
+        if no replica of it is left. Repeat it for each")),
     responses((status = 200, description = "The recovered groups, empty if none needed recovery", body = Vec<RecoveredGroup>)),
 )]
 pub(super) async fn recover<S: Shards>(
@@ -98,13 +97,22 @@ pub(super) async fn recover<S: Shards>(
     uri: Uri,
 ) -> Result<Json<Vec<RecoveredGroup>>, Rejection> {
     require_json_content_type(&headers)?;
-    let pairs = query::pairs(uri.query().unwrap_or_default(), ["dead"])?;
-    let dead: Vec<String> = pairs
-        .into_iter()
-        .map(|(_, name)| name.into_owned())
-        .collect();
+    let (mut dead, mut empty) = (Vec::new(), Vec::new());
+    for (name, value) in query::pairs(uri.query().unwrap_or_default(), ["dead", "allow_empty"])? {
+        match name {
+            0 => dead.push(value.into_owned()),
+            _ => empty.push(parse_shard("allow_empty", &value)?),
+        }
+    }
     let admin = cluster_admin(&inner)?;
-    Ok(Json(admin.recover(&dead, Instant::now()).await?))
+    Ok(Json(admin.recover(&dead, &empty, Instant::now()).await?))
+}
+
+fn parse_shard(parameter: &str, value: &str) -> Result<ShardId, Rejection> {
+    let number = value.parse().map(ShardId);
+    number.map_err(|_| {
+        query::invalid_query(format!("`{parameter}` must be a number from 0 to 65535."))
+    })
 }
 
 /// Rejects requests that a web page can send to another site without a CORS preflight. JSON requires a
@@ -138,6 +146,8 @@ impl From<AdminError> for Rejection {
             AdminError::LastMember
             | AdminError::CannotLead
             | AdminError::MemberAlive(_)
+            | AdminError::WouldStartEmpty(_)
+            | AdminError::SurvivorRemoved(_)
             | AdminError::MayHoldNewerData(_) => ErrorCode::ClusterConflict,
             AdminError::UnknownMember => ErrorCode::MemberNotFound,
             AdminError::UnknownShard => ErrorCode::InvalidQuery,

@@ -53,7 +53,7 @@ pub(super) async fn show<S: Shards>(State(inner): State<Arc<Inner<S>>>) -> Respo
         register_disk(space, &mut registry);
     }
     register_shards(&inner.database, &shards, &mut registry);
-    let cluster = inner.database.cluster_report();
+    let cluster = inner.database.cluster_report().report;
     if cluster.status.clustered {
         register_cluster(&cluster, &mut registry);
     }

@@ -23,6 +23,7 @@ pub mod openapi;
 mod ops;
 mod page;
 mod query;
+mod readiness;
 mod rejection;
 mod reset;
 mod routes;
@@ -183,6 +184,11 @@ impl<S: Shards> App<S> {
         self.inner.has_reached(Phase::Draining)
     }
 
+    /// Returns whether new requests for data are rejected.
+    pub(crate) fn refuses_data(&self) -> bool {
+        self.inner.refuses_data()
+    }
+
     /// The response to a GET without preconditions.
     pub(crate) fn read_response(&self, key: &Key, found: Option<ValueWithTtl>) -> Response<Body> {
         keys::read_response(
@@ -244,21 +250,21 @@ impl<S: Shards> App<S> {
         principal: &Principal,
     ) -> Option<HandlerFuture> {
         let inner = Arc::clone(&self.inner);
-        let is_draining = self.is_draining();
+        let refuses_data = self.refuses_data();
         if let Some(segment) = key_segment(head.uri.path()) {
-            if is_draining {
-                return Some(rejected(draining()));
+            if refuses_data {
+                return Some(rejected(inner.refusal()));
             }
             Some(keys::handle(inner, segment, head, body, principal))
         } else if let Some(target) = key_action(head.uri.path()) {
-            if is_draining {
-                return Some(rejected(draining()));
+            if refuses_data {
+                return Some(rejected(inner.refusal()));
             }
             Some(updates::handle(inner, target, head, body, principal).unwrap_or_else(rejected))
         } else {
             let request = transactions::parse_request(head)?;
-            if is_draining {
-                return Some(rejected(draining()));
+            if refuses_data {
+                return Some(rejected(inner.refusal()));
             }
             Some(transactions::handle(inner, request, body, principal))
         }
@@ -322,6 +328,22 @@ impl<S> Inner<S> {
     }
 }
 
+impl<S: Shards> Inner<S> {
+    /// Whether the server is shutting down, or is a node that has left its cluster.
+    fn refuses_data(&self) -> bool {
+        self.has_reached(Phase::Draining) || self.database.is_evicted()
+    }
+
+    /// The rejection of a server that [refuses data](Self::refuses_data).
+    fn refusal(&self) -> Rejection {
+        if self.has_reached(Phase::Draining) {
+            draining()
+        } else {
+            evicted()
+        }
+    }
+}
+
 /// Returns the last segment of `/keys/{key}`, still encoded, and `None` for every other path.
 fn key_segment(path: &str) -> Option<&str> {
     let segment = path.strip_prefix(path::KEYS)?.strip_prefix('/')?;
@@ -340,6 +362,13 @@ fn draining() -> Rejection {
          after the restart.",
     )
     .into()
+}
+
+fn evicted() -> Rejection {
+    Rejection::new(
+        ErrorCode::NotReady,
+        "This node was removed from its cluster, or another one has replaced it. Send the request to a member.",
+    )
 }
 
 fn rejected(rejection: Rejection) -> HandlerFuture {

@@ -20,7 +20,8 @@ use utoipa::OpenApi;
 
 use super::{
     Inner, Phase, admin, backup, diagnostics, draining, key_segment, keys, listing, many_keys,
-    metrics, openapi, ops, page, rejection::Rejection, reset, slow, transactions, updates, watch,
+    metrics, openapi, ops, page, readiness, rejection::Rejection, reset, slow, transactions,
+    updates, watch,
 };
 use crate::{Shards, access::Audience};
 
@@ -189,7 +190,7 @@ routes! {
     // Served until the process ends, and on connections above the connection limit.
     health {
         "/livez" { get ops::livez [Overloaded] }
-        "/readyz" { get ops::readyz [Overloaded NotReady] }
+        "/readyz" { get readiness::readyz [Overloaded NotReady] }
         "/metrics" { get metrics::show [Overloaded] }
         "/cluster" { get ops::cluster [Overloaded] }
         "/diagnostics" { get diagnostics::show [Overloaded] }
@@ -235,7 +236,7 @@ fn route_not_found(uri: &Uri) -> Rejection {
     Rejection::new(ErrorCode::RouteNotFound, detail)
 }
 
-/// Rejects new requests during shutdown, except for health.
+/// Rejects new requests during shutdown, except for health. A node that has left its cluster rejects those for data.
 async fn reject_when_draining<S: Shards>(
     State(inner): State<Arc<Inner<S>>>,
     request: Request,
@@ -245,7 +246,15 @@ async fn reject_when_draining<S: Shards>(
     if inner.has_reached(Phase::Draining) && !health && request.method() != Method::OPTIONS {
         return draining().into();
     }
+    if inner.database.is_evicted() && is_data_path(request.uri().path()) {
+        return inner.refusal().into();
+    }
     next.run(request).await
+}
+
+fn is_data_path(path: &str) -> bool {
+    let template = path_template(path);
+    template == "/backup" || matches!(audience(template), Audience::KeyUsers)
 }
 
 /// Returns whether a path belongs to a health route.

@@ -17,7 +17,7 @@ use http::{
 use trandb_common::{ErrorCode, Problem, wire::watch::EVENT_STREAM_CONTENT_TYPE};
 use trandb_engine::Cursor;
 
-use super::{Inner, Phase, listing::parse_prefix, query, rejection::Rejection};
+use super::{Inner, listing::parse_prefix, query, rejection::Rejection};
 use crate::{
     Shards,
     access::{Principal, Right},
@@ -126,7 +126,7 @@ impl<S: Shards> EventStream<S> {
     /// Returns the next chunk and the rest of the stream. After `None` the client resumes, or learns the
     /// reason from the refusal.
     async fn next(mut self) -> Option<(Bytes, Option<Self>)> {
-        if self.inner.has_reached(Phase::Draining) {
+        if self.inner.refuses_data() {
             return None;
         }
         let text = match self.watcher.next().await {

@@ -6,7 +6,7 @@ use anyhow::{Context as _, anyhow};
 use tokio::{net::TcpListener, time::Instant};
 use tracing::info;
 use trandb_cluster::{
-    bootstrap::ClusterConfig,
+    bootstrap::{ClusterConfig, JOIN_ONLY},
     group,
     node::{self, ExitReason, Node, StoredNode},
     protocol::SUPPORTED,
@@ -144,8 +144,7 @@ fn node_config(config: &Config, limits: ByteLimits, member: MemberConfig) -> nod
     node::Config {
         info: member.info,
         seeds: member.peers,
-        // Never reached, so the node joins an existing cluster.
-        bootstrap_expect: member.bootstrap_expect.map_or(usize::MAX, usize::from),
+        bootstrap_expect: member.bootstrap_expect.map_or(JOIN_ONLY, usize::from),
         cluster: ClusterConfig {
             shards: config.shards(),
             replicas: member.replicas,

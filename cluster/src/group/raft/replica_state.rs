@@ -33,6 +33,11 @@ impl<S: StateMachine> ReplicaState<S> {
         }
     }
 
+    /// Reads the applied state.
+    pub fn read_with<R>(&self, read: impl FnOnce(&S) -> R) -> R {
+        self.machine.with(|applied| read(&applied.state))
+    }
+
     /// Changes the part of the state that is not replicated.
     pub fn update_local_state(&self, change: impl FnOnce(&mut S)) {
         let changed = self.machine.update(|applied| change(&mut applied.state));

@@ -156,6 +156,13 @@ impl StoredGroups {
         }
     }
 
+    /// The peer addresses in the stored cluster map.
+    pub(in crate::node) fn peer_addresses(&self) -> Vec<String> {
+        let addresses = |map: &ClusterMap| map.addresses().map(|to| to.addr).collect();
+        let replica = self.meta.replica.as_ref();
+        replica.map_or_else(Vec::new, |replica| replica.read_with(addresses))
+    }
+
     /// Continues the streams of all groups, in the order of their ids.
     pub(in crate::node) fn stores(&self, journal: &Arc<Journal>) -> Vec<Arc<GroupStore>> {
         let slots =

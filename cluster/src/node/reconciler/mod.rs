@@ -4,6 +4,9 @@
 //! desires. Then it hands over to the preferred leader. A leader that should leave the group hands
 //! over first, and its successor removes it. [`next_step`] decides each change.
 //!
+//! A leader whose disk hangs or is full hands over before anything else. A node gets a replica only after it
+//! has reserved the [room](super::room) for it.
+//!
 //! Tests: `next_step`; `simulation/tests`, with nodes that crash in between.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -14,13 +17,23 @@ use tokio::{
 };
 
 use crate::{
+    cluster_map::ClusterMap,
     group::{ChangeError, Group as _, RaftGroup, ReplicaIdScheme, StateMachine, replace_member},
     ids::{GroupId, NodeId},
-    limits::MEMBERSHIP_CHANGE_TIMEOUT,
-    task,
+    limits::{MEMBERSHIP_CHANGE_TIMEOUT, PEER_REQUEST_TIMEOUT},
+    node_health::DiskCondition,
+    peer::{Peers, network::Network},
+    protocol, task,
+    transport::Address,
 };
 
-use super::{groups::Groups, lifecycle::Lifecycle};
+use super::{
+    groups::Groups,
+    lifecycle::Lifecycle,
+    local_health::LocalHealth,
+    peer_health::PeerHealth,
+    peer_request::{self, PeerRequest},
+};
 
 mod next_step;
 
@@ -33,20 +46,26 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// spares nodes that have just started, and those that come and go.
 const TRANSFER_DELAY: Duration = Duration::from_secs(3);
 
+/// Time for which the disk must have been bad before its node hands over. Other nodes report meanwhile whether
+/// their disks are bad too. A leader with a bad disk still serves reads, but such a node cannot become one.
+const BAD_DISK_DELAY: Duration = Duration::from_millis(1_500);
+
 /// Changes the membership of the groups that this node leads, until the node stops.
-pub(super) struct Reconciler {
+pub(super) struct Reconciler<N: Network> {
     pub(super) groups: Arc<Groups>,
     pub(super) lifecycle: Arc<Lifecycle>,
-    pub(super) suspects: watch::Receiver<BTreeSet<NodeId>>,
+    pub(super) peers: Arc<Peers<N>>,
+    pub(super) local_health: Arc<LocalHealth>,
+    pub(super) peer_health: watch::Receiver<PeerHealth>,
     /// Limits how many groups change at the same time.
     pub(super) change_permits: Semaphore,
 }
 
-impl Reconciler {
+impl<N: Network> Reconciler<N> {
     /// Spawns a task for the meta group and one for each shard.
     pub(super) fn spawn(self) {
         let reconciler = Arc::new(self);
-        let meta = |groups: &Groups| Some(groups.meta_group());
+        let meta = |groups: &Groups| groups.meta.current_replica();
         task::spawn(Arc::clone(&reconciler).run(GroupId::META, meta));
         for (shard, _) in reconciler.groups.shards() {
             let replica = move |groups: &Groups| groups.replica(shard);
@@ -80,13 +99,45 @@ impl Reconciler {
 
     fn next_step<S: StateMachine>(&self, group: GroupId, replica: &RaftGroup<S>) -> Option<Step> {
         let status = replica.status();
+        let peers = self.peer_health.borrow();
+        let mut avoided = peers.unfit();
+        if self.local_health.disk() != DiskCondition::Healthy
+            && let Some(to) =
+                status.next_leader(|node| !avoided.contains(&node) && status.can_lead(node))
+        {
+            return Some(Step::Abdicate(to));
+        }
+        let reports = peers.reports.values();
+        let declining = reports.filter(|report| {
+            group
+                .shard()
+                .is_some_and(|shard| report.declined.contains(&shard))
+        });
+        avoided.extend(declining.map(|report| report.node));
         self.groups.map(|map| {
             let desired = DesiredMembership::of_group(map, group)?;
-            next_step(&status, map, &desired, &self.suspects.borrow())
+            next_step(&status, map, &desired, &avoided)
         })
     }
 
+    /// Asks the node `new` to reserve the memory for a replica. Returns whether the replica may be added.
+    async fn reserve_memory(&self, group: GroupId, new: &Address) -> bool {
+        let can_ask = self.groups.map(ClusterMap::protocol) >= protocol::HEALTH_REPORTS;
+        let Some(shard) = group.shard().filter(|_| can_ask) else {
+            return true;
+        };
+        let request = PeerRequest::ReserveMemory(shard, self.groups.replica_bytes(shard));
+        let deadline = Instant::now() + PEER_REQUEST_TIMEOUT;
+        peer_request::send(&self.peers, new, &request, deadline).await == Some(true)
+    }
+
     async fn take_step<S: StateMachine>(&self, group: GroupId, replica: &RaftGroup<S>, step: Step) {
+        if let Step::Replace { new, .. } = &step
+            && !self.reserve_memory(group, new).await
+            && !replica.status().membership.members.contains_key(&new.node)
+        {
+            return;
+        }
         let deadline = Instant::now() + MEMBERSHIP_CHANGE_TIMEOUT;
         // A node has the same replica of the meta group for as long as it runs.
         let id_scheme = if group == GroupId::META {
@@ -107,9 +158,15 @@ impl Reconciler {
             }
             Step::AddLearner(learner) => replica.add_learner(learner, id_scheme, deadline).await,
             Step::HandOverLeadership => self.hand_over_leadership(group, replica).await,
-            Step::TransferLeadership(to) => replica.transfer_leadership(to).await,
+            Step::TransferLeadership(to) | Step::Abdicate(to) => {
+                replica.transfer_leadership(to).await
+            }
         };
         match taken {
+            Ok(()) if matches!(step, Step::Abdicate(_)) => {
+                let disk = self.local_health.disk();
+                tracing::warn!(%group, ?disk, "handing a leadership over, because the disk is bad");
+            }
             Ok(()) => tracing::info!(%group, ?step, "moved a group towards the cluster map"),
             // The next round tries again.
             Err(error) => tracing::debug!(%group, ?step, %error, "membership not changed yet"),
@@ -126,8 +183,8 @@ impl Reconciler {
             .groups
             .map(|map| DesiredMembership::of_group(map, group));
         let voters = desired.map(|desired| desired.voters).unwrap_or_default();
-        let suspects = self.suspects.borrow().clone();
-        let may_lead = |node| voters.contains(&node) && !suspects.contains(&node);
+        let unfit = self.peer_health.borrow().unfit();
+        let may_lead = |node| voters.contains(&node) && !unfit.contains(&node);
         match replica.status().next_leader(may_lead) {
             Some(to) => replica.transfer_leadership(to).await,
             None => Ok(()),
@@ -135,26 +192,38 @@ impl Reconciler {
     }
 }
 
-/// Delays transfers of leadership until the preferred leader has been the same for a while.
+/// Delays transfers of leadership until their reason has lasted for a while.
 #[derive(Debug, Default)]
 struct TransferTimer {
-    /// The preferred leader, and since when it has been.
-    preferred: Option<(NodeId, Instant)>,
+    /// The reason, and since when it has held.
+    pending: Option<(TransferReason, Instant)>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum TransferReason {
+    /// This node is the preferred leader.
+    Preferred(NodeId),
+    BadDisk,
 }
 
 impl TransferTimer {
     /// Returns whether the leader should take `step` now. Must be called in each round.
     fn is_due(&mut self, step: Option<&Step>, now: Instant) -> bool {
-        let Some(Step::TransferLeadership(to)) = step else {
-            self.preferred = None;
-            return step.is_some();
+        let (reason, delay) = match step {
+            Some(Step::TransferLeadership(to)) => (TransferReason::Preferred(*to), TRANSFER_DELAY),
+            Some(Step::Abdicate(_)) => (TransferReason::BadDisk, BAD_DISK_DELAY),
+            _ => {
+                self.pending = None;
+                return step.is_some();
+            }
         };
-        let (_, since) = self
-            .preferred
-            .filter(|(preferred, _)| preferred == to)
-            .unwrap_or((*to, now));
-        self.preferred = Some((*to, since));
-        now.duration_since(since) >= TRANSFER_DELAY
+        let ongoing = self.pending.filter(|(pending, _)| *pending == reason);
+        let since = ongoing.map_or(now, |(_, since)| since);
+        let is_due = now.duration_since(since) >= delay;
+        // A replica whose disk hangs cannot store the next term, and goes on calling itself the leader.
+        let is_over = is_due && reason == TransferReason::BadDisk;
+        self.pending = (!is_over).then_some((reason, since));
+        is_due
     }
 }
 

@@ -26,6 +26,8 @@ pub(super) enum Step {
     HandOverLeadership,
     /// Hands over to the preferred leader. The membership is as desired.
     TransferLeadership(NodeId),
+    /// Hands over to this voter, since the leader's disk is bad.
+    Abdicate(NodeId),
 }
 
 /// The members that a group should have.

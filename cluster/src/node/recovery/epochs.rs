@@ -53,6 +53,7 @@ pub(in crate::node) struct EpochFollower<N: Network> {
 impl<N: Network> EpochFollower<N> {
     pub(in crate::node) async fn run(self) {
         while self.lifecycle.next_round(POLL_INTERVAL).await {
+            self.groups.follow_map();
             self.update_meta_group().await;
             for (shard, slot, epoch, survivor) in pending_epochs(&self.groups) {
                 let has_data = || slot.replica().is_some_and(|replica| replica.has_log());
@@ -103,7 +104,7 @@ impl<N: Network> EpochFollower<N> {
             return;
         }
         tracing::warn!(%epoch, "another node has restarted the meta group");
-        groups.set_newer_map(groups.map(Clone::clone));
+        groups.adopt_map(groups.map(Clone::clone));
         old.shutdown().await;
         let new = self.factory.start_meta(epoch, groups.node).await;
         install(&fence, epoch, new);

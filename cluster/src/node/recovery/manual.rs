@@ -54,9 +54,16 @@ pub struct RecoveredGroup {
 pub(in crate::node) async fn recover<N: Network>(
     admin: &Admin<N>,
     dead: &[String],
+    may_start_empty: &[ShardId],
     deadline: Instant,
 ) -> Result<Vec<RecoveredGroup>, AdminError> {
     let (groups, peers) = (&*admin.groups, &*admin.peers);
+    if may_start_empty
+        .iter()
+        .any(|shard| groups.slot(*shard).is_none())
+    {
+        return Err(AdminError::UnknownShard);
+    }
     let dead = dead.iter().map(|name| {
         let node = groups.map(|map| find_node(map, name));
         node.ok_or(AdminError::UnknownMember)
@@ -66,6 +73,7 @@ pub(in crate::node) async fn recover<N: Network>(
         peers,
         admin,
         dead: dead.collect::<Result<_, _>>()?,
+        may_start_empty,
         deadline,
         recovered: Vec::new(),
     };
@@ -109,6 +117,8 @@ struct ManualRecovery<'a, N: Network> {
     admin: &'a Admin<N>,
     /// Members that the operator has declared dead.
     dead: BTreeSet<NodeId>,
+    /// Shards whose keys the operator gives up, if no replica is left.
+    may_start_empty: &'a [ShardId],
     deadline: Instant,
     recovered: Vec<RecoveredGroup>,
 }
@@ -148,7 +158,7 @@ impl<N: Network> ManualRecovery<'_, N> {
         if survivor == self.groups.node {
             return begin_meta_epoch(self.groups, epoch).await;
         }
-        let others = self.groups.other_members();
+        let others = self.groups.other_holders();
         let Some(to) = others.iter().find(|other| other.node == survivor) else {
             return false;
         };
@@ -170,11 +180,19 @@ impl<N: Network> ManualRecovery<'_, N> {
     /// Recovers each shard that needs it. May run again after an error.
     async fn recover_shards(&mut self) -> Result<(), AdminError> {
         let summaries = collect_summaries(self.groups, self.peers).await;
+        let mut empty = Vec::new();
         for (shard, _) in self.groups.shards() {
             let summaries = summaries_of_group(&summaries, GroupId::of_shard(shard));
-            self.recover_shard(shard, &summaries).await?;
+            match self.recover_shard(shard, &summaries).await {
+                Err(AdminError::WouldStartEmpty(shards)) => empty.extend(shards),
+                recovered => recovered?,
+            }
         }
-        Ok(())
+        if empty.is_empty() {
+            Ok(())
+        } else {
+            Err(AdminError::WouldStartEmpty(empty))
+        }
     }
 
     async fn recover_shard(
@@ -189,6 +207,12 @@ impl<N: Network> ManualRecovery<'_, N> {
             return Ok(());
         };
         self.check_all_accounted(&survivors, summaries)?;
+        if survivors == Survivors::NoData && !self.may_start_empty.contains(&shard) {
+            return Err(AdminError::WouldStartEmpty(vec![shard]));
+        }
+        if self.groups.map(|map| map.info(survivor).is_none()) {
+            return Err(AdminError::SurvivorRemoved(self.member_name(survivor)));
+        }
         let epoch = next_epoch(&survivors, &placement);
         let command = AdminCommand::RecoverShard {
             shard,

@@ -13,14 +13,15 @@
 //!    recoveries into the same epoch only one succeeds.
 //! 3. [`EpochFollower`]: the survivor applies its whole log and becomes the group's only voter. The
 //!    reconciler then adds new voters.
-//! 4. The other nodes discard their replicas of the old epoch when they receive a message of the
-//!    new one. Until then these replicas might still be needed.
+//! 4. The replicas of the old epoch serve nothing once their nodes have the new map. They are discarded
+//!    when a leader of the new epoch sends a message, or confirms that they are no members. Until then
+//!    they might still be needed.
 //!
 //! The state of the meta group is the map itself. So it restarts without step 2, and only by an
 //! operator.
 //!
 //! A shard also loses its quorum if most voters crash under a lazy `--fsync`, and abstain. It is then
-//! recovered in every mode, once all members answer: no missing replica can hold more.
+//! recovered in every mode, once all nodes answer: no missing replica can hold more.
 //!
 //! # Data loss
 //!
@@ -34,6 +35,8 @@
 //!   elect one.
 //! - A node in a later epoch never again votes, acknowledges or confirms anything in an earlier
 //!   one.
+//! - Every node that may hold a replica is asked, removed ones included. Any of them may be the survivor.
+//! - A shard starts empty only if an operator has accepted that for this shard.
 //! - Data that is not known to be lost is kept until the group goes on without it.
 //!
 //! Tests: `quorum_loss`; `simulation/tests`; `integration-tests/tests/cluster` with processes.
@@ -49,4 +52,6 @@ pub use manual::RecoveredGroup;
 pub(super) use automatic::AutomaticRecovery;
 pub(super) use epochs::{EpochFollower, begin_meta_epoch};
 pub(super) use manual::recover;
-pub(super) use summaries::{is_led_elsewhere, leaders_log_ends, replica_summaries};
+pub(super) use summaries::{
+    has_removed_voter, is_led_elsewhere, leaders_log_ends, replica_summaries,
+};

@@ -11,6 +11,7 @@ use crate::{
     group::{LogPosition, ReplicaId},
     ids::{Epoch, NodeId},
     node::config::RecoveryMode,
+    protocol::HEALTH_REPORTS,
 };
 
 /// A node's summary of its replica of one group.
@@ -41,7 +42,7 @@ pub(super) enum Survivors<'a> {
     NoData,
 }
 
-/// Finds the survivors of a group from the summaries of all members that answer.
+/// Finds the survivors of a group from the summaries of all nodes that answer.
 pub(super) fn find_survivors<'a>(
     placement: &Placement,
     summaries: &BTreeMap<NodeId, &'a ReplicaSummary>,
@@ -109,8 +110,9 @@ fn is_blocked_by_abstentions(
 /// Returns a node that does not answer and may hold newer data than the survivors. Nodes that are
 /// declared `dead`, or whose names other nodes have taken, are accounted for.
 ///
-/// Candidates are all voters that the most complete replica knows, and all other members, which may
-/// have become voters later. If no replica has data, removed nodes are candidates too.
+/// Candidates are all voters that the most complete replica knows, and all other members and departing nodes,
+/// which may have become voters later. An earlier version of the protocol knows no departing nodes: if no
+/// replica has data, all removed nodes are candidates then.
 pub(super) fn find_unaccounted(
     survivors: &Survivors<'_>,
     map: &ClusterMap,
@@ -118,20 +120,20 @@ pub(super) fn find_unaccounted(
     dead: &BTreeSet<NodeId>,
 ) -> Option<NodeId> {
     let mut candidates = map.node_ids();
+    candidates.extend(map.departing().keys());
     match survivors {
         Survivors::Sufficient => return None,
         Survivors::MostComplete(_, replica) => {
             candidates.extend(replica.voters.iter().flatten().map(|voter| voter.node));
         }
-        Survivors::NoData => candidates.extend(map.removed_nodes()),
+        Survivors::NoData if map.protocol() < HEALTH_REPORTS => {
+            candidates.extend(map.removed_nodes())
+        }
+        Survivors::NoData => {}
     }
-    let is_superseded = |node: &NodeId| {
-        let mut members = map.members().values();
-        members.any(|member| member.predecessors.contains(node))
-    };
-    candidates
-        .into_iter()
-        .find(|node| !summaries.contains_key(node) && !dead.contains(node) && !is_superseded(node))
+    candidates.into_iter().find(|node| {
+        !summaries.contains_key(node) && !dead.contains(node) && !map.is_superseded(*node)
+    })
 }
 
 /// Chooses the node that restarts the group: the one with the most complete replica or, if no
@@ -163,7 +165,7 @@ pub(super) fn next_epoch(survivors: &Survivors<'_>, placement: &Placement) -> Ep
 }
 
 /// Returns the epoch and the survivor with which `mode` allows to recover a shard. Without an
-/// operator only the map can prove that the missing voters are dead.
+/// operator only the map can prove that the missing voters are dead, and no shard starts empty.
 pub(super) fn plan_automatic_recovery(
     mode: RecoveryMode,
     map: &ClusterMap,
@@ -177,7 +179,7 @@ pub(super) fn plan_automatic_recovery(
         RecoveryMode::AutoIfLeader => {
             matches!(survivors, Survivors::MostComplete(_, replica) if replica.is_leader)
         }
-        RecoveryMode::Auto => true,
+        RecoveryMode::Auto => survivors != Survivors::NoData,
     };
     let survivor = choose_survivor(&survivors, placement, summaries)?;
     let unaccounted = find_unaccounted(&survivors, map, summaries, &BTreeSet::new());
@@ -381,6 +383,7 @@ mod tests {
         assert_eq!(plan(RecoveryMode::AutoIfLeader, &map, &leader), planned);
         assert_eq!(plan(RecoveryMode::AutoIfLeader, &map, &follower), None);
         assert_eq!(plan(RecoveryMode::Manual, &map, &leader), None);
+        assert_eq!(plan(RecoveryMode::Auto, &map, &empty()), None, "no data");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Collects what the members hold of each group.
+//! Collects what the nodes hold of each group. Removed nodes count: they may vote, lead and hold data.
 
 use std::collections::BTreeMap;
 
@@ -52,12 +52,12 @@ pub(in crate::node) fn replica_summaries(groups: &Groups) -> Vec<ReplicaSummary>
         .collect()
 }
 
-/// Collects the summaries of all members that answer, this node included.
+/// Collects the summaries of all nodes that answer, this node included.
 pub(super) async fn collect_summaries<N: Network>(
     groups: &Groups,
     peers: &Peers<N>,
 ) -> BTreeMap<NodeId, Vec<ReplicaSummary>> {
-    let others = groups.other_members();
+    let others = groups.other_holders();
     let summaries = peer_request::send_to_all(peers, &others, &PeerRequest::ReplicaSummaries);
     let mut summaries: BTreeMap<_, _> = summaries.await.into_iter().collect();
     summaries.insert(groups.node, replica_summaries(groups));
@@ -87,7 +87,20 @@ pub(in crate::node) async fn is_led_elsewhere<N: Network>(
     others.any(|(node, replica)| replica.leader == Some(*node))
 }
 
-/// Fetches the end of the log of each group that a responding member leads, in each epoch.
+/// Whether any replica knows a voter that is no member, nor the predecessor of one.
+pub(in crate::node) async fn has_removed_voter<N: Network>(
+    groups: &Groups,
+    peers: &Peers<N>,
+) -> bool {
+    let summaries = collect_summaries(groups, peers).await;
+    let replicas = summaries.values().flatten();
+    let mut voters = replicas.flat_map(|replica| replica.voters.iter().flatten());
+    groups.map(|map| {
+        voters.any(|voter| map.member(voter.node).is_none() && !map.is_superseded(voter.node))
+    })
+}
+
+/// Fetches the end of the log of each group that a responding node leads, in each epoch.
 pub(in crate::node) async fn leaders_log_ends<N: Network>(
     groups: &Groups,
     peers: &Peers<N>,

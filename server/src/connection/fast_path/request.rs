@@ -273,7 +273,7 @@ impl SimpleRequest<'_> {
         let Ok(key) = key else {
             return Handled::No;
         };
-        if app.is_draining() {
+        if app.refuses_data() {
             return Handled::No;
         }
         let layers = app.layers();

@@ -7,10 +7,9 @@ const CERTIFICATE_DAYS_MIN = 14;
 
 /** Returns the replicas and the state of a Raft group. */
 function replicationOf(group, cluster) {
-  // Without a replica this node knows only the planned voters, and guesses the leader.
   const isRemote = group.role === "none";
   const replicas = group.voters.map((node) => {
-    const member = cluster.members.find((candidate) => candidate.node === node);
+    const member = [...cluster.members, ...(cluster.removed ?? [])].find((candidate) => candidate.node === node);
     const isUp = member?.state === "up";
     const name = member ? visible(member.name) : `#${node}`;
     const lag = node === cluster.node ? group.lag : group.lagging[node];
@@ -19,11 +18,13 @@ function replicationOf(group, cluster) {
   replicas.sort((a, b) => (a.name < b.name ? -1 : 1));
   const up = replicas.filter(({ isUp }) => isUp).length;
   const lag = Math.max(group.lag, ...replicas.map((replica) => replica.lag));
-  const hasLeader = !isRemote && group.leader !== null;
+  // Before version 7 of the protocol, a node without a replica only guesses the leader.
+  const isGuess = isRemote && cluster.protocol_version < 7;
+  const hasLeader = !isGuess && group.leader !== null;
   const [, tone, state] = [
     [cluster.fingerprints?.some(({ shard, diverged }) => diverged && shard === group.shard), "problem", "diverged"],
     [!hasLeader && replicas.length > 0 && up * 2 <= replicas.length, "problem", "no majority"],
-    [!hasLeader && !isRemote, "problem", "no leader"],
+    [!hasLeader && !isGuess, "problem", "no leader"],
     [lag > LAG_ENTRIES_MAX, "warning", "lagging"],
     [up < replicas.length, "warning", `${up} of ${replicas.length} up`],
     [group.changing, "blue", "moving"],
@@ -94,6 +95,15 @@ function* clusterFindings(cluster, shards) {
   if (map?.leader === null) {
     yield finding("problem", "The cluster map has no leader.", "Members and replicas cannot change.");
   }
+  // The findings of this node name its own disk and memory.
+  const me = cluster.members.find(({ node }) => node === cluster.node)?.name;
+  for (const { member, kind, detail, remedy } of cluster.problems ?? []) {
+    if (member !== me || kind === "shards_declined") yield finding("problem", `Node ${visible(member)}: ${detail}.`, remedy);
+  }
+  const removed = (cluster.removed ?? []).filter(({ holds }) => holds > 0).map(({ name }) => visible(name));
+  if (removed.length > 0) {
+    yield finding("warning", `${subject("Node", removed, "is", "are")} being removed.`, "A removed node ends by itself once other nodes hold its shards.");
+  }
   const down = cluster.members.filter(({ state }) => state !== "up").map(({ name }) => visible(name));
   const isServing = shards.every(({ tone }) => tone !== "problem");
   if (down.length > 0) {
@@ -105,7 +115,7 @@ function* clusterFindings(cluster, shards) {
   if (cluster.clustered && cluster.node === null) {
     yield finding("problem", "This node has not joined a cluster.", "Its log names the peers that it waits for.");
   } else if (!cluster.ready && isServing) {
-    yield finding("warning", "This node is not ready.", "Its replicas are catching up or moving.");
+    yield finding("warning", "This node is not ready.", "Its replicas are catching up or moving, or a disk does not respond.");
   }
 }
 

@@ -174,7 +174,7 @@ async fn full_disk_is_named_and_stays_reachable() {
     }
     let (status, body) = service.get("/readyz").await;
     assert_eq!(status, StatusCode::OK);
-    assert!(body.starts_with("disk full"), "{body}");
+    assert_eq!(body, "degraded: disk_full\n");
     assert!(service.has_metric("trandb_disk_full 1").await);
 
     disk.set_free_bytes(1 << 20);

@@ -12,7 +12,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 use trandb_cluster::{
-    bootstrap::ClusterConfig,
+    bootstrap::{ClusterConfig, JOIN_ONLY},
     cluster_map::NodeInfo,
     group::Settings,
     ids::Epoch,
@@ -217,7 +217,7 @@ fn config(host: usize, process: u64, plan: &NodesPlan) -> Config {
         seeds: (1..=if founds { plan.founders } else { plan.hosts })
             .map(peer_address)
             .collect(),
-        bootstrap_expect: if founds { plan.founders } else { usize::MAX },
+        bootstrap_expect: if founds { plan.founders } else { JOIN_ONLY },
         cluster: ClusterConfig {
             shards: NonZeroU16::new(plan.shards).expect("some"),
             replicas: NonZeroU8::new(plan.replicas).expect("some"),
@@ -439,7 +439,7 @@ async fn recover_and_verify(
     let others = node.status().map_or_else(Vec::new, |status| status.members);
     let others = others.into_iter().filter(|member| Some(member.node) != me);
     let dead: Vec<String> = others.map(|member| member.info.name).collect();
-    let recovered = node.recover(&dead, Instant::now() + Duration::from_secs(5));
+    let recovered = node.recover(&dead, &[], Instant::now() + Duration::from_secs(5));
     let recovered = recovered.await.map_err(|error| error.to_string())?;
     let router = node.joined().await.ok_or("the node has stopped")?;
     for key in (0..plan.keys).map(|number| format!("k{number}")) {
@@ -512,7 +512,11 @@ impl Client {
         let deadline = Instant::now() + CLIENT_TIMEOUT;
         let written = router.execute(shard, &command, deadline).await;
         let now = turmoil::sim_elapsed().unwrap_or_default();
-        let unexplained = written.is_err() && self.node.status().is_some_and(|status| status.ready);
+        let unexplained = written.is_err()
+            && self
+                .node
+                .status()
+                .is_some_and(|status| status.ready && status.problems.is_empty());
         let mut world = self.world.lock();
         if let Err(violation) = world
             .honest_status

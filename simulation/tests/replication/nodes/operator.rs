@@ -29,7 +29,7 @@ pub(super) async fn run(host: usize, node: Node<SimulatedNetwork>, world: Shared
             continue;
         };
         let deadline = Instant::now() + Duration::from_secs(10);
-        let result = node.recover(&pending.dead, deadline).await;
+        let result = node.recover(&pending.dead, &[], deadline).await;
         let mut world = world.lock();
         world.trace.add(format_args!("{pending:?}: {result:?}"));
         if let Err(AdminError::MayHoldNewerData(name)) = &result

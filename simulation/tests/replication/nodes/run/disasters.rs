@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use fastrand::Rng;
-use trandb_cluster::{group::Role, node::Node};
+use trandb_cluster::node::Node;
 use trandb_engine::ShardId;
-use trandb_simulation::{AdminAction, Fault, SimulatedNetwork, host_name};
+use trandb_simulation::{AdminAction, Fault, SimulatedNetwork, host_name, replica_hosts};
 
 use super::{super::operator::PendingRecovery, Run};
 
@@ -198,13 +198,15 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Checks that the node of `host` leads no group that has a majority without it.
+    /// Checks that the node of `host` leads no shard that has a majority without it.
     fn check_handed_over(&self, host: usize) -> Result<(), String> {
-        let status = self.world.lock().nodes[&host].1.status();
-        let mut groups = status.iter().flat_map(|status| &status.groups);
-        match groups.find(|group| group.role == Some(Role::Leader) && group.voters[0].len() > 2) {
-            Some(group) => Err(format!("host {host} leads with a bad disk: {group:?}")),
-            None => Ok(()),
+        let world = self.world.lock();
+        for shard in (0..self.plan.shards).map(ShardId) {
+            let voters = replica_hosts(world.nodes(), shard);
+            if voters.len() > 2 && voters[0] == host {
+                return Err(format!("host {host} leads shard {shard} with a bad disk"));
+            }
         }
+        Ok(())
     }
 }

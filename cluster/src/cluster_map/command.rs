@@ -1,0 +1,102 @@
+//! The commands of the cluster map, and their replies.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use trandb_engine::ShardId;
+
+use super::{IncarnationId, NodeInfo};
+use crate::{
+    ids::{Epoch, NodeId},
+    protocol::{ProtocolVersion, VersionRange},
+};
+
+/// A change of the map.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum MapCommand {
+    /// Assigns a node id to a process that has started.
+    Register(Registration),
+    /// Marks a node that shuts down as planned.
+    Leave {
+        /// The node.
+        node: NodeId,
+    },
+    /// Marks an unresponsive node as dead, or a responsive one as up again.
+    SetLiveness {
+        /// The node.
+        node: NodeId,
+        /// Whether it is dead.
+        dead: bool,
+    },
+    /// Removes a member; other nodes take over its replicas.
+    Remove {
+        /// The node. The command changes nothing if its name has a new owner.
+        node: NodeId,
+    },
+    /// Continues a shard that has lost its quorum with a single replica.
+    Recover {
+        /// The shard.
+        shard: ShardId,
+        /// The new epoch. The command changes nothing unless it is later than the current one.
+        epoch: Epoch,
+        /// The node whose replica continues.
+        survivor: NodeId,
+    },
+    /// Marks a node that has restarted with its data as up.
+    Return {
+        /// The node.
+        node: NodeId,
+        /// Its client address and zone may have changed.
+        info: NodeInfo,
+    },
+    /// Raises the version of the protocol.
+    RaiseProtocol {
+        /// The new version.
+        to: ProtocolVersion,
+        /// The members that offer it. The command changes nothing if there are others.
+        members: BTreeSet<NodeId>,
+    },
+    /// Forgets a departing node that no group has as a member any more.
+    Retire {
+        /// The node.
+        node: NodeId,
+    },
+}
+
+/// A request for a node id.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Registration {
+    /// The start that asks.
+    pub incarnation: IncarnationId,
+    /// The last known owner of the name.
+    pub predecessor: NodeId,
+    /// The node's name and addresses.
+    pub info: NodeInfo,
+    /// The versions of the protocol that it speaks.
+    pub versions: VersionRange,
+}
+
+/// The result of a command.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum MapReply {
+    /// The process has this node id.
+    Registered(NodeId),
+    /// No change: this node owns the name, or owned it before its removal.
+    WrongPredecessor(NodeId),
+    /// No change: there are [`MEMBERS_MAX`](crate::limits::MEMBERS_MAX) members.
+    Full,
+    /// No change: the cluster would be empty.
+    LastMember,
+    /// No change: the command names an invalid address, an unknown shard or an unknown node.
+    Invalid,
+    /// The member is removed.
+    Removed,
+    /// The epoch has begun.
+    Recovered,
+    /// No change: the shard is already in this epoch, which is not earlier.
+    StaleEpoch(Epoch),
+    /// The command is done, or its node is no member any more.
+    Ack,
+    /// No change: the node does not speak this version, which is the cluster's.
+    UnsupportedProtocol(ProtocolVersion),
+}

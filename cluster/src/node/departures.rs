@@ -1,0 +1,50 @@
+//! Retires removed nodes from the cluster map once they have no part any more.
+//!
+//! A removed node votes, leads and holds data until its last replica is retired. The map lists it as
+//! [departing](ClusterMap::departing) so long, and all nodes probe it and ask it in a recovery.
+
+use trandb_engine::ShardId;
+
+use crate::{
+    cluster_map::{ClusterMap, MapCommand},
+    group::Group as _,
+    ids::NodeId,
+    node_health::HealthReport,
+};
+
+use super::{groups::Groups, peer_health::PeerHealth};
+
+/// Retires the departing nodes that have ended, if this node leads the meta group. `own` is its report.
+pub(super) async fn retire_departed(groups: &Groups, peers: &PeerHealth, own: &HealthReport) {
+    let meta = groups.meta_group();
+    if !meta.is_leader() {
+        return;
+    }
+    let meta = meta.status();
+    let reports = || peers.reports.values().chain([own]);
+    let departed: Vec<NodeId> = groups.map(|map| {
+        let departing = map.departing().keys().copied();
+        departing
+            .filter(|node| peers.suspects.contains(node))
+            .filter(|node| meta.membership_committed && !meta.membership.members.contains_key(node))
+            .filter(|node| has_left_all_shards(map, *node, reports()))
+            .collect()
+    });
+    for node in departed {
+        // After an error the next round tries again.
+        let _ = groups.propose_map_change(MapCommand::Retire { node }).await;
+    }
+}
+
+/// Whether each shard has a leader without `node` in its group. The leader must know the current map, or it
+/// could add the node again.
+fn has_left_all_shards<'a>(
+    map: &ClusterMap,
+    node: NodeId,
+    reports: impl Iterator<Item = &'a HealthReport>,
+) -> bool {
+    let current = reports.filter(|report| report.map_revision >= map.revision());
+    let groups: Vec<_> = current.flat_map(|report| &report.leads).collect();
+    let is_led = |shard| groups.iter().any(|group| group.shard == ShardId(shard));
+    (0..map.shard_count().get()).all(is_led) && !groups.iter().any(|group| group.contains(node))
+}
