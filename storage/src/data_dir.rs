@@ -131,6 +131,10 @@ impl DataDir {
             return Err(io::ErrorKind::InvalidInput.into());
         }
         let mut properties = self.properties();
+        if properties.get(name).is_some_and(|stored| stored == value) {
+            // A start on a full disk may have no space for the file.
+            return Ok(());
+        }
         let mut changed = properties.clone();
         changed.insert(name.to_owned(), value.to_owned());
         let write = || write_format(&*self.inner.disk, &changed);

@@ -40,8 +40,8 @@ pub struct SnapshotWriter {
     /// The records before this position become durable before the snapshot.
     depends_on: u64,
     file: Box<dyn DiskFile>,
-    /// Removed from the disk on drop.
-    temporary: Option<String>,
+    /// Dropped after `file`, since an open file keeps its space.
+    obsolete: Obsolete,
     seed: u64,
     chunks: u64,
     offset: u64,
@@ -51,8 +51,15 @@ pub struct SnapshotWriter {
     logged: u64,
     /// The size up to which the file may use the reserve.
     loan_max: u64,
-    /// The bytes that stand in for the reserve: of this file, then of the one that it replaces.
+}
+
+/// A file that is deleted on drop: an unfinished snapshot, or the one that it has replaced.
+struct Obsolete {
+    shared: Arc<Shared>,
+    name: Option<String>,
+    /// The bytes of the file that stand in for the reserve.
     transient: u64,
+    is_replaced: bool,
 }
 
 impl SnapshotWriter {
@@ -75,7 +82,12 @@ impl SnapshotWriter {
             position: position.0,
             depends_on: position.0,
             file,
-            temporary: Some(name),
+            obsolete: Obsolete {
+                shared: Arc::clone(&shared),
+                name: Some(name),
+                transient: 0,
+                is_replaced: false,
+            },
             seed,
             chunks: 0,
             offset: 0,
@@ -83,7 +95,6 @@ impl SnapshotWriter {
             buffer: header.to_vec(),
             logged: shared.replaced_bytes(stream).0,
             loan_max: u64::MAX,
-            transient: 0,
             shared,
         };
         writer.write_buffer()?;
@@ -135,25 +146,21 @@ impl SnapshotWriter {
 
         let name = snapshot_name(self.stream, self.position);
         let disk = self.shared.disk();
-        let temporary = self.temporary.as_deref().unwrap_or_default();
+        let temporary = self.obsolete.name.as_deref().unwrap_or_default();
         let reserve = self.shared.directory.reserve();
         reserve
             .lend_to(HEADER as u64, || disk.rename(temporary, &name))
             .and_then(|()| disk.sync_dir(FOLDER))
             .map_err(|e| self.error(e))?;
-        self.temporary = None;
 
         let file = (self.position, self.offset);
         let replaced =
             self.shared
-                .add_snapshot(self.stream, file, self.logged, &mut self.transient);
-        if let Some(older) = replaced.filter(|older| *older != self.position) {
-            let name = snapshot_name(self.stream, older);
-            if let Err(error) = self.shared.disk().remove(&name) {
-                // The next start deletes it.
-                tracing::warn!("cannot delete {}: {error}", self.shared.disk().path(&name));
-            }
-        }
+                .add_snapshot(self.stream, file, self.logged, &mut self.obsolete.transient);
+        self.obsolete.is_replaced = true;
+        self.obsolete.name = replaced
+            .filter(|older| *older != self.position)
+            .map(|older| snapshot_name(self.stream, older));
         Ok(())
     }
 
@@ -162,8 +169,9 @@ impl SnapshotWriter {
         let end = self.offset + bytes;
         // Counted first, or the reserve would seem short for a moment.
         let transient = end.min(self.loan_max);
-        self.shared.count_transient(self.transient, transient);
-        self.transient = transient;
+        self.shared
+            .count_transient(self.obsolete.transient, transient);
+        self.obsolete.transient = transient;
         let write = || self.file.write_at(self.offset, &self.buffer);
         let space = self.shared.hold_last_space();
         let written = if end <= self.loan_max {
@@ -186,15 +194,12 @@ impl SnapshotWriter {
     }
 }
 
-impl Drop for SnapshotWriter {
+impl Drop for Obsolete {
     fn drop(&mut self) {
-        if let Some(name) = &self.temporary {
-            // If it remains, the next start deletes it.
-            let _ = self.shared.disk().remove(name);
-        }
-        self.shared.count_transient(self.transient, 0);
-        // Takes the freed space back before another process does.
-        self.shared.wake_allocator();
+        // An unfinished snapshot may be dropped by async code, which waits only if space is scarce.
+        let may_wait = self.is_replaced || self.shared.lacks_space();
+        self.shared
+            .delete_transient(self.name.as_deref(), self.transient, may_wait);
     }
 }
 

@@ -305,7 +305,7 @@ impl Shared {
         self.writer.notify_one();
     }
 
-    pub(crate) fn wake_allocator(&self) {
+    pub(super) fn wake_allocator(&self) {
         lock(&self.segments).allocator_called = true;
         self.allocator.notify_one();
     }

@@ -22,6 +22,8 @@ struct Owner {
     journal: Journal,
     data_bytes: Arc<AtomicU64>,
     records: u64,
+    /// Whether another process takes the space that a snapshot frees.
+    has_rival: bool,
 }
 
 impl Owner {
@@ -38,6 +40,7 @@ impl Owner {
             journal: Journal::open(&directory, options).expect("no fault").0,
             data_bytes: Arc::new(data_bytes.into()),
             records: 0,
+            has_rival: false,
         }
     }
 
@@ -90,7 +93,11 @@ impl Owner {
             snapshot.write_chunk(&[0; 988])?;
             self.step();
         }
-        snapshot.finish()
+        snapshot.finish()?;
+        if self.has_rival {
+            self.disk.set_free_bytes(0);
+        }
+        Ok(())
     }
 
     fn write_due_snapshots(&self) -> Result<(), SnapshotError> {
@@ -104,11 +111,13 @@ impl Owner {
 
     /// Appends records that add no data, several segments of them.
     fn keep_logging(&mut self) {
+        self.has_rival = true;
         for number in 0..1_000 {
             self.disk.set_free_bytes(0);
             assert!(self.append(), "record {number} is refused");
             self.write_due_snapshots().expect("the reserve has room");
         }
+        self.has_rival = false;
     }
 }
 
@@ -193,6 +202,8 @@ fn log_without_a_reserve_goes_on_once_space_is_freed() {
     while owner.append() {}
     assert!(owner.records > 150, "two segments were allocated");
     assert!(owner.write_due_snapshots().is_err());
+    let unchanged = owner.journal.directory().set_property("log", "begun");
+    unchanged.expect("nothing is written");
 
     owner.disk.set_free_bytes(60_000);
     owner.step();

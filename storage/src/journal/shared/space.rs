@@ -42,7 +42,7 @@ impl Shared {
     }
 
     /// Returns whether the log must be as short as snapshots can make it.
-    pub(super) fn lacks_space(&self) -> bool {
+    pub(crate) fn lacks_space(&self) -> bool {
         self.lacks_segment() || self.reserve_is_short.load(Ordering::Relaxed)
     }
 
@@ -75,6 +75,25 @@ impl Shared {
         self.reserve_is_short.store(is_short, Ordering::Relaxed);
         self.renew_snapshots_of_shrunk_data(data_bytes, is_short);
         Ok(())
+    }
+
+    /// Deletes a snapshot's file, which has stood in for `bytes` of the reserve. If the caller
+    /// `may_wait` for the allocator, the reserve takes the space back before a segment or another
+    /// process can.
+    pub(crate) fn delete_transient(&self, name: Option<&str>, bytes: u64, may_wait: bool) {
+        let maintenance = may_wait.then(|| lock(&self.maintenance));
+        if let Some(name) = name
+            && let Err(error) = self.disk().remove(name)
+        {
+            // The next start deletes it.
+            tracing::warn!("cannot delete {}: {error}", self.disk().path(name));
+        }
+        self.count_transient(bytes, 0);
+        if maintenance.is_some() {
+            // An error has failed the journal.
+            let _ = self.adjust_reserve();
+        }
+        self.wake_allocator();
     }
 
     /// Grows the reserve by `bytes`, or as far as the disk allows. Returns the growth.
