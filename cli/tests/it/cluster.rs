@@ -13,7 +13,7 @@ use crate::{
 fn cluster(ready: bool) -> ClusterStatus {
     let group = json!({
         "shard": 0, "epoch": 1, "role": "leader", "term": 2, "leader": 1, "voters": [1],
-        "changing": false, "lag": 0, "lagging": {}, "ready": ready,
+        "changing": false, "lag": 0, "lagging": {"1": 0}, "ready": ready,
     });
     let member = json!({
         "name": "n1", "node": 1, "address": "n1:8080", "peer_address": "n1:8081", "zone": "a",

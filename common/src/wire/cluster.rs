@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, de};
 
 /// A node's view of itself and its cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -93,10 +93,29 @@ pub struct GroupStatus {
     pub lag: u64,
     /// Leader only: the number of log entries that each other replica lacks; `null` if it lacks the
     /// whole log.
+    #[serde(deserialize_with = "by_node")]
     pub lagging: BTreeMap<u64, Option<u64>>,
     /// Whether the group has a leader, can commit, has no membership change, and this replica votes if it
     /// should.
     pub ready: bool,
+}
+
+/// Reads an object whose keys are node ids. Below a flattened field serde keeps such keys as strings.
+fn by_node<'de, D: Deserializer<'de>>(from: D) -> Result<BTreeMap<u64, Option<u64>>, D::Error> {
+    #[derive(Deserialize, PartialEq, Eq, PartialOrd, Ord)]
+    #[serde(untagged)]
+    enum NodeId {
+        Number(u64),
+        Text(String),
+    }
+    let parse = |(node, lag)| match node {
+        NodeId::Number(node) => Ok((node, lag)),
+        NodeId::Text(text) => Ok((text.parse().map_err(de::Error::custom)?, lag)),
+    };
+    BTreeMap::deserialize(from)?
+        .into_iter()
+        .map(parse)
+        .collect()
 }
 
 /// The response of `GET /cluster`.
