@@ -1,11 +1,11 @@
 //! Recorded history of a run, and its conversion for the checker.
 //!
-//! Without transactions each key is checked by itself (the checker's model `kv`). A page of a
-//! listing becomes a read of every key that it covers: listed keys with their version, others as
-//! absent. These reads overlap the page's interval, but need not happen at the same moment.
+//! Without transactions each key is checked by itself (the checker's model `kv`). With transactions
+//! every operation becomes one, and all keys are checked together (`rw-register`).
 //!
-//! With transactions every operation becomes one, and all keys are checked together
-//! (`rw-register`). Listings are left out.
+//! In both models a page of a listing becomes a read of every key that it covers: listed keys with
+//! their version, others as absent. These reads overlap the page's interval, but need not happen at
+//! the same moment.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,12 +41,10 @@ impl History {
         acknowledged: BTreeSet<TransactionId>,
     ) -> Self {
         resolve_unknown_outcomes(&mut operations, &acknowledged);
-        let has_transactions = has_transactions(&operations);
         let mut id = 0;
         for operation in &mut operations {
             operation.id = id;
             id += match &operation.invocation {
-                Invocation::List { .. } if has_transactions => 0,
                 Invocation::List { .. } => listing_reads(operation, &keys).len(),
                 // Not an operation on a key.
                 Invocation::Status { .. } => 0,
@@ -89,7 +87,7 @@ impl History {
         }
     }
 
-    /// Like [`events`](Self::events), with every operation except listings as a transaction.
+    /// Like [`events`](Self::events), with every operation as a transaction.
     pub fn transaction_events(&self) -> Vec<Event> {
         transactions::events(self)
     }
@@ -108,9 +106,8 @@ impl History {
             let operation = &self.operations[index];
             match &operation.invocation {
                 Invocation::List { .. } => {
-                    let process = LISTING_PROCESS_MIN + i64::try_from(operation.id).unwrap_or(0);
                     for (row, (key, version)) in
-                        (process..).zip(listing_reads(operation, &self.keys))
+                        listing_processes(operation).zip(listing_reads(operation, &self.keys))
                     {
                         events.push(if is_call {
                             event(row, Kind::Invoke, "get", key_field(key))
@@ -193,6 +190,11 @@ fn statuses(operations: &[Operation]) -> BTreeMap<TransactionId, Option<Transact
         }
     });
     statuses.collect()
+}
+
+/// Returns the process numbers for the reads of a page.
+fn listing_processes(operation: &Operation) -> impl Iterator<Item = i64> {
+    (LISTING_PROCESS_MIN + i64::try_from(operation.id).unwrap_or(0))..
 }
 
 /// Returns the keys that a page covers, with their listed versions.

@@ -1,6 +1,6 @@
 //! Checks the form of listing pages: keys in byte order without repetition, within the requested
 //! range and limit, and a next page if and only if the page is full. The contents are checked by
-//! [`super::linearizable`].
+//! [`super::linearizable`] and [`super::serializable`].
 
 use trandb_checker::Evidence;
 use trandb_client::ListPage;

@@ -26,7 +26,6 @@ pub(super) fn check(run: &Run) -> Vec<Evidence> {
     // Latest known version by key, now and at the invocation of each operation.
     let mut latest: BTreeMap<&str, (Version, &Operation)> = BTreeMap::new();
     let mut at_call = vec![BTreeMap::new(); run.history.operations.len()];
-    let has_transactions = run.history.has_transactions();
     let mut evidence = Vec::new();
     for (_, is_call, index) in moments {
         let operation = &run.history.operations[index];
@@ -41,12 +40,7 @@ pub(super) fn check(run: &Run) -> Vec<Evidence> {
             };
             continue;
         }
-        // Listings do not wait for locked keys.
-        let is_late = has_transactions && matches!(operation.completion, Completion::Page(_));
-        for (key, version, writes) in reported_versions(operation)
-            .into_iter()
-            .filter(|_| !is_late)
-        {
+        for (key, version, writes) in reported_versions(operation) {
             if let Some((before, earlier)) = at_call[index].get(key)
                 && (version < *before || (writes && version == *before))
             {

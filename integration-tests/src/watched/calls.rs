@@ -33,9 +33,28 @@ pub(super) struct Record {
 pub(super) enum Call {
     /// Operations with the results of their reads, then of their updates. There are none after a lost response.
     Write(TransactionOps, Vec<Option<Bytes>>),
-    Get(Key, Option<Version>),
-    /// The keys that a consistent listing has covered.
-    List(BTreeMap<Key, Option<Version>>),
+    Get(Key, Option<Seen>),
+    /// The keys that a page has covered, and whether it claims to be of one moment.
+    List {
+        keys: BTreeMap<Key, Option<Seen>>,
+        is_consistent: bool,
+    },
+}
+
+/// The state of a key with a value, as a read has shown it.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Seen {
+    pub(super) version: Version,
+    pub(super) expires: bool,
+}
+
+impl Seen {
+    fn new(version: Version, ttl: Option<Ttl>) -> Self {
+        Self {
+            version,
+            expires: ttl.is_some(),
+        }
+    }
 }
 
 pub(super) struct Caller<'a> {
@@ -237,41 +256,42 @@ impl<'a> Caller<'a> {
 
     async fn get(&mut self, key: Key) {
         let invoked = self.timeline.now();
-        if let Ok(entry) = self.client.get(&key).await {
-            let version = entry.map(|entry| entry.version);
+        if let Ok(entry) = self.client.get_with_ttl(&key).await {
+            let seen = entry.map(|(entry, ttl)| Seen::new(entry.version, ttl));
             self.last_read = Some(Check {
                 key: key.clone(),
-                version,
+                version: seen.map(|seen| seen.version),
             });
-            self.record(invoked, Call::Get(key, version));
+            self.record(invoked, Call::Get(key, seen));
         }
     }
 
     async fn list(&mut self, start: &Key) {
         let (invoked, limit) = (self.timeline.now(), self.rng.usize(1..10));
-        let page = self
-            .client
-            .list(PREFIX)
-            .start(start)
-            .reverse()
-            .limit(limit)
-            .consistent()
-            .page()
-            .await;
-        let Some(page) = page.ok().filter(|page| page.consistent == Some(true)) else {
+        let list = self.client.list(PREFIX).start(start).reverse().limit(limit);
+        let list = if self.rng.u8(..3) == 0 {
+            list
+        } else {
+            list.consistent()
+        };
+        let Ok(page) = list.page().await else {
             return;
         };
         let covered = KEYS
             .map(key)
             .into_iter()
             .filter(|key| key >= page.next.as_ref().unwrap_or(start));
-        let mut versions: BTreeMap<_, _> = covered.map(|key| (key, None)).collect();
-        versions.extend(
-            page.keys
-                .into_iter()
-                .map(|row| (row.key, Some(row.version))),
+        let mut keys: BTreeMap<_, _> = covered.map(|key| (key, None)).collect();
+        let rows = page.keys.into_iter();
+        keys.extend(rows.map(|row| (row.key, Some(Seen::new(row.version, row.ttl)))));
+        let is_consistent = page.consistent == Some(true);
+        self.record(
+            invoked,
+            Call::List {
+                keys,
+                is_consistent,
+            },
         );
-        self.record(invoked, Call::List(versions));
     }
 
     fn record(&mut self, invoked: Moment, call: Call) {

@@ -2,7 +2,9 @@
 //!
 //! They run beside the scripted clients of a [scenario], in every runner and under its faults. A watcher's events
 //! claim a serial order, so no search is needed: `model` replays that order and compares every result.
+//! `batches` checks listings, counts and deletions by prefix on keys of its own.
 
+mod batches;
 mod calls;
 mod model;
 mod transport;
@@ -17,7 +19,7 @@ use std::{
 
 use futures_util::{
     StreamExt as _,
-    future::{join, join_all},
+    future::{join_all, join3},
 };
 use tokio::time::{Instant, sleep, timeout};
 use trandb_client::{Change, Client, ClientBuilder, Error, WatchStream};
@@ -135,13 +137,16 @@ pub(crate) async fn run<D: Backend>(
         history.extend(caller(WRITERS).finish().await);
         history
     };
-    let (history, seen) = join(
+    let batch_clients = ["batch writer", "batch reader"].map(|name| client(name, 3));
+    let (history, seen, batches) = join3(
         write,
         join_all(streams.into_iter().map(|stream| follow(stream, timeline))),
+        batches::run(batch_clients, seed.rng("batches"), tally),
     )
     .await;
     persistently(|| watchers[0].list(PREFIX).delete_all()).await;
     persistently(|| watchers[0].delete(END_KEY).into_future()).await;
+    batches?;
     seen.into_iter()
         .try_for_each(|events| model::check(&history, &events?, endpoints.len() > 1, tally))
 }

@@ -2,7 +2,8 @@
 //!
 //! - Each event is the whole effect of one call that had begun, or an expiry that was due.
 //! - Each committed write has exactly one event, and its checks and results fit the state before it.
-//! - Each read fits a state within its interval, and no call finds a value after its deadline.
+//! - Each read fits a state within its interval, and no call finds a value after its deadline. In a listing each
+//!   key may have a moment of its own, unless the page is consistent.
 //! - The order agrees with real time. Between the shards of a cluster that depends on clocks, and is not checked.
 
 use std::{collections::BTreeMap, ops::RangeInclusive, time::Duration};
@@ -12,7 +13,7 @@ use trandb_client::{Change, ChangeOp, Key, Mutation, TransactionOps, Update, Ver
 
 use super::{
     Event, Moment,
-    calls::{Call, Record},
+    calls::{Call, Record, Seen},
 };
 use crate::counts::Tally;
 
@@ -232,23 +233,36 @@ fn check_read(
     is_cluster: bool,
     tally: &Tally,
 ) -> Result<(), String> {
-    // A listing hides a due key before it is removed.
-    let (seen, hides_due_keys): (Vec<_>, _) = match &read.call {
+    let (seen, is_consistent): (Vec<_>, _) = match &read.call {
         Call::Write(..) => return Ok(()),
-        Call::Get(key, version) => (vec![(key, version)], false),
-        Call::List(versions) => (versions.iter().collect(), true),
+        Call::Get(key, seen) => (vec![(key, seen)], false),
+        Call::List {
+            keys,
+            is_consistent,
+        } => (keys.iter().collect(), *is_consistent),
     };
-    if hides_due_keys {
+    if is_consistent {
         tally.count("consistent listing");
     }
-    let shows = |state: &State, key, version: Option<Version>| match state.get(key) {
-        None => version.is_none(),
-        Some(entry) if version.is_none() => {
+    // A listing hides a due key before it is removed.
+    let hides_due_keys = matches!(read.call, Call::List { .. });
+    let shows = |state: &State, key, seen: Option<Seen>| match (state.get(key), seen) {
+        (None, seen) => seen.is_none(),
+        (Some(entry), None) => {
             hides_due_keys && read.completed.is_some_and(|at| entry.may_be_due(at))
         }
-        Some(entry) => entry.version == version && !entry.is_due(read.invoked),
+        (Some(entry), Some(seen)) => {
+            entry.version == Some(seen.version)
+                && entry.deadline.is_some() == seen.expires
+                && !entry.is_due(read.invoked)
+        }
     };
-    for together in seen.chunks(if is_cluster { 1 } else { usize::MAX }) {
+    let keys_per_moment = if is_consistent && !is_cluster {
+        usize::MAX
+    } else {
+        1
+    };
+    for together in seen.chunks(keys_per_moment) {
         let writes = placed.iter().filter(|(.., operations)| {
             !is_cluster || operations.changed().any(|key| key == together[0].0)
         });
@@ -260,11 +274,10 @@ fn check_read(
             .clone()
             .find(|(_, write, _)| precedes(read, write))
             .map_or(states.len(), |(index, ..)| *index);
-        if !states[first..end].iter().any(|state| {
-            together
-                .iter()
-                .all(|&(key, version)| shows(state, key, *version))
-        }) {
+        if !states[first..end]
+            .iter()
+            .any(|state| together.iter().all(|&(key, seen)| shows(state, key, *seen)))
+        {
             return Err(format!(
                 "a read fits no state of its interval: {read:?}, {:?}",
                 &states[first..end]

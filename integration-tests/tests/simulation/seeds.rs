@@ -140,6 +140,9 @@ fn watched() {
         "key expired",
         "watch cut",
         "consistent listing",
+        "batch listed",
+        "batch counted",
+        "batch deleted",
         "coordinator crashed",
     ] {
         assert!(

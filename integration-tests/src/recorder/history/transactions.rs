@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use trandb_checker::history::{Event, Kind, Value};
 use trandb_client::Version;
 
-use super::{History, event, version_value};
+use super::{History, event, listing_processes, listing_reads, version_value};
 use crate::recorder::{Completion, Invocation, KeyState, Operation};
 
 /// Known values by key and version.
@@ -20,8 +20,20 @@ pub(super) fn events(history: &History) -> Vec<Event> {
     let mut moments: Vec<(u64, Event)> = Vec::new();
     for operation in &history.operations {
         match &operation.invocation {
-            // Listings do not wait for locks, and can miss a committed transaction for a moment.
-            Invocation::Status { .. } | Invocation::List { .. } => {}
+            Invocation::Status { .. } => {}
+            Invocation::List { .. } => {
+                let reads = listing_reads(operation, &history.keys);
+                for (process, (key, version)) in listing_processes(operation).zip(reads) {
+                    let found = KeyState {
+                        key,
+                        exists: version.is_some(),
+                        value: None,
+                        version,
+                    };
+                    let read = vec![read_operation(found, &values)];
+                    push_transaction(&mut moments, operation, process, Kind::Ok, read);
+                }
+            }
             _ => {
                 let kind = match operation.completion {
                     Completion::Failed(_) | Completion::Aborted(_) => Kind::Fail,
