@@ -14,7 +14,7 @@
 //! | 4 | expiry, updates, ranges, change logs, the time in nanoseconds, batches of requests |
 //! | 5 | forwarded reads that confirm their leader |
 //! | 6 | no message: a restarted voter respects its leader's lease |
-//! | 7 | health reports, departing nodes, reserved memory, steady time, optimistic reads, lock queues, aborts within the budget for outcomes |
+//! | 7 | health reports, departing nodes, reserved memory, steady time, optimistic reads, lock queues, aborts within the budget for outcomes, the prepared writes of a range, deadlines in change logs |
 
 use std::fmt;
 
@@ -73,6 +73,9 @@ pub const LOCK_QUEUES: ProtocolVersion = ProtocolVersion(7);
 
 /// The first version in which retained aborts stay within the budget for outcomes.
 pub const BUDGETED_ABORTS: ProtocolVersion = ProtocolVersion(7);
+
+/// The first version in which shards name the prepared writes of a range, and log changes of deadlines.
+pub const CURRENT_RANGES: ProtocolVersion = ProtocolVersion(7);
 
 /// The versions that this release speaks.
 pub const SUPPORTED: VersionRange = VersionRange {

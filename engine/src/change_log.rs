@@ -70,6 +70,8 @@ pub(crate) enum RecordKind {
     Committed(AttemptId, Vec<ShardId>),
     /// A participant's finalize of a commit, with the home. It has no changes.
     Finalized(AttemptId, ShardId),
+    /// These keys have kept their values and got other deadlines. It has no changes.
+    Deadlines(Vec<Key>),
 }
 
 /// A record of a change log.
@@ -82,13 +84,33 @@ pub struct ChangeRecord {
 
 impl ChangeRecord {
     pub(crate) fn bytes(&self) -> u64 {
-        RECORD_BYTES + self.changes.iter().map(KeyChange::bytes).sum::<u64>()
+        let deadline = |key: &Key| CHANGE_BYTES + key.as_bytes().len() as u64;
+        RECORD_BYTES
+            + self.changes.iter().map(KeyChange::bytes).sum::<u64>()
+            + self
+                .keys_with_new_deadline()
+                .iter()
+                .map(deadline)
+                .sum::<u64>()
+    }
+
+    /// The keys whose value or deadline changes.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &Key> {
+        let values = self.changes.iter().map(KeyChange::key);
+        values.chain(self.keys_with_new_deadline())
+    }
+
+    fn keys_with_new_deadline(&self) -> &[Key] {
+        match &self.kind {
+            RecordKind::Deadlines(keys) => keys,
+            _ => &[],
+        }
     }
 
     /// The records of other shards that precede this one: the votes of a commit, the commit of a finalize.
     pub fn links(&self) -> impl Iterator<Item = (ShardId, AttemptId)> {
         let linked = match &self.kind {
-            RecordKind::Local | RecordKind::Voted(_) => None,
+            RecordKind::Local | RecordKind::Voted(_) | RecordKind::Deadlines(_) => None,
             RecordKind::Committed(attempt, participants) => Some((*attempt, &participants[..])),
             RecordKind::Finalized(attempt, home) => Some((*attempt, std::slice::from_ref(home))),
         };
@@ -101,7 +123,7 @@ impl ChangeRecord {
     fn link_target(&self) -> Option<AttemptId> {
         match self.kind {
             RecordKind::Voted(attempt) | RecordKind::Committed(attempt, _) => Some(attempt),
-            RecordKind::Local | RecordKind::Finalized(..) => None,
+            RecordKind::Local | RecordKind::Finalized(..) | RecordKind::Deadlines(_) => None,
         }
     }
 }
@@ -122,6 +144,8 @@ pub(crate) struct ChangeLog {
     pub(crate) expires: LogTime,
     /// The stamp of the last dropped record, or of the log's creation.
     pub(crate) start: Stamp,
+    /// Whether changes of deadlines are recorded, too.
+    pub(crate) has_deadlines: bool,
     records: VecDeque<Arc<ChangeRecord>>,
     by_attempt: BTreeMap<AttemptId, Arc<ChangeRecord>>,
     bytes: u64,
@@ -132,6 +156,7 @@ impl ChangeLog {
         Self {
             expires,
             start,
+            has_deadlines: false,
             records: VecDeque::new(),
             by_attempt: BTreeMap::new(),
             bytes: 0,

@@ -83,6 +83,14 @@ pub enum Command {
     },
     /// Another command, with the shard's [steady time](crate::Shard::steady_time) as its leader has counted it.
     Steady(LogTime, Box<Command>),
+    /// Like [`LogChanges`](Self::LogChanges). Until it ends, the log also records changes of deadlines, which
+    /// listings show and watchers do not.
+    LogChangesAndDeadlines {
+        /// The end of the lease.
+        expires: LogTime,
+        /// The proposer's time.
+        now: LogTime,
+    },
 }
 
 /// Any write of one key. A key that is due counts as absent.
@@ -150,7 +158,8 @@ impl Command {
             | Self::Forget(Forget { now, .. })
             | Self::Backup(Backup { now, .. })
             | Self::Expire { now, .. }
-            | Self::LogChanges { now, .. } => Some(*now),
+            | Self::LogChanges { now, .. }
+            | Self::LogChangesAndDeadlines { now, .. } => Some(*now),
             Self::Stamped(stamp, command) => command.time().max(Some((*stamp).into())),
             Self::Steady(_, command) => command.time(),
             Self::Batch(batch) => batch.commands().filter_map(|command| command.time()).max(),
@@ -167,6 +176,7 @@ impl Command {
             | Self::Expire { .. }
             | Self::LogChanges { .. }
             | Self::Enqueue { .. }
+            | Self::LogChangesAndDeadlines { .. }
             | Self::Forget(_) => false,
             Self::Commit(commit) => !commit.participants.is_empty(),
             Self::Prepare(_)

@@ -33,8 +33,8 @@
 //!   checks are true. This moment is the transaction's place in the strict serial order.
 //! - **I5** A finalized attempt is remembered for longer than any `Prepare` of it is accepted.
 //! - **I6** Any node may run a resolver at any time. Clocks only determine when it asks.
-//! - **I7** A write reported as committed is visible to every later read; a write reported as not
-//!   committed is visible to none. An unknown outcome is one of the two, and the home knows which.
+//! - **I7** A write reported as committed is visible to every later read, of a key or of a range; a write
+//!   reported as not committed is visible to none. An unknown outcome is one of the two, and the home knows which.
 //! - **I8** No output of a shard depends on the order of a hash table: replicas that have applied
 //!   the same commands are equal.
 //! - **I9** Once faults stop, every attempt is finalized and no lock remains.

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use trandb_common::{Key, Version};
 
 use crate::{
-    AttemptId, Blocker, ChangePage, ChangeRecord, Check, LockRequest, LogTime, Observation, Stamp,
-    TransactionOps, Ttl, Unsettled,
+    AttemptId, Blocker, ChangePage, ChangeRecord, Check, InDoubtAttempt, LockRequest, LogTime,
+    Observation, Stamp, TransactionOps, Ttl, Unsettled,
 };
 
 /// Selects the keys that start with `prefix` and lie within all bounds.
@@ -116,7 +116,8 @@ pub enum Query {
         /// The attempts.
         attempts: Vec<AttemptId>,
     },
-    /// Checks that no selected key has changed or was exclusively locked since `after`.
+    /// Checks that no selected key has changed or was exclusively locked since `after`. A deadline counts only
+    /// if the log [records deadlines](crate::Command::LogChangesAndDeadlines).
     Unchanged {
         /// An earlier end of the change log.
         after: Stamp,
@@ -143,6 +144,9 @@ pub enum Query {
     },
     /// Finds out why a request has to wait.
     Blocker(Arc<LockRequest>),
+    /// Finds the prepared attempts that write a selected key. Some may be committed and answered already, and
+    /// listings and counts lack their writes until the finalize.
+    PreparedWriters(ListQuery),
 }
 
 /// The reply to a [`Query`].
@@ -168,4 +172,6 @@ pub enum QueryReply {
     Confirm(Result<(), Unsettled>),
     /// `None` if it is the request's turn.
     Blocker(Option<Blocker>),
+    /// The attempts.
+    PreparedWriters(Vec<InDoubtAttempt>),
 }

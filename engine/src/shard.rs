@@ -5,7 +5,7 @@
 //! | `Put` | any lock on the key | nothing changes | new value, new version |
 //! | `Delete` | any lock on the key | nothing changes | no value; the counter grows if there was one |
 //! | read | an exclusive lock | | the value and its version, or none |
-//! | list | never: listings are not transactional | | |
+//! | list, count | never: the reader first waits for the range's [prepared writes](crate::Query::PreparedWriters) | | |
 //!
 //! `participant` handles transactions that another shard decides, `home` those that this shard
 //! decides. `mutations` has the other kinds of writes and expiry, `changes` the change log, `memory` the estimates
@@ -314,6 +314,10 @@ impl Shard {
             Command::LogChanges { expires, now } => {
                 self.advance_clock(*now);
                 self.lease_change_log(*expires)
+            }
+            Command::LogChangesAndDeadlines { expires, now } => {
+                self.advance_clock(*now);
+                self.lease_change_log_with_deadlines(*expires)
             }
             Command::Stamped(stamp, command) => self.apply_stamped(*stamp, command, Self::apply),
             Command::Steady(steady, command) => {

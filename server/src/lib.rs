@@ -26,6 +26,7 @@
 pub mod access;
 pub mod backup;
 pub mod cluster_admin;
+mod commit_barrier;
 pub mod config;
 pub mod connection;
 pub mod database;

@@ -172,7 +172,9 @@ impl<N: Network> Shards for ReplicatedShards<N> {
         limit: usize,
         deadline: Instant,
     ) -> Result<Unresolved, ShardError> {
-        let unresolved = self.router()?.unresolved(shard, since, limit, deadline);
+        let unresolved =
+            self.router()?
+                .unresolved(shard, since, limit, allow_for_election(deadline));
         Ok(unresolved.await?)
     }
 

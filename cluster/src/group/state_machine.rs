@@ -142,7 +142,8 @@ impl StateMachine for Shard {
             Command::Finalize(_)
             | Command::Dequeue { .. }
             | Command::Backup(_)
-            | Command::LogChanges { .. } => 0,
+            | Command::LogChanges { .. }
+            | Command::LogChangesAndDeadlines { .. } => 0,
             Command::Forget(forget) => {
                 ITEM_BYTES * (forget.finalized.len() + forget.acknowledged.len())
             }

@@ -170,6 +170,10 @@ impl ShardRequest {
         match self {
             Self::Execute(Command::Backup(_)) | Self::BackupPage { .. } => Some(protocol::BACKUPS),
             Self::Execute(Command::Batch(_)) | Self::ReadBatch(_) => Some(protocol::BATCHES),
+            Self::Execute(Command::LogChangesAndDeadlines { .. }) => Some(protocol::CURRENT_RANGES),
+            Self::Query(query) if matches!(**query, Query::PreparedWriters(_)) => {
+                Some(protocol::CURRENT_RANGES)
+            }
             Self::Execute(Command::Prepare(prepare)) => operations_added_in(&prepare.part),
             Self::Execute(Command::Commit(commit)) => operations_added_in(&commit.part),
             Self::Query(query)

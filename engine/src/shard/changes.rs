@@ -54,6 +54,33 @@ impl Shard {
         Reply::Logging(self.change_log_end().unwrap_or_default())
     }
 
+    /// Like [`lease_change_log`](Self::lease_change_log), and makes the log record changes of deadlines.
+    pub(super) fn lease_change_log_with_deadlines(&mut self, expires: LogTime) -> Reply {
+        let reply = self.lease_change_log(expires);
+        if let Some(log) = &mut self.change_log {
+            log.has_deadlines = true;
+        }
+        reply
+    }
+
+    /// Logs those of the applied `writes` that change only a deadline, if the log records them.
+    pub(super) fn log_deadlines(&mut self, writes: &[Mutation]) {
+        if !self
+            .change_log
+            .as_ref()
+            .is_some_and(|log| log.has_deadlines)
+        {
+            return;
+        }
+        let deadlines = writes
+            .iter()
+            .filter(|write| matches!(write, Mutation::SetTtl { .. }));
+        let keys: Vec<_> = deadlines.map(Mutation::key).cloned().collect();
+        if !keys.is_empty() {
+            self.log_changes(RecordKind::Deadlines(keys), |_| Vec::new());
+        }
+    }
+
     /// Logs the put that has taken the latest version.
     pub(super) fn log_put(&mut self, key: &Key, value: &Value) {
         self.log_changes(RecordKind::Local, |shard| {

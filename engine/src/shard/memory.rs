@@ -56,7 +56,8 @@ impl Shard {
             | Command::Dequeue { .. }
             | Command::Write(_)
             | Command::Expire { .. }
-            | Command::LogChanges { .. } => 0,
+            | Command::LogChanges { .. }
+            | Command::LogChangesAndDeadlines { .. } => 0,
         }
     }
 

@@ -84,6 +84,8 @@ impl Shard {
         self.set(key, &value, counter, deadline);
         if mutation.sets_value() {
             self.log_put(key, &value);
+        } else {
+            self.log_deadlines(std::slice::from_ref(mutation));
         }
         let version = self.version(counter);
         if mutation.is_update() {
@@ -140,6 +142,7 @@ impl Shard {
                 Err(error) => debug_assert!(false, "a locked key has changed: {error}"),
             }
         }
+        self.log_deadlines(writes);
     }
 
     /// Removes those of `keys` that are due. Returns an attempt whose lock has kept one of them.

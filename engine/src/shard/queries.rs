@@ -3,7 +3,7 @@
 use trandb_common::Key;
 
 use crate::{
-    ChangePage, ChangeRecord, ListQuery, ListedEntry, Query, QueryReply, Stamp,
+    ChangePage, ChangeRecord, ListQuery, ListedEntry, Mutation, Query, QueryReply, Stamp,
     change_log::{PAGE_BYTES, RecordKind},
     entry::Entry,
     locks::Lock,
@@ -12,7 +12,7 @@ use crate::{
 use super::Shard;
 
 impl Shard {
-    /// Lists keys. Does not wait for locks.
+    /// Lists keys, without the [writes that are only prepared](Query::PreparedWriters).
     pub fn list(&self, query: &ListQuery) -> Vec<ListedEntry> {
         let now = self.to_steady_time(query.now);
         let row = |entry: Entry<'_>| ListedEntry {
@@ -94,17 +94,23 @@ impl Shard {
                 };
                 QueryReply::Unchanged(!self.has_changed(*after, is_selected)?)
             }
+            Query::PreparedWriters(range) => {
+                let is_selected = |write: &Mutation| range.locate(write.key().as_bytes()).is_eq();
+                let (prepared, _) = self.attempts.prepared_and_finalized();
+                let writers = prepared.filter(|prepared| prepared.writes.iter().any(is_selected));
+                QueryReply::PreparedWriters(writers.map(|writer| writer.in_doubt).collect())
+            }
         })
     }
 
     fn has_changed(&self, after: Stamp, is_selected: impl Fn(&Key) -> bool) -> Option<bool> {
         let log = self.change_log.as_ref()?;
         for record in log.after(after)? {
-            let changes = match record.kind {
-                RecordKind::Finalized(attempt, _) => &log.linked(attempt)?.changes,
-                _ => &record.changes,
+            let changed = match record.kind {
+                RecordKind::Finalized(attempt, _) => log.linked(attempt)?,
+                _ => record,
             };
-            if changes.iter().any(|change| is_selected(change.key())) {
+            if changed.keys().any(&is_selected) {
                 return Some(true);
             }
         }

@@ -111,6 +111,8 @@ enum Item {
     Change(Arc<ChangeRecord>),
     LockRequest(Arc<LockRequest>, LogTime),
     SkippedMs(u64),
+    /// The change log records deadlines.
+    LogsDeadlines,
 }
 
 impl Item {
@@ -224,6 +226,7 @@ impl Shard {
                 start: log.start,
                 expires: log.expires,
             })
+            .chain(log.has_deadlines.then_some(Item::LogsDeadlines))
             .chain(log.records().cloned().map(Item::Change))
         });
         let queue = self.lock_queue.requests();
@@ -330,6 +333,10 @@ impl SnapshotRestorer {
             Item::LockRequest(request, expires) => shard.lock_queue.insert(&request, expires),
             Item::SkippedMs(skipped) if skipped > shard.clock.0 => return Err(malformed("times")),
             Item::SkippedMs(skipped) => shard.skipped_ms = Some(skipped),
+            Item::LogsDeadlines => {
+                let log = shard.change_log.as_mut().ok_or(malformed("changes"))?;
+                log.has_deadlines = true;
+            }
             Item::Backup(lease) => shard.backup = Some(lease),
             Item::End => {
                 let locks = std::mem::take(&mut self.locks);

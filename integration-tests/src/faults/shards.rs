@@ -487,7 +487,9 @@ impl fmt::Display for CommandSummary<'_> {
             Command::Backup(backup) => write!(f, "backup {:?}", backup.step),
             Command::Write(write) => write!(f, "{:?}", write.mutation),
             Command::Expire { keys, .. } => write!(f, "expire {keys:?}"),
-            Command::LogChanges { .. } => f.write_str("log changes"),
+            Command::LogChanges { .. } | Command::LogChangesAndDeadlines { .. } => {
+                f.write_str("log changes")
+            }
             Command::Stamped(_, command) | Command::Steady(_, command) => {
                 CommandSummary(command).fmt(f)
             }

@@ -6,7 +6,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _};
 use tokio::time::{Instant, sleep, timeout};
 use trandb_client::{Client, Key, Mutation, TransactionId, TransactionOps, Value, WatchStream};
 use trandb_common::limits::{WATCH_HEARTBEAT, WATCH_RETENTION, WATCH_VALUE_BYTES_MAX};
-use trandb_engine::{AttemptId, Command, Decision, Finalize, LogTime, Prepare, ShardId};
+use trandb_engine::{AttemptId, Command, LogTime, Prepare, ShardId};
 use trandb_integration_tests::{TEST_TIMEOUT, eventually};
 use trandb_server::Shards as _;
 
@@ -91,9 +91,8 @@ async fn heartbeats_keep_a_quiet_cursor_valid() {
     );
 }
 
-/// The commit may lie before the watch, and a listing does not wait for the write.
 #[tokio::test(start_paused = true)]
-async fn watch_begins_after_prepared_writes() {
+async fn undecided_write_delays_no_watch() {
     let (server, client) = in_process(&["--shards=2"]);
     let execute = async |command| {
         server
@@ -125,21 +124,9 @@ async fn watch_begins_after_prepared_writes() {
     let _ = execute(Command::Prepare(Box::new(prepare))).await;
     let count = client.list("").consistent().count().await.expect("counted");
     assert_eq!(count.consistent, Some(false));
-    let finalize = async {
-        sleep(Duration::from_secs(1)).await;
-        execute(Command::Finalize(Finalize {
-            attempt,
-            decision: Decision::Commit,
-            expires,
-            now,
-        }))
-        .await
-    };
-    let list = async {
-        let _events = client.watch("").await.expect("begun");
-        client.list("").await.expect("listed").keys.len()
-    };
-    assert_eq!(tokio::join!(finalize, list).1, 1);
+    let start = Instant::now();
+    let _events = client.watch("").await.expect("begun");
+    assert_eq!(start.elapsed(), Duration::ZERO);
 }
 
 #[tokio::test]

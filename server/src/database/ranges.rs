@@ -1,5 +1,8 @@
 //! Listings and counts over all shards.
 //!
+//! Each read sees all writes that were answered before it began: it passes the
+//! [commit barrier](crate::commit_barrier) first. Deletions by prefix and exports consist of these reads.
+//!
 //! The shards are read one after another, so a result is not of one moment. [`Database::at_one_moment`] makes it
 //! so, optimistically: it reads, and then asks the change logs whether the range has stood still. Writers never
 //! wait for it.
@@ -8,15 +11,22 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use tokio::time::sleep;
+use trandb_cluster::protocol;
 use trandb_common::{
     Key,
     limits::LOCK_WAIT_MAX,
     wire::keys::{KeyInfo, KeyPage},
 };
-use trandb_engine::{ListQuery, ListedEntry, Query, QueryReply};
+use trandb_engine::{Command, ListQuery, ListedEntry, Query, QueryReply};
 
 use super::{Database, Error};
-use crate::{Shards, shards::shard_ids, sync::Instant, watch};
+use crate::{
+    Shards,
+    commit_barrier::await_commits,
+    shards::{shard_ids, speaks},
+    sync::Instant,
+    watch,
+};
 
 /// The attempts to read a range at one moment. No further one begins after [`LOCK_WAIT_MAX`].
 const CONSISTENT_ATTEMPTS_MAX: u32 = 10;
@@ -36,6 +46,7 @@ impl<S: Shards> Database<S> {
         if listing.reverse || listing.start.is_some() {
             self.check_key_features()?;
         }
+        await_commits(self.shards(), &listing, LOCK_WAIT_MAX).await?;
         listing.now = self.now();
         let deadline = Instant::now() + LOCK_WAIT_MAX;
         let mut keys = Vec::new();
@@ -68,6 +79,7 @@ impl<S: Shards> Database<S> {
     /// Returns the number of keys in a range.
     pub async fn count(&self, range: ListQuery) -> Result<u64, Error> {
         self.check_key_features()?;
+        await_commits(self.shards(), &range, LOCK_WAIT_MAX).await?;
         let query = Query::Count(ListQuery {
             now: self.now(),
             ..range
@@ -94,8 +106,7 @@ impl<S: Shards> Database<S> {
         let give_up_at = tokio::time::Instant::now() + LOCK_WAIT_MAX;
         let mut attempts = 0;
         loop {
-            let before =
-                watch::lease_change_logs(self.shards(), self.now(), CONSISTENT_LEASE).await;
+            let before = watch::lease_change_logs(self.shards(), &self.lease_command()).await;
             let before = before.map_err(|_| Error::ShardUnavailable)?;
             let result = read().await?;
             let checks = shard_ids(self.shards.count()).map(|shard| {
@@ -122,6 +133,17 @@ impl<S: Shards> Database<S> {
                 return Ok((result, is_unchanged));
             }
             sleep(CONSISTENT_RETRY_DELAY * attempts).await;
+        }
+    }
+
+    /// The command that makes a shard log all that a listing can show, during one attempt.
+    fn lease_command(&self) -> Command {
+        let now = self.now();
+        let expires = now.after(CONSISTENT_LEASE);
+        if speaks(self.shards(), protocol::CURRENT_RANGES) {
+            Command::LogChangesAndDeadlines { expires, now }
+        } else {
+            Command::LogChanges { expires, now }
         }
     }
 }

@@ -15,7 +15,7 @@ use tokio::{
 };
 use trandb_cluster::task;
 use trandb_common::limits::WATCH_RETENTION;
-use trandb_engine::{ChangeMerger, Cursor};
+use trandb_engine::{ChangeMerger, Command, Cursor};
 
 use super::{
     WatchError, logs,
@@ -86,8 +86,10 @@ impl FeedHandle {
             _stop: stop,
         };
         task::spawn(async move {
-            let lease = || {
-                logs::lease_change_logs(&*shards, context.now(), WATCH_RETENTION + RENEW_INTERVAL)
+            let lease = || async {
+                let now = context.now();
+                let expires = now.after(WATCH_RETENTION + RENEW_INTERVAL);
+                logs::lease_change_logs(&*shards, &Command::LogChanges { expires, now }).await
             };
             let follow = async {
                 lease().await?;

@@ -1,31 +1,22 @@
 //! Requests to the change logs of all shards.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 
 use futures_util::future::try_join_all;
-use tokio::time::sleep;
 use trandb_common::limits::LOCK_WAIT_MAX;
 use trandb_engine::{
-    AttemptId, ChangeMerger, Command, Cursor, LinkedRecords, LogTime, Query, QueryReply, Reply,
-    ShardId, Stamp,
+    AttemptId, ChangeMerger, Command, Cursor, LinkedRecords, Query, QueryReply, Reply, ShardId,
+    Stamp,
 };
 
 use super::WatchError;
 use crate::{Shards, shards::shard_ids, sync::Instant};
 
-/// Time between two checks for the finalize of an attempt.
-const FINALIZE_POLL_INTERVAL: Duration = Duration::from_millis(10);
-
-/// Makes all shards log their changes for at least `lease`, and returns the ends of their logs.
+/// Sends all shards a `command` that leases their change logs, and returns the ends of the logs.
 pub(crate) async fn lease_change_logs(
     shards: &impl Shards,
-    now: LogTime,
-    lease: Duration,
+    command: &Command,
 ) -> Result<Cursor, WatchError> {
-    let command = &Command::LogChanges {
-        expires: now.after(lease),
-        now,
-    };
     let ends = shard_ids(shards.count()).map(|shard| async move {
         match shards
             .execute(shard, command, Instant::now() + LOCK_WAIT_MAX)
@@ -41,21 +32,7 @@ pub(crate) async fn lease_change_logs(
 /// Returns the ends of the logs. They are not of one moment, and may split a transaction.
 pub(super) async fn ends(shards: &impl Shards) -> Result<Cursor, WatchError> {
     let ends = try_join_all(shard_ids(shards.count()).map(|shard| log_end(shards, shard))).await?;
-    Ok(Cursor(ends.into_iter().map(|(end, _)| end).collect()))
-}
-
-/// Waits until all writes that are prepared now are finalized.
-pub(super) async fn await_finalizes(shards: &impl Shards) -> Result<(), WatchError> {
-    let waits = shard_ids(shards.count()).map(|shard| async move {
-        let (_, mut awaited) = log_end(shards, shard).await?;
-        while !awaited.is_empty() {
-            sleep(FINALIZE_POLL_INTERVAL).await;
-            let (_, prepared) = log_end(shards, shard).await?;
-            awaited.retain(|attempt| prepared.binary_search(attempt).is_ok());
-        }
-        Ok(())
-    });
-    try_join_all(waits).await.map(drop)
+    Ok(Cursor(ends))
 }
 
 /// Checks that all logs have the records after `cursor`.
@@ -129,12 +106,9 @@ async fn read_linked(
     Ok(found)
 }
 
-async fn log_end(
-    shards: &impl Shards,
-    shard: ShardId,
-) -> Result<(Stamp, Vec<AttemptId>), WatchError> {
+async fn log_end(shards: &impl Shards, shard: ShardId) -> Result<Stamp, WatchError> {
     match query(shards, shard, Query::LogEnd).await? {
-        QueryReply::LogEnd(end, prepared) => Ok((end, prepared)),
+        QueryReply::LogEnd(end, _) => Ok(end),
         _ => Err(WatchError::Unavailable),
     }
 }

@@ -22,12 +22,18 @@ use std::{
 };
 
 use tokio::time::timeout;
-use trandb_engine::{Cursor, CursorExpired};
+use trandb_cluster::protocol;
+use trandb_engine::{Cursor, CursorExpired, ListQuery};
 
 use self::feed::FeedHandle;
 pub(crate) use self::logs::lease_change_logs;
 pub use self::{event::parse_cursor, watcher::Watcher};
-use crate::{Shards, shards::ShardError, transactions::TransactionContext};
+use crate::{
+    Shards,
+    commit_barrier::await_commits,
+    shards::{ShardError, speaks},
+    transactions::TransactionContext,
+};
 
 /// The longest time to begin a watch. It outlasts the resolution of an abandoned transaction.
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(6);
@@ -110,8 +116,11 @@ impl<S: Shards> Watches<S> {
         feed.reach(None).await?;
         feed.reach(Some(&logs::ends(&*self.shards).await?)).await?;
         let watcher = Watcher::new(Arc::clone(&self.shards), feed, prefix, None);
-        // A listing would miss the unfinalized writes of commits before the cursor.
-        logs::await_finalizes(&*self.shards).await?;
+        if !speaks(&*self.shards, protocol::CURRENT_RANGES) {
+            // A listing at a node of an older release would miss the unfinalized commits before the cursor.
+            let range = ListQuery::new(prefix, 0);
+            await_commits(&*self.shards, &range, BEGIN_TIMEOUT).await?;
+        }
         Ok(watcher)
     }
 

@@ -3,6 +3,7 @@
 mod backups;
 mod harness;
 mod queues;
+mod ranges;
 mod reads;
 
 use std::time::Duration;
