@@ -2,6 +2,10 @@
 //!
 //! The log is replicated state and part of snapshots, so a cursor is valid at every replica. It exists only
 //! under a lease: a database without watchers pays nothing for it.
+//!
+//! Stored and transferred snapshots hold only its latest records: the size of a data directory must follow the data,
+//! not the rate of writes. So a log that comes from a snapshot may begin later than those of other replicas. It
+//! ends like them, and no command's effect on entries or reply depends on its beginning.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -15,6 +19,10 @@ use crate::{AttemptId, LogTime, ShardId, Stamp};
 
 /// The usual size of a page, in bytes of memory.
 pub(crate) const PAGE_BYTES: u64 = 128 * 1024;
+
+/// The encoded records in the snapshots of all shards together, in bytes. A data directory holds them up to twice,
+/// within the 100 MiB that it may take beside its data.
+pub(crate) const SNAPSHOT_BYTES_MAX: u64 = 8 * 1024 * 1024;
 
 /// Memory of a record beside its changes, in bytes.
 const RECORD_BYTES: u64 = 160;
@@ -143,7 +151,7 @@ pub(crate) struct ChangeLog {
     /// The end of the lease.
     pub(crate) expires: LogTime,
     /// The stamp of the last dropped record, or of the log's creation.
-    pub(crate) start: Stamp,
+    start: Stamp,
     /// Whether changes of deadlines are recorded, too.
     pub(crate) has_deadlines: bool,
     records: VecDeque<Arc<ChangeRecord>>,
@@ -167,8 +175,18 @@ impl ChangeLog {
         self.records.back().map_or(self.start, |last| last.stamp)
     }
 
-    pub(crate) fn records(&self) -> impl Iterator<Item = &Arc<ChangeRecord>> {
-        self.records.iter()
+    /// The latest records that take at most `bytes_max` when encoded, and the stamp before them.
+    pub(crate) fn tail(&self, bytes_max: u64) -> (Stamp, impl Iterator<Item = &Arc<ChangeRecord>>) {
+        let mut bytes = 0;
+        let last_dropped = self.records.iter().rposition(|record| {
+            let encoded = postcard::experimental::serialized_size(record);
+            bytes += encoded.expect("counting never fails") as u64;
+            bytes > bytes_max
+        });
+        match last_dropped {
+            None => (self.start, self.records.range(..)),
+            Some(last) => (self.records[last].stamp, self.records.range(last + 1..)),
+        }
     }
 
     /// Appends a record, whose stamp must be later than the [end](Self::end).

@@ -104,7 +104,8 @@ impl LocalShards {
                 .unwrap_or_default(),
         );
         let slots: Arc<[Slot]> = shards.into_iter().map(Slot::new).collect();
-        let snapshots = SnapshotTask::new(Arc::clone(&slots), Arc::clone(&memory), log.clone());
+        let snapshots =
+            SnapshotTask::new(Arc::clone(&slots), count, Arc::clone(&memory), log.clone());
         let shards = Self {
             slots,
             count,

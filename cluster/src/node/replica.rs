@@ -1,6 +1,6 @@
 //! A replica of a shard: the shard's state with the memory and lock bookkeeping of this node.
 
-use std::sync::Arc;
+use std::{num::NonZeroU16, sync::Arc};
 
 use tokio::sync::Notify;
 use trandb_engine::{Command, InvalidSnapshot, Reply, Shard, SnapshotCursor, SnapshotRestorer};
@@ -29,7 +29,7 @@ struct ReplicaContext {
     changes_logged: Arc<Notify>,
     memory: Arc<LocalMemory>,
     /// Number of shards in the cluster, which share the free memory for their logs.
-    shard_count: u64,
+    shard_count: NonZeroU16,
     /// Versions that the applied commands have taken. A snapshot adds none.
     writes: u64,
 }
@@ -62,7 +62,7 @@ impl Replica {
             lock_released: Arc::default(),
             changes_logged: Arc::default(),
             memory,
-            shard_count: config.shards.get().into(),
+            shard_count: config.shards,
             writes: 0,
         });
     }
@@ -177,7 +177,10 @@ impl StateMachine for Replica {
     }
 
     fn begin_snapshot(&mut self) -> SnapshotCursor {
-        self.track_memory(Shard::begin_snapshot)
+        // Also for a transfer: the receiver stores the snapshot as it arrives.
+        let context = self.context.as_ref();
+        let shard_count = context.map_or(NonZeroU16::MIN, |context| context.shard_count);
+        self.track_memory(|shard| shard.begin_bounded_snapshot(shard_count))
     }
 
     fn end_snapshot(&mut self) {
@@ -190,7 +193,7 @@ impl StateMachine for Replica {
     fn extra_log_bytes(&self) -> u64 {
         let context = self.context.as_ref();
         let share = context.map_or(0, |context| {
-            context.memory.usage().available() / context.shard_count
+            context.memory.usage().available() / u64::from(context.shard_count.get())
         });
         share.min(self.data_bytes())
     }
@@ -218,7 +221,7 @@ impl StateMachine for Replica {
 
 #[cfg(test)]
 mod tests {
-    use std::num::{NonZeroU8, NonZeroU16};
+    use std::num::NonZeroU8;
 
     use trandb_common::{Key, Value};
     use trandb_engine::{AttemptId, Condition, Decision, Finalize, LogTime};

@@ -20,7 +20,7 @@
 //! is any other data. The checksum detects accidents, not forgeries: a snapshot comes from another
 //! replica, which is trusted as much as its log.
 
-use std::{collections::BTreeMap, hash::Hasher as _, io, iter, sync::Arc, vec};
+use std::{collections::BTreeMap, hash::Hasher as _, io, iter, num::NonZeroU16, sync::Arc, vec};
 
 use serde::{Deserialize, Serialize};
 use trandb_common::{Key, TransactionId, Value};
@@ -29,7 +29,7 @@ use twox_hash::XxHash3_64;
 use crate::{
     AttemptId, ChangeRecord, LockRequest, LockTable, LogTime, Stamp, VersionedValue,
     attempts::Prepared,
-    change_log::ChangeLog,
+    change_log::{self, ChangeLog},
     entry::{Entry, entry_bytes},
     key_map::KeyMapBuilder,
     locks::Lock,
@@ -139,10 +139,20 @@ impl Shard {
     ///
     /// Takes time for locks, attempts and the change log, but not for entries and outcomes.
     pub fn begin_snapshot(&mut self) -> SnapshotCursor {
+        self.begin_snapshot_with(u64::MAX)
+    }
+
+    /// Like [`begin_snapshot`](Self::begin_snapshot), for a snapshot that may end up on a disk. It holds only the
+    /// latest records of the change log: an equal share of 8 MiB for each of `shard_count` shards.
+    pub fn begin_bounded_snapshot(&mut self, shard_count: NonZeroU16) -> SnapshotCursor {
+        self.begin_snapshot_with(change_log::SNAPSHOT_BYTES_MAX / u64::from(shard_count.get()))
+    }
+
+    fn begin_snapshot_with(&mut self, change_bytes_max: u64) -> SnapshotCursor {
         let handle = SnapshotHandle::default();
         self.entries.begin_snapshot(&handle);
         self.outcomes.begin_snapshot(&handle);
-        let first: Vec<Item> = self.head_items().collect();
+        let first: Vec<Item> = self.head_items(change_bytes_max).collect();
         SnapshotCursor {
             handle,
             head: first.into_iter(),
@@ -201,14 +211,14 @@ impl Shard {
         let mut hash = HashWriter(XxHash3_64::default());
         let entries = self.entries.iter_from("", true).map(Item::entry);
         let outcomes = self.outcomes.records().iter().map(Item::outcome);
-        for item in self.head_items().chain(entries).chain(outcomes) {
+        for item in self.head_items(u64::MAX).chain(entries).chain(outcomes) {
             write(&item, &mut hash);
         }
         hash.0.finish()
     }
 
     /// The items that precede the entries.
-    fn head_items(&self) -> impl Iterator<Item = Item> {
+    fn head_items(&self, change_bytes_max: u64) -> impl Iterator<Item = Item> {
         let head = Item::Head {
             epoch: self.epoch,
             counter: self.counter,
@@ -221,13 +231,14 @@ impl Shard {
         let prepared = prepared.map(|prepared| Item::Prepared(Box::new(prepared.clone())));
         let finalized = finalized.iter();
         let finalized = finalized.map(|(attempt, expires)| Item::Finalized(*attempt, *expires));
-        let changes = self.change_log.iter().flat_map(|log| {
+        let changes = self.change_log.iter().flat_map(move |log| {
+            let (start, records) = log.tail(change_bytes_max);
             iter::once(Item::ChangeLog {
-                start: log.start,
+                start,
                 expires: log.expires,
             })
             .chain(log.has_deadlines.then_some(Item::LogsDeadlines))
-            .chain(log.records().cloned().map(Item::Change))
+            .chain(records.cloned().map(Item::Change))
         });
         let queue = self.lock_queue.requests();
         let queue =

@@ -1,5 +1,6 @@
 //! A single server with a data directory: crashes, restarts, and directories that it must refuse.
 
+mod change_logs;
 mod crashes;
 mod damage;
 mod expiry_and_watches;

@@ -1,7 +1,7 @@
 //! Snapshots in the background. They replace the records before them, so that the log stays short
 //! and a restart fast.
 
-use std::{future::pending, sync::Arc, time::Duration};
+use std::{future::pending, num::NonZeroU16, sync::Arc, time::Duration};
 
 use tokio::{task::spawn_blocking, time::sleep};
 use tracing::{debug, warn};
@@ -23,16 +23,27 @@ const RETRY_DELAY: Duration = Duration::from_secs(10);
 /// Writes a snapshot of each shard whose records have become too old.
 pub struct SnapshotTask {
     pub(super) slots: Arc<[Slot]>,
+    shard_count: NonZeroU16,
     memory: Arc<MemoryBudget>,
     log: ShardLog,
 }
 
 impl SnapshotTask {
     /// Creates the task, and lets the journal hold the space for its snapshots.
-    pub(crate) fn new(slots: Arc<[Slot]>, memory: Arc<MemoryBudget>, log: ShardLog) -> Self {
+    pub(crate) fn new(
+        slots: Arc<[Slot]>,
+        shard_count: NonZeroU16,
+        memory: Arc<MemoryBudget>,
+        log: ShardLog,
+    ) -> Self {
         let budget = Arc::clone(&memory);
         log.journal.hold_reserve(move || budget.used());
-        Self { slots, memory, log }
+        Self {
+            slots,
+            shard_count,
+            memory,
+            log,
+        }
     }
 
     /// Runs until the future is dropped.
@@ -62,7 +73,10 @@ impl SnapshotTask {
             .change(slot, |state| {
                 // The snapshot has the shard's log time, so the records before it must have it, too.
                 self.log.append_clock(stream, &mut state.log_tail);
-                (state.shard.begin_snapshot(), self.log.end())
+                (
+                    state.shard.begin_bounded_snapshot(self.shard_count),
+                    self.log.end(),
+                )
             })
             .await;
         drop(space);

@@ -82,7 +82,7 @@ impl Default for JournalOptions {
         Self {
             fsync: Fsync::default(),
             segment_bytes: 16 << 20,
-            log_bytes: 64 << 20,
+            log_bytes: 48 << 20,
             drive: Drive::default(),
         }
     }
