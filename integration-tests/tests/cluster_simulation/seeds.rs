@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use trandb_cluster::protocol::ProtocolVersion;
 use trandb_integration_tests::{
     campaign::search_with_shrink_time,
     counts::Counts,
@@ -62,10 +63,26 @@ fn every_workload_runs_on_clusters() {
 /// Expiry, updates, ranges and watches, with wall clocks that differ by hours.
 #[test]
 fn watched() {
-    let draw = |seed| adapt_scenario(watched::scenario(seed), ClusterPlan::from_seed(seed));
+    run_watched("seeds::watched", None);
+}
+
+/// At this version shards cannot name the prepared writes of a range.
+#[test]
+fn watched_during_an_upgrade() {
+    run_watched("seeds::watched_during_an_upgrade", Some(ProtocolVersion(6)));
+}
+
+fn run_watched(test: &str, held_protocol: Option<ProtocolVersion>) {
+    let draw = |seed| {
+        let plan = ClusterPlan {
+            held_protocol,
+            ..ClusterPlan::from_seed(seed)
+        };
+        adapt_scenario(watched::scenario(seed), plan)
+    };
     let counts = search_with_shrink_time(
         SHRINK_TIME,
-        "seeds::watched",
+        test,
         &Seeds::from_env(SEEDS),
         draw,
         run_on_simulated_cluster,

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+use trandb_cluster::protocol::ProtocolVersion;
 use trandb_simulation::{Fault, FaultKind, draw_faults};
 
 use super::failpoints::{CommitStage, Failpoint, FaultAction};
@@ -33,6 +34,9 @@ pub struct ClusterPlan {
     pub failpoints: Vec<Failpoint>,
     /// Time at which all faults end.
     pub faults_end_ms: u64,
+    /// The protocol version at which the cluster stays, as during an upgrade. By default the newest.
+    #[serde(default)]
+    pub held_protocol: Option<ProtocolVersion>,
 }
 
 /// Largest offset between two clocks: six hours, in milliseconds.
@@ -51,6 +55,7 @@ impl ClusterPlan {
             faults: Vec::new(),
             failpoints: Vec::new(),
             faults_end_ms: 2_000,
+            held_protocol: None,
         }
     }
 
@@ -196,8 +201,12 @@ impl fmt::Display for ClusterPlan {
             faults,
             failpoints,
             faults_end_ms,
+            held_protocol,
         } = self;
         write!(f, "{hosts} nodes")?;
+        if let Some(version) = held_protocol {
+            write!(f, " at protocol version {version}")?;
+        }
         if initial_hosts < hosts {
             write!(f, ", {initial_hosts} at first and all after {join_ms} ms")?;
         }

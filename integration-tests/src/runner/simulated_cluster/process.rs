@@ -265,7 +265,9 @@ fn node_config(host: usize, incarnation: u64, context: &RunContext) -> Config {
             replicas: NonZeroU8::new(plan.replicas).unwrap_or(NonZeroU8::MIN),
             version_epoch: scenario.setup.epoch,
             outcome_bytes: trandb_common::limits::OUTCOME_BYTES_MAX,
-            protocol: trandb_cluster::protocol::SUPPORTED.newest,
+            protocol: plan
+                .held_protocol
+                .unwrap_or(trandb_cluster::protocol::SUPPORTED.newest),
         },
         memory_limit: scenario.setup.memory_bytes_max,
         // In half of the runs an isolated node is soon considered dead.
