@@ -6,6 +6,7 @@
 //! [`transport`], which [`peer`] implements over TCP.
 
 pub mod bootstrap;
+pub mod change_log_bytes;
 pub mod clock;
 pub mod cluster_map;
 mod codec;

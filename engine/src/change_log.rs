@@ -20,10 +20,6 @@ use crate::{AttemptId, LogTime, ShardId, Stamp};
 /// The usual size of a page, in bytes of memory.
 pub(crate) const PAGE_BYTES: u64 = 128 * 1024;
 
-/// The encoded records in the snapshots of all shards together, in bytes. A data directory holds them up to twice,
-/// within the 100 MiB that it may take beside its data.
-pub(crate) const SNAPSHOT_BYTES_MAX: u64 = 8 * 1024 * 1024;
-
 /// Memory of a record beside its changes, in bytes.
 const RECORD_BYTES: u64 = 160;
 /// Memory of a change beside its key and value, in bytes.
@@ -169,6 +165,11 @@ impl ChangeLog {
             by_attempt: BTreeMap::new(),
             bytes: 0,
         }
+    }
+
+    /// The memory of the records, which exceeds their encoded size.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
     }
 
     pub(crate) fn end(&self) -> Stamp {

@@ -95,6 +95,9 @@ impl LocalShards {
     pub fn with_log(opened: OpenedShards, memory: Arc<MemoryBudget>) -> (Self, SnapshotTask) {
         let OpenedShards { shards, count, log } = opened;
         memory.adjust(0, shards.iter().map(Shard::bytes).sum());
+        memory
+            .change_logs
+            .adjust(0, shards.iter().map(Shard::change_log_bytes).sum());
         let clock = Clock::unset();
         clock.advance_to(
             shards
@@ -205,13 +208,16 @@ impl LocalShards {
         let stamped = log_end
             .map(|end| Command::Stamped(self.clock.stamp_after(end), Box::new(command.clone())));
         let command = stamped.as_ref().unwrap_or(command);
-        let before = shard.bytes();
+        let (before, logged) = (shard.bytes(), shard.change_log_bytes());
         let reply = match &self.log {
             None => how.apply(shard, command),
             Some(log) => log.apply(id, shard, log_tail, command, how),
         };
         self.memory.adjust(before, shard.bytes());
         if shard.change_log_end() != log_end {
+            self.memory
+                .change_logs
+                .adjust(logged, shard.change_log_bytes());
             self.slot(id).changes_logged.notify_waiters();
         }
         Ok(reply)

@@ -6,6 +6,7 @@
 use std::{cmp::Ordering as CmpOrdering, sync::atomic::Ordering, time::Duration};
 
 use sysinfo::{Process, ProcessRefreshKind, ProcessesToUpdate};
+use trandb_cluster::change_log_bytes::ChangeLogBytes;
 
 use crate::sync::AtomicU64;
 
@@ -14,6 +15,8 @@ use crate::sync::AtomicU64;
 pub struct MemoryBudget {
     used: AtomicU64,
     limit: u64,
+    /// They do not count against the limit.
+    pub(crate) change_logs: ChangeLogBytes,
 }
 
 impl MemoryBudget {
@@ -22,6 +25,7 @@ impl MemoryBudget {
         Self {
             used: AtomicU64::new(0),
             limit,
+            change_logs: ChangeLogBytes::default(),
         }
     }
 

@@ -137,7 +137,8 @@ impl<N: Network> MemberBuilder<N> {
     fn spawn_snapshot_scheduler(&self, groups: &Arc<Groups>, factory: &ReplicaFactory<N>) {
         if let Some(disk) = &self.disk {
             let memory = Arc::clone(&self.health.memory);
-            disk.journal().hold_reserve(move || memory.stored());
+            disk.journal()
+                .hold_reserve(move || memory.stored() + memory.change_logs.in_snapshots());
             let scheduler = SnapshotScheduler {
                 groups: Arc::clone(groups),
                 journal: Arc::clone(disk.journal()),

@@ -8,7 +8,7 @@ use std::{
     },
 };
 
-use crate::{ids::NodeId, node_health::MemoryUsage};
+use crate::{change_log_bytes::ChangeLogBytes, ids::NodeId, node_health::MemoryUsage};
 
 /// The memory of this node.
 #[derive(Debug)]
@@ -18,6 +18,8 @@ pub(super) struct LocalMemory {
     used: AtomicU64,
     /// Bytes [reserved](super::room) for shards that move here.
     reserved: AtomicU64,
+    /// They do not count against the limit.
+    pub(super) change_logs: ChangeLogBytes,
 }
 
 impl LocalMemory {
@@ -27,6 +29,7 @@ impl LocalMemory {
             limit,
             used: AtomicU64::new(0),
             reserved: AtomicU64::new(0),
+            change_logs: ChangeLogBytes::default(),
         }
     }
 

@@ -47,7 +47,7 @@ impl StateLifecycle<Replica> for ClusterConfig {
 
     /// Begins a new version epoch, since data may have been lost.
     fn begin_epoch(&self, replica: &mut Replica, epoch: Epoch, _: NodeId) {
-        replica.shard.begin_epoch(self.version_epoch_at(epoch));
+        replica.track_memory(|shard| shard.begin_epoch(self.version_epoch_at(epoch)));
         if let Some(context) = &replica.context {
             context.lock_released.notify_waiters();
         }
@@ -58,6 +58,7 @@ impl Replica {
     /// Makes the replica a part of its node, whose memory it counts against from now on.
     pub(super) fn attach(&mut self, config: &ClusterConfig, memory: Arc<LocalMemory>) {
         memory.adjust(0, self.shard.bytes());
+        memory.change_logs.adjust(0, self.shard.change_log_bytes());
         self.context = Some(ReplicaContext {
             lock_released: Arc::default(),
             changes_logged: Arc::default(),
@@ -88,9 +89,14 @@ impl Replica {
     /// Changes the shard and accounts for the memory that this takes or frees, and for its writes.
     fn track_memory<R>(&mut self, change: impl FnOnce(&mut Shard) -> R) -> R {
         let (before, counter) = (self.shard.bytes(), self.shard.counter());
+        let logged = self.shard.change_log_bytes();
         let changed = change(&mut self.shard);
         if let Some(context) = &mut self.context {
             context.memory.adjust(before, self.shard.bytes());
+            context
+                .memory
+                .change_logs
+                .adjust(logged, self.shard.change_log_bytes());
             context.writes += self.shard.counter() - counter;
         }
         changed
@@ -100,6 +106,10 @@ impl Replica {
     pub(super) fn close(&self) {
         if let Some(context) = &self.context {
             context.memory.adjust(self.shard.bytes(), 0);
+            context
+                .memory
+                .change_logs
+                .adjust(self.shard.change_log_bytes(), 0);
             context.lock_released.notify_waiters();
         }
     }
@@ -171,6 +181,10 @@ impl StateMachine for Replica {
         self.context.clone_from(&old.context);
         if let Some(context) = &self.context {
             context.memory.adjust(old.shard.bytes(), self.shard.bytes());
+            context
+                .memory
+                .change_logs
+                .adjust(old.shard.change_log_bytes(), self.shard.change_log_bytes());
             // The snapshot may contain finalized attempts that were never applied here.
             context.lock_released.notify_waiters();
         }

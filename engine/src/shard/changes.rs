@@ -23,6 +23,11 @@ impl Shard {
         self.change_log.as_ref().map(ChangeLog::end)
     }
 
+    /// The memory of the change log, in bytes.
+    pub fn change_log_bytes(&self) -> u64 {
+        self.change_log.as_ref().map_or(0, ChangeLog::bytes)
+    }
+
     pub(super) fn apply_stamped(
         &mut self,
         stamp: Stamp,

@@ -29,7 +29,7 @@ use twox_hash::XxHash3_64;
 use crate::{
     AttemptId, ChangeRecord, LockRequest, LockTable, LogTime, Stamp, VersionedValue,
     attempts::Prepared,
-    change_log::{self, ChangeLog},
+    change_log::ChangeLog,
     entry::{Entry, entry_bytes},
     key_map::KeyMapBuilder,
     locks::Lock,
@@ -134,6 +134,10 @@ impl Item {
 }
 
 impl Shard {
+    /// The encoded change logs in the [bounded snapshots](Self::begin_bounded_snapshot) of all shards together, in
+    /// bytes. A data directory holds them up to twice, within the 100 MiB that it may take beside its data.
+    pub const SNAPSHOT_CHANGE_BYTES_MAX: u64 = 8 * 1024 * 1024;
+
     /// Begins a snapshot of the current state, and cancels the previous one.
     /// [`next_chunk`](Self::next_chunk) returns its data.
     ///
@@ -143,9 +147,10 @@ impl Shard {
     }
 
     /// Like [`begin_snapshot`](Self::begin_snapshot), for a snapshot that may end up on a disk. It holds only the
-    /// latest records of the change log: an equal share of 8 MiB for each of `shard_count` shards.
+    /// latest records of the change log: an equal share of
+    /// [`SNAPSHOT_CHANGE_BYTES_MAX`](Self::SNAPSHOT_CHANGE_BYTES_MAX) for each of `shard_count` shards.
     pub fn begin_bounded_snapshot(&mut self, shard_count: NonZeroU16) -> SnapshotCursor {
-        self.begin_snapshot_with(change_log::SNAPSHOT_BYTES_MAX / u64::from(shard_count.get()))
+        self.begin_snapshot_with(Self::SNAPSHOT_CHANGE_BYTES_MAX / u64::from(shard_count.get()))
     }
 
     fn begin_snapshot_with(&mut self, change_bytes_max: u64) -> SnapshotCursor {

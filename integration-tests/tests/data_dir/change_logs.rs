@@ -56,6 +56,13 @@ async fn overwrite(client: &Client, writes: u64) {
 /// Overwrites a few keys until the change logs overflow, and checks the size of the directory.
 async fn flood(client: &Client, directory: &Path) -> Cursors {
     let old = cursor(client).await;
+    // No snapshot is due yet, so the reserve must hold all that the first ones will take.
+    overwrite(client, WRITES / 10).await;
+    let reserve = directory.join("RESERVE");
+    eventually("the reserve covers the change logs", async || {
+        bytes_below(&reserve) > 9 * MIB
+    })
+    .await;
     overwrite(client, WRITES).await;
     let expired = client.watch("").after(&old).await.expect_err("dropped");
     assert_eq!(expired.code(), Some("cursor_expired"));

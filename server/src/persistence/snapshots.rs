@@ -37,7 +37,8 @@ impl SnapshotTask {
         log: ShardLog,
     ) -> Self {
         let budget = Arc::clone(&memory);
-        log.journal.hold_reserve(move || budget.used());
+        log.journal
+            .hold_reserve(move || budget.used() + budget.change_logs.in_snapshots());
         Self {
             slots,
             shard_count,
