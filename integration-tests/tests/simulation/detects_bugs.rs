@@ -182,7 +182,7 @@ const CASES: &[Case] = &[
         &["counter-out-of-range"],
         8,
     ),
-    case(Bug::CheckSkipped, "list-append", "lost-update", &[], 8),
+    case(Bug::CheckSkipped, "list-append", "G1c", &["lost-update"], 8),
     case(
         Bug::HomePartLost,
         "bank",
