@@ -221,7 +221,13 @@ const CASES: &[Case] = &[
         8,
     ),
     case(Bug::OutcomeForgotten, "bank", "outcome-changed", &[], 8),
-    case(Bug::NeverFinalized, "blind-writes", "left-behind", &[], 8),
+    case(
+        Bug::NeverFinalized,
+        "blind-writes",
+        "G-single-realtime",
+        &["left-behind"],
+        8,
+    ),
 ];
 
 /// Number of seeds within which each bug must be found.
