@@ -29,9 +29,9 @@ pub use connection::{SimulatedListener, SimulatedNetwork, sent_totals};
 pub use disk::load_node;
 pub use fault::{Fault, FaultKind, ProcessFault, draw_faults};
 pub use invariants::{
-    AtomicCommitment, ElectionSafety, Invariants, LogMatching, PersistentState, StateMachineSafety,
-    TickReport, UniqueNodeIds, find_divergence, find_membership_divergence, find_orphaned_locks,
-    replica_hosts,
+    AtomicCommitment, ElectionSafety, Invariants, KnownVoters, LogMatching, PersistentState,
+    StateMachineSafety, TickReport, UniqueNodeIds, find_divergence, find_membership_divergence,
+    find_orphaned_locks, replica_hosts,
 };
 pub use seeds::{env_number, for_each_seed};
 

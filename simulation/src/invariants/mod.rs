@@ -6,6 +6,7 @@
 //! | one cluster, and no reused node id | after each tick | `unique_node_ids` |
 //! | at most one leader per term | after each tick | `election_safety` |
 //! | replicas keep their term and applied entries | after each tick | `persistent_state` |
+//! | the map knows every running voter | after each tick | `known_voters` |
 //! | logs match | after each tick, for applied entries | `log_matching` |
 //! | replicas with the same applied entries are equal | after each tick | `state_machine_safety` |
 //! | no lock without a prepared attempt | after each tick | `no_orphaned_locks` |
@@ -14,12 +15,12 @@
 //!
 //! Tests add invariants of client histories: durability, linearizability, no unwritten values.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use trandb_cluster::{
     group::{LogPosition, Progress, Role, Status},
     ids::{Epoch, NodeId},
-    node::Node,
+    node::{GroupStatus, Node},
     peer::network::Network,
 };
 use trandb_engine::{Shard, ShardId};
@@ -27,6 +28,7 @@ use trandb_engine::{Shard, ShardId};
 mod atomic_commitment;
 mod convergence;
 mod election_safety;
+mod known_voters;
 mod log_matching;
 mod no_orphaned_locks;
 mod persistent_state;
@@ -37,6 +39,7 @@ pub use self::{
     atomic_commitment::AtomicCommitment,
     convergence::{find_divergence, find_membership_divergence, replica_hosts},
     election_safety::ElectionSafety,
+    known_voters::KnownVoters,
     log_matching::LogMatching,
     no_orphaned_locks::find_orphaned_locks,
     persistent_state::PersistentState,
@@ -63,6 +66,7 @@ type LogExtent = (Option<LogPosition>, Option<u64>);
 pub struct Invariants {
     unique_node_ids: UniqueNodeIds,
     election_safety: ElectionSafety,
+    known_voters: KnownVoters,
     persistent_state: PersistentState,
     shard_logs: BTreeMap<(ShardId, Epoch), (LogMatching, StateMachineSafety)>,
     log_extents: BTreeMap<(NodeId, ShardId, Epoch), LogExtent>,
@@ -88,7 +92,8 @@ impl Invariants {
         mut check: impl FnMut(NodeId, &Shard) -> Result<(), String>,
     ) -> Result<TickReport, String> {
         let mut report = TickReport::default();
-        for (host, process, node) in nodes {
+        let nodes: Vec<_> = nodes.collect();
+        for &(host, process, node) in &nodes {
             let progress = node.progress();
             // Most ticks change nothing at most nodes.
             if progress.as_ref() == self.progress.get(&process) {
@@ -112,6 +117,7 @@ impl Invariants {
                         self.election_safety
                             .check(group.group, group.epoch, group.term, me)?;
                     report.elections += usize::from(is_new);
+                    self.check_voters(node, group, &nodes)?;
                 }
                 if let Some(shard) = group.shard {
                     let looked = node.replica(shard, |status, state| {
@@ -122,6 +128,25 @@ impl Invariants {
             }
         }
         Ok(report)
+    }
+
+    /// Checks the voters of a group that `leader` leads. `nodes` are all live ones.
+    fn check_voters<N: Network>(
+        &mut self,
+        leader: &Node<N>,
+        group: &GroupStatus,
+        nodes: &[(usize, u64, &Node<N>)],
+    ) -> Result<(), String> {
+        let replicas = nodes
+            .iter()
+            .filter_map(|(_, process, _)| self.progress.get(process)?.first());
+        let running: BTreeSet<NodeId> = replicas.map(|replica| replica.id.node).collect();
+        let voters = group.voters.iter().flatten().copied();
+        let voters = voters.filter(|voter| running.contains(voter)).collect();
+        let term = (group.group, (group.epoch, group.term));
+        leader
+            .map()
+            .map_or(Ok(()), |map| self.known_voters.check(term, &voters, &map))
     }
 
     /// Checks a replica. Returns whether it received a snapshot.

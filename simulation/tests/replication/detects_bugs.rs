@@ -1,11 +1,19 @@
 //! Each invariant notices its violation.
 
-use std::time::Duration;
+use std::{
+    num::{NonZeroU8, NonZeroU16},
+    time::Duration,
+};
 
 use trandb_cluster::{
-    group::{LogPosition, Progress, ReplicaId},
+    cluster_map::{
+        BootstrapPlan, ClusterConfig, ClusterMap, IncarnationId, InitialMember, MapCommand,
+        NodeInfo,
+    },
+    group::{LogPosition, Progress, ReplicaId, StateMachine as _},
     ids::{ClusterId, Epoch, GroupId, NodeId},
     peer::MemberId,
+    protocol::SUPPORTED,
 };
 use trandb_common::{Key, Value, Version};
 use trandb_engine::{
@@ -13,8 +21,8 @@ use trandb_engine::{
     Reply, Resolve, ResolveScope, Shard, ShardId, TransactionId, VersionedValue,
 };
 use trandb_simulation::{
-    AtomicCommitment, ElectionSafety, LogMatching, PersistentState, StateMachineSafety,
-    UniqueNodeIds, find_orphaned_locks,
+    AtomicCommitment, ElectionSafety, KnownVoters, LogMatching, PersistentState,
+    StateMachineSafety, UniqueNodeIds, find_orphaned_locks,
 };
 
 use super::{
@@ -36,6 +44,38 @@ fn detects_two_leaders_in_a_term() {
     assert!(invariant.check(GROUP, EPOCH, 1, NodeId(2)).is_err());
     assert_eq!(invariant.check(GROUP, EPOCH.next(), 1, NodeId(2)), Ok(true));
     assert_eq!(invariant.check(GroupId(2), EPOCH, 1, NodeId(3)), Ok(true));
+}
+
+#[test]
+fn detects_a_forgotten_voter() {
+    let member = |name: &str| InitialMember {
+        incarnation: IncarnationId(1),
+        info: NodeInfo {
+            name: name.to_owned(),
+            peer_addr: String::new(),
+            client_addr: String::new(),
+            zone: String::new(),
+        },
+    };
+    let mut map = ClusterMap::new(&BootstrapPlan {
+        cluster: ClusterId(1),
+        config: ClusterConfig {
+            shards: NonZeroU16::MIN,
+            replicas: NonZeroU8::MIN,
+            version_epoch: 1,
+            outcome_bytes: 0,
+            protocol: SUPPORTED.newest,
+        },
+        members: vec![member("a"), member("b")],
+    });
+    let (mut invariant, node) = (KnownVoters::default(), NodeId(2));
+    let mut check =
+        |term, map: &ClusterMap| invariant.check((GROUP, (EPOCH, term)), &[node].into(), map);
+    let _ = map.apply(&MapCommand::Remove { node });
+    assert_eq!(check(2, &map), Ok(()));
+    let _ = map.apply(&MapCommand::Retire { node });
+    assert!(check(2, &map).is_err());
+    assert_eq!(check(1, &map), Ok(()), "a deposed leader");
 }
 
 #[test]

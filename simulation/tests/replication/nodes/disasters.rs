@@ -2,12 +2,13 @@
 //! restarts apart from the rest, and bad disks. Locks and outcomes are judged against real time.
 
 use fastrand::Rng;
+use trandb_cluster::protocol::READ_LEASES;
 use trandb_simulation::Fault;
 use trandb_storage::Fsync;
 
 use super::{
     host::NodeCounts,
-    run::{Change, Disaster, DiskPlan, NodesPlan},
+    run::{Change, Disaster, DiskPlan, NodesPlan, run},
     seeds::hold,
 };
 
@@ -97,6 +98,48 @@ fn bad_disks_are_named_and_bypassed() {
     let kinds = [Disaster::StalledDisk, Disaster::FullDisk];
     survive("bad_disks_are_named_and_bypassed", (&kinds, 1), |total| {
         [("written", total.written), ("refused", total.refused)]
+    });
+}
+
+/// Host 1 is removed from four nodes, and its shards take about 20 seconds to arrive at the others.
+fn slow_removal() -> NodesPlan {
+    NodesPlan {
+        hosts: 4,
+        shards: 2,
+        keys: 400,
+        pause_ms: 10,
+        value_bytes: 800,
+        log_compact_at_bytes: 2_000,
+        faults: vec![(8_000, Fault::Latency { max_ms: 150 })],
+        faults_end_ms: 0,
+        changes: vec![
+            Change::Join { host: 4 },
+            Change::Settle,
+            Change::Pause { ms: 8_000 },
+            Change::Leave { host: 1 },
+            Change::Pause { ms: 12_000 },
+        ],
+        ..NodesPlan::fault_free(1)
+    }
+}
+
+fn assert_passes(plan: &NodesPlan) {
+    let outcome = run(plan);
+    assert_eq!(outcome.violation, None);
+    assert!(outcome.counts.snapshots > 1, "{:?}", outcome.counts);
+}
+
+#[test]
+fn ready_node_serves_a_shard_that_it_receives() {
+    assert_passes(&slow_removal());
+}
+
+/// A node of an earlier release would exit at the later version, and take its votes along.
+#[test]
+fn version_waits_for_a_removed_voter() {
+    assert_passes(&NodesPlan {
+        first_host_offers: READ_LEASES,
+        ..slow_removal()
     });
 }
 

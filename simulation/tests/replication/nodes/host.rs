@@ -20,6 +20,7 @@ use trandb_cluster::{
         Config, ExitReason, ListQuery, LoadError, Node, NodeStatus, RecoveryMode, Router,
         StoredNode,
     },
+    protocol::SUPPORTED,
 };
 use trandb_common::{Key, Value};
 use trandb_engine::{Command, Condition, LogTime, ReadReply, Reply, ShardId, route};
@@ -223,7 +224,11 @@ fn config(host: usize, process: u64, plan: &NodesPlan) -> Config {
             replicas: NonZeroU8::new(plan.replicas).expect("some"),
             version_epoch: 1,
             outcome_bytes: 1_000_000,
-            protocol: trandb_cluster::protocol::SUPPORTED.newest,
+            protocol: if host == 1 {
+                plan.first_host_offers
+            } else {
+                SUPPORTED.newest
+            },
         },
         memory_limit: u64::MAX,
         dead_after: Duration::from_millis(plan.dead_after_ms),

@@ -10,6 +10,7 @@ use std::{
 use trandb_cluster::{
     cluster_map::{ClusterMap, MemberState},
     node::NodeStatus,
+    protocol::{ProtocolVersion, SUPPORTED},
 };
 use trandb_engine::{ReadReply, ShardId, route};
 use trandb_simulation::{
@@ -96,6 +97,8 @@ pub(crate) struct NodesPlan {
     /// The time after which an unresponsive node is marked as dead.
     pub(crate) dead_after_ms: u64,
     pub(crate) read_lease: bool,
+    /// The latest version of the protocol that host 1 offers. It founds the cluster with that version.
+    pub(crate) first_host_offers: ProtocolVersion,
     /// Quorum losses, one after another.
     pub(crate) quorum_losses: Vec<QuorumLoss>,
     /// Removed members: the time, the host, and the downtime in milliseconds before a new process
@@ -136,6 +139,7 @@ impl NodesPlan {
                 30_000
             },
             read_lease: seed.is_multiple_of(3),
+            first_host_offers: SUPPORTED.newest,
             quorum_losses: Vec::new(),
             removals: Vec::new(),
             changes: Vec::new(),
