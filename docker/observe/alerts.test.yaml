@@ -192,6 +192,34 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'trandb_disk_full{job="trandb",instance="n1"}', values: '1x30'}
+      - {series: 'trandb_disk_full{job="trandb",instance="n2"}', values: '0x30'}
+    alert_rule_test:
+      - {alertname: TranDBDiskFull, eval_time: 0m, exp_alerts: []}
+      - alertname: TranDBDiskFull
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: "trandb", instance: "n1"}
+            exp_annotations:
+              summary: "The disk of n1 is full, and its shards refuse values."
+              description: "Delete keys, free space, or enlarge the disk."
+
+  - interval: 1m
+    input_series:
+      - {series: 'trandb_disk_stalled{job="trandb",instance="n1"}', values: '1x30'}
+      - {series: 'trandb_disk_stalled{job="trandb",instance="n2"}', values: '0x30'}
+    alert_rule_test:
+      - {alertname: TranDBDiskStalled, eval_time: 0m, exp_alerts: []}
+      - alertname: TranDBDiskStalled
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: "trandb", instance: "n1"}
+            exp_annotations:
+              summary: "The disk of n1 does not respond."
+              description: "Check the disk, or replace the node."
+
+  - interval: 1m
+    input_series:
       - {series: 'trandb_connections{job="trandb",instance="n1"}', values: '91x30'}
       - {series: 'trandb_connections{job="trandb",instance="n2"}', values: '90x30'}
       - {series: 'trandb_connections_max{job="trandb",instance="n1"}', values: '100x30'}

@@ -97,6 +97,22 @@ groups:
           summary: "The disk of {{ $labels.instance }} is more than 90 % full."
           description: "Writes fail on a full disk. Free space, or enlarge it."
 
+      - alert: TranDBDiskFull
+        expr: trandb_disk_full == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is full, and its shards refuse values."
+          description: "Delete keys, free space, or enlarge the disk."
+
+      - alert: TranDBDiskStalled
+        expr: trandb_disk_stalled == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} does not respond."
+          description: "Check the disk, or replace the node."
+
       - alert: TranDBConnectionsNearlyFull
         expr: trandb_connections / trandb_connections_max > 0.9
         for: 5m
