@@ -30,6 +30,10 @@ pub(crate) struct Calls {
 impl Calls {
     /// Runs a call that the watchdog times.
     pub(crate) fn run<T>(&self, call: impl FnOnce() -> T) -> T {
+        // A stalled simulated disk lets the calls of a snapshot through. They do not end the call that hangs.
+        if self.running().is_some() {
+            return call();
+        }
         self.begin();
         let result = call();
         self.end();
