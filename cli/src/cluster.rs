@@ -408,9 +408,9 @@ pub(crate) fn table<const N: usize>(
 
 #[cfg(test)]
 mod tests {
-    use super::{ClusterStatus, groups_table, members_table, summary};
+    use super::{ClusterOverview, groups_table, members_table, problems, summary};
 
-    fn status(json: serde_json::Value) -> ClusterStatus {
+    fn status(json: serde_json::Value) -> ClusterOverview {
         serde_json::from_value(json).expect("as the server tells it")
     }
 
@@ -421,7 +421,7 @@ mod tests {
         })
     }
 
-    fn in_trouble() -> ClusterStatus {
+    fn in_trouble() -> ClusterOverview {
         status(serde_json::json!({
             "clustered": true, "ready": false, "cluster": "c0ffee", "node": 1, "map_version": 3,
             "members": [member("n2", 2, "left"), member("n1", 1, "up"), member("n\u{1b}[2J", 13, "silent")],
@@ -459,6 +459,19 @@ members  n1         3  n1 n2 n\\u{1b}[2J  n2 7, n\\u{1b}[2J all  well
 shard 0  NOBODY    12  (node 9) n1       itself 4              NO LEADER
 "
         );
+    }
+
+    #[test]
+    fn removed_nodes_and_their_problems_are_shown() {
+        let status = status(serde_json::json!({
+            "clustered": true, "ready": true, "cluster": "c0ffee", "node": 1, "map_version": 3,
+            "members": [member("n1", 1, "up")], "groups": [],
+            "removed": [member("n2", 2, "silent")],
+            "problems": [{"member": "n2", "kind": "removed_voter_down", "detail": "it is down", "remedy": "Start it."}],
+        }));
+        assert!(summary(&status).contains("1 members, 0 groups, with PROBLEMS"));
+        assert!(members_table(&status).contains("n2         2  REMOVED, SILENT"));
+        assert_eq!(problems(&status), "\nn2: it is down. Start it.\n");
     }
 
     #[test]
