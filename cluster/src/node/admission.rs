@@ -103,7 +103,7 @@ mod tests {
 
     use super::*;
     use crate::node::{
-        Router,
+        Node, Router,
         loopback_cluster::{SEGMENT_BYTES, cluster_on_disks},
     };
 
@@ -126,6 +126,12 @@ mod tests {
         router.execute(ShardId(0), command, deadline).await == Err(RequestError::DiskFull)
     }
 
+    fn leads_the_shard(node: &Node) -> bool {
+        let groups = node.status().expect("a member").groups;
+        let mut groups = groups.iter();
+        groups.any(|group| group.shard.is_some() && group.role == Some(Role::Leader))
+    }
+
     /// Sends a command until the disks have room for it. Snapshots take their time on other threads.
     async fn await_room(router: &Router, command: &Command) {
         let deadline = Instant::now() + Duration::from_mins(1);
@@ -137,15 +143,19 @@ mod tests {
 
     #[tokio::test]
     async fn upkeep_and_deletes_outlast_full_disks() {
-        for full_disks in [1, 3] {
+        // A full follower goes on storing values until its leader learns of it.
+        for (leader_is_full, full_followers) in [(true, 0), (false, 1), (true, 2)] {
             let disks = [1, 2, 3].map(SimulatedDisk::new);
             let nodes = cluster_on_disks(&disks).await;
             let router = nodes[0].joined().await.expect("a member");
             for number in 0..100 {
                 assert!(!is_refused(&router, &put(number)).await);
             }
-            for disk in &disks[..full_disks] {
-                disk.set_free_bytes(0);
+            let (leader, followers): (Vec<_>, Vec<_>) =
+                (0..3).partition(|index| leads_the_shard(&nodes[*index]));
+            let leader = leader.iter().filter(|_| leader_is_full);
+            for index in leader.chain(&followers[..full_followers]) {
+                disks[*index].set_free_bytes(0);
             }
             let mut keys = 100;
             while !is_refused(&router, &put(keys)).await {

@@ -35,8 +35,10 @@ use super::{
     peer_request::{self, PeerRequest},
 };
 
+mod full_followers;
 mod next_step;
 
+use full_followers::FullFollowers;
 use next_step::{DesiredMembership, Step, next_step};
 
 /// Time between two comparisons of a group with the map.
@@ -79,9 +81,17 @@ impl<N: Network> Reconciler<N> {
         replica: impl Fn(&Groups) -> Option<RaftGroup<S>> + Send,
     ) {
         let mut timer = TransferTimer::default();
+        let mut full_followers = FullFollowers::default();
         while self.lifecycle.next_round(POLL_INTERVAL).await {
             // Most groups are led by other nodes.
             let replica = replica(&self.groups).filter(RaftGroup::is_leader);
+            if let Some(replica) = &replica
+                && full_followers.observe(self.lagging_full_followers(replica), Instant::now())
+            {
+                tracing::warn!(%group, "a replica with a full disk is stuck: it gets a snapshot");
+                // It fails only if the replica has stopped.
+                let _ = replica.compact_log().await;
+            }
             let step = replica
                 .as_ref()
                 .and_then(|replica| self.next_step(group, replica));
@@ -95,6 +105,19 @@ impl<N: Network> Reconciler<N> {
                 self.take_step(group, &replica, step).await;
             }
         }
+    }
+
+    /// Returns the followers that lack entries and have a full disk, each with its last index.
+    fn lagging_full_followers<S: StateMachine>(&self, leader: &RaftGroup<S>) -> Vec<(NodeId, u64)> {
+        let peers = self.peer_health.borrow();
+        let reports = peers.reports.values();
+        let full = reports.filter(|report| report.disk == DiskCondition::Full);
+        let lagging = full.filter_map(|report| {
+            let status = leader.status();
+            let index = (*status.match_index.get(&report.node)?)?;
+            (Some(index) < status.last_index).then_some((report.node, index))
+        });
+        lagging.collect()
     }
 
     fn next_step<S: StateMachine>(&self, group: GroupId, replica: &RaftGroup<S>) -> Option<Step> {
