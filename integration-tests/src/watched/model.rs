@@ -21,6 +21,10 @@ use crate::counts::Tally;
 const CLOCK_ERROR: Duration = Duration::from_millis(3);
 const CLUSTER_CLOCK_ERROR: Duration = Duration::from_millis(500);
 
+/// How late a cluster may expire a key. Faults last for at most six seconds, in which no time may count. The last
+/// change of the leader costs two more.
+const CLUSTER_LATENESS: Duration = Duration::from_secs(8);
+
 #[derive(Debug, Clone)]
 struct Entry {
     value: Bytes,
@@ -54,10 +58,10 @@ pub(super) fn check(
     is_cluster: bool,
     tally: &Tally,
 ) -> Result<(), String> {
-    let clock_error = if is_cluster {
-        CLUSTER_CLOCK_ERROR
+    let tolerance = if is_cluster {
+        (CLUSTER_CLOCK_ERROR, CLUSTER_LATENESS)
     } else {
-        CLOCK_ERROR
+        (CLOCK_ERROR, CLOCK_ERROR)
     };
     let mut unplaced: Vec<_> = history
         .iter()
@@ -96,7 +100,7 @@ pub(super) fn check(
                 ));
             }
             let applied = record.invoked.time..=record.completed.unwrap_or(*arrived).time;
-            apply(&mut state, operations, changes, &applied, clock_error);
+            apply(&mut state, operations, changes, &applied, tolerance);
             placed.push((states.len(), record, operations));
         }
         states.push(state);
@@ -178,13 +182,12 @@ fn apply(
     operations: &TransactionOps,
     changes: &[Change],
     at: &RangeInclusive<Duration>,
-    clock_error: Duration,
+    (early, late): (Duration, Duration),
 ) {
     for write in &operations.writes {
         let ttl = write.ttl().map(Duration::from);
-        let deadline = ttl.map(|ttl| {
-            (*at.start() + ttl).saturating_sub(clock_error)..=*at.end() + ttl + clock_error
-        });
+        let deadline =
+            ttl.map(|ttl| (*at.start() + ttl).saturating_sub(early)..=*at.end() + ttl + late);
         let old = state.remove(write.key());
         let new = match changes.iter().find(|change| change.key == *write.key()) {
             None => old.map(|old| Entry { deadline, ..old }),
