@@ -63,25 +63,36 @@ pub(super) fn transactions(run: &Run) -> Result<Vec<Transaction<RegisterOp>>, Ev
 
 #[cfg(test)]
 mod tests {
-    use super::{check_history, is_ambiguous, is_strictly_serializable};
+    use super::{check, check_history, is_ambiguous, is_strictly_serializable};
     use crate::{
-        recorder::Invocation, runner::run_simulated, scenario::Scenario, seed::Seed,
-        validate::validate, workloads,
+        recorder::{Completion, Invocation},
+        runner::run_simulated,
+        scenario::Scenario,
+        seed::Seed,
+        validate::validate,
+        workloads,
     };
 
-    /// Two seeds with a duplicated put, neither copy of which was answered.
+    /// Every put is duplicated, and neither copy is answered.
     #[test]
     fn ambiguous_histories_are_not_checked() {
-        for (workload, seed) in [("long-fork", "r5dj0fyd"), ("blind-writes", "11taqas3")] {
-            let seed: Seed = seed.parse().expect("a seed");
-            let run = run_simulated(&Scenario::for_workload(workloads::by_name(workload), seed));
-            assert!(is_ambiguous(&run), "{workload}");
-            assert!(
-                check_history(&run).is_err(),
-                "{workload}: it cannot be judged"
-            );
-            assert!(validate(&run).is_ok(), "{workload}");
+        let workload = workloads::by_name("blind-writes");
+        let mut run = run_simulated(&Scenario::for_workload(workload, Seed(1)));
+        assert!(!is_ambiguous(&run) && check_history(&run).is_ok());
+        let operations = &mut run.history.operations;
+        for index in 0..operations.len() {
+            if matches!(operations[index].invocation, Invocation::Put { .. }) {
+                operations[index].completion = Completion::Unknown("no response".to_owned());
+                let mut copy = operations[index].clone();
+                operations[index].process = 100_000 + 2 * i64::try_from(index).expect("small");
+                (copy.id, copy.process) = (operations.len(), operations[index].process + 1);
+                operations.push(copy);
+            }
         }
+        assert!(is_ambiguous(&run));
+        let refusal = check_history(&run).expect_err("it cannot be judged");
+        assert!(format!("{refusal:?}").contains("unusable-history"));
+        assert!(check(&run).is_empty());
     }
 
     /// Covers the fallback of the linearizability checker.
