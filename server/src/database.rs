@@ -307,13 +307,12 @@ impl<S: Shards> Database<S> {
         let mut wait = KeyWait::new(&self.transactions, LockMode::Exclusive);
         loop {
             let released = self.shards.lock_released(shard);
-            match write_result(self.shards.execute(shard, &command, deadline).await?) {
-                Some(done) => return done,
-                None => {
-                    let key = command.key().expect("a plain write has a key");
-                    wait.until(released, key, deadline).await?;
-                }
+            let reply = self.shards.execute(shard, &command, deadline).await?;
+            if let Some(done) = write_result(reply) {
+                return done;
             }
+            let key = command.key().expect("a plain write has a key");
+            wait.until(released, key, deadline).await?;
         }
     }
 

@@ -132,7 +132,7 @@ impl World {
             }
             (Command::Dequeue { ticket, .. }, _) => drop(self.queued.remove(&(shard, ticket))),
             (Command::Prepare(prepare), Reply::VoteYes { .. }) => {
-                self.assert_passes_nobody(shard, &prepare)
+                self.assert_passes_nobody(shard, &prepare);
             }
             _ => {}
         }

@@ -172,8 +172,8 @@ fn full_reserve_leaves_no_lock_and_empties_with_its_attempts() {
 fn home_without_any_room_is_reported_as_overloaded() {
     let mut world = World::new();
     let expires = NOW.after(TIMEOUT);
-    let is_full = (1 << 64..).any(|id| {
-        let attempt = AttemptId(id);
+    let is_full = (0..1_000_000).any(|number| {
+        let attempt = AttemptId((1 << 64) + number);
         !world.resolve(Command::Resolve, ResolveScope::Attempt { attempt, expires })
     });
     assert!(is_full);

@@ -127,7 +127,7 @@ pub(super) fn find_unaccounted(
             candidates.extend(replica.voters.iter().flatten().map(|voter| voter.node));
         }
         Survivors::NoData if map.protocol() < HEALTH_REPORTS => {
-            candidates.extend(map.removed_nodes())
+            candidates.extend(map.removed_nodes());
         }
         Survivors::NoData => {}
     }
