@@ -13,16 +13,19 @@ use crate::ids::NodeId;
 /// Time without progress after which a follower counts as stuck. A snapshot of its own usually frees its log sooner.
 const STUCK_DELAY: Duration = Duration::from_secs(10);
 
+/// The last entry that a follower has. `None` if it has stored nothing of this leader.
+pub(super) type LastIndex = Option<u64>;
+
 /// The followers of one group that lack entries and have a full disk.
 #[derive(Debug, Default)]
 pub(super) struct FullFollowers {
     /// The last index of each, and since when. The time is `None` once the follower was reported.
-    waiting: BTreeMap<NodeId, (u64, Option<Instant>)>,
+    waiting: BTreeMap<NodeId, (LastIndex, Option<Instant>)>,
 }
 
 impl FullFollowers {
     /// Takes those followers with their last indexes. Returns whether one has become stuck, once for each index.
-    pub(super) fn observe(&mut self, followers: Vec<(NodeId, u64)>, now: Instant) -> bool {
+    pub(super) fn observe(&mut self, followers: Vec<(NodeId, LastIndex)>, now: Instant) -> bool {
         let before = std::mem::take(&mut self.waiting);
         let mut any_stuck = false;
         for (node, index) in followers {
@@ -46,7 +49,7 @@ mod tests {
         let (mut followers, start) = (FullFollowers::default(), Instant::now());
         let mut is_stuck = |seconds, index| {
             let now = start + Duration::from_secs(seconds);
-            followers.observe(vec![(NodeId(2), index)], now)
+            followers.observe(vec![(NodeId(2), Some(index))], now)
         };
         assert!(!is_stuck(0, 5));
         assert!(!is_stuck(10, 6), "it has made progress");

@@ -38,7 +38,7 @@ use super::{
 mod full_followers;
 mod next_step;
 
-use full_followers::FullFollowers;
+use full_followers::{FullFollowers, LastIndex};
 use next_step::{DesiredMembership, Step, next_step};
 
 /// Time between two comparisons of a group with the map.
@@ -108,14 +108,17 @@ impl<N: Network> Reconciler<N> {
     }
 
     /// Returns the followers that lack entries and have a full disk, each with its last index.
-    fn lagging_full_followers<S: StateMachine>(&self, leader: &RaftGroup<S>) -> Vec<(NodeId, u64)> {
+    fn lagging_full_followers<S: StateMachine>(
+        &self,
+        leader: &RaftGroup<S>,
+    ) -> Vec<(NodeId, LastIndex)> {
         let peers = self.peer_health.borrow();
         let reports = peers.reports.values();
         let full = reports.filter(|report| report.disk == DiskCondition::Full);
         let lagging = full.filter_map(|report| {
             let status = leader.status();
-            let index = (*status.match_index.get(&report.node)?)?;
-            (Some(index) < status.last_index).then_some((report.node, index))
+            let index = *status.match_index.get(&report.node)?;
+            (index < status.last_index).then_some((report.node, index))
         });
         lagging.collect()
     }
