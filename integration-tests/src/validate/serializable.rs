@@ -65,7 +65,7 @@ pub(super) fn transactions(run: &Run) -> Result<Vec<Transaction<RegisterOp>>, Ev
 mod tests {
     use super::{check, check_history, is_ambiguous, is_strictly_serializable};
     use crate::{
-        recorder::{Completion, Invocation},
+        recorder::{Completion, Invocation, Operation},
         runner::run_simulated,
         scenario::Scenario,
         seed::Seed,
@@ -77,11 +77,16 @@ mod tests {
     #[test]
     fn ambiguous_histories_are_not_checked() {
         let workload = workloads::by_name("blind-writes");
-        let mut run = run_simulated(&Scenario::for_workload(workload, Seed(1)));
+        let mut runs =
+            (1..=20).map(|seed| run_simulated(&Scenario::for_workload(workload, Seed(seed))));
+        let is_put =
+            |operation: &&Operation| matches!(operation.invocation, Invocation::Put { .. });
+        let run = runs.find(|run| run.history.operations.iter().filter(is_put).count() >= 5);
+        let mut run = run.expect("a run with puts");
         assert!(!is_ambiguous(&run) && check_history(&run).is_ok());
         let operations = &mut run.history.operations;
         for index in 0..operations.len() {
-            if matches!(operations[index].invocation, Invocation::Put { .. }) {
+            if is_put(&&operations[index]) {
                 operations[index].completion = Completion::Unknown("no response".to_owned());
                 let mut copy = operations[index].clone();
                 operations[index].process = 100_000 + 2 * i64::try_from(index).expect("small");
