@@ -8,7 +8,7 @@ use trandb_storage::Fsync;
 
 use super::{
     host::NodeCounts,
-    run::{Change, Disaster, DiskPlan, NodesPlan, run},
+    run::{Change, Disaster, DiskPlan, NodesPlan, Outcome, run},
     seeds::hold,
 };
 
@@ -123,15 +123,18 @@ fn slow_removal() -> NodesPlan {
     }
 }
 
-fn assert_passes(plan: &NodesPlan) {
+fn assert_passes(plan: &NodesPlan) -> Outcome {
     let outcome = run(plan);
     assert_eq!(outcome.violation, None);
     assert!(outcome.counts.snapshots > 1, "{:?}", outcome.counts);
+    outcome
 }
 
 #[test]
 fn ready_node_serves_a_shard_that_it_receives() {
-    assert_passes(&slow_removal());
+    let mut refusing = assert_passes(&slow_removal()).refusing;
+    refusing.remove(&1);
+    assert!(refusing.is_empty(), "members have refused: {refusing:?}");
 }
 
 /// A node of an earlier release would exit at the later version, and take its votes along.

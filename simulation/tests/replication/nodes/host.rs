@@ -1,7 +1,7 @@
 //! A simulated process with a whole node. Its clients stay with the node when it is isolated.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     num::{NonZeroU8, NonZeroU16},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -129,6 +129,8 @@ pub(crate) struct World {
     pub(crate) counts: NodeCounts,
     /// The time of the last write through each host.
     pub(crate) last_written: BTreeMap<usize, Duration>,
+    /// The hosts that have refused a request.
+    pub(crate) refusing: BTreeSet<usize>,
     /// The host that has to recover the cluster.
     pub(crate) survivor: Option<usize>,
     pub(crate) recovery: Option<PendingRecovery>,
@@ -137,6 +139,11 @@ pub(crate) struct World {
 }
 
 impl World {
+    fn record_refusal(&mut self, host: usize) {
+        self.counts.refused += 1;
+        self.refusing.insert(host);
+    }
+
     /// Sends an action to the node of a host. A stopped node ignores it.
     pub(crate) fn send_admin_action(&self, host: usize, action: AdminAction) {
         if let Some(actions) = self.admin_actions.get(&host) {
@@ -543,7 +550,7 @@ impl Client {
                 world
                     .trace
                     .add(format_args!("{process} put {key}: {error:?}"));
-                world.counts.refused += 1;
+                world.record_refusal(self.host);
                 world.history.refused(&key, &value);
             }
             Err(error) => {
@@ -575,7 +582,7 @@ impl Client {
             Ok(other) => panic!("no key is locked or expires: {other:?}"),
             Err(error) => {
                 assert!(error.changed_nothing(), "a read changes nothing");
-                world.counts.refused += 1;
+                world.record_refusal(self.host);
             }
         }
     }
@@ -599,7 +606,7 @@ impl Client {
         let listed = router.list(shard, &listing, deadline).await;
         let mut world = self.world.lock();
         let Ok(listed) = listed else {
-            world.counts.refused += 1;
+            world.record_refusal(self.host);
             return;
         };
         world.counts.listed += 1;

@@ -171,6 +171,8 @@ pub(crate) struct Outcome {
     pub(crate) counts: NodeCounts,
     /// The time of the last write through each host.
     pub(crate) last_written: BTreeMap<usize, Duration>,
+    /// The hosts that have refused a request.
+    pub(crate) refusing: BTreeSet<usize>,
     /// The number of writes, syncs and renames on the disk of each host.
     pub(crate) disk_operations: BTreeMap<usize, u64>,
     /// The first violation.
@@ -217,6 +219,7 @@ pub(crate) fn run(plan: &NodesPlan) -> Outcome {
             .map(|(host, (_, disk))| (*host, disk.operations()))
             .collect(),
         last_written: world.last_written.clone(),
+        refusing: world.refusing.clone(),
         violation: violation.map(|violation| {
             let lines: Vec<&str> = world.trace.lines().map(String::as_str).collect();
             format!("{}\n\n{violation}", lines.join("\n"))

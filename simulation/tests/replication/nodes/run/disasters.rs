@@ -167,10 +167,13 @@ impl Run<'_> {
     }
 
     fn stalled_disk(&mut self, hosts: &[usize]) -> Result<(), String> {
-        let disk = self.world.lock().disks[&hosts[0]].1.clone();
+        // It leads one shard, and may follow in others.
+        let voters = replica_hosts(self.world.lock().nodes(), ShardId(0));
+        let stalled = voters.first().copied().unwrap_or(hosts[0]);
+        let disk = self.world.lock().disks[&stalled].1.clone();
         disk.set_stalled(true);
         self.pause(HANDOVER_MS)?;
-        self.check_handed_over(hosts[0])?;
+        self.check_handed_over(stalled)?;
         let since = self.sim.elapsed();
         self.pause(4_000)?;
         let last_written = self.world.lock().last_written.clone();
