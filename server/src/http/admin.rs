@@ -87,8 +87,8 @@ pub(super) async fn transfer<S: Shards>(
         type is required because browsers send it to another site only after a CORS preflight"),
     params(("dead" = Option<Vec<String>>, Query, description = "Name of a dead member that was not \
         restarted. Repeat it for each"),
-        ("allow_empty" = Option<Vec<u16>>, Query, description = "Number of a shard that may start empty, \
-        if no replica of it is left. Repeat it for each")),
+        ("allow_empty" = Option<Vec<u16>>, Query, maximum = 65535, description = "Number of a shard that may \
+        start empty, if no replica of it is left. Repeat it for each")),
     responses((status = 200, description = "The recovered groups, empty if none needed recovery", body = Vec<RecoveredGroup>)),
 )]
 pub(super) async fn recover<S: Shards>(
