@@ -450,7 +450,12 @@ async fn recover_and_verify(
     let me = node.status().map(|status| status.me.node);
     let others = node.status().map_or_else(Vec::new, |status| status.members);
     let others = others.into_iter().filter(|member| Some(member.node) != me);
-    let dead: Vec<String> = others.map(|member| member.info.name).collect();
+    let mut dead: Vec<String> = others.map(|member| member.info.name).collect();
+    // By id, since a new member may have the name of a removed node.
+    if let Some(map) = node.map() {
+        let departing = map.departing().keys().filter(|node| Some(**node) != me);
+        dead.extend(departing.map(ToString::to_string));
+    }
     let recovered = node.recover(&dead, &[], Instant::now() + Duration::from_secs(5));
     let recovered = recovered.await.map_err(|error| error.to_string())?;
     let router = node.joined().await.ok_or("the node has stopped")?;
