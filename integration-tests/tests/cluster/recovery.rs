@@ -200,7 +200,7 @@ async fn shard_starts_empty_only_after_its_own_confirmation() {
     eventually("each node holds one shard", async || {
         let status = cluster_status(&cluster, 0).await;
         let members = status["members"].as_array().expect("a list");
-        members.iter().all(|member| member["holds"] == 1)
+        members.iter().all(|member| member["holds"] == 1) && status["ready"] == true
     })
     .await;
     let status = cluster_status(&cluster, 0).await;
@@ -210,7 +210,11 @@ async fn shard_starts_empty_only_after_its_own_confirmation() {
     let lost = &lost.expect("a shard of n3")["shard"];
     cluster.kill(2);
     eventually("a node without the shard is not ready", async || {
-        cluster_status(&cluster, 0).await["ready"] == false
+        let status = cluster_status(&cluster, 0).await;
+        let only_one_is_lost = groups(&status)
+            .iter()
+            .all(|group| group["ready"] == (group["shard"] != *lost));
+        only_one_is_lost && status["ready"] == false
     })
     .await;
     let other = (lost.as_u64().expect("a number") + 1) % 3;
