@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     ErrorCode, InvalidTransaction, Key, Ttl, Value,
-    limits::{TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX, VALUE_BYTES_MAX},
-    transaction::{Check, List, Operations, Write, check_unique},
+    limits::VALUE_BYTES_MAX,
+    transaction::{self, Check, Operations, Write},
 };
 
 /// The longest text of an `i64`, in bytes.
@@ -256,22 +256,8 @@ impl TransactionOps {
 
     /// Checks that the transaction is not empty, is within the limits, and names a key once per list.
     pub fn validate(&self) -> Result<(), InvalidTransaction> {
-        match self.len() {
-            0 => return Err(InvalidTransaction::Empty),
-            actual if actual > TRANSACTION_OPERATIONS_MAX => {
-                return Err(InvalidTransaction::TooManyOperations { actual });
-            }
-            _ => {}
-        }
-        check_unique(List::Checks, &self.checks.iter().map(|check| &check.key))?;
-        check_unique(List::Reads, &self.reads.iter())?;
-        check_unique(List::Writes, &self.changed())?;
-        match self.bytes() {
-            actual if actual > TRANSACTION_BYTES_MAX => {
-                Err(InvalidTransaction::TooLarge { actual })
-            }
-            _ => Ok(()),
-        }
+        let written = self.writes.iter().map(Mutation::key);
+        transaction::validate(&self.checks, &self.reads, &written, self.bytes())
     }
 }
 

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, fmt, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    ErrorCode, InvalidKey, Key, TransactionOps, Value, ValueTooLarge, Version,
+    ErrorCode, InvalidKey, Key, Value, ValueTooLarge, Version,
     limits::{KEY_BYTES_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX, VALUE_BYTES_MAX},
 };
 
@@ -85,7 +85,8 @@ impl Write {
     }
 }
 
-/// The checks, reads, puts and deletes of a transaction. [`TransactionOps`] has all kinds of writes.
+/// The checks, reads, puts and deletes of a transaction. [`TransactionOps`](crate::TransactionOps) has all
+/// kinds of writes.
 ///
 /// Reads return the values before the writes.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
@@ -142,7 +143,9 @@ impl TransactionBody {
     ///
     /// The first problem found.
     pub fn new(operations: Operations) -> Result<Self, InvalidTransaction> {
-        TransactionOps::from(&operations).validate()?;
+        let written = operations.writes.iter().map(Write::key);
+        let bytes = operations.bytes();
+        validate(&operations.checks, &operations.reads, &written, bytes)?;
         Ok(Self(Arc::new(operations)))
     }
 
@@ -159,7 +162,31 @@ impl TransactionBody {
     }
 }
 
-pub(crate) fn check_unique<'a>(
+/// Checks that a transaction is not empty, is within the limits, and names a key once per list.
+/// `bytes` is the total size of its keys and values.
+pub(crate) fn validate<'a>(
+    checks: &[Check],
+    reads: &[Key],
+    written: &(impl ExactSizeIterator<Item = &'a Key> + Clone),
+    bytes: usize,
+) -> Result<(), InvalidTransaction> {
+    match checks.len() + reads.len() + written.len() {
+        0 => return Err(InvalidTransaction::Empty),
+        actual if actual > TRANSACTION_OPERATIONS_MAX => {
+            return Err(InvalidTransaction::TooManyOperations { actual });
+        }
+        _ => {}
+    }
+    check_unique(List::Checks, &checks.iter().map(|check| &check.key))?;
+    check_unique(List::Reads, &reads.iter())?;
+    check_unique(List::Writes, written)?;
+    if bytes > TRANSACTION_BYTES_MAX {
+        return Err(InvalidTransaction::TooLarge { actual: bytes });
+    }
+    Ok(())
+}
+
+fn check_unique<'a>(
     list: List,
     keys: &(impl Iterator<Item = &'a Key> + Clone),
 ) -> Result<(), InvalidTransaction> {
