@@ -29,6 +29,13 @@ pub(crate) struct ParseError {
     pub(crate) reason: String,
 }
 
+impl Value {
+    /// Parses EDN: `nil`, `0`, `"text"`, `:text`.
+    pub fn from_edn(text: &str) -> Result<Self, String> {
+        parse(text).map_err(|error| error.reason)
+    }
+}
+
 /// Parses a text that holds exactly one form.
 pub(crate) fn parse(text: &str) -> Result<Value, ParseError> {
     let mut parser = Parser::new(text);

@@ -14,6 +14,7 @@
 //!
 //! Tests: beside each module; `tests/it` for whole files, `fuzz/` for arbitrary bytes.
 
+mod detection;
 mod edn;
 mod edn_event;
 mod encoding;

@@ -10,7 +10,9 @@ use std::io::{BufRead, BufReader, Read};
 use compact_str::CompactString;
 
 use super::{
-    BadHistory, EVENT_BYTES_MAX, Event, Field, Format, Kind, Value, edn_event,
+    BadHistory, EVENT_BYTES_MAX, Event, Field, Format, Kind, Value,
+    detection::detect_format,
+    edn_event,
     encoding::{self, BUFFER_BYTES},
     json::{self, Access, ParsedEventSeed, Session},
     log,
@@ -42,7 +44,7 @@ impl<'a> Events<'a> {
             return Ok(Self::with_format(source, format));
         }
         let (start, source) = encoding::peek_start(source, DETECTION_BYTES_MAX)?;
-        let format = Format::detect(&start).ok_or_else(|| {
+        let format = detect_format(&start).ok_or_else(|| {
             BadHistory::whole(if start.trim_ascii().is_empty() {
                 "the history is empty"
             } else {

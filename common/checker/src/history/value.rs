@@ -42,11 +42,6 @@ pub enum Value {
 }
 
 impl Value {
-    /// Parses EDN: `nil`, `0`, `"text"`, `:text`.
-    pub fn from_edn(text: &str) -> Result<Self, String> {
-        super::edn::parse(text).map_err(|error| error.reason)
-    }
-
     /// Returns the text, if the value is one.
     pub fn as_text(&self) -> Option<&str> {
         match self {

@@ -10,7 +10,7 @@
 use std::collections::HashSet;
 
 use super::{
-    checker::{Violation, is_illegal},
+    any_search::is_illegal,
     model::{Model, Operation},
 };
 use crate::{
@@ -32,6 +32,14 @@ const OPERATIONS_SHOWN_MAX: usize = 100;
 
 /// Maximum size of a core that is shown with ordering constraints.
 const OPERATIONS_WITH_EDGES_MAX: usize = 40;
+
+/// The reason why a part is illegal. Numbers are positions in the part.
+pub(super) enum Violation {
+    /// The search could not get past the return of this operation.
+    Stuck(usize),
+    /// These operations contradict each other. The first one is reported as the offending one.
+    Core(Vec<usize>),
+}
 
 /// Explains why a part is illegal, with as few operations as possible.
 pub(super) fn explain<M: Model>(

@@ -14,6 +14,7 @@
 //!
 //! Tests: `tests/it/linearizability`.
 
+mod any_search;
 mod automaton;
 mod bit_set;
 mod checker;

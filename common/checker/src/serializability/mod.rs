@@ -30,6 +30,7 @@ mod order;
 mod polygraph;
 mod registers;
 mod replay;
+mod slots;
 mod transaction;
 
 use std::fmt;

@@ -13,13 +13,14 @@ use crate::{
     history::Value,
     linearizability::{
         model::Operation,
-        models::{Kv, KvAction, KvOp},
+        models::{KvAction, KvOp},
     },
 };
 
 /// Adds to each append the text that it was appended to. Returns `None` if the reads are ambiguous.
-pub(super) fn refine(model: &Kv, part: &[&Operation<KvOp>]) -> Option<Vec<KvOp>> {
-    let texts = Fragments::collect(model, part)?;
+/// `absent` is the value that a missing key reads as.
+pub(super) fn refine(absent: Option<&Value>, part: &[&Operation<KvOp>]) -> Option<Vec<KvOp>> {
+    let texts = Fragments::collect(absent, part)?;
     let mut before = HashMap::new();
     for operation in part.iter().filter(|operation| !operation.unknown) {
         match &operation.op.action {
@@ -74,8 +75,8 @@ struct Fragments {
 impl Fragments {
     /// Collects the texts of a part. Returns `None` if there are no appends, or two of the same
     /// text.
-    fn collect(model: &Kv, part: &[&Operation<KvOp>]) -> Option<Self> {
-        let mut prefixes = BTreeSet::from([model.absent.as_ref()?.to_string()]);
+    fn collect(absent: Option<&Value>, part: &[&Operation<KvOp>]) -> Option<Self> {
+        let mut prefixes = BTreeSet::from([absent?.to_string()]);
         let mut appended = BTreeSet::new();
         for operation in part {
             match &operation.op.action {

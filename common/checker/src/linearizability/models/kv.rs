@@ -4,76 +4,10 @@ use crate::{
     history::Value,
     linearizability::{
         model::{Decision, Model, Operation, Rank},
-        models::appends,
+        models::{Condition, KvAction, KvOp, appends},
         unique_values::{self, Access, RegisterOperation},
     },
 };
-
-/// An operation on a key.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct KvOp {
-    /// The key.
-    pub key: Value,
-    /// The action and its result.
-    pub action: KvAction,
-}
-
-/// An action on a key. Values that the response did not contain are `None`.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum KvAction {
-    /// Read a missing key.
-    GetAbsent,
-    /// Read a value.
-    Get {
-        /// The value read.
-        value: Option<Value>,
-        /// The version read.
-        version: Option<Value>,
-    },
-    /// Wrote a value.
-    Put {
-        /// The value written.
-        value: Value,
-        /// The condition, which held.
-        condition: Option<Condition>,
-        /// The version assigned to the write.
-        version: Option<Value>,
-    },
-    /// Appended a text to the current one.
-    Append(Value),
-    /// Appended a text to exactly this one. [`Kv`] derives this if a read shows the append.
-    AppendTo {
-        /// The text before the append.
-        before: Value,
-        /// The appended text.
-        added: Value,
-    },
-    /// Appended a text that no read shows. [`Kv`] derives this.
-    AppendUnseen,
-    /// Deleted the value.
-    Delete {
-        /// The condition, which held.
-        condition: Option<Condition>,
-    },
-    /// A conditional write without effect, because its condition did not hold.
-    ConditionFailed {
-        /// The condition, which did not hold.
-        condition: Condition,
-        /// The current version. [`Value::Nil`] if the key had no value.
-        current: Option<Value>,
-    },
-}
-
-/// The condition of a write.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Condition {
-    /// The key has no value.
-    Absent,
-    /// The key has a value.
-    Present,
-    /// The value has this version.
-    Version(Value),
-}
 
 /// The guarantees that versions give.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -271,7 +205,7 @@ impl Model for Kv {
     }
 
     fn refine(&self, part: &[&Operation<KvOp>]) -> Option<Vec<KvOp>> {
-        appends::refine(self, part)
+        appends::refine(self.absent.as_ref(), part)
     }
 
     fn decide(&self, part: &[&Operation<KvOp>]) -> Option<Decision> {

@@ -20,7 +20,7 @@ pub(super) use greedy::greedy;
 
 use super::Options;
 use super::graph::{EdgeKind, Graph, GraphEdge, Label, index};
-use super::registers::{NONE, Read, Slots, UncertainRead};
+use super::slots::{NONE, Read, Slots, UncertainRead};
 
 /// Maximum number of constraints. The search does not start with more.
 const CONSTRAINTS_MAX: usize = 8_000_000;

@@ -10,7 +10,6 @@
 //! registers.
 
 mod evidence;
-mod slots;
 
 use foldhash::{HashMap, HashMapExt};
 
@@ -18,15 +17,13 @@ use super::explain::{Explain, enumerate};
 use super::graph::{Builder, EdgeKind, Graph, index};
 use super::lookup::{HashIndex, KeyNumbers, hash};
 use super::polygraph::{self, Solution};
+use super::slots::{NONE, Read, Slots, UncertainRead};
 use super::{Options, RegisterOp, Transaction, Unusable, Version, order, replay};
 use evidence::with_version;
-pub(super) use slots::{Read, Slots, UncertainRead};
 
 use crate::evidence::{Evidence, Verdict};
 use crate::history::{OperationId, Outcome, Value};
 
-/// Marks a missing slot or transaction.
-pub(super) const NONE: u32 = u32::MAX;
 /// Maximum number of findings per anomaly, without cycles.
 const EVIDENCE_PER_ANOMALY_MAX: usize = 4;
 /// Maximum number of unexplained reads that are classified.
