@@ -11,8 +11,9 @@ use http::{HeaderValue, header::InvalidHeaderValue};
 use crate::{
     Client, Endpoint, Error, InvalidEndpoint, RetryPolicy, Transport,
     leader_cache::LeaderCache,
+    pending_acks::PendingAcks,
     sender::{Endpoints, JitterSeeds, Sender},
-    transaction::{PendingAcks, TransactionIds},
+    transaction_ids::TransactionIds,
     transport::{DynTransport, HttpOptions, HttpTransport},
 };
 
@@ -47,6 +48,23 @@ pub struct ClientBuilder {
     jitter_seed: Option<u64>,
     prefer_leaders: bool,
     authorization: Option<Result<HeaderValue, InvalidHeaderValue>>,
+}
+
+impl Client {
+    /// Creates a client of the server at `endpoint`, such as `http://host:port`. It connects with
+    /// its first request.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `endpoint` is invalid.
+    pub fn connect(endpoint: impl AsRef<str>) -> Result<Self, Error> {
+        Self::builder().endpoint(endpoint).build()
+    }
+
+    /// Returns a builder with the default settings.
+    pub fn builder() -> ClientBuilder {
+        ClientBuilder::new()
+    }
 }
 
 impl ClientBuilder {

@@ -3,23 +3,22 @@
 use std::{fmt, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use http::{Method, Request, Response, header::CONTENT_TYPE, request};
+use http::{Method, Request, Response};
 use tokio::time::Instant;
 use trandb_common::{
     path,
     wire::{
         cluster::{ClusterOverview, ClusterStatus, RecoveredGroup},
         slow::SlowRequests,
-        transaction::JSON_CONTENT_TYPE,
     },
 };
 
 use crate::{
-    ClientBuilder, Delete, Error, InvalidKey, Key, Limits, List, Put, Value, ValueTooLarge,
-    Version,
+    Entry, Error, InvalidKey, Key, Limits, Stat, Ttl,
+    effect::Effect,
     error::Kind,
+    request::{TTL, admin_request, read_request},
     response::{self, AttemptError},
-    retry::Effect,
     sender::Sender,
 };
 
@@ -31,40 +30,7 @@ pub struct Client {
     pub(crate) sender: Arc<Sender>,
 }
 
-/// A value and its version.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Entry {
-    /// The value's bytes.
-    pub value: Bytes,
-    /// The version created by the write of this value.
-    pub version: Version,
-}
-
-/// A value's version and size, without its bytes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Stat {
-    /// The version created by the write of this value.
-    pub version: Version,
-    /// The value's size in bytes.
-    pub size: u64,
-}
-
 impl Client {
-    /// Creates a client of the server at `endpoint`, such as `http://host:port`. It connects with
-    /// its first request.
-    ///
-    /// # Errors
-    ///
-    /// Fails if `endpoint` is invalid.
-    pub fn connect(endpoint: impl AsRef<str>) -> Result<Self, Error> {
-        Self::builder().endpoint(endpoint).build()
-    }
-
-    /// Returns a builder with the default settings.
-    pub fn builder() -> ClientBuilder {
-        ClientBuilder::new()
-    }
-
     pub(crate) fn from_sender(sender: Arc<Sender>) -> Self {
         Self { sender }
     }
@@ -96,12 +62,12 @@ impl Client {
     pub async fn get_with_ttl(
         &self,
         key: impl TryInto<Key, Error: Into<InvalidKey>>,
-    ) -> Result<Option<(Entry, Option<crate::Ttl>)>, Error> {
+    ) -> Result<Option<(Entry, Option<Ttl>)>, Error> {
         let (key, request) = key_read_request(Method::GET, key)?;
         let read = |response: &Response<Bytes>| {
             let ttl = response
                 .headers()
-                .get(crate::write::TTL)
+                .get(TTL)
                 .and_then(|ttl| ttl.to_str().ok()?.parse().ok());
             Ok(response::parse_get(response)?.map(|entry| (entry, ttl)))
         };
@@ -117,63 +83,6 @@ impl Client {
         let (key, request) = key_read_request(Method::HEAD, key)?;
         self.send(Some(&key), Effect::Read, request, response::parse_head)
             .await
-    }
-
-    /// Writes `value` under `key`. Awaiting the result sends the request and returns the new
-    /// version.
-    ///
-    /// An existing value is replaced, unless [`if_version`](Put::if_version) or
-    /// [`if_absent`](Put::if_absent) is set.
-    pub fn put(
-        &self,
-        key: impl TryInto<Key, Error: Into<InvalidKey>>,
-        value: impl TryInto<Value, Error: Into<ValueTooLarge>>,
-    ) -> Put {
-        Put::new(
-            self.clone(),
-            key.try_into().map_err(Into::into),
-            value.try_into().map_err(Into::into),
-        )
-    }
-
-    /// Deletes `key`, which need not have a value. Awaiting the result sends the request.
-    ///
-    /// ```
-    /// # use trandb_client::Client;
-    /// # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/memory.rs"));
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// # let client = Client::builder().transport(memory::Memory::default()).build()?;
-    /// let version = client.put("user/1", "Ada").await?;
-    /// client.delete("user/1").if_version(version).await?;
-    /// client.delete("user/1").await?;
-    /// # Ok(())
-    /// # }
-    /// ```
-    pub fn delete(&self, key: impl TryInto<Key, Error: Into<InvalidKey>>) -> Delete {
-        Delete::new(self.clone(), key.try_into().map_err(Into::into))
-    }
-
-    /// Lists the keys that start with `prefix`, in byte order. An empty prefix lists all keys.
-    /// Awaiting the result returns one page; [`stream`](List::stream) returns all keys.
-    ///
-    /// ```
-    /// # use trandb_client::Client;
-    /// # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/memory.rs"));
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// # let client = Client::builder().transport(memory::Memory::default()).build()?;
-    /// for name in ["user/2", "user/1", "team/1"] {
-    ///     client.put(name, "").await?;
-    /// }
-    /// let page = client.list("user/").await?;
-    /// assert_eq!(page.keys[0].key.as_str(), "user/1");
-    /// assert_eq!(page.keys.len(), 2);
-    /// # Ok(())
-    /// # }
-    /// ```
-    pub fn list(&self, prefix: impl Into<String>) -> List {
-        List::new(self.clone(), prefix.into())
     }
 
     /// Returns the limits of the server. Each call sends a request.
@@ -320,34 +229,4 @@ fn key_read_request(
         .map_err(|error| Error::not_sent(Kind::InvalidKey(error.into()), Effect::Read))?;
     let request = read_request(method, &path::of_key(&key))?;
     Ok((key, request))
-}
-
-/// Builds a read request without headers or a body.
-pub(crate) fn read_request(method: Method, path_and_query: &str) -> Result<Request<Bytes>, Error> {
-    let request = Request::builder().method(method).uri(path_and_query);
-    build_request(request, Bytes::new(), Effect::Read)
-}
-
-/// Builds a request that changes the cluster. The body is empty, but its content type is JSON:
-/// servers reject requests that a web page could send without a preflight.
-pub(crate) fn admin_request(path_and_query: &str, effect: Effect) -> Result<Request<Bytes>, Error> {
-    let request = Request::builder().method(Method::POST).uri(path_and_query);
-    let request = request.header(CONTENT_TYPE, JSON_CONTENT_TYPE);
-    build_request(request, Bytes::new(), effect)
-}
-
-/// Finishes a request. Keys and versions are valid at this point, so this does not fail in
-/// practice.
-pub(crate) fn build_request(
-    request: request::Builder,
-    body: Bytes,
-    effect: Effect,
-) -> Result<Request<Bytes>, Error> {
-    request.body(body).map_err(|error| {
-        let kind = Kind::Configuration {
-            reason: "the request cannot be encoded as HTTP",
-            source: Some(error.into()),
-        };
-        Error::not_sent(kind, effect)
-    })
 }

@@ -10,7 +10,7 @@ use trandb_common::{
 
 use crate::{
     Endpoint, TransportError,
-    retry::{self, Effect},
+    effect::Effect,
     transport::{BoxError, Stage},
 };
 
@@ -111,6 +111,59 @@ impl Kind {
     }
 }
 
+/// Returns whether a request may be retried after this failure: it may succeed, and a write cannot
+/// happen twice.
+pub(crate) fn may_retry(effect: Effect, failure: &Kind) -> bool {
+    let repeatable = match effect {
+        Effect::Read | Effect::IdempotentWrite => true,
+        Effect::Write => false,
+    };
+    match failure {
+        Kind::Configuration { .. }
+        | Kind::InvalidKey(_)
+        | Kind::ValueTooLarge(_)
+        | Kind::InvalidLimit { .. }
+        | Kind::InvalidTransaction(_)
+        | Kind::InvalidResponse { .. } => false,
+        Kind::Aborted(_) => true,
+        Kind::Transport { error, .. } => match error.stage {
+            Stage::NotSent => true,
+            Stage::MaybeSent => repeatable,
+            Stage::ResponseTooLarge => false,
+        },
+        Kind::TimedOut { .. } => repeatable,
+        Kind::Problem(problem) => {
+            problem.retryable && (repeatable || problem.outcome == Outcome::NotCommitted)
+        }
+        Kind::NotTrandb(status) => repeatable && is_transient(*status),
+    }
+}
+
+/// Returns whether the endpoint caused the failure, so that another one may succeed.
+pub(crate) fn is_endpoint_failure(failure: &Kind) -> bool {
+    match failure {
+        Kind::Configuration { .. }
+        | Kind::InvalidKey(_)
+        | Kind::ValueTooLarge(_)
+        | Kind::InvalidLimit { .. }
+        | Kind::InvalidTransaction(_)
+        | Kind::Aborted(_)
+        | Kind::InvalidResponse { .. } => false,
+        Kind::Transport { error, .. } => error.stage != Stage::ResponseTooLarge,
+        Kind::TimedOut { .. } => true,
+        Kind::Problem(problem) => {
+            problem.code == ErrorCode::NotReady.as_str()
+                || problem.code == ErrorCode::ShardUnavailable.as_str()
+        }
+        Kind::NotTrandb(status) => is_transient(*status),
+    }
+}
+
+/// Statuses of proxies and gateways whose backend is down or overloaded.
+fn is_transient(status: StatusCode) -> bool {
+    matches!(status.as_u16(), 408 | 429 | 502 | 503 | 504)
+}
+
 impl Error {
     pub(crate) fn new(kind: Kind, effect: Effect, attempts: u32) -> Self {
         Self(Box::new(Inner {
@@ -187,7 +240,7 @@ impl Error {
     /// Returns whether the same call may succeed later and is safe to repeat. The client itself
     /// would have retried it, had attempts and time not run out.
     pub fn is_retryable(&self) -> bool {
-        retry::may_retry(self.0.effect, &self.0.kind)
+        may_retry(self.0.effect, &self.0.kind)
     }
 
     /// Returns whether a condition failed: the key has another version (412), or a check of a
@@ -386,6 +439,120 @@ impl StdError for Error {
             Kind::Transport { error, .. } => error.source(),
             Kind::Aborted(error) => error.source(),
             _ => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ALL: [Effect; 3] = [Effect::Read, Effect::Write, Effect::IdempotentWrite];
+
+    fn transport(error: TransportError) -> Kind {
+        Kind::Transport {
+            endpoint: "http://a".parse().expect("an endpoint"),
+            error,
+        }
+    }
+
+    fn timed_out() -> Kind {
+        Kind::TimedOut {
+            endpoint: "http://a".parse().expect("an endpoint"),
+            after: Duration::from_secs(1),
+        }
+    }
+
+    fn foreign(status: u16) -> Kind {
+        Kind::NotTrandb(StatusCode::from_u16(status).expect("a status"))
+    }
+
+    fn problem(code: ErrorCode) -> Kind {
+        Kind::Problem(Box::new(Problem::new(code, "d")))
+    }
+
+    /// Whether a read, a write and an idempotent write may be retried.
+    fn allowed(failure: &Kind) -> [bool; 3] {
+        ALL.map(|effect| may_retry(effect, failure))
+    }
+
+    #[test]
+    fn unsent_requests_may_be_retried() {
+        assert_eq!(
+            allowed(&transport(TransportError::not_sent("x"))),
+            [true; 3]
+        );
+    }
+
+    #[test]
+    fn unknown_outcomes_are_retried_if_idempotent() {
+        let unknown = [
+            transport(TransportError::maybe_sent("x")),
+            timed_out(),
+            problem(ErrorCode::OutcomeUnknown),
+            foreign(408),
+            foreign(429),
+            foreign(502),
+            foreign(503),
+            foreign(504),
+        ];
+        for failure in unknown {
+            assert_eq!(allowed(&failure), [true, false, true], "{failure}");
+        }
+    }
+
+    #[test]
+    fn permanent_failures_are_never_retried() {
+        let last = [
+            transport(TransportError::answer_too_large()),
+            foreign(400),
+            foreign(500),
+            foreign(301),
+            Kind::InvalidResponse {
+                status: StatusCode::OK,
+                reason: "x",
+                source: None,
+            },
+            Kind::Configuration {
+                reason: "x",
+                source: None,
+            },
+            Kind::InvalidLimit { actual: 0 },
+        ];
+        for failure in last {
+            assert_eq!(allowed(&failure), [false; 3], "{failure}");
+        }
+    }
+
+    #[test]
+    fn error_codes_decide_retries() {
+        for code in ErrorCode::ALL {
+            let certain = code.outcome() == Outcome::NotCommitted;
+            let again = code.retryable();
+            assert_eq!(
+                allowed(&problem(code)),
+                [again, again && certain, again],
+                "{code}"
+            );
+        }
+    }
+
+    /// A write is only retried elsewhere if it is safe to repeat, but the next call benefits.
+    #[test]
+    fn endpoint_failures_differ_from_request_failures() {
+        for (failure, expected) in [
+            (transport(TransportError::not_sent("x")), true),
+            (transport(TransportError::maybe_sent("x")), true),
+            (transport(TransportError::answer_too_large()), false),
+            (timed_out(), true),
+            (foreign(502), true),
+            (foreign(404), false),
+            (problem(ErrorCode::NotReady), true),
+            (problem(ErrorCode::ShardUnavailable), true),
+            (problem(ErrorCode::Overloaded), false),
+            (problem(ErrorCode::PreconditionFailed), false),
+        ] {
+            assert_eq!(is_endpoint_failure(&failure), expected, "{failure}");
         }
     }
 }

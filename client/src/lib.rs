@@ -89,26 +89,33 @@
 
 mod builder;
 mod client;
+mod effect;
 mod endpoint;
+mod entry;
 mod error;
 mod leader_cache;
 mod list;
 mod lock;
 mod monitoring;
 pub mod patterns;
+mod pending_acks;
+mod request;
 mod response;
 mod retry;
 mod sender;
 mod testing;
 mod transaction;
+mod transaction_ids;
+mod transaction_status;
 mod transport;
 mod update;
 mod watch;
 mod write;
 
 pub use builder::ClientBuilder;
-pub use client::{Client, Entry, Stat};
+pub use client::Client;
 pub use endpoint::{Endpoint, InvalidEndpoint};
+pub use entry::{Entry, Stat};
 pub use error::Error;
 pub use list::List;
 pub use lock::Lock;
@@ -130,7 +137,8 @@ pub use trandb_common::{
         watch::{Change, ChangeOp},
     },
 };
-pub use transaction::{Committed, RunTransaction, Transaction, TransactionStatus};
+pub use transaction::{Committed, RunTransaction, Transaction};
+pub use transaction_status::TransactionStatus;
 pub use transport::{BodyStream, HttpTransport, TowerTransport, Transport, TransportError};
 pub use update::{KeyUpdate, SetTtl};
 pub use watch::{Watch, WatchEvent, WatchStream};

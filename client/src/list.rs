@@ -12,7 +12,10 @@ use trandb_common::{
 
 use crate::{
     Client, DeletedKeys, Error, InvalidKey, Key, KeyCount, KeyInfo, KeyPage, ListPage, ListedKey,
-    client, error::Kind, response, retry::Effect,
+    effect::Effect,
+    error::Kind,
+    request::{build_request, read_request},
+    response,
 };
 
 /// A request for a listing, made by [`Client::list`].
@@ -32,8 +35,32 @@ pub struct List {
     consistent: bool,
 }
 
+impl Client {
+    /// Lists the keys that start with `prefix`, in byte order. An empty prefix lists all keys.
+    /// Awaiting the result returns one page; [`stream`](List::stream) returns all keys.
+    ///
+    /// ```
+    /// # use trandb_client::Client;
+    /// # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/memory.rs"));
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let client = Client::builder().transport(memory::Memory::default()).build()?;
+    /// for name in ["user/2", "user/1", "team/1"] {
+    ///     client.put(name, "").await?;
+    /// }
+    /// let page = client.list("user/").await?;
+    /// assert_eq!(page.keys[0].key.as_str(), "user/1");
+    /// assert_eq!(page.keys.len(), 2);
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn list(&self, prefix: impl Into<String>) -> List {
+        List::new(self.clone(), prefix.into())
+    }
+}
+
 impl List {
-    pub(crate) fn new(client: Client, prefix: String) -> Self {
+    fn new(client: Client, prefix: String) -> Self {
         Self {
             client,
             prefix,
@@ -124,7 +151,7 @@ impl List {
 
     /// Returns one page, with the time to live of each key.
     pub async fn page(&self) -> Result<KeyPage, Error> {
-        let request = client::read_request(Method::GET, &self.target(path::KEYS, false)?)?;
+        let request = read_request(Method::GET, &self.target(path::KEYS, false)?)?;
         let after = self.after.as_ref().and_then(|after| after.as_ref().ok());
         let page = |response: &Response<Bytes>| response::parse_list(response, after, self.reverse);
         self.client.send(None, Effect::Read, request, page).await
@@ -137,7 +164,7 @@ impl List {
             ..self.clone()
         }
         .target("/count", false)?;
-        let request = client::read_request(Method::GET, &target)?;
+        let request = read_request(Method::GET, &target)?;
         self.client
             .send(None, Effect::Read, request, response::parse_json)
             .await
@@ -147,7 +174,7 @@ impl List {
     /// prefix selects all keys.
     pub async fn delete_page(&self) -> Result<DeletedKeys, Error> {
         let request = http::Request::delete(self.target(path::KEYS, true)?);
-        let request = client::build_request(request, Bytes::new(), Effect::Write)?;
+        let request = build_request(request, Bytes::new(), Effect::Write)?;
         self.client
             .send(None, Effect::Write, request, response::parse_json)
             .await

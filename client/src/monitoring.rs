@@ -3,7 +3,7 @@
 use http::Method;
 use trandb_common::wire::diagnostics::Diagnostics;
 
-use crate::{Client, Error, client::read_request, response, retry::Effect};
+use crate::{Client, Error, effect::Effect, request::read_request, response};
 
 impl Client {
     /// Returns the metrics of the responding server in the Prometheus text format.

@@ -14,12 +14,14 @@ use tokio::time::{Instant, sleep, timeout_at};
 use trandb_common::{Key, Outcome};
 
 use crate::{
-    Endpoint, Error, RetryPolicy, client,
-    error::Kind,
+    Endpoint, Error, RetryPolicy,
+    effect::Effect,
+    error::{Kind, is_endpoint_failure, may_retry},
     leader_cache::LeaderCache,
+    pending_acks::PendingAcks,
+    request::read_request,
     response::{self, AttemptError},
-    retry::{Effect, is_endpoint_failure, may_retry},
-    transaction::{PendingAcks, TransactionIds},
+    transaction_ids::TransactionIds,
     transport::DynTransport,
 };
 
@@ -68,8 +70,7 @@ impl Sender {
 
     /// Sends one request. After a failure the next refresh uses the next endpoint.
     async fn refresh_leaders(self: Arc<Self>) {
-        let (Some(leaders), Ok(request)) =
-            (&self.leaders, client::read_request(Method::GET, "/cluster"))
+        let (Some(leaders), Ok(request)) = (&self.leaders, read_request(Method::GET, "/cluster"))
         else {
             return;
         };

@@ -1,6 +1,6 @@
 //! Requests to a server that was started with `--testing`.
 
-use crate::{Client, Error, client::admin_request, response, retry::Effect};
+use crate::{Client, Error, effect::Effect, request::admin_request, response};
 
 impl Client {
     /// Removes all keys of a test server, between two tests.

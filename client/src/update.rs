@@ -9,9 +9,9 @@ use trandb_common::{mutation::parse_integer, path};
 
 use crate::{
     Client, Error, InvalidKey, Key, Ttl, Value, ValueTooLarge, Version,
+    effect::Effect,
     error::Kind,
     response::{self, AttemptError},
-    retry::Effect,
     write::{self, Condition},
 };
 

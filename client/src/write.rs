@@ -11,13 +11,13 @@ use http::{
 use trandb_common::path;
 
 use crate::{
-    Client, Error, InvalidKey, Key, Ttl, Value, ValueTooLarge, Version, client,
+    Client, Error, InvalidKey, Key, Ttl, Value, ValueTooLarge, Version,
+    effect::Effect,
     error::Kind,
+    request::{TTL, build_request},
     response::{self, AttemptError},
-    retry::Effect,
 };
 
-pub(crate) const TTL: HeaderName = HeaderName::from_static("ttl");
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
 /// A write, made by [`Client::put`] and sent when it is awaited.
@@ -49,8 +49,45 @@ pub(crate) enum Condition {
     Absent,
 }
 
+impl Client {
+    /// Writes `value` under `key`. Awaiting the result sends the request and returns the new
+    /// version.
+    ///
+    /// An existing value is replaced, unless [`if_version`](Put::if_version) or
+    /// [`if_absent`](Put::if_absent) is set.
+    pub fn put(
+        &self,
+        key: impl TryInto<Key, Error: Into<InvalidKey>>,
+        value: impl TryInto<Value, Error: Into<ValueTooLarge>>,
+    ) -> Put {
+        Put::new(
+            self.clone(),
+            key.try_into().map_err(Into::into),
+            value.try_into().map_err(Into::into),
+        )
+    }
+
+    /// Deletes `key`, which need not have a value. Awaiting the result sends the request.
+    ///
+    /// ```
+    /// # use trandb_client::Client;
+    /// # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/memory.rs"));
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let client = Client::builder().transport(memory::Memory::default()).build()?;
+    /// let version = client.put("user/1", "Ada").await?;
+    /// client.delete("user/1").if_version(version).await?;
+    /// client.delete("user/1").await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn delete(&self, key: impl TryInto<Key, Error: Into<InvalidKey>>) -> Delete {
+        Delete::new(self.clone(), key.try_into().map_err(Into::into))
+    }
+}
+
 impl Put {
-    pub(crate) fn new(
+    fn new(
         client: Client,
         key: Result<Key, InvalidKey>,
         value: Result<Value, ValueTooLarge>,
@@ -129,7 +166,7 @@ impl Put {
 }
 
 impl Delete {
-    pub(crate) fn new(client: Client, key: Result<Key, InvalidKey>) -> Self {
+    fn new(client: Client, key: Result<Key, InvalidKey>) -> Self {
         Self {
             client,
             key,
@@ -196,12 +233,12 @@ pub(crate) async fn send<A>(
     read: impl Fn(&Response<Bytes>) -> Result<A, AttemptError>,
 ) -> Result<A, Error> {
     if !is_idempotent {
-        let request = client::build_request(request, body, Effect::Write)?;
+        let request = build_request(request, body, Effect::Write)?;
         return client.send(Some(key), Effect::Write, request, read).await;
     }
     let id = client.sender.transaction_ids.next();
     let request = request.header(IDEMPOTENCY_KEY, id.to_string());
-    let request = client::build_request(request, body, Effect::IdempotentWrite)?;
+    let request = build_request(request, body, Effect::IdempotentWrite)?;
     match client
         .send(Some(key), Effect::IdempotentWrite, request.clone(), &read)
         .await

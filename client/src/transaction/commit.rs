@@ -12,15 +12,15 @@ use tokio::time::Instant;
 use trandb_common::{
     Outcome, TransactionBody, TransactionId, TransactionOps, Version,
     mutation::parse_integer,
-    wire::transaction::{self as wire, CBOR_CONTENT_TYPE, Decision},
+    wire::transaction::{self as wire, CBOR_CONTENT_TYPE},
 };
 
 use crate::{
-    Client, Entry, Error, InvalidKey, Key,
-    client::{build_request, read_request},
+    Client, Entry, Error, InvalidKey, Key, TransactionStatus,
+    effect::Effect,
     error::Kind,
+    request::{build_request, read_request},
     response::{self, AttemptError},
-    retry::Effect,
     sender::FollowsOpenAttempt,
     transaction::parse_key,
 };
@@ -35,27 +35,6 @@ pub struct Committed {
     versions: BTreeMap<Key, Version>,
     reads: Vec<(Key, Option<Entry>)>,
     results: BTreeMap<Key, Bytes>,
-}
-
-/// The outcome of a transaction, looked up by its id.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum TransactionStatus {
-    /// All of its writes happened.
-    Committed,
-    /// None of its writes happened, and none will.
-    NotCommitted,
-    /// It is still undecided.
-    InProgress,
-}
-
-impl From<Decision> for TransactionStatus {
-    fn from(decision: Decision) -> Self {
-        match decision {
-            Decision::Committed => Self::Committed,
-            Decision::NotCommitted => Self::NotCommitted,
-            Decision::InProgress => Self::InProgress,
-        }
-    }
 }
 
 impl Committed {

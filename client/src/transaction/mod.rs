@@ -11,8 +11,6 @@
 //! Dropping a transaction leaves nothing behind.
 
 mod commit;
-mod ids;
-mod pending_acks;
 mod run;
 mod updates;
 
@@ -25,13 +23,9 @@ use std::{
 use bytes::Bytes;
 use trandb_common::{Mutation, TransactionOps, transaction::Check};
 
-pub use self::{
-    commit::{Committed, TransactionStatus},
-    run::RunTransaction,
-};
-pub(crate) use self::{ids::TransactionIds, pending_acks::PendingAcks};
+pub use self::{commit::Committed, run::RunTransaction};
 use crate::{
-    Client, Entry, Error, InvalidKey, Key, Value, ValueTooLarge, error::Kind, retry::Effect,
+    Client, Entry, Error, InvalidKey, Key, Value, ValueTooLarge, effect::Effect, error::Kind,
 };
 
 /// One attempt of a transaction: its reads and buffered writes.

@@ -18,11 +18,7 @@ use tokio::time::{Instant, sleep};
 use trandb_common::path;
 
 use self::connection::Connection;
-use crate::{
-    Change, Client, Error,
-    client::read_request,
-    retry::{Effect, may_retry},
-};
+use crate::{Change, Client, Error, effect::Effect, error::may_retry, request::read_request};
 
 /// Delay before a broken watch connects again.
 const RECONNECT_DELAY: Duration = Duration::from_millis(50);

@@ -33,7 +33,7 @@ impl PendingAcks {
 
     /// Records that a copy of the transaction may still be on its way. The server would run that copy again
     /// if it had forgotten the outcome.
-    pub(super) fn withhold(&self, id: TransactionId) {
+    pub(crate) fn withhold(&self, id: TransactionId) {
         let withheld = &mut self.queues().withheld;
         if withheld.len() == PENDING_MAX {
             withheld.pop_front();
@@ -41,7 +41,7 @@ impl PendingAcks {
         withheld.push_back(id);
     }
 
-    pub(super) fn add(&self, id: TransactionId, home: Key) {
+    pub(crate) fn add(&self, id: TransactionId, home: Key) {
         let Queues { waiting, withheld } = &mut *self.queues();
         if withheld.contains(&id) {
             return;
@@ -54,7 +54,7 @@ impl PendingAcks {
 
     /// Takes the acknowledgements for the next request. If that is lost, the outcomes simply
     /// expire.
-    pub(super) fn take(&self) -> Vec<Acknowledged> {
+    pub(crate) fn take(&self) -> Vec<Acknowledged> {
         let waiting = &mut self.queues().waiting;
         let batch = waiting.len().min(BATCH_MAX);
         let batch = waiting.drain(..batch);
