@@ -6,7 +6,7 @@ use clap::Args;
 use serde_json::json;
 use trandb_access::trial;
 
-use crate::{escape, failure::Failure, keys::as_json, output::Output};
+use crate::{escape, failure::Failure, output::Output, print::as_json};
 
 const USAGE: &str = "
 server   --tls-cert server.pem --tls-key server.key  [--tls-client-ca ca.pem]

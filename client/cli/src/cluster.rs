@@ -4,19 +4,55 @@
 
 use std::collections::BTreeMap;
 
+use clap::Args;
 use comfy_table::{CellAlignment, Table, presets};
 use trandb_client::cluster::{
     ClusterOverview, ClusterStatus, GroupStatus, MemberState, MemberStatus, ReplicaRole,
 };
 
 use crate::{
-    args::{Recover, Remove, Transfer},
     escape,
     failure::{Exit, Failure},
-    keys::as_json,
     output::Output,
+    print::as_json,
     session::Session,
 };
+
+#[derive(Debug, Args)]
+pub(crate) struct Remove {
+    /// The member's name
+    name: String,
+
+    /// Remove the member even if fewer copies of the data remain
+    #[arg(long)]
+    yes: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Transfer {
+    /// The new leader's name
+    to: String,
+
+    /// The shard; without it the group of the cluster map
+    #[arg(long, value_name = "NUMBER")]
+    shard: Option<u16>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Recover {
+    /// Names of the dead members that were not started again, or the numbers that an earlier
+    /// attempt named
+    #[arg(value_name = "DEAD")]
+    dead: Vec<String>,
+
+    /// Accept the loss of data that only the dead members had
+    #[arg(long)]
+    yes: bool,
+
+    /// Accept that these shards lose all their keys, if no replica of them is left
+    #[arg(long, value_name = "SHARDS", value_delimiter = ',')]
+    allow_empty: Vec<u16>,
+}
 
 /// Prints members, groups and problems. The exit code is 5 unless the responding node is ready, all
 /// members are up, and no node has a problem.

@@ -9,8 +9,9 @@
 //!
 //! Tests: `tests/it/export.rs`.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, path::PathBuf};
 
+use clap::Args;
 use futures_util::StreamExt;
 use indicatif::HumanCount;
 use serde::Serialize;
@@ -22,12 +23,12 @@ use trandb_client::{Client, Error, Key, ListedKey};
 use trandb_common::limits::LIST_LIMIT_MAX;
 
 use crate::{
-    args::{Concurrency, Export},
+    concurrency::Concurrency,
     export_format,
     failure::{Exit, Failure},
     interrupt::Interrupt,
-    keys,
     output::Output,
+    print,
     progress::{self, KeyProgress, Totals},
     session::Session,
 };
@@ -35,6 +36,20 @@ use crate::{
 /// The largest total size of values requested ahead of the next line, by the sizes in the listing.
 /// A larger value is requested alone.
 const BYTES_AHEAD_MAX: u64 = 64 * 1024 * 1024;
+
+#[derive(Debug, Args)]
+pub(crate) struct Export {
+    /// Prefix of the keys
+    #[arg(default_value = "", hide_default_value = true)]
+    prefix: String,
+
+    /// Write to a file, which is replaced only when the export is complete
+    #[arg(long, short, value_name = "FILE")]
+    output: Option<PathBuf>,
+
+    #[command(flatten)]
+    concurrency: Concurrency,
+}
 
 pub(crate) async fn export(session: &Session, options: &Export) -> Result<(), Failure> {
     let mut run = Run::new(session.client.clone(), options)?;
@@ -219,7 +234,7 @@ struct Summary {
 impl Summary {
     fn say(&self, as_json: bool) -> Result<(), Failure> {
         if as_json {
-            progress::say(&keys::as_json(self)?);
+            progress::say(&print::as_json(self)?);
             return Ok(());
         }
         let exported = progress::format_key_count(self.exported);

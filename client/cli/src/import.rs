@@ -11,20 +11,24 @@
 //!
 //! Tests: `tests/it/import.rs`.
 
-use std::collections::{BTreeMap, HashSet, VecDeque};
+use std::{
+    collections::{BTreeMap, HashSet, VecDeque},
+    path::PathBuf,
+};
 
+use clap::Args;
 use indicatif::HumanCount;
 use serde::Serialize;
 use tokio::{sync::mpsc, task::JoinSet};
 use trandb_client::{Client, Error, Key, Version};
 
 use crate::{
-    args::Import,
+    concurrency::Concurrency,
     export_format::Record,
     failure::{Exit, Failure},
     input::{self, Batch, NumberedRecord},
     interrupt::Interrupt,
-    keys,
+    print,
     progress::{self, KeyProgress, Totals},
     session::Session,
     text::Text,
@@ -32,6 +36,33 @@ use crate::{
 
 /// The largest total size of values in flight. A larger value is sent alone.
 const BYTES_IN_FLIGHT_MAX: usize = 64 * 1024 * 1024;
+
+pub(crate) const AFTER_HELP: &str = "\
+Each key is an object: {\"key\":\"...\",\"text\":\"...\"} with a value that is text, or
+{\"key\":\"...\",\"value\":\"...\"} with any value in base64. White space between and within objects is
+free. The input is UTF-8, or UTF-16 with a byte-order mark, and may be compressed by gzip.
+
+Objects of the same key are written in their order. Import stops at the first object that is invalid
+or cannot be written, waits for requests in flight, and names the line to resume from.";
+
+#[derive(Debug, Args)]
+pub(crate) struct Import {
+    /// Read from a file instead of standard input
+    #[arg(long, short, value_name = "FILE")]
+    input: Option<PathBuf>,
+
+    /// Skip and count keys that have a value
+    #[arg(long)]
+    if_absent: bool,
+
+    /// Begin with this line; the first is 1
+    #[arg(long, value_name = "LINE", default_value = "1", hide_default_value = true,
+          value_parser = clap::value_parser!(u64).range(1..))]
+    from_line: u64,
+
+    #[command(flatten)]
+    concurrency: Concurrency,
+}
 
 pub(crate) async fn import(session: &Session, options: &Import) -> Result<(), Failure> {
     let text = Text::open(options.input.as_deref())?;
@@ -237,7 +268,7 @@ struct Summary {
 impl Summary {
     fn say(&self, as_json: bool) -> Result<(), Failure> {
         if as_json {
-            progress::say(&keys::as_json(self)?);
+            progress::say(&print::as_json(self)?);
             return Ok(());
         }
         let imported = progress::format_key_count(self.imported);

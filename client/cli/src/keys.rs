@@ -2,24 +2,120 @@
 //!
 //! Tests: `tests/it`.
 
-use std::{ffi::OsString, io::Read, path::Path};
+use std::{
+    ffi::OsString,
+    io::Read,
+    path::{Path, PathBuf},
+};
 
+use clap::{ArgGroup, Args};
 use futures_util::StreamExt;
 use serde::Serialize;
-use trandb_client::{Entry, Key, KeyInfo, Ttl, Value, Version};
+use trandb_client::{Key, KeyInfo, Ttl, Value, Version};
 use trandb_common::limits::{LIST_LIMIT_MAX, VALUE_BYTES_MAX};
 
 use crate::{
-    args::{Delete, Get, List, Put},
     escape,
-    export_format::Payload,
     failure::{Exit, Failure, Outcome},
-    json,
     output::Output,
-    progress,
+    print::{as_json, entry_as_json, show},
+    ranges,
     session::Session,
     source::{Source, cannot_read},
+    times::parse_ttl,
 };
+
+#[derive(Debug, Args)]
+pub(crate) struct Get {
+    key: Key,
+
+    /// Print the bytes unchanged, even on a terminal
+    #[arg(long, conflicts_with_all = ["json", "output"])]
+    raw: bool,
+
+    /// Write the bytes to a file, which is replaced only when they are complete
+    #[arg(long, short, value_name = "FILE", conflicts_with = "json")]
+    output: Option<PathBuf>,
+}
+
+#[derive(Debug, Args)]
+#[command(
+    group = ArgGroup::new("source").required(true),
+    override_usage = "trandb put [OPTIONS] <KEY> <VALUE | --file <FILE>>"
+)]
+pub(crate) struct Put {
+    key: Key,
+
+    /// The value (`@FILE` is no file name here: see --file); after `--` it may begin with a dash
+    #[arg(group = "source", allow_negative_numbers = true)]
+    value: Option<OsString>,
+
+    /// Read the value from a file, or from standard input if it is `-`
+    #[arg(long, short, value_name = "FILE", group = "source")]
+    file: Option<PathBuf>,
+
+    /// Write only if the key has this version
+    #[arg(long, value_name = "VERSION", conflicts_with = "if_absent")]
+    if_version: Option<Version>,
+
+    /// Write only if the key has no value
+    #[arg(long)]
+    if_absent: bool,
+
+    /// Let the key expire after this time, such as 30, 90s or 2h; without it the key stays
+    #[arg(long, value_name = "TIME", value_parser = parse_ttl)]
+    ttl: Option<Ttl>,
+
+    /// Do not print the new version
+    #[arg(long, short)]
+    quiet: bool,
+}
+
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("keys").required(true))]
+pub(crate) struct Delete {
+    #[arg(group = "keys")]
+    key: Option<Key>,
+
+    /// Delete all keys with this prefix, 1,000 at a time, and print their number
+    #[arg(long, group = "keys", conflicts_with = "if_version", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    prefix: Option<String>,
+
+    /// Delete all keys
+    #[arg(long, group = "keys", conflicts_with = "if_version")]
+    all: bool,
+
+    /// Only print the number of keys that --prefix or --all would delete
+    #[arg(long, conflicts_with = "key")]
+    dry_run: bool,
+
+    /// Delete only if the key has this version
+    #[arg(long, value_name = "VERSION")]
+    if_version: Option<Version>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct List {
+    #[command(flatten)]
+    range: ranges::Range,
+
+    /// Begin with the greatest key
+    #[arg(long, short)]
+    reverse: bool,
+
+    /// Largest number of keys
+    #[arg(long, short = 'n', value_name = "COUNT",
+          value_parser = clap::value_parser!(u64).range(1..))]
+    limit: Option<u64>,
+
+    /// Print version, size in bytes and key, separated by tabs; --json adds the time to live
+    #[arg(long, short)]
+    long: bool,
+
+    /// Print keys unchanged, even on a terminal; only --json separates keys that contain newlines
+    #[arg(long, conflicts_with = "json")]
+    raw: bool,
+}
 
 pub(crate) async fn get(session: &Session, get: &Get) -> Result<(), Failure> {
     let Some((entry, ttl)) = session.client.get_with_ttl(&get.key).await? else {
@@ -34,47 +130,6 @@ pub(crate) async fn get(session: &Session, get: &Get) -> Result<(), Failure> {
         output.write(&entry.value)?;
     }
     output.finish()
-}
-
-pub(crate) fn entry_as_json(
-    key: &Key,
-    entry: &Entry,
-    ttl: Option<Ttl>,
-) -> Result<Vec<u8>, Failure> {
-    #[derive(Serialize)]
-    struct Shown<'a> {
-        key: &'a Key,
-        version: Version,
-        size: usize,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        ttl: Option<Ttl>,
-        #[serde(flatten)]
-        payload: Payload<'a>,
-    }
-    let shown = Shown {
-        key,
-        version: entry.version,
-        size: entry.value.len(),
-        ttl,
-        payload: Payload::of(&entry.value),
-    };
-    as_json(&shown)
-}
-
-/// Prints text unchanged and escapes other values. A message on standard error tells that a value
-/// is escaped, since its escapes could be the text of another one.
-pub(crate) fn show(output: &mut Output, value: &[u8]) -> Result<(), Failure> {
-    let line = match escape::plain_text(value) {
-        Some(text) if text.is_empty() || text.ends_with('\n') => text,
-        Some(text) => &format!("{text}\n"),
-        None => {
-            progress::say(
-                b"not plain text, shown escaped: --raw or --output FILE gives the bytes\n",
-            );
-            &format!("{}\n", escape::line(value))
-        }
-    };
-    output.write(line.as_bytes())
 }
 
 pub(crate) async fn put(session: &Session, put: Put) -> Result<(), Failure> {
@@ -142,7 +197,7 @@ pub(crate) fn read_value(source: impl Read, name: &str) -> Result<Vec<u8>, Failu
 
 pub(crate) async fn delete(session: &Session, delete: &Delete) -> Result<(), Failure> {
     let Some(key) = &delete.key else {
-        return crate::ranges::delete(
+        return ranges::delete(
             session,
             delete.prefix.as_deref().unwrap_or_default(),
             delete.dry_run,
@@ -190,25 +245,6 @@ fn row(listed: &KeyInfo, long: bool, escaped: bool) -> String {
     } else {
         format!("{key}\n")
     }
-}
-
-/// Prints a result as a line of text, or as JSON.
-pub(crate) fn print(
-    session: &Session,
-    text: impl std::fmt::Display,
-    json: &impl Serialize,
-) -> Result<(), Failure> {
-    let mut output = Output::stdout();
-    output.write(&if session.json {
-        as_json(json)?
-    } else {
-        format!("{text}\n").into_bytes()
-    })?;
-    output.finish()
-}
-
-pub(crate) fn as_json(value: &impl Serialize) -> Result<Vec<u8>, Failure> {
-    json::to_line(value).map_err(|error| Failure::internal(&error))
 }
 
 #[cfg(test)]

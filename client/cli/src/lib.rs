@@ -20,18 +20,21 @@ mod backup;
 mod bank;
 mod certs;
 mod cluster;
+mod concurrency;
 mod credentials;
 mod doctor;
 mod escape;
 mod export;
 pub mod export_format;
 mod failure;
+mod global;
 mod import;
 pub mod input;
 mod interrupt;
 mod json;
 mod keys;
 mod output;
+mod print;
 mod progress;
 mod ranges;
 mod server;
@@ -40,6 +43,7 @@ mod shrink;
 mod slow;
 mod source;
 mod text;
+mod times;
 mod token;
 mod txn;
 mod updates;
@@ -50,7 +54,8 @@ use std::process::ExitCode;
 
 pub use crate::failure::Failure;
 use crate::{
-    args::{Arguments, Cluster, Command, Global},
+    args::{Arguments, Cluster, Command},
+    global::Global,
     session::Session,
 };
 

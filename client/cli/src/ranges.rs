@@ -8,8 +8,8 @@ use crate::{
     escape,
     failure::{Exit, Failure},
     interrupt::Interrupt,
-    keys::{as_json, entry_as_json, print},
     output::Output,
+    print::{as_json, entry_as_json, print},
     progress::format_key_count,
     session::Session,
 };

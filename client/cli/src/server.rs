@@ -6,8 +6,8 @@ use serde_json::json;
 
 use crate::{
     failure::{Exit, Failure},
-    keys::as_json,
     output::Output,
+    print::as_json,
     session::Session,
 };
 

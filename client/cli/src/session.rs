@@ -2,7 +2,7 @@
 
 use trandb_client::{Client, RetryPolicy};
 
-use crate::{args::Global, credentials::Credentials, failure::Failure};
+use crate::{credentials::Credentials, failure::Failure, global::Global};
 
 pub(crate) struct Session {
     pub(crate) client: Client,

@@ -7,19 +7,32 @@
 
 use std::time::Duration;
 
+use clap::Args;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 use trandb_client::cluster::{ClusterStatus, GroupStatus, MemberStatus, ReplicaRole};
 
 use crate::{
-    args::{Global, Shrink},
     cluster::{copies, done, is_up},
     escape,
     failure::{Exit, Failure},
+    global::Global,
     session::Session,
+    times::time_limit,
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+#[derive(Debug, Args)]
+pub(crate) struct Shrink {
+    /// Names of the members that stay, separated by commas
+    #[arg(long, required = true, value_name = "NAMES", value_delimiter = ',')]
+    keep: Vec<String>,
+
+    /// Longest wait for the shards to move
+    #[arg(long, value_name = "TIME", value_parser = time_limit, default_value = "10m")]
+    wait: Duration,
+}
 
 /// Removes all members except the kept ones, and waits until only those vote.
 pub(crate) async fn shrink(

@@ -9,8 +9,8 @@ use crate::{
     cluster::table,
     escape,
     failure::{Exit, Failure},
-    keys::as_json,
     output::Output,
+    print::as_json,
     session::Session,
 };
 

@@ -15,7 +15,7 @@ use trandb_access::{
     token_file::{self, Expiry},
 };
 
-use crate::{escape, failure::Failure, keys::as_json, output::Output, progress};
+use crate::{escape, failure::Failure, output::Output, print::as_json, progress};
 
 const EXAMPLES: &str = "\
 Examples:

@@ -5,14 +5,15 @@ use std::{ffi::OsString, path::PathBuf};
 use clap::Args;
 use serde_json::json;
 use trandb_client::{Key, KeyUpdate, Ttl};
-use trandb_common::InvalidTtl;
 
 use crate::{
     export_format::Payload,
     failure::{Failure, Outcome},
-    keys::{self, print},
+    keys::value_of,
     output::Output,
+    print::{self, as_json, print},
     session::Session,
+    times::parse_ttl,
 };
 
 #[derive(Debug, Args)]
@@ -75,15 +76,6 @@ pub(crate) struct TtlOptions {
     remove: bool,
 }
 
-/// Parses seconds, or a time with a unit.
-pub(crate) fn parse_ttl(text: &str) -> Result<Ttl, String> {
-    let with_unit = humantime::parse_duration(text)
-        .ok()
-        .filter(|time| time.subsec_nanos() == 0);
-    let ttl = with_unit.map_or_else(|| text.parse(), |time| time.as_secs().try_into());
-    ttl.map_err(|error: InvalidTtl| format!("{error}, and looks like 30, 90s or 2h"))
-}
-
 impl Target {
     /// Sends the update, and prints its result with `show`.
     async fn send<T: Send + 'static>(
@@ -140,7 +132,7 @@ pub(crate) async fn append(
         file,
     }: Append,
 ) -> Result<(), Failure> {
-    let suffix = keys::value_of(value, file.as_deref())
+    let suffix = value_of(value, file.as_deref())
         .map_err(|failure| failure.with_outcome(Outcome::NotCommitted))?;
     let update = session.client.append(&target.key, suffix);
     target
@@ -159,12 +151,12 @@ fn show_value(session: &Session, key: &Key, value: &[u8]) -> Result<(), Failure>
     }
     let mut output = Output::stdout();
     if session.json {
-        output.write(&keys::as_json(&Shown {
+        output.write(&as_json(&Shown {
             key,
             payload: Payload::of(value),
         })?)?;
     } else if output.is_terminal() {
-        keys::show(&mut output, value)?;
+        print::show(&mut output, value)?;
     } else {
         output.write(value)?;
     }

@@ -9,7 +9,7 @@ use crate::{
     escape,
     failure::{Exit, Failure},
     interrupt::Interrupt,
-    keys::print,
+    print::print,
     session::Session,
 };
 

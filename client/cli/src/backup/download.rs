@@ -10,8 +10,8 @@ use trandb_client::Endpoint;
 
 use super::summary::{Summary, count_block};
 use crate::{
-    args::Global,
     failure::{Exit, Failure},
+    global::Global,
     interrupt::Interrupt,
     output::Output,
     progress::KeyProgress,

@@ -7,12 +7,37 @@ mod file;
 mod restore;
 mod summary;
 
-pub(crate) use restore::restore;
+use std::path::PathBuf;
 
-use crate::{
-    args::{Backup, BackupCommand, Global},
-    failure::Failure,
-};
+use clap::{Args, Subcommand};
+
+pub(crate) use self::restore::{Restore, restore};
+use crate::{failure::Failure, global::Global};
+
+pub(crate) const AFTER_HELP: &str = "\
+Examples:
+  trandb backup monday.backup                the file appears when it is complete and verified
+  trandb backup - | aws s3 cp - s3://bucket/monday.backup
+  trandb backup verify monday.backup         needs no server";
+
+#[derive(Debug, Args)]
+#[command(subcommand_negates_reqs = true, disable_help_subcommand = true)]
+pub(crate) struct Backup {
+    /// File to write, or - for standard output
+    #[arg(required = true)]
+    file: Option<PathBuf>,
+    #[command(subcommand)]
+    command: Option<BackupCommand>,
+}
+
+#[derive(Debug, Subcommand)]
+enum BackupCommand {
+    /// Check that a backup is complete and undamaged: exit code 0 or 4
+    Verify {
+        /// File to read, or - for standard input
+        file: PathBuf,
+    },
+}
 
 pub(crate) async fn run(global: &Global, options: &Backup) -> Result<(), Failure> {
     match &options.command {

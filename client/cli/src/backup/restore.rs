@@ -3,13 +3,15 @@
 //! A block is thus restored completely or not at all, and its first key tells which. So a resumed restore
 //! needs no record of its progress.
 
+use std::path::PathBuf;
+
+use clap::Args;
 use tokio::task::{JoinError, JoinSet};
 use trandb_backup::Block;
 use trandb_client::{Client, Mutation, TransactionOps};
 
 use super::file::{BackupFile, verify};
 use crate::{
-    args::Restore,
     failure::{Exit, Failure},
     interrupt::Interrupt,
     session::Session,
@@ -17,6 +19,15 @@ use crate::{
 
 /// The number of transactions in flight. Each has at most about 5 MiB.
 const CONCURRENCY: usize = 4;
+
+#[derive(Debug, Args)]
+pub(crate) struct Restore {
+    /// File to read, or - for standard input
+    file: PathBuf,
+    /// Continue an interrupted restore of the same backup
+    #[arg(long)]
+    resume: bool,
+}
 
 pub(crate) async fn restore(session: &Session, options: &Restore) -> Result<(), Failure> {
     let client = &session.client;

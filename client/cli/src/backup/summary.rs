@@ -7,7 +7,7 @@ use trandb_backup::Block;
 
 use crate::{
     failure::Failure,
-    keys::as_json,
+    print::as_json,
     progress::{self, KeyProgress, Totals},
 };
 

@@ -14,6 +14,7 @@ mod transfers;
 
 use std::time::Duration;
 
+use clap::Args;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use trandb_client::{Check, Client, Key, Operations, TransactionBody, Value, Write};
 use trandb_common::limits::{LIST_LIMIT_MAX, TRANSACTION_OPERATIONS_MAX};
@@ -23,11 +24,54 @@ use self::{
     transfers::{End, Load},
 };
 use crate::{
-    args::Bank,
     failure::{Exit, Failure},
     interrupt::Interrupt,
     session::Session,
+    times::time_limit,
 };
+
+pub(crate) const AFTER_HELP: &str = "\
+Exit code 8 means that the total has changed, 0 that it was the same in every audit. Ctrl-C ends the
+run early. The accounts are deleted at the end, except with --keep or if the server is unreachable.";
+
+#[derive(Debug, Args)]
+pub(crate) struct Bank {
+    /// Prefix of the accounts' keys
+    #[arg(long, default_value = "bank/")]
+    prefix: String,
+
+    /// Number of accounts, 2 to 500
+    #[arg(long, value_name = "COUNT", default_value = "100",
+          value_parser = clap::value_parser!(u16).range(2..=500))]
+    accounts: u16,
+
+    /// Initial balance of each account
+    #[arg(long, value_name = "AMOUNT", default_value = "1000",
+          value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
+    balance: u64,
+
+    /// Concurrent clients, 1 to 60
+    #[arg(long, short = 'c', value_name = "COUNT", default_value = "8",
+          value_parser = clap::value_parser!(u16).range(1..=60))]
+    clients: u16,
+
+    /// Duration of the run
+    #[arg(long, short, value_name = "TIME", value_parser = time_limit, default_value = "10s")]
+    duration: Duration,
+
+    /// Number of transfers, instead of a duration
+    #[arg(long, short = 'n', value_name = "COUNT", conflicts_with = "duration",
+          value_parser = clap::value_parser!(u64).range(1..))]
+    transfers: Option<u64>,
+
+    /// Delete existing keys with the prefix, instead of refusing to start
+    #[arg(long)]
+    replace: bool,
+
+    /// Keep the accounts at the end
+    #[arg(long)]
+    keep: bool,
+}
 
 pub(crate) async fn bank(session: &Session, options: &Bank) -> Result<(), Failure> {
     let accounts = Accounts::new(&session.client, options)?;

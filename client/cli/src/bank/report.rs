@@ -4,7 +4,7 @@ use indicatif::HumanCount;
 use serde::Serialize;
 
 use super::transfers::{Done, Load};
-use crate::{failure::Failure, keys::as_json, output::Output, progress::per_second};
+use crate::{failure::Failure, output::Output, print::as_json, progress::per_second};
 
 #[derive(Serialize)]
 pub(super) struct Report {

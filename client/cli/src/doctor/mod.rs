@@ -22,10 +22,10 @@ use self::{
     survey::Survey,
 };
 use crate::{
-    args::Global,
     failure::{Exit, Failure},
-    keys::as_json,
+    global::Global,
     output::Output,
+    print::as_json,
 };
 
 #[derive(Debug, Args)]

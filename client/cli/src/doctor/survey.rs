@@ -15,9 +15,9 @@ use trandb_client::{
 
 use super::metrics::Metrics;
 use crate::{
-    args::Global,
     credentials::Credentials,
     failure::{Exit, Failure},
+    global::Global,
 };
 
 /// The size of the largest cluster.

@@ -7,8 +7,13 @@
 
 mod script;
 
-use std::{fmt::Write as _, io::Read as _, path::Path};
+use std::{
+    fmt::Write as _,
+    io::Read as _,
+    path::{Path, PathBuf},
+};
 
+use clap::Args;
 use serde::Serialize;
 use trandb_client::{
     Committed, Entry, Key, Mutation, TransactionId, TransactionOps, TransactionStatus, Update,
@@ -17,13 +22,12 @@ use trandb_client::{
 use trandb_common::{limits::TRANSACTION_BODY_BYTES_MAX, wire::transaction::CommitRequest};
 
 use crate::{
-    args::Txn,
     escape,
     export_format::Payload,
     failure::{Exit, Failure, Outcome},
     interrupt::Interrupt,
-    keys::as_json,
     output::Output,
+    print::as_json,
     session::Session,
     source::cannot_read,
     text::Text,
@@ -31,6 +35,42 @@ use crate::{
 
 /// The length at which the table cuts a value.
 const SHOWN_BYTES: usize = 60;
+
+pub(crate) const AFTER_HELP: &str = "\
+A script has one operation a line:
+    check KEY VERSION    nothing happens unless the key has this version
+    check KEY absent     nothing happens unless the key has no value
+    get KEY              print the value that the key has just before the writes
+    put KEY VALUE        write a value
+    put KEY @FILE        write the bytes of a file
+    delete KEY           delete a key; it need not have a value
+    add KEY NUMBER       add to a decimal integer
+    max KEY NUMBER       keep the greater of two decimal integers
+    append KEY VALUE     append a value, or the bytes of @FILE
+    ttl KEY TIME         let a key expire; `ttl TIME` may also follow put, add, max and append
+    persist KEY          remove the expiry
+    # ...                a comment
+
+A word with spaces, quotes or a leading # or @ needs double quotes, as a JSON string:
+    put greeting \"two words, a \\\"quote\\\" and a newline\\n\"
+
+Text that begins with { is JSON instead, the body of POST /transactions:
+    {\"checks\":[{\"key\":\"a\",\"version\":null}],\"writes\":[{\"op\":\"put\",\"key\":\"a\",\"text\":\"1\"}]}
+
+A key may occur once in the checks, once in the gets, and once in all other lines. Exit code 3
+means that a check failed, 6 that the outcome is unknown: send the same transaction again under the
+printed id. Ctrl-C aborts the transaction, unless it has committed.";
+
+#[derive(Debug, Args)]
+pub(crate) struct Txn {
+    /// Read from a file instead of standard input
+    #[arg(long, short, value_name = "FILE")]
+    input: Option<PathBuf>,
+
+    /// The transaction's id, a UUID: a transaction sent again under its id runs once
+    #[arg(long, value_name = "ID")]
+    id: Option<TransactionId>,
+}
 
 pub(crate) async fn txn(session: &Session, options: &Txn) -> Result<(), Failure> {
     let text = read(options.input.as_deref())

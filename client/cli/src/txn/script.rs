@@ -28,7 +28,7 @@ use crate::{
     failure::{Exit, Failure},
     keys::read_value,
     source::Source,
-    updates::parse_ttl,
+    times::parse_ttl,
 };
 
 const OPERATIONS: &str = "check KEY VERSION, check KEY absent, get KEY, put KEY VALUE, \

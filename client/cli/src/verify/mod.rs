@@ -30,12 +30,13 @@ use trandb_verify::{CancellationToken, Control, Node, Report, SetupError, Verdic
 
 use self::files::Saved;
 use crate::{
-    args::{Global, time_limit},
     escape,
     failure::{Exit, Failure},
+    global::Global,
     interrupt::Interrupt,
     output::Output,
     progress::Bar,
+    times::time_limit,
 };
 
 pub(crate) const AFTER_HELP: &str = "\

@@ -12,9 +12,9 @@ use trandb_verify::{
 
 use super::System;
 use crate::{
-    args::Global,
     credentials::Credentials,
     failure::{Exit, Failure},
+    global::Global,
     session::Session,
 };
 
