@@ -14,10 +14,10 @@ use trandb_checker::Verdict as Judgement;
 
 use crate::{
     Anomaly, Node, Verdict, Workload,
+    context::Context,
     history::{Actor, History, Operation, Record},
     keyspace, lock,
     round::Round,
-    run::Context,
     workloads::{self, watch},
 };
 

@@ -8,10 +8,10 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep};
 
 use crate::{
     Error, Workload,
+    context::Context,
     history::{Actor, Record},
     lock,
     round::{Lease, Rounds},
-    run::Context,
 };
 
 /// The pause after a failed operation.

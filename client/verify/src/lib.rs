@@ -21,9 +21,12 @@
 mod anomaly;
 mod audit;
 mod clients;
+mod context;
+mod feeds;
 mod history;
 mod keyspace;
 mod node;
+mod options;
 mod report;
 mod round;
 mod run;
@@ -31,6 +34,7 @@ mod statistics;
 mod store;
 pub mod stores;
 mod watchers;
+mod workload;
 mod workloads;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -41,10 +45,11 @@ pub use crate::{
     anomaly::{Anomaly, Step},
     keyspace::SetupError,
     node::Node,
+    options::Options,
     report::{Counts, NodeReport, Phase, PhaseReport, Report, Verdict},
-    run::{Control, Options, run},
+    run::{Control, run},
     store::{Check, Entry, Error, Store, Watch, WatchEvent, Write},
-    workloads::Workload,
+    workload::Workload,
 };
 
 /// Locks a mutex. A panic ends the whole run, so poisoning carries no information.

@@ -15,10 +15,10 @@ use tokio::sync::{OwnedRwLockReadGuard, OwnedSemaphorePermit, RwLock, Semaphore,
 
 use crate::{
     Entry, Error, Workload,
+    feeds::Feeds,
     history::{Clock, Moment, Record},
     keyspace::Keyspace,
     lock,
-    watchers::Feeds,
 };
 
 /// Operations in a round.

@@ -1,60 +1,16 @@
 //! A run from its first check to its report.
 
-use std::{
-    sync::{
-        Arc, Mutex,
-        atomic::{AtomicU64, Ordering},
-    },
-    time::Duration,
-};
+use std::sync::{Arc, Mutex, atomic::AtomicU64};
 
 use futures_util::future::BoxFuture;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    Node, Phase, Report, SetupError, Workload, audit, clients,
-    history::{Clock, Record},
-    keyspace::Keyspace,
-    lock,
-    round::{Round, Rounds},
-    statistics::Statistics,
-    watchers::{self, Feeds},
+    Node, Options, Phase, Report, SetupError, Workload, audit, clients, context::Context,
+    feeds::Feeds, history::Clock, keyspace::Keyspace, lock, round::Rounds, statistics::Statistics,
+    watchers,
 };
-
-/// The settings of a run.
-#[derive(Debug, Clone)]
-pub struct Options {
-    /// The time for which clients send operations. A long fault extends it.
-    pub duration: Duration,
-    /// The number of clients. Each node has a read-only client in addition.
-    pub clients: usize,
-    /// The upper limit of the clients' operations per second, together.
-    pub rate: u32,
-    /// The workloads, which run at the same time.
-    pub workloads: Vec<Workload>,
-    /// The prefix of all keys. It must hold no keys except those of runs.
-    pub prefix: String,
-    /// The longest wait for the store at the end: once for the final checks, once for the cleanup.
-    pub patience: Duration,
-    /// The seed of the operations and of the run's id. Runs on one prefix need different seeds.
-    pub seed: u64,
-}
-
-impl Default for Options {
-    /// A minute of all workloads, with a random seed.
-    fn default() -> Self {
-        Self {
-            duration: Duration::from_mins(1),
-            clients: 8,
-            rate: 2000,
-            workloads: Workload::ALL.to_vec(),
-            prefix: "verify/".to_owned(),
-            patience: Duration::from_secs(30),
-            seed: fastrand::u64(..),
-        }
-    }
-}
 
 /// The caller's means to disturb, end and observe a run.
 #[derive(Default)]
@@ -67,35 +23,6 @@ pub struct Control<'a> {
     pub stop: CancellationToken,
     /// The number of operations so far.
     pub operations: Arc<AtomicU64>,
-}
-
-/// The state that clients, watchers and audits share. They all run in one task, so that the load
-/// takes about one core at most.
-pub(crate) struct Context<'a> {
-    pub(crate) nodes: &'a [Node],
-    pub(crate) options: &'a Options,
-    pub(crate) keyspace: &'a Keyspace,
-    pub(crate) clock: Clock,
-    pub(crate) feeds: Feeds,
-    pub(crate) statistics: Mutex<Statistics>,
-    /// Ends the load.
-    pub(crate) stop: CancellationToken,
-    /// Signals that both the load and the fault have ended.
-    pub(crate) ended: CancellationToken,
-    operations: Arc<AtomicU64>,
-}
-
-impl Context<'_> {
-    /// Counts an operation, and adds it to its round.
-    pub(crate) fn record(&self, round: &Round, workload: Workload, record: Record) {
-        self.operations.fetch_add(1, Ordering::Relaxed);
-        lock(&self.statistics).count(&record);
-        round.record(workload, record);
-    }
-
-    fn begin(&self, phase: Phase) {
-        lock(&self.statistics).begin(phase, self.clock.now().elapsed);
-    }
 }
 
 /// Runs the workloads through `nodes`, which must be nodes of one store. The first anomaly ends

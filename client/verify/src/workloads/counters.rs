@@ -8,9 +8,9 @@ use trandb_checker::{
     workload::counter,
 };
 
-use super::{Workload, parse_value};
+use super::parse_value;
 use crate::{
-    Node,
+    Node, Workload,
     history::{History, Operation},
     round::Round,
 };

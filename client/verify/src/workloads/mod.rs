@@ -5,58 +5,16 @@ mod registers;
 mod transactions;
 pub(crate) mod watch;
 
-use std::fmt;
-
 use fastrand::Rng;
 use trandb_checker::{Verdict, history::Value};
 
 use crate::{
-    Error, Node,
+    Error, Node, Workload,
     history::{Actor, History, Operation},
     round::Round,
 };
 
-/// A kind of operations, with the guarantee that it tests.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Workload {
-    /// Reads, writes, deletes and compare-and-sets of single keys are linearizable.
-    Registers,
-    /// Transactions that read and extend lists are strictly serializable.
-    Transactions,
-    /// A counter has all acknowledged additions, and none that was not sent.
-    Counters,
-    /// Watches deliver each commit once, whole, and in the order of each key's writes.
-    Watch,
-}
-
 impl Workload {
-    /// All workloads.
-    pub const ALL: [Self; 4] = [
-        Self::Registers,
-        Self::Transactions,
-        Self::Counters,
-        Self::Watch,
-    ];
-
-    /// Returns the name on the command line.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Registers => "registers",
-            Self::Transactions => "transactions",
-            Self::Counters => "counters",
-            Self::Watch => "watch",
-        }
-    }
-
-    /// Returns the `--model` of `trandb-check` for the workload's histories.
-    pub fn model(self) -> &'static str {
-        match self {
-            Self::Registers => "cas-register",
-            Self::Transactions | Self::Watch => "list-append",
-            Self::Counters => "counter",
-        }
-    }
-
     /// Returns all keys that the workload may write in a round.
     pub(crate) fn keys(self, round: &Round) -> Vec<String> {
         let count = match self {
@@ -109,12 +67,6 @@ impl Workload {
 
     fn key(self, round: &Round, index: usize) -> String {
         round.key(self, &key_name(index))
-    }
-}
-
-impl fmt::Display for Workload {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
     }
 }
 

@@ -12,9 +12,9 @@ use trandb_checker::{
     },
 };
 
-use super::{Workload, key_name, parse_value};
+use super::{key_name, parse_value};
 use crate::{
-    Check, Entry, Node, Write,
+    Check, Entry, Node, Workload, Write,
     history::{History, Operation},
     lock,
     round::Round,

@@ -9,9 +9,9 @@ use trandb_checker::{
     serializability::{Consistency, Options, check_list_append},
 };
 
-use super::{Workload, choose_keys, key_name, parse_value};
+use super::{choose_keys, key_name, parse_value};
 use crate::{
-    Check, Entry, Error, Node, Write,
+    Check, Entry, Error, Node, Workload, Write,
     history::{History, Operation},
     round::Round,
 };

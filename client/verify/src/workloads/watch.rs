@@ -14,12 +14,12 @@ use trandb_checker::{
     history::{OperationId, Value},
 };
 
-use super::{Workload, choose_keys, key_name, parse_value, transactions::access};
+use super::{choose_keys, key_name, parse_value, transactions::access};
 use crate::{
-    Node, Write,
+    Node, Workload, Write,
+    feeds::Feed,
     history::{Actor, History, Moment, Operation, Record},
     round::Round,
-    watchers::Feed,
 };
 
 /// Watched keys in a round.
