@@ -11,7 +11,7 @@ use crate::{
     context::Context,
     history::{Actor, Record},
     lock,
-    round::{Lease, Rounds},
+    round::{OperationPermit, Rounds},
 };
 
 /// The pause after a failed operation.
@@ -40,14 +40,14 @@ async fn client(context: &Context<'_>, rounds: &Rounds<'_>, number: usize, mut r
     let mut failed_at = Instant::now();
     let mut stalled_since = None;
     let mut pace = pace(context);
-    while let Some(lease) = next_lease(context, rounds, &mut pace).await {
+    while let Some(permit) = next_permit(context, rounds, &mut pace).await {
         if failed_at.elapsed() >= RETURN_DELAY {
             node = home;
         }
         let workload = workloads[rng.usize(..workloads.len())];
         let call = context.clock.now();
         let operation = workload
-            .step(&context.nodes[node], &lease.round, &mut rng)
+            .step(&context.nodes[node], &permit.round, &mut rng)
             .await;
         let ret = context.clock.now();
 
@@ -64,8 +64,8 @@ async fn client(context: &Context<'_>, rounds: &Rounds<'_>, number: usize, mut r
             ret,
             operation,
         };
-        context.record(&lease.round, workload, record);
-        drop(lease);
+        context.record(&permit.round, workload, record);
+        drop(permit);
 
         let since = stalled_since.take().unwrap_or(call.elapsed);
         lock(&context.statistics).note_stall(since, ret.elapsed);
@@ -89,15 +89,15 @@ async fn reader(context: &Context<'_>, rounds: &Rounds<'_>, node: usize, mut rng
     }
     let impatient = context.nodes[node].within(READER_TIMEOUT);
     let mut pace = pace(context);
-    while let Some(lease) = next_lease(context, rounds, &mut pace).await {
+    while let Some(permit) = next_permit(context, rounds, &mut pace).await {
         let workload = workloads[rng.usize(..workloads.len())];
-        let index = rng.usize(..workload.read_count(&lease.round));
+        let index = rng.usize(..workload.read_count(&permit.round));
         let call = context.clock.now();
-        let operation = workload.read(&impatient, &lease.round, index).await;
+        let operation = workload.read(&impatient, &permit.round, index).await;
         let ret = context.clock.now();
         if let Err(error) = &operation.result {
             lock(&context.statistics).note_reader_error(node, error);
-            drop(lease);
+            drop(permit);
             sleep(RETRY_DELAY).await;
         } else {
             let record = Record {
@@ -107,7 +107,7 @@ async fn reader(context: &Context<'_>, rounds: &Rounds<'_>, node: usize, mut rng
                 ret,
                 operation,
             };
-            context.record(&lease.round, workload, record);
+            context.record(&permit.round, workload, record);
         }
     }
 }
@@ -122,14 +122,14 @@ fn pace(context: &Context<'_>) -> Interval {
 }
 
 /// Waits for the turn of the next operation. Returns `None` when the load ends.
-async fn next_lease(
+async fn next_permit(
     context: &Context<'_>,
     rounds: &Rounds<'_>,
     pace: &mut Interval,
-) -> Option<Lease> {
+) -> Option<OperationPermit> {
     let turn = async {
         pace.tick().await;
-        rounds.lease().await
+        rounds.admit_operation().await
     };
     context.stop.run_until_cancelled(turn).await
 }

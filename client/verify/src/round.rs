@@ -43,7 +43,7 @@ pub(crate) struct Round {
     next_value: AtomicI64,
     started: AtomicUsize,
     unknown: AtomicUsize,
-    /// Each [`Lease`] holds a read lock.
+    /// Each [`OperationPermit`] holds a read lock.
     in_flight: Arc<RwLock<()>>,
     _permit: OwnedSemaphorePermit,
 }
@@ -73,7 +73,7 @@ impl Round {
         lock(&self.records).remove(&workload).unwrap_or_default()
     }
 
-    /// Waits until all leases have ended.
+    /// Waits until all operation permits are dropped.
     pub(crate) async fn drained(&self) {
         drop(self.in_flight.write().await);
     }
@@ -85,7 +85,7 @@ impl Round {
 }
 
 /// The right to one operation in a round. It must be held until the operation is recorded.
-pub(crate) struct Lease {
+pub(crate) struct OperationPermit {
     pub(crate) round: Arc<Round>,
     _in_flight: OwnedRwLockReadGuard<()>,
 }
@@ -128,8 +128,8 @@ impl<'a> Rounds<'a> {
         (rounds, receiver)
     }
 
-    /// Returns a lease of the current round, which it opens if necessary. Cancel safe.
-    pub(crate) async fn lease(&self) -> Lease {
+    /// Returns a permit for the current round, which it opens if necessary. Cancel safe.
+    pub(crate) async fn admit_operation(&self) -> OperationPermit {
         let mut state = self.state.lock().await;
         if let Some(full) = state.current.take_if(|round| round.is_full()) {
             self.close(full);
@@ -143,7 +143,7 @@ impl<'a> Rounds<'a> {
         };
         round.started.fetch_add(1, Ordering::Relaxed);
         let in_flight = Arc::clone(&round.in_flight).read_owned().await;
-        Lease {
+        OperationPermit {
             round,
             _in_flight: in_flight,
         }
