@@ -1,22 +1,6 @@
-//! Independent commands that share an entry of a replicated log.
-//!
-//! A batch stays encoded until it is applied. It is thus forwarded, replicated and written to disk by one copy,
-//! and takes one allocation in a log.
+//! Builds a [`Batch`]: independent commands that share an entry of a replicated log.
 
-use std::{fmt, iter, sync::Arc};
-
-use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
-
-use crate::{Command, Shard};
-
-/// A sequence of commands, with the properties that a leader needs to admit and log it.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Batch {
-    commands: Encoded,
-    pub(crate) growth_max: u64,
-    pub(crate) writes_values: bool,
-    pub(crate) spans_shards: bool,
-}
+use crate::{Batch, Command, Shard, encoded::Encoded};
 
 impl Batch {
     /// Encodes `commands`.
@@ -32,57 +16,6 @@ impl Batch {
             writes_values: commands.iter().any(Shard::writes_values),
             spans_shards: commands.iter().any(Command::spans_shards),
         }
-    }
-
-    /// The size of the encoded commands, in bytes.
-    pub fn bytes(&self) -> usize {
-        self.commands.0.len()
-    }
-
-    /// Decodes the commands, up to the first invalid one.
-    pub fn commands(&self) -> impl Iterator<Item = Command> {
-        let mut rest = &self.commands.0[..];
-        iter::from_fn(move || {
-            let command;
-            (command, rest) = postcard::take_from_bytes(rest).ok()?;
-            Some(command)
-        })
-    }
-}
-
-/// Bytes that are serialized by one copy.
-#[derive(Clone, PartialEq, Eq, Hash)]
-struct Encoded(Arc<[u8]>);
-
-impl fmt::Debug for Encoded {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} bytes", self.0.len())
-    }
-}
-
-impl Serialize for Encoded {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_bytes(&self.0)
-    }
-}
-
-impl<'de> Deserialize<'de> for Encoded {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_bytes(EncodedVisitor)
-    }
-}
-
-struct EncodedVisitor;
-
-impl de::Visitor<'_> for EncodedVisitor {
-    type Value = Encoded;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("encoded commands")
-    }
-
-    fn visit_bytes<E: de::Error>(self, bytes: &[u8]) -> Result<Encoded, E> {
-        Ok(Encoded(bytes.into()))
     }
 }
 

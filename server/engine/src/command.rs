@@ -1,13 +1,13 @@
 //! The commands and replies of a shard: plain data that a replicated log can carry.
 
-use std::sync::Arc;
+use std::{iter, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 use trandb_common::{Key, Value, Version};
 
 use crate::{
-    AttemptId, Batch, Check, Condition, Digest, FailedCheck, LockRequest, LogTime, Mutation,
-    MutationError, ShardId, Stamp, Ticket, TransactionId, TransactionOps,
+    AttemptId, Check, Condition, Digest, FailedCheck, LockRequest, LogTime, Mutation,
+    MutationError, ShardId, Stamp, Ticket, TransactionId, TransactionOps, encoded::Encoded,
 };
 
 /// A command that changes a shard.
@@ -91,6 +91,35 @@ pub enum Command {
         /// The proposer's time.
         now: LogTime,
     },
+}
+
+/// A sequence of commands, with the properties that a leader needs to admit and log it.
+///
+/// A batch stays encoded until it is applied. It is thus forwarded, replicated and written to disk by one copy,
+/// and takes one allocation in a log.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Batch {
+    pub(crate) commands: Encoded,
+    pub(crate) growth_max: u64,
+    pub(crate) writes_values: bool,
+    pub(crate) spans_shards: bool,
+}
+
+impl Batch {
+    /// The size of the encoded commands, in bytes.
+    pub fn bytes(&self) -> usize {
+        self.commands.0.len()
+    }
+
+    /// Decodes the commands, up to the first invalid one.
+    pub fn commands(&self) -> impl Iterator<Item = Command> {
+        let mut rest = &self.commands.0[..];
+        iter::from_fn(move || {
+            let command;
+            (command, rest) = postcard::take_from_bytes(rest).ok()?;
+            Some(command)
+        })
+    }
 }
 
 /// Any write of one key. A key that is due counts as absent.

@@ -63,11 +63,13 @@ mod command;
 mod condition;
 mod coordinator;
 mod deadlines;
+mod encoded;
 mod entry;
 mod key_map;
 mod lock_queue;
 mod locks;
 mod log_time;
+mod observation;
 mod optimistic_read;
 mod outcomes;
 mod protocol;
@@ -81,20 +83,20 @@ mod transaction;
 mod undo_log;
 mod waiter;
 
-pub use batch::Batch;
 pub use change_log::{ChangePage, ChangeRecord, KeyChange};
 pub use change_merger::{ChangeMerger, Cursor, CursorExpired, LinkedRecords, MergedRecord};
 pub use command::{
-    Backup, BackupStep, Command, Commit, Decision, Finalize, FinalizedPart, Forget, HomeDecision,
-    InDoubtAttempt, PartVersions, Prepare, ReadReply, Refusal, Reply, Resolve, ResolveScope,
-    TimedWrite, TransactionStatus, UnfinalizedCommit, VersionedValue,
+    Backup, BackupStep, Batch, Command, Commit, Decision, Finalize, FinalizedPart, Forget,
+    HomeDecision, InDoubtAttempt, PartVersions, Prepare, ReadReply, Refusal, Reply, Resolve,
+    ResolveScope, TimedWrite, TransactionStatus, UnfinalizedCommit, VersionedValue,
 };
 pub use condition::{Condition, Tags};
 pub use coordinator::Coordinator;
 pub use lock_queue::{Blocker, LockMode, LockRequest, Ticket};
 pub use locks::{AttemptId, LockTable};
 pub use log_time::{LogTime, Stamp};
-pub use optimistic_read::{Observation, OptimisticRead, Unsettled};
+pub use observation::{Observation, Unsettled};
+pub use optimistic_read::OptimisticRead;
 pub use protocol::{
     Call, Effect, Input, NotCommittedReason, SendFailure, Step, Transaction, TransactionOutcome,
 };

@@ -1,0 +1,31 @@
+//! The replies of a shard to an [optimistic read](crate::OptimisticRead).
+
+use serde::{Deserialize, Serialize};
+use trandb_common::{Key, Version};
+
+use crate::VersionedValue;
+
+/// The state of one shard's keys at one moment.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Observation {
+    /// The versions of the checked keys, then those of the read keys.
+    pub(crate) versions: Vec<Option<Version>>,
+    /// The results of the reads. Empty if they exceed
+    /// [`TRANSACTION_BYTES_MAX`](trandb_common::limits::TRANSACTION_BYTES_MAX).
+    pub(crate) reads: Vec<Option<VersionedValue>>,
+    /// The total size of the results, in bytes.
+    pub(crate) read_bytes: u64,
+    /// The latest version that the shard had assigned.
+    pub(crate) latest: Version,
+}
+
+/// The reason why a shard cannot observe or confirm its keys.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Unsettled {
+    /// A key is locked exclusively. Try again after its release.
+    Locked,
+    /// These keys are due. Try again after a [`Command::Expire`](crate::Command::Expire).
+    Due(Vec<Key>),
+    /// A key may have changed since the observation.
+    Changed,
+}
