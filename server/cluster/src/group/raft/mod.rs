@@ -41,9 +41,10 @@ use self::{
     leader_contact::LeaderContact,
     lease::Lease,
     log::Log,
+    network::ReplicaClientFactory,
     proposal_batcher::ProposalBatcher,
     read_barrier::BarrierWaiter,
-    replica_client::{LocalReplica, ReplicaClientFactory},
+    replica_client::LocalReplica,
     snapshot_receiver::IncomingSnapshot,
     state_machine_store::StateMachineStore,
     types::{Runtime, TypeConfig},
@@ -58,6 +59,7 @@ mod lease;
 mod log;
 mod maintenance;
 mod membership;
+mod network;
 mod pacemaker;
 mod proposal_batcher;
 mod proposals;

@@ -1,18 +1,11 @@
-//! Sends openraft's requests over the transport.
+//! Sends requests to another replica over the transport.
 
-use std::{pin::pin, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use futures_util::Stream;
 use openraft::{
-    OptionalSend, RaftNetworkFactory, RaftNetworkV2,
-    base::{BoxFuture, BoxStream},
-    errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable},
-    network::RPCOption,
-    raft::{
-        AppendEntriesRequest, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-        TransferLeaderResponse, VoteRequest,
-    },
+    errors::{NetworkError, RPCError, Unreachable},
+    raft::AppendEntriesRequest,
 };
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
@@ -26,17 +19,13 @@ use crate::{
 };
 
 use super::{
-    append_stream,
     lease::Lease,
     log::Log,
-    rpc::{AppendResponseOf, RaftRequest, VoteResponseOf},
+    rpc::{AppendResponseOf, RaftRequest},
     snapshot_permits::{SnapshotPermit, SnapshotPermits},
-    state_machine_store::{ReceivedState, Snapshot, StateMachineStore},
-    types::{TypeConfig, VoteOf},
+    state_machine_store::StateMachineStore,
+    types::TypeConfig,
 };
-
-/// Creates a client for each other replica.
-pub(super) struct ReplicaClientFactory<S: StateMachine, T>(pub(super) Arc<LocalReplica<S, T>>);
 
 /// The local replica, as the clients see it.
 pub(super) struct LocalReplica<S: StateMachine, T> {
@@ -52,15 +41,6 @@ pub(super) struct LocalReplica<S: StateMachine, T> {
     pub(super) lease: Arc<Lease>,
 }
 
-/// The return type that openraft requires of `stream_append`.
-type AppendStreamFuture<'s, S> = BoxFuture<
-    's,
-    Result<
-        BoxStream<'s, Result<StreamAppendResult<TypeConfig<S>>, RPCError<TypeConfig<S>>>>,
-        RPCError<TypeConfig<S>>,
-    >,
->;
-
 /// Sends requests to one replica.
 pub(super) struct ReplicaClient<S: StateMachine, T> {
     pub(super) local: Arc<LocalReplica<S, T>>,
@@ -69,25 +49,6 @@ pub(super) struct ReplicaClient<S: StateMachine, T> {
     pub(super) address: Address,
     /// Kept for the next attempt to send a snapshot.
     pub(super) snapshot_permit: Option<SnapshotPermit>,
-}
-
-impl<S: StateMachine, T: Transport> RaftNetworkFactory<TypeConfig<S>> for ReplicaClientFactory<S, T>
-where
-    ReplicaClient<S, T>: RaftNetworkV2<TypeConfig<S>>,
-{
-    type Network = ReplicaClient<S, T>;
-
-    async fn new_client(&mut self, target: ReplicaId, at: &String) -> ReplicaClient<S, T> {
-        ReplicaClient {
-            local: Arc::clone(&self.0),
-            id: target,
-            address: Address {
-                node: target.node,
-                addr: at.clone(),
-            },
-            snapshot_permit: None,
-        }
-    }
 }
 
 impl<S: StateMachine, T: Transport> ReplicaClient<S, T> {
@@ -120,6 +81,14 @@ impl<S: StateMachine, T: Transport> ReplicaClient<S, T> {
         let response = response.map_err(rpc_error)?;
         decode(&response).ok_or_else(|| NetworkError::from_string("malformed response").into())
     }
+
+    pub(super) async fn append(
+        &self,
+        request: AppendEntriesRequest<TypeConfig<S>>,
+    ) -> Result<AppendResponseOf<S>, RPCError<TypeConfig<S>>> {
+        self.call(&RaftRequest::Append(request), APPEND_TIMEOUT)
+            .await
+    }
 }
 
 /// Maps errors to openraft's. A refusal will repeat itself, so it is retried with growing delays,
@@ -137,81 +106,5 @@ pub(super) fn rpc_error<S: StateMachine>(error: TransportError) -> RPCError<Type
             | Refusal::ShuttingDown,
         ) => Unreachable::from_string(error).into(),
         _ => NetworkError::from_string(error).into(),
-    }
-}
-
-impl<S: StateMachine, T: Transport> RaftNetworkV2<TypeConfig<S>> for ReplicaClient<S, T> {
-    type SnapshotData = Option<ReceivedState<S>>;
-
-    async fn append_entries(
-        &mut self,
-        request: AppendEntriesRequest<TypeConfig<S>>,
-        _: RPCOption,
-    ) -> Result<AppendResponseOf<S>, RPCError<TypeConfig<S>>> {
-        self.append(request).await
-    }
-
-    fn stream_append<I>(&mut self, requests: I, _: RPCOption) -> AppendStreamFuture<'_, S>
-    where
-        I: Stream<Item = AppendEntriesRequest<TypeConfig<S>>> + OptionalSend + Unpin + 'static,
-    {
-        let responses = append_stream::send_appends(self, requests);
-        Box::pin(async move { Ok(responses) })
-    }
-
-    async fn vote(
-        &mut self,
-        request: VoteRequest<TypeConfig<S>>,
-        option: RPCOption,
-    ) -> Result<VoteResponseOf<S>, RPCError<TypeConfig<S>>> {
-        self.call(&RaftRequest::Vote(request), option.soft_ttl())
-            .await
-    }
-
-    async fn pre_vote(
-        &mut self,
-        request: VoteRequest<TypeConfig<S>>,
-        option: RPCOption,
-    ) -> Result<VoteResponseOf<S>, RPCError<TypeConfig<S>>> {
-        self.call(&RaftRequest::PreVote(request), option.soft_ttl())
-            .await
-    }
-
-    async fn transfer_leader(
-        &mut self,
-        request: TransferLeaderRequest<TypeConfig<S>>,
-        option: RPCOption,
-    ) -> Result<TransferLeaderResponse<TypeConfig<S>>, RPCError<TypeConfig<S>>> {
-        self.local
-            .lease
-            .give_up(request.from_leader().leader_id.term);
-        self.call(&RaftRequest::TransferLeader(request), option.soft_ttl())
-            .await
-    }
-
-    async fn full_snapshot(
-        &mut self,
-        vote: VoteOf,
-        snapshot: Snapshot<S>,
-        cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
-        _: RPCOption,
-    ) -> Result<SnapshotResponse<TypeConfig<S>>, StreamingError<TypeConfig<S>>> {
-        let sent = pin!(self.send_snapshot(vote, snapshot.meta.last_log_id));
-        let cancelled = pin!(cancel);
-        tokio::select! {
-            biased;
-            closed = cancelled => Err(closed.into()),
-            sent = sent => Ok(sent?),
-        }
-    }
-}
-
-impl<S: StateMachine, T: Transport> ReplicaClient<S, T> {
-    pub(super) async fn append(
-        &self,
-        request: AppendEntriesRequest<TypeConfig<S>>,
-    ) -> Result<AppendResponseOf<S>, RPCError<TypeConfig<S>>> {
-        self.call(&RaftRequest::Append(request), APPEND_TIMEOUT)
-            .await
     }
 }

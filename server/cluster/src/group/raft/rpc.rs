@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     codec::decode_prefix,
     group::{LogPosition, StateMachine},
+    transport::Refusal,
 };
 
 use super::types::{SnapshotMeta, TypeConfig, VoteOf};
@@ -28,6 +29,11 @@ use super::types::{SnapshotMeta, TypeConfig, VoteOf};
 /// Splits a request's body into the creation of the replica that it is addressed to, and the rest.
 pub(super) fn split_target(body: &Bytes) -> Option<(LogPosition, Bytes)> {
     decode_prefix(body)
+}
+
+/// Every error of openraft itself stops the replica.
+pub(super) fn shutting_down(_: impl std::error::Error) -> Refusal {
+    Refusal::ShuttingDown
 }
 
 /// A request to another replica.

@@ -12,7 +12,11 @@ use crate::{
     transport::Refusal,
 };
 
-use super::{Inner, rpc::RaftRequest, snapshot_receiver::receive_chunk};
+use super::{
+    Inner,
+    rpc::{RaftRequest, shutting_down},
+    snapshot_receiver::receive_chunk,
+};
 
 /// Handles the request at the beginning of `body` and returns the encoded response.
 pub(super) async fn handle_rpc<S: StateMachine>(
@@ -68,11 +72,6 @@ pub(super) async fn handle_rpc<S: StateMachine>(
         }
     };
     Ok(response)
-}
-
-/// Every error of openraft itself stops the replica.
-pub(super) fn shutting_down(_: impl std::error::Error) -> Refusal {
-    Refusal::ShuttingDown
 }
 
 #[cfg(all(test, not(simulation)))]

@@ -22,8 +22,7 @@ use crate::{
 use super::{
     Inner,
     disk::store::SnapshotFile,
-    rpc::{ChunkHeader, ChunkResponse},
-    rpc_handler::shutting_down,
+    rpc::{ChunkHeader, ChunkResponse, shutting_down},
     snapshot_permits::SnapshotPermit,
     state_machine_store::{ReceivedState, Snapshot},
     types::{SnapshotMeta, TypeConfig, VoteOf, position},
