@@ -29,6 +29,7 @@
 mod data_dir;
 pub mod disk;
 mod error;
+mod ids;
 mod journal;
 pub mod private;
 mod reserve;
@@ -36,8 +37,9 @@ mod snapshot;
 
 pub use data_dir::DataDir;
 pub use error::{DiskFull, JournalFailed, OpenError, SnapshotError};
+pub use ids::{Position, StreamId};
 pub use journal::{
-    DiskState, Drive, Fsync, Journal, JournalOptions, JournalStats, Position, Record, Recovery,
-    Reservation, StreamId,
+    DiskState, Drive, Fsync, Journal, JournalOptions, JournalStats, Record, Recovery, Reservation,
+    SnapshotWriter,
 };
-pub use snapshot::{SnapshotReader, SnapshotWriter};
+pub use snapshot::SnapshotReader;

@@ -1,13 +1,13 @@
 //! Files and directories that only their owner can read, and the reasons why a path cannot be used.
 
 use std::{
-    fs::{self, DirBuilder, OpenOptions},
+    fs::{self, DirBuilder, File, OpenOptions},
     io,
     os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _},
     path::{self, Path},
 };
 
-use crate::{OpenError, disk::sync_dir};
+use crate::OpenError;
 
 pub(crate) const DIRECTORY_MODE: u32 = 0o700;
 const FILE_MODE: u32 = 0o600;
@@ -42,6 +42,11 @@ fn create_durably(path: &Path, mode: u32) -> io::Result<()> {
     // With `recursive` it succeeds if another process has just created the same directory.
     DirBuilder::new().recursive(true).mode(mode).create(path)?;
     sync_dir(parent)
+}
+
+/// Makes the names in a folder durable.
+pub(crate) fn sync_dir(path: &Path) -> io::Result<()> {
+    File::open(path)?.sync_all()
 }
 
 /// Whether the path begins with a `~` that no shell has replaced. An existing directory of that name

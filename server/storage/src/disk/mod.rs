@@ -6,7 +6,6 @@ mod real;
 mod simulated;
 
 pub use real::RealDisk;
-pub(crate) use real::sync_dir;
 pub use simulated::SimulatedDisk;
 
 /// Bytes after which a file that is written in the background is synced. One large sync would delay those of the

@@ -4,7 +4,7 @@ use std::{
     fs::{self, DirBuilder, File, OpenOptions, Permissions, TryLockError},
     io,
     os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, PermissionsExt},
-    path::{Path, PathBuf},
+    path::PathBuf,
 };
 
 use rustix::{
@@ -13,7 +13,7 @@ use rustix::{
 };
 
 use super::{Disk, DiskFile, RESERVE_FILE};
-use crate::private::{self, DIRECTORY_MODE};
+use crate::private::{self, DIRECTORY_MODE, sync_dir};
 
 /// Files below a folder of the operating system. Only their owner can read them.
 #[derive(Debug)]
@@ -127,11 +127,6 @@ fn extend(file: &File, size: u64, bytes: u64) -> io::Result<()> {
         }
         allocated => Ok(allocated?),
     }
-}
-
-/// Makes the names in a folder durable.
-pub(crate) fn sync_dir(path: &Path) -> io::Result<()> {
-    File::open(path)?.sync_all()
 }
 
 impl DiskFile for File {

@@ -3,7 +3,6 @@
 use std::io;
 
 use super::{
-    StreamId,
     format::{
         FRAME_HEADER, FrameHeader, FrameKind, SEGMENT_HEADER, SegmentHeader, next_frame,
         read_record_header,
@@ -11,7 +10,7 @@ use super::{
     reader::segment_name,
     streams::Streams,
 };
-use crate::disk::DiskFile;
+use crate::{StreamId, disk::DiskFile};
 
 /// A segment that the log can be written to.
 pub(super) struct OpenSegment {

@@ -7,27 +7,21 @@ use std::{
     time::Duration,
 };
 
-use crate::{DataDir, DiskFull, JournalFailed, OpenError, SnapshotError, SnapshotWriter};
+use self::shared::Shared;
+use crate::{DataDir, DiskFull, JournalFailed, OpenError, Position, SnapshotError, StreamId};
 
+mod calls;
 mod format;
 mod log;
 mod reader;
 mod recovery;
 mod segments;
 mod shared;
+mod snapshot_writer;
 mod streams;
 
 pub use recovery::{Record, Recovery};
-pub(crate) use shared::Shared;
-
-/// A place between two records of the journal. Grows with every record, and is never reused by
-/// another durable record. [`Position::default`] is the beginning.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-pub struct Position(pub u64);
-
-/// Identifies a stream, e.g. by the number of its shard.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct StreamId(pub u64);
+pub use snapshot_writer::SnapshotWriter;
 
 /// When the journal calls `fdatasync`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

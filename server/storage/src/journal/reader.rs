@@ -2,15 +2,12 @@
 
 use std::{io, ops::Range, sync::Arc};
 
-use super::{
-    StreamId,
-    format::{
-        FRAME_HEADER, FrameHeader, FrameKind, RECORD_HEADER, SEGMENT_HEADER, SegmentHeader,
-        next_frame, read_record_header,
-    },
+use super::format::{
+    FRAME_HEADER, FrameHeader, FrameKind, RECORD_HEADER, SEGMENT_HEADER, SegmentHeader, next_frame,
+    read_record_header,
 };
 use crate::{
-    OpenError,
+    OpenError, StreamId,
     disk::{Disk, read_all},
 };
 

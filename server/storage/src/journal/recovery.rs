@@ -4,16 +4,17 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use super::{
-    JournalOptions, Position, Shared, StreamId,
+    JournalOptions,
+    calls::Calls,
     format::SEGMENT_HEADER,
     log::{Log, OpenSegment},
     reader::{Reader, UnusedSegment, UsedSegment, segment_name},
     segments::{FullSegment, Segments, allocate},
-    shared::{Calls, lock},
+    shared::{Shared, lock},
     streams::Streams,
 };
 use crate::{
-    DataDir, OpenError, SnapshotReader,
+    DataDir, OpenError, Position, SnapshotReader, StreamId,
     disk::{Disk, is_full},
     snapshot::{self, remove_temporary, snapshot_name},
 };

@@ -6,14 +6,16 @@ use std::{
 };
 
 use super::{
-    StreamId,
+    calls::Calls,
     format::{SEGMENT_HEADER, SegmentHeader, next_frame},
     log::{Log, OpenSegment, payload_room},
     reader::segment_name,
-    shared::Calls,
     streams::{Stream, Streams},
 };
-use crate::disk::{Disk, DiskFile, SYNC_BYTES};
+use crate::{
+    StreamId,
+    disk::{Disk, DiskFile, SYNC_BYTES},
+};
 
 /// Bytes written at once while a segment is filled with zeros. Linux caches a file in folios as large as its
 /// writes, and each later write and sync walks a whole folio.

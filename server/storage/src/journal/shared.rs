@@ -12,12 +12,13 @@ use std::{
 use tokio::sync::watch;
 
 use super::{
-    Drive, Fsync, JournalOptions, JournalStats, StreamId,
+    Drive, Fsync, JournalOptions, JournalStats,
+    calls::Calls,
     format::{FRAME_HEADER, RECORD_HEADER, next_frame, record_header},
     log::Log,
     segments::Segments,
 };
-use crate::{DataDir, JournalFailed, disk::Disk};
+use crate::{DataDir, JournalFailed, StreamId, disk::Disk};
 
 mod allocator;
 mod presence;
@@ -26,7 +27,6 @@ mod watchdog;
 mod writer;
 
 use space::DataSize;
-pub(super) use watchdog::Calls;
 use watchdog::Watchdog;
 
 /// Unless each record is synced, records are acknowledged while no more than this waits in memory.

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::{StreamId, format::u64_at};
+use super::format::u64_at;
+use crate::StreamId;
 
 /// The streams of a journal. Positions are those between records.
 #[derive(Debug, Default)]

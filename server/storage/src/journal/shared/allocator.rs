@@ -7,13 +7,12 @@ use std::{
 
 use super::{
     super::{
-        StreamId,
         reader::segment_name,
         segments::{Segments, Task, allocate},
     },
     Shared, lock,
 };
-use crate::{JournalFailed, disk::is_full};
+use crate::{JournalFailed, StreamId, disk::is_full};
 
 /// Time after which allocation is tried again on a full disk, and the files are looked for again.
 const ALLOCATION_INTERVAL: Duration = Duration::from_secs(1);

@@ -3,81 +3,20 @@
 //! It shares no lock with the calls that it watches, and the calls read no clock.
 
 use std::{
-    sync::{
-        PoisonError,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::PoisonError,
     time::{Duration, Instant},
 };
 
-use super::{super::DiskState, Shared, lock};
-
-/// Duration of a call from which the disk counts as stalled.
-const STALL_TIME: Duration = Duration::from_secs(2);
+use super::{
+    super::{
+        DiskState,
+        calls::{STALL_TIME, Sighting},
+    },
+    Shared, lock,
+};
 
 /// Time between two inspections by the watchdog's thread.
 const INTERVAL: Duration = Duration::from_millis(250);
-
-/// The calls of one thread to the disk, one at a time.
-#[derive(Debug, Default)]
-pub(crate) struct Calls {
-    /// Grows when a call begins and when it returns, so it is odd during a call.
-    counter: AtomicU64,
-    /// The counter during the latest call that took too long, or 0.
-    stalled: AtomicU64,
-}
-
-impl Calls {
-    /// Runs a call that the watchdog times.
-    pub(crate) fn run<T>(&self, call: impl FnOnce() -> T) -> T {
-        // A stalled simulated disk lets the calls of a snapshot through. They do not end the call that hangs.
-        if self.running().is_some() {
-            return call();
-        }
-        self.begin();
-        let result = call();
-        self.end();
-        result
-    }
-
-    /// Begins a call, unless one is running.
-    pub(super) fn begin(&self) {
-        self.counter.fetch_or(1, Ordering::Relaxed);
-    }
-
-    /// Ends the running call, if there is one.
-    pub(super) fn end(&self) {
-        if let Some(call) = self.running() {
-            self.counter.store(call + 1, Ordering::Relaxed);
-        }
-    }
-
-    fn running(&self) -> Option<u64> {
-        Some(self.counter.load(Ordering::Relaxed)).filter(|counter| counter % 2 == 1)
-    }
-
-    fn is_stalled(&self) -> bool {
-        self.running() == Some(self.stalled.load(Ordering::Relaxed))
-    }
-
-    /// Marks the running call as stalled if `seen`, the result of the previous inspection, is old enough.
-    fn inspect(&self, seen: Option<Sighting>, now: Instant) -> Option<Sighting> {
-        let call = self.running()?;
-        let seen = seen.filter(|seen| seen.call == call);
-        let since = seen.map_or(now, |seen| seen.since);
-        if now.duration_since(since) >= STALL_TIME {
-            self.stalled.store(call, Ordering::Relaxed);
-        }
-        Some(Sighting { call, since })
-    }
-}
-
-/// A running call, and the time at which the watchdog first saw it.
-#[derive(Debug, Clone, Copy)]
-struct Sighting {
-    call: u64,
-    since: Instant,
-}
 
 /// The watchdog's memory between inspections.
 #[derive(Debug, Default)]
