@@ -1,23 +1,17 @@
 //! Clusters of real nodes. [`TestCluster`] is the interface for injecting faults, and
 //! [`ProcessCluster`] runs the nodes as local processes.
 
-use std::{
-    collections::BTreeMap,
-    future::Future,
-    net::{Ipv4Addr, SocketAddr},
-    path::PathBuf,
-    time::Duration,
-};
+use std::{collections::BTreeMap, future::Future, net::SocketAddr, path::PathBuf, time::Duration};
 
 use tempfile::TempDir;
 use tokio::sync::watch;
+use trandb_processes::{Signal, free_addresses};
 
 use crate::{
     eventually,
     faults::nodes::NodeFault,
     peer_proxy::{self, LinkRules},
-    ports::free_port,
-    process::{ServerProcess, Signal},
+    process::ServerProcess,
     raw_http::{self, Request},
 };
 
@@ -87,12 +81,6 @@ impl Member {
             process: None,
         }
     }
-}
-
-/// Returns unused loopback addresses.
-fn free_addresses(count: usize) -> Vec<SocketAddr> {
-    let address = |_| SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
-    (0..count).map(address).collect()
 }
 
 impl ProcessCluster {

@@ -17,7 +17,6 @@ pub mod counts;
 pub mod faults;
 pub mod in_process;
 pub mod peer_proxy;
-pub mod ports;
 pub mod process;
 pub mod raw_http;
 pub mod recorder;

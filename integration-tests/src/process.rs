@@ -1,25 +1,26 @@
 //! The server binary as a child process.
 
 use std::{
-    env, fs,
-    io::{BufRead as _, BufReader, Read as _},
+    fs,
+    io::{BufRead as _, BufReader, read_to_string},
     net::SocketAddr,
     path::{Path, PathBuf},
-    process::{Child, Command, ExitStatus, Stdio},
+    process::{ExitStatus, Stdio},
     sync::{Arc, Mutex, PoisonError, mpsc},
     thread,
     time::SystemTime,
 };
 
-pub use nix::sys::signal::Signal;
-use nix::unistd::Pid;
+use trandb_processes::{
+    ChildProcess, Signal, command_without_trandb_variables, profile_dir, usage,
+};
 
 use crate::TEST_TIMEOUT;
 
 /// A running server process. It is killed on drop.
 #[derive(Debug)]
 pub struct ServerProcess {
-    child: Child,
+    child: ChildProcess,
     address: SocketAddr,
     log: Arc<Mutex<String>>,
 }
@@ -55,18 +56,18 @@ impl ServerProcess {
         } else {
             &["--listen", "127.0.0.1:0"]
         };
-        let mut child = command(binary, &[])
+        let mut command = command_without_trandb_variables(binary);
+        command
             .args(listen)
             .args(["--log-format", "json"])
             .args(flags)
-            .stdin(Stdio::null())
             .stdout(Stdio::null())
-            .stderr(Stdio::piped())
-            .spawn()
-            .expect("the binary can be started");
+            .stderr(Stdio::piped());
+        let mut child = ChildProcess::spawn(&mut command).expect("the binary can be started");
+        let (_, stderr) = child.take_pipes();
         let log = Arc::new(Mutex::new(String::new()));
         let (ready, address) = mpsc::channel();
-        let lines = BufReader::new(child.stderr.take().expect("piped")).lines();
+        let lines = BufReader::new(stderr.expect("piped")).lines();
         let kept = Arc::clone(&log);
         // The thread ends when the process closes the pipe.
         thread::spawn(move || {
@@ -106,99 +107,65 @@ impl ServerProcess {
 
     /// Sends a signal.
     pub fn signal(&self, signal: Signal) {
-        let id = i32::try_from(self.child.id()).expect("a process id");
-        nix::sys::signal::kill(Pid::from_raw(id), signal).expect("our own child");
+        self.child.signal(signal).expect("our own child");
     }
 
     /// Waits until the process exits.
     pub async fn wait_for_exit(&mut self) -> ExitStatus {
-        let mut status = None;
-        crate::eventually("the server exits", async || {
-            status = self.child.try_wait().expect("our own child");
-            status.is_some()
-        })
-        .await;
-        status.expect("waited for")
+        wait_for_exit(&mut self.child).await
     }
 
     /// Resident memory in bytes.
     pub fn memory_bytes(&self) -> u64 {
-        self.proc_status_bytes("VmRSS:")
+        usage::resident_bytes(self.child.pid()).expect("a running process")
     }
 
     /// Peak resident memory in bytes.
     pub fn peak_memory_bytes(&self) -> u64 {
-        self.proc_status_bytes("VmHWM:")
-    }
-
-    fn proc_status_bytes(&self, name: &str) -> u64 {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.child.id()));
-        let status = status.expect("a running process");
-        let line = status
-            .lines()
-            .find_map(|line| line.strip_prefix(name))
-            .expect("a line of /proc/*/status");
-        let kibibytes = line
-            .trim()
-            .strip_suffix(" kB")
-            .and_then(|number| number.parse().ok());
-        kibibytes
-            .map(|number: u64| number * 1024)
-            .expect("a number of kB")
+        usage::peak_resident_bytes(self.child.pid()).expect("a running process")
     }
 }
 
-impl Drop for ServerProcess {
-    fn drop(&mut self) {
-        // Both fail only if the process has already exited.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
+/// Waits until a child exits. Fails after [`TEST_TIMEOUT`].
+pub async fn wait_for_exit(child: &mut ChildProcess) -> ExitStatus {
+    let mut status = None;
+    crate::eventually("the process exits", async || {
+        status = child.try_wait().expect("our own child");
+        status.is_some()
+    })
+    .await;
+    status.expect("waited for")
 }
 
 /// Runs the binary until it exits.
 pub async fn run_to_exit(arguments: &[&str], variables: &[(&str, &str)]) -> ProcessOutput {
-    let child = command(&binary_of_same_profile(), variables)
+    let mut command = command_without_trandb_variables(&binary_of_same_profile());
+    command
+        .envs(variables.iter().copied())
         .args(arguments)
-        .stdin(Stdio::null())
         .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .expect("the binary can be started");
+        .stderr(Stdio::piped());
+    let mut child = ChildProcess::spawn(&mut command).expect("the binary can be started");
     // The output fits into the pipe's buffer, and can be read after the exit.
-    let log = Arc::default();
-    let mut process = ServerProcess {
-        child,
-        address: SocketAddr::from(([0; 4], 0)),
-        log,
-    };
-    let status = process.wait_for_exit().await;
-    let mut exited = ProcessOutput {
-        code: status.code(),
-        stdout: String::new(),
-        stderr: String::new(),
-    };
-    if let Some(mut output) = process.child.stdout.take() {
-        output.read_to_string(&mut exited.stdout).expect("text");
+    let code = wait_for_exit(&mut child).await.code();
+    let (stdout, stderr) = child.take_pipes();
+    ProcessOutput {
+        code,
+        stdout: read_to_string(stdout.expect("piped")).expect("text"),
+        stderr: read_to_string(stderr.expect("piped")).expect("text"),
     }
-    if let Some(mut errors) = process.child.stderr.take() {
-        errors.read_to_string(&mut exited.stderr).expect("text");
-    }
-    exited
 }
 
 /// Runs the command `trandb` against `endpoint`, with `input` on its standard input.
 pub fn run_cli(endpoint: SocketAddr, arguments: &[&str], input: impl Into<Stdio>) -> ProcessOutput {
     let binary = binary_of_same_profile().with_file_name("trandb");
-    let output = command(
-        &binary,
-        &[("TRANDB_ENDPOINT", &format!("http://{endpoint}"))],
-    )
-    .args(["--timeout=1m", "--retries=20"])
-    .args(arguments)
-    .stdin(input)
-    .output()
-    .expect("`cargo build --workspace` has built the command");
+    let output = command_without_trandb_variables(&binary)
+        .env("TRANDB_ENDPOINT", format!("http://{endpoint}"))
+        .args(["--timeout=1m", "--retries=20"])
+        .args(arguments)
+        .stdin(input)
+        .output()
+        .expect("`cargo build --workspace` has built the command");
     let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
     ProcessOutput {
         code: output.status.code(),
@@ -207,23 +174,9 @@ pub fn run_cli(endpoint: SocketAddr, arguments: &[&str], input: impl Into<Stdio>
     }
 }
 
-/// Creates a command without inherited `TRANDB_*` variables.
-fn command(binary: &Path, variables: &[(&str, &str)]) -> Command {
-    let mut command = Command::new(binary);
-    for (name, _) in env::vars_os() {
-        if name.to_string_lossy().starts_with("TRANDB_") {
-            command.env_remove(name);
-        }
-    }
-    command.envs(variables.iter().copied());
-    command
-}
-
 /// Returns the binary built with the same profile as this test.
 fn binary_of_same_profile() -> PathBuf {
-    let test = env::current_exe().expect("a test knows its own file");
-    // target/<profile>/deps/<test>
-    let profile = test.ancestors().nth(2).expect("a target folder");
+    let profile = profile_dir();
     let release = if profile.ends_with("release") {
         " --release"
     } else {
@@ -238,16 +191,8 @@ fn assert_up_to_date(binary: PathBuf, build: &str) -> PathBuf {
     let remedy = format!("build it with `{build}`");
     let built = modified_at(&binary)
         .unwrap_or_else(|| panic!("{} is not there: {remedy}", binary.display()));
-    for source in [
-        "common/src",
-        "server/engine/src",
-        "server/storage/src",
-        "common/access/src",
-        "server/trace/src",
-        "server/cluster/src",
-        "server/src",
-    ] {
-        if let Some(newer) = newer_file(&workspace_root().join(source), built) {
+    for source in source_folders() {
+        if let Some(newer) = newer_file(&source, built) {
             panic!(
                 "{} is older than {}: {remedy}",
                 binary.display(),
@@ -256,6 +201,18 @@ fn assert_up_to_date(binary: PathBuf, build: &str) -> PathBuf {
         }
     }
     binary
+}
+
+/// Returns the folders with the server's sources: `src` of every crate below `server`, and of the
+/// common crates that it uses.
+fn source_folders() -> impl Iterator<Item = PathBuf> {
+    let root = workspace_root();
+    let below_server = fs::read_dir(root.join("server")).expect("the server's folder");
+    let below_server = below_server.map(|entry| entry.expect("an entry").path().join("src"));
+    ["common/src", "common/access/src", "server/src"]
+        .map(|folder| root.join(folder))
+        .into_iter()
+        .chain(below_server.filter(|folder| folder.is_dir()))
 }
 
 fn workspace_root() -> PathBuf {

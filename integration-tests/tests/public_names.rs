@@ -6,7 +6,7 @@
 use std::{
     collections::BTreeSet,
     env, fs,
-    path::{Path, PathBuf},
+    path::Path,
     process::Command,
 };
 
@@ -17,6 +17,7 @@ use trandb_integration_tests::{
     process::ServerProcess,
     raw_http::{Request, send_request},
 };
+use trandb_processes::profile_dir;
 
 const LIST: &str = "tests/public_names.txt";
 
@@ -81,15 +82,8 @@ fn add_fields(names: &mut BTreeSet<String>, schema: &Json) {
 
 async fn current_names() -> BTreeSet<String> {
     let mut names = BTreeSet::new();
-    // This test is in `target/PROFILE/deps`, the commands are one folder above.
-    let binaries: PathBuf = env::current_exe()
-        .expect("a path")
-        .ancestors()
-        .nth(2)
-        .expect("a folder")
-        .into();
     for command in COMMANDS {
-        add_command(&mut names, &binaries.join(command), &[command]);
+        add_command(&mut names, &profile_dir().join(command), &[command]);
     }
     names.extend(ErrorCode::ALL.map(|code| format!("error code {}", code.as_str())));
     let cluster = ProcessCluster::start(1).await;

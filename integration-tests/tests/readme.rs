@@ -2,7 +2,8 @@
 
 use std::{env, fs, path::Path, process::Command};
 
-use trandb_integration_tests::{ports::free_port, process::ServerProcess};
+use trandb_integration_tests::process::ServerProcess;
+use trandb_processes::{free_address, profile_dir};
 
 /// The server's address in the pages.
 const ADDRESS: &str = "127.0.0.1:8080";
@@ -114,12 +115,9 @@ fn check(examples: &[Example], address: &str, folder: &Path) {
     let endpoint = format!("http://{address}");
     let commands: Vec<&str> = examples.iter().map(|one| one.command.as_str()).collect();
     let script = commands.join(&format!("\necho; echo '{SEPARATOR}'\n"));
-    // This test is in `target/PROFILE/deps`, the commands are one folder above.
-    let this = env::current_exe().expect("a path");
-    let binaries = this.ancestors().nth(2).expect("a target folder");
     let path = format!(
         "{}:{}",
-        binaries.display(),
+        profile_dir().display(),
         env::var("PATH").unwrap_or_default()
     );
     let run = Command::new("bash")
@@ -177,8 +175,7 @@ fn unknown_outcome_commands_print_what_it_says() {
 /// The tutorial starts and ends its own servers.
 #[test]
 fn tutorial_commands_print_what_it_says() {
-    let ports = [8080, 8081, 8090, 8091, 8100, 8101]
-        .map(|port| (port, format!("127.0.0.1:{}", free_port())));
+    let ports = [8080, 8081, 8090, 8091, 8100, 8101].map(|port| (port, free_address().to_string()));
     let page = ports
         .iter()
         .fold(read_page("docs/start/tutorial.md"), |page, (port, free)| {

@@ -1,10 +1,10 @@
 //! The flags `--testing`, `--testing-faults` and `--load` of the binary.
 
-use nix::sys::signal::Signal;
 use trandb_integration_tests::{
     process::{ServerProcess, run_to_exit},
     raw_http::{Connection, Request, send_request},
 };
+use trandb_processes::Signal;
 
 /// Without the header each of these requests would take the fast path.
 #[tokio::test]

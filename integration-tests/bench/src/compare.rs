@@ -7,10 +7,10 @@
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
+use trandb_processes::usage::machine_cpu_time;
 
 use crate::{
     load::{self, Load, LoopMode},
-    process::machine_cpu_time,
     protocol::Codec,
     servers::Server,
     stats::{Goal, Quartiles, Verdict},

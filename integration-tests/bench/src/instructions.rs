@@ -10,11 +10,12 @@
 use std::{ffi::OsString, path::Path, process::Command, time::Duration};
 
 use anyhow::Context;
+use trandb_processes::free_address;
 
 use crate::{
     compare::Settings,
     load::{self, Load},
-    process::{Process, free_address},
+    process::Process,
     protocol::Codec,
     workload::Mix,
 };
@@ -58,7 +59,7 @@ fn count_instructions(
     settings: &Settings,
 ) -> anyhow::Result<u64> {
     let output = tempfile::NamedTempFile::new()?;
-    let address = free_address()?;
+    let address = free_address();
     let mut command = Command::new(valgrind);
     command
         .arg("--tool=callgrind")

@@ -1,14 +1,13 @@
-//! Server processes: start, resource usage and termination.
+//! The measured servers as processes: pinning, readiness, and the clean-up after a signal.
 //!
 //! A child is killed when its [`Process`] is dropped, even by a panic. SIGINT and SIGTERM also kill
 //! all children ([`kill_children_on_signals`]). Only processes started here are killed, by their
 //! id.
 
 use std::{
-    fs::File,
-    net::{SocketAddr, TcpListener, TcpStream},
+    net::{SocketAddr, TcpStream},
     path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
+    process::Command,
     sync::{LazyLock, Mutex},
     time::{Duration, Instant},
 };
@@ -16,9 +15,9 @@ use std::{
 use anyhow::{Context, bail};
 use nix::{
     sched::{CpuSet, sched_setaffinity},
-    sys::signal::{Signal, kill},
-    unistd::Pid,
+    sys::signal::kill,
 };
+use trandb_processes::{ChildProcess, Pid, Signal, read_log, redirect_output, usage};
 
 /// Core of the measured servers.
 pub const SERVER_CORE: usize = 0;
@@ -27,7 +26,6 @@ pub const CLIENT_CORE: usize = 1;
 
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 const STOP_TIMEOUT: Duration = Duration::from_mins(1);
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Short, because the duration of a start is measured.
 const START_POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -127,15 +125,9 @@ pub fn kill_children_on_signals() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns a loopback address with a free port. If another process takes the port first, the server
-/// fails to start.
-pub fn free_address() -> anyhow::Result<SocketAddr> {
-    Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?)
-}
-
 /// A running server, killed when dropped.
 pub struct Process {
-    child: Child,
+    child: ChildProcess,
     /// Output of the server, shown in errors.
     log: tempfile::NamedTempFile,
     name: String,
@@ -174,16 +166,13 @@ impl Process {
         address: SocketAddr,
     ) -> anyhow::Result<Self> {
         let log = tempfile::NamedTempFile::new()?;
-        command
-            .stdin(Stdio::null())
-            .stdout(log.reopen()?)
-            .stderr(log.reopen()?);
+        redirect_output(&mut command, log.path())?;
         pin(cores)?;
         let mut list = children();
-        let spawned = command.spawn();
+        let spawned = ChildProcess::spawn(&mut command);
         pin(&[CLIENT_CORE])?;
         let child = spawned.with_context(|| format!("cannot start {name}: {command:?}"))?;
-        list.push(pid_of(&child));
+        list.push(child.pid());
         drop(list);
         Ok(Self {
             child,
@@ -228,10 +217,7 @@ impl Process {
     /// Returns the last lines of the server's output.
     fn last_output(&self) -> String {
         const LINES: usize = 10;
-        let text = self
-            .log
-            .reopen()
-            .and_then(std::io::read_to_string::<File>)
+        let text = read_log(self.log.path())
             .unwrap_or_else(|error| format!("(cannot read its output: {error})"));
         let lines: Vec<&str> = text.lines().collect();
         lines[lines.len().saturating_sub(LINES)..].join("\n")
@@ -244,30 +230,25 @@ impl Process {
 
     /// Returns the CPU time used by all threads of the server.
     pub fn cpu_time(&self) -> anyhow::Result<Duration> {
-        let stat = self.proc()?.stat()?;
-        ticks_to_duration(stat.utime + stat.stime)
+        usage::cpu_time(self.child.pid()).with_context(|| self.exit_message())
     }
 
     /// Returns the resident memory of the server in bytes.
     pub fn resident_bytes(&self) -> anyhow::Result<u64> {
-        let pages = self.proc()?.statm()?;
-        Ok(pages.resident * procfs::page_size())
+        usage::resident_bytes(self.child.pid()).with_context(|| self.exit_message())
     }
 
     /// Returns the peak resident memory in bytes, since the start or the previous call.
     pub fn take_peak_resident_bytes(&self) -> anyhow::Result<u64> {
-        let process = self.proc()?;
-        let kibibytes = process.status()?.vmhwm;
-        let kibibytes = kibibytes.with_context(|| format!("{} has exited", self.name))?;
-        process
-            .clear_refs(procfs::process::ClearRefs::PeakRSS)
+        let pid = self.child.pid();
+        let bytes = usage::peak_resident_bytes(pid).with_context(|| self.exit_message())?;
+        usage::reset_peak_resident_bytes(pid)
             .context("cannot reset the peak of resident memory")?;
-        Ok(kibibytes * 1024)
+        Ok(bytes)
     }
 
-    fn proc(&self) -> anyhow::Result<procfs::process::Process> {
-        procfs::process::Process::new(pid_of(&self.child).as_raw())
-            .with_context(|| format!("{} has exited: {}", self.name, self.last_output()))
+    fn exit_message(&self) -> String {
+        format!("{} has exited: {}", self.name, self.last_output())
     }
 
     /// Stops the server with SIGTERM and waits until it has exited.
@@ -276,16 +257,12 @@ impl Process {
     ///
     /// The server does not exit within 60 seconds. It is killed.
     pub fn stop(mut self) -> anyhow::Result<()> {
-        kill(pid_of(&self.child), Signal::SIGTERM)?;
-        let start = Instant::now();
-        while self.child.try_wait()?.is_none() {
-            if start.elapsed() > STOP_TIMEOUT {
-                bail!(
-                    "{} does not exit within {STOP_TIMEOUT:?} after SIGTERM",
-                    self.name
-                );
-            }
-            sleep(POLL_INTERVAL);
+        self.child.signal(Signal::SIGTERM)?;
+        if self.child.wait_timeout(STOP_TIMEOUT)?.is_none() {
+            bail!(
+                "{} does not exit within {STOP_TIMEOUT:?} after SIGTERM",
+                self.name
+            );
         }
         Ok(())
     }
@@ -294,20 +271,9 @@ impl Process {
 impl Drop for Process {
     fn drop(&mut self) {
         let mut list = children();
-        // Both fail only if the child has already exited.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-        let pid = pid_of(&self.child);
-        list.retain(|&child| child != pid);
+        self.child.kill();
+        list.retain(|&child| child != self.child.pid());
     }
-}
-
-/// Returns the CPU time used by all processes of the machine.
-pub fn machine_cpu_time() -> anyhow::Result<Duration> {
-    use procfs::CurrentSI;
-    let total = procfs::KernelStats::current()?.total;
-    let irq = total.irq.unwrap_or_default() + total.softirq.unwrap_or_default();
-    ticks_to_duration(total.user + total.nice + total.system + irq)
 }
 
 /// Returns the number of TCP segments with data that the machine has sent. On the loopback interface
@@ -325,19 +291,6 @@ pub(crate) fn machine_tcp_sends() -> anyhow::Result<u64> {
     Ok(sends.parse()?)
 }
 
-/// Converts clock ticks.
-fn ticks_to_duration(ticks: u64) -> anyhow::Result<Duration> {
-    let per_second = procfs::ticks_per_second();
-    if per_second == 0 {
-        bail!("the system reports 0 clock ticks per second");
-    }
-    Ok(Duration::from_secs(1) * u32::try_from(ticks)? / u32::try_from(per_second)?)
-}
-
-fn pid_of(child: &Child) -> Pid {
-    Pid::from_raw(i32::try_from(child.id()).unwrap_or(i32::MAX))
-}
-
 /// Blocks the calling thread.
 #[expect(clippy::disallowed_methods, reason = "no runtime on this thread")]
 pub(crate) fn sleep(duration: Duration) {
@@ -346,13 +299,17 @@ pub(crate) fn sleep(duration: Duration) {
 
 #[cfg(test)]
 mod tests {
+    use std::net::TcpListener;
+
+    use trandb_processes::free_address;
+
     use super::*;
 
     #[test]
     fn startup_failure_includes_server_output() {
         let mut command = Command::new("sh");
         command.args(["-c", "echo no such configuration >&2; exit 3"]);
-        let error = Process::start("broken", command, free_address().unwrap())
+        let error = Process::start("broken", command, free_address())
             .err()
             .unwrap();
         let text = error.to_string();
@@ -360,14 +317,7 @@ mod tests {
             text.contains("exit status: 3") && text.contains("no such config"),
             "{text}"
         );
-        assert!(
-            Process::start(
-                "absent",
-                Command::new("/nonexistent"),
-                free_address().unwrap()
-            )
-            .is_err()
-        );
+        assert!(Process::start("absent", Command::new("/nonexistent"), free_address()).is_err());
     }
 
     #[test]
@@ -379,7 +329,7 @@ mod tests {
             let mut command = Command::new("sleep");
             command.arg("600");
             let process = Process::start("sleep", command, address).unwrap();
-            let pid = pid_of(&process.child);
+            let pid = process.child.pid();
             assert!(children().contains(&pid));
             assert!(process.resident_bytes().unwrap() > 0);
             std::panic::panic_any(pid);
@@ -389,23 +339,5 @@ mod tests {
         let pid = *pid.downcast::<Pid>().unwrap();
         assert!(kill(pid, None).is_err(), "the child still runs");
         assert!(!children().contains(&pid));
-    }
-
-    #[test]
-    fn cpu_time_is_measured() {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let mut command = Command::new("sh");
-        command.args(["-c", "while :; do :; done"]);
-        let process = Process::start("busy loop", command, listener.local_addr().unwrap()).unwrap();
-        let machine_before = machine_cpu_time().unwrap();
-        let start = Instant::now();
-        while process.cpu_time().unwrap() < Duration::from_millis(50) {
-            assert!(
-                start.elapsed() < Duration::from_mins(1),
-                "50 ms of CPU time are never reached"
-            );
-            sleep(POLL_INTERVAL);
-        }
-        assert!(machine_cpu_time().unwrap() > machine_before);
     }
 }

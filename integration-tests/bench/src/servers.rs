@@ -15,11 +15,12 @@ use std::{
 use anyhow::{Context, bail};
 use clap::ValueEnum;
 use serde_json::json;
+use trandb_processes::free_address;
 
 use crate::{
     baseline::Baseline,
     load::Targets,
-    process::{CLIENT_CORE, Process, SERVER_CORE, free_address},
+    process::{CLIENT_CORE, Process, SERVER_CORE},
     protocol::{CONSTANT_BODY, Protocol},
     report::Report,
 };
@@ -244,7 +245,7 @@ impl ServerLauncher {
     }
 
     fn trandb_on(&self, cores: &[usize], flags: &[&str]) -> anyhow::Result<Server> {
-        let address = free_address()?;
+        let address = free_address();
         let mut command = Command::new(&self.trandb);
         command.arg("--listen").arg(address.to_string()).args(flags);
         let process = Process::start_on(cores, "TranDB", command, address)?;
@@ -256,7 +257,7 @@ impl ServerLauncher {
         let Some(program) = peer.find() else {
             return Ok(None);
         };
-        let address = free_address()?;
+        let address = free_address();
         let mut backend = Vec::new();
         let mut command = Command::new(program);
         match peer {
@@ -273,7 +274,7 @@ impl ServerLauncher {
                 command.arg(self.write("webdis.json", &webdis_config(address, redis.address()))?);
                 backend = redis.processes;
             }
-            Peer::Etcd => add_etcd_arguments(&mut command, address, self.scratch.path())?,
+            Peer::Etcd => add_etcd_arguments(&mut command, address, self.scratch.path()),
         }
         let process = Process::start(peer.program_and_package().0, command, address)?;
         let mut server = Server::from_process(process, peer.protocol());
@@ -288,7 +289,7 @@ impl ServerLauncher {
         certificate: &str,
         key: &str,
     ) -> anyhow::Result<Server> {
-        let address = free_address()?;
+        let address = free_address();
         let listen = format!("listen {address}");
         let tls = format!(
             "ssl_protocols TLSv1.3; ssl_certificate {certificate}; ssl_certificate_key {key}; {listen} ssl"
@@ -316,7 +317,7 @@ pub fn start_baseline(baseline: Baseline) -> anyhow::Result<Server> {
         Baseline::Hyper => ("hyper, a constant", Protocol::Constant),
         Baseline::Plain => ("axum, one RwLock<HashMap>", Protocol::Trandb),
     };
-    let address = free_address()?;
+    let address = free_address();
     let kind = baseline
         .to_possible_value()
         .context("the baseline has no name")?;
@@ -401,13 +402,9 @@ fn webdis_config(address: SocketAddr, redis: SocketAddr) -> String {
 
 /// Sets etcd's arguments. The data directory is the same after a restart, which the comparison
 /// needs.
-fn add_etcd_arguments(
-    command: &mut Command,
-    address: SocketAddr,
-    directory: &Path,
-) -> anyhow::Result<()> {
+fn add_etcd_arguments(command: &mut Command, address: SocketAddr, directory: &Path) {
     let client = format!("http://{address}");
-    let peer = format!("http://{}", free_address()?);
+    let peer = format!("http://{}", free_address());
     command
         .arg("--data-dir")
         .arg(directory.join("etcd"))
@@ -425,7 +422,6 @@ fn add_etcd_arguments(
         ])
         .args(["--initial-cluster", &format!("default={peer}")])
         .args(["--log-level", "error"]);
-    Ok(())
 }
 
 #[cfg(test)]

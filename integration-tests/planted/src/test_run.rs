@@ -2,7 +2,6 @@
 
 use std::{
     fmt, fs,
-    os::unix::process::CommandExt as _,
     path::PathBuf,
     process::{Command, ExitStatus, Stdio},
     time::Duration,
@@ -10,11 +9,7 @@ use std::{
 
 use anyhow::Context as _;
 use cargo_metadata::Message;
-use nix::{
-    sys::signal::{Signal, killpg},
-    unistd::Pid,
-};
-use wait_timeout::ChildExt as _;
+use trandb_processes::{ChildProcess, read_log, redirect_output};
 
 use crate::{
     bug::{LIB_TESTS, TestId},
@@ -154,7 +149,6 @@ impl TestBinary {
 
     /// Runs the test.
     pub(crate) fn run(&self, test: &TestId, seeds: Seeds) -> anyhow::Result<TestResult> {
-        let log = fs::File::create(&self.log)?;
         let mut command = Command::new(&self.executable);
         command
             .args(["--exact", &test.test])
@@ -166,28 +160,21 @@ impl TestBinary {
             .env("PROPTEST_RNG_SEED", seeds.base.to_string())
             .env("TRANDB_SEED", seeds.base.to_string())
             // Shrinking the failing run would only take time.
-            .env("TRANDB_SHRINK", "no")
-            .stdin(Stdio::null())
-            .stdout(log.try_clone()?)
-            .stderr(log)
-            // Includes all processes that the test starts.
-            .process_group(0);
+            .env("TRANDB_SHRINK", "no");
         if let Some(runs) = seeds.runs {
             command.env("TRANDB_SEEDS", runs.to_string());
         }
-        let mut child = command.spawn()?;
+        redirect_output(&mut command, &self.log)?;
+        // The group includes all processes that the test starts.
+        let mut group = ChildProcess::spawn_group(&mut command, Duration::ZERO)?;
         let timeout = if test.uses_simulated_network() {
             SIMULATED_NETWORK_TIMEOUT
         } else {
             TEST_TIMEOUT + TIMEOUT_PER_SEED * seeds.runs.unwrap_or_default()
         };
-        let status = child.wait_timeout(timeout)?;
-        let group = Pid::from_raw(i32::try_from(child.id())?);
-        // Fails if the group is empty, as it should be after an orderly end.
-        let _ = killpg(group, Signal::SIGKILL);
-        child.wait()?;
-        let output = fs::read(&self.log)?;
-        Ok(classify(status, timeout, &String::from_utf8_lossy(&output)))
+        let status = group.wait_timeout(timeout)?;
+        drop(group);
+        Ok(classify(status, timeout, &read_log(&self.log)?))
     }
 }
 

@@ -1,24 +1,19 @@
-//! Child processes with a time limit. A process group is killed as a whole.
+//! Runs a command until it exits, hangs or is interrupted. Its process group is killed as a whole.
 
 use std::{
-    fs, io,
-    os::unix::process::CommandExt as _,
+    io,
     path::Path,
-    process::{Child, Command, Stdio},
+    process::Command,
     sync::atomic::{AtomicBool, Ordering},
     time::{Duration, Instant},
 };
 
-use nix::{
-    sys::signal::{Signal, killpg},
-    unistd::Pid,
-};
-use wait_timeout::ChildExt as _;
+use trandb_processes::{ChildProcess, read_log, redirect_output};
 
 /// Interval at which the run checks for progress.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Time between SIGTERM and SIGKILL.
+/// Time between SIGTERM and SIGKILL. Processes may need it to remove their containers.
 const TERMINATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Result of a child process.
@@ -42,16 +37,11 @@ pub(crate) fn run(
     stop: &AtomicBool,
     waiting: &dyn Fn(),
 ) -> io::Result<(ChildExit, String)> {
-    let file = fs::File::create(log)?;
-    command
-        .stdin(Stdio::null())
-        .stdout(file.try_clone()?)
-        .stderr(file)
-        .process_group(0);
-    let mut group = ProcessGroup(command.spawn()?);
+    redirect_output(command, log)?;
+    let mut group = ChildProcess::spawn_group(command, TERMINATION_TIMEOUT)?;
     let began = Instant::now();
     let end = loop {
-        if let Some(status) = group.0.wait_timeout(POLL_INTERVAL)? {
+        if let Some(status) = group.wait_timeout(POLL_INTERVAL)? {
             break if status.success() {
                 ChildExit::Passed
             } else {
@@ -67,31 +57,13 @@ pub(crate) fn run(
         }
     };
     drop(group);
-    Ok((end, String::from_utf8_lossy(&fs::read(log)?).into_owned()))
-}
-
-/// A child and its descendants, killed on drop.
-struct ProcessGroup(Child);
-
-impl Drop for ProcessGroup {
-    fn drop(&mut self) {
-        let Ok(id) = i32::try_from(self.0.id()) else {
-            return;
-        };
-        let group = Pid::from_raw(id);
-        let began = Instant::now();
-        // Processes may need time to remove their containers.
-        while killpg(group, Signal::SIGTERM).is_ok() && began.elapsed() < TERMINATION_TIMEOUT {
-            let _ = self.0.wait_timeout(POLL_INTERVAL);
-            std::thread::park_timeout(POLL_INTERVAL);
-        }
-        let _ = killpg(group, Signal::SIGKILL);
-        let _ = self.0.wait();
-    }
+    Ok((end, read_log(log)?))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     fn shell(script: &str, limit: Duration) -> (ChildExit, String) {

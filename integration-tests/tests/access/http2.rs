@@ -15,10 +15,8 @@ use rustls::{
 use tokio::{net::TcpStream, task::JoinHandle, time::timeout};
 use tokio_rustls::TlsConnector;
 use trandb_common::limits::VALUE_BYTES_MAX;
-use trandb_integration_tests::{
-    TEST_TIMEOUT, eventually,
-    process::{ServerProcess, Signal},
-};
+use trandb_integration_tests::{TEST_TIMEOUT, eventually, process::ServerProcess};
+use trandb_processes::Signal;
 
 use crate::secrets::{Secrets, TLS};
 

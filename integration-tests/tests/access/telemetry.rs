@@ -14,9 +14,10 @@ use trandb_client::slow::SlowRequest;
 use trandb_integration_tests::{
     cluster::ProcessCluster,
     eventually,
-    process::{ServerProcess, Signal, run_cli},
+    process::{ServerProcess, run_cli},
     raw_http::{Request, send_request},
 };
+use trandb_processes::Signal;
 use wiremock::{
     Mock, MockServer, ResponseTemplate,
     matchers::{header, path},

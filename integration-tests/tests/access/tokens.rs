@@ -5,9 +5,10 @@ use serde_json::{Value, json};
 use trandb_client::Client;
 use trandb_integration_tests::{
     eventually,
-    process::{ServerProcess, Signal},
+    process::ServerProcess,
     raw_http::{Connection, Request, Response, send_request},
 };
+use trandb_processes::Signal;
 
 use crate::secrets::{Secrets, token};
 

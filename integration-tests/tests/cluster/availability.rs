@@ -1,14 +1,13 @@
 //! Availability of a cluster, as seen by clients and operators.
 
-use nix::sys::signal::Signal;
 use serde_json::Value as Json;
 use trandb_integration_tests::{
     cluster::ProcessCluster,
     eventually,
-    ports::free_port,
     process::{ServerProcess, run_to_exit},
     raw_http::{Request, Response, send_request},
 };
+use trandb_processes::{Signal, free_address};
 
 pub(crate) async fn cluster_status(cluster: &ProcessCluster, number: usize) -> Json {
     let response = send_request(cluster.address(number), &Request::get("/cluster")).await;
@@ -189,7 +188,7 @@ async fn node_rejects_different_shard_count() {
 }
 
 fn free_addresses() -> [String; 2] {
-    [(); 2].map(|()| format!("127.0.0.1:{}", free_port()))
+    [(); 2].map(|()| free_address().to_string())
 }
 
 /// Simulates a node that was paused while another one was started under its name.

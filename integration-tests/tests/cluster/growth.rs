@@ -1,12 +1,12 @@
 //! Clusters that grow and shrink, and the distribution of their leaders.
 
-use nix::sys::signal::Signal;
 use serde_json::Value as Json;
 use trandb_integration_tests::{
     cluster::ProcessCluster,
     eventually,
     raw_http::{Request, Response, send_request},
 };
+use trandb_processes::Signal;
 
 use crate::{
     availability::{cluster_status, get, read, write},

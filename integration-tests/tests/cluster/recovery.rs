@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use nix::sys::signal::Signal;
 use serde_json::{Value as Json, json};
 use tokio::time::Instant;
 use trandb_integration_tests::{cluster::ProcessCluster, eventually, raw_http::Request};
+use trandb_processes::Signal;
 
 use crate::{
     availability::{cluster_status, get, put, send_until_available, write},

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use nix::sys::signal::Signal;
 use serde_json::json;
 use tokio::time::sleep;
 use trandb_integration_tests::{cluster::ProcessCluster, raw_http::Request};
+use trandb_processes::Signal;
 
 use crate::{
     availability::{cluster_status, read, send_until_available, write},

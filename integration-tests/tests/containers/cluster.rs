@@ -23,7 +23,6 @@ use trandb_integration_tests::{
     cluster::TestCluster,
     eventually,
     faults::nodes::NodeFault,
-    ports::free_port,
     runner::{
         real_cluster::{ClusterFixture, adapt_scenario},
         run_on_cluster,
@@ -31,6 +30,7 @@ use trandb_integration_tests::{
     scenario::Scenario,
     seed::Seeds,
 };
+use trandb_processes::free_port;
 
 use crate::node::{NAME, PORT, STOP_SECONDS, TAG, docker_with_image, http_client};
 

@@ -7,12 +7,13 @@
 use std::{
     env,
     path::{Path, PathBuf},
-    process::{Command, Stdio},
+    process::Command,
     time::Duration,
 };
 
-use tokio::time::{Instant, sleep};
+use tokio::task::block_in_place;
 use trandb_integration_tests::in_process::LoopbackServer;
+use trandb_processes::{ChildProcess, profile_dir};
 
 /// Only reached if schemathesis hangs.
 const RUN_TIMEOUT: Duration = Duration::from_mins(10);
@@ -29,37 +30,24 @@ async fn schemathesis_finds_nothing() {
     println!("{again}");
     let server = LoopbackServer::start(&FLAGS).await;
     let settings = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/contract/schemathesis.toml");
-    let mut child = Command::new(install_dir().join("bin/schemathesis"))
+    let mut command = Command::new(install_dir().join("bin/schemathesis"));
+    command
         .arg("--config-file")
         .arg(settings)
         .args(["run", "--no-color", "--seed", &seed])
         .args(["--max-examples", &examples])
         .arg(format!("http://{}/openapi.json", server.address))
-        .current_dir(install_dir())
-        .stdin(Stdio::null())
-        .spawn()
+        .current_dir(install_dir());
+    let mut child = ChildProcess::spawn(&mut command)
         .expect("schemathesis (install it with .ci/install-tools)");
-    let deadline = Instant::now() + RUN_TIMEOUT;
-    let status = loop {
-        if let Some(status) = child.try_wait().expect("our own child") {
-            break status;
-        }
-        if Instant::now() > deadline {
-            let _ = child.kill();
-        }
-        sleep(Duration::from_millis(50)).await;
-    };
+    let status = block_in_place(|| child.wait_timeout(RUN_TIMEOUT)).expect("our own child");
     println!("{again}");
+    let status = status.unwrap_or_else(|| panic!("schemathesis still runs after {RUN_TIMEOUT:?}"));
     assert!(status.success(), "schemathesis: {status}; see above");
     server.wait_until_idle().await;
 }
 
 /// Returns the folder in which `.ci/install-tools` installs schemathesis.
 fn install_dir() -> PathBuf {
-    let test = env::current_exe().expect("a test knows its own file");
-    // target/<profile>/deps/<test>
-    test.ancestors()
-        .nth(3)
-        .expect("a target folder")
-        .join("schemathesis")
+    profile_dir().with_file_name("schemathesis")
 }

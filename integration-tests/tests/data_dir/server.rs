@@ -2,7 +2,7 @@
 
 use std::{
     fs,
-    net::{Ipv4Addr, SocketAddr},
+    net::SocketAddr,
     path::{Path, PathBuf},
 };
 
@@ -11,10 +11,10 @@ use trandb_integration_tests::{
     cluster::TestCluster,
     eventually,
     faults::nodes::NodeFault,
-    ports::free_port,
-    process::{ServerProcess, Signal},
+    process::ServerProcess,
     raw_http::{Request, Response, send_request},
 };
+use trandb_processes::{Signal, free_address};
 
 /// A server with a data directory, which survives the process.
 pub(crate) struct DurableServer {
@@ -30,7 +30,7 @@ impl DurableServer {
     pub(crate) fn start(flags: &[&str]) -> Self {
         let mut server = Self {
             folder: tempfile::tempdir().expect("a folder"),
-            address: SocketAddr::from((Ipv4Addr::LOCALHOST, free_port())),
+            address: free_address(),
             flags: Vec::new(),
             process: None,
         };

@@ -5,9 +5,10 @@ use std::net::SocketAddr;
 use tokio::net::TcpStream;
 use trandb_integration_tests::{
     eventually,
-    process::{ServerProcess, Signal},
+    process::ServerProcess,
     raw_http::{self, Connection, Request, Response},
 };
+use trandb_processes::Signal;
 
 /// Starts a PUT of ten bytes and sends half of them. The handler is waiting for the rest.
 async fn slow_put(address: SocketAddr) -> Connection {

@@ -6,9 +6,10 @@ use std::net::SocketAddr;
 use trandb_integration_tests::{
     eventually,
     in_process::LoopbackServer,
-    process::{ServerProcess, Signal},
+    process::ServerProcess,
     raw_http::{self, Connection, Request},
 };
+use trandb_processes::Signal;
 
 const KEYS: usize = 8;
 

@@ -4,24 +4,20 @@ use std::{
     collections::BTreeSet,
     env,
     fs::{self, File},
-    path::PathBuf,
-    process::{Child, Command},
+    process::Command,
 };
 
-use nix::{
-    sys::signal::{Signal, kill},
-    unistd::Pid,
-};
 use serde_json::Value as Json;
 use tempfile::TempDir;
-use trandb_integration_tests::eventually;
+use trandb_integration_tests::{eventually, process::wait_for_exit};
+use trandb_processes::{ChildProcess, Signal, profile_dir};
 use trandb_verify::Store;
 
 /// The command of `--while`. It also ends if a failed test removes the folder.
 const HOLD: &str = "touch held; while [ -e held ]; do sleep 0.05; done";
 
 pub(crate) struct Verify {
-    child: Child,
+    child: ChildProcess,
     folder: TempDir,
 }
 
@@ -36,7 +32,8 @@ impl Verify {
     pub(crate) fn start(endpoints: &str, arguments: &[&str]) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let file = |name| File::create(folder.path().join(name)).expect("a file");
-        let child = Command::new(binary("trandb"))
+        let mut command = Command::new(profile_dir().join("trandb"));
+        command
             .env_clear()
             .envs(env::var_os("PATH").map(|path| ("PATH", path)))
             .args(["verify", "--json", "--duration=1s", "--timeout=30s"])
@@ -44,8 +41,8 @@ impl Verify {
             .args(arguments)
             .current_dir(folder.path())
             .stdout(file("stdout"))
-            .stderr(file("stderr"))
-            .spawn()
+            .stderr(file("stderr"));
+        let child = ChildProcess::spawn(&mut command)
             .expect("`cargo build --workspace` has built the command");
         Self { child, folder }
     }
@@ -61,8 +58,7 @@ impl Verify {
     }
 
     pub(crate) fn interrupt(&self) {
-        let pid = Pid::from_raw(self.child.id().try_into().expect("a pid"));
-        kill(pid, Signal::SIGINT).expect("a running child");
+        self.child.signal(Signal::SIGINT).expect("a running child");
     }
 
     /// Ends the command of `--while`, and waits for the result.
@@ -72,12 +68,8 @@ impl Verify {
     }
 
     pub(crate) async fn wait(&mut self) -> Ended {
-        eventually("the run has ended", async || {
-            self.child.try_wait().expect("a child").is_some()
-        })
-        .await;
         Ended {
-            code: self.child.wait().expect("a child").code(),
+            code: wait_for_exit(&mut self.child).await.code(),
             report: serde_json::from_str(&self.read("stdout")).unwrap_or_default(),
             stderr: self.read("stderr"),
         }
@@ -90,7 +82,7 @@ impl Verify {
         for anomaly in anomalies {
             let field = |name: &str| anomaly[name].as_str().expect("text");
             assert!(self.read(field("picture")).contains("<svg"));
-            let check = Command::new(binary("trandb-check"))
+            let check = Command::new(profile_dir().join("trandb-check"))
                 .args(["--no-html", "--model", field("model"), field("history")])
                 .current_dir(self.folder.path())
                 .output()
@@ -104,25 +96,11 @@ impl Verify {
     }
 }
 
-impl Drop for Verify {
-    fn drop(&mut self) {
-        // Both fail if the child has ended.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
 impl Ended {
     #[track_caller]
     pub(crate) fn assert_exit(&self, code: i32) {
         assert_eq!(self.code, Some(code), "{:#}\n{}", self.report, self.stderr);
     }
-}
-
-/// This test is in `target/PROFILE/deps`, the commands are one folder above.
-fn binary(name: &str) -> PathBuf {
-    let test = env::current_exe().expect("a path");
-    test.ancestors().nth(2).expect("a folder").join(name)
 }
 
 /// Waits until the run's counters have changed more often than it has clients. Some of these

@@ -1,9 +1,10 @@
 //! Runs against etcd and Redis.
 
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use tempfile::TempDir;
-use trandb_integration_tests::{eventually, ports::free_port};
+use trandb_integration_tests::eventually;
+use trandb_processes::{ChildProcess, free_address, free_port};
 use trandb_verify::{
     Store,
     stores::{Etcd, Redis},
@@ -13,7 +14,7 @@ use crate::command::{Verify, assert_no_keys, progress};
 
 /// A server in a folder of its own. It is killed on drop.
 struct Server {
-    child: Child,
+    _child: ChildProcess,
     _folder: TempDir,
 }
 
@@ -21,25 +22,18 @@ impl Server {
     fn start(command: &str) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let mut words = command.split_whitespace();
-        let child = Command::new(words.next().expect("a program"))
+        let mut command = Command::new(words.next().expect("a program"));
+        command
             .args(words)
             .current_dir(folder.path())
             .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
+            .stderr(Stdio::null());
+        let child = ChildProcess::spawn(&mut command)
             .expect("the packages etcd-server and redis-server are installed");
         Self {
-            child,
+            _child: child,
             _folder: folder,
         }
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        // Both fail if the child has ended.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 
@@ -53,7 +47,7 @@ async fn wait_until_ready(store: &impl Store) {
 #[tokio::test]
 #[ignore = "needs etcd and redis-server: just verify-others"]
 async fn etcd_passes_despite_a_crash() {
-    let url = || format!("http://127.0.0.1:{}", free_port());
+    let url = || format!("http://{}", free_address());
     let (clients, peers) = ([url(), url(), url()], [url(), url(), url()]);
     let members = format!("n0={},n1={},n2={}", peers[0], peers[1], peers[2]);
     let start = |number: usize| {

@@ -5,7 +5,8 @@ use std::{fs, net::SocketAddr, time::Duration};
 use serde_json::json;
 use trandb_access::{TokenHash, trial};
 use trandb_client::Client;
-use trandb_integration_tests::{cluster::ProcessCluster, ports::free_port, process::ServerProcess};
+use trandb_integration_tests::{cluster::ProcessCluster, process::ServerProcess};
+use trandb_processes::free_address;
 use trandb_verify::stores::Trandb;
 
 use crate::command::{Verify, assert_no_keys, progress};
@@ -46,7 +47,7 @@ async fn a_cluster_passes_despite_a_crash() {
 
 #[tokio::test]
 async fn lost_memory_is_an_anomaly() {
-    let flags = ["--listen", &format!("127.0.0.1:{}", free_port())];
+    let flags = ["--listen", &free_address().to_string()];
     let server = ServerProcess::start(&flags);
     let mut verify = Verify::start(&url(server.address()), &[]);
     verify.held().await;
@@ -91,7 +92,7 @@ async fn a_used_prefix_is_refused() {
 
 #[tokio::test]
 async fn an_absent_server_gives_no_verdict() {
-    let address = format!("127.0.0.1:{}", free_port());
+    let address = free_address().to_string();
     for (system, scheme) in [("trandb", "http"), ("etcd", "http"), ("redis", "redis")] {
         let ended = Verify::start(&format!("{scheme}://{address}"), &["--system", system])
             .wait()

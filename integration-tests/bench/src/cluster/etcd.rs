@@ -10,8 +10,9 @@ use std::{
 };
 
 use anyhow::ensure;
+use trandb_processes::free_addresses;
 
-use super::nodes::{CORES, NODES, free_addresses, http_get};
+use super::nodes::{CORES, NODES, http_get};
 use crate::{
     process::{Process, sleep},
     protocol::{Protocol, find},
@@ -34,15 +35,15 @@ pub(super) struct EtcdCluster {
 
 impl EtcdCluster {
     /// Chooses free ports. The data directories are in `directory`.
-    pub(super) fn new(directory: &Path) -> anyhow::Result<Self> {
-        let mut clients = free_addresses(2 * NODES)?;
+    pub(super) fn new(directory: &Path) -> Self {
+        let mut clients = free_addresses(2 * NODES);
         let peers = clients.split_off(NODES);
-        Ok(Self {
+        Self {
             clients,
             peers,
             directory: directory.to_owned(),
             syncs: false,
-        })
+        }
     }
 
     /// Enables etcd's normal syncs.

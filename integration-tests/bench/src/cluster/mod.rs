@@ -110,7 +110,7 @@ fn compare_with_etcd(
     let Some(program) = Peer::Etcd.find_or_skip(report) else {
         return Ok(());
     };
-    let etcd_cluster = etcd::EtcdCluster::new(launcher.scratch_path())?;
+    let etcd_cluster = etcd::EtcdCluster::new(launcher.scratch_path());
     let filled = etcd_cluster.start(&program)?;
     settings.fill(&filled)?;
     filled.stop()?;
@@ -171,7 +171,7 @@ pub(crate) fn compare_on_disk(
     };
     let directory = Directory::new(parent)?;
     let mut cluster = Nodes::start_on_disk(launcher, directory.path())?.into_server()?;
-    let etcd = etcd::EtcdCluster::new(directory.path())?
+    let etcd = etcd::EtcdCluster::new(directory.path())
         .with_syncs()
         .start(&program)?;
     settings.fill(&cluster)?;

@@ -2,7 +2,7 @@
 
 use std::{
     io::{Read, Write},
-    net::{SocketAddr, TcpListener, TcpStream},
+    net::{SocketAddr, TcpStream},
     num::NonZeroU16,
     path::{Path, PathBuf},
     process::Command,
@@ -11,6 +11,7 @@ use std::{
 
 use anyhow::{Context, bail, ensure};
 use trandb_common::wire::cluster::{ClusterStatus, GroupStatus};
+use trandb_processes::free_addresses;
 
 use crate::{
     process::{CLIENT_CORE, Process, SERVER_CORE, sleep},
@@ -66,7 +67,7 @@ impl Nodes {
         launcher: &ServerLauncher,
         flags: impl Fn(&str) -> Vec<String>,
     ) -> anyhow::Result<Self> {
-        let addresses = free_addresses(2 * NODES)?;
+        let addresses = free_addresses(2 * NODES);
         let (clients, peers) = addresses.split_at(NODES);
         let peer_list: Vec<String> = peers.iter().map(ToString::to_string).collect();
         let peer_list = peer_list.join(",");
@@ -214,15 +215,6 @@ fn status(address: SocketAddr) -> anyhow::Result<ClusterStatus> {
     let (_, body) = http_get(address, "/cluster")?;
     serde_json::from_slice(&body)
         .with_context(|| format!("invalid response to /cluster from {address}"))
-}
-
-/// Returns loopback addresses with different free ports.
-pub(super) fn free_addresses(count: usize) -> anyhow::Result<Vec<SocketAddr>> {
-    // All listeners stay open until the end, so that no port is returned twice.
-    let listeners = (0..count).map(|_| TcpListener::bind("127.0.0.1:0"));
-    let listeners = listeners.collect::<Result<Vec<_>, _>>()?;
-    let addresses = listeners.iter().map(TcpListener::local_addr);
-    Ok(addresses.collect::<Result<_, _>>()?)
 }
 
 /// Sends a GET over a new connection. Returns the status and the body.

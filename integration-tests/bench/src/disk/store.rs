@@ -8,11 +8,12 @@ use std::{
 };
 
 use anyhow::{Context, ensure};
+use trandb_processes::free_address;
 
 use crate::{
     compare::Settings,
     load::{self, Load, LoadResult},
-    process::{Directory, Process, SERVER_CORE, free_address},
+    process::{Directory, Process, SERVER_CORE},
     protocol::Protocol,
     servers::{Server, ServerLauncher},
     workload::Mix,
@@ -72,14 +73,14 @@ impl Store {
 
     /// Starts the server with its empty directory.
     pub(super) fn start(&self) -> anyhow::Result<Server> {
-        let address = free_address()?;
+        let address = free_address();
         let process = Process::start(self.name, self.command(address), address)?;
         Ok(Server::from_process(process, self.protocol))
     }
 
     /// Starts the server with its data. Also returns the time until the first successful read.
     pub(super) fn restart(&self, settings: &Settings) -> anyhow::Result<(Server, Duration)> {
-        let address = free_address()?;
+        let address = free_address();
         let codec = self.protocol.codec(settings.value_size);
         let read = Load {
             connections: 1,

@@ -1,7 +1,7 @@
 //! Free ports for servers whose address must be known before they start.
 
 use std::{
-    net::{Ipv4Addr, TcpListener},
+    net::{Ipv4Addr, SocketAddr, TcpListener},
     process,
     sync::atomic::{AtomicU32, Ordering},
 };
@@ -28,6 +28,16 @@ pub fn free_port() -> u16 {
         .filter_map(|number| u16::try_from(PORT_MIN + number % (PORT_END - PORT_MIN)).ok())
         .find(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok())
         .expect("a free port")
+}
+
+/// Returns a loopback address with a [`free_port`].
+pub fn free_address() -> SocketAddr {
+    SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()))
+}
+
+/// Returns `count` loopback addresses with different free ports.
+pub fn free_addresses(count: usize) -> Vec<SocketAddr> {
+    (0..count).map(|_| free_address()).collect()
 }
 
 #[cfg(test)]
