@@ -4,9 +4,9 @@
 //!
 //! Simulated clients test consistency. A [`seed`] determines a [`scenario`]: the calls of the
 //! clients ([`workloads`]) and the injected [`faults`]. The [`runner`] executes it against a server
-//! in simulated time, over sockets, or on a cluster. The [`recorder`] collects the history, and
-//! [`validate`] checks it. [`campaign`] repeats this for many seeds and reports the smallest
-//! failing scenario ([`report`]).
+//! in simulated time, over sockets, or on a cluster. Each [`scripted_client`] makes its calls, the
+//! [`recorder`] collects the history, and [`validate`] checks it. [`campaign`] repeats this for many
+//! seeds and reports the smallest failing scenario ([`report`]).
 //!
 //! Servers and clusters stop on drop. Waits fail after [`TEST_TIMEOUT`].
 
@@ -23,6 +23,7 @@ pub mod recorder;
 pub mod report;
 pub mod runner;
 pub mod scenario;
+pub mod scripted_client;
 pub mod seed;
 pub mod trace;
 pub mod validate;

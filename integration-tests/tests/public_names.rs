@@ -3,12 +3,7 @@
 //!
 //! `public_names.txt` lists them. A name may be added to the list, but none is ever removed.
 
-use std::{
-    collections::BTreeSet,
-    env, fs,
-    path::Path,
-    process::Command,
-};
+use std::{collections::BTreeSet, env, fs, path::Path, process::Command};
 
 use serde_json::Value as Json;
 use trandb_common::ErrorCode;

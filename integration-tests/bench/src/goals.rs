@@ -233,9 +233,7 @@ impl PeerComparisons<'_> {
     fn start(&mut self, peer: Peer) -> anyhow::Result<Option<Server>> {
         let server = self.launcher.peer(peer)?;
         if server.is_none() {
-            let (program, package) = peer.program_and_package();
-            self.report
-                .add_skipped(format!("{program} is not installed (Debian: {package})"));
+            self.report.add_missing(peer);
         }
         Ok(server)
     }

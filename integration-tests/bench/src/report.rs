@@ -1,11 +1,14 @@
 //! Reports as Markdown tables and as JSON.
 
+use std::path::PathBuf;
+
 use comfy_table::{Table, presets::ASCII_MARKDOWN};
 use serde::Serialize;
 
 use crate::{
     compare::{Row, Settings, Window},
     load::LoadResult,
+    servers::Peer,
     stats::Verdict,
 };
 
@@ -52,6 +55,21 @@ impl Report {
     pub fn add_skipped(&mut self, reason: String) {
         eprintln!("{reason}");
         self.skipped.push(reason);
+    }
+
+    /// Records that the measurements of a peer are skipped, because it is not installed.
+    pub fn add_missing(&mut self, peer: Peer) {
+        let (program, package) = peer.program_and_package();
+        self.add_skipped(format!("{program} is not installed (Debian: {package})"));
+    }
+
+    /// Like [`Peer::find`], but records a missing program.
+    pub fn find_or_skip(&mut self, peer: Peer) -> Option<PathBuf> {
+        let path = peer.find();
+        if path.is_none() {
+            self.add_missing(peer);
+        }
+        path
     }
 
     /// Returns whether no goal was missed. Inconclusive measurements do not count as missed.

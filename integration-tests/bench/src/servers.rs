@@ -22,7 +22,6 @@ use crate::{
     load::Targets,
     process::{CLIENT_CORE, Process, SERVER_CORE},
     protocol::{CONSTANT_BODY, Protocol},
-    report::Report,
 };
 
 /// A third-party server to compare with.
@@ -66,16 +65,6 @@ impl Peer {
     /// Returns the path of the program, or `None` if it is not installed.
     pub fn find(self) -> Option<PathBuf> {
         find_program(self.program_and_package().0)
-    }
-
-    /// Like [`Self::find`], but notes a missing program in the report.
-    pub fn find_or_skip(self, report: &mut Report) -> Option<PathBuf> {
-        let path = self.find();
-        if path.is_none() {
-            let (program, package) = self.program_and_package();
-            report.add_skipped(format!("{program} is not installed (Debian: {package})"));
-        }
-        path
     }
 }
 

@@ -132,7 +132,7 @@ fn check_baseline(copy: &WorkingCopy, tests: Baseline<'_>, repeats: u32) -> anyh
 /// Plants one bug and runs its test.
 fn test_bug<'a>(copy: &WorkingCopy, bug: &'a Bug, repeats: u32) -> anyhow::Result<Row<'a>> {
     let began = Instant::now();
-    let planted = copy.plant(bug)?;
+    let planted = copy.plant(bug.patched_files(copy.folder())?)?;
     let runs = match TestBinary::build(copy, &bug.found_by)? {
         Ok(binary) => Seeds::repeated(bug.seeds_max, repeats)
             .map(|seeds| binary.run(&bug.found_by, seeds))

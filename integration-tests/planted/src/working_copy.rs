@@ -11,8 +11,6 @@ use std::{
 
 use anyhow::Context as _;
 
-use crate::bug::Bug;
-
 /// The root directory of the repository.
 pub(crate) fn repository_root() -> &'static Path {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
@@ -72,12 +70,15 @@ impl WorkingCopy {
         &self.folder
     }
 
-    /// Applies the patch of a bug.
-    pub(crate) fn plant(&self, bug: &Bug) -> anyhow::Result<PlantedBug> {
+    /// Plants a bug by writing its patched files. Their paths are below [`Self::folder`].
+    pub(crate) fn plant(
+        &self,
+        patched_files: Vec<(PathBuf, String)>,
+    ) -> anyhow::Result<PlantedBug> {
         let mut planted = PlantedBug {
             originals: Vec::new(),
         };
-        for (path, text) in bug.patched_files(&self.folder)? {
+        for (path, text) in patched_files {
             let path = self.folder.join(path);
             planted.originals.push((path.clone(), fs::read(&path)?));
             fs::write(&path, text)?;

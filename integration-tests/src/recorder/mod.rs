@@ -1,7 +1,7 @@
 //! Recording of client operations.
 //!
-//! A [`ScriptedClient`] executes the steps of a schedule. The [`Recorder`] puts invocations and
-//! completions into one order, which gives the [`History`].
+//! The [`Recorder`] puts the invocations and completions of all clients into one order, which gives
+//! the [`History`].
 //!
 //! Invariants: an invocation is recorded before its request is sent, and a completion after its
 //! response is known. An operation therefore never appears shorter than it was. Outcomes are those
@@ -10,8 +10,6 @@
 mod history;
 pub mod http_inspection;
 mod operation;
-mod scripted_client;
-mod transact;
 
 use std::{
     collections::BTreeSet,
@@ -31,7 +29,6 @@ pub use self::{
         Caller, Completion, Invocation, KeyState, Observation, Operation, Precondition,
         TransactionInvocation,
     },
-    scripted_client::ScriptedClient,
 };
 use crate::trace::Trace;
 

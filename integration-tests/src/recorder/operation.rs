@@ -158,7 +158,7 @@ impl Invocation {
         }
     }
 
-    pub(super) fn is_write(&self) -> bool {
+    pub(crate) fn is_write(&self) -> bool {
         matches!(
             self,
             Self::Put { .. } | Self::Delete { .. } | Self::Transaction(_)

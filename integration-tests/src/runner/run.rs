@@ -23,14 +23,16 @@ use crate::{
     TEST_TIMEOUT,
     counts::Tally,
     faults::{
-        network::{Backend, ClientTransport, Delivery, Network},
+        network::{Backend, ClientTransport, Network},
         shards::{FaultyShards, LocalBacked},
     },
-    recorder::{Caller, Completion, Invocation, Recorder, ScriptedClient},
+    recorder::{Caller, Completion, Invocation, Recorder},
     scenario::{Scenario, Setup},
+    scripted_client::ScriptedClient,
     seed::Seed,
     trace::Trace,
     watched,
+    workloads::Delivery,
 };
 
 /// Time limit of a run, far beyond the total of a client's timeouts.

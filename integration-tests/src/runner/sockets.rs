@@ -14,8 +14,9 @@ use trandb_server::connection;
 use super::{Run, run::ServiceUnderTest};
 use crate::{
     TEST_TIMEOUT,
-    faults::network::{Backend, NetworkFault, Upload},
+    faults::network::{Backend, Upload},
     scenario::Scenario,
+    workloads::NetworkFault,
 };
 
 /// Worker threads of the service and its clients.

@@ -11,9 +11,9 @@ use proptest::{
 
 use super::{Scenario, Setup};
 use crate::{
-    faults::{network::Delivery, shards::ShardFaults},
+    faults::shards::ShardFaults,
     seed::Seed,
-    workloads::{Call, Condition, Workload},
+    workloads::{Call, Condition, Delivery, Workload},
 };
 
 /// Maximum number of runs for shrinking one scenario.

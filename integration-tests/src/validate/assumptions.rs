@@ -10,10 +10,9 @@ use trandb_checker::Evidence;
 
 use super::new_evidence;
 use crate::{
-    faults::network::NetworkFault,
     recorder::Caller,
     runner::Run,
-    workloads::{Call, Style},
+    workloads::{Call, NetworkFault, Style},
 };
 
 pub(super) fn check(run: &Run) -> Vec<Evidence> {

@@ -13,6 +13,7 @@ pub mod content;
 mod counted_together;
 mod counters;
 mod creates;
+mod delivery;
 mod hot_key;
 mod large_values;
 mod list_append;
@@ -33,9 +34,9 @@ use serde::{Deserialize, Serialize};
 
 pub use self::{
     content::Content,
+    delivery::{Delivery, NetworkFault},
     transaction::{Style, Transaction, Write},
 };
-use crate::faults::network::Delivery;
 
 /// A generator of schedules.
 #[derive(Debug)]

@@ -9,16 +9,13 @@ use trandb_common::{Key, TransactionId, Value};
 use trandb_engine::{AttemptId, Check, Condition, Mutation, ShardId, TransactionOps, route};
 use trandb_integration_tests::{
     counts::Tally,
-    faults::{
-        network::{Delivery, NetworkFault},
-        shards::{FaultyShards, ShardFaults},
-    },
+    faults::shards::{FaultyShards, ShardFaults},
     runner::run_simulated,
     scenario::{Scenario, Setup},
     seed::Seed,
     trace::Trace,
     validate::validate,
-    workloads::{self, Call, ClientPlan, Content, Schedule, Step},
+    workloads::{self, Call, ClientPlan, Content, Delivery, NetworkFault, Schedule, Step},
 };
 use trandb_server::{
     Database, LocalShards,

@@ -86,7 +86,7 @@ impl Bench<'_> {
             self.credentials.encrypt(Protocol::Trandb.codec(size)),
         )?;
         self.compare("TLS vs plain", Goal::AtLeast(0.75), &tls, &plain)?;
-        if let Some(program) = Peer::Nginx.find_or_skip(&mut self.report) {
+        if let Some(program) = self.report.find_or_skip(Peer::Nginx) {
             let nginx = Subject {
                 server: self.launcher.nginx_with_tls(
                     &program,

@@ -107,7 +107,7 @@ fn compare_with_etcd(
     if skips_leased && cases().all(is_skipped) {
         return Ok(());
     }
-    let Some(program) = Peer::Etcd.find_or_skip(report) else {
+    let Some(program) = report.find_or_skip(Peer::Etcd) else {
         return Ok(());
     };
     let etcd_cluster = etcd::EtcdCluster::new(launcher.scratch_path());
@@ -166,7 +166,7 @@ pub(crate) fn compare_on_disk(
     if cases.iter().all(|(name, _)| settings.skips(name)) {
         return Ok(());
     }
-    let Some(program) = Peer::Etcd.find_or_skip(report) else {
+    let Some(program) = report.find_or_skip(Peer::Etcd) else {
         return Ok(());
     };
     let directory = Directory::new(parent)?;

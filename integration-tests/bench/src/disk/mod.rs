@@ -125,7 +125,7 @@ fn compare_writes(
         if settings.skips(&name) {
             continue;
         }
-        let Some(program) = Peer::Redis.find_or_skip(report) else {
+        let Some(program) = report.find_or_skip(Peer::Redis) else {
             return Ok(());
         };
         let stores = [
@@ -157,7 +157,7 @@ fn compare_starts(
     if settings.skips(&name) {
         return Ok(());
     }
-    let Some(program) = Peer::Redis.find_or_skip(report) else {
+    let Some(program) = report.find_or_skip(Peer::Redis) else {
         return Ok(());
     };
     let stores = [

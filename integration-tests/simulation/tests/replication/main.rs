@@ -35,6 +35,8 @@ mod scenarios;
 #[cfg(simulation)]
 mod seeds;
 #[cfg(simulation)]
+mod trace;
+#[cfg(simulation)]
 mod transport;
 #[cfg(simulation)]
 mod world;

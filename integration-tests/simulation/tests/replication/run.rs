@@ -13,7 +13,7 @@ use trandb_simulation::{Fault, ProcessFault, host_name, network};
 use turmoil::Sim;
 
 use super::{
-    invariants::{Invariants, find_divergence},
+    invariants::{convergence::find_divergence, group::Invariants},
     node,
     plan::Plan,
     world::{Counts, Shared},

@@ -3,7 +3,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
-    fmt::{self, Write as _},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
@@ -14,9 +13,8 @@ use trandb_cluster::{
 };
 use trandb_engine::Shard;
 use trandb_simulation::peer_address;
-use twox_hash::XxHash3_64;
 
-use super::invariants::History;
+use super::{invariants::History, trace::Trace};
 
 /// One start of a process.
 pub(crate) struct Process {
@@ -185,49 +183,5 @@ pub(crate) struct Shared(Arc<Mutex<World>>);
 impl Shared {
     pub(crate) fn lock(&self) -> MutexGuard<'_, World> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// A log of events: a hash of all, and the text of the latest.
-pub(crate) struct Trace {
-    hash: u64,
-    lines: VecDeque<String>,
-    /// Whether events are printed immediately.
-    pub(crate) is_printed: bool,
-}
-
-impl Default for Trace {
-    fn default() -> Self {
-        Self {
-            hash: 0,
-            lines: VecDeque::new(),
-            is_printed: std::env::var_os("TRANDB_TRACE").is_some(),
-        }
-    }
-}
-
-impl Trace {
-    const LINES_MAX: usize = 200;
-
-    pub(crate) fn add(&mut self, line: fmt::Arguments<'_>) {
-        let mut text = String::new();
-        // Writing to a string cannot fail.
-        let _ = text.write_fmt(line);
-        self.hash = XxHash3_64::oneshot_with_seed(self.hash, text.as_bytes());
-        if self.is_printed {
-            println!("{text}");
-        }
-        if self.lines.len() == Self::LINES_MAX {
-            self.lines.pop_front();
-        }
-        self.lines.push_back(text);
-    }
-
-    pub(crate) fn hash(&self) -> u64 {
-        self.hash
-    }
-
-    pub(crate) fn lines(&self) -> impl Iterator<Item = &String> {
-        self.lines.iter()
     }
 }

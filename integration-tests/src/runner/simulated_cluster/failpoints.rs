@@ -21,7 +21,7 @@ use trandb_server::{
 };
 use trandb_simulation::spawn;
 
-use super::process::SharedCluster;
+use super::state::SharedCluster;
 
 /// Stage of a two-phase commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

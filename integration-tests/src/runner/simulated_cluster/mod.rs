@@ -6,6 +6,7 @@
 //!   faults::network   delays, losses, duplicates, cancelled calls
 //! process             App, Database, ReplicatedShards and Node, as in the binary
 //!   failpoints        actions at the stages of a two-phase commit
+//! state               running processes and active failpoints, shared by all layers
 //! turmoil             network between the processes
 //! plan                faults of processes and links, clock offsets: part of the scenario
 //! simulation          phase with faults, then convergence and final checks
@@ -14,14 +15,17 @@
 //! Requires `--cfg simulation` (`just cluster-sim`). Clients reach a process through a queue
 //! instead of a socket. The queue breaks when the process ends.
 
+mod adapt;
 mod failpoints;
 mod plan;
 mod process;
 mod simulation;
+mod state;
 
 pub(crate) use self::plan::PlanEdit;
 pub use self::{
+    adapt::adapt_scenario,
     failpoints::{CommitStage, Failpoint, FaultAction},
-    plan::{ClusterPlan, adapt_scenario},
+    plan::ClusterPlan,
     simulation::run_on_simulated_cluster,
 };

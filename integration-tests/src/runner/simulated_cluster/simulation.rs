@@ -22,7 +22,8 @@ use turmoil::Sim;
 use super::{
     failpoints::{Failpoint, FaultAction, PausedCoordinator, Resume},
     plan::ClusterPlan,
-    process::{self, ProcessBackend, RunContext, SharedCluster, endpoint},
+    process::{self, ProcessBackend, RunContext, endpoint},
+    state::SharedCluster,
 };
 use crate::{
     runner::{

@@ -7,9 +7,10 @@ use trandb_simulation::Fault;
 use trandb_storage::Fsync;
 
 use super::{
-    host::NodeCounts,
-    run::{Change, Disaster, DiskPlan, NodesPlan, Outcome, run},
+    plan::{Change, Disaster, DiskPlan, NodesPlan},
+    run::{Outcome, run},
     seeds::hold,
+    world::NodeCounts,
 };
 
 const ALL: [Disaster; 9] = [

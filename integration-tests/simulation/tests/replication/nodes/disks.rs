@@ -4,7 +4,8 @@ use trandb_simulation::{Fault, env_number};
 use trandb_storage::Fsync;
 
 use super::{
-    run::{DiskPlan, NodesPlan, Outcome, QuorumLoss, run},
+    plan::{DiskPlan, NodesPlan, QuorumLoss},
+    run::{Outcome, run},
     seeds::hold,
 };
 

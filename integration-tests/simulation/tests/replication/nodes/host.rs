@@ -1,9 +1,8 @@
 //! A simulated process with a whole node. Its clients stay with the node when it is isolated.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
     num::{NonZeroU8, NonZeroU16},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 
@@ -15,196 +14,24 @@ use trandb_cluster::{
     bootstrap::{ClusterConfig, JOIN_ONLY},
     cluster_map::NodeInfo,
     group::Settings,
-    ids::Epoch,
-    node::{
-        AdminError, Config, ExitReason, ListQuery, LoadError, Node, NodeStatus, RecoveryMode,
-        Router, StoredNode,
-    },
+    node::{AdminError, Config, ExitReason, LoadError, Node, RecoveryMode, StoredNode},
     protocol::SUPPORTED,
 };
-use trandb_common::{Key, Value};
-use trandb_engine::{Command, Condition, LogTime, ReadReply, Reply, ShardId, route};
+use trandb_common::Key;
+use trandb_engine::{LogTime, ReadReply, route};
 use trandb_simulation::{
-    AdminAction, PEER_PORT, SimulatedListener, SimulatedNetwork, host_name, load_node,
-    run_admin_actions, spawn, start_node, with_seed,
+    SimulatedListener, SimulatedNetwork, host_name, load_node, run_admin_actions, spawn,
+    start_node, with_seed,
 };
 use trandb_storage::disk::{Disk as _, SimulatedDisk};
 
 use super::{
-    super::{
-        invariants::{History, HonestStatus, real_time::Promises},
-        world::Trace,
-    },
-    operator::{self, PendingRecovery},
-    run::NodesPlan,
+    client::{CLIENT_TIMEOUT, Client},
+    operator,
+    plan::NodesPlan,
     timed_client::TimedClient,
+    world::{Shared, World},
 };
-
-/// The timeout of a client's request.
-pub(super) const CLIENT_TIMEOUT: Duration = Duration::from_millis(1_500);
-
-/// Events of a run.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct NodeCounts {
-    pub(crate) written: usize,
-    pub(crate) read: usize,
-    pub(crate) listed: usize,
-    pub(crate) refused: usize,
-    pub(crate) unknown: usize,
-    pub(crate) crashes: usize,
-    pub(crate) elections: usize,
-    /// Processes that became members.
-    pub(crate) members: usize,
-    /// Replicas that received a snapshot.
-    pub(crate) snapshots: usize,
-    /// Removed members that have stopped.
-    pub(crate) removed: usize,
-    /// Whether a member was marked as dead.
-    pub(crate) presumed_dead: bool,
-    /// Groups that were recovered after the loss of their quorum.
-    pub(crate) recovered: usize,
-    /// Disks that were replaced, because a start found damage.
-    pub(crate) damaged: usize,
-    /// Removed nodes that have started again from their disks.
-    pub(crate) returned: usize,
-    /// Locks that were taken.
-    pub(crate) locks: usize,
-    /// Transactions whose outcomes were retained.
-    pub(crate) outcomes: usize,
-}
-
-impl NodeCounts {
-    pub(crate) fn add(&mut self, other: &Self) {
-        self.written += other.written;
-        self.read += other.read;
-        self.listed += other.listed;
-        self.refused += other.refused;
-        self.unknown += other.unknown;
-        self.crashes += other.crashes;
-        self.elections += other.elections;
-        self.members += other.members;
-        self.snapshots += other.snapshots;
-        self.removed += other.removed;
-        self.presumed_dead |= other.presumed_dead;
-        self.recovered += other.recovered;
-        self.damaged += other.damaged;
-        self.returned += other.returned;
-        self.locks += other.locks;
-        self.outcomes += other.outcomes;
-    }
-
-    /// The events that must occur in enough seeds.
-    pub(crate) fn labelled(&self) -> [(&'static str, usize); 10] {
-        [
-            ("written", self.written),
-            ("read", self.read),
-            ("listed", self.listed),
-            ("refused", self.refused),
-            ("unknown", self.unknown),
-            ("crashed", self.crashes),
-            ("elected", self.elections),
-            ("made a member", self.members),
-            ("sent as a snapshot", self.snapshots),
-            ("removed", self.removed),
-        ]
-    }
-}
-
-#[derive(Default)]
-pub(crate) struct World {
-    /// The live processes by host, each with its number, or with that of the first one on its disk.
-    pub(crate) nodes: BTreeMap<usize, (u64, Node<SimulatedNetwork>)>,
-    /// The channels for administrative actions, by host.
-    admin_actions: BTreeMap<usize, mpsc::UnboundedSender<AdminAction>>,
-    pub(crate) processes_started: u64,
-    /// The disks by host, each with the number of its first process.
-    pub(crate) disks: BTreeMap<usize, (u64, SimulatedDisk)>,
-    /// How often the node of each host has moved to the next port.
-    pub(crate) moves: BTreeMap<usize, u16>,
-    /// The hosts that run the node of another host, each with that host.
-    pub(crate) guests: BTreeMap<usize, usize>,
-    /// Hosts of stopped, removed members that will start again, with the downtime in milliseconds.
-    pub(crate) removed: Vec<(usize, u64)>,
-    pub(crate) history: History,
-    pub(crate) promises: Promises,
-    honest_status: HonestStatus,
-    /// A violation that a process has found itself.
-    pub(crate) violation: Option<String>,
-    pub(crate) counts: NodeCounts,
-    /// The time of the last write through each host.
-    pub(crate) last_written: BTreeMap<usize, Duration>,
-    /// The hosts that have refused a request.
-    pub(crate) refusing: BTreeSet<usize>,
-    /// The host that has to recover the cluster.
-    pub(crate) survivor: Option<usize>,
-    pub(crate) recovery: Option<PendingRecovery>,
-    pub(crate) clients_paused: bool,
-    pub(crate) trace: Trace,
-}
-
-impl World {
-    fn peer_port(&self, host: usize) -> u16 {
-        PEER_PORT + self.moves.get(&host).copied().unwrap_or(0)
-    }
-
-    /// The current address of a host for its peers.
-    pub(crate) fn peer_address(&self, host: usize) -> String {
-        format!("{}:{}", host_name(host), self.peer_port(host))
-    }
-
-    fn record_refusal(&mut self, host: usize) {
-        self.counts.refused += 1;
-        self.refusing.insert(host);
-    }
-
-    /// Sends an action to the node of a host. A stopped node ignores it.
-    pub(crate) fn send_admin_action(&self, host: usize, action: AdminAction) {
-        if let Some(actions) = self.admin_actions.get(&host) {
-            let _ = actions.send(action);
-        }
-    }
-
-    /// The live nodes by host.
-    pub(crate) fn nodes(&self) -> impl Iterator<Item = (usize, &Node<SimulatedNetwork>)> + Clone {
-        self.nodes.iter().map(|(host, (_, node))| (*host, node))
-    }
-
-    /// The number of members after all planned changes.
-    pub(crate) fn expected_members(&self, plan: &NodesPlan) -> usize {
-        let for_good = plan
-            .removals
-            .iter()
-            .filter(|(_, host, back)| back.is_none() && !self.nodes.contains_key(host));
-        plan.hosts - for_good.count()
-    }
-
-    /// Live nodes that are members in the newest map, or have not joined yet.
-    pub(crate) fn members(&self) -> impl Iterator<Item = (usize, &Node<SimulatedNetwork>)> + Clone {
-        let statuses = self.nodes().filter_map(|(_, node)| node.status());
-        let newest = statuses.max_by_key(map_revision);
-        let members = newest.map_or_else(Vec::new, |newest| newest.members);
-        self.nodes().filter(move |(_, node)| {
-            let Some(status) = node.status() else {
-                return true;
-            };
-            members.iter().any(|member| member.node == status.me.node)
-        })
-    }
-}
-
-/// Orders the maps of nodes across recoveries.
-pub(crate) fn map_revision(status: &NodeStatus) -> (Epoch, u64) {
-    (status.groups[0].epoch, status.map_version)
-}
-
-#[derive(Clone, Default)]
-pub(crate) struct Shared(Arc<Mutex<World>>);
-
-impl Shared {
-    pub(crate) fn lock(&self) -> MutexGuard<'_, World> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
 
 pub(crate) async fn run(host: usize, plan: Arc<NodesPlan>, world: Shared) -> turmoil::Result {
     let begins = Duration::from_millis(plan.start_ms(host));
@@ -512,148 +339,4 @@ async fn recover_and_verify(
     world.counts.recovered += recovered.len();
     world.clients_paused = false;
     Ok(())
-}
-
-struct Client {
-    host: usize,
-    process: u64,
-    number: u64,
-    node: Node<SimulatedNetwork>,
-    rng: fastrand::Rng,
-    written: u64,
-    plan: Arc<NodesPlan>,
-    world: Shared,
-}
-
-impl Client {
-    async fn run(mut self, router: Router<SimulatedNetwork>) {
-        loop {
-            let pause = self.rng.u64(..2 * self.plan.pause_ms);
-            sleep(Duration::from_millis(pause)).await;
-            if self.world.lock().clients_paused {
-                continue;
-            }
-            let name = format!("k{}", self.rng.u64(..self.plan.keys));
-            let key = Key::new(&name).expect("legal");
-            match self.rng.u8(..10) {
-                0..5 => self.put(&router, key).await,
-                5..9 => self.read(&router, key).await,
-                _ => self.list(&router).await,
-            }
-        }
-    }
-
-    async fn put(&mut self, router: &Router<SimulatedNetwork>, key: Key) {
-        self.written += 1;
-        let (process, number, written) = (self.process, self.number, self.written);
-        let filling = "x".repeat(self.rng.usize(..self.plan.value_bytes));
-        let text = format!("{process}-{number}-{written} {filling}");
-        let value = Value::try_from(text).expect("legal");
-        let floor = self.world.lock().history.begin_put(&key, &value);
-        let command = Command::Put {
-            key: key.clone(),
-            value: value.clone(),
-            condition: Condition::default(),
-        };
-        let shard = route(&key, router.shard_count());
-        let deadline = Instant::now() + CLIENT_TIMEOUT;
-        let written = router.execute(shard, &command, deadline).await;
-        let now = turmoil::sim_elapsed().unwrap_or_default();
-        let unexplained = written.is_err()
-            && self
-                .node
-                .status()
-                .is_some_and(|status| status.ready && status.problems.is_empty());
-        let mut world = self.world.lock();
-        if let Err(violation) = world
-            .honest_status
-            .check((process, shard), unexplained, now)
-        {
-            world.violation = Some(violation);
-        }
-        match written {
-            Ok(Reply::Written(version)) => {
-                world
-                    .trace
-                    .add(format_args!("{process} put {key}: {version}"));
-                world.counts.written += 1;
-                world.last_written.insert(self.host, now);
-                world.history.acknowledged(&key, &value, version, floor);
-            }
-            Ok(other) => panic!("unexpected reply to an unconditional write: {other:?}"),
-            Err(error) if error.changed_nothing() => {
-                world
-                    .trace
-                    .add(format_args!("{process} put {key}: {error:?}"));
-                world.record_refusal(self.host);
-                world.history.refused(&key, &value);
-            }
-            Err(error) => {
-                world
-                    .trace
-                    .add(format_args!("{process} put {key}: {error:?}"));
-                world.counts.unknown += 1;
-            }
-        }
-    }
-
-    async fn read(&mut self, router: &Router<SimulatedNetwork>, key: Key) {
-        let floor = self.world.lock().history.begin_read(&key);
-        let shard = route(&key, router.shard_count());
-        let read = router
-            .read(shard, &key, Instant::now() + CLIENT_TIMEOUT)
-            .await;
-        let mut world = self.world.lock();
-        let process = self.process;
-        match read {
-            Ok(ReadReply::Done(found)) => {
-                let version = found.as_ref().map(|found| found.version);
-                world
-                    .trace
-                    .add(format_args!("{process} read {key}: {version:?}"));
-                world.counts.read += 1;
-                world.history.read(&key, found.as_ref(), floor);
-            }
-            Ok(other) => panic!("no key is locked or expires: {other:?}"),
-            Err(error) => {
-                assert!(error.changed_nothing(), "a read changes nothing");
-                world.record_refusal(self.host);
-            }
-        }
-    }
-
-    /// Lists all keys of a shard.
-    async fn list(&mut self, router: &Router<SimulatedNetwork>) {
-        let shard = ShardId(self.rng.u16(..router.shard_count().get()));
-        let floors: Vec<(Key, u64)> = {
-            let world = self.world.lock();
-            let here = |key: &&Key| route(key, router.shard_count()) == shard;
-            let keys = world.history.keys().filter(here);
-            keys.map(|key| (key.clone(), world.history.floor(key)))
-                .collect()
-        };
-        let listing = ListQuery {
-            prefix: String::new(),
-            limit: 1_000,
-            ..ListQuery::default()
-        };
-        let deadline = Instant::now() + CLIENT_TIMEOUT;
-        let listed = router.list(shard, &listing, deadline).await;
-        let mut world = self.world.lock();
-        let Ok(listed) = listed else {
-            world.record_refusal(self.host);
-            return;
-        };
-        world.counts.listed += 1;
-        let process = self.process;
-        let rows = listed.len();
-        world
-            .trace
-            .add(format_args!("{process} listed {rows} keys of {shard}"));
-        for (key, floor) in floors {
-            let row = listed.iter().find(|row| row.key == key);
-            let has = row.map_or(0, |row| row.version.counter);
-            world.history.listed(&key, has, floor);
-        }
-    }
 }

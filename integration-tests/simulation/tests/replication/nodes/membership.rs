@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use fastrand::Rng;
 use trandb_simulation::{Fault, FaultKind, draw_faults};
 
-use super::run::{Change, NodesPlan};
+use super::plan::{Change, NodesPlan};
 
 /// The largest cluster.
 const HOSTS: usize = 5;

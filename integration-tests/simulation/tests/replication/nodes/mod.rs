@@ -1,13 +1,16 @@
 //! Whole nodes in the simulated network. They use the real peer protocol, bootstrap their cluster
 //! and replace each other.
 
+mod client;
 mod disasters;
 mod disks;
 mod host;
 mod membership;
 mod operator;
+mod plan;
 mod run;
 mod scale;
 mod scenarios;
 mod seeds;
 mod timed_client;
+mod world;

@@ -7,18 +7,7 @@ use tokio::time::{Instant, sleep};
 use trandb_cluster::node::{AdminError, Node};
 use trandb_simulation::{SimulatedNetwork, host_name};
 
-use super::host::Shared;
-
-/// A recovery that has not succeeded yet.
-#[derive(Debug, Clone)]
-pub(crate) struct PendingRecovery {
-    /// The host that is asked.
-    pub(crate) at: usize,
-    /// The names of the nodes that are declared dead.
-    pub(crate) dead: Vec<String>,
-    /// The last refusal.
-    pub(crate) error: Option<AdminError>,
-}
+use super::world::Shared;
 
 /// Repeats each recovery that is meant for `host` until it succeeds.
 pub(super) async fn run(host: usize, node: Node<SimulatedNetwork>, world: Shared) {

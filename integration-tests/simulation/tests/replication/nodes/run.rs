@@ -10,7 +10,6 @@ use std::{
 use trandb_cluster::{
     cluster_map::{ClusterMap, MemberState},
     node::NodeStatus,
-    protocol::{ProtocolVersion, SUPPORTED},
 };
 use trandb_engine::{ReadReply, ShardId, route};
 use trandb_simulation::{
@@ -21,17 +20,15 @@ use turmoil::Sim;
 
 use super::{
     super::invariants::{durability, no_invented_values, no_refused_writes},
-    host::{self, NodeCounts, Shared, World},
+    host,
+    plan::{DiskPlan, NodesPlan, QuorumLoss},
+    world::{NodeCounts, Shared, World},
 };
 
 mod changes;
 mod disasters;
 mod moves;
 mod power_cuts;
-
-pub(crate) use changes::Change;
-pub(crate) use disasters::Disaster;
-pub(crate) use power_cuts::DiskPlan;
 
 /// The interval of checks that take longer than a tick.
 const CHECK_INTERVAL_TICKS: usize = 10;
@@ -47,122 +44,6 @@ const ISOLATION_MS: u64 = 6_000;
 
 /// The downtime of the other nodes after a quorum loss.
 const RESTART_DELAY: Duration = Duration::from_millis(1_500);
-
-/// The loss of every group's quorum, followed by a recovery from one node. The clients are paused
-/// before it, so that the survivor has all acknowledged writes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct QuorumLoss {
-    pub(crate) at_ms: u64,
-    /// The host that recovers the cluster.
-    pub(crate) survivor: usize,
-    /// A host that is only isolated for a while, but treated as dead. All other processes crash and
-    /// restart.
-    pub(crate) isolated: Option<usize>,
-}
-
-/// The cluster, the load and the faults of a run.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[expect(clippy::struct_excessive_bools, reason = "independent settings")]
-pub(crate) struct NodesPlan {
-    pub(crate) seed: u64,
-    /// The number of hosts. The initial members are the first ones.
-    pub(crate) hosts: usize,
-    pub(crate) founders: usize,
-    /// When the other nodes start.
-    pub(crate) newcomers_ms: u64,
-    pub(crate) shards: u16,
-    /// The desired number of voters of each shard.
-    pub(crate) replicas: u8,
-    /// The number in each process.
-    pub(crate) clients: u64,
-    pub(crate) keys: u64,
-    /// Whether each process has a further client, which takes locks and commits under ids.
-    pub(crate) takes_locks: bool,
-    /// The average pause between two requests of a client.
-    pub(crate) pause_ms: u64,
-    pub(crate) value_bytes: usize,
-    pub(crate) log_compact_at_bytes: usize,
-    /// Faults with their times in milliseconds. Faults of a leader refer to the first shard.
-    pub(crate) faults: Vec<(u64, Fault)>,
-    /// When all faults end.
-    pub(crate) faults_end_ms: u64,
-    /// When a host's first process shuts down as planned, and its host.
-    pub(crate) stops: Option<(u64, usize)>,
-    /// Whether processes may also crash during the bootstrap, one at a time.
-    pub(crate) crashes_founders: bool,
-    /// Whether processes may crash during partitions. The plan must leave every shard a live
-    /// majority.
-    pub(crate) crashes_during_partitions: bool,
-    /// When an extra process starts under the name of another host, and that host.
-    pub(crate) duplicate_name: Option<(u64, usize)>,
-    /// The time after which an unresponsive node is marked as dead.
-    pub(crate) dead_after_ms: u64,
-    pub(crate) read_lease: bool,
-    /// The latest version of the protocol that host 1 offers. It founds the cluster with that version.
-    pub(crate) first_host_offers: ProtocolVersion,
-    /// Quorum losses, one after another.
-    pub(crate) quorum_losses: Vec<QuorumLoss>,
-    /// Removed members: the time, the host, and the downtime in milliseconds before a new process
-    /// starts there, if any.
-    pub(crate) removals: Vec<(u64, usize, Option<u64>)>,
-    /// Consecutive membership changes. With any of them only the initial members start by
-    /// themselves.
-    pub(crate) changes: Vec<Change>,
-    /// `None` for nodes in memory.
-    pub(crate) disks: Option<DiskPlan>,
-}
-
-impl NodesPlan {
-    /// A plan without faults.
-    pub(crate) fn fault_free(seed: u64) -> Self {
-        Self {
-            seed,
-            hosts: 3,
-            founders: 3,
-            newcomers_ms: 0,
-            shards: 2,
-            replicas: 3,
-            clients: 2,
-            keys: 4,
-            takes_locks: false,
-            pause_ms: 20,
-            value_bytes: 40,
-            log_compact_at_bytes: 20_000,
-            faults: Vec::new(),
-            faults_end_ms: 4_000,
-            stops: None,
-            crashes_founders: false,
-            crashes_during_partitions: false,
-            duplicate_name: None,
-            dead_after_ms: if seed.is_multiple_of(2) {
-                2_000
-            } else {
-                30_000
-            },
-            read_lease: seed.is_multiple_of(3),
-            first_host_offers: SUPPORTED.newest,
-            quorum_losses: Vec::new(),
-            removals: Vec::new(),
-            changes: Vec::new(),
-            disks: None,
-        }
-    }
-
-    /// When the first process of `host` starts.
-    pub(crate) fn start_ms(&self, host: usize) -> u64 {
-        match self.duplicate_name {
-            Some((begins_ms, _)) if host > self.hosts => begins_ms,
-            _ if host > self.founders => self.newcomers_ms,
-            _ => 0,
-        }
-    }
-
-    /// The host whose name the process on `host` uses. It differs only for the duplicate.
-    pub(crate) fn name_host(&self, host: usize) -> usize {
-        let of = self.duplicate_name.map_or(host, |(_, of)| of);
-        if host > self.hosts { of } else { host }
-    }
-}
 
 /// The result of a run.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use trandb_simulation::Fault;
 
-use super::run::{Change, NodesPlan, Outcome, QuorumLoss, run};
+use super::{
+    plan::{Change, NodesPlan, QuorumLoss},
+    run::{Outcome, run},
+};
 
 /// The seeds of each scenario.
 const SEEDS: std::ops::Range<u64> = 1..3;

@@ -3,8 +3,9 @@
 use trandb_simulation::{Fault, FaultKind, draw_faults, for_each_seed};
 
 use super::{
-    host::NodeCounts,
-    run::{NodesPlan, QuorumLoss, run},
+    plan::{NodesPlan, QuorumLoss},
+    run::run,
+    world::NodeCounts,
 };
 
 /// The default number of seeds.

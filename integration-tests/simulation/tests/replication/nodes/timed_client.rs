@@ -13,7 +13,8 @@ use trandb_simulation::SimulatedNetwork;
 
 use super::{
     super::invariants::real_time::{Kept, LOCKS, Promise, TRANSACTED},
-    host::{CLIENT_TIMEOUT, Shared},
+    client::CLIENT_TIMEOUT,
+    world::Shared,
 };
 
 pub(super) struct TimedClient {

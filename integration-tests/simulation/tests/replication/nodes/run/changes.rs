@@ -4,36 +4,13 @@ use std::{collections::BTreeSet, time::Duration};
 
 use trandb_simulation::{AdminAction, find_membership_divergence, host_name};
 
-use super::{super::host::map_revision, CHECK_INTERVAL_TICKS, CONVERGENCE_TIMEOUT, Disaster, Run};
+use super::{
+    super::{plan::Change, world::map_revision},
+    CHECK_INTERVAL_TICKS, CONVERGENCE_TIMEOUT, Run,
+};
 
 /// The interval at which an unsuccessful removal is repeated.
 const REPEAT_REMOVAL: Duration = Duration::from_secs(2);
-
-/// A membership change, or a condition for the next one.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Change {
-    /// Starts a node on an unused host, which joins the cluster.
-    Join { host: usize },
-    /// Removes a live node. Other nodes take over its replicas, then its process ends.
-    Leave { host: usize },
-    /// Crashes a process forever, and removes its node afterwards.
-    Die { host: usize, removed_after_ms: u64 },
-    /// Crashes a process, and starts another one under the same name. The live node of
-    /// `leaving` is removed during the downtime.
-    Restart {
-        host: usize,
-        back_ms: u64,
-        leaving: Option<usize>,
-    },
-    /// Drops all applied entries from the logs, so that lagging replicas need a snapshot.
-    CompactLogs,
-    /// Waits until every shard has its desired voters.
-    Settle,
-    /// Waits for a fixed time.
-    Pause { ms: u64 },
-    /// Plays a disaster, whose details follow from `seed`.
-    Disaster { disaster: Disaster, seed: u64 },
-}
 
 impl Run<'_> {
     /// Runs all changes, or up to the first violation.

@@ -7,37 +7,16 @@ use trandb_cluster::node::Node;
 use trandb_engine::ShardId;
 use trandb_simulation::{AdminAction, Fault, SimulatedNetwork, host_name, replica_hosts};
 
-use super::{super::operator::PendingRecovery, Run};
+use super::{
+    super::{plan::Disaster, world::PendingRecovery},
+    Run,
+};
 
 /// The pause of the clients after which all replicas have synced all acknowledged writes, in milliseconds.
 pub(super) const QUIET_MS: u64 = 2_500;
 
 /// The time in which a node with a bad disk must have handed its leaderships over, in milliseconds.
 const HANDOVER_MS: u64 = 8_000;
-
-/// Several faults at once. All of them need nodes with disks.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Disaster {
-    /// Members are removed. Before their shards have moved, as many nodes die as can without a loss of
-    /// data. An operator recovers the cluster. Later the dead nodes may start again from their disks.
-    DeathsDuringRemoval,
-    /// A member is removed, and all hosts lose their power before its shards have moved.
-    PowerCutDuringRemoval,
-    /// A majority is down for a while. It restarts apart from the other nodes, and meets them later.
-    MajorityRestartsApart,
-    /// The cluster time of one node leaps by hours, as if it had met a node that has counted them.
-    ClockLeap,
-    /// The disk of one node hangs for a while.
-    StalledDisk,
-    /// The disk of one node is full for a while.
-    FullDisk,
-    /// Some nodes or all of them start at new addresses.
-    Move,
-    /// All nodes start at new addresses, and a removed one too.
-    MoveWithRemovedNode,
-    /// Two nodes swap their addresses.
-    Swap,
-}
 
 impl Run<'_> {
     pub(super) fn play_disaster(&mut self, disaster: Disaster, seed: u64) -> Result<(), String> {

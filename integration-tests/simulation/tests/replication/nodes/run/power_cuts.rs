@@ -9,18 +9,6 @@ use super::Run;
 /// Under a lazy policy the clients pause this long before a cut, so that it may lose none of their writes.
 const PAUSE_BEFORE_CUT: Duration = Duration::from_secs(2);
 
-/// The disks of a run. Each crash of a process is a power cut for its own disk.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct DiskPlan {
-    pub(crate) fsync: Fsync,
-    /// The times at which all hosts lose their power, in milliseconds.
-    pub(crate) cuts_ms: Vec<u64>,
-    /// A host, and the operation of its disk during which all hosts lose their power.
-    pub(crate) cut_at_operation: Option<(usize, u64)>,
-    /// Whether a bit of a snapshot file flips before each restart.
-    pub(crate) rot: bool,
-}
-
 impl Run<'_> {
     pub(super) fn cut_power_if_due(&mut self) {
         let now = self.sim.elapsed();

@@ -12,14 +12,14 @@ use trandb_client::{
 };
 use trandb_common::Key;
 
-use super::{
-    Completion, Invocation, Observation, PendingOperation, Recorder, ScriptedClient,
-    TransactionInvocation,
-};
+use super::ScriptedClient;
 use crate::{
-    faults::network::{Backend, ClientTransport, Delivery, NetworkFault},
-    recorder::Caller,
-    workloads::{Style, Transaction, content},
+    faults::network::{Backend, ClientTransport},
+    recorder::{
+        Caller, Completion, Invocation, Observation, PendingOperation, Recorder,
+        TransactionInvocation,
+    },
+    workloads::{Delivery, NetworkFault, Style, Transaction, content},
 };
 
 /// Attempts after the first.

@@ -1,27 +1,29 @@
 //! A client that executes the steps of a schedule and records them.
 
+mod transact;
+
 use std::{collections::BTreeMap, time::Duration};
 
 use tokio::time::{sleep, timeout};
 use trandb_client::{Client, Error, ListPage, Value, Version};
 
-use super::{Caller, Completion, Invocation, PendingOperation, Precondition, Recorder};
 use crate::{
     counts::Tally,
-    faults::network::{Backend, ClientTransport, Delivery, NetworkFault},
-    workloads::{Call, Condition, Step, content},
+    faults::network::{Backend, ClientTransport},
+    recorder::{Caller, Completion, Invocation, PendingOperation, Precondition, Recorder},
+    workloads::{Call, Condition, Delivery, NetworkFault, Step, content},
 };
 
 /// A recording client with its own transport.
 #[derive(Debug)]
 pub struct ScriptedClient<D> {
-    pub(super) client: Client,
-    pub(super) transport: ClientTransport<D>,
-    pub(super) caller: Caller,
-    pub(super) process: i64,
-    pub(super) recorder: Recorder,
-    pub(super) tally: Tally,
-    pub(super) last_seen: BTreeMap<String, (String, Version)>,
+    client: Client,
+    transport: ClientTransport<D>,
+    caller: Caller,
+    process: i64,
+    recorder: Recorder,
+    tally: Tally,
+    last_seen: BTreeMap<String, (String, Version)>,
     writes_with_ids: bool,
 }
 
@@ -149,7 +151,7 @@ impl<D: Backend> ScriptedClient<D> {
     }
 
     /// Records a completion and remembers its values.
-    pub(super) fn complete(
+    fn complete(
         &mut self,
         call: PendingOperation,
         invocation: &Invocation,
@@ -274,7 +276,7 @@ impl<D: Backend> ScriptedClient<D> {
 
 impl Completion {
     /// Completion of a cancelled call.
-    pub(super) fn cancelled(invocation: &Invocation) -> Self {
+    fn cancelled(invocation: &Invocation) -> Self {
         let reason = "cancelled by the client".to_owned();
         if invocation.is_write() {
             Self::Unknown(reason)

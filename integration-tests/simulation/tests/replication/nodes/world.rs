@@ -1,0 +1,197 @@
+//! The state that the simulated nodes share with their clients and the test.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use tokio::sync::mpsc;
+use trandb_cluster::{
+    ids::Epoch,
+    node::{AdminError, Node, NodeStatus},
+};
+use trandb_simulation::{AdminAction, PEER_PORT, SimulatedNetwork, host_name};
+use trandb_storage::disk::SimulatedDisk;
+
+use super::{
+    super::{
+        invariants::{History, HonestStatus, real_time::Promises},
+        trace::Trace,
+    },
+    plan::NodesPlan,
+};
+
+/// Events of a run.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct NodeCounts {
+    pub(crate) written: usize,
+    pub(crate) read: usize,
+    pub(crate) listed: usize,
+    pub(crate) refused: usize,
+    pub(crate) unknown: usize,
+    pub(crate) crashes: usize,
+    pub(crate) elections: usize,
+    /// Processes that became members.
+    pub(crate) members: usize,
+    /// Replicas that received a snapshot.
+    pub(crate) snapshots: usize,
+    /// Removed members that have stopped.
+    pub(crate) removed: usize,
+    /// Whether a member was marked as dead.
+    pub(crate) presumed_dead: bool,
+    /// Groups that were recovered after the loss of their quorum.
+    pub(crate) recovered: usize,
+    /// Disks that were replaced, because a start found damage.
+    pub(crate) damaged: usize,
+    /// Removed nodes that have started again from their disks.
+    pub(crate) returned: usize,
+    /// Locks that were taken.
+    pub(crate) locks: usize,
+    /// Transactions whose outcomes were retained.
+    pub(crate) outcomes: usize,
+}
+
+impl NodeCounts {
+    pub(crate) fn add(&mut self, other: &Self) {
+        self.written += other.written;
+        self.read += other.read;
+        self.listed += other.listed;
+        self.refused += other.refused;
+        self.unknown += other.unknown;
+        self.crashes += other.crashes;
+        self.elections += other.elections;
+        self.members += other.members;
+        self.snapshots += other.snapshots;
+        self.removed += other.removed;
+        self.presumed_dead |= other.presumed_dead;
+        self.recovered += other.recovered;
+        self.damaged += other.damaged;
+        self.returned += other.returned;
+        self.locks += other.locks;
+        self.outcomes += other.outcomes;
+    }
+
+    /// The events that must occur in enough seeds.
+    pub(crate) fn labelled(&self) -> [(&'static str, usize); 10] {
+        [
+            ("written", self.written),
+            ("read", self.read),
+            ("listed", self.listed),
+            ("refused", self.refused),
+            ("unknown", self.unknown),
+            ("crashed", self.crashes),
+            ("elected", self.elections),
+            ("made a member", self.members),
+            ("sent as a snapshot", self.snapshots),
+            ("removed", self.removed),
+        ]
+    }
+}
+
+/// A recovery that has not succeeded yet.
+#[derive(Debug, Clone)]
+pub(crate) struct PendingRecovery {
+    /// The host that is asked.
+    pub(crate) at: usize,
+    /// The names of the nodes that are declared dead.
+    pub(crate) dead: Vec<String>,
+    /// The last refusal.
+    pub(crate) error: Option<AdminError>,
+}
+
+#[derive(Default)]
+pub(crate) struct World {
+    /// The live processes by host, each with its number, or with that of the first one on its disk.
+    pub(crate) nodes: BTreeMap<usize, (u64, Node<SimulatedNetwork>)>,
+    /// The channels for administrative actions, by host.
+    pub(crate) admin_actions: BTreeMap<usize, mpsc::UnboundedSender<AdminAction>>,
+    pub(crate) processes_started: u64,
+    /// The disks by host, each with the number of its first process.
+    pub(crate) disks: BTreeMap<usize, (u64, SimulatedDisk)>,
+    /// How often the node of each host has moved to the next port.
+    pub(crate) moves: BTreeMap<usize, u16>,
+    /// The hosts that run the node of another host, each with that host.
+    pub(crate) guests: BTreeMap<usize, usize>,
+    /// Hosts of stopped, removed members that will start again, with the downtime in milliseconds.
+    pub(crate) removed: Vec<(usize, u64)>,
+    pub(crate) history: History,
+    pub(crate) promises: Promises,
+    pub(crate) honest_status: HonestStatus,
+    /// A violation that a process has found itself.
+    pub(crate) violation: Option<String>,
+    pub(crate) counts: NodeCounts,
+    /// The time of the last write through each host.
+    pub(crate) last_written: BTreeMap<usize, Duration>,
+    /// The hosts that have refused a request.
+    pub(crate) refusing: BTreeSet<usize>,
+    /// The host that has to recover the cluster.
+    pub(crate) survivor: Option<usize>,
+    pub(crate) recovery: Option<PendingRecovery>,
+    pub(crate) clients_paused: bool,
+    pub(crate) trace: Trace,
+}
+
+impl World {
+    pub(crate) fn peer_port(&self, host: usize) -> u16 {
+        PEER_PORT + self.moves.get(&host).copied().unwrap_or(0)
+    }
+
+    /// The current address of a host for its peers.
+    pub(crate) fn peer_address(&self, host: usize) -> String {
+        format!("{}:{}", host_name(host), self.peer_port(host))
+    }
+
+    pub(crate) fn record_refusal(&mut self, host: usize) {
+        self.counts.refused += 1;
+        self.refusing.insert(host);
+    }
+
+    /// Sends an action to the node of a host. A stopped node ignores it.
+    pub(crate) fn send_admin_action(&self, host: usize, action: AdminAction) {
+        if let Some(actions) = self.admin_actions.get(&host) {
+            let _ = actions.send(action);
+        }
+    }
+
+    /// The live nodes by host.
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = (usize, &Node<SimulatedNetwork>)> + Clone {
+        self.nodes.iter().map(|(host, (_, node))| (*host, node))
+    }
+
+    /// The number of members after all planned changes.
+    pub(crate) fn expected_members(&self, plan: &NodesPlan) -> usize {
+        let for_good = plan
+            .removals
+            .iter()
+            .filter(|(_, host, back)| back.is_none() && !self.nodes.contains_key(host));
+        plan.hosts - for_good.count()
+    }
+
+    /// Live nodes that are members in the newest map, or have not joined yet.
+    pub(crate) fn members(&self) -> impl Iterator<Item = (usize, &Node<SimulatedNetwork>)> + Clone {
+        let statuses = self.nodes().filter_map(|(_, node)| node.status());
+        let newest = statuses.max_by_key(map_revision);
+        let members = newest.map_or_else(Vec::new, |newest| newest.members);
+        self.nodes().filter(move |(_, node)| {
+            let Some(status) = node.status() else {
+                return true;
+            };
+            members.iter().any(|member| member.node == status.me.node)
+        })
+    }
+}
+
+/// Orders the maps of nodes across recoveries.
+pub(crate) fn map_revision(status: &NodeStatus) -> (Epoch, u64) {
+    (status.groups[0].epoch, status.map_version)
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct Shared(Arc<Mutex<World>>);
+
+impl Shared {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, World> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

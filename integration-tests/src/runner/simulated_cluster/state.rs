@@ -1,0 +1,112 @@
+//! The state that the processes of a simulated cluster share with their clients and the simulation.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use http::{Request, Response};
+use tokio::sync::{Notify, mpsc, oneshot};
+use trandb_client::{Endpoint, TransportError};
+use trandb_cluster::node::Node;
+use trandb_engine::{Command, Reply, ShardId};
+use trandb_simulation::{AdminAction, AtomicCommitment, SimulatedNetwork};
+
+use super::failpoints::{CommitStage, Failpoint, PausedCoordinator, Resume};
+use crate::faults::network::Upload;
+
+pub(super) type ChunkSender = mpsc::Sender<Result<Bytes, TransportError>>;
+
+/// A request from a client to a process.
+pub(super) struct QueuedRequest {
+    pub(super) endpoint: Endpoint,
+    pub(super) request: Request<Bytes>,
+    pub(super) upload: Upload,
+    pub(super) response: oneshot::Sender<Result<Response<Bytes>, TransportError>>,
+    /// The receiver of a streamed body.
+    pub(super) chunks: Option<ChunkSender>,
+}
+
+/// A running process.
+pub(super) struct Process {
+    pub(super) incarnation: u64,
+    pub(super) node: Node<SimulatedNetwork>,
+    pub(super) requests: mpsc::UnboundedSender<QueuedRequest>,
+    pub(super) stop: Arc<Notify>,
+    /// Queue for administrative actions of its node.
+    pub(super) admin_actions: mpsc::UnboundedSender<AdminAction>,
+}
+
+/// State shared by processes, clients and the simulation. The lock is never contended, since there
+/// is only one thread.
+#[derive(Default)]
+pub(super) struct ClusterState {
+    /// Running processes by host.
+    pub(super) processes: BTreeMap<usize, Process>,
+    pub(super) incarnations: u64,
+    /// Failpoints that are active.
+    pub(super) armed_failpoints: Vec<Failpoint>,
+    pub(super) paused_coordinators: Vec<PausedCoordinator>,
+    /// Hosts whose nodes were removed and have exited.
+    pub(super) removed: Vec<usize>,
+    atomic_commitment: AtomicCommitment,
+    /// First violation found in the replies of the shards.
+    pub(super) violation: Option<String>,
+}
+
+impl ClusterState {
+    /// Returns the running nodes by host.
+    pub(super) fn nodes(&self) -> impl Iterator<Item = (usize, &Node<SimulatedNetwork>)> + Clone {
+        let processes = self.processes.iter();
+        processes.map(|(host, process)| (*host, &process.node))
+    }
+
+    /// Checks a shard's reply for violations of atomic commitment.
+    pub(super) fn check_reply(&mut self, shard: ShardId, command: &Command, reply: &Reply) {
+        if let Err(violation) = self.atomic_commitment.check(shard, command, reply) {
+            self.violation.get_or_insert(violation);
+        }
+    }
+
+    /// Sends an administrative action to a node, if it is running.
+    pub(super) fn send_admin_action(&self, host: usize, action: AdminAction) {
+        if let Some(process) = self.processes.get(&host) {
+            let _ = process.admin_actions.send(action);
+        }
+    }
+
+    /// Triggers a failpoint for this stage, if one is active. Returns a receiver that the
+    /// coordinator has to await.
+    pub(super) fn pause_at_failpoint(
+        &mut self,
+        stage: CommitStage,
+        host: usize,
+        shard: ShardId,
+    ) -> Option<oneshot::Receiver<Option<Duration>>> {
+        let place = self
+            .armed_failpoints
+            .iter()
+            .position(|failpoint| failpoint.stage == stage)?;
+        let failpoint = self.armed_failpoints.remove(place);
+        let (resume, waiting): (Resume, _) = oneshot::channel();
+        self.paused_coordinators.push(PausedCoordinator {
+            failpoint,
+            host,
+            shard,
+            resume,
+        });
+        Some(waiting)
+    }
+}
+
+/// Handle of the shared state.
+#[derive(Clone, Default)]
+pub(super) struct SharedCluster(Arc<Mutex<ClusterState>>);
+
+impl SharedCluster {
+    pub(super) fn lock(&self) -> MutexGuard<'_, ClusterState> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
