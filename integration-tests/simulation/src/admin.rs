@@ -1,7 +1,7 @@
 //! Administration of simulated nodes. A test outside of the simulated processes cannot await
 //! anything, so a task in each process carries out its requests.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use tokio::{sync::mpsc, time::Instant};
 use trandb_engine::ShardId;
@@ -33,8 +33,49 @@ pub enum AdminAction {
     AdvanceClock(Duration),
 }
 
+/// The queues of actions for the nodes, by host.
+#[derive(Default)]
+pub struct AdminQueues(BTreeMap<usize, mpsc::UnboundedSender<AdminAction>>);
+
+impl AdminQueues {
+    /// Opens the queue of a host, and spawns the task that serves it. The process of that host must
+    /// be the caller.
+    pub fn open(&mut self, host: usize, node: &Node<SimulatedNetwork>) {
+        let (queue, actions) = mpsc::unbounded_channel();
+        self.0.insert(host, queue);
+        spawn(run_admin_actions(node.clone(), actions));
+    }
+
+    /// Closes the queue of a host, which ends its task.
+    pub fn close(&mut self, host: usize) {
+        self.0.remove(&host);
+    }
+
+    /// Sends an action to the node of a host. A stopped node ignores it.
+    pub fn send(&self, host: usize, action: AdminAction) {
+        if let Some(queue) = self.0.get(&host) {
+            let _ = queue.send(action);
+        }
+    }
+
+    /// Compacts the logs on the first `hosts` hosts.
+    pub fn compact_logs(&self, hosts: usize) {
+        for host in 1..=hosts {
+            self.send(host, AdminAction::CompactLogs);
+        }
+    }
+
+    /// Transfers the leadership of a shard to its first follower. `replicas` are the result of
+    /// [`replica_hosts`](super::replica_hosts).
+    pub fn transfer_leader(&self, shard: ShardId, replicas: &[usize]) {
+        if let [leader, to, ..] = *replicas {
+            self.send(leader, AdminAction::TransferLeader { shard, to });
+        }
+    }
+}
+
 /// Runs each action once. An action may fail, for example without a leader.
-pub async fn run_admin_actions(
+async fn run_admin_actions(
     node: Node<SimulatedNetwork>,
     mut actions: mpsc::UnboundedReceiver<AdminAction>,
 ) {

@@ -6,7 +6,7 @@ use fastrand::Rng;
 use serde::{Deserialize, Serialize};
 use turmoil::Sim;
 
-use super::{LATENCY_MAX, LATENCY_MIN, host_name};
+use super::{LATENCY_MIN, host_name};
 
 /// A fault, or the end of one. Faults of a leader or a follower refer to a single group, which the
 /// test chooses.
@@ -153,10 +153,8 @@ fn set_latency(sim: &Sim<'_>, (a, b): (usize, usize), min: Duration, max: Durati
 }
 
 impl Fault {
-    /// Applies the fault to the links of `hosts`, and returns the part that concerns processes.
-    /// `led` are the hosts with a replica of the chosen group, the leader's first. Without a leader
-    /// it is empty, and faults of the leader or its followers do nothing.
-    pub fn apply_to_links(
+    /// See [`Hosts::inject`](super::Hosts::inject).
+    pub(crate) fn apply_to_links(
         self,
         sim: &mut Sim<'_>,
         hosts: usize,
@@ -238,14 +236,6 @@ impl Fault {
             Self::Loss { per_mille } => sim.set_fail_rate(f64::from(per_mille) / 1_000.0),
         }
         None
-    }
-
-    /// Ends all faults of links.
-    pub fn heal_all(sim: &mut Sim<'_>, hosts: usize) {
-        let max_ms = u64::try_from(LATENCY_MAX.as_millis()).unwrap_or(u64::MAX);
-        for end in [Self::Heal, Self::Latency { max_ms }] {
-            end.apply_to_links(sim, hosts, &[]);
-        }
     }
 }
 

@@ -1,13 +1,17 @@
 //! Deterministic simulation of clusters. The crate is empty without `--cfg simulation`
 //! (`just cluster-sim`), which lets nodes draw their random numbers from a seed.
 //!
-//! `network` builds a network in which everything follows from a seed, `start_node` starts a
-//! node on one of its hosts. `Fault` disturbs links and processes, `Invariants` checks all
+//! `Hosts` starts and crashes processes in a network in which everything follows from a seed, and
+//! `start_node` starts a node in such a process. `Fault` disturbs links and processes, and
+//! `AdminQueues` carries an operator's requests. A test is the `Driver`: `Invariants` checks all
 //! nodes after every tick, and `for_each_seed` runs many seeds.
 
 #![cfg(simulation)]
 
-use std::time::Duration;
+use std::{
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
 
 use openraft_rt::deterministic_rng::DeterministicRng;
 use openraft_rt_tokio::TokioRuntime;
@@ -20,20 +24,26 @@ use turmoil::Builder;
 mod admin;
 mod connection;
 mod disk;
+mod driver;
 mod fault;
+mod hosts;
 mod invariants;
 mod seeds;
+mod shared_state;
 
-pub use admin::{AdminAction, run_admin_actions};
+pub use admin::{AdminAction, AdminQueues};
 pub use connection::{SimulatedListener, SimulatedNetwork, sent_totals};
 pub use disk::load_node;
+pub use driver::Driver;
 pub use fault::{Fault, FaultKind, ProcessFault, draw_faults};
+pub use hosts::Hosts;
 pub use invariants::{
     AtomicCommitment, ElectionSafety, Invariants, KnownVoters, LogMatching, PersistentState,
     StateMachineSafety, TickReport, UniqueNodeIds, find_divergence, find_membership_divergence,
     find_orphaned_locks, replica_hosts,
 };
 pub use seeds::{env_number, for_each_seed};
+pub use shared_state::SharedState;
 
 /// The step of simulated time.
 pub const TICK: Duration = Duration::from_millis(2);
@@ -93,6 +103,12 @@ pub async fn with_seed<T>(seed: u64, process: impl Future<Output = T>) -> T {
 /// [`with_seed`].
 pub fn spawn(task: impl Future<Output = ()> + Send + 'static) {
     task::spawn(task);
+}
+
+/// Returns a source of non-zero numbers for [`Config::random`].
+pub fn random_source(rng: fastrand::Rng) -> Arc<dyn Fn() -> u128 + Send + Sync> {
+    let rng = Mutex::new(rng);
+    Arc::new(move || rng.lock().unwrap_or_else(PoisonError::into_inner).u128(1..))
 }
 
 /// Starts a node in the simulated network. The generic code of nodes is compiled here once instead

@@ -9,8 +9,7 @@ use std::{
 };
 
 use trandb_cluster::group::{Group as _, Role};
-use trandb_simulation::{Fault, ProcessFault, host_name, network};
-use turmoil::Sim;
+use trandb_simulation::{Driver, Fault, Hosts, ProcessFault};
 
 use super::{
     invariants::{convergence::find_divergence, group::Invariants},
@@ -33,12 +32,10 @@ pub(crate) struct Outcome {
 }
 
 struct Run<'a> {
-    sim: Sim<'a>,
+    hosts: Hosts<'a>,
     plan: Arc<Plan>,
     world: Shared,
     faults: VecDeque<(u64, Fault)>,
-    /// Times and hosts of pending restarts.
-    restarts: Vec<(Duration, usize)>,
     invariants: Invariants,
 }
 
@@ -54,63 +51,56 @@ pub(crate) fn run(plan: &Plan) -> Outcome {
     Outcome {
         trace: world.trace.hash(),
         counts: world.counts.clone(),
-        violation: violation.map(|violation| {
-            let lines: Vec<&str> = world.trace.lines().map(String::as_str).collect();
-            format!("{}\n\n{violation}", lines.join("\n"))
-        }),
+        violation: violation.map(|violation| world.trace.explain(&violation)),
+    }
+}
+
+impl Driver for Run<'_> {
+    fn now(&self) -> Duration {
+        self.hosts.now()
+    }
+
+    fn advance(&mut self) -> Result<(), String> {
+        self.tick()
     }
 }
 
 impl Run<'_> {
     fn new(plan: &Plan, world: &Shared) -> Self {
         let plan = Arc::new(plan.clone());
-        let mut sim = network(plan.seed).build();
-        for host in 1..=plan.hosts {
+        let process = {
             let (plan, world) = (Arc::clone(&plan), world.clone());
-            sim.host(host_name(host), move || {
-                node::run(host, Arc::clone(&plan), world.clone())
-            });
-        }
+            move |host| node::run(host, Arc::clone(&plan), world.clone())
+        };
         Self {
-            sim,
+            hosts: Hosts::new(plan.seed, plan.hosts, process),
             faults: plan.faults.iter().copied().collect(),
             plan,
             world: world.clone(),
-            restarts: Vec::new(),
             invariants: Invariants::default(),
         }
     }
 
     fn play(&mut self) -> Result<(), String> {
-        while self.sim.elapsed() < self.plan.faults_end() {
+        while self.now() < self.plan.faults_end() {
             self.inject();
             self.tick()?;
         }
         self.end_faults();
-        let end = self.sim.elapsed() + CONVERGENCE_TIMEOUT;
-        loop {
-            self.tick()?;
-            let divergence = find_divergence(&self.world.lock(), self.plan.hosts);
-            match divergence {
-                None => break,
-                Some(divergence) if self.sim.elapsed() > end => {
-                    return Err(format!("no agreement after the last fault: {divergence}"));
-                }
-                Some(_) => {}
-            }
-        }
+        let end = self.now() + CONVERGENCE_TIMEOUT;
+        self.advance()?;
+        self.run_until(end, "no agreement after the last fault", |run| {
+            find_divergence(&run.world.lock(), run.plan.hosts)
+        })?;
         Invariants::check_converged(&self.world.lock())
     }
 
     fn tick(&mut self) -> Result<(), String> {
-        self.restart_processes();
-        self.sim
-            .step()
-            .map_err(|error| format!("a process failed: {error}"))?;
+        self.hosts.step()?;
         let joint = self.invariants.check_tick(&mut self.world.lock())?;
         if let Some(fault) = self.plan.joint_fault
             && joint
-            && self.sim.elapsed() < self.plan.faults_end()
+            && self.now() < self.plan.faults_end()
         {
             let took_effect = self.inject_one(fault);
             self.world.lock().counts.joint_faults += usize::from(took_effect);
@@ -118,38 +108,23 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Starts the processes whose downtime is over.
-    fn restart_processes(&mut self) {
-        let now = self.sim.elapsed();
-        let due: Vec<usize> = self
-            .restarts
-            .extract_if(.., |(at, _)| *at <= now)
-            .map(|(_, host)| host)
-            .collect();
-        for host in due {
-            self.sim.bounce(host_name(host));
-        }
-    }
-
     fn inject(&mut self) {
-        let now = self.sim.elapsed();
-        while let Some((at, fault)) = self.faults.front().copied()
-            && Duration::from_millis(at) <= now
-        {
-            self.faults.pop_front();
+        let now = self.now();
+        let is_due = |(at, _): &mut (u64, Fault)| Duration::from_millis(*at) <= now;
+        while let Some((_, fault)) = self.faults.pop_front_if(is_due) {
             self.inject_one(fault);
         }
     }
 
     /// Returns whether the fault took effect.
     fn inject_one(&mut self, fault: Fault) -> bool {
-        let now = self.sim.elapsed();
+        let now = self.now();
         self.world
             .lock()
             .trace
             .add(format_args!("{now:?} {fault:?}"));
         let led = self.world.lock().hosts_leader_first(self.plan.hosts);
-        match fault.apply_to_links(&mut self.sim, self.plan.hosts, &led) {
+        match self.hosts.inject(fault, &led) {
             Some(ProcessFault::Crash { host, back_ms }) => self.crash(host, back_ms),
             Some(ProcessFault::TransferLeader) => {
                 self.transfer();
@@ -173,9 +148,8 @@ impl Run<'_> {
             world.end_process(host)
         };
         if ended.is_some() {
-            self.sim.crash(host_name(host));
-            let at = self.sim.elapsed() + Duration::from_millis(back_ms);
-            self.restarts.push((at, host));
+            self.hosts.crash(host);
+            self.hosts.start_after(host, back_ms);
         }
         ended.is_some()
     }
@@ -211,7 +185,7 @@ impl Run<'_> {
     }
 
     fn end_faults(&mut self) {
-        Fault::heal_all(&mut self.sim, self.plan.hosts);
+        self.hosts.heal_all();
         let mut world = self.world.lock();
         world.clients_paused = true;
         world.trace.add(format_args!("faults end"));

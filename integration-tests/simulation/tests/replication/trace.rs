@@ -46,7 +46,9 @@ impl Trace {
         self.hash
     }
 
-    pub(crate) fn lines(&self) -> impl Iterator<Item = &String> {
-        self.lines.iter()
+    /// Returns the latest lines, followed by `violation`.
+    pub(crate) fn explain(&self, violation: &str) -> String {
+        let lines: Vec<&str> = self.lines.iter().map(String::as_str).collect();
+        format!("{}\n\n{violation}", lines.join("\n"))
     }
 }

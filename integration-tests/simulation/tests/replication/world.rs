@@ -1,10 +1,6 @@
-//! The state that the simulated processes share with the test. Its lock is never contended, since
-//! everything runs in one thread; the simulation determines the order of accesses.
+//! The state that the simulated processes share with the test.
 
-use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use trandb_cluster::{
     group::{Group as _, RaftGroup},
@@ -12,7 +8,7 @@ use trandb_cluster::{
     transport::Address,
 };
 use trandb_engine::Shard;
-use trandb_simulation::peer_address;
+use trandb_simulation::{SharedState, peer_address};
 
 use super::{invariants::History, trace::Trace};
 
@@ -176,12 +172,4 @@ impl World {
     }
 }
 
-/// The shared handle of the world.
-#[derive(Clone, Default)]
-pub(crate) struct Shared(Arc<Mutex<World>>);
-
-impl Shared {
-    pub(crate) fn lock(&self) -> MutexGuard<'_, World> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
+pub(crate) type Shared = SharedState<World>;

@@ -3,7 +3,7 @@
 use std::{
     num::{NonZeroU8, NonZeroU16},
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -29,8 +29,8 @@ use trandb_server::{
     transactions::TransactionContext,
 };
 use trandb_simulation::{
-    SimulatedListener, SimulatedNetwork, host_name, peer_address, run_admin_actions, spawn,
-    start_node, with_seed,
+    SimulatedListener, SimulatedNetwork, host_name, peer_address, random_source, spawn, start_node,
+    with_seed,
 };
 
 use super::{
@@ -145,7 +145,7 @@ pub(super) async fn run(
 
 fn node_config(host: usize, incarnation: u64, context: &RunContext) -> Config {
     let RunContext { scenario, plan, .. } = context;
-    let rng = Mutex::new(scenario.seed.rng(&format!("node {incarnation}")));
+    let rng = scenario.seed.rng(&format!("node {incarnation}"));
     let founds = host <= plan.initial_hosts;
     Config {
         info: NodeInfo {
@@ -187,10 +187,7 @@ fn node_config(host: usize, incarnation: u64, context: &RunContext) -> Config {
             snapshot_chunk_bytes: 2_000,
             ..group::Settings::default()
         },
-        random: Arc::new(move || {
-            let mut rng = rng.lock().unwrap_or_else(PoisonError::into_inner);
-            rng.u128(1..)
-        }),
+        random: random_source(rng),
         wall_clock: wall_clock(incarnation, plan),
     }
 }
@@ -262,8 +259,7 @@ async fn run_process(
     let app = App::new(database, http_settings(&scenario.setup));
     let (request, queue) = mpsc::unbounded_channel();
     let stop = Arc::new(Notify::new());
-    let (action, actions) = mpsc::unbounded_channel();
-    spawn(run_admin_actions(node.clone(), actions));
+    cluster.lock().admin.open(host, &node);
     let was_removed = Arc::new(AtomicBool::new(false));
     spawn(stop_when_removed(
         node.clone(),
@@ -275,13 +271,12 @@ async fn run_process(
         node: node.clone(),
         requests: request,
         stop: Arc::clone(&stop),
-        admin_actions: action,
     };
     cluster.lock().processes.insert(host, process);
     serve(&app, queue, &stop).await;
     node.stop(Instant::now() + NODE_STOP_TIMEOUT).await;
     let mut cluster = cluster.lock();
-    cluster.processes.remove(&host);
+    cluster.remove_process(host);
     if was_removed.load(Ordering::Relaxed) {
         cluster.removed.push(host);
     }

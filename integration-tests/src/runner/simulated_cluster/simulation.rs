@@ -5,7 +5,7 @@ use std::{
     collections::{BTreeMap, VecDeque},
     fmt, mem,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -14,10 +14,9 @@ use std::{
 use tokio::sync::watch;
 use trandb_engine::{LogTime, Shard, ShardId};
 use trandb_simulation::{
-    AdminAction, Fault, Invariants, ProcessFault, find_divergence, find_membership_divergence,
-    host_name, network, replica_hosts, with_seed,
+    AdminAction, Driver, Fault, Hosts, Invariants, ProcessFault, SharedState, find_divergence,
+    find_membership_divergence, replica_hosts, with_seed,
 };
-use turmoil::Sim;
 
 use super::{
     failpoints::{Failpoint, FaultAction, PausedCoordinator, Resume},
@@ -98,13 +97,13 @@ pub fn run_on_simulated_cluster(scenario: &Scenario) -> Run {
 }
 
 struct Simulation<'a> {
-    sim: Sim<'a>,
+    hosts: Hosts<'a>,
     context: Arc<RunContext>,
     cluster: SharedCluster,
     clock: Arc<AtomicU64>,
     invariants: Invariants,
     phase: watch::Sender<Phase>,
-    clients: Arc<Mutex<Clients>>,
+    clients: SharedState<Clients>,
     /// Start of the clients.
     started_at: Duration,
     faults: VecDeque<(u64, Fault)>,
@@ -117,35 +116,43 @@ struct Simulation<'a> {
     removing: BTreeMap<usize, u64>,
     /// Paused coordinators, and the time at which they resume.
     resume_at: Vec<(Duration, Resume)>,
-    /// Scheduled restarts.
-    restarts: Vec<(Duration, usize)>,
+}
+
+impl Driver for Simulation<'_> {
+    fn now(&self) -> Duration {
+        self.hosts.now()
+    }
+
+    fn advance(&mut self) -> Result<(), String> {
+        (0..POLL_TICKS).try_for_each(|_| self.tick())
+    }
 }
 
 impl Simulation<'_> {
     fn new(context: &Arc<RunContext>, cluster: &SharedCluster, clock: Arc<AtomicU64>) -> Self {
         let plan = &context.plan;
-        let mut sim = network(context.scenario.seed.0).build();
-        for host in 1..=plan.hosts {
+        let process = {
             let (context, cluster) = (Arc::clone(context), cluster.clone());
-            sim.host(host_name(host), move || {
-                process::run(host, Arc::clone(&context), cluster.clone())
-            });
-        }
+            move |host| process::run(host, Arc::clone(&context), cluster.clone())
+        };
+        let mut hosts = Hosts::new(context.scenario.seed.0, plan.hosts, process);
         for host in plan.initial_hosts + 1..=plan.hosts {
             // Not started before it joins.
-            sim.crash(host_name(host));
+            hosts.crash(host);
         }
         let (phase, phases) = watch::channel(Phase::Bootstrap);
-        let clients = Arc::default();
+        let clients = SharedState::default();
         let calling = run_clients_and_audit(
             Arc::clone(context),
             cluster.clone(),
             phases,
-            Arc::clone(&clients),
+            clients.clone(),
         );
-        sim.client("clients", with_seed(context.scenario.seed.0, calling));
+        hosts
+            .simulator()
+            .client("clients", with_seed(context.scenario.seed.0, calling));
         Self {
-            sim,
+            hosts,
             faults: plan.faults.iter().copied().collect(),
             failpoints: plan.failpoints.clone(),
             context: Arc::clone(context),
@@ -159,47 +166,48 @@ impl Simulation<'_> {
             stopping: Vec::new(),
             removing: BTreeMap::new(),
             resume_at: Vec::new(),
-            restarts: Vec::new(),
         }
     }
 
     fn run(&mut self) -> Result<FinalState, String> {
         // A node that has not joined holds no shard, and would not be awaited.
         self.wait_for_convergence("the cluster did not bootstrap")?;
-        self.started_at = self.sim.elapsed();
+        self.started_at = self.now();
         let join_at = self.started_at + Duration::from_millis(self.context.plan.join_ms);
         self.join_at = Some(join_at);
         for host in self.context.plan.initial_hosts + 1..=self.context.plan.hosts {
-            self.restarts.push((join_at, host));
+            self.hosts.start_after(host, self.context.plan.join_ms);
         }
         self.enter_phase(Phase::Faults);
         let faults_last = Duration::from_millis(self.context.plan.faults_end_ms);
-        while self.sim.elapsed() < self.started_at + faults_last {
+        while self.now() < self.started_at + faults_last {
             self.arm_failpoints();
             self.inject_due_faults();
             self.tick()?;
         }
         self.log(format_args!("peace"));
-        Fault::heal_all(&mut self.sim, self.context.plan.hosts);
+        self.hosts.heal_all();
         self.cluster.lock().armed_failpoints.clear();
-        self.wait_until_none("the clients did not finish", CLIENTS_TIMEOUT, |run| {
-            (!run.clients().are_done).then(String::new)
-        })?;
+        self.run_until(
+            self.now() + CLIENTS_TIMEOUT,
+            "the clients did not finish",
+            |run| (!run.clients.lock().are_done).then(String::new),
+        )?;
         self.wait_for_convergence("the nodes did not converge after the faults had ended")?;
         self.context.faults_ended.store(true, Ordering::Relaxed);
         self.enter_phase(Phase::FaultsEnded);
-        self.wait_until_none(
+        self.run_until(
+            self.now() + CLIENTS_TIMEOUT,
             "the final state could not be read",
-            CLIENTS_TIMEOUT,
-            |run| run.clients().final_state.is_none().then(String::new),
+            |run| run.clients.lock().final_state.is_none().then(String::new),
         )?;
         self.wait_for_convergence("the nodes diverged after the faults had ended")?;
-        Ok(self.clients().final_state.take().unwrap_or_default())
+        Ok(self.clients.lock().final_state.take().unwrap_or_default())
     }
 
     /// Number of nodes that should be members now.
     fn expected_members(&self) -> usize {
-        let have_come = self.join_at.is_some_and(|at| at <= self.sim.elapsed());
+        let have_come = self.join_at.is_some_and(|at| at <= self.now());
         let plan = &self.context.plan;
         if have_come {
             plan.hosts
@@ -213,17 +221,13 @@ impl Simulation<'_> {
         self.phase.send_replace(phase);
     }
 
-    fn clients(&self) -> std::sync::MutexGuard<'_, Clients> {
-        self.clients.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn log(&self, what: fmt::Arguments<'_>) {
         self.context.instrumentation.trace.log("run", what);
     }
 
     /// Waits until all nodes are ready and equal, and every transaction is resolved.
     fn wait_for_convergence(&mut self, message: &str) -> Result<(), String> {
-        self.wait_until_none(message, CONVERGENCE_TIMEOUT, |run| {
+        self.run_until(self.now() + CONVERGENCE_TIMEOUT, message, |run| {
             let cluster = run.cluster.lock();
             let left = cluster.nodes().find_map(|(host, node)| {
                 let mut shards = (0..run.context.scenario.setup.shards).map(ShardId);
@@ -236,34 +240,13 @@ impl Simulation<'_> {
         })
     }
 
-    /// Runs the simulation until `wrong` returns `None`. Fails with its last result after
-    /// `patience`.
-    fn wait_until_none(
-        &mut self,
-        message: &str,
-        patience: Duration,
-        wrong: impl Fn(&Self) -> Option<String>,
-    ) -> Result<(), String> {
-        let end = self.sim.elapsed() + patience;
-        while let Some(wrong) = wrong(self) {
-            if self.sim.elapsed() > end {
-                return Err(format!("{message}: {wrong}"));
-            }
-            for _ in 0..POLL_TICKS {
-                self.tick()?;
-            }
-        }
-        Ok(())
-    }
-
     fn tick(&mut self) -> Result<(), String> {
-        self.restart_processes();
-        let step = self.sim.step();
-        step.map_err(|error| format!("a process failed: {error}"))?;
-        let now = u64::try_from(self.sim.elapsed().as_millis()).unwrap_or(u64::MAX);
+        self.schedule_restarts();
+        self.hosts.step()?;
+        let now = u64::try_from(self.now().as_millis()).unwrap_or(u64::MAX);
         self.clock.store(now, Ordering::Relaxed);
         self.run_fault_actions();
-        let now = self.sim.elapsed();
+        let now = self.now();
         for (_, resume) in self.resume_at.extract_if(.., |(until, _)| *until <= now) {
             // The coordinator may have crashed.
             let _ = resume.send(None);
@@ -291,9 +274,8 @@ impl Simulation<'_> {
         Ok(())
     }
 
-    /// Restarts processes that are due.
-    fn restart_processes(&mut self) {
-        let now = self.sim.elapsed();
+    /// Schedules the restarts of stopped and removed nodes whose processes have ended.
+    fn schedule_restarts(&mut self) {
         let ended = |host: usize| !self.cluster.lock().processes.contains_key(&host);
         let stopped = self.stopping.extract_if(.., |(host, _)| ended(*host));
         let mut stopped: Vec<_> = stopped.collect();
@@ -304,17 +286,12 @@ impl Simulation<'_> {
                 .filter_map(|host| self.removing.remove_entry(&host)),
         );
         for (host, back_ms) in stopped {
-            self.restarts
-                .push((now + Duration::from_millis(back_ms), host));
-        }
-        let due: Vec<_> = self.restarts.extract_if(.., |(at, _)| *at <= now).collect();
-        for (_, host) in due {
-            self.sim.bounce(host_name(host));
+            self.hosts.start_after(host, back_ms);
         }
     }
 
     fn elapsed_ms(&self) -> u64 {
-        let passed = self.sim.elapsed().saturating_sub(self.started_at);
+        let passed = self.now().saturating_sub(self.started_at);
         u64::try_from(passed.as_millis()).unwrap_or(u64::MAX)
     }
 
@@ -337,7 +314,7 @@ impl Simulation<'_> {
         let words = format!("{fault:?}");
         let name = words.split(' ').next().unwrap_or_default();
         self.context.instrumentation.tally.count(name);
-        match fault.apply_to_links(&mut self.sim, self.context.plan.hosts, &replicas) {
+        match self.hosts.inject(fault, &replicas) {
             Some(ProcessFault::Crash { host, back_ms }) => self.crash(host, back_ms),
             Some(ProcessFault::Stop { host, back_ms }) => self.stop(host, back_ms),
             Some(ProcessFault::TransferLeader) => self.transfer_leaders(),
@@ -351,18 +328,17 @@ impl Simulation<'_> {
     fn transfer_leaders(&self) {
         let cluster = self.cluster.lock();
         for shard in (0..self.context.scenario.setup.shards).map(ShardId) {
-            if let [leader, to, ..] = replica_hosts(cluster.nodes(), shard)[..] {
-                cluster.send_admin_action(leader, AdminAction::TransferLeader { shard, to });
-            }
+            cluster
+                .admin
+                .transfer_leader(shard, &replica_hosts(cluster.nodes(), shard));
         }
     }
 
     fn compact_logs(&self) {
-        for host in 1..=self.context.plan.hosts {
-            self.cluster
-                .lock()
-                .send_admin_action(host, AdminAction::CompactLogs);
-        }
+        self.cluster
+            .lock()
+            .admin
+            .compact_logs(self.context.plan.hosts);
     }
 
     /// Whether a process may end. Only one may be missing, since the cluster needs a majority.
@@ -378,10 +354,9 @@ impl Simulation<'_> {
         }
         self.log(format_args!("crash of host {host}"));
         self.context.instrumentation.tally.count("node crashed");
-        self.cluster.lock().processes.remove(&host);
-        self.sim.crash(host_name(host));
-        let at = self.sim.elapsed() + Duration::from_millis(back_ms);
-        self.restarts.push((at, host));
+        self.cluster.lock().remove_process(host);
+        self.hosts.crash(host);
+        self.hosts.start_after(host, back_ms);
     }
 
     fn stop(&mut self, host: usize, back_ms: u64) {
@@ -407,7 +382,8 @@ impl Simulation<'_> {
         let via = 1 + host % self.context.plan.initial_hosts;
         self.cluster
             .lock()
-            .send_admin_action(via, AdminAction::Remove { host });
+            .admin
+            .send(via, AdminAction::Remove { host });
     }
 
     /// Carries out the actions of triggered failpoints.
@@ -464,7 +440,7 @@ impl Simulation<'_> {
                     let healed = self.elapsed_ms() + HEAL_DELAY_MS;
                     self.faults.push_front((healed, Fault::Heal));
                 }
-                self.resume_at.push((self.sim.elapsed() + delay, resume));
+                self.resume_at.push((self.now() + delay, resume));
                 return;
             }
         }
@@ -473,7 +449,7 @@ impl Simulation<'_> {
     }
 
     fn apply_to_links(&mut self, fault: Fault) {
-        let _ = fault.apply_to_links(&mut self.sim, self.context.plan.hosts, &[]);
+        self.hosts.inject(fault, &[]);
     }
 }
 
@@ -495,7 +471,7 @@ async fn run_clients_and_audit(
     context: Arc<RunContext>,
     cluster: SharedCluster,
     mut phases: watch::Receiver<Phase>,
-    clients: Arc<Mutex<Clients>>,
+    clients: SharedState<Clients>,
 ) -> turmoil::Result {
     let RunContext {
         scenario,
@@ -504,13 +480,10 @@ async fn run_clients_and_audit(
         ..
     } = &*context;
     let endpoints: Vec<String> = (1..=plan.hosts).map(endpoint).collect();
-    let tell = |change: &dyn Fn(&mut Clients)| {
-        change(&mut clients.lock().unwrap_or_else(PoisonError::into_inner));
-    };
     phases.wait_for(|phase| *phase >= Phase::Faults).await?;
     let backend = ProcessBackend(cluster.clone());
     run_clients(instrumentation, scenario, &endpoints, backend, |_| ()).await;
-    tell(&|clients| clients.are_done = true);
+    clients.lock().are_done = true;
     phases
         .wait_for(|phase| *phase >= Phase::FaultsEnded)
         .await?;
@@ -521,6 +494,6 @@ async fn run_clients_and_audit(
         ProcessBackend(cluster),
     )
     .await;
-    tell(&|clients| clients.final_state = Some(state.clone()));
+    clients.lock().final_state = Some(state);
     Ok(())
 }

@@ -1,10 +1,6 @@
 //! The state that the processes of a simulated cluster share with their clients and the simulation.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use http::{Request, Response};
@@ -12,7 +8,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use trandb_client::{Endpoint, TransportError};
 use trandb_cluster::node::Node;
 use trandb_engine::{Command, Reply, ShardId};
-use trandb_simulation::{AdminAction, AtomicCommitment, SimulatedNetwork};
+use trandb_simulation::{AdminQueues, AtomicCommitment, SharedState, SimulatedNetwork};
 
 use super::failpoints::{CommitStage, Failpoint, PausedCoordinator, Resume};
 use crate::faults::network::Upload;
@@ -35,16 +31,14 @@ pub(super) struct Process {
     pub(super) node: Node<SimulatedNetwork>,
     pub(super) requests: mpsc::UnboundedSender<QueuedRequest>,
     pub(super) stop: Arc<Notify>,
-    /// Queue for administrative actions of its node.
-    pub(super) admin_actions: mpsc::UnboundedSender<AdminAction>,
 }
 
-/// State shared by processes, clients and the simulation. The lock is never contended, since there
-/// is only one thread.
+/// The processes and failpoints of a run.
 #[derive(Default)]
 pub(super) struct ClusterState {
     /// Running processes by host.
     pub(super) processes: BTreeMap<usize, Process>,
+    pub(super) admin: AdminQueues,
     pub(super) incarnations: u64,
     /// Failpoints that are active.
     pub(super) armed_failpoints: Vec<Failpoint>,
@@ -70,11 +64,10 @@ impl ClusterState {
         }
     }
 
-    /// Sends an administrative action to a node, if it is running.
-    pub(super) fn send_admin_action(&self, host: usize, action: AdminAction) {
-        if let Some(process) = self.processes.get(&host) {
-            let _ = process.admin_actions.send(action);
-        }
+    /// Forgets the process of a host, and closes its queues.
+    pub(super) fn remove_process(&mut self, host: usize) {
+        self.processes.remove(&host);
+        self.admin.close(host);
     }
 
     /// Triggers a failpoint for this stage, if one is active. Returns a receiver that the
@@ -102,11 +95,4 @@ impl ClusterState {
 }
 
 /// Handle of the shared state.
-#[derive(Clone, Default)]
-pub(super) struct SharedCluster(Arc<Mutex<ClusterState>>);
-
-impl SharedCluster {
-    pub(super) fn lock(&self) -> MutexGuard<'_, ClusterState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
+pub(super) type SharedCluster = SharedState<ClusterState>;

@@ -2,14 +2,11 @@
 
 use std::{
     num::{NonZeroU8, NonZeroU16},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
-use tokio::{
-    sync::mpsc,
-    time::{Instant, sleep},
-};
+use tokio::time::{Instant, sleep};
 use trandb_cluster::{
     bootstrap::{ClusterConfig, JOIN_ONLY},
     cluster_map::NodeInfo,
@@ -20,8 +17,8 @@ use trandb_cluster::{
 use trandb_common::Key;
 use trandb_engine::{LogTime, ReadReply, route};
 use trandb_simulation::{
-    SimulatedListener, SimulatedNetwork, host_name, load_node, run_admin_actions, spawn,
-    start_node, with_seed,
+    SimulatedListener, SimulatedNetwork, host_name, load_node, random_source, spawn, start_node,
+    with_seed,
 };
 use trandb_storage::disk::{Disk as _, SimulatedDisk};
 
@@ -46,7 +43,7 @@ pub(crate) async fn run(host: usize, plan: Arc<NodesPlan>, world: Shared) -> tur
 }
 
 fn config(host: usize, process: u64, plan: &NodesPlan, world: &World) -> Config {
-    let rng = Mutex::new(fastrand::Rng::with_seed(plan.seed ^ (process << 20)));
+    let rng = fastrand::Rng::with_seed(plan.seed ^ (process << 20));
     // A node that bootstrapped alone must not do so again after a restart.
     let is_founder = host <= plan.founders || host > plan.hosts;
     let founds = if plan.changes.is_empty() {
@@ -94,10 +91,7 @@ fn config(host: usize, process: u64, plan: &NodesPlan, world: &World) -> Config 
             snapshot_chunk_bytes: 500,
             ..Settings::default()
         },
-        random: Arc::new(move || {
-            let mut rng = rng.lock().unwrap_or_else(PoisonError::into_inner);
-            rng.u128(1..)
-        }),
+        random: random_source(rng),
         wall_clock: Arc::new(LogTime::default),
     }
 }
@@ -165,13 +159,11 @@ async fn run_process(
     let (first_process, stored) = load_disk(host, process, &plan, &world).await?;
     let config = config(host, process, &plan, &world.lock());
     let node = start_node(stored, config, listener)?;
-    let (action, actions) = mpsc::unbounded_channel();
     {
         let mut world = world.lock();
         world.nodes.insert(host, (first_process, node.clone()));
-        world.admin_actions.insert(host, action);
+        world.admin.open(host, &node);
     }
-    spawn(run_admin_actions(node.clone(), actions));
     spawn_clients((host, process), &node, &plan, &world);
     spawn(operator::run(host, node.clone(), world.clone()));
     if let Some((at, stopping)) = plan.stops

@@ -13,10 +13,9 @@ use trandb_cluster::{
 };
 use trandb_engine::{ReadReply, ShardId, route};
 use trandb_simulation::{
-    AdminAction, Fault, Invariants, ProcessFault, find_divergence, find_membership_divergence,
-    host_name, network, replica_hosts,
+    Driver, Fault, Hosts, Invariants, ProcessFault, find_divergence, find_membership_divergence,
+    host_name, replica_hosts,
 };
-use turmoil::Sim;
 
 use super::{
     super::invariants::{durability, no_invented_values, no_refused_writes},
@@ -42,8 +41,8 @@ const PAUSE_BEFORE_LOSS: Duration = Duration::from_secs(1);
 /// The isolation of a node that is treated as dead but survives, in milliseconds.
 const ISOLATION_MS: u64 = 6_000;
 
-/// The downtime of the other nodes after a quorum loss.
-const RESTART_DELAY: Duration = Duration::from_millis(1_500);
+/// The downtime of the other nodes after a quorum loss, in milliseconds.
+const RESTART_DELAY_MS: u64 = 1_500;
 
 /// The result of a run.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -62,14 +61,12 @@ pub(crate) struct Outcome {
 }
 
 struct Run<'a> {
-    sim: Sim<'a>,
+    hosts: Hosts<'a>,
     plan: Arc<NodesPlan>,
     world: Shared,
     faults: VecDeque<(u64, Fault)>,
     /// Pending quorum losses.
     quorum_losses: VecDeque<QuorumLoss>,
-    /// Times and hosts of pending restarts.
-    restarts: Vec<(Duration, usize)>,
     /// The hosts of the expected members, after the membership changes so far.
     members: BTreeSet<usize>,
     invariants: Invariants,
@@ -102,39 +99,52 @@ pub(crate) fn run(plan: &NodesPlan) -> Outcome {
             .collect(),
         last_written: world.last_written.clone(),
         refusing: world.refusing.clone(),
-        violation: violation.map(|violation| {
-            let lines: Vec<&str> = world.trace.lines().map(String::as_str).collect();
-            format!("{}\n\n{violation}", lines.join("\n"))
-        }),
+        violation: violation.map(|violation| world.trace.explain(&violation)),
+    }
+}
+
+impl Driver for Run<'_> {
+    fn now(&self) -> Duration {
+        self.hosts.now()
+    }
+
+    fn advance(&mut self) -> Result<(), String> {
+        for _ in 0..CHECK_INTERVAL_TICKS {
+            self.inject();
+            self.tick()?;
+        }
+        Ok(())
     }
 }
 
 impl Run<'_> {
     fn new(plan: &NodesPlan, world: &Shared) -> Self {
         let plan = Arc::new(plan.clone());
-        let mut sim = network(plan.seed).build();
-        let duplicate = usize::from(plan.duplicate_name.is_some());
-        for host in 1..=plan.hosts + duplicate {
+        let process = {
             let (plan, world) = (Arc::clone(&plan), world.clone());
-            sim.host(host_name(host), move || {
-                host::run(host, Arc::clone(&plan), world.clone())
-            });
+            move |host| host::run(host, Arc::clone(&plan), world.clone())
+        };
+        let mut hosts = Hosts::new(plan.seed, plan.hosts, process.clone());
+        if plan.duplicate_name.is_some() {
+            let host = plan.hosts + 1;
+            hosts
+                .simulator()
+                .host(host_name(host), move || process(host));
         }
         if !plan.changes.is_empty() {
             for host in plan.founders + 1..=plan.hosts {
                 // The host starts when it joins.
-                sim.crash(host_name(host));
+                hosts.crash(host);
             }
         }
         Self {
-            sim,
+            hosts,
             faults: plan.faults.iter().copied().collect(),
             quorum_losses: plan.quorum_losses.iter().copied().collect(),
             members: (1..=plan.founders).collect(),
             disks: plan.disks.clone().unwrap_or_default(),
             plan,
             world: world.clone(),
-            restarts: Vec::new(),
             invariants: Invariants::default(),
         }
     }
@@ -143,37 +153,27 @@ impl Run<'_> {
         if !self.plan.changes.is_empty() {
             self.play_changes()?;
         }
-        while self.sim.elapsed() < Duration::from_millis(self.plan.faults_end_ms) {
+        while self.now() < Duration::from_millis(self.plan.faults_end_ms) {
             self.inject();
             self.lose_quorum();
             self.tick()?;
         }
-        Fault::heal_all(&mut self.sim, self.plan.hosts);
+        self.faults.clear();
+        self.hosts.heal_all();
         {
             let mut world = self.world.lock();
             world.clients_paused = true;
             world.trace.add(format_args!("faults end"));
         }
         if let Some((_, host)) = self.plan.stops {
-            self.sim.bounce(host_name(host));
+            self.hosts.start(host);
         }
-        let end = self.sim.elapsed() + CONVERGENCE_TIMEOUT;
-        loop {
-            for _ in 0..CHECK_INTERVAL_TICKS {
-                self.tick()?;
-            }
-            let divergence = {
-                let world = self.world.lock();
-                find_divergence(world.members(), self.expected(&world))
-            };
-            match divergence {
-                None => break,
-                Some(divergence) if self.sim.elapsed() > end => {
-                    return Err(format!("no agreement after the last fault: {divergence}"));
-                }
-                Some(_) => {}
-            }
-        }
+        let end = self.now() + CONVERGENCE_TIMEOUT;
+        self.advance()?;
+        self.run_until(end, "no agreement after the last fault", |run| {
+            let world = run.world.lock();
+            find_divergence(world.members(), run.expected(&world))
+        })?;
         check_converged(&self.world.lock(), self.plan.shards)
     }
 
@@ -187,25 +187,16 @@ impl Run<'_> {
     }
 
     fn compact_logs(&self) {
-        let world = self.world.lock();
-        for host in 1..=self.plan.hosts {
-            world.send_admin_action(host, AdminAction::CompactLogs);
-        }
+        self.world.lock().admin.compact_logs(self.plan.hosts);
     }
 
     fn tick(&mut self) -> Result<(), String> {
-        let now = self.sim.elapsed();
+        let now = self.now();
         let removed = std::mem::take(&mut self.world.lock().removed);
         for (host, back_ms) in removed {
-            self.restarts
-                .push((now + Duration::from_millis(back_ms), host));
+            self.hosts.start_after(host, back_ms);
         }
-        let due = self.restarts.extract_if(.., |(at, _)| *at <= now);
-        for (_, host) in due.collect::<Vec<_>>() {
-            self.sim.bounce(host_name(host));
-        }
-        let step = self.sim.step();
-        step.map_err(|error| format!("a process failed: {error}"))?;
+        self.hosts.step()?;
         self.cut_power_if_due();
         let mut world = self.world.lock();
         let violation = world.history.take_violation();
@@ -243,11 +234,9 @@ impl Run<'_> {
     }
 
     fn inject(&mut self) {
-        let now = self.sim.elapsed();
-        while let Some((at, fault)) = self.faults.front().copied()
-            && Duration::from_millis(at) <= now
-        {
-            self.faults.pop_front();
+        let now = self.now();
+        let is_due = |(at, _): &mut (u64, Fault)| Duration::from_millis(*at) <= now;
+        while let Some((_, fault)) = self.faults.pop_front_if(is_due) {
             self.world
                 .lock()
                 .trace
@@ -260,7 +249,7 @@ impl Run<'_> {
         let Some(loss) = self.quorum_losses.front().copied() else {
             return;
         };
-        let (at, now) = (Duration::from_millis(loss.at_ms), self.sim.elapsed());
+        let (at, now) = (Duration::from_millis(loss.at_ms), self.now());
         if now + PAUSE_BEFORE_LOSS < at {
             return;
         }
@@ -289,21 +278,19 @@ impl Run<'_> {
                 world.disks.remove(&host);
             }
             self.end_process(host);
-            self.restarts.push((now + RESTART_DELAY, host));
+            self.hosts.start_after(host, RESTART_DELAY_MS);
         }
     }
 
     fn inject_one(&mut self, fault: Fault) {
-        let hosts = replica_hosts(self.world.lock().nodes(), ShardId(0));
-        match fault.apply_to_links(&mut self.sim, self.plan.hosts, &hosts) {
+        let replicas = replica_hosts(self.world.lock().nodes(), ShardId(0));
+        match self.hosts.inject(fault, &replicas) {
             Some(ProcessFault::Crash { host, back_ms }) => self.crash(host, back_ms),
             Some(ProcessFault::TransferLeader) => {
-                if let [leader, to, ..] = hosts[..] {
-                    let shard = ShardId(0);
-                    self.world
-                        .lock()
-                        .send_admin_action(leader, AdminAction::TransferLeader { shard, to });
-                }
+                self.world
+                    .lock()
+                    .admin
+                    .transfer_leader(ShardId(0), &replicas);
             }
             Some(ProcessFault::CompactLogs) => self.compact_logs(),
             Some(other) => panic!("unsupported fault: {other:?}"),
@@ -323,7 +310,7 @@ impl Run<'_> {
             }
             world.counts.crashes += 1;
         }
-        self.sim.crash(host_name(host));
+        self.hosts.crash(host);
     }
 
     /// Crashes a process if no other one is missing. Without a quorum nothing is guaranteed.
@@ -347,8 +334,7 @@ impl Run<'_> {
             }
         }
         self.end_process(host);
-        let at = self.sim.elapsed() + Duration::from_millis(back_ms);
-        self.restarts.push((at, host));
+        self.hosts.start_after(host, back_ms);
     }
 }
 

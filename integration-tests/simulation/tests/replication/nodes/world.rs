@@ -2,16 +2,14 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
-use tokio::sync::mpsc;
 use trandb_cluster::{
     ids::Epoch,
     node::{AdminError, Node, NodeStatus},
 };
-use trandb_simulation::{AdminAction, PEER_PORT, SimulatedNetwork, host_name};
+use trandb_simulation::{AdminQueues, PEER_PORT, SharedState, SimulatedNetwork, host_name};
 use trandb_storage::disk::SimulatedDisk;
 
 use super::{
@@ -104,8 +102,7 @@ pub(crate) struct PendingRecovery {
 pub(crate) struct World {
     /// The live processes by host, each with its number, or with that of the first one on its disk.
     pub(crate) nodes: BTreeMap<usize, (u64, Node<SimulatedNetwork>)>,
-    /// The channels for administrative actions, by host.
-    pub(crate) admin_actions: BTreeMap<usize, mpsc::UnboundedSender<AdminAction>>,
+    pub(crate) admin: AdminQueues,
     pub(crate) processes_started: u64,
     /// The disks by host, each with the number of its first process.
     pub(crate) disks: BTreeMap<usize, (u64, SimulatedDisk)>,
@@ -147,13 +144,6 @@ impl World {
         self.refusing.insert(host);
     }
 
-    /// Sends an action to the node of a host. A stopped node ignores it.
-    pub(crate) fn send_admin_action(&self, host: usize, action: AdminAction) {
-        if let Some(actions) = self.admin_actions.get(&host) {
-            let _ = actions.send(action);
-        }
-    }
-
     /// The live nodes by host.
     pub(crate) fn nodes(&self) -> impl Iterator<Item = (usize, &Node<SimulatedNetwork>)> + Clone {
         self.nodes.iter().map(|(host, (_, node))| (*host, node))
@@ -187,11 +177,4 @@ pub(crate) fn map_revision(status: &NodeStatus) -> (Epoch, u64) {
     (status.groups[0].epoch, status.map_version)
 }
 
-#[derive(Clone, Default)]
-pub(crate) struct Shared(Arc<Mutex<World>>);
-
-impl Shared {
-    pub(crate) fn lock(&self) -> MutexGuard<'_, World> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
+pub(crate) type Shared = SharedState<World>;

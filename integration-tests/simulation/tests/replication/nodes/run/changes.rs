@@ -2,11 +2,11 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use trandb_simulation::{AdminAction, find_membership_divergence, host_name};
+use trandb_simulation::{AdminAction, Driver as _, find_membership_divergence, host_name};
 
 use super::{
     super::{plan::Change, world::map_revision},
-    CHECK_INTERVAL_TICKS, CONVERGENCE_TIMEOUT, Run,
+    CONVERGENCE_TIMEOUT, Run,
 };
 
 /// The interval at which an unsuccessful removal is repeated.
@@ -17,7 +17,7 @@ impl Run<'_> {
     pub(super) fn play_changes(&mut self) -> Result<(), String> {
         self.settle()?;
         for change in self.plan.changes.clone() {
-            let now = self.sim.elapsed();
+            let now = self.now();
             self.world
                 .lock()
                 .trace
@@ -35,7 +35,7 @@ impl Run<'_> {
                     is_taken.then(|| format!("the removed node of host {host} has not ended"))
                 })?;
                 self.members.insert(host);
-                self.sim.bounce(host_name(host));
+                self.hosts.start(host);
             }
             Change::Leave { host } => {
                 self.until(|run| {
@@ -66,7 +66,7 @@ impl Run<'_> {
                     self.remove(leaving)?;
                 }
                 self.pause(back_ms)?;
-                self.sim.bounce(host_name(host));
+                self.hosts.start(host);
                 // Until then a removal of this name would hit the crashed node.
                 self.until(|run| {
                     let world = run.world.lock();
@@ -87,19 +87,19 @@ impl Run<'_> {
     /// Asks other members to remove the node of a host until the map confirms it.
     pub(super) fn remove(&mut self, host: usize) -> Result<(), String> {
         self.members.remove(&host);
-        let mut next_request = self.sim.elapsed();
+        let mut next_request = self.now();
         self.until(|run| {
             let members = run.named_members();
             if !members.contains(&host) {
                 return None;
             }
-            let now = run.sim.elapsed();
+            let now = run.now();
             if now >= next_request {
                 next_request = now + REPEAT_REMOVAL;
                 let world = run.world.lock();
                 let is_alive = |by: &&usize| **by != host && world.nodes.contains_key(by);
                 if let Some(by) = members.iter().find(is_alive) {
-                    world.send_admin_action(*by, AdminAction::Remove { host });
+                    world.admin.send(*by, AdminAction::Remove { host });
                 }
             }
             Some(format!("host {host} is not removed"))
@@ -128,8 +128,8 @@ impl Run<'_> {
     }
 
     pub(super) fn pause(&mut self, ms: u64) -> Result<(), String> {
-        let end = self.sim.elapsed() + Duration::from_millis(ms);
-        while self.sim.elapsed() < end {
+        let end = self.now() + Duration::from_millis(ms);
+        while self.now() < end {
             self.inject();
             self.tick()?;
         }
@@ -140,18 +140,9 @@ impl Run<'_> {
     /// [`CONVERGENCE_TIMEOUT`].
     pub(super) fn until(
         &mut self,
-        mut missing: impl FnMut(&mut Self) -> Option<String>,
+        missing: impl FnMut(&mut Self) -> Option<String>,
     ) -> Result<(), String> {
-        let end = self.sim.elapsed() + CONVERGENCE_TIMEOUT;
-        while let Some(missing) = missing(self) {
-            if self.sim.elapsed() > end {
-                return Err(format!("the membership does not settle: {missing}"));
-            }
-            for _ in 0..CHECK_INTERVAL_TICKS {
-                self.inject();
-                self.tick()?;
-            }
-        }
-        Ok(())
+        let end = self.now() + CONVERGENCE_TIMEOUT;
+        self.run_until(end, "the membership does not settle", missing)
     }
 }

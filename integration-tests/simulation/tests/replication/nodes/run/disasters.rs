@@ -5,7 +5,9 @@ use std::time::Duration;
 use fastrand::Rng;
 use trandb_cluster::node::Node;
 use trandb_engine::ShardId;
-use trandb_simulation::{AdminAction, Fault, SimulatedNetwork, host_name, replica_hosts};
+use trandb_simulation::{
+    AdminAction, Driver as _, Fault, SimulatedNetwork, host_name, replica_hosts,
+};
 
 use super::{
     super::{plan::Disaster, world::PendingRecovery},
@@ -30,7 +32,7 @@ impl Run<'_> {
             Disaster::MajorityRestartsApart => self.majority_restarts_apart(&hosts, rng)?,
             Disaster::ClockLeap => {
                 let leap = AdminAction::AdvanceClock(Duration::from_hours(rng.u64(1..5)));
-                self.world.lock().send_admin_action(hosts[0], leap);
+                self.world.lock().admin.send(hosts[0], leap);
             }
             Disaster::StalledDisk => self.stalled_disk(&hosts)?,
             Disaster::FullDisk => self.full_disk(&hosts)?,
@@ -65,7 +67,7 @@ impl Run<'_> {
         self.world.lock().clients_paused = false;
         self.pause(rng.u64(1_000..4_000))?;
         for host in staying.iter().chain(&leaving) {
-            self.sim.bounce(host_name(*host));
+            self.hosts.start(*host);
         }
         self.world.lock().counts.returned += leaving.len();
         self.pause(3_000)?;
@@ -146,7 +148,7 @@ impl Run<'_> {
             for &b in rest {
                 self.inject_one(Fault::Partition { a, b });
             }
-            self.sim.bounce(host_name(a));
+            self.hosts.start(a);
         }
         self.world.lock().clients_paused = false;
         self.pause(rng.u64(3_000..6_000))?;
@@ -162,7 +164,7 @@ impl Run<'_> {
         disk.set_stalled(true);
         self.pause(HANDOVER_MS)?;
         self.check_handed_over(stalled)?;
-        let since = self.sim.elapsed();
+        let since = self.now();
         self.pause(4_000)?;
         let last_written = self.world.lock().last_written.clone();
         // Two voters need each other's disks.

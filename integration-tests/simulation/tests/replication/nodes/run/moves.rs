@@ -1,7 +1,6 @@
 //! Nodes that start from their disks at other addresses.
 
 use fastrand::Rng;
-use trandb_simulation::host_name;
 use trandb_storage::Fsync;
 
 use super::Run;
@@ -76,7 +75,7 @@ impl Run<'_> {
     fn start_one_by_one(&mut self, hosts: &[usize], rng: &mut Rng) -> Result<(), String> {
         for host in hosts {
             self.pause(*rng.choice(&[0, 0, 300, 4_000]).expect("not empty"))?;
-            self.sim.bounce(host_name(*host));
+            self.hosts.start(*host);
         }
         self.pause(100)
     }

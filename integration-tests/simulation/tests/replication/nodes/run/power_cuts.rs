@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use trandb_simulation::Driver as _;
 use trandb_storage::Fsync;
 
 use super::Run;
@@ -11,7 +12,7 @@ const PAUSE_BEFORE_CUT: Duration = Duration::from_secs(2);
 
 impl Run<'_> {
     pub(super) fn cut_power_if_due(&mut self) {
-        let now = self.sim.elapsed();
+        let now = self.now();
         let next = self
             .disks
             .cuts_ms
@@ -41,17 +42,16 @@ impl Run<'_> {
 
     /// Crashes all processes, and starts them again soon.
     pub(super) fn cut_power(&mut self) {
-        let now = self.sim.elapsed();
+        let now = self.now();
         let mut world = self.world.lock();
         world.trace.add(format_args!("{now:?} power cut"));
         let mut running: Vec<usize> = world.disks.keys().copied().collect();
         drop(world);
-        running.retain(|host| self.restarts.iter().all(|(_, down)| down != host));
+        running.retain(|host| !self.hosts.has_pending_start(*host));
         let mut rng = fastrand::Rng::with_seed(self.plan.seed ^ u64::from(now.subsec_millis()));
         for host in running {
             self.end_process(host);
-            self.restarts
-                .push((now + Duration::from_millis(rng.u64(10..800)), host));
+            self.hosts.start_after(host, rng.u64(10..800));
         }
     }
 }
