@@ -4,6 +4,8 @@
 //! Inputs vary as much as faults: each scenario draws its own number of clients, keys and shards,
 //! the sizes of values, and the limits of the server.
 
+#[cfg(simulation)]
+mod cluster_plan;
 mod shrink;
 
 use std::fmt;
@@ -11,6 +13,8 @@ use std::fmt;
 use fastrand::Rng;
 use serde::{Deserialize, Serialize};
 
+#[cfg(simulation)]
+pub use self::cluster_plan::ClusterPlan;
 pub use self::shrink::{ScenarioTree, shrink, strategy};
 use crate::{
     faults::{
@@ -40,7 +44,7 @@ pub struct Scenario {
     /// Size and faults of a simulated cluster. `None` in other runners.
     #[cfg(simulation)]
     #[serde(default)]
-    pub cluster_plan: Option<crate::runner::simulated_cluster::ClusterPlan>,
+    pub cluster_plan: Option<ClusterPlan>,
 }
 
 /// Settings of the server.

@@ -79,7 +79,7 @@ pub struct ScenarioTree {
 #[derive(Debug, Clone, Copy)]
 enum Edit {
     #[cfg(simulation)]
-    ClusterPlan(crate::runner::simulated_cluster::PlanEdit),
+    ClusterPlan(super::cluster_plan::PlanEdit),
     Client(usize),
     AllNetworkFaults,
     ShardFaults,

@@ -4,9 +4,9 @@ use trandb_integration_tests::{
     campaign::{is_single_run, search_with_shrink_time},
     counts::Counts,
     runner::simulated_cluster::{
-        ClusterPlan, CommitStage, Failpoint, FaultAction, adapt_scenario, run_on_simulated_cluster,
+        CommitStage, Failpoint, FaultAction, adapt_scenario, run_on_simulated_cluster,
     },
-    scenario::Scenario,
+    scenario::{ClusterPlan, Scenario},
     seed::{Seed, Seeds},
     workloads,
 };

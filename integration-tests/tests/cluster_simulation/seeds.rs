@@ -6,8 +6,8 @@ use trandb_cluster::protocol::ProtocolVersion;
 use trandb_integration_tests::{
     campaign::search_with_shrink_time,
     counts::Counts,
-    runner::simulated_cluster::{ClusterPlan, adapt_scenario, run_on_simulated_cluster},
-    scenario::Scenario,
+    runner::simulated_cluster::{adapt_scenario, run_on_simulated_cluster},
+    scenario::{ClusterPlan, Scenario},
     seed::{Seed, Seeds},
     watched,
     workloads::{self, Workload},

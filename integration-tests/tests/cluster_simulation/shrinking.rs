@@ -1,8 +1,8 @@
 //! Shrinking of cluster plans.
 
 use trandb_integration_tests::{
-    runner::simulated_cluster::{ClusterPlan, CommitStage, Failpoint, FaultAction, adapt_scenario},
-    scenario::{Scenario, shrink},
+    runner::simulated_cluster::{CommitStage, Failpoint, FaultAction, adapt_scenario},
+    scenario::{ClusterPlan, Scenario, shrink},
     seed::Seed,
     workloads,
 };

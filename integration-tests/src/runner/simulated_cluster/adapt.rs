@@ -1,7 +1,6 @@
 //! Adapts a scenario of one server to a simulated cluster.
 
-use super::plan::ClusterPlan;
-use crate::scenario::{Scenario, Setup};
+use crate::scenario::{ClusterPlan, Scenario, Setup};
 
 /// Several shards, because transactions need them, but few, because each is a Raft group with
 /// several replicas.

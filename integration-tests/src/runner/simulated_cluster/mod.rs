@@ -8,7 +8,7 @@
 //!   failpoints        actions at the stages of a two-phase commit
 //! state               running processes and active failpoints, shared by all layers
 //! turmoil             network between the processes
-//! plan                faults of processes and links, clock offsets: part of the scenario
+//! ClusterPlan         faults of processes and links, clock offsets: part of the scenario
 //! simulation          phase with faults, then convergence and final checks
 //! ```
 //!
@@ -16,16 +16,13 @@
 //! instead of a socket. The queue breaks when the process ends.
 
 mod adapt;
-mod failpoints;
-mod plan;
+pub(crate) mod failpoints;
 mod process;
 mod simulation;
 mod state;
 
-pub(crate) use self::plan::PlanEdit;
 pub use self::{
     adapt::adapt_scenario,
     failpoints::{CommitStage, Failpoint, FaultAction},
-    plan::ClusterPlan,
     simulation::run_on_simulated_cluster,
 };

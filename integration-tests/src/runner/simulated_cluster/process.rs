@@ -35,7 +35,6 @@ use trandb_simulation::{
 
 use super::{
     failpoints::FailpointShards,
-    plan::ClusterPlan,
     state::{ChunkSender, Process, QueuedRequest, SharedCluster},
 };
 use crate::{
@@ -47,7 +46,7 @@ use crate::{
         run::{Instrumentation, http_settings},
         service::InProcessBackend,
     },
-    scenario::Scenario,
+    scenario::{ClusterPlan, Scenario},
 };
 
 /// Start of the slowest clock, in milliseconds since 1970.

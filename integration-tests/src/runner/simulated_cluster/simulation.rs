@@ -20,7 +20,6 @@ use trandb_simulation::{
 
 use super::{
     failpoints::{Failpoint, FaultAction, PausedCoordinator, Resume},
-    plan::ClusterPlan,
     process::{self, ProcessBackend, RunContext, endpoint},
     state::SharedCluster,
 };
@@ -30,7 +29,7 @@ use crate::{
         run::{Instrumentation, audit, run_clients},
         simulated::catch_panics,
     },
-    scenario::Scenario,
+    scenario::{ClusterPlan, Scenario},
     trace::Trace,
 };
 

@@ -6,8 +6,10 @@ use serde::{Deserialize, Serialize};
 use trandb_cluster::protocol::ProtocolVersion;
 use trandb_simulation::{Fault, FaultKind, draw_faults};
 
-use super::failpoints::{CommitStage, Failpoint, FaultAction};
-use crate::seed::Seed;
+use crate::{
+    runner::simulated_cluster::failpoints::{CommitStage, Failpoint, FaultAction},
+    seed::Seed,
+};
 
 /// Size and faults of a cluster. Times are in milliseconds after the clients started.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
