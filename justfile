@@ -130,7 +130,7 @@ alias prove := soak
 
 # Run the tests that need only Rust, and print what they cover; fails where a crate is under 90 %
 coverage:
-    .ci/coverage 90 common engine server client
+    .ci/coverage 90 common engine database local http security server client
 
 # Run the locks of the server under thousands of schedules; NAME picks scenarios
 interleavings *NAME:

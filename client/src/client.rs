@@ -125,7 +125,7 @@ impl Client {
         self.send_admin(&path).await
     }
 
-    /// Transfers the leadership of `shard` to a member, or that of the metadata group if `shard` is
+    /// Transfers the leadership of `shard` to a member, or that of the members group if `shard` is
     /// `None`. The cluster balances its leaders again some seconds later.
     pub async fn transfer(&self, shard: Option<u16>, to: &str) -> Result<(), Error> {
         let to = path::encode(to);

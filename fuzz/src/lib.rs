@@ -51,10 +51,10 @@ pub use self::{
 };
 
 /// The function of a fuzz target.
-pub type Body = fn(&[u8]);
+pub type FuzzTarget = fn(&[u8]);
 
 /// All functions by the names of their targets.
-pub const BODIES: [(&str, Body); 17] = [
+pub const BODIES: [(&str, FuzzTarget); 17] = [
     ("client_answer", client_answer),
     ("configuration", configuration),
     ("connection_bytes", connection_bytes),

@@ -19,7 +19,7 @@ impl CheckedResponse {
     /// Reads and checks the response to a request of `method`.
     pub(super) async fn from_response(
         method: &Method,
-        response: Response<trandb_server::Body>,
+        response: Response<trandb_server::ResponseBody>,
     ) -> Self {
         let (head, body) = response.into_parts();
         let body = body.collect().await.expect("a complete body").to_bytes();

@@ -11,10 +11,10 @@ use std::{num::NonZeroU16, time::Duration};
 use arbitrary::{Arbitrary, Unstructured};
 use trandb_common::{Key, Value, Version};
 use trandb_engine::{
-    AttemptId, Body, Call, Check, Command, Condition, Coordinator, Effect, FailedCheck, Forget,
+    AttemptId, Call, Check, Command, Condition, Coordinator, Effect, FailedCheck, Forget,
     HomeDecision, Input, LogTime, Mutation, NotCommittedReason, PartVersions, ReadReply, Refusal,
     Reply, Resolve, ResolveScope, Resolver, SendFailure, Shard, ShardId, Step, Transaction,
-    TransactionId, TransactionOps, TransactionOutcome, VersionedValue, route,
+    TransactionId, TransactionOps, TransactionOutcome, ValidTransaction, VersionedValue, route,
 };
 
 use super::EPOCH;
@@ -186,7 +186,7 @@ impl Simulation {
             // A client can only resend a transaction whose id it has chosen.
             Some(before) if input.resend && before.retain_outcome => before.clone(),
             _ => {
-                let Ok(body) = Body::new(operations(input)) else {
+                let Ok(body) = ValidTransaction::new(operations(input)) else {
                     return;
                 };
                 match before {

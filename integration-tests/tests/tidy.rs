@@ -19,17 +19,24 @@ const RANKS: &[(&str, u32)] = &[
     ("trandb-access", 1),
     ("trandb-trace", 1),
     ("trandb-checker", 0),
+    ("trandb-processes", 0),
     ("trandb-client", 2),
-    ("trandb-cluster", 2),
-    ("trandb-server", 3),
+    ("trandb-database", 2),
+    ("trandb-cluster", 3),
+    ("trandb-local", 3),
+    ("trandb-telemetry", 3),
     ("trandb-verify", 3),
     ("trandb-testcontainers", 3),
-    ("trandb-simulation", 3),
+    ("trandb-security", 4),
+    ("trandb-simulation", 4),
     ("trandb-cli", 4),
-    ("trandb-bench", 5),
-    ("trandb-planted", 5),
-    ("trandb-integration-tests", 5),
-    ("trandb-soak", 6),
+    ("trandb-http", 5),
+    ("trandb-config", 6),
+    ("trandb-server", 7),
+    ("trandb-bench", 8),
+    ("trandb-planted", 8),
+    ("trandb-integration-tests", 8),
+    ("trandb-soak", 9),
 ];
 
 /// The folders at the top. A crate may only depend on crates of its own folder or an earlier one.
@@ -48,6 +55,10 @@ const FORBIDDEN_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("trandb-client", &["trandb-engine", "trandb-server"]),
     ("trandb-cluster", &["axum", "hyper"]),
     ("trandb-cli", &["trandb-engine"]),
+    ("trandb-database", &["axum", "hyper"]),
+    ("trandb-local", &["axum", "hyper"]),
+    ("trandb-security", &["trandb-cluster"]),
+    ("trandb-http", &["trandb-cluster"]),
 ];
 
 /// Crates without I/O, clocks or randomness.
@@ -68,6 +79,9 @@ const IMPURE: &[&str] = &[
 
 /// Maximum length of a source file in lines, including its tests.
 const LINES_MAX: usize = 800;
+
+/// Maximum length of the crate `trandb-server` in lines, without its tests.
+const SERVER_LINES_MAX: usize = 6_000;
 
 #[test]
 fn crates_depend_only_on_lower_ranks() {
@@ -185,6 +199,49 @@ fn pure_crates_have_no_side_effects() {
     assert_no_violations(
         &violations,
         "take the effect as data, or switch the dependency's feature off",
+    );
+}
+
+#[test]
+fn local_shards_need_no_raft() {
+    let reached = dependencies_of("trandb-local");
+    assert!(reached.contains("trandb-database"), "{reached:?}");
+    let of_raft = |name: &String| name.starts_with("openraft") || name == "trandb-cluster";
+    let violations: Vec<String> = reached.into_iter().filter(of_raft).collect();
+    assert_no_violations(
+        &violations,
+        "move what both kinds of shards need into trandb-database",
+    );
+}
+
+/// Tests and benchmarks may define routes for their mocks and baselines.
+#[test]
+fn only_the_server_defines_routes() {
+    let marks = ["utoipa::path", "axum::Router", "MethodRouter", ".route(\""];
+    let (own, others): (Vec<String>, Vec<String>) =
+        lines_of_sources(|line| marks.iter().any(|mark| line.contains(mark)) && !is_comment(line))
+            .into_iter()
+            .filter(|line| !line.starts_with("integration-tests/") && !line.contains("/tests/"))
+            .partition(|line| line.starts_with("server/src/http/"));
+    assert!(own.len() > 20, "only {} routes found", own.len());
+    assert_no_violations(&others, "add a row to server/src/http/routes.rs instead");
+}
+
+#[test]
+fn server_crate_is_thin() {
+    let lines: usize = sources()
+        .iter()
+        .filter(|path| relative(path).starts_with("server/src/"))
+        .map(|path| {
+            read(path)
+                .lines()
+                .take_while(|line| *line != "#[cfg(test)]")
+                .count()
+        })
+        .sum();
+    assert!(
+        (1_000..=SERVER_LINES_MAX).contains(&lines),
+        "trandb-server has {lines} lines without tests: move what is no route or handler into a crate below it"
     );
 }
 

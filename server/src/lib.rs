@@ -1,63 +1,31 @@
-//! The TranDB server: keys and transactions over HTTP.
+//! The TranDB server: the routes and their handlers, the start of the process, and [`TestServer`].
 //!
-//! A request passes through [`connection`], which reads it from a socket, [`http`], which parses
-//! it, [`Database`], which finds the key's shard, and [`Shards`], which runs the command. Handlers
-//! never hold a lock, least of all while they transfer bytes from or to a client.
+//! [`App`] is the whole service without sockets, which tests and simulations call directly. Handlers never hold a
+//! lock, least of all while they transfer bytes from or to a client.
 //!
 //! ```text
-//! connection      sockets, TLS, timeouts, the connection limit, graceful shutdown
-//!   http          parsing requests, building responses
-//!     access          tokens, rules for browsers, the audit log
-//!     telemetry       traces and the slow log
-//!     testing         faults on request
-//!     database        routing keys to shards, waiting for locked keys
-//!       transactions      two-phase commit over several shards
-//!       backup            one moment of all shards, as a stream
-//!       watch             the committed changes, as streams
-//!         shards              the interface of the shards
-//!           local                 one process: a lock and a function call
-//!             persistence           a log of the commands and snapshots on disk
-//!           replicated            a cluster: one Raft group per shard
+//! trandb-config         flags and variables
+//! trandb-http           sockets, timeouts, the connection limit, graceful shutdown
+//!   App                 routes and handlers
+//!     trandb-security     tokens, rules for browsers, the audit log, TLS
+//!     trandb-telemetry    logs, metrics, traces
+//!     testing             faults on request
+//!     trandb-database     keys, transactions, watches, backups
+//!       trandb-local        the shards of one process, and their disk
+//!       trandb-cluster      the shards of a cluster: one Raft group each
 //! ```
-//!
-//! [`App`] is the whole service without sockets, which tests and simulations call directly.
-//! [`TestServer`] is a server for the tests of other programs.
 
-pub mod access;
-pub mod backup;
-pub mod cluster_admin;
-mod commit_barrier;
-pub mod config;
-pub mod connection;
-pub mod database;
 pub mod http;
-pub mod in_flight;
 pub mod load;
-pub mod local;
-pub mod logging;
-pub mod memory;
-pub mod metrics;
-pub mod monitoring;
-pub mod persistence;
-mod rate;
-pub mod reload;
-#[cfg(not(shuttle))]
-pub mod replicated;
-pub mod shards;
-pub mod sync;
-pub mod telemetry;
+pub mod peer_network;
+mod reexports;
 pub mod testing;
-pub mod tls;
-pub mod transactions;
-pub mod watch;
 
+#[expect(deprecated, reason = "programs may still use this name")]
+pub use self::http::Body;
 pub use self::{
-    cluster_admin::ClusterAdmin,
-    config::Config,
-    database::Database,
-    http::{App, Body},
-    local::LocalShards,
-    shards::Shards,
+    http::{App, ResponseBody},
+    reexports::*,
     testing::TestServer,
 };
 

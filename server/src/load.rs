@@ -10,9 +10,10 @@ use std::{
 use anyhow::{Context as _, anyhow, ensure};
 use tracing::info;
 use trandb_common::export::{ReadError, Record, Records, Text};
+use trandb_database::{self as database, Database, Shards};
 use trandb_engine::{Condition, Mutation};
 
-use crate::{Database, Shards, database, testing::Testing};
+use crate::testing::Testing;
 
 /// The first bytes of every backup.
 const BACKUP_START: &[u8] = b"trandb backup ";

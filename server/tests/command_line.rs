@@ -10,7 +10,7 @@ use std::{
 };
 
 use clap::{CommandFactory as _, Parser as _};
-use trandb_server::config::{CommandLine, MemberConfig};
+use trandb_config::{CommandLine, MemberConfig};
 
 fn run(arguments: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_trandb-server"))

@@ -251,7 +251,7 @@ impl Failure {
         text
     }
 
-    fn body(&self) -> Body<'_> {
+    fn body(&self) -> JsonFailure<'_> {
         let what = match &self.problem {
             Some(problem) => What::Problem(problem),
             None => What::Own {
@@ -262,7 +262,7 @@ impl Failure {
                 retryable: self.exit == Exit::RetryLater,
             },
         };
-        Body {
+        JsonFailure {
             what,
             exit_code: self.exit.code(),
             line: self.line,
@@ -273,7 +273,7 @@ impl Failure {
 
 /// The JSON form: the fields of the server's problem, and the command's own.
 #[derive(Serialize)]
-struct Body<'a> {
+struct JsonFailure<'a> {
     #[serde(flatten)]
     what: What<'a>,
     exit_code: u8,

@@ -6,8 +6,8 @@
 //! Found-by: PACKAGE TEST-BINARY TEST
 //! Seeds: 100
 //!
-//! --- a/server/src/local.rs
-//! +++ b/server/src/local.rs
+//! --- a/server/local/src/shards.rs
+//! +++ b/server/local/src/shards.rs
 //! …
 //! ```
 //!
@@ -31,11 +31,17 @@ pub(crate) const LIB_TESTS: &str = "lib";
 /// Only code that users run is patched.
 const PRODUCT_DIRS: &[&str] = &[
     "client/src/",
-    "server/cluster/src/",
     "common/src/",
-    "server/engine/src/",
     "server/src/",
+    "server/cluster/src/",
+    "server/config/src/",
+    "server/database/src/",
+    "server/engine/src/",
+    "server/http/src/",
+    "server/local/src/",
+    "server/security/src/",
     "server/storage/src/",
+    "server/telemetry/src/",
 ];
 
 /// The test binaries that need the simulated network, each with its package.

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep};
 use trandb_cluster::node::{Config, LoadError, StoredNode};
-use trandb_storage::{DataDir, Drive, Fsync, Journal, JournalOptions, disk::SimulatedDisk};
+use trandb_storage::{DataDir, Fsync, Journal, JournalDriver, JournalOptions, disk::SimulatedDisk};
 
 /// The longest duration of a sync, in milliseconds. Messages often overtake it.
 const SYNC_MS_MAX: u64 = 40;
@@ -25,7 +25,7 @@ pub fn load_node(
         fsync,
         segment_bytes: 4_096,
         log_bytes: 8_192,
-        drive: Drive::Owner,
+        driver: JournalDriver::Owner,
     };
     let directory = DataDir::on_disk(Arc::new(disk.clone()))?;
     let stored = StoredNode::load(&directory, options, config)?;

@@ -3,12 +3,12 @@
 //! | place | module | faults |
 //! |---|---|---|
 //! | between client and server | [`network`] | refused connections, lost, late and duplicated requests, lost responses, slow and truncated bodies, cancelled calls |
-//! | between the server and its shards | [`shards`] | delays, unavailable shards, unknown outcomes, crashed coordinators |
+//! | between the server and its shards | [`shards`] | delays, unavailable shards, lost requests and responses, crashed coordinators |
 //! | locks of the shards | [`lock_contention`] | shards and keys that stay locked for a while |
 //! | limits of the server | [`Setup`](crate::scenario::Setup) | full memory, too many bytes in flight, short timeouts |
 //! | processes and containers of a cluster | [`nodes`] | crashes, pauses, stops, removals, broken and slow links |
 //! | hosts and links of a simulated cluster | `trandb_simulation::Fault` | the same, at times drawn from the seed |
-//! | two-phase commits of a simulated cluster | `runner::simulated_cluster::Failpoint` | crashes, pauses, isolation and repeated commands at a given stage |
+//! | two-phase commits of a simulated cluster | `scenario::Failpoint` | crashes, pauses, isolation and repeated commands at a given stage |
 //!
 //! The same effect has the same name everywhere: a node crashes, pauses, stops or is isolated, a
 //! request or response is lost, a call is cancelled. Reports count each fault under its name.

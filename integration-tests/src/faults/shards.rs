@@ -1,7 +1,7 @@
-//! Faults between the server and its shards, as a wrapper around any [`Shards`].
+//! Faults between the server and its shards, as a [`Hook`] of any [`Shards`].
 //!
 //! Immediate attempts are declined and commands delayed, so that requests interleave. Shards are
-//! unavailable, or execute a command without reporting its outcome. Coordinators crash: none of
+//! unavailable, or the request or the response of a command is lost. Coordinators crash: none of
 //! their later commands arrive.
 //!
 //! An implementation of [`Shards`] may do all of this, so the server has to cope with it.
@@ -10,7 +10,6 @@ use std::{
     collections::BTreeSet,
     fmt,
     future::pending,
-    num::NonZeroU16,
     sync::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicBool, Ordering},
@@ -24,20 +23,21 @@ use tokio::{
     task::yield_now,
     time::{Instant, sleep},
 };
-use trandb_common::{Key, TransactionId};
+use trandb_common::Key;
+use trandb_database::{
+    Shards,
+    hook::{Hook, Hooked},
+    shards::ShardError,
+};
 use trandb_engine::{
-    AttemptId, BackupPage, Command, ListedEntry, LogTime, Query, QueryReply, ReadReply, Reply,
-    ResolveScope, ShardId, TransactionStatus,
+    AttemptId, Command, Query, QueryReply, ReadReply, Reply, ResolveScope, ShardId,
 };
-use trandb_server::{
-    ClusterAdmin, LocalShards, Shards,
-    shards::{ListQuery, ShardError, Unresolved},
-};
+use trandb_local::LocalShards;
 
 use super::Swarm;
 use crate::{counts::Tally, trace::Trace};
 
-/// Shards whose state is in this process, however many wrappers surround it.
+/// Shards whose state is in this process, however many hooks surround it.
 pub trait LocalBacked: Shards {
     /// Returns the innermost shards.
     fn local(&self) -> &LocalShards;
@@ -46,6 +46,12 @@ pub trait LocalBacked: Shards {
 impl LocalBacked for LocalShards {
     fn local(&self) -> &LocalShards {
         self
+    }
+}
+
+impl<S: LocalBacked, H: Hook<S>> LocalBacked for Hooked<S, H> {
+    fn local(&self) -> &LocalShards {
+        self.inner().local()
     }
 }
 
@@ -64,9 +70,9 @@ pub struct ShardFaults {
     /// Percentage of commands and reads that find their shard unavailable.
     #[serde(default)]
     pub unavailable_percent: u8,
-    /// Percentage of commands whose outcome stays unknown. Half of them are executed.
-    #[serde(default)]
-    pub unknown_outcome_percent: u8,
+    /// Percentage of commands whose request or response is lost. Both are equally likely.
+    #[serde(default, alias = "unknown_outcome_percent")]
+    pub lost_percent: u8,
 }
 
 impl ShardFaults {
@@ -88,7 +94,7 @@ impl ShardFaults {
         if swarm.draw_enabled() {
             faults.decline_percent = faults.decline_percent.max(20);
             faults.unavailable_percent = *rng.choice(&[0, 1, 5]).unwrap_or(&0);
-            faults.unknown_outcome_percent = *rng.choice(&[0, 3, 15]).unwrap_or(&0);
+            faults.lost_percent = *rng.choice(&[0, 3, 15]).unwrap_or(&0);
         }
         faults
     }
@@ -105,9 +111,9 @@ impl fmt::Display for ShardFaults {
             decline_percent,
             pause_percent,
             pause_ms_max,
-            coordinator_crash_percent: vanish_percent,
+            coordinator_crash_percent,
             unavailable_percent,
-            unknown_outcome_percent: unheard_percent,
+            lost_percent,
         } = self;
         write!(
             f,
@@ -115,9 +121,9 @@ impl fmt::Display for ShardFaults {
              {pause_ms_max} ms"
         )?;
         for (percent, what) in [
-            (vanish_percent, "coordinator crashes"),
+            (coordinator_crash_percent, "coordinator crashes"),
             (unavailable_percent, "unavailable shards"),
-            (unheard_percent, "unknown outcomes"),
+            (lost_percent, "lost requests and responses"),
         ] {
             if *percent > 0 {
                 write!(f, ", {what}: {percent} %")?;
@@ -128,9 +134,19 @@ impl fmt::Display for ShardFaults {
 }
 
 /// Shards with injected faults. Clones share the same state.
-#[derive(Debug)]
-pub struct FaultyShards<S> {
-    inner: Arc<S>,
+pub type FaultyShards<S> = Hooked<S, FaultInjector>;
+
+/// Returns the same shards without faults. Their commands still appear in the trace.
+pub fn without_faults<S>(shards: &FaultyShards<S>) -> FaultyShards<S> {
+    shards.with_hook(FaultInjector {
+        faults: ShardFaults::default(),
+        ..shards.hook().clone()
+    })
+}
+
+/// Draws the faults of each operation. Clones share the same state.
+#[derive(Debug, Clone)]
+pub struct FaultInjector {
     faults: ShardFaults,
     rng: Arc<Mutex<Rng>>,
     crashed: Arc<Mutex<BTreeSet<AttemptId>>>,
@@ -139,25 +155,10 @@ pub struct FaultyShards<S> {
     trace: Trace,
 }
 
-impl<S> Clone for FaultyShards<S> {
-    fn clone(&self) -> Self {
+impl FaultInjector {
+    /// Creates an injector that counts its faults in `tally`.
+    pub fn new(faults: ShardFaults, rng: Rng, tally: Tally, trace: Trace) -> Self {
         Self {
-            inner: Arc::clone(&self.inner),
-            faults: self.faults.clone(),
-            rng: Arc::clone(&self.rng),
-            crashed: Arc::clone(&self.crashed),
-            disabled: Arc::clone(&self.disabled),
-            tally: self.tally.clone(),
-            trace: self.trace.clone(),
-        }
-    }
-}
-
-impl<S> FaultyShards<S> {
-    /// Wraps `inner`.
-    pub fn new(inner: S, faults: ShardFaults, rng: Rng, tally: Tally, trace: Trace) -> Self {
-        Self {
-            inner: Arc::new(inner),
             faults,
             rng: Arc::new(Mutex::new(rng)),
             crashed: Arc::default(),
@@ -174,20 +175,6 @@ impl<S> FaultyShards<S> {
             disabled: ended,
             ..self
         }
-    }
-
-    /// Returns the same shards without faults.
-    #[must_use]
-    pub fn without_faults(&self) -> Self {
-        Self {
-            faults: ShardFaults::default(),
-            ..self.clone()
-        }
-    }
-
-    /// Returns the wrapped shards.
-    pub fn inner(&self) -> &S {
-        &self.inner
     }
 
     fn occurs(&self, percent: u8) -> bool {
@@ -249,23 +236,20 @@ impl<S> FaultyShards<S> {
         is_unavailable
     }
 
-    /// Draws whether the outcome of a command stays unknown. Returns `Some(true)` if it is executed
-    /// nevertheless.
-    fn draw_unknown_outcome(&self, command: &Command) -> Option<bool> {
-        if !self.occurs(self.faults.unknown_outcome_percent) {
+    /// Draws whether the request of a command is lost, or its response.
+    fn draw_loss(&self, command: &Command) -> Option<Loss> {
+        if !self.occurs(self.faults.lost_percent) {
             return None;
         }
-        self.tally.count("command with unknown outcome");
-        let is_executed = self.rng().bool();
-        let result = if is_executed { "executed" } else { "lost" };
-        self.trace.log(
-            "fault",
-            format_args!(
-                "{} is {result}, with an unknown outcome",
-                CommandSummary(command)
-            ),
-        );
-        Some(is_executed)
+        let (loss, name) = if self.rng().bool() {
+            (Loss::ResponseLost, "shard response lost")
+        } else {
+            (Loss::RequestLost, "shard request lost")
+        };
+        self.tally.count(name);
+        let command = CommandSummary(command);
+        self.trace.log("fault", format_args!("{command}: {name}"));
+        Some(loss)
     }
 
     fn draw_decline(&self) -> bool {
@@ -285,13 +269,10 @@ impl<S> FaultyShards<S> {
     }
 }
 
-impl<S: Shards> Shards for FaultyShards<S> {
-    fn count(&self) -> NonZeroU16 {
-        self.inner.count()
-    }
-
+impl<S: Shards> Hook<S> for FaultInjector {
     async fn read(
         &self,
+        inner: &Arc<S>,
         shard: ShardId,
         key: &Key,
         deadline: Instant,
@@ -300,7 +281,7 @@ impl<S: Shards> Shards for FaultyShards<S> {
         let read = if self.draw_unavailable() {
             Err(ShardError::Unavailable)
         } else {
-            self.inner.read(shard, key, deadline).await
+            inner.read(shard, key, deadline).await
         };
         let read = self.log_result(shard, format_args!("read {}", key.as_str()), read);
         self.maybe_pause().await;
@@ -309,6 +290,7 @@ impl<S: Shards> Shards for FaultyShards<S> {
 
     async fn execute(
         &self,
+        inner: &Arc<S>,
         shard: ShardId,
         command: &Command,
         deadline: Instant,
@@ -316,16 +298,16 @@ impl<S: Shards> Shards for FaultyShards<S> {
         self.maybe_pause().await;
         self.maybe_crash_coordinator(command).await;
         if only_advances_clock(command) {
-            return self.inner.execute(shard, command, deadline).await;
+            return inner.execute(shard, command, deadline).await;
         }
-        let execute = self.inner.execute(shard, command, deadline);
+        let execute = inner.execute(shard, command, deadline);
         let reply = if self.draw_unavailable() {
             Err(ShardError::Unavailable)
         } else {
-            match self.draw_unknown_outcome(command) {
+            match self.draw_loss(command) {
                 None => execute.await,
-                Some(false) => Err(ShardError::Unknown),
-                Some(true) => execute.await.and(Err(ShardError::Unknown)),
+                Some(Loss::RequestLost) => Err(ShardError::Unknown),
+                Some(Loss::ResponseLost) => execute.await.and(Err(ShardError::Unknown)),
             }
         };
         let reply = self.log_result(shard, format_args!("{}", CommandSummary(command)), reply);
@@ -334,20 +316,25 @@ impl<S: Shards> Shards for FaultyShards<S> {
         reply
     }
 
-    fn try_read(&self, shard: ShardId, key: &Key) -> Option<ReadReply> {
+    fn try_read(&self, inner: &S, shard: ShardId, key: &Key) -> Option<ReadReply> {
         if self.draw_decline() {
             return None;
         }
-        let read = self.inner.try_read(shard, key)?;
+        let read = inner.try_read(shard, key)?;
         Some(self.log_result(shard, format_args!("read {} at once", key.as_str()), read))
     }
 
-    fn try_execute(&self, shard: ShardId, command: &Command) -> Option<Result<Reply, ShardError>> {
-        let may_vanish = self.faults.coordinator_crash_percent > 0 && attempt_of(command).is_some();
-        if may_vanish || self.draw_decline() {
+    fn try_execute(
+        &self,
+        inner: &S,
+        shard: ShardId,
+        command: &Command,
+    ) -> Option<Result<Reply, ShardError>> {
+        let may_crash = self.faults.coordinator_crash_percent > 0 && attempt_of(command).is_some();
+        if may_crash || self.draw_decline() {
             return None;
         }
-        let reply = self.inner.try_execute(shard, command)?;
+        let reply = inner.try_execute(shard, command)?;
         Some(self.log_result(
             shard,
             format_args!("{} at once", CommandSummary(command)),
@@ -355,90 +342,41 @@ impl<S: Shards> Shards for FaultyShards<S> {
         ))
     }
 
-    async fn list(
-        &self,
-        shard: ShardId,
-        listing: &ListQuery,
-        deadline: Instant,
-    ) -> Result<Vec<ListedEntry>, ShardError> {
-        self.maybe_pause().await;
-        let rows = self.inner.list(shard, listing, deadline).await;
-        let count = rows.as_ref().map(Vec::len);
-        let _ = self.log_result(shard, format_args!("list {:?}", listing.prefix), count);
-        self.maybe_pause().await;
-        rows
-    }
-
-    async fn transaction_status(
-        &self,
-        shard: ShardId,
-        transaction: TransactionId,
-        deadline: Instant,
-    ) -> Result<Option<TransactionStatus>, ShardError> {
-        self.inner
-            .transaction_status(shard, transaction, deadline)
-            .await
-    }
-
-    async fn unresolved(
-        &self,
-        shard: ShardId,
-        not_after: LogTime,
-        limit: usize,
-        deadline: Instant,
-    ) -> Result<Unresolved, ShardError> {
-        self.inner
-            .unresolved(shard, not_after, limit, deadline)
-            .await
-    }
-
     async fn query(
         &self,
+        inner: &Arc<S>,
         shard: ShardId,
         query: &Query,
         deadline: Instant,
     ) -> Result<QueryReply, ShardError> {
-        // The periodic search for due keys would use up the faults of a run.
-        if matches!(query, Query::DueKeys { .. }) {
-            return self.inner.query(shard, query, deadline).await;
+        // The periodic queries among these would use up the faults of a run.
+        if matches!(
+            query,
+            Query::DueKeys { .. }
+                | Query::Unresolved { .. }
+                | Query::TransactionStatus(_)
+                | Query::BackupPage { .. }
+        ) {
+            return inner.query(shard, query, deadline).await;
         }
         self.maybe_pause().await;
-        let reply = self.inner.query(shard, query, deadline).await;
+        let reply = inner.query(shard, query, deadline).await;
+        if let Query::List(range) = query {
+            let count = reply.as_ref().map(|reply| match reply {
+                QueryReply::List(rows) => rows.len(),
+                _ => 0,
+            });
+            let _ = self.log_result(shard, format_args!("list {:?}", range.prefix), count);
+        }
         self.maybe_pause().await;
         reply
     }
+}
 
-    fn changes_logged(&self, shard: ShardId) -> impl Future<Output = ()> + Send {
-        self.inner.changes_logged(shard)
-    }
-
-    async fn backup_page(
-        &self,
-        shard: ShardId,
-        attempt: AttemptId,
-        after: Option<&Key>,
-        deadline: Instant,
-    ) -> Result<Option<BackupPage>, ShardError> {
-        self.inner
-            .backup_page(shard, attempt, after, deadline)
-            .await
-    }
-
-    async fn wait_durable(&self) -> Result<(), ShardError> {
-        self.inner.wait_durable().await
-    }
-
-    fn lock_released(&self, shard: ShardId) -> impl Future<Output = ()> + Send {
-        self.inner.lock_released(shard)
-    }
-
-    fn is_responsible_for(&self, shard: ShardId) -> bool {
-        self.inner.is_responsible_for(shard)
-    }
-
-    fn cluster_admin(&self) -> Option<&dyn ClusterAdmin> {
-        self.inner.cluster_admin()
-    }
+/// The two ways in which the outcome of a command stays unknown.
+enum Loss {
+    RequestLost,
+    ResponseLost,
 }
 
 /// Returns the transaction attempt that a command belongs to.

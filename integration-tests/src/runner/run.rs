@@ -12,11 +12,12 @@ use tokio::{
 };
 use trandb_client::{Client, RetryPolicy, Value};
 use trandb_common::{Key, limits::LOCK_WAIT_MAX, wire::Limits};
-use trandb_engine::{Command, Condition, LogTime, Shard, ShardId};
-use trandb_server::{
-    App, Database, LocalShards, Shards as _, http::Settings, memory::MemoryBudget,
-    transactions::TransactionContext,
+use trandb_database::{
+    Database, Shards as _, shards::ShardQueries as _, transactions::TransactionContext,
 };
+use trandb_engine::{Command, Condition, LogTime, Shard, ShardId};
+use trandb_local::{LocalShards, MemoryBudget};
+use trandb_server::{App, http::Settings};
 
 use super::{FinalState, MemoryUsage, RunEnd, service::InProcessBackend};
 use crate::{
@@ -24,7 +25,7 @@ use crate::{
     counts::Tally,
     faults::{
         network::{Backend, ClientTransport, Network},
-        shards::{FaultyShards, LocalBacked},
+        shards::{FaultInjector, FaultyShards, LocalBacked, without_faults},
     },
     recorder::{Caller, Completion, Invocation, Recorder},
     scenario::{Scenario, Setup},
@@ -105,13 +106,14 @@ impl<S: LocalBacked> ServiceUnderTest<S> {
         let setup = &scenario.setup;
         let memory = Arc::new(MemoryBudget::new(setup.memory_bytes_max));
         let count = setup.shards.try_into().expect("a scenario has shards");
-        let shards = FaultyShards::new(
-            shards(LocalShards::new(count, setup.epoch, Arc::clone(&memory))),
+        let local = LocalShards::new(count, setup.epoch, Arc::clone(&memory));
+        let faults = FaultInjector::new(
             scenario.shard_faults.clone(),
             scenario.seed.rng("seam"),
             instrumentation.tally.clone(),
             instrumentation.trace.clone(),
         );
+        let shards = FaultyShards::new(shards(local), faults);
         Self {
             app: App::new(
                 Database::new(
@@ -154,7 +156,7 @@ impl<S: LocalBacked> ServiceUnderTest<S> {
     fn database(&self, setup: &Setup, service: u64, later: Duration) -> Database<FaultyShards<S>> {
         let time = self.started_at.elapsed() + later;
         Database::new(
-            self.shards.without_faults(),
+            without_faults(&self.shards),
             transaction_context(setup, service, time),
         )
     }
@@ -234,7 +236,7 @@ impl<S: LocalBacked> ServiceUnderTest<S> {
     /// Describes transactions that are undecided or unfinalized.
     async fn unresolved_transactions(&self) -> Vec<String> {
         let mut words = Vec::new();
-        let shards = self.shards.without_faults();
+        let shards = without_faults(&self.shards);
         for shard in (0..shards.count().get()).map(ShardId) {
             let deadline = Instant::now() + LOCK_WAIT_MAX;
             let ever = LogTime(u64::MAX);

@@ -3,13 +3,11 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use trandb_cluster::protocol::ProtocolVersion;
+use trandb_database::protocol::ProtocolVersion;
 use trandb_simulation::{Fault, FaultKind, draw_faults};
 
-use crate::{
-    runner::simulated_cluster::failpoints::{CommitStage, Failpoint, FaultAction},
-    seed::Seed,
-};
+use super::failpoint::{CommitStage, Failpoint, FaultAction};
+use crate::seed::Seed;
 
 /// Size and faults of a cluster. Times are in milliseconds after the clients started.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,6 +6,8 @@
 
 #[cfg(simulation)]
 mod cluster_plan;
+#[cfg(simulation)]
+mod failpoint;
 mod shrink;
 
 use std::fmt;
@@ -13,9 +15,12 @@ use std::fmt;
 use fastrand::Rng;
 use serde::{Deserialize, Serialize};
 
-#[cfg(simulation)]
-pub use self::cluster_plan::ClusterPlan;
 pub use self::shrink::{ScenarioTree, shrink, strategy};
+#[cfg(simulation)]
+pub use self::{
+    cluster_plan::ClusterPlan,
+    failpoint::{CommitStage, Failpoint, FaultAction},
+};
 use crate::{
     faults::{
         Swarm,

@@ -8,7 +8,7 @@ use trandb_server::http::Phase;
 
 use crate::single_keys::in_process;
 
-const LEASE: Duration = Duration::from_secs(3);
+const TTL: Duration = Duration::from_secs(3);
 
 #[tokio::test(start_paused = true)]
 async fn expired_keys_free_their_memory_unread() {
@@ -18,34 +18,34 @@ async fn expired_keys_free_their_memory_unread() {
     for number in 0..1_000 {
         client
             .put(format!("k{number}"), "")
-            .ttl(LEASE)
+            .ttl(TTL)
             .await
             .expect("written");
     }
     tokio::spawn(async move { server.app.database().run_maintenance().await });
-    sleep(LEASE / 2).await;
+    sleep(TTL / 2).await;
     let (_, ttl) = client
         .get_with_ttl("k0")
         .await
         .expect("read")
         .expect("a value");
     assert_eq!(ttl.map(Ttl::seconds), Some(2));
-    sleep(LEASE / 2 + Duration::from_millis(101)).await;
+    sleep(TTL / 2 + Duration::from_millis(101)).await;
     assert_eq!(server.memory.used(), before);
 }
 
 #[tokio::test(start_paused = true)]
 async fn former_lock_holder_is_fenced() {
     let (_server, client) = in_process(&[]);
-    let mut former = client.lock("lock", LEASE).await.expect("free");
+    let mut former = client.lock("lock", TTL).await.expect("free");
     assert!(
         client
-            .try_lock("lock", LEASE)
+            .try_lock("lock", TTL)
             .await
             .expect("answered")
             .is_none()
     );
-    let current = client.lock("lock", LEASE).await.expect("expired");
+    let current = client.lock("lock", TTL).await.expect("expired");
     assert!(current.fencing_token() > former.fencing_token());
     for (lock, is_held) in [(&former, false), (&current, true)] {
         let tx = client.begin();
@@ -59,10 +59,10 @@ async fn former_lock_holder_is_fenced() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn work_ends_before_its_lease() {
+async fn work_ends_before_its_ttl() {
     let (server, client) = in_process(&[]);
-    let mut lock = client.lock("lock", LEASE).await.expect("free");
-    assert_eq!(lock.hold(sleep(10 * LEASE)).await, Some(()));
+    let mut lock = client.lock("lock", TTL).await.expect("free");
+    assert_eq!(lock.hold(sleep(10 * TTL)).await, Some(()));
     server.app.enter(Phase::Draining);
     assert_eq!(lock.hold(pending::<()>()).await, None);
     let key = Key::new("lock").expect("legal");

@@ -3,10 +3,8 @@
 use trandb_integration_tests::{
     campaign::{is_single_run, search_with_shrink_time},
     counts::Counts,
-    runner::simulated_cluster::{
-        CommitStage, Failpoint, FaultAction, adapt_scenario, run_on_simulated_cluster,
-    },
-    scenario::{ClusterPlan, Scenario},
+    runner::simulated_cluster::{adapt_scenario, run_on_simulated_cluster},
+    scenario::{ClusterPlan, CommitStage, Failpoint, FaultAction, Scenario},
     seed::{Seed, Seeds},
     workloads,
 };

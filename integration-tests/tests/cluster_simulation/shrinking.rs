@@ -1,8 +1,8 @@
 //! Shrinking of cluster plans.
 
 use trandb_integration_tests::{
-    runner::simulated_cluster::{CommitStage, Failpoint, FaultAction, adapt_scenario},
-    scenario::{ClusterPlan, Scenario, shrink},
+    runner::simulated_cluster::adapt_scenario,
+    scenario::{ClusterPlan, CommitStage, Failpoint, FaultAction, Scenario, shrink},
     seed::Seed,
     workloads,
 };

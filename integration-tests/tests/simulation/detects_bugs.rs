@@ -6,30 +6,30 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    num::NonZeroU16,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
 use tokio::time::Instant;
 use trandb_client::Version;
-use trandb_common::{Key, TransactionId};
+use trandb_common::Key;
+use trandb_database::{
+    Shards,
+    hook::{Hook, Hooked},
+    shards::ShardError,
+};
 use trandb_engine::{
-    AttemptId, BackupPage, Command, Condition, Decision, HomeDecision, ListedEntry, LogTime, Query,
-    QueryReply, ReadReply, Reply, ShardId, TransactionStatus, VersionedValue as Held,
+    AttemptId, Command, Condition, Decision, HomeDecision, ListedEntry, Query, QueryReply,
+    ReadReply, Reply, ShardId, TransactionStatus, Unresolved, VersionedValue as Held,
 };
 use trandb_integration_tests::{
     campaign::search,
-    faults::shards::LocalBacked,
     report::FailureReport,
     runner::{Run, run_simulated_on},
     scenario::Scenario,
     seed::{Seed, Seeds},
     workloads,
 };
-use trandb_server::{
-    LocalShards, Shards,
-    shards::{ListQuery, ShardError, Unresolved},
-};
+use trandb_local::LocalShards;
 
 use crate::determinism;
 
@@ -325,10 +325,12 @@ fn find_for(test: &str, bug: Bug, workload: &str) -> Box<FailureReport> {
 }
 
 pub(crate) fn run(bug: Bug, scenario: &Scenario) -> Run {
-    run_simulated_on(scenario, |local| BuggyShards::new(local, bug))
+    run_simulated_on(scenario, |local| {
+        Hooked::new(local.clone(), BugInjector::new(local, bug))
+    })
 }
 
-struct BuggyShards {
+struct BugInjector {
     local: LocalShards,
     bug: Bug,
     state: Mutex<State>,
@@ -342,7 +344,7 @@ struct State {
     previous: BTreeMap<Key, Held>,
 }
 
-impl BuggyShards {
+impl BugInjector {
     fn new(local: LocalShards, bug: Bug) -> Self {
         Self {
             local,
@@ -382,6 +384,19 @@ impl BuggyShards {
         match self.state().previous.get(key).cloned() {
             Some(before) if self.bug == Bug::StaleRead => ReadReply::Done(Some(before)),
             _ => read,
+        }
+    }
+
+    fn alter_listing(&self, rows: &mut Vec<ListedEntry>) {
+        if self.triggers(Bug::KeyNotListed) {
+            rows.pop();
+        }
+        if self.triggers(Bug::SizeWrong) {
+            rows[0].size += 1;
+        }
+        if self.triggers(Bug::PhantomListed) {
+            let key = format!("{}0", rows[0].key.as_str());
+            rows[0].key = Key::new(&key).expect("a key");
         }
     }
 
@@ -466,7 +481,7 @@ impl BuggyShards {
     }
 }
 
-impl BuggyShards {
+impl BugInjector {
     /// Executes a command of a transaction.
     async fn transact(
         &self,
@@ -537,29 +552,21 @@ enum Replacement {
     Reply(Reply),
 }
 
-impl LocalBacked for BuggyShards {
-    fn local(&self) -> &LocalShards {
-        &self.local
-    }
-}
-
-impl Shards for BuggyShards {
-    fn count(&self) -> NonZeroU16 {
-        self.local.count()
-    }
-
+impl Hook<LocalShards> for BugInjector {
     async fn read(
         &self,
+        inner: &Arc<LocalShards>,
         shard: ShardId,
         key: &Key,
         deadline: Instant,
     ) -> Result<ReadReply, ShardError> {
-        let read = self.local.read(shard, key, deadline).await?;
+        let read = inner.read(shard, key, deadline).await?;
         Ok(self.alter_read(key, read))
     }
 
     async fn execute(
         &self,
+        inner: &Arc<LocalShards>,
         shard: ShardId,
         command: &Command,
         deadline: Instant,
@@ -570,8 +577,8 @@ impl Shards for BuggyShards {
         let held = self.stored_value(shard, key);
         let done = match self.replacement(shard, command, held.as_ref()).await {
             Replacement::Reply(reply) => Ok(reply),
-            Replacement::Command(other) => self.local.execute(shard, &other, deadline).await,
-            Replacement::Nothing => self.local.execute(shard, command, deadline).await,
+            Replacement::Command(other) => inner.execute(shard, &other, deadline).await,
+            Replacement::Nothing => inner.execute(shard, command, deadline).await,
         };
         if let (Ok(Reply::Written(_)), Some(held)) = (&done, held) {
             self.state().previous.insert(key.clone(), held);
@@ -579,92 +586,27 @@ impl Shards for BuggyShards {
         done
     }
 
-    async fn list(
-        &self,
-        shard: ShardId,
-        listing: &ListQuery,
-        deadline: Instant,
-    ) -> Result<Vec<ListedEntry>, ShardError> {
-        let mut rows = self.local.list(shard, listing, deadline).await?;
-        if rows.is_empty() {
-            return Ok(rows);
-        }
-        if self.triggers(Bug::KeyNotListed) {
-            rows.pop();
-        }
-        if self.triggers(Bug::SizeWrong) {
-            rows[0].size += 1;
-        }
-        if self.triggers(Bug::PhantomListed) {
-            let key = format!("{}0", rows[0].key.as_str());
-            rows[0].key = Key::new(&key).expect("a key");
-        }
-        Ok(rows)
-    }
-
-    async fn transaction_status(
-        &self,
-        shard: ShardId,
-        transaction: TransactionId,
-        deadline: Instant,
-    ) -> Result<Option<TransactionStatus>, ShardError> {
-        let known = self
-            .local
-            .transaction_status(shard, transaction, deadline)
-            .await?;
-        let forgotten =
-            known == Some(TransactionStatus::Committed) && self.triggers(Bug::OutcomeForgotten);
-        Ok(known.filter(|_| !forgotten))
-    }
-
-    async fn unresolved(
-        &self,
-        shard: ShardId,
-        not_after: LogTime,
-        limit: usize,
-        deadline: Instant,
-    ) -> Result<Unresolved, ShardError> {
-        if self.bug == Bug::NeverFinalized {
-            return Ok(Unresolved::default());
-        }
-        self.local
-            .unresolved(shard, not_after, limit, deadline)
-            .await
-    }
-
     async fn query(
         &self,
+        inner: &Arc<LocalShards>,
         shard: ShardId,
         query: &Query,
         deadline: Instant,
     ) -> Result<QueryReply, ShardError> {
+        if matches!(query, Query::Unresolved { .. }) && self.bug == Bug::NeverFinalized {
+            return Ok(QueryReply::Unresolved(Unresolved::default()));
+        }
         if matches!(query, Query::Confirm { .. }) && self.triggers(Bug::ReadUnconfirmed) {
             return Ok(QueryReply::Confirm(Ok(())));
         }
-        self.local.query(shard, query, deadline).await
-    }
-
-    fn changes_logged(&self, shard: ShardId) -> impl Future<Output = ()> + Send {
-        self.local.changes_logged(shard)
-    }
-
-    async fn backup_page(
-        &self,
-        shard: ShardId,
-        attempt: AttemptId,
-        after: Option<&Key>,
-        deadline: Instant,
-    ) -> Result<Option<BackupPage>, ShardError> {
-        self.local
-            .backup_page(shard, attempt, after, deadline)
-            .await
-    }
-
-    async fn wait_durable(&self) -> Result<(), ShardError> {
-        self.local.wait_durable().await
-    }
-
-    fn lock_released(&self, shard: ShardId) -> impl Future<Output = ()> + Send {
-        self.local.lock_released(shard)
+        let mut reply = inner.query(shard, query, deadline).await?;
+        match &mut reply {
+            QueryReply::List(rows) if !rows.is_empty() => self.alter_listing(rows),
+            QueryReply::TransactionStatus(status @ Some(TransactionStatus::Committed)) => {
+                status.take_if(|_| self.triggers(Bug::OutcomeForgotten));
+            }
+            _ => {}
+        }
+        Ok(reply)
     }
 }

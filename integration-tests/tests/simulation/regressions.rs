@@ -6,10 +6,14 @@ use std::{sync::Arc, time::Duration};
 use fastrand::Rng;
 use tokio::time::sleep;
 use trandb_common::{Key, TransactionId, Value};
+use trandb_database::{
+    Database,
+    transactions::{Error, Status, TransactionContext, TransactionSpec},
+};
 use trandb_engine::{AttemptId, Check, Condition, Mutation, ShardId, TransactionOps, route};
 use trandb_integration_tests::{
     counts::Tally,
-    faults::shards::{FaultyShards, ShardFaults},
+    faults::shards::{FaultInjector, FaultyShards, ShardFaults},
     runner::run_simulated,
     scenario::{Scenario, Setup},
     seed::Seed,
@@ -17,11 +21,7 @@ use trandb_integration_tests::{
     validate::validate,
     workloads::{self, Call, ClientPlan, Content, Delivery, NetworkFault, Schedule, Step},
 };
-use trandb_server::{
-    Database, LocalShards,
-    memory::MemoryBudget,
-    transactions::{Error, Status, TransactionContext, TransactionSpec},
-};
+use trandb_local::{LocalShards, MemoryBudget};
 
 #[test]
 fn empty_chunked_body_is_read_once() {
@@ -76,7 +76,10 @@ impl TwoShardDatabase {
         let local = LocalShards::new(shards, 1, Arc::new(MemoryBudget::new(1 << 30)));
         let trace = Trace::start();
         let rng = Rng::with_seed(1);
-        let seam = FaultyShards::new(local, faults, rng, Tally::default(), trace.clone());
+        let seam = FaultyShards::new(
+            local,
+            FaultInjector::new(faults, rng, Tally::default(), trace.clone()),
+        );
         let keys = [0, 1].map(|shard| {
             let mut names = (0..).map(|number| key(&format!("k{number}")));
             let here = names.find(|key| route(key, shards) == ShardId(shard));
@@ -104,7 +107,7 @@ fn put(key: &Key) -> Mutation {
 fn transaction_request(id: u128, time: Duration, operations: TransactionOps) -> TransactionSpec {
     TransactionSpec {
         id: Some(TransactionId(id)),
-        body: trandb_engine::Body::new(operations).expect("legal"),
+        body: trandb_engine::ValidTransaction::new(operations).expect("legal"),
         timeout: time,
     }
 }

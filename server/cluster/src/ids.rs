@@ -25,15 +25,15 @@ impl fmt::Display for NodeId {
     }
 }
 
-/// A Raft group: [`META`](Self::META), or 1 + `s` for the group of shard `s`.
+/// A Raft group: [`MEMBERS`](Self::MEMBERS), or 1 + `s` for the group of shard `s`.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct GroupId(pub u16);
 
 impl GroupId {
-    /// The meta group, which replicates the [cluster map](crate::cluster_map).
-    pub const META: Self = Self(0);
+    /// The members group, which replicates the [cluster map](crate::cluster_map).
+    pub const MEMBERS: Self = Self(0);
 
     /// No group: requests between nodes that do not know each other's ids yet.
     pub const BOOTSTRAP: Self = Self(u16::MAX);
@@ -59,7 +59,7 @@ impl fmt::Display for GroupId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.shard() {
             Some(shard) => write!(f, "shard {}", shard.0),
-            None if *self == Self::META => f.write_str("members"),
+            None if *self == Self::MEMBERS => f.write_str("members"),
             None => f.write_str("no group"),
         }
     }

@@ -1,22 +1,22 @@
 //! A cluster of TranDB nodes, which replicate the shards by Raft.
 //!
 //! [`node`] is the entry point: a process that joins or bootstraps a cluster and serves any key of
-//! it. Each shard is a Raft [`group`]. One more group, the meta group, replicates the
+//! it. Each shard is a Raft [`group`]. One more group, the members group, replicates the
 //! [`cluster_map`]: the members, and the placement of the shards. Nodes talk to each other through
-//! [`transport`], which [`peer`] implements over TCP.
+//! [`transport`], which [`peer`] implements over TCP. [`replicated`] offers all this to the database as its shards.
 
 pub mod bootstrap;
-pub mod change_log_bytes;
-pub mod clock;
 pub mod cluster_map;
 mod codec;
 pub mod group;
 pub mod ids;
 pub mod limits;
-pub mod log_space;
 pub mod node;
 pub mod node_health;
 pub mod peer;
-pub mod protocol;
-pub mod task;
+// Under shuttle `Shards` has deadlines of another type.
+#[cfg(not(shuttle))]
+pub mod replicated;
 pub mod transport;
+
+pub use trandb_database::{change_log_bytes, clock, log_space, protocol, task};

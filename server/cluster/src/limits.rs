@@ -159,19 +159,8 @@ const _: () = assert!(
 );
 const _: () = assert!(SNAPSHOT_CHUNK_TIMEOUT.as_secs() < SNAPSHOT_IDLE_TIMEOUT.as_secs());
 
-// A full disk. Each kind of record leaves a part of the journal's last segment to more important ones:
-// see `log_space`.
-
-/// The part of a segment that writes of values leave, even before the disk is known to be full.
-pub const VALUE_RESERVE_DIVISOR: u64 = 8;
-
-/// The part that the other requests of clients leave, for upkeep.
-pub const REQUEST_RESERVE_DIVISOR: u64 = 16;
-
-/// The part that upkeep leaves, for the entries of other leaders.
-pub const UPKEEP_RESERVE_DIVISOR: u64 = 32;
-
-/// The part that the entries of other leaders leave, for elections. Reads need a leader.
+/// The part of the journal's last segment that the entries of other leaders leave on a full disk, for elections.
+/// Reads need a leader. [`log_space`](trandb_database::log_space) has the parts that commands leave.
 pub const FOLLOWER_RESERVE_DIVISOR: u64 = 64;
 
 // Leaders and reads.
@@ -234,8 +223,8 @@ pub const DEAD_AFTER_MISSES: u32 = 3;
 /// Time for which a dead member must answer all probes to be alive again.
 pub const ALIVE_AFTER: Duration = Duration::from_secs(3);
 
-/// Time for the leader of the meta group to commit a change of the cluster map.
-pub const META_PROPOSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time for the leader of the members group to commit a change of the cluster map.
+pub const MEMBERS_PROPOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Time for another voter to take over the leadership.
 pub const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);

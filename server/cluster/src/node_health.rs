@@ -3,12 +3,10 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use trandb_database::protocol::ProtocolVersion;
 use trandb_engine::{LogTime, ShardId};
 
-use crate::{
-    ids::{Epoch, NodeId},
-    protocol::ProtocolVersion,
-};
+use crate::ids::{Epoch, NodeId};
 
 /// Health of a member.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,7 +23,7 @@ pub struct NodeHealth {
     pub cluster_version: ProtocolVersion,
 }
 
-/// The part of a node's health that [version 7](crate::protocol::HEALTH_REPORTS) has added.
+/// The part of a node's health that [version 7](trandb_database::protocol::HEALTH_REPORTS) has added.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HealthReport {
     /// The reporting node.

@@ -1,7 +1,7 @@
 //! A shard's latest changes, from which watchers read and resume.
 //!
 //! The log is replicated state and part of snapshots, so a cursor is valid at every replica. It exists only
-//! under a lease: a database without watchers pays nothing for it.
+//! only for a lifetime that its readers extend: a database without watchers pays nothing for it.
 //!
 //! Stored and transferred snapshots hold only its latest records: the size of a data directory must follow the data,
 //! not the rate of writes. So a log that comes from a snapshot may begin later than those of other replicas. It
@@ -144,7 +144,7 @@ pub struct ChangePage {
 /// The change log of one shard.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct ChangeLog {
-    /// The end of the lease.
+    /// The end of the lifetime.
     pub(crate) expires: LogTime,
     /// The stamp of the last dropped record, or of the log's creation.
     start: Stamp,

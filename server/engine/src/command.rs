@@ -52,9 +52,9 @@ pub enum Command {
         /// The proposer's time.
         now: LogTime,
     },
-    /// Starts the change log, or renews its lease. Reply: [`Logging`](Reply::Logging).
+    /// Starts the change log, or extends its lifetime. Reply: [`Logging`](Reply::Logging).
     LogChanges {
-        /// The end of the lease.
+        /// The end of the lifetime.
         expires: LogTime,
         /// The proposer's time.
         now: LogTime,
@@ -65,11 +65,11 @@ pub enum Command {
     Batch(Batch),
     /// Home: returns the decision, and records an abort if there is none yet.
     Resolve(Resolve),
-    /// Adds a request to the lock queue, or renews its lease. Reply: [`Ack`](Reply::Ack).
+    /// Adds a request to the lock queue, or extends its lifetime. Reply: [`Ack`](Reply::Ack).
     Enqueue {
         /// The request.
         request: Arc<LockRequest>,
-        /// The end of the lease.
+        /// The end of the lifetime.
         expires: LogTime,
         /// The proposer's time.
         now: LogTime,
@@ -86,7 +86,7 @@ pub enum Command {
     /// Like [`LogChanges`](Self::LogChanges). Until it ends, the log also records changes of deadlines, which
     /// listings show and watchers do not.
     LogChangesAndDeadlines {
-        /// The end of the lease.
+        /// The end of the lifetime.
         expires: LogTime,
         /// The proposer's time.
         now: LogTime,
@@ -142,7 +142,7 @@ pub struct Backup {
     pub attempt: AttemptId,
     /// The step.
     pub step: BackupStep,
-    /// The end of the lease: the shard ends the backup by itself once its log time is later.
+    /// The end of the lifetime: the shard ends the backup by itself once its log time is later.
     pub expires: LogTime,
     /// The proposer's time.
     pub now: LogTime,
@@ -154,8 +154,8 @@ pub enum BackupStep {
     /// Blocks new writes. Replies: [`Ack`](Reply::Ack) if the entries stand still,
     /// [`Busy`](Reply::Busy) while prepared writes remain, or [`Refused`](Reply::Refused).
     Lock,
-    /// Keeps a view of the entries, lets writes go on, and renews the lease. Replies:
-    /// [`Finalized`](Reply::Finalized), or [`Refused`](Reply::Refused) if the lease has expired.
+    /// Keeps a view of the entries, lets writes go on, and extends the lifetime. Replies:
+    /// [`Finalized`](Reply::Finalized), or [`Refused`](Reply::Refused) if the backup has expired.
     Read,
     /// Drops the lock or the view. Reply: [`Finalized`](Reply::Finalized).
     End,

@@ -4,7 +4,7 @@
 //! values with their [versions], evaluates [`Condition`]s, holds the locks and prepared writes of
 //! undecided transactions, and records decisions. [`route`] maps a key to its shard.
 //!
-//! A [`Coordinator`] carries one transaction ([`Body`]) through two-phase commit between shards. A
+//! A [`Coordinator`] carries one transaction ([`ValidTransaction`]) through two-phase commit between shards. A
 //! [`Resolver`] completes the transactions that a coordinator has abandoned. Both take events
 //! ([`Input`]) and return actions ([`Effect`]).
 //!
@@ -100,7 +100,7 @@ pub use optimistic_read::OptimisticRead;
 pub use protocol::{
     Call, Effect, Input, NotCommittedReason, SendFailure, Step, Transaction, TransactionOutcome,
 };
-pub use query::{ListQuery, ListedEntry, Query, QueryReply};
+pub use query::{ListQuery, ListedEntry, Query, QueryReply, Unresolved};
 pub use resolver::Resolver;
 pub use route::{ShardId, route};
 pub use shard::{BackupPage, InvalidSnapshot, Shard, SnapshotCursor, SnapshotRestorer};
@@ -108,5 +108,9 @@ pub use trandb_common::{
     InvalidTransaction, Mutation, MutationError, TransactionId, TransactionOps, Ttl, Update,
     transaction::Check, wire::transaction::FailedCheck,
 };
-pub use transaction::{Body, Digest};
+pub use transaction::{Digest, ValidTransaction};
 pub use waiter::Waiter;
+
+/// Another name of [`ValidTransaction`].
+#[deprecated = "use `ValidTransaction`"]
+pub type Body = ValidTransaction;

@@ -7,7 +7,7 @@
 //! A reservation stops new locks and nothing else. Plain reads and writes and the home's `Commit` pass it:
 //! they hold no lock, so they keep nobody waiting.
 //!
-//! Each request has a lease, so that the keys of a lost [`Waiter`](crate::Waiter) become free. The queue is
+//! Each request has a lifetime, so that the keys of a lost [`Waiter`](crate::Waiter) become free. The queue is
 //! almost always empty, and a lookup then costs one comparison.
 
 use std::{
@@ -80,7 +80,7 @@ pub enum Blocker {
 /// The waiting requests of one shard.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(crate) struct LockQueue {
-    /// The requests, each with the end of its lease.
+    /// The requests, each with the end of its lifetime.
     requests: BTreeMap<Ticket, (Arc<LockRequest>, LogTime)>,
     reservations: BTreeMap<(Key, LockMode), BTreeSet<Ticket>>,
     bytes: u64,
@@ -92,12 +92,12 @@ impl LockQueue {
         self.bytes
     }
 
-    /// The requests with the ends of their leases, oldest first: the complete state.
+    /// The requests with the ends of their lifetimes, oldest first: the complete state.
     pub(crate) fn requests(&self) -> impl Iterator<Item = &(Arc<LockRequest>, LogTime)> {
         self.requests.values()
     }
 
-    /// Adds a request, or renews its lease. A full queue drops its youngest requests, which come back
+    /// Adds a request, or extends its lifetime. A full queue drops its youngest requests, which come back
     /// with their next renewal.
     pub(crate) fn insert(&mut self, request: &Arc<LockRequest>, expires: LogTime) {
         self.remove(request.ticket);
@@ -131,7 +131,7 @@ impl LockQueue {
         }
     }
 
-    /// Removes the requests whose lease has ended.
+    /// Removes the requests whose lifetime has ended.
     pub(crate) fn remove_expired(&mut self, clock: LogTime) {
         if self.requests.is_empty() {
             return;
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn request_stays_until_its_latest_lease_ends() {
+    fn request_stays_until_its_lifetime_ends() {
         let mut queue = LockQueue::default();
         queue.insert(&request(1, Shared), LogTime(1));
         queue.insert(&request(1, Shared), EXPIRES);

@@ -8,7 +8,7 @@ use trandb_common::Ttl;
 /// Milliseconds since 1970 by the clock of a proposer. In a cluster that clock shows the cluster's
 /// time, which all nodes share.
 ///
-/// A shard's log time is the latest time of its commands. Attempts and leases expire by it. Keys and
+/// A shard's log time is the latest time of its commands. Attempts and lifetimes expire by it. Keys and
 /// outcomes expire by [steady time](crate::Shard::steady_time), which leaves out its jumps.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,

@@ -21,8 +21,8 @@ use std::{collections::BTreeMap, num::NonZeroU16, sync::Arc};
 use trandb_common::limits::TRANSACTION_BYTES_MAX;
 
 use crate::{
-    Body, Check, LogTime, Observation, Query, ShardId, TransactionOps, TransactionOutcome,
-    command::failed_check,
+    Check, LogTime, Observation, Query, ShardId, TransactionOps, TransactionOutcome,
+    ValidTransaction, command::failed_check,
 };
 
 /// A transaction without writes, split among its shards.
@@ -34,7 +34,7 @@ pub struct OptimisticRead {
 
 impl OptimisticRead {
     /// Returns `None` if `body` has writes.
-    pub fn new(body: &Body, shards: NonZeroU16) -> Option<Self> {
+    pub fn new(body: &ValidTransaction, shards: NonZeroU16) -> Option<Self> {
         body.operations().writes.is_empty().then(|| Self {
             operations: Arc::clone(body.operations()),
             parts: body.parts(shards),

@@ -4,8 +4,8 @@
 use trandb_common::Version;
 
 use crate::{
-    AttemptId, Body, Command, Digest, FailedCheck, MutationError, Reply, ShardId, TransactionId,
-    VersionedValue,
+    AttemptId, Command, Digest, FailedCheck, MutationError, Reply, ShardId, TransactionId,
+    ValidTransaction, VersionedValue,
 };
 
 /// A transaction requested by a client.
@@ -17,7 +17,7 @@ pub struct Transaction {
     /// retained.
     pub retain_outcome: bool,
     /// The checks, reads and writes.
-    pub body: Body,
+    pub body: ValidTransaction,
 }
 
 impl Transaction {

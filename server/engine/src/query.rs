@@ -1,13 +1,14 @@
-//! The read-only requests to a shard that concern more than one key.
+//! The read-only requests to a shard, other than the read of one key.
 
 use std::{cmp::Ordering, sync::Arc};
 
 use serde::{Deserialize, Serialize};
-use trandb_common::{Key, Version};
+use trandb_common::{Key, TransactionId, Version};
 
 use crate::{
-    AttemptId, Blocker, ChangePage, ChangeRecord, Check, InDoubtAttempt, LockRequest, LogTime,
-    Observation, Stamp, TransactionOps, Ttl, Unsettled,
+    AttemptId, BackupPage, Blocker, ChangePage, ChangeRecord, Check, InDoubtAttempt, LockRequest,
+    LogTime, Observation, Stamp, TransactionOps, TransactionStatus, Ttl, UnfinalizedCommit,
+    Unsettled,
 };
 
 /// Selects the keys that start with `prefix` and lie within all bounds.
@@ -87,6 +88,15 @@ pub struct ListedEntry {
     pub ttl: Option<Ttl>,
 }
 
+/// Transactions that their coordinators left unfinished at a shard.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Unresolved {
+    /// Prepared attempts without a decision.
+    pub in_doubt: Vec<InDoubtAttempt>,
+    /// Committed transactions that some participants may not have finalized.
+    pub unfinalized: Vec<UnfinalizedCommit>,
+}
+
 /// A read-only request. Its reply has the same name, or is [`QueryReply::CursorExpired`] if the change log
 /// does not have the stamp `after`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -147,6 +157,24 @@ pub enum Query {
     /// Finds the prepared attempts that write a selected key. Some may be committed and answered already, and
     /// listings and counts lack their writes until the finalize.
     PreparedWriters(ListQuery),
+    /// Lists the selected keys.
+    List(ListQuery),
+    /// Returns the status of a transaction, as far as this shard knows it.
+    TransactionStatus(TransactionId),
+    /// Finds the transactions that their coordinators left unfinished.
+    Unresolved {
+        /// Only those that began at this log time or earlier.
+        since: LogTime,
+        /// Maximum number of each kind.
+        limit: usize,
+    },
+    /// Returns a [page of a backup](crate::Shard::backup_page).
+    BackupPage {
+        /// The backup.
+        attempt: AttemptId,
+        /// The last key of the previous page.
+        after: Option<Key>,
+    },
 }
 
 /// The reply to a [`Query`].
@@ -174,4 +202,12 @@ pub enum QueryReply {
     Blocker(Option<Blocker>),
     /// The attempts.
     PreparedWriters(Vec<InDoubtAttempt>),
+    /// The keys.
+    List(Vec<ListedEntry>),
+    /// `None` if the shard does not know the transaction.
+    TransactionStatus(Option<TransactionStatus>),
+    /// The transactions.
+    Unresolved(Unresolved),
+    /// `None` if the shard has no view for this backup.
+    BackupPage(Option<BackupPage>),
 }

@@ -43,7 +43,7 @@ mod time;
 
 pub use self::backup::BackupPage;
 pub use self::snapshot::{InvalidSnapshot, SnapshotCursor, SnapshotRestorer};
-use self::{backup::BackupLease, fingerprint::Fingerprint, home::RecordOutcome};
+use self::{backup::RunningBackup, fingerprint::Fingerprint, home::RecordOutcome};
 
 /// The state of one shard.
 ///
@@ -60,7 +60,7 @@ pub struct Shard {
     lock_queue: LockQueue,
     attempts: Attempts,
     outcomes: Outcomes,
-    backup: Option<BackupLease>,
+    backup: Option<RunningBackup>,
     change_log: Option<ChangeLog>,
     /// The stamp of the command that is being applied.
     command_stamp: Stamp,
@@ -313,11 +313,11 @@ impl Shard {
             }
             Command::LogChanges { expires, now } => {
                 self.advance_clock(*now);
-                self.lease_change_log(*expires)
+                self.keep_change_log(*expires)
             }
             Command::LogChangesAndDeadlines { expires, now } => {
                 self.advance_clock(*now);
-                self.lease_change_log_with_deadlines(*expires)
+                self.keep_change_log_with_deadlines(*expires)
             }
             Command::Stamped(stamp, command) => self.apply_stamped(*stamp, command, Self::apply),
             Command::Steady(steady, command) => {

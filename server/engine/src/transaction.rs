@@ -1,6 +1,6 @@
 //! The body of a transaction: checks, reads and writes that happen atomically.
 //!
-//! A [`Body`] is valid by construction: within the limits, and without duplicate keys in a list. It
+//! A [`ValidTransaction`] is valid by construction: within the limits, and without duplicate keys in a list. It
 //! determines the participating shards, and the *home* among them, which decides.
 //!
 //! The home detects that an id is reused with another body. A body with another home escapes this
@@ -9,7 +9,7 @@
 //!
 //! # Digest
 //!
-//! [`Body::digest`] identifies a body, so that a reused id can be detected. It is the SHA-256 hash
+//! [`ValidTransaction::digest`] identifies a body, so that a reused id can be detected. It is the SHA-256 hash
 //! of the following bytes, without separators. A number has 8 bytes, little-endian. Keys and values
 //! are preceded by their length as a number; the first line is not.
 //!
@@ -48,7 +48,7 @@ use trandb_common::{InvalidTransaction, Mutation, TransactionOps, Update, Versio
 
 use crate::{ShardId, route};
 
-/// The hash of a transaction's body; see [`Body::digest`].
+/// The hash of a transaction's body; see [`ValidTransaction::digest`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Digest(pub [u8; 32]);
 
@@ -70,9 +70,9 @@ impl fmt::Debug for Digest {
 
 /// A valid transaction body that can be split among shards.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Body(Arc<TransactionOps>);
+pub struct ValidTransaction(Arc<TransactionOps>);
 
-impl Body {
+impl ValidTransaction {
     /// Validates `operations`.
     ///
     /// # Errors
@@ -204,7 +204,7 @@ mod tests {
     #[test]
     fn single_shard_part_shares_the_operations() {
         let writes = vec![put("a", "1"), put("b", "2")];
-        let body = Body::new(TransactionOps {
+        let body = ValidTransaction::new(TransactionOps {
             writes,
             ..TransactionOps::default()
         });
@@ -225,8 +225,8 @@ mod tests {
         checks: Vec<Check>,
         reads: &[&str],
         writes: Vec<Mutation>,
-    ) -> Result<Body, InvalidTransaction> {
-        Body::new(TransactionOps {
+    ) -> Result<ValidTransaction, InvalidTransaction> {
+        ValidTransaction::new(TransactionOps {
             checks,
             reads: reads.iter().map(|name| key(name)).collect(),
             writes,
@@ -289,7 +289,8 @@ mod tests {
     #[test]
     fn home_is_the_shard_of_first_write() {
         let shards = NonZeroU16::new(997).expect("not 0");
-        let home = |body: Result<Body, InvalidTransaction>| body.expect("legal").home(shards);
+        let home =
+            |body: Result<ValidTransaction, InvalidTransaction>| body.expect("legal").home(shards);
         let at = |name| route(&key(name), shards);
         let checks = || vec![check("c", None)];
         assert_eq!(home(body(checks(), &["r"], vec![put("w", "")])), at("w"));

@@ -30,10 +30,10 @@ use crate::{
     TransactionOps,
 };
 
-/// The lease of a place in a queue. A plain read or write ends before it, and needs no renewal.
-const LEASE: Duration = LOCK_WAIT_MAX.saturating_mul(2);
+/// The lifetime of a place in a queue. A plain read or write ends before it, and needs no renewal.
+const LIFETIME: Duration = LOCK_WAIT_MAX.saturating_mul(2);
 
-/// The time between two renewals of the lease.
+/// The time between two renewals of the lifetime.
 const RENEW_INTERVAL: Duration = Duration::from_millis(700);
 
 /// The time after which a holder counts as stalled. Requests behind its waiters have half of
@@ -88,7 +88,7 @@ impl Waiter {
         }
     }
 
-    /// The commands that are due: they enter the queues, renew the lease, or leave behind a stalled holder.
+    /// The commands that are due: they enter the queues, extend the lifetime, or leave behind a stalled holder.
     pub fn commands(&mut self, now: LogTime) -> Vec<(ShardId, Command)> {
         let is_stalled = |(blocker, since): &(Blocker, LogTime)| {
             matches!(blocker, Blocker::Holder(_)) && now >= since.after(STALLED_AFTER)
@@ -103,7 +103,7 @@ impl Waiter {
             return Vec::new();
         }
         self.enqueued_at = Some(now);
-        let expires = now.after(LEASE);
+        let expires = now.after(LIFETIME);
         self.for_each_shard(|request| Command::Enqueue {
             request: Arc::clone(request),
             expires,

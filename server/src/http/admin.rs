@@ -8,17 +8,14 @@ use std::sync::Arc;
 use axum::{Json, extract::State};
 use http::{HeaderMap, Method, StatusCode, Uri};
 use trandb_common::{
-    ErrorCode, Problem,
+    ErrorCode,
     wire::{cluster::RecoveredGroup, transaction::JSON_CONTENT_TYPE},
 };
+use trandb_database::{Shards, cluster_admin::ClusterAdmin, sync::Instant};
 use trandb_engine::ShardId;
+use trandb_http::{headers, query, rejection::Rejection};
 
-use super::{Inner, headers, query, rejection::Rejection};
-use crate::{
-    Shards,
-    cluster_admin::{AdminError, ClusterAdmin},
-    sync::Instant,
-};
+use super::Inner;
 
 #[utoipa::path(
     post, path = "/cluster/remove", tag = "operation", operation_id = "remove_member",
@@ -141,26 +138,4 @@ fn cluster_admin<S: Shards>(inner: &Inner<S>) -> Result<&dyn ClusterAdmin, Rejec
 
 fn missing_parameter(name: &str) -> Rejection {
     query::invalid_query(format!("`{name}` is missing."))
-}
-
-impl From<AdminError> for Rejection {
-    fn from(error: AdminError) -> Self {
-        let code = match error {
-            AdminError::LastMember
-            | AdminError::CannotLead
-            | AdminError::MemberAlive(_)
-            | AdminError::WouldStartEmpty(_)
-            | AdminError::SurvivorRemoved(_)
-            | AdminError::MayHoldNewerData(_) => ErrorCode::ClusterConflict,
-            AdminError::UnknownMember => ErrorCode::MemberNotFound,
-            AdminError::UnknownShard => ErrorCode::InvalidQuery,
-            AdminError::AlreadyRecovered | AdminError::Unknown => ErrorCode::OutcomeUnknown,
-        };
-        let mut detail = error.to_string();
-        if let Some(first) = detail.get_mut(..1) {
-            first.make_ascii_uppercase();
-        }
-        detail.push('.');
-        Problem::new(code, detail).into()
-    }
 }

@@ -12,15 +12,10 @@ use http::{
     Uri,
     header::{CACHE_CONTROL, CONTENT_TYPE},
 };
-use trandb_common::ErrorCode;
+use trandb_database::{Shards, backup::encode, clock::wall_clock};
+use trandb_http::{query, rejection::Rejection};
 
-use super::{Inner, query, rejection::Rejection};
-use crate::{
-    Shards,
-    backup::{BackupError, encode},
-    local::wall_clock,
-    shards::ShardError,
-};
+use super::Inner;
 
 #[utoipa::path(
     get, path = "/backup", tag = "operation", operation_id = "backup",
@@ -48,21 +43,4 @@ pub(super) async fn backup<S: Shards>(
         (CACHE_CONTROL, "no-store"),
     ];
     Ok((headers, Body::from_stream(frames)).into_response())
-}
-
-impl From<BackupError> for Rejection {
-    fn from(error: BackupError) -> Self {
-        let (code, remedy) = match error {
-            BackupError::ProtocolTooOld => (ErrorCode::ClusterConflict, ""),
-            BackupError::InProgress => (ErrorCode::Overloaded, " Try again later."),
-            BackupError::Shard(ShardError::DiskFull) => (
-                ErrorCode::DiskFull,
-                " Try again when a snapshot has shortened the log. If that lasts, free some space.",
-            ),
-            BackupError::LockTimeout | BackupError::Lost | BackupError::Shard(_) => {
-                (ErrorCode::ShardUnavailable, " Try again.")
-            }
-        };
-        Self::new(code, format!("No backup was taken: {error}.{remedy}"))
-    }
 }

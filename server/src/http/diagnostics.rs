@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use axum::{Json, extract::State};
 use trandb_common::wire::diagnostics::{Diagnostics, InDoubtTransaction};
+use trandb_database::{Shards, clock::wall_clock};
+use trandb_telemetry::{logging, monitoring::ProcessInfo};
 
 use super::{App, Inner};
-use crate::{Shards, local::wall_clock, logging, monitoring::ProcessInfo};
 
 /// Upper bound of the listed transactions in doubt.
 const IN_DOUBT_LISTED_MAX: usize = 256;

@@ -10,13 +10,13 @@ use http::{
 };
 use http_body_util::BodyExt as _;
 use trandb_common::wire::watch::EVENT_STREAM_CONTENT_TYPE;
+use trandb_database::watch::parse_cursor;
+use trandb_http::{HandlerFuture, ResponseBody, rejection::Rejection};
 
 use super::{
-    Body, HandlerFuture,
-    rejection::Rejection,
-    watch::{CONTENT_TYPE_UTF_8, ErrorForm, LAST_EVENT_ID, WatchQuery},
+    watch::{CONTENT_TYPE_UTF_8, LAST_EVENT_ID},
+    watch_query::{ErrorForm, WatchQuery},
 };
-use crate::watch::parse_cursor;
 
 /// A page that ignores `lost` gets it again after this many seconds. It never gets events after a gap.
 const LOST_RETRY_SECONDS: u64 = 10;
@@ -59,10 +59,10 @@ impl RefusalAsEvent {
 
     async fn event(
         self,
-        refusal: Response<Body>,
+        refusal: Response<ResponseBody>,
         name: &str,
         retry_seconds: u64,
-    ) -> Response<Body> {
+    ) -> Response<ResponseBody> {
         let (mut head, body) = refusal.into_parts();
         let problem = body.collect().await.unwrap_or_default().to_bytes();
         let problem = String::from_utf8_lossy(&problem);

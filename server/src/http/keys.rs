@@ -8,23 +8,21 @@ use http::{
     request,
 };
 use trandb_common::{ErrorCode, Key, Problem, TransactionId, Version, path};
-use trandb_engine::{Check, Mutation, Reply, Ttl, VersionedValue};
-
-use super::{
-    Body, HandlerFuture, Inner, RequestBody,
+use trandb_database::{self as database, Shards, transactions};
+use trandb_engine::{Check, Mutation, Reply, TransactionOps, Ttl, VersionedValue};
+use trandb_http::{
+    HandlerFuture, RequestBody, ResponseBody, etag,
     headers::{self, Preconditions, Unmatchable},
     rejected,
     rejection::Rejection,
     upload::{self, IncomingBody},
 };
-use crate::{
-    Shards,
-    access::{Principal, Right},
-    database, transactions,
-};
+use trandb_security::{Principal, Right};
+
+use super::Inner;
 
 /// The `Allow` header of a key.
-pub(super) const METHODS: &str = "GET, HEAD, PUT, DELETE";
+const METHODS: &str = "GET, HEAD, PUT, DELETE";
 
 /// Handles a request for the key in `segment`.
 pub(super) fn handle<S: Shards, B: RequestBody>(
@@ -134,7 +132,7 @@ async fn get<S: Shards>(
     inner: Arc<Inner<S>>,
     Target { key, preconditions }: Target,
     head_only: bool,
-) -> Result<Response<Body>, Rejection> {
+) -> Result<Response<ResponseBody>, Rejection> {
     let found = inner.database.get_with_ttl(&key).await?;
     read_response(&inner, &key, found, &preconditions, head_only)
 }
@@ -145,7 +143,7 @@ pub(super) fn read_response<S>(
     found: Option<database::ValueWithTtl>,
     preconditions: &Preconditions,
     head_only: bool,
-) -> Result<Response<Body>, Rejection> {
+) -> Result<Response<ResponseBody>, Rejection> {
     let (found, ttl) = found.unzip();
     let mut response = value_response(inner, key, found, preconditions, head_only)?;
     if let Some(ttl) = ttl.flatten() {
@@ -162,7 +160,7 @@ fn value_response<S>(
     found: Option<VersionedValue>,
     preconditions: &Preconditions,
     head_only: bool,
-) -> Result<Response<Body>, Rejection> {
+) -> Result<Response<ResponseBody>, Rejection> {
     let Some(VersionedValue { value, version }) = found else {
         return Err(Rejection::new(
             ErrorCode::KeyNotFound,
@@ -179,7 +177,7 @@ fn value_response<S>(
             Ok(versioned_response(
                 StatusCode::NOT_MODIFIED,
                 version,
-                Body::empty(),
+                ResponseBody::empty(),
             ))
         } else {
             let rejection = Rejection::precondition_failed(Some(version));
@@ -191,13 +189,13 @@ fn value_response<S>(
     }
     let length = value.len();
     let body = if head_only {
-        Body::empty()
+        ResponseBody::empty()
     } else {
         let permit = inner
             .in_flight
             .try_acquire(length as u64)
             .ok_or_else(upload::overloaded)?;
-        Body::value(value, permit)
+        ResponseBody::value(value, permit)
     };
     let mut response = response_with_headers(&VALUE_HEADERS, version, body);
     if head_only {
@@ -237,9 +235,8 @@ async fn put<S: Shards, B: RequestBody>(
     id: Option<TransactionId>,
     ttl: Option<Ttl>,
     mut body: IncomingBody<B>,
-) -> Result<Response<Body>, Rejection> {
-    let time = inner.settings.body_timeout;
-    let upload = upload::read_value(&mut body, &inner.in_flight, time).await?;
+) -> Result<Response<ResponseBody>, Rejection> {
+    let upload = inner.read_value(&mut body).await?;
     write(
         &inner,
         id,
@@ -269,7 +266,7 @@ async fn delete<S: Shards>(
     inner: Arc<Inner<S>>,
     Target { key, preconditions }: Target,
     id: Option<TransactionId>,
-) -> Result<Response<Body>, Rejection> {
+) -> Result<Response<ResponseBody>, Rejection> {
     write(&inner, id, preconditions, Mutation::Delete { key }).await
 }
 
@@ -279,7 +276,7 @@ pub(super) async fn write<S: Shards>(
     id: Option<TransactionId>,
     preconditions: Preconditions,
     mutation: Mutation,
-) -> Result<Response<Body>, Rejection> {
+) -> Result<Response<ResponseBody>, Rejection> {
     let (sets_value, is_update) = (mutation.sets_value(), mutation.is_update());
     let reply = match id {
         None => inner
@@ -294,17 +291,17 @@ pub(super) async fn write<S: Shards>(
         Reply::Updated(VersionedValue { value, version }) => {
             // The write has happened, so its response counts even above the limit.
             let permit = inner.in_flight.force_acquire(value.len() as u64);
-            response_with_headers(&VALUE_HEADERS, version, Body::value(value, permit))
+            response_with_headers(&VALUE_HEADERS, version, ResponseBody::value(value, permit))
         }
         // A repeated append, whose result is not retained.
         Reply::Written(version) if is_update => {
-            versioned_response(StatusCode::NO_CONTENT, version, Body::empty())
+            versioned_response(StatusCode::NO_CONTENT, version, ResponseBody::empty())
         }
         Reply::Written(version) if sets_value => {
-            versioned_response(StatusCode::OK, version, Body::empty())
+            versioned_response(StatusCode::OK, version, ResponseBody::empty())
         }
         _ => {
-            let mut response = Response::new(Body::empty());
+            let mut response = Response::new(ResponseBody::empty());
             *response.status_mut() = StatusCode::NO_CONTENT;
             response
         }
@@ -335,7 +332,7 @@ async fn write_once<S: Shards>(
         key: key.clone(),
         version,
     });
-    let transaction = super::transactions::single_write(id, check, write)?;
+    let transaction = single_write(id, check, write)?;
     let failed = match inner.database.transact(transaction).await {
         Ok(transactions::Committed {
             versions, reads, ..
@@ -362,6 +359,25 @@ async fn write_once<S: Shards>(
         .into())
 }
 
+/// Converts a write with an id into a transaction of that write and its condition.
+fn single_write(
+    id: TransactionId,
+    check: Option<Check>,
+    write: Mutation,
+) -> Result<transactions::TransactionSpec, Rejection> {
+    let operations = TransactionOps {
+        checks: check.into_iter().collect(),
+        reads: Vec::new(),
+        writes: vec![write],
+    };
+    let body = trandb_engine::ValidTransaction::new(operations);
+    Ok(transactions::TransactionSpec {
+        id: Some(id),
+        body: body.map_err(|error| Rejection::from(Problem::from(&error)))?,
+        timeout: trandb_common::limits::LOCK_WAIT_MAX,
+    })
+}
+
 /// The headers of every response with a version. `ETag` is a placeholder.
 static VERSIONED_HEADERS: LazyLock<HeaderMap> = LazyLock::new(|| {
     let mut headers = HeaderMap::new();
@@ -379,18 +395,26 @@ static VALUE_HEADERS: LazyLock<HeaderMap> = LazyLock::new(|| {
     headers
 });
 
-fn versioned_response(status: StatusCode, version: Version, body: Body) -> Response<Body> {
+fn versioned_response(
+    status: StatusCode,
+    version: Version,
+    body: ResponseBody,
+) -> Response<ResponseBody> {
     let mut response = response_with_headers(&VERSIONED_HEADERS, version, body);
     *response.status_mut() = status;
     response
 }
 
 /// Builds a response from a header template: cloning costs half as much as inserting.
-fn response_with_headers(headers: &HeaderMap, version: Version, body: Body) -> Response<Body> {
+fn response_with_headers(
+    headers: &HeaderMap,
+    version: Version,
+    body: ResponseBody,
+) -> Response<ResponseBody> {
     let mut response = Response::new(body);
     *response.headers_mut() = headers.clone();
     if let Some(tag) = response.headers_mut().get_mut(ETAG) {
-        *tag = headers::etag(version);
+        *tag = etag(version);
     }
     response
 }

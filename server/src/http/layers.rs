@@ -2,26 +2,27 @@
 //!
 //! A layer wraps the handler's future only if it has work for that request. So a layer that is off costs a branch.
 
-use std::{future::ready, net::SocketAddr, sync::Arc};
+use std::{future::ready, sync::Arc};
 
 use http::{Response, StatusCode, request};
 use http_body::Body as _;
 use prometheus_client::registry::Registry;
 use tokio::time::sleep;
-use trandb_common::{Problem, limits::VALUE_BYTES_MAX};
+use trandb_common::limits::VALUE_BYTES_MAX;
+use trandb_database::Shards;
+use trandb_http::{
+    Arrival, HandlerFuture, RequestBody, ResponseBody, rejected, rejection::Rejection,
+    upload::IncomingBody,
+};
+use trandb_security::{AccessControl, Audience, Principal, challenge::Challenge};
+use trandb_telemetry::{
+    metrics::RequestLabels,
+    traces::{Observation, Telemetry},
+};
 use trandb_trace::Recorder;
 
-use super::{
-    App, Body, HandlerFuture, RequestBody, challenge::Challenge, event_source::RefusalAsEvent,
-    rejected, rejection::Rejection, routes, upload::IncomingBody, watch_tickets,
-};
-use crate::{
-    Shards,
-    access::{AccessControl, Audience, Principal},
-    metrics::RequestLabels,
-    telemetry::{Observation, Telemetry},
-    testing::Testing,
-};
+use super::{App, event_source::RefusalAsEvent, routes, watch_tickets};
+use crate::testing::Testing;
 
 /// The settings of the layers.
 #[derive(Debug, Clone, Default)]
@@ -38,13 +39,7 @@ impl Layers {
     /// Registers the metrics of the layers that are on.
     pub(super) fn register(&self, registry: &mut Registry) {
         self.access.register(registry);
-        if let Some(exporter) = &self.telemetry.exporter {
-            registry.register(
-                "traces_dropped",
-                "Traces that did not reach the collector",
-                exporter.dropped.clone(),
-            );
-        }
+        self.telemetry.register(registry);
     }
 
     /// Writes the queued lines and traces. Called before the process exits.
@@ -56,14 +51,6 @@ impl Layers {
             audit.flush();
         }
     }
-}
-
-/// The facts about a request that only its connection has.
-#[derive(Debug, Default)]
-pub(crate) struct Arrival {
-    pub(crate) client: Option<SocketAddr>,
-    /// The error of the connection's own checks.
-    pub(crate) refusal: Option<Box<Problem>>,
 }
 
 impl<S: Shards> App<S> {
@@ -194,7 +181,7 @@ impl<S: Shards> App<S> {
 async fn observe(
     handler: HandlerFuture,
     observation: Box<Observation>,
-) -> Result<Response<Body>, Rejection> {
+) -> Result<Response<ResponseBody>, Rejection> {
     let (result, spans) = Recorder::run(handler).await;
     let mut response = result.unwrap_or_else(Rejection::into_response);
     observation.add_headers(response.headers_mut());
@@ -205,7 +192,7 @@ async fn observe(
 /// Runs `finish` on the handler's response.
 fn after(
     handler: HandlerFuture,
-    finish: impl FnOnce(&mut Response<Body>) + Send + 'static,
+    finish: impl FnOnce(&mut Response<ResponseBody>) + Send + 'static,
 ) -> HandlerFuture {
     Box::pin(async {
         let mut response = handler.await.unwrap_or_else(Rejection::into_response);
@@ -215,7 +202,7 @@ fn after(
 }
 
 fn no_content() -> HandlerFuture {
-    let mut response = Response::new(Body::empty());
+    let mut response = Response::new(ResponseBody::empty());
     *response.status_mut() = StatusCode::NO_CONTENT;
     Box::pin(ready(Ok(response)))
 }

@@ -4,25 +4,26 @@ use std::{borrow::Cow, sync::Arc};
 
 use axum::{
     Extension,
-    extract::{Request, State},
+    extract::State,
     response::{IntoResponse as _, Response},
 };
-use http::header::{CACHE_CONTROL, CONTENT_TYPE};
+use http::{
+    header::{CACHE_CONTROL, CONTENT_TYPE},
+    request,
+};
 use serde::Serialize;
 use trandb_common::{
     InvalidKey, Key,
     limits::{KEY_BYTES_MAX, LIST_LIMIT_DEFAULT, LIST_LIMIT_MAX},
     wire::keys::{KeyCount, KeyPage},
 };
+use trandb_database::{self as database, Database, Shards};
+use trandb_engine::ListQuery;
+use trandb_http::{ResponseBody, headers, query, rejection::Rejection, upload};
+use trandb_security::{Principal, forbidden};
 use utoipa::IntoParams;
 
-use super::{Body, Inner, headers, query, rejection::Rejection, upload};
-use crate::{
-    Database, Shards,
-    access::{Principal, forbidden},
-    database,
-    shards::ListQuery,
-};
+use super::Inner;
 
 #[derive(IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -72,9 +73,8 @@ pub(super) struct RangeParameters {
 pub(super) async fn list<S: Shards>(
     State(inner): State<Arc<Inner<S>>>,
     Extension(principal): Extension<Principal>,
-    request: Request,
+    head: request::Parts,
 ) -> Result<Response, Rejection> {
-    let (head, _) = request.into_parts();
     headers::reject_conditions(&head.method, &head.headers)?;
     let (listing, is_consistent) = parse_listing(head.uri.query().unwrap_or_default())?;
     let ranges = readable_ranges(&principal, &listing)?;
@@ -104,9 +104,8 @@ pub(super) async fn list<S: Shards>(
 pub(super) async fn count<S: Shards>(
     State(inner): State<Arc<Inner<S>>>,
     Extension(principal): Extension<Principal>,
-    request: Request,
+    head: request::Parts,
 ) -> Result<Response, Rejection> {
-    let (head, _) = request.into_parts();
     headers::reject_conditions(&head.method, &head.headers)?;
     let names = ["prefix", "start", "end", "after", "consistent"];
     let [range @ .., consistent] = query::values(head.uri.query().unwrap_or_default(), names)?;
@@ -143,7 +142,11 @@ pub(super) fn json_response<S>(
         (CONTENT_TYPE, "application/json"),
         (CACHE_CONTROL, "no-store"),
     ];
-    Ok((headers, axum::body::Body::new(Body::buffered(json, permit))).into_response())
+    Ok((
+        headers,
+        axum::body::Body::new(ResponseBody::buffered(json, permit)),
+    )
+        .into_response())
 }
 
 /// The readable parts of a range, in its order. Other keys are not visited, so `next` reveals none.

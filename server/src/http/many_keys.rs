@@ -2,29 +2,25 @@
 
 use std::sync::Arc;
 
-use axum::{
-    Extension,
-    extract::{Request, State},
-    response::Response,
-};
+use axum::{Extension, extract::State, response::Response};
+use http::request;
 use trandb_common::{
     ErrorCode, Key, Mutation, Problem, TransactionOps,
     limits::{LIST_LIMIT_MAX, TRANSACTION_TIMEOUT_DEFAULT},
     wire::keys::{DeletedKeys, KeyValues},
 };
+use trandb_database::{
+    Shards,
+    transactions::{self, TransactionSpec},
+};
+use trandb_engine::ListQuery;
+use trandb_http::{ResponseBody, headers, query, rejection::Rejection};
+use trandb_security::{Principal, Right};
 
 use super::{
-    Inner, headers,
+    Inner,
     listing::{RangeParameters, parse_limit, parse_range},
-    query,
-    rejection::Rejection,
     transactions::{Format, encode_response, key_value},
-};
-use crate::{
-    Shards,
-    access::{Principal, Right},
-    shards::ListQuery,
-    transactions::{self, TransactionSpec},
 };
 
 #[utoipa::path(
@@ -39,9 +35,8 @@ use crate::{
 pub(super) async fn get<S: Shards>(
     State(inner): State<Arc<Inner<S>>>,
     Extension(principal): Extension<Principal>,
-    request: Request,
-) -> Result<Response, Rejection> {
-    let (head, _) = request.into_parts();
+    head: request::Parts,
+) -> Result<Response<ResponseBody>, Rejection> {
     headers::reject_conditions(&head.method, &head.headers)?;
     let keys = query::pairs(head.uri.query().unwrap_or_default(), ["key"])?.into_iter();
     let keys =
@@ -66,7 +61,7 @@ pub(super) async fn get<S: Shards>(
     };
     let found = found.ok_or(transactions::Error::ShardUnavailable)?;
     let values = keys.iter().zip(found).map(key_value).collect();
-    Ok(encode_response(&inner, Format::Json, &KeyValues { values }).map(axum::body::Body::new))
+    Ok(encode_response(&inner, Format::Json, &KeyValues { values }))
 }
 
 #[utoipa::path(
@@ -85,9 +80,8 @@ pub(super) async fn get<S: Shards>(
 pub(super) async fn delete<S: Shards>(
     State(inner): State<Arc<Inner<S>>>,
     Extension(principal): Extension<Principal>,
-    request: Request,
-) -> Result<Response, Rejection> {
-    let (head, _) = request.into_parts();
+    head: request::Parts,
+) -> Result<Response<ResponseBody>, Rejection> {
     headers::reject_conditions(&head.method, &head.headers)?;
     let (range, is_dry_run) = parse_deletion(head.uri.query().unwrap_or_default())?;
     if let Some(problem) = principal.prefix_refusal(Right::Update, &range.prefix) {
@@ -128,7 +122,7 @@ pub(super) async fn delete<S: Shards>(
             error => error.into(),
         })?;
     }
-    Ok(encode_response(&inner, Format::Json, &result).map(axum::body::Body::new))
+    Ok(encode_response(&inner, Format::Json, &result))
 }
 
 pub(super) fn deletion_unknown() -> Rejection {
@@ -160,7 +154,8 @@ fn parse_deletion(query: &str) -> Result<(ListQuery, bool), Rejection> {
 
 /// Creates a transaction without an id.
 fn anonymous(operations: TransactionOps) -> Result<TransactionSpec, Rejection> {
-    let body = trandb_engine::Body::new(operations).map_err(|error| Problem::from(&error))?;
+    let body =
+        trandb_engine::ValidTransaction::new(operations).map_err(|error| Problem::from(&error))?;
     Ok(TransactionSpec {
         id: None,
         body,

@@ -1,21 +1,16 @@
-//! The HTTP service without sockets: [`App`].
+//! The routes and their handlers: [`App`], the whole service without sockets.
 //!
-//! `/keys/{key}` and `/transactions` bypass axum's router. It would cost a tenth of the throughput of small
-//! reads without a benefit, since the raw path must be split before it is decoded. All other paths use the
-//! router.
+//! `routes.rs` has the table of routes, and axum's router serves them. Only `/keys/{key}` bypasses the router,
+//! which would cost a tenth of the throughput of small reads.
 //!
 //! Every error response is an `application/problem+json`, including those of the framework. Only input that
 //! is not HTTP gets a bare 400 or 431 from hyper, which then closes the connection.
 
 mod admin;
 mod backup;
-mod body;
-mod challenge;
 mod diagnostics;
 mod event_source;
 mod faults;
-mod headers;
-mod json;
 mod keys;
 mod layers;
 mod listing;
@@ -24,21 +19,18 @@ mod metrics;
 pub mod openapi;
 mod ops;
 mod page;
-mod query;
 mod readiness;
-mod rejection;
 mod reset;
 mod routes;
 mod slow;
 mod transactions;
 mod updates;
-mod upload;
 mod watch;
+mod watch_query;
 mod watch_tickets;
 
 use std::{
     convert::Infallible,
-    future::{Future, ready},
     pin::Pin,
     sync::{
         Arc, OnceLock,
@@ -48,38 +40,29 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
-use http::{HeaderValue, Request, Response, request};
-use tokio::time::Instant;
-use trandb_common::{ErrorCode, Key, Problem, path, wire::Limits};
-
-pub(crate) use self::{
-    body::ResponseLost, layers::Arrival, routes::is_health_path, updates::key_action,
-};
-pub use self::{
-    body::{Body, BoxError},
-    layers::Layers,
-};
-use self::{rejection::Rejection, upload::IncomingBody};
-use crate::{
-    Database, Shards,
-    access::{Principal, Tarpit},
-    database::{self, ValueWithTtl},
+use http::{Method, Request, Response, header::CONTENT_LENGTH, request};
+use trandb_common::{ErrorCode, Key, Problem, wire::Limits};
+use trandb_database::{Database, Shards, ValueWithTtl};
+use trandb_http::{
+    Arrival, HandlerFuture, Service, headers,
     in_flight::InFlightBytes,
+    key_segment, rejected,
+    rejection::Rejection,
+    upload::{self, IncomingBody, ReceivedValue},
+};
+pub use trandb_http::{BoxError, Phase, RequestBody, ResponseBody, ResponseFuture};
+use trandb_security::{AccessControl, Principal, Tarpit};
+use trandb_telemetry::{
     metrics::{Metrics, RequestLabels},
     monitoring::ProcessInfo,
+    traces::Telemetry,
 };
 
-/// A request body from any source: a socket, a test or a simulated network.
-pub trait RequestBody:
-    http_body::Body<Data = Bytes, Error: Into<BoxError> + Send> + Send + Unpin + 'static
-{
-}
+pub use self::layers::Layers;
 
-impl<B> RequestBody for B where
-    B: http_body::Body<Data = Bytes, Error: Into<BoxError> + Send> + Send + Unpin + 'static
-{
-}
+/// Another name of [`ResponseBody`].
+#[deprecated = "use `ResponseBody`"]
+pub type Body = ResponseBody;
 
 /// Settings of the service.
 #[derive(Debug, Clone)]
@@ -90,18 +73,6 @@ pub struct Settings {
     pub body_timeout: Duration,
 }
 
-/// Phase of a server's lifetime.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[repr(u8)]
-pub enum Phase {
-    /// Ready for requests.
-    Serving = 0,
-    /// Not ready, but still serving, so that load balancers can react.
-    LameDuck = 1,
-    /// Requests in flight finish, and new ones are rejected.
-    Draining = 2,
-}
-
 /// A cheaply cloned handle to the service.
 #[derive(Debug)]
 pub struct App<S> {
@@ -109,6 +80,7 @@ pub struct App<S> {
     router: axum::Router,
 }
 
+/// The state that handlers share.
 #[derive(Debug)]
 struct Inner<S> {
     database: Database<S>,
@@ -164,16 +136,6 @@ impl<S: Shards> App<S> {
         &self.inner.in_flight
     }
 
-    /// The counters of the service.
-    pub(crate) fn metrics(&self) -> &Metrics {
-        &self.inner.metrics
-    }
-
-    /// The settings of access control and telemetry.
-    pub(crate) fn layers(&self) -> &Layers {
-        &self.inner.layers
-    }
-
     /// Enters a later phase. An earlier one is ignored.
     pub fn enter(&self, phase: Phase) {
         self.inner.phase.fetch_max(phase as u8, Ordering::Relaxed);
@@ -182,53 +144,10 @@ impl<S: Shards> App<S> {
         }
     }
 
-    /// Returns whether new requests are rejected because the server is shutting down.
-    pub(crate) fn is_draining(&self) -> bool {
-        self.inner.has_reached(Phase::Draining)
-    }
-
-    /// Returns whether new requests for data are rejected.
-    pub(crate) fn refuses_data(&self) -> bool {
-        self.inner.refuses_data()
-    }
-
-    /// The response to a GET without preconditions.
-    pub(crate) fn read_response(&self, key: &Key, found: Option<ValueWithTtl>) -> Response<Body> {
-        keys::read_response(
-            &self.inner,
-            key,
-            found,
-            &headers::Preconditions::default(),
-            false,
-        )
-        .unwrap_or_else(Rejection::into_response)
-    }
-
     /// Handles one request.
     pub fn handle<B: RequestBody>(&self, request: Request<B>) -> ResponseFuture {
         let (head, body) = request.into_parts();
         self.handle_parts(head, body, Arrival::default())
-    }
-
-    /// Handles one request, given as its parts.
-    pub(crate) fn handle_parts<B: RequestBody>(
-        &self,
-        head: request::Parts,
-        body: B,
-        arrival: Arrival,
-    ) -> ResponseFuture {
-        let request_id = headers::request_id(&head.headers);
-        let labels = RequestLabels::new(&head.method, routes::path_template(head.uri.path()));
-        let body = IncomingBody::new(body, headers::expects_continue(&head.headers));
-        let (handler, is_admitted) = self.layered_handler(head, body, labels, arrival);
-        ResponseFuture {
-            handler,
-            is_admitted,
-            request_id,
-            metrics: Arc::clone(&self.inner.metrics),
-            labels,
-            waiting_since: None,
-        }
     }
 
     /// Handles an admitted request.
@@ -239,93 +158,109 @@ impl<S: Shards> App<S> {
         body: IncomingBody<B>,
         principal: Principal,
     ) -> HandlerFuture {
-        match self.handle_data(&head, body, &principal) {
-            Some(handler) => handler,
-            None => self.handle_with_router(head, principal),
+        let Some(segment) = key_segment(head.uri.path()) else {
+            return self.route(head, axum::body::Body::new(body), principal);
+        };
+        if self.refuses_data() {
+            return rejected(self.inner.refusal());
         }
+        keys::handle(Arc::clone(&self.inner), segment, &head, body, &principal)
     }
 
-    /// Handles requests for keys and transactions. Returns `None` for all other paths.
-    fn handle_data<B: RequestBody>(
+    /// Passes a request to the router.
+    fn route(
         &self,
-        head: &request::Parts,
-        body: IncomingBody<B>,
-        principal: &Principal,
-    ) -> Option<HandlerFuture> {
-        let inner = Arc::clone(&self.inner);
-        let refuses_data = self.refuses_data();
-        if let Some(segment) = key_segment(head.uri.path()) {
-            if refuses_data {
-                return Some(rejected(inner.refusal()));
-            }
-            Some(keys::handle(inner, segment, head, body, principal))
-        } else if let Some(target) = key_action(head.uri.path()) {
-            if refuses_data {
-                return Some(rejected(inner.refusal()));
-            }
-            Some(updates::handle(inner, target, head, body, principal).unwrap_or_else(rejected))
-        } else {
-            let request = transactions::parse_request(head)?;
-            if refuses_data {
-                return Some(rejected(inner.refusal()));
-            }
-            Some(transactions::handle(inner, request, body, principal))
+        mut head: request::Parts,
+        body: axum::body::Body,
+        principal: Principal,
+    ) -> HandlerFuture {
+        if let Some(refusal) = routes::refusal(&self.inner, &head) {
+            return rejected(refusal);
         }
-    }
-
-    /// Handles all other paths. None of them reads a body.
-    fn handle_with_router(&self, mut head: request::Parts, principal: Principal) -> HandlerFuture {
+        let has_body = head.method != Method::HEAD;
         head.extensions.insert(principal);
-        let request = Request::from_parts(head, axum::body::Body::empty());
+        let request = Request::from_parts(head, body);
         let response = tower_service::Service::call(&mut self.router.clone(), request);
-        Box::pin(async {
-            match response.await {
-                Ok(response) => Ok(response.map(Body::from)),
-                Err(never) => match never {},
+        Box::pin(async move {
+            let Ok(mut response) = response.await;
+            if has_body {
+                // The connection adds it as the last header, as the fast path does.
+                response.headers_mut().remove(CONTENT_LENGTH);
             }
+            Ok(response.map(ResponseBody::from))
         })
     }
 }
 
-/// The boxed future of a handler.
-///
-/// It captures the parsed request instead of the whole head. Nested futures that each reserve space for
-/// their arguments would exceed 1 KiB for a PUT, and an allocation of that size costs ten times as much as a
-/// smaller one.
-type HandlerFuture = Pin<Box<dyn Future<Output = Result<Response<Body>, Rejection>> + Send>>;
+impl<S: Shards> Service for App<S> {
+    type Shards = S;
 
-/// The future of a response.
-#[must_use = "the request is handled only if this is polled"]
-pub struct ResponseFuture {
-    handler: HandlerFuture,
-    /// Whether the request has passed access control, on a route that is not public.
-    pub(crate) is_admitted: bool,
-    request_id: Option<Box<HeaderValue>>,
-    metrics: Arc<Metrics>,
-    labels: RequestLabels,
-    /// Time of the first poll that was pending.
-    waiting_since: Option<Instant>,
-}
+    fn handle_parts<B: RequestBody>(
+        &self,
+        head: request::Parts,
+        body: B,
+        arrival: Arrival,
+    ) -> ResponseFuture {
+        let request_id = headers::request_id(&head.headers);
+        let labels = RequestLabels::new(&head.method, routes::path_template(head.uri.path()));
+        let body = IncomingBody::new(body, headers::expects_continue(&head.headers));
+        let (handler, is_admitted) = self.layered_handler(head, body, labels, arrival);
+        let metrics = Arc::clone(&self.inner.metrics);
+        ResponseFuture::new(handler, is_admitted, request_id, metrics, labels)
+    }
 
-impl Future for ResponseFuture {
-    type Output = Response<Body>;
+    fn read_response(&self, key: &Key, found: Option<ValueWithTtl>) -> Response<ResponseBody> {
+        let preconditions = headers::Preconditions::default();
+        keys::read_response(&self.inner, key, found, &preconditions, false)
+            .unwrap_or_else(Rejection::into_response)
+    }
 
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let Poll::Ready(result) = self.handler.as_mut().poll(cx) else {
-            self.waiting_since.get_or_insert_with(Instant::now);
-            return Poll::Pending;
-        };
-        let mut response = result.unwrap_or_else(Rejection::into_response);
-        headers::return_request_id(self.request_id.take(), response.headers_mut());
-        self.metrics.record_response(self.labels, &response);
-        if let Some(since) = self.waiting_since {
-            self.metrics.record_wait(self.labels, since.elapsed());
-        }
-        Poll::Ready(response)
+    fn is_health_path(path: &str) -> bool {
+        routes::is_health_path(path)
+    }
+
+    fn enter(&self, phase: Phase) {
+        Self::enter(self, phase);
+    }
+
+    fn is_draining(&self) -> bool {
+        self.inner.has_reached(Phase::Draining)
+    }
+
+    fn refuses_data(&self) -> bool {
+        self.inner.refuses_data()
+    }
+
+    fn database(&self) -> &Database<S> {
+        &self.inner.database
+    }
+
+    fn in_flight(&self) -> &Arc<InFlightBytes> {
+        &self.inner.in_flight
+    }
+
+    fn metrics(&self) -> &Metrics {
+        &self.inner.metrics
+    }
+
+    fn access(&self) -> &AccessControl {
+        &self.inner.layers.access
+    }
+
+    fn telemetry(&self) -> &Telemetry {
+        &self.inner.layers.telemetry
     }
 }
 
 impl<S> Inner<S> {
+    /// Reads a body of at most the size of a value, within the limits on time and on the bytes in flight.
+    fn read_value(
+        &self,
+        body: &mut impl RequestBody,
+    ) -> impl Future<Output = Result<ReceivedValue, Rejection>> {
+        upload::read_value(body, &self.in_flight, self.settings.body_timeout)
+    }
+
     fn has_reached(&self, phase: Phase) -> bool {
         self.phase.load(Ordering::Relaxed) >= phase as u8
     }
@@ -347,17 +282,6 @@ impl<S: Shards> Inner<S> {
     }
 }
 
-/// Returns the last segment of `/keys/{key}`, still encoded, and `None` for every other path.
-fn key_segment(path: &str) -> Option<&str> {
-    let segment = path.strip_prefix(path::KEYS)?.strip_prefix('/')?;
-    (!path::contains(segment, b'/')).then_some(segment)
-}
-
-/// The response to a failed request for one key without preconditions.
-pub(crate) fn error_response(error: database::Error) -> Response<Body> {
-    Rejection::from(error).into_response()
-}
-
 fn draining() -> Rejection {
     Problem::new(
         ErrorCode::NotReady,
@@ -374,13 +298,9 @@ fn evicted() -> Rejection {
     )
 }
 
-fn rejected(rejection: Rejection) -> HandlerFuture {
-    Box::pin(ready(Err(rejection)))
-}
-
 /// The service as a tower service, for tests and clients in the same process.
 impl<S: Shards, B: RequestBody> tower_service::Service<Request<B>> for App<S> {
-    type Response = Response<Body>;
+    type Response = Response<ResponseBody>;
     type Error = Infallible;
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Infallible>> + Send>>;
 

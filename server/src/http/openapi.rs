@@ -5,18 +5,12 @@
 //!
 //! The contract tests compare every recorded response with the description.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::LazyLock,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
-use axum::Json;
 use serde_json::{Value, json};
 use trandb_common::{ErrorCode, Outcome, PROBLEM_CONTENT_TYPE, limits::VALUE_BYTES_MAX};
+use trandb_security::Audience;
 use utoipa::OpenApi;
-
-use super::routes::{self, Operations};
-use crate::access::Audience;
 
 /// The general part of the description.
 #[derive(OpenApi)]
@@ -81,25 +75,19 @@ const TAGS: &str = concat!(
 /// A version as a strong entity tag.
 const ETAG: &str = "^\"[!#-~]+\"$";
 
-#[utoipa::path(
-    get, path = "/openapi.json", tag = "operation", operation_id = "openapi",
-    summary = "This description",
-    responses((status = 200, description = "OpenAPI 3.1", body = Object)),
-)]
-pub(super) async fn document() -> Json<&'static Value> {
-    static DOCUMENT: LazyLock<Value> = LazyLock::new(build_document);
-    Json(&DOCUMENT)
-}
-
-/// Completes the generated description.
-fn build_document() -> Value {
+/// Completes the description that the handlers have generated. `error_codes` gets a path and a method.
+pub(super) fn document(
+    operations: utoipa::openapi::OpenApi,
+    error_codes: fn(&str, &str) -> &'static [ErrorCode],
+    audience: fn(&str) -> Audience,
+) -> Value {
     // The document is constant text: serialization cannot fail.
-    let generated = ApiDoc::openapi().merge_from(Operations::openapi());
+    let generated = ApiDoc::openapi().merge_from(operations);
     let mut document = serde_json::to_value(generated).unwrap_or_default();
     for (name, path) in named_members(&mut document, "paths") {
         for (method, operation) in path.as_object_mut().into_iter().flatten() {
-            let mut errors = routes::error_codes(name, method).to_vec();
-            if routes::audience(name) != Audience::Public {
+            let mut errors = error_codes(name, method).to_vec();
+            if audience(name) != Audience::Public {
                 errors.push(ErrorCode::Unauthorized);
                 // The empty requirement stands for a server without `--tokens`.
                 operation["security"] = json!([{}, { "bearer": [] }, { "basic": [] }]);

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use axum::{Json, extract::State};
 use trandb_common::wire::{Limits, cluster::ClusterOverview};
+use trandb_database::Shards;
 
 use super::Inner;
-use crate::Shards;
 
 #[utoipa::path(
     get, path = "/livez", tag = "operation", operation_id = "livez",

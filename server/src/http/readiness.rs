@@ -12,10 +12,11 @@ use axum::{
 use http::Uri;
 use trandb_cluster::{node::ProblemKind, node_health::MemoryUsage};
 use trandb_common::{ErrorCode, wire::cluster::ClusterOverview};
+use trandb_database::Shards;
+use trandb_http::{Phase, rejection::Rejection};
 use trandb_storage::DiskState;
 
-use super::{Inner, Phase, draining, evicted, rejection::Rejection};
-use crate::Shards;
+use super::{Inner, draining, evicted};
 
 #[utoipa::path(
     get, path = "/readyz", tag = "operation", operation_id = "readyz",

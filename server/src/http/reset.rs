@@ -5,10 +5,12 @@ use std::{collections::BTreeMap, sync::Arc};
 use axum::extract::State;
 use http::{HeaderMap, Method, StatusCode, Uri};
 use trandb_common::{ErrorCode, Key, Mutation, limits::LIST_LIMIT_MAX};
+use trandb_database::{self as database, Database, Shards};
 use trandb_engine::{Condition, ListQuery};
+use trandb_http::{headers, query, rejection::Rejection};
+use trandb_security::forbidden;
 
-use super::{Inner, headers, query, rejection::Rejection};
-use crate::{Database, Shards, access::forbidden, database};
+use super::Inner;
 
 #[utoipa::path(
     post, path = "/testing/reset", tag = "operation", operation_id = "reset",

@@ -5,25 +5,24 @@
 //! and the error codes of its responses. A row without one of these does not compile, and a handler
 //! without a row is dead code.
 
-use std::sync::Arc;
-
-use axum::{
-    Router,
-    extract::{Request, State},
-    middleware::{self, Next},
-    response::Response,
-    routing::MethodRouter,
+use std::{
+    future::ready,
+    sync::{Arc, LazyLock},
 };
-use http::{Method, Uri};
+
+use axum::{Json, Router, extract::Request, response::Response, routing::MethodRouter};
+use http::{Method, Uri, request};
+use serde_json::Value;
 use trandb_common::ErrorCode;
+use trandb_database::Shards;
+use trandb_http::{Phase, key_segment, rejection::Rejection};
+use trandb_security::Audience;
 use utoipa::OpenApi;
 
 use super::{
-    Inner, Phase, admin, backup, diagnostics, draining, key_segment, keys, listing, many_keys,
-    metrics, openapi, ops, page, readiness, rejection::Rejection, reset, slow, transactions,
-    updates, watch, watch_tickets,
+    Inner, admin, backup, diagnostics, keys, listing, many_keys, metrics, openapi, ops, page,
+    readiness, reset, slow, transactions, updates, watch, watch_tickets,
 };
-use crate::{Shards, access::Audience};
 
 /// Generates everything from rows of the form `path { method module::handler [error codes] }`.
 macro_rules! routes {
@@ -45,7 +44,7 @@ macro_rules! routes {
             $($($routed_module::$routed_handler,)+)+
             $($health_module::$health_handler,)+
         ))]
-        pub(super) struct Operations;
+        struct Operations;
 
         /// The error codes of each path and method.
         const ERRORS: &[(&str, &str, &[ErrorCode])] = &[
@@ -60,10 +59,16 @@ macro_rules! routes {
         const HEALTH_PATHS: &[&str] = &[$($health),+];
 
         fn axum_routes<S: Shards>() -> Router<Arc<Inner<S>>> {
-            Router::new()
-                $(.route($routed, only(&[$(stringify!($routed_method)),+])
-                    $(.$routed_method($routed_module::$routed_handler))+))+
-                $(.route($health, only(&[stringify!($health_method)]).$health_method($health_module::$health_handler)))+
+            let mut router = Router::new();
+            $(
+                let handlers = MethodRouter::new()$(.$routed_method($routed_module::$routed_handler))+;
+                router = add_route(router, $routed, &[$(stringify!($routed_method)),+], handlers);
+            )+
+            $(
+                let handlers = MethodRouter::new().$health_method($health_module::$health_handler);
+                router = add_route(router, $health, &[stringify!($health_method)], handlers);
+            )+
+            router
         }
     };
 }
@@ -87,6 +92,8 @@ routes! {
                 ShardUnavailable OutcomeUnknown DiskFull
             ]
         }
+    }
+    routed {
         "/keys/{key}/add" {
             post updates::add [
                 InvalidKey InvalidUtf8 InvalidQuery MalformedBody RequestTimeout PreconditionFailed
@@ -139,8 +146,6 @@ routes! {
                 DiskFull
             ]
         }
-    }
-    routed {
         "/keys" {
             get listing::list [InvalidQuery LockTimeout Overloaded NotReady ShardUnavailable]
             delete many_keys::delete [
@@ -186,7 +191,7 @@ routes! {
         "/testing/reset" { post reset::reset [InvalidQuery Overloaded NotReady OutcomeUnknown] }
         "/slow" { get slow::show [Overloaded NotReady] }
         "/limits" { get ops::limits [Overloaded NotReady] }
-        "/openapi.json" { get openapi::document [Overloaded NotReady] }
+        "/openapi.json" { get self::describe [Overloaded NotReady] }
     }
     // Served until the process ends, and on connections above the connection limit.
     health {
@@ -198,26 +203,49 @@ routes! {
     }
 }
 
-/// Builds the router for all routes that `App` does not dispatch itself.
+/// Builds the router for all routes but `/keys/{key}`.
 pub(super) fn router<S: Shards>(inner: Arc<Inner<S>>) -> Router {
-    axum_routes()
-        .fallback(page_or_not_found)
-        .layer(middleware::from_fn_with_state(
-            Arc::clone(&inner),
-            reject_when_draining,
-        ))
-        .with_state(inner)
+    axum_routes().fallback(page_or_not_found).with_state(inner)
 }
 
-/// Begins the router of a path, which rejects all methods but these.
-fn only<S: Clone + Send + Sync + 'static>(methods: &[&str]) -> MethodRouter<S> {
-    let allow = match methods {
-        ["get"] => "GET, HEAD",
-        ["get", "delete"] => "GET, HEAD, DELETE",
-        ["post"] => "POST",
-        _ => unreachable!("{methods:?} need their `Allow` header here"),
-    };
-    MethodRouter::new().fallback(move || async move { Rejection::method_not_allowed(allow) })
+/// Adds the handlers of a path, and the rejection of all methods but theirs.
+fn add_route<S: Clone + Send + Sync + 'static>(
+    mut router: Router<S>,
+    template: &'static str,
+    methods: &[&str],
+    handlers: MethodRouter<S>,
+) -> Router<S> {
+    let allow: Arc<str> = methods
+        .join(", ")
+        .to_uppercase()
+        .replace("GET", "GET, HEAD")
+        .into();
+    let handlers = handlers.fallback(move || {
+        let rejection = Rejection::method_not_allowed(&allow);
+        ready(if template.starts_with("/keys/") {
+            rejection.with_detail("Write a `/` in a key as %2F.")
+        } else {
+            rejection
+        })
+    });
+    // axum matches no empty parameter, but the handler explains that mistake better than a 404.
+    if let Some((before, rest)) = template.split_once('{')
+        && let Some((_, after)) = rest.split_once('}')
+    {
+        router = router.route(&format!("{before}{after}"), handlers.clone());
+    }
+    router.route(template, handlers)
+}
+
+#[utoipa::path(
+    get, path = "/openapi.json", tag = "operation", operation_id = "openapi",
+    summary = "This description",
+    responses((status = 200, description = "OpenAPI 3.1", body = Object)),
+)]
+async fn describe() -> Json<&'static Value> {
+    static DOCUMENT: LazyLock<Value> =
+        LazyLock::new(|| openapi::document(Operations::openapi(), error_codes, audience));
+    Json(&DOCUMENT)
 }
 
 /// The page is no route of the API: programs get a 404 at `/`.
@@ -238,19 +266,14 @@ fn route_not_found(uri: &Uri) -> Rejection {
 }
 
 /// Rejects new requests during shutdown, except for health. A node that has left its cluster rejects those for data.
-async fn reject_when_draining<S: Shards>(
-    State(inner): State<Arc<Inner<S>>>,
-    request: Request,
-    next: Next,
-) -> Response {
-    let health = is_health_path(request.uri().path());
-    if inner.has_reached(Phase::Draining) && !health && request.method() != Method::OPTIONS {
-        return draining().into();
+pub(super) fn refusal<S: Shards>(inner: &Inner<S>, head: &request::Parts) -> Option<Rejection> {
+    if !inner.refuses_data() {
+        return None;
     }
-    if inner.database.is_evicted() && is_data_path(request.uri().path()) {
-        return inner.refusal().into();
-    }
-    next.run(request).await
+    let path = head.uri.path();
+    let is_exempt = is_health_path(path) || head.method == Method::OPTIONS;
+    let is_refused = is_data_path(path) || (inner.has_reached(Phase::Draining) && !is_exempt);
+    is_refused.then(|| inner.refusal())
 }
 
 fn is_data_path(path: &str) -> bool {
@@ -259,7 +282,7 @@ fn is_data_path(path: &str) -> bool {
 }
 
 /// Returns whether a path belongs to a health route.
-pub(crate) fn is_health_path(path: &str) -> bool {
+pub(super) fn is_health_path(path: &str) -> bool {
     HEALTH_PATHS.contains(&path)
 }
 
@@ -286,7 +309,7 @@ pub(super) fn audience(template: &str) -> Audience {
 }
 
 /// Returns the error codes of an operation.
-pub(super) fn error_codes(path: &str, method: &str) -> &'static [ErrorCode] {
+fn error_codes(path: &str, method: &str) -> &'static [ErrorCode] {
     let row = ERRORS.iter().find(|row| (row.0, row.1) == (path, method));
     row.map_or(&[], |(_, _, codes)| codes)
 }
@@ -311,7 +334,26 @@ pub(super) fn path_template(path: &str) -> &'static str {
 
 #[cfg(test)]
 mod tests {
+    use tower_service::Service as _;
+
     use super::*;
+
+    #[test]
+    fn only_probes_and_scrapes_are_health_routes() {
+        let paths = ["/livez", "/readyz", "/metrics", "/keys/a", "/limits"];
+        assert_eq!(paths.map(is_health_path), [true, true, true, false, false]);
+    }
+
+    #[tokio::test]
+    async fn any_set_of_methods_has_its_allow_header() {
+        let handlers = MethodRouter::new().put(async || ()).get(async || ());
+        let mut router = add_route(Router::new(), "/new/{name}", &["put", "get"], handlers);
+        for path in ["/new/a", "/new/"] {
+            let request = Request::post(path).body(axum::body::Body::empty());
+            let Ok(response) = router.call(request.expect("a request")).await;
+            assert_eq!(response.headers()["allow"], "PUT, GET, HEAD", "{path}");
+        }
+    }
 
     #[test]
     fn paths_map_to_their_templates() {

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use axum::{Json, extract::State};
 use trandb_common::wire::slow::SlowRequests;
+use trandb_database::Shards;
+use trandb_telemetry::traces::SlowLog;
 
 use super::Inner;
-use crate::{Shards, telemetry::SlowLog};
 
 #[utoipa::path(
     get, path = "/slow", tag = "operation", operation_id = "slow",

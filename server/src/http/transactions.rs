@@ -5,37 +5,39 @@ use std::{
     time::Duration,
 };
 
+use axum::{
+    Extension,
+    extract::{Request, State},
+};
 use http::{
-    HeaderMap, HeaderValue, Method, Response,
+    HeaderMap, HeaderValue, Response,
     header::{CACHE_CONTROL, CONTENT_TYPE},
     request,
 };
 use serde::Serialize;
 use trandb_common::{
     ErrorCode, Problem, TransactionId,
-    limits::{TRANSACTION_BYTES_MAX, TRANSACTION_TIMEOUT_DEFAULT, TRANSACTION_TIMEOUT_MAX},
-    wire::keys::KeyValue,
-    wire::transaction::{
-        CBOR_CONTENT_TYPE, CommitRequest, CommitResponse, Decision, FailedCheck, Found,
-        JSON_CONTENT_TYPE, Octets, Status,
+    limits::{TRANSACTION_TIMEOUT_DEFAULT, TRANSACTION_TIMEOUT_MAX},
+    wire::{
+        keys::KeyValue,
+        transaction::{
+            CBOR_CONTENT_TYPE, CommitRequest, CommitResponse, Decision, Found, JSON_CONTENT_TYPE,
+            Octets, Status,
+        },
     },
 };
-use trandb_engine::{Mutation, TransactionOps, VersionedValue};
-
-use super::{
-    Body, HandlerFuture, Inner, RequestBody, headers, json, rejected,
-    rejection::Rejection,
-    upload::{self, IncomingBody},
-};
-use crate::{
+use trandb_database::{
     Shards,
-    access::{Principal, Right},
-    in_flight::Permit,
     transactions::{self, Error},
 };
+use trandb_engine::{TransactionOps, VersionedValue};
+use trandb_http::{
+    RequestBody, ResponseBody, conflict, headers, in_flight::Permit, json, rejection::Rejection,
+    upload,
+};
+use trandb_security::{Principal, Right};
 
-/// The path of all transactions.
-const PATH: &str = "/transactions";
+use super::Inner;
 
 /// The format of a request body and of its response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,37 +54,9 @@ pub(super) struct CommitHead {
     id: Option<TransactionId>,
 }
 
-/// A parsed request for transactions.
-pub(super) enum TransactionRequest {
-    Commit(Result<CommitHead, Rejection>),
-    Status(TransactionId),
-    Abort(TransactionId),
-    Invalid(Rejection),
-}
-
-/// Parses the head of a request. Returns `None` if its path does not belong to transactions.
-pub(super) fn parse_request(head: &request::Parts) -> Option<TransactionRequest> {
-    let rest = head.uri.path().strip_prefix(PATH)?;
-    if rest.is_empty() {
-        return Some(if head.method == Method::POST {
-            TransactionRequest::Commit(parse_commit_head(&head.headers))
-        } else {
-            TransactionRequest::Invalid(Rejection::method_not_allowed("POST"))
-        });
-    }
-    let (id, is_abort) = match rest.strip_prefix('/')?.split_once('/') {
-        None => (&rest[1..], false),
-        Some((id, "abort")) => (id, true),
-        Some(_) => return None,
-    };
-    Some(parse_with_id(head, id, is_abort).unwrap_or_else(TransactionRequest::Invalid))
-}
-
-fn parse_with_id(
-    head: &request::Parts,
-    id: &str,
-    is_abort: bool,
-) -> Result<TransactionRequest, Rejection> {
+/// Parses the id in the path of a request for one transaction, which has no conditions.
+pub(super) fn parse_id(head: &request::Parts) -> Result<TransactionId, Rejection> {
+    let id = head.uri.path().split('/').nth(2).unwrap_or_default();
     let id = id.parse().map_err(|error| {
         Rejection::new(
             ErrorCode::TransactionNotFound,
@@ -90,15 +64,10 @@ fn parse_with_id(
         )
     })?;
     headers::reject_conditions(&head.method, &head.headers)?;
-    match (is_abort, &head.method) {
-        (true, &Method::POST) => Ok(TransactionRequest::Abort(id)),
-        (false, &Method::GET | &Method::HEAD) => Ok(TransactionRequest::Status(id)),
-        (true, _) => Err(Rejection::method_not_allowed("POST")),
-        (false, _) => Err(Rejection::method_not_allowed("GET, HEAD")),
-    }
+    Ok(id)
 }
 
-fn parse_commit_head(headers: &HeaderMap) -> Result<CommitHead, Rejection> {
+pub(super) fn parse_commit_head(headers: &HeaderMap) -> Result<CommitHead, Rejection> {
     let format = match headers::media_type(headers) {
         Some(sent) if sent.eq_ignore_ascii_case(JSON_CONTENT_TYPE) => Format::Json,
         Some(sent) if sent.eq_ignore_ascii_case(CBOR_CONTENT_TYPE) => Format::Cbor,
@@ -113,21 +82,6 @@ fn parse_commit_head(headers: &HeaderMap) -> Result<CommitHead, Rejection> {
     headers::reject_unsupported_in_transaction(headers)?;
     let id = headers::idempotency_key(headers)?;
     Ok(CommitHead { format, id })
-}
-
-/// Handles a parsed request.
-pub(super) fn handle<S: Shards, B: RequestBody>(
-    inner: Arc<Inner<S>>,
-    request: TransactionRequest,
-    body: IncomingBody<B>,
-    principal: &Principal,
-) -> HandlerFuture {
-    match request {
-        TransactionRequest::Commit(head) => Box::pin(commit(inner, head, body, principal.clone())),
-        TransactionRequest::Status(id) => Box::pin(status(inner, id)),
-        TransactionRequest::Abort(id) => Box::pin(abort(inner, id)),
-        TransactionRequest::Invalid(rejection) => rejected(rejection),
-    }
 }
 
 #[utoipa::path(
@@ -146,13 +100,13 @@ pub(super) fn handle<S: Shards, B: RequestBody>(
             headers(("Cache-Control" = String, description = "`no-store`"))),
     ),
 )]
-async fn commit<S: Shards, B: RequestBody>(
-    inner: Arc<Inner<S>>,
-    head: Result<CommitHead, Rejection>,
-    mut body: IncomingBody<B>,
-    principal: Principal,
-) -> Result<Response<Body>, Rejection> {
-    let head = head?;
+pub(super) async fn commit<S: Shards>(
+    State(inner): State<Arc<Inner<S>>>,
+    Extension(principal): Extension<Principal>,
+    request: Request,
+) -> Result<Response<ResponseBody>, Rejection> {
+    let head = parse_commit_head(request.headers())?;
+    let mut body = request.into_body();
     let (bytes, permit) = read_body(&inner, &mut body).await?;
     let (transaction, mut acknowledged) = parse_body(head, &bytes)?;
     drop(bytes);
@@ -180,29 +134,14 @@ async fn commit<S: Shards, B: RequestBody>(
 }
 
 /// Reads a whole body within the limits on size and time.
-pub(super) async fn read_body<S: Shards, B: RequestBody>(
+pub(super) async fn read_body<S: Shards>(
     inner: &Inner<S>,
-    body: &mut IncomingBody<B>,
+    body: &mut impl RequestBody,
 ) -> Result<(Vec<u8>, Permit), Rejection> {
     let limit = inner.settings.limits.transaction_body_bytes_max;
-    let content_length = body.content_length();
-    if content_length.is_some_and(|bytes| bytes > limit) {
-        return Err(body_too_large(limit, content_length));
-    }
-    let mut permit = inner
-        .in_flight
-        .try_acquire(0)
-        .ok_or_else(upload::overloaded)?;
-    let mut progress = upload::ProgressDeadline::new(inner.settings.body_timeout);
-    let mut bytes = Vec::new();
-    while let Some(chunk) = body.next_chunk(&mut progress).await? {
-        if (bytes.len() + chunk.len()) as u64 > limit {
-            return Err(body_too_large(limit, None));
-        }
-        upload::reserve(&mut permit, &chunk)?;
-        bytes.extend_from_slice(&chunk);
-    }
-    Ok((bytes, permit))
+    let timeout = inner.settings.body_timeout;
+    let too_large = |actual| body_too_large(limit, actual);
+    upload::read_bytes(body, &inner.in_flight, timeout, limit, too_large).await
 }
 
 fn body_too_large(limit: u64, actual: Option<u64>) -> Rejection {
@@ -238,7 +177,7 @@ pub(super) fn parse_body(
     let invalid = |error| Rejection::from(Problem::from(&error));
     let body = request
         .check()
-        .and_then(trandb_engine::Body::new)
+        .and_then(trandb_engine::ValidTransaction::new)
         .map_err(invalid)?;
     let acknowledged = request.check_acknowledged().map_err(invalid)?;
     let timeout = request
@@ -285,7 +224,7 @@ fn committed_response<S: Shards>(
     format: Format,
     operations: &TransactionOps,
     committed: transactions::Committed,
-) -> Response<Body> {
+) -> Response<ResponseBody> {
     let versions = operations.writes.iter().zip(committed.versions);
     let versions = versions.filter_map(|(write, version)| Some((write.key().clone(), version?)));
     let mut found = committed.reads.map(Vec::into_iter);
@@ -319,7 +258,7 @@ pub(super) fn encode_response<S>(
     inner: &Inner<S>,
     format: Format,
     body: &impl Serialize,
-) -> Response<Body> {
+) -> Response<ResponseBody> {
     // Keys, numbers and bytes: serialization cannot fail.
     let (headers, bytes) = match format {
         Format::Json => {
@@ -334,7 +273,7 @@ pub(super) fn encode_response<S>(
     };
     // The transaction is already decided, so its response counts even above the limit.
     let permit = inner.in_flight.force_acquire(bytes.len() as u64);
-    let mut response = Response::new(Body::buffered(bytes, permit));
+    let mut response = Response::new(ResponseBody::buffered(bytes, permit));
     *response.headers_mut() = HeaderMap::clone(headers);
     response
 }
@@ -362,10 +301,11 @@ fn response_headers(content_type: &'static str) -> HeaderMap {
             headers(("Cache-Control" = String, description = "`no-store`"))),
     ),
 )]
-async fn status<S: Shards>(
-    inner: Arc<Inner<S>>,
-    id: TransactionId,
-) -> Result<Response<Body>, Rejection> {
+pub(super) async fn status<S: Shards>(
+    State(inner): State<Arc<Inner<S>>>,
+    head: request::Parts,
+) -> Result<Response<ResponseBody>, Rejection> {
+    let id = parse_id(&head)?;
     let status = inner.database.transaction_status(id).await;
     let outcome = match status.map_err(|error| status_unknown(&error))? {
         Some(status) => decision(status),
@@ -391,10 +331,11 @@ async fn status<S: Shards>(
             headers(("Cache-Control" = String, description = "`no-store`"))),
     ),
 )]
-async fn abort<S: Shards>(
-    inner: Arc<Inner<S>>,
-    id: TransactionId,
-) -> Result<Response<Body>, Rejection> {
+pub(super) async fn abort<S: Shards>(
+    State(inner): State<Arc<Inner<S>>>,
+    head: request::Parts,
+) -> Result<Response<ResponseBody>, Rejection> {
+    let id = parse_id(&head)?;
     let status = inner.database.abort_transaction(id).await;
     let outcome = decision(status.map_err(|error| status_unknown(&error))?);
     Ok(encode_response(&inner, Format::Json, &Status { outcome }))
@@ -429,155 +370,9 @@ fn decision(status: transactions::Status) -> Decision {
     }
 }
 
-/// Converts a write with an id into a transaction of that write and its condition.
-pub(super) fn single_write(
-    id: TransactionId,
-    check: Option<trandb_engine::Check>,
-    write: Mutation,
-) -> Result<transactions::TransactionSpec, Rejection> {
-    let operations = TransactionOps {
-        checks: check.into_iter().collect(),
-        reads: Vec::new(),
-        writes: vec![write],
-    };
-    let body = trandb_engine::Body::new(operations);
-    Ok(transactions::TransactionSpec {
-        id: Some(id),
-        body: body.map_err(|error| Rejection::from(Problem::from(&error)))?,
-        timeout: trandb_common::limits::LOCK_WAIT_MAX,
-    })
-}
-
-fn conflict(detail: &str, failed: Vec<FailedCheck>) -> Rejection {
-    let mut problem = Problem::new(ErrorCode::Conflict, detail);
-    problem.failed = Some(failed);
-    problem.into()
-}
-
-impl From<Error> for Rejection {
-    fn from(error: Error) -> Self {
-        match error {
-            Error::Conflict(failed) => {
-                let detail = match failed.as_slice() {
-                    [] => {
-                        "The transaction with this id was aborted earlier, and the id cannot be used again. \
-                         Send it with a new id."
-                    }
-                    _ => {
-                        "The versions of some keys do not match the checks. This request changed nothing. \
-                         Read the keys again."
-                    }
-                };
-                conflict(detail, failed)
-            }
-            Error::TooMuchRead { bytes } => {
-                let limit = TRANSACTION_BYTES_MAX as u64;
-                let detail = format!(
-                    "The values that a transaction reads may have at most {limit} bytes in total. These have \
-                     {bytes}. This request changed nothing. Split the reads into several transactions."
-                );
-                let mut problem = Problem::new(ErrorCode::TransactionTooLarge, detail);
-                (problem.limit, problem.actual) = (Some(limit), Some(bytes));
-                problem.into()
-            }
-            Error::Inapplicable { write, error } => {
-                let (at, problem) = (
-                    format!("writes[{write}]"),
-                    super::rejection::inapplicable(error),
-                );
-                Problem {
-                    detail: format!("{at}: {}", problem.detail),
-                    at: Some(at),
-                    ..problem
-                }
-                .into()
-            }
-            Error::ProtocolTooOld => crate::database::Error::ProtocolTooOld.into(),
-            Error::IdReused => Self::new(
-                ErrorCode::IdReused,
-                "A transaction with another body already has this id. This one had no effect. Use a new id \
-                 for every transaction.",
-            ),
-            Error::LockTimeout => Self::new(
-                ErrorCode::LockTimeout,
-                "Other transactions kept the keys locked until the timeout. This request changed nothing. \
-                 Try again.",
-            ),
-            Error::ShardUnavailable => Self::new(
-                ErrorCode::ShardUnavailable,
-                "A shard did not respond. This request changed nothing. Try again.",
-            ),
-            Error::Overloaded => Self::new(
-                ErrorCode::Overloaded,
-                "A shard has no room for the outcome of another transaction. This request changed nothing. \
-                 Try again later. Outcomes with an id are kept for ten minutes: acknowledge them, send \
-                 transactions without an id, or give the server more memory.",
-            ),
-            Error::MemoryFull { limit, used } => {
-                crate::database::Error::MemoryFull { limit, used }.into()
-            }
-            Error::DiskFull => crate::database::Error::DiskFull.into(),
-            Error::Unknown {
-                id,
-                has_client_id: promised,
-            } => {
-                let detail = if promised {
-                    "The transaction may have taken effect. Request its outcome at `transaction`, or send it \
-                     again with the same id."
-                } else {
-                    "The transaction may have taken effect. Request its outcome at `transaction`. A \
-                     transaction with an id could be retried."
-                };
-                let mut problem = Problem::new(ErrorCode::OutcomeUnknown, detail);
-                problem.transaction = Some(format!("{PATH}/{id}"));
-                problem.into()
-            }
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use http::Request as HttpRequest;
-
     use super::*;
-
-    fn parse(method: &str, path: &str) -> Option<TransactionRequest> {
-        let request = HttpRequest::builder().method(method).uri(path);
-        let (head, ()) = request.body(()).expect("a request").into_parts();
-        parse_request(&head)
-    }
-
-    #[test]
-    fn transaction_paths_are_distinguished() {
-        const ID: &str = "0199c2f4-5d1e-7c3a-9a41-2f60c1f0a7d2";
-        assert!(matches!(
-            parse("POST", "/transactions"),
-            Some(TransactionRequest::Commit { .. })
-        ));
-        let status = parse("GET", &format!("/transactions/{ID}"));
-        assert!(matches!(status, Some(TransactionRequest::Status(_))));
-        let abort = parse("POST", &format!("/transactions/{ID}/abort"));
-        assert!(matches!(abort, Some(TransactionRequest::Abort(_))));
-        for (method, path) in [
-            ("GET", "/transactions"),
-            ("DELETE", &*format!("/transactions/{ID}")),
-            ("GET", &*format!("/transactions/{ID}/abort")),
-            ("GET", "/transactions/17"),
-        ] {
-            assert!(
-                matches!(parse(method, path), Some(TransactionRequest::Invalid(_))),
-                "{method} {path}"
-            );
-        }
-        for path in [
-            "/transactionsx",
-            &format!("/transactions/{ID}/x"),
-            "/keys/a",
-        ] {
-            assert!(parse("GET", path).is_none(), "{path}");
-        }
-    }
 
     #[test]
     fn idempotency_key_and_body_id_must_agree() {

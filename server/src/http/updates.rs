@@ -2,29 +2,21 @@
 
 use std::sync::Arc;
 
-use http::{Method, request};
-use trandb_common::{ErrorCode, Key, Mutation, Ttl, Update, Value, mutation::parse_integer, path};
+use axum::{
+    Extension,
+    extract::{Request, State},
+};
+use http::Response;
+use trandb_common::{ErrorCode, Key, Mutation, Ttl, Update, Value, mutation::parse_integer};
+use trandb_database::Shards;
+use trandb_http::{ResponseBody, headers, key_action, rejection::Rejection};
+use trandb_security::{Principal, Right};
 use utoipa::{IntoParams, IntoResponses};
 
 use super::{
-    HandlerFuture, Inner, RequestBody, headers,
+    Inner,
     keys::{self, Target},
-    rejection::Rejection,
-    upload::{self, IncomingBody},
 };
-use crate::{
-    Shards,
-    access::{Principal, Right},
-};
-
-/// Splits `/keys/{key}/{action}`. Returns `None` for every other path.
-pub(crate) fn key_action(path: &str) -> Option<(&str, &str)> {
-    let split = path
-        .strip_prefix(path::KEYS)?
-        .strip_prefix('/')?
-        .split_once('/');
-    split.filter(|(_, action)| matches!(*action, "add" | "append" | "max" | "ttl"))
-}
 
 /// The parts of a request that determine its write.
 struct Operands {
@@ -53,52 +45,26 @@ fn malformed(reason: &str) -> Rejection {
     Rejection::new(ErrorCode::MalformedBody, reason).with_detail("This request changed nothing.")
 }
 
-/// Handles a request for the path that [`key_action`] has split.
-pub(super) fn handle<S: Shards, B: RequestBody>(
-    inner: Arc<Inner<S>>,
-    (segment, action): (&str, &str),
-    head: &request::Parts,
-    mut body: IncomingBody<B>,
+/// Checks the head of a request, reads its body, and carries out the write that `to_mutation` makes of them.
+async fn write<S: Shards>(
+    inner: &Inner<S>,
     principal: &Principal,
-) -> Result<HandlerFuture, Rejection> {
-    let to_mutation: fn(Operands) -> Result<Mutation, Rejection> = match (&head.method, action) {
-        (&Method::POST, "add") => add,
-        (&Method::POST, "append") => |operands| Ok(append(operands)),
-        (&Method::POST, "max") => max,
-        (&Method::POST, "ttl") => set_ttl,
-        (&Method::DELETE, "ttl") => |operands| Ok(persist(operands)),
-        (_, action) => {
-            let allow = if action == "ttl" {
-                "POST, DELETE"
-            } else {
-                "POST"
-            };
-            return Err(
-                Rejection::method_not_allowed(allow).with_detail("Write a `/` in a key as %2F.")
-            );
-        }
-    };
-    let right = if action == "ttl" {
-        Right::Write
-    } else {
-        Right::Update
-    };
+    right: Right,
+    request: Request,
+    to_mutation: fn(Operands) -> Result<Mutation, Rejection>,
+) -> Result<Response<ResponseBody>, Rejection> {
+    let (head, mut body) = request.into_parts();
     headers::reject_unsupported(&head.headers)?;
-    let (id, ttl) = (
-        headers::idempotency_key(&head.headers)?,
-        headers::ttl(&head.headers)?,
-    );
-    let Target { key, preconditions } = keys::authorized_target(segment, head, principal, right)?;
-    Ok(Box::pin(async move {
-        let upload =
-            upload::read_value(&mut body, &inner.in_flight, inner.settings.body_timeout).await?;
-        let mutation = to_mutation(Operands {
-            key,
-            body: upload.value,
-            ttl,
-        })?;
-        keys::write(&inner, id, preconditions, mutation).await
-    }))
+    let id = headers::idempotency_key(&head.headers)?;
+    let ttl = headers::ttl(&head.headers)?;
+    let (segment, _) = key_action(head.uri.path()).unwrap_or_default();
+    let Target { key, preconditions } = keys::authorized_target(segment, &head, principal, right)?;
+    // It would keep the buffer of the connection alive.
+    drop(head);
+    let upload = inner.read_value(&mut body).await?;
+    let body = upload.value;
+    let mutation = to_mutation(Operands { key, body, ttl })?;
+    keys::write(inner, id, preconditions, mutation).await
 }
 
 #[derive(IntoParams)]
@@ -146,13 +112,20 @@ struct NewValue(Vec<u8>);
         ("TTL" = Option<u64>, Header, description = "The seconds until the key expires, unless it has an expiry")),
     responses(NewValue),
 )]
-fn add(operands: Operands) -> Result<Mutation, Rejection> {
-    let amount = if operands.body.is_empty() {
-        1
-    } else {
-        operands.integer()?
+pub(super) async fn add<S: Shards>(
+    State(inner): State<Arc<Inner<S>>>,
+    Extension(principal): Extension<Principal>,
+    request: Request,
+) -> Result<Response<ResponseBody>, Rejection> {
+    let to_mutation = |operands: Operands| {
+        let amount = if operands.body.is_empty() {
+            1
+        } else {
+            operands.integer()?
+        };
+        Ok(operands.update(Update::Add(amount)))
     };
-    Ok(operands.update(Update::Add(amount)))
+    write(&inner, &principal, Right::Update, request, to_mutation).await
 }
 
 #[utoipa::path(
@@ -165,9 +138,16 @@ fn add(operands: Operands) -> Result<Mutation, Rejection> {
     responses(NewValue, (status = 204, description = "An earlier request with this Idempotency-Key has appended the bytes",
         headers(("ETag" = String, description = "The version of that write"), ("Cache-Control" = String, description = "`no-store`")))),
 )]
-fn append(operands: Operands) -> Mutation {
-    let suffix = operands.body.clone();
-    operands.update(Update::Append(suffix))
+pub(super) async fn append<S: Shards>(
+    State(inner): State<Arc<Inner<S>>>,
+    Extension(principal): Extension<Principal>,
+    request: Request,
+) -> Result<Response<ResponseBody>, Rejection> {
+    let to_mutation = |operands: Operands| {
+        let suffix = operands.body.clone();
+        Ok(operands.update(Update::Append(suffix)))
+    };
+    write(&inner, &principal, Right::Update, request, to_mutation).await
 }
 
 #[utoipa::path(
@@ -179,9 +159,16 @@ fn append(operands: Operands) -> Mutation {
         ("TTL" = Option<u64>, Header, description = "The seconds until the key expires, unless it has an expiry")),
     responses(NewValue),
 )]
-fn max(operands: Operands) -> Result<Mutation, Rejection> {
-    let least = operands.integer()?;
-    Ok(operands.update(Update::Max(least)))
+pub(super) async fn max<S: Shards>(
+    State(inner): State<Arc<Inner<S>>>,
+    Extension(principal): Extension<Principal>,
+    request: Request,
+) -> Result<Response<ResponseBody>, Rejection> {
+    let to_mutation = |operands: Operands| {
+        let least = operands.integer()?;
+        Ok(operands.update(Update::Max(least)))
+    };
+    write(&inner, &principal, Right::Update, request, to_mutation).await
 }
 
 #[utoipa::path(
@@ -192,12 +179,19 @@ fn max(operands: Operands) -> Result<Mutation, Rejection> {
         ("TTL" = u64, Header, description = "The seconds from now until the key expires")),
     responses((status = 204, description = "The expiry was changed")),
 )]
-fn set_ttl(Operands { key, ttl, .. }: Operands) -> Result<Mutation, Rejection> {
-    if ttl.is_none() {
-        let detail = "Send the seconds as a header, such as `TTL: 30`. DELETE removes the expiry. This request changed nothing.";
-        return Err(Rejection::new(ErrorCode::InvalidHeader, detail));
-    }
-    Ok(Mutation::SetTtl { key, ttl })
+pub(super) async fn set_ttl<S: Shards>(
+    State(inner): State<Arc<Inner<S>>>,
+    Extension(principal): Extension<Principal>,
+    request: Request,
+) -> Result<Response<ResponseBody>, Rejection> {
+    let to_mutation = |Operands { key, ttl, .. }: Operands| {
+        if ttl.is_none() {
+            let detail = "Send the seconds as a header, such as `TTL: 30`. DELETE removes the expiry. This request changed nothing.";
+            return Err(Rejection::new(ErrorCode::InvalidHeader, detail));
+        }
+        Ok(Mutation::SetTtl { key, ttl })
+    };
+    write(&inner, &principal, Right::Write, request, to_mutation).await
 }
 
 #[utoipa::path(
@@ -207,6 +201,11 @@ fn set_ttl(Operands { key, ttl, .. }: Operands) -> Result<Mutation, Rejection> {
     params(KeyParameters, Conditions),
     responses((status = 204, description = "The expiry was changed")),
 )]
-fn persist(Operands { key, .. }: Operands) -> Mutation {
-    Mutation::SetTtl { key, ttl: None }
+pub(super) async fn persist<S: Shards>(
+    State(inner): State<Arc<Inner<S>>>,
+    Extension(principal): Extension<Principal>,
+    request: Request,
+) -> Result<Response<ResponseBody>, Rejection> {
+    let to_mutation = |Operands { key, .. }: Operands| Ok(Mutation::SetTtl { key, ttl: None });
+    write(&inner, &principal, Right::Write, request, to_mutation).await
 }

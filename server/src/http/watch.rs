@@ -1,6 +1,6 @@
 //! `GET /watch`: committed changes as Server-Sent Events.
 
-use std::{borrow::Cow, convert::Infallible, sync::Arc};
+use std::{convert::Infallible, sync::Arc};
 
 use axum::{
     Extension,
@@ -14,17 +14,19 @@ use http::{
     HeaderMap, HeaderName, HeaderValue, Uri,
     header::{AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE},
 };
-use trandb_common::{ErrorCode, Key, Problem};
+use trandb_common::ErrorCode;
+use trandb_database::{
+    Shards,
+    watch::{Selection, WatchError, Watcher, parse_cursor},
+};
 use trandb_engine::Cursor;
+use trandb_http::{in_flight::Permit, rejection::Rejection, watch_problem};
+use trandb_security::{Audience, Principal};
 
 use super::{
-    Inner, listing::parse_prefix, query, rejection::Rejection, watch_tickets::TicketExpiry,
-};
-use crate::{
-    Shards,
-    access::{Audience, Principal, Right},
-    in_flight::Permit,
-    watch::{Selection, WatchError, Watcher, parse_cursor},
+    Inner,
+    watch_query::{WatchQuery, check_right},
+    watch_tickets::TicketExpiry,
 };
 
 /// Keeps nginx from buffering the response.
@@ -40,65 +42,6 @@ const UNCOUNTED_BYTES_MAX: usize = 32 * 1024;
 pub(super) const CONTENT_TYPE_UTF_8: &str = "text/event-stream; charset=utf-8";
 
 pub(super) const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
-
-/// The parameters of a watch.
-pub(super) struct WatchQuery<'a> {
-    pub(super) selection: Selection,
-    after: Option<Cow<'a, str>>,
-    pub(super) ticket: Option<Cow<'a, str>>,
-    pub(super) errors: Option<ErrorForm>,
-}
-
-/// The form in which a client gets a 503 or a 410.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum ErrorForm {
-    Status,
-    Events,
-}
-
-impl<'a> WatchQuery<'a> {
-    pub(super) fn parse(uri: &'a Uri) -> Result<Self, Rejection> {
-        let names = ["prefix", "key", "after", "ticket", "errors"];
-        let [prefix, key, after, ticket, errors] =
-            query::values(uri.query().unwrap_or_default(), names)?;
-        let errors = errors.map(|form| match &*form {
-            "status" => Ok(ErrorForm::Status),
-            "events" => Ok(ErrorForm::Events),
-            _ => Err(query::invalid_query(
-                "`errors` must be `status` or `events`.".to_owned(),
-            )),
-        });
-        Ok(Self {
-            selection: parse_selection(prefix, key)?,
-            after,
-            ticket,
-            errors: errors.transpose()?,
-        })
-    }
-}
-
-pub(super) fn parse_selection(
-    prefix: Option<Cow<'_, str>>,
-    key: Option<Cow<'_, str>>,
-) -> Result<Selection, Rejection> {
-    match (prefix, key) {
-        (prefix, None) => parse_prefix(prefix).map(Selection::Prefix),
-        (None, Some(key)) => Key::new(&key)
-            .map(Selection::Key)
-            .map_err(|error| query::invalid_value("key", error)),
-        (Some(_), Some(_)) => Err(query::invalid_query(
-            "A watch has either `prefix` or `key`.".to_owned(),
-        )),
-    }
-}
-
-pub(super) fn check_right(principal: &Principal, selection: &Selection) -> Result<(), Rejection> {
-    let refusal = match selection {
-        Selection::Prefix(prefix) => principal.prefix_refusal(Right::Read, prefix),
-        Selection::Key(key) => principal.key_refusal(Right::Read, key),
-    };
-    refusal.map_or(Ok(()), |problem| Err(problem.into()))
-}
 
 #[utoipa::path(
     get, path = "/watch", tag = "keys", operation_id = "watch",
@@ -140,7 +83,7 @@ pub(super) async fn watch<S: Shards>(
         .watches()
         .begin(&selection, cursor)
         .await
-        .map_err(Problem::from)?;
+        .map_err(watch_problem)?;
     let ready = stream::iter([Bytes::from(watcher.ready_event())]);
     let authorization = headers.get(AUTHORIZATION).cloned();
     let events = stream::unfold(
@@ -208,7 +151,7 @@ impl<S: Shards> EventStream<S> {
             Ok(text) => text,
             Err(WatchError::Unavailable) => return None,
             Err(error @ WatchError::CursorExpired) => {
-                let problem = serde_json::to_string(&Problem::from(error)).ok()?;
+                let problem = serde_json::to_string(&watch_problem(error)).ok()?;
                 return Some((format!("event: lost\ndata: {problem}\n\n").into(), None));
             }
         };
@@ -251,21 +194,5 @@ struct CountedText {
 impl AsRef<[u8]> for CountedText {
     fn as_ref(&self) -> &[u8] {
         &self.text
-    }
-}
-
-impl From<WatchError> for Problem {
-    fn from(error: WatchError) -> Self {
-        match error {
-            WatchError::CursorExpired => Self::new(
-                ErrorCode::CursorExpired,
-                "The changes after this id are no longer retained. To go on without a gap, begin a watch without \
-                 an id, read the keys once it is ready, and then apply its events.",
-            ),
-            WatchError::Unavailable => Self::new(
-                ErrorCode::ShardUnavailable,
-                "A watch needs all shards, and one does not respond or has a full disk. Try again.",
-            ),
-        }
     }
 }

@@ -13,15 +13,13 @@ use http::{
 };
 use trandb_access::Ticket;
 use trandb_common::{ErrorCode, Problem, wire::watch::WatchTicket};
+use trandb_database::Shards;
+use trandb_http::{query, rejection::Rejection};
+use trandb_security::{AccessControl, Principal, unauthorized};
 
 use super::{
-    Inner, query,
-    rejection::Rejection,
-    watch::{WatchQuery, check_right, parse_selection},
-};
-use crate::{
-    Shards,
-    access::{AccessControl, Principal, unauthorized},
+    Inner,
+    watch_query::{WatchQuery, check_right, parse_selection},
 };
 
 const TTL_DEFAULT_SECONDS: u32 = 600;

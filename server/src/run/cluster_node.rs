@@ -9,19 +9,18 @@ use trandb_cluster::{
     bootstrap::{ClusterConfig, JOIN_ONLY},
     group,
     node::{self, ExitReason, Node, StoredNode},
-    protocol::SUPPORTED,
-};
-use trandb_engine::LogTime;
-use trandb_server::{
-    Config, Database,
-    config::{ByteLimits, MemberConfig},
-    http::Layers,
-    local::{new_epoch, outcome_bytes, wall_clock},
-    persistence,
     replicated::ReplicatedShards,
-    tls::PeerNetwork,
+};
+use trandb_config::{ByteLimits, Config, MemberConfig};
+use trandb_database::{
+    Database,
+    clock::{new_epoch, wall_clock},
+    protocol::SUPPORTED,
+    shards::outcome_bytes,
     transactions::TransactionContext,
 };
+use trandb_engine::LogTime;
+use trandb_server::{http::Layers, peer_network::PeerNetwork};
 use trandb_storage::{DataDir, Fsync, JournalOptions};
 
 use super::{disk, serving::serve_database};
@@ -103,7 +102,7 @@ pub(super) async fn serve_cluster_node(
 fn load(directory: &DataDir, fsync: Fsync, config: &node::Config) -> anyhow::Result<StoredNode> {
     let path = directory.path();
     anyhow::ensure!(
-        !persistence::is_single_server_directory(directory),
+        !directory.belongs_to_single_server(),
         "{path} belongs to a single server: choose an empty directory, and move the data with \
          `trandb backup` and `trandb restore`"
     );

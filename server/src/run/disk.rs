@@ -3,8 +3,9 @@
 use std::{io::Write as _, path::Path, sync::Arc};
 
 use trandb_cluster::node::LoadError;
-use trandb_server::{Config, logging};
+use trandb_config::Config;
 use trandb_storage::{DataDir, Journal, OpenError};
+use trandb_telemetry::logging;
 
 /// The exit code after a failure of the disk: `EX_IOERR` of `sysexits.h`.
 const EXIT_DISK_FAILED: i32 = 74;

@@ -12,7 +12,7 @@ use std::{
 };
 
 use anyhow::Context as _;
-use trandb_server::config::CommandLine;
+use trandb_config::CommandLine;
 
 /// Requests `/livez` from the server that listens at `listen`.
 pub(super) fn check_liveness(listen: SocketAddr) -> anyhow::Result<()> {

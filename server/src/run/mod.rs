@@ -13,19 +13,18 @@ use std::{
 use anyhow::Context as _;
 use tokio::runtime::{self, Runtime};
 use tracing::{info, warn};
-use trandb_server::{
-    Config, Database, LocalShards,
-    config::{ByteLimits, Command, CommandLine, ListenSource, unknown_variables},
-    connection,
-    http::Layers,
-    load::load,
-    local::{new_epoch, outcome_bytes, wall_clock},
-    logging,
-    memory::MemoryBudget,
-    persistence,
+use trandb_config::{ByteLimits, Command, CommandLine, Config, ListenSource, unknown_variables};
+use trandb_database::{
+    Database,
+    clock::{new_epoch, wall_clock},
+    shards::outcome_bytes,
     transactions::TransactionContext,
 };
+use trandb_http::connection;
+use trandb_local::{LocalShards, MemoryBudget, persistence};
+use trandb_server::{http::Layers, load::load, testing::Testing};
 use trandb_storage::Fsync;
+use trandb_telemetry::logging;
 
 use self::{cluster_node::serve_cluster_node, disk::exit_on_failure, serving::serve_database};
 
@@ -105,7 +104,7 @@ async fn serve(config: &Config) -> anyhow::Result<()> {
     let layers = &Layers {
         access: config.start_access_control()?,
         telemetry: config.start_telemetry()?,
-        testing: config.start_testing()?,
+        testing: Testing::from_flags(&config.testing)?,
     };
     if let Some(warning) = config.exposure_warning() {
         warn!("{warning}");

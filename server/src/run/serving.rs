@@ -6,15 +6,14 @@ use anyhow::Context as _;
 use tokio::{net::TcpListener, time::sleep};
 use tracing::{info, warn};
 use trandb_common::wire::Limits;
+use trandb_config::{ByteLimits, Config};
+use trandb_database::{Database, Shards, regular_backups::BackupTask};
+use trandb_http::connection;
 use trandb_server::{
-    App, Config, Database, Shards,
-    backup::BackupTask,
-    config::ByteLimits,
-    connection,
+    App,
     http::{Layers, Settings},
-    logging,
-    monitoring::ProcessInfo,
 };
+use trandb_telemetry::logging;
 
 use super::signals::TerminationSignals;
 
@@ -50,7 +49,7 @@ pub(super) async fn serve_database<S: Shards>(
         let app = app.clone();
         tokio::spawn(async move { backups.run(app.database()).await });
     }
-    app.describe_process(ProcessInfo::new(config));
+    app.describe_process(config.process_info());
     let mut signals = TerminationSignals::new()?;
     // Bound last, so that every connection is served.
     let listener = TcpListener::bind(config.listen).await.with_context(|| {

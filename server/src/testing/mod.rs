@@ -3,24 +3,21 @@
 //! This module decides which [`Fault`] a request gets, and `http/faults` carries it out. [`TestServer`] runs a
 //! server in the test's own process.
 
-mod fault;
-mod rates;
 mod server;
 
 use std::{
     collections::{BTreeMap, VecDeque},
-    sync::{Mutex, MutexGuard, OnceLock, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
 };
 
+use anyhow::ensure;
 use fastrand::Rng;
+use tracing::warn;
 use trandb_common::{Key, Mutation};
+pub use trandb_config::faults::{Fault, FaultRates, InvalidFault};
+use trandb_config::{TestingFlags, faults::Failure};
 
-pub(crate) use self::fault::{Committed, Failure};
-pub use self::{
-    fault::{Fault, InvalidFault},
-    rates::FaultRates,
-    server::{TestServer, TestServerBuilder},
-};
+pub use self::server::{TestServer, TestServerBuilder};
 
 /// The state of a server with `--testing`.
 #[derive(Debug)]
@@ -42,6 +39,21 @@ struct State {
 }
 
 impl Testing {
+    /// Returns the state of the test double and warns of it, or `None` without `--testing`.
+    pub fn from_flags(flags: &TestingFlags) -> anyhow::Result<Option<Arc<Self>>> {
+        let rates = flags.testing_faults.clone();
+        if !flags.testing {
+            ensure!(rates.is_none(), "--testing-faults needs --testing");
+            return Ok(None);
+        }
+        warn!(
+            faults = rates.as_ref().map(ToString::to_string),
+            "TESTING IS ON: requests fail on purpose, and one request removes all keys. Never keep real \
+             data on this server"
+        );
+        Ok(Some(Arc::new(Self::new(rates.unwrap_or_default()))))
+    }
+
     /// Creates the state of a server whose requests fail at `rates`.
     pub fn new(rates: FaultRates) -> Self {
         Self {

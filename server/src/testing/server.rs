@@ -14,17 +14,20 @@ use clap::{CommandFactory as _, FromArgMatches as _};
 use tokio::{net::TcpListener, runtime, sync::oneshot};
 use trandb_client::{Client, ClientBuilder, TowerTransport};
 use trandb_common::wire::Limits;
+use trandb_config::{CommandLine, Config, MemoryLimit};
+use trandb_database::{
+    Database,
+    clock::{new_epoch, wall_clock},
+    transactions::TransactionContext,
+};
+use trandb_http::{Phase, connection};
+use trandb_local::{LocalShards, MemoryBudget};
 
 use super::{Fault, FaultRates, Testing};
 use crate::{
-    App, Config, Database, LocalShards,
-    config::{CommandLine, MemoryLimit},
-    connection,
-    http::{Layers, Phase, Settings},
+    App,
+    http::{Layers, Settings},
     load::load,
-    local::{new_epoch, wall_clock},
-    memory::MemoryBudget,
-    transactions::TransactionContext,
 };
 
 /// The real server with `--testing`, in this process and with data of its own. It ends when it is dropped.

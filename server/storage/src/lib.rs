@@ -31,6 +31,7 @@ pub mod disk;
 mod error;
 mod ids;
 mod journal;
+mod owner;
 pub mod private;
 mod reserve;
 mod snapshot;
@@ -39,7 +40,11 @@ pub use data_dir::DataDir;
 pub use error::{DiskFull, JournalFailed, OpenError, SnapshotError};
 pub use ids::{Position, StreamId};
 pub use journal::{
-    DiskState, Drive, Fsync, Journal, JournalOptions, JournalStats, Record, Recovery, Reservation,
-    SnapshotWriter,
+    DiskState, Fsync, Journal, JournalDriver, JournalOptions, JournalStats, Record, Recovery,
+    Reservation, SnapshotWriter,
 };
 pub use snapshot::SnapshotReader;
+
+/// Another name of [`JournalDriver`].
+#[deprecated = "use `JournalDriver`"]
+pub type Drive = JournalDriver;

@@ -68,7 +68,7 @@ fn run(scheduler: impl Scheduler + 'static, scenario: impl Fn() + Send + Sync + 
     let mut config = Config::new();
     config.stack_size = STACK_BYTES;
     config.max_steps = shuttle::MaxSteps::FailAfter(STEPS_MAX);
-    // The module docs of `server/src/sync` cover these warnings.
+    // The module docs of `server/database/src/sync` cover these warnings.
     config.silence_warnings = true;
     Runner::new(scheduler, config).run(scenario)
 }

@@ -15,11 +15,9 @@ use trandb_checker::{
     },
 };
 use trandb_common::{Key, Value, Version, wire::keys::KeyInfo};
-use trandb_engine::{AttemptId, Command, Condition, Shard, VersionedValue};
-use trandb_server::{
-    Database, LocalShards, database::Error, memory::MemoryBudget, shards::ListQuery,
-    transactions::TransactionContext,
-};
+use trandb_database::{Database, Error, transactions::TransactionContext};
+use trandb_engine::{AttemptId, Command, Condition, ListQuery, Shard, VersionedValue};
+use trandb_local::{LocalShards, MemoryBudget};
 
 /// Arbitrary, because there is only one epoch.
 const EPOCH: u64 = 1;

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use shuttle::future::{block_on, spawn};
-use trandb_server::in_flight::InFlightBytes;
+use trandb_http::in_flight::InFlightBytes;
 
 use crate::{explore::explore, harness::random_below};
 

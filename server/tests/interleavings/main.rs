@@ -1,8 +1,8 @@
 //! Tests of the local shards under a controlled scheduler, which picks the next task between any
 //! two uses of a lock, a notification, a counter or the clock.
 //!
-//! They test [`Database`](trandb_server::Database) over
-//! [`LocalShards`](trandb_server::LocalShards), with tokio's own primitives. `server/src/sync`
+//! They test [`Database`](trandb_database::Database) over
+//! [`LocalShards`](trandb_local::LocalShards), with tokio's own primitives. `server/database/src/sync`
 //! describes the method and its limits. They are compiled only with `--cfg shuttle`:
 //!
 //! ```text

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use shuttle::future::{JoinHandle, block_on, spawn};
+use trandb_database::Error;
 use trandb_engine::{Command, Condition, Shard};
-use trandb_server::database::Error;
 
 use crate::{
     explore::explore,

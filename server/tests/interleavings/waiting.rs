@@ -4,8 +4,8 @@ use std::sync::{Arc, Mutex};
 
 use shuttle::future::{JoinHandle, block_on, spawn, yield_now};
 use trandb_common::limits::LOCK_WAIT_MAX;
+use trandb_database::{Error, sync::advance};
 use trandb_engine::Condition;
-use trandb_server::{database::Error, sync::advance};
 
 use crate::{
     explore::{explore, explore_all},

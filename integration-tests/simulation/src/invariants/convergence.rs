@@ -68,7 +68,7 @@ pub fn find_membership_divergence<'a, N: Network>(
         let is_as_desired = |group: &GroupStatus| {
             let placement = match group.shard {
                 Some(shard) => map.placement(shard),
-                None => Some(map.meta_placement()),
+                None => Some(map.members_placement()),
             };
             placement.is_some_and(|placement| group.voters == [placement.voters.clone()])
         };

@@ -16,13 +16,9 @@
 //! instead of a socket. The queue breaks when the process ends.
 
 mod adapt;
-pub(crate) mod failpoints;
+mod failpoints;
 mod process;
 mod simulation;
 mod state;
 
-pub use self::{
-    adapt::adapt_scenario,
-    failpoints::{CommitStage, Failpoint, FaultAction},
-    simulation::run_on_simulated_cluster,
-};
+pub use self::{adapt::adapt_scenario, simulation::run_on_simulated_cluster};

@@ -22,25 +22,25 @@ use trandb_cluster::{
     cluster_map::NodeInfo,
     group,
     node::{Config, ExitReason, Node, RecoveryMode},
+    replicated::ReplicatedShards,
 };
+use trandb_database::{Database, Shards, hook::Hooked, transactions::TransactionContext};
 use trandb_engine::LogTime;
-use trandb_server::{
-    App, Database, Shards, http::Phase, replicated::ReplicatedShards,
-    transactions::TransactionContext,
-};
+use trandb_http::Phase;
+use trandb_server::App;
 use trandb_simulation::{
     SimulatedListener, SimulatedNetwork, host_name, peer_address, random_source, spawn, start_node,
     with_seed,
 };
 
 use super::{
-    failpoints::FailpointShards,
+    failpoints::Failpoints,
     state::{ChunkSender, Process, QueuedRequest, SharedCluster},
 };
 use crate::{
     faults::{
         network::{Backend, Upload},
-        shards::FaultyShards,
+        shards::{FaultInjector, FaultyShards, without_faults},
     },
     runner::{
         run::{Instrumentation, http_settings},
@@ -172,7 +172,7 @@ fn node_config(host: usize, incarnation: u64, context: &RunContext) -> Config {
             outcome_bytes: trandb_common::limits::OUTCOME_BYTES_MAX,
             protocol: plan
                 .held_protocol
-                .unwrap_or(trandb_cluster::protocol::SUPPORTED.newest),
+                .unwrap_or(trandb_database::protocol::SUPPORTED.newest),
         },
         memory_limit: scenario.setup.memory_bytes_max,
         // In half of the runs an isolated node is soon considered dead.
@@ -235,22 +235,26 @@ async fn run_process(
     spawn(async move {
         open.await.expect("the same number of shards");
     });
-    let with_failpoints = FailpointShards {
-        inner: Arc::new(replicated),
-        host,
-        cluster: cluster.clone(),
-    };
+    let with_failpoints = Hooked::new(
+        replicated,
+        Failpoints {
+            host,
+            cluster: cluster.clone(),
+        },
+    );
     let shards = FaultyShards::new(
         with_failpoints,
-        scenario.shard_faults.clone(),
-        scenario.seed.rng(&format!("seam {incarnation}")),
-        instrumentation.tally.clone(),
-        instrumentation.trace.clone(),
-    )
-    .with_off_switch(Arc::clone(&context.faults_ended));
+        FaultInjector::new(
+            scenario.shard_faults.clone(),
+            scenario.seed.rng(&format!("seam {incarnation}")),
+            instrumentation.tally.clone(),
+            instrumentation.trace.clone(),
+        )
+        .with_off_switch(Arc::clone(&context.faults_ended)),
+    );
     // The resolver never crashes.
     let resolver = Database::new(
-        shards.without_faults(),
+        without_faults(&shards),
         transaction_context(incarnation, 1, &context, &node),
     );
     spawn(async move { resolver.run_maintenance().await });

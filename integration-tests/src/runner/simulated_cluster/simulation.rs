@@ -19,9 +19,8 @@ use trandb_simulation::{
 };
 
 use super::{
-    failpoints::{Failpoint, FaultAction, PausedCoordinator, Resume},
     process::{self, ProcessBackend, RunContext, endpoint},
-    state::SharedCluster,
+    state::{PausedCoordinator, Resume, SharedCluster},
 };
 use crate::{
     runner::{
@@ -29,7 +28,7 @@ use crate::{
         run::{Instrumentation, audit, run_clients},
         simulated::catch_panics,
     },
-    scenario::{ClusterPlan, Scenario},
+    scenario::{ClusterPlan, Failpoint, FaultAction, Scenario},
     trace::Trace,
 };
 

@@ -10,8 +10,10 @@ use trandb_cluster::node::Node;
 use trandb_engine::{Command, Reply, ShardId};
 use trandb_simulation::{AdminQueues, AtomicCommitment, SharedState, SimulatedNetwork};
 
-use super::failpoints::{CommitStage, Failpoint, PausedCoordinator, Resume};
-use crate::faults::network::Upload;
+use crate::{
+    faults::network::Upload,
+    scenario::{CommitStage, Failpoint},
+};
 
 pub(super) type ChunkSender = mpsc::Sender<Result<Bytes, TransportError>>;
 
@@ -24,6 +26,20 @@ pub(super) struct QueuedRequest {
     /// The receiver of a streamed body.
     pub(super) chunks: Option<ChunkSender>,
 }
+
+/// A coordinator that waits at a failpoint.
+#[derive(Debug)]
+pub(super) struct PausedCoordinator {
+    pub(super) failpoint: Failpoint,
+    /// Host of the coordinator.
+    pub(super) host: usize,
+    /// Shard that has replied, or is about to receive the command.
+    pub(super) shard: ShardId,
+    pub(super) resume: Resume,
+}
+
+/// Resumes the coordinator. A duration makes it repeat its command after that time.
+pub(super) type Resume = oneshot::Sender<Option<Duration>>;
 
 /// A running process.
 pub(super) struct Process {

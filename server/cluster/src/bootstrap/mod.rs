@@ -73,13 +73,13 @@
 //!   only have to start again.
 
 use serde::{Deserialize, Serialize};
+use trandb_database::protocol::ProtocolVersion;
 use trandb_engine::LogTime;
 
 use crate::{
     cluster_map::Registration,
     ids::{ClusterId, NodeId},
     node_health::{HealthReport, NodeHealth},
-    protocol::ProtocolVersion,
 };
 
 mod bootstrapper;

@@ -29,7 +29,7 @@ fn cluster_config() -> ClusterConfig {
         version_epoch: 1,
         replicas: NonZeroU8::MIN,
         outcome_bytes: 1,
-        protocol: crate::protocol::SUPPORTED.newest,
+        protocol: trandb_database::protocol::SUPPORTED.newest,
     }
 }
 
@@ -202,7 +202,7 @@ impl World {
                 let bootstrapper = self.hosts[host].bootstrapper.as_ref().expect("alive");
                 let incarnation = bootstrapper.incarnation();
                 let request = BootstrapRequest::Register(Registration {
-                    versions: crate::protocol::SUPPORTED,
+                    versions: trandb_database::protocol::SUPPORTED,
                     incarnation,
                     predecessor: NodeId::NONE,
                     info: node_info(host),

@@ -3,12 +3,10 @@
 use std::num::{NonZeroU8, NonZeroU16};
 
 use serde::{Deserialize, Serialize};
+use trandb_database::protocol::ProtocolVersion;
 
 use super::NodeInfo;
-use crate::{
-    ids::{ClusterId, Epoch, NodeId},
-    protocol::ProtocolVersion,
-};
+use crate::ids::{ClusterId, Epoch, NodeId};
 
 /// Identifies one start of a process without data: a random number. No process has the default, 0.
 #[derive(

@@ -3,13 +3,11 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use trandb_database::protocol::{ProtocolVersion, VersionRange};
 use trandb_engine::ShardId;
 
 use super::{IncarnationId, NodeInfo};
-use crate::{
-    ids::{Epoch, NodeId},
-    protocol::{ProtocolVersion, VersionRange},
-};
+use crate::ids::{Epoch, NodeId};
 
 /// A change of the map.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -1,6 +1,6 @@
 //! The cluster map: all members, and the nodes that should hold each shard.
 //!
-//! [`ClusterMap`] is a pure state machine. The group [`GroupId::META`](crate::ids::GroupId::META)
+//! [`ClusterMap`] is a pure state machine. The group [`GroupId::MEMBERS`](crate::ids::GroupId::MEMBERS)
 //! replicates it to every node, so that each one has a recent copy.
 //!
 //! Members are known by their configured *name*. The initial members bring the first names, and
@@ -20,7 +20,7 @@
 //!
 //! `Recover` starts a new epoch of a shard that has lost its quorum, from one replica. The command
 //! names the epoch, so only one of two concurrent recoveries succeeds; the other one gets
-//! `StaleEpoch`. The meta group itself has no quorum to commit such a command:
+//! `StaleEpoch`. The members group itself has no quorum to commit such a command:
 //! [`ClusterMap::begin_epoch`] restarts it instead.
 //!
 //! Each change places the groups anew (`placement`): every group gets all its voters, in as many
@@ -49,13 +49,13 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
+use trandb_database::protocol::{HEALTH_REPORTS, ProtocolVersion};
 use trandb_engine::ShardId;
 
 use crate::{
     group::{StateLifecycle, StateMachine},
     ids::{Epoch, NodeId},
     limits::{MEMBERS_MAX, NODE_TEXT_BYTES_MAX, PREDECESSORS_MAX, REMOVED_MEMBERS_MAX},
-    protocol::{HEALTH_REPORTS, ProtocolVersion},
     transport::Address,
 };
 
@@ -69,7 +69,7 @@ pub use bootstrap_plan::{BootstrapPlan, ClusterConfig, IncarnationId, InitialMem
 pub use command::{MapCommand, MapReply, Registration};
 use placement::PlacementNode;
 
-/// The number of node ids that a recovery of the meta group skips. The lost majority may have
+/// The number of node ids that a recovery of the members group skips. The lost majority may have
 /// assigned some of them, and no two processes may share one.
 const RECOVERY_NODE_ID_GAP: u64 = 1_000;
 
@@ -154,8 +154,8 @@ pub struct ClusterMap {
     members: BTreeMap<String, Member>,
     /// The last owners of removed names; the latest [`REMOVED_MEMBERS_MAX`].
     removed: BTreeMap<String, NodeId>,
-    /// The placement of the meta group.
-    meta: Placement,
+    /// The placement of the members group.
+    members_group: Placement,
     shards: Vec<Placement>,
     /// Not in the encoding of earlier versions: see [`encode`](Self::encode).
     #[serde(skip)]
@@ -189,7 +189,7 @@ impl ClusterMap {
             last_node_id: NodeId(members.len() as u64),
             members,
             removed: BTreeMap::new(),
-            meta: placement.clone(),
+            members_group: placement.clone(),
             shards: vec![placement; usize::from(plan.config.shards.get())],
             plan: plan.clone(),
             departing: BTreeMap::new(),
@@ -237,9 +237,9 @@ impl ClusterMap {
         self.protocol
     }
 
-    /// Orders maps across epochs of the meta group: changes of an earlier epoch may have been lost.
+    /// Orders maps across epochs of the members group: changes of an earlier epoch may have been lost.
     pub fn revision(&self) -> (Epoch, u64) {
-        (self.meta.epoch, self.version)
+        (self.members_group.epoch, self.version)
     }
 
     /// The highest assigned node id.
@@ -257,9 +257,9 @@ impl ClusterMap {
         self.shards.get(usize::from(shard.0))
     }
 
-    /// The desired voters of the meta group. All other members are its learners.
-    pub fn meta_placement(&self) -> &Placement {
-        &self.meta
+    /// The desired voters of the members group. All other members are its learners.
+    pub fn members_placement(&self) -> &Placement {
+        &self.members_group
     }
 
     /// The addresses of the shard's desired voters, the preferred leader first.
@@ -388,7 +388,7 @@ impl ClusterMap {
                 member.predecessors.pop_first();
             }
             // The new node takes over its predecessor's replicas, so that nothing moves.
-            for placement in std::iter::once(&mut self.meta).chain(&mut self.shards) {
+            for placement in std::iter::once(&mut self.members_group).chain(&mut self.shards) {
                 if placement.voters.remove(&dead.node) {
                     placement.voters.insert(self.last_node_id);
                 }
@@ -479,10 +479,10 @@ impl ClusterMap {
         MapReply::Ack
     }
 
-    /// Starts an epoch of the meta group after the loss of its quorum, from the replica of
+    /// Starts an epoch of the members group after the loss of its quorum, from the replica of
     /// `survivor`.
     pub fn begin_epoch(&mut self, epoch: Epoch, survivor: NodeId) {
-        (self.meta.epoch, self.meta.survivor) = (epoch, survivor);
+        (self.members_group.epoch, self.members_group.survivor) = (epoch, survivor);
         self.last_node_id = NodeId(self.last_node_id.0 + RECOVERY_NODE_ID_GAP);
         self.version += 1;
     }
@@ -518,14 +518,18 @@ impl ClusterMap {
                 is_dead: member.state == MemberState::Dead,
             })
             .collect();
-        let meta_voters = if nodes.len() < 5 { 3 } else { 5 };
-        placement::assign_voters(&mut [&mut self.meta.voters], &nodes, meta_voters);
+        let members_voters = if nodes.len() < 5 { 3 } else { 5 };
+        placement::assign_voters(
+            &mut [&mut self.members_group.voters],
+            &nodes,
+            members_voters,
+        );
         let replicas = usize::from(self.plan.config.replicas.get());
         let mut shards: Vec<_> = self.shards.iter_mut().map(|one| &mut one.voters).collect();
         placement::assign_voters(&mut shards, &nodes, replicas);
-        let all = std::iter::once(&self.meta).chain(&self.shards);
+        let all = std::iter::once(&self.members_group).chain(&self.shards);
         let leaders = placement::assign_leaders(all.map(|one| &one.voters), &nodes);
-        let all = std::iter::once(&mut self.meta).chain(&mut self.shards);
+        let all = std::iter::once(&mut self.members_group).chain(&mut self.shards);
         for (placement, leader) in all.zip(leaders) {
             placement.leader = leader;
         }

@@ -25,7 +25,7 @@ fn bootstrap_plan() -> BootstrapPlan {
             replicas: NonZeroU8::new(3).expect("not 0"),
             version_epoch: 5,
             outcome_bytes: 1_000,
-            protocol: crate::protocol::SUPPORTED.newest,
+            protocol: trandb_database::protocol::SUPPORTED.newest,
         },
         members: [(11, "a"), (12, "b"), (13, "c")].map(member).to_vec(),
     }
@@ -37,7 +37,7 @@ pub(crate) fn initial_map() -> ClusterMap {
 
 pub(crate) fn register(incarnation: u128, name: &str, supersedes: u64) -> MapCommand {
     MapCommand::Register(Registration {
-        versions: crate::protocol::SUPPORTED,
+        versions: trandb_database::protocol::SUPPORTED,
         incarnation: IncarnationId(incarnation),
         predecessor: NodeId(supersedes),
         info: node_info(name),
@@ -59,10 +59,10 @@ fn voters(map: &ClusterMap, shard: u16) -> BTreeSet<NodeId> {
 fn initial_members_vote_in_every_group() {
     let map = initial_map();
     assert_eq!((map.version(), map.last_node_id()), (1, NodeId(3)));
-    assert_eq!(map.meta_placement().voters, ids([1, 2, 3]));
+    assert_eq!(map.members_placement().voters, ids([1, 2, 3]));
     let leaders = [0, 1].map(|shard| map.placement(ShardId(shard)).expect("one").leader);
     assert_eq!(
-        (map.meta_placement().leader, leaders),
+        (map.members_placement().leader, leaders),
         (NodeId(1), [2, 3].map(NodeId))
     );
     for shard in 0..2 {
@@ -80,7 +80,7 @@ fn restarted_member_replaces_its_predecessor() {
         MapReply::Registered(NodeId(4))
     );
     assert_eq!(map.version(), 2);
-    assert_eq!(map.meta_placement().voters, ids([1, 3, 4]));
+    assert_eq!(map.members_placement().voters, ids([1, 3, 4]));
     assert_eq!(voters(&map, 1), ids([1, 3, 4]));
     assert_eq!(map.members()["b"].predecessors, ids([2]));
     assert_eq!(map.member(NodeId(2)), None);
@@ -170,7 +170,10 @@ fn map_recovery_skips_node_ids() {
     let mut map = initial_map();
     map.begin_epoch(Epoch(2), NodeId(1));
     assert_eq!(
-        (map.meta_placement().epoch, map.meta_placement().survivor),
+        (
+            map.members_placement().epoch,
+            map.members_placement().survivor
+        ),
         (Epoch(2), NodeId(1))
     );
     assert_eq!(map.version(), 2);
@@ -193,7 +196,7 @@ fn new_member_gets_its_share() {
     );
     assert_eq!(map.node_ids(), ids([1, 2, 3, 4]));
     assert_eq!(
-        map.meta_placement().voters,
+        map.members_placement().voters,
         ids([1, 2, 3]),
         "three voters for four members"
     );
@@ -201,7 +204,7 @@ fn new_member_gets_its_share() {
     assert_eq!(holds.count(), 1);
     let _ = map.apply(&register(21, "e", 0));
     assert_eq!(
-        map.meta_placement().voters,
+        map.members_placement().voters,
         ids([1, 2, 3, 4, 5]),
         "five voters for five members"
     );
@@ -240,7 +243,7 @@ fn removed_member_loses_its_replicas() {
     let _ = map.apply(&register(20, "d", 0));
     assert_eq!(map.apply(&remove(1)), MapReply::Removed);
     assert_eq!(map.node_ids(), ids([2, 3, 4]));
-    assert_eq!(map.meta_placement().voters, ids([2, 3, 4]));
+    assert_eq!(map.members_placement().voters, ids([2, 3, 4]));
     for shard in 0..2 {
         assert_eq!(voters(&map, shard), ids([2, 3, 4]));
     }
@@ -362,9 +365,9 @@ proptest! {
             }
             let members: BTreeSet<NodeId> = map.members().values().map(|one| one.node).collect();
             prop_assert!((1..=5).contains(&members.len()));
-            let meta_voters = if members.len() < 5 { 3 } else { 5 };
-            prop_assert_eq!(map.meta_placement().voters.len(), meta_voters.min(members.len()));
-            let all = [map.meta_placement(), map.placement(ShardId(0)).unwrap(), map.placement(ShardId(1)).unwrap()];
+            let members_voters = if members.len() < 5 { 3 } else { 5 };
+            prop_assert_eq!(map.members_placement().voters.len(), members_voters.min(members.len()));
+            let all = [map.members_placement(), map.placement(ShardId(0)).unwrap(), map.placement(ShardId(1)).unwrap()];
             for placement in all {
                 prop_assert!(placement.voters.is_subset(&members));
                 prop_assert!(placement.voters.contains(&placement.leader));

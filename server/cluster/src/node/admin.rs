@@ -6,23 +6,23 @@ use tokio::{
     sync::watch,
     time::{Instant, sleep},
 };
+use trandb_database::cluster_admin::AdminError;
 use trandb_engine::ShardId;
 
-use crate::{
-    cluster_map::{ClusterMap, MapCommand, MapReply},
-    group::{Group as _, ProposeError, RaftGroup, ReadError, Role, StateMachine},
-    ids::{Epoch, NodeId},
-    limits::{LEADER_TRANSFER_TIMEOUT, META_PROPOSE_TIMEOUT},
-    peer::{Peers, network::Network},
-    transport::Address,
-};
-
 use super::{
-    admin_command::{AdminCommand, AdminError, AdminReply},
+    admin_command::{AdminCommand, AdminReply},
     groups::Groups,
     peer_health::PeerHealth,
     peer_request::{self, PeerRequest},
     replica_slot::ReplicaSlot,
+};
+use crate::{
+    cluster_map::{ClusterMap, MapCommand, MapReply},
+    group::{Group as _, ProposeError, RaftGroup, ReadError, Role, StateMachine},
+    ids::{Epoch, NodeId},
+    limits::{LEADER_TRANSFER_TIMEOUT, MEMBERS_PROPOSE_TIMEOUT},
+    peer::{Peers, network::Network},
+    transport::Address,
 };
 
 /// Time between two checks whether another node leads.
@@ -46,7 +46,7 @@ impl<N: Network> Admin<N> {
         self.run_at_leader(&command, deadline).await
     }
 
-    /// Makes the member `name` the leader of `shard`, or of the meta group if `shard` is `None`.
+    /// Makes the member `name` the leader of `shard`, or of the members group if `shard` is `None`.
     pub(super) async fn transfer_leadership(
         &self,
         shard: Option<ShardId>,
@@ -121,7 +121,7 @@ impl<N: Network> Admin<N> {
                 AdminReply::Failed(AdminError::CannotLead)
             }
             AdminCommand::TransferLeadership { shard: None, to } => {
-                transfer_leadership(&groups.meta_group(), *to).await
+                transfer_leadership(&groups.members_group(), *to).await
             }
             AdminCommand::TransferLeadership {
                 shard: Some(shard),
@@ -139,17 +139,17 @@ fn member_named(map: &ClusterMap, name: &str) -> Option<NodeId> {
     map.members().get(name).map(|member| member.node)
 }
 
-/// Removes a member at the leader of the meta group. A read barrier ensures that the name is
+/// Removes a member at the leader of the members group. A read barrier ensures that the name is
 /// resolved with the newest map.
 async fn remove_member(groups: &Groups, name: &str) -> AdminReply {
-    let deadline = Instant::now() + META_PROPOSE_TIMEOUT;
-    let meta = groups.meta_group();
-    match meta.read_barrier(deadline).await {
+    let deadline = Instant::now() + MEMBERS_PROPOSE_TIMEOUT;
+    let members_group = groups.members_group();
+    match members_group.read_barrier(deadline).await {
         Ok(()) => {}
         Err(ReadError::NotLeader { leader }) => return AdminReply::NotLeader(leader),
         Err(_) => return AdminReply::NotLeader(None),
     }
-    let Some(node) = meta.read_with(|map| member_named(map, name)) else {
+    let Some(node) = members_group.read_with(|map| member_named(map, name)) else {
         return AdminReply::Failed(AdminError::UnknownMember);
     };
     match groups.propose_map_change(MapCommand::Remove { node }).await {
@@ -161,7 +161,7 @@ async fn remove_member(groups: &Groups, name: &str) -> AdminReply {
     }
 }
 
-/// Begins a new epoch of a shard at the leader of the meta group.
+/// Begins a new epoch of a shard at the leader of the members group.
 async fn recover_shard(
     groups: &Groups,
     shard: ShardId,

@@ -8,20 +8,19 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use tokio::sync::watch;
+use trandb_database::log_space::reserve_divisor;
 use trandb_engine::{Command, Shard};
 use trandb_storage::{DiskFull, Reservation};
-
-use crate::{
-    group::{Group as _, RaftGroup, Role, StateMachine as _},
-    ids::NodeId,
-    log_space::reserve_divisor,
-    node_health::MemoryUsage,
-};
 
 use super::{
     memory::{LocalMemory, PeerMemory},
     replica::Replica,
     shard_request::{RequestError, RouteError},
+};
+use crate::{
+    group::{Group as _, RaftGroup, Role, StateMachine as _},
+    ids::NodeId,
+    node_health::MemoryUsage,
 };
 
 /// Refuses writes for which a replica lacks the memory or the disk space.
@@ -33,7 +32,7 @@ pub(super) struct AdmissionControl {
 }
 
 impl AdmissionControl {
-    /// Reserves [space](crate::log_space) for `command` on this node's disk, if it has one. Refuses
+    /// Reserves [space](trandb_database::log_space) for `command` on this node's disk, if it has one. Refuses
     /// values while the disk of any voter is full.
     pub(super) async fn reserve_disk<'a>(
         &self,

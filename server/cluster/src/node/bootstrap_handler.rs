@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio::time::Instant;
+use trandb_database::{clock::Clock, protocol::ProtocolVersion};
 
+use super::{bootstrap_client::BootstrapClient, groups::Groups, local_health::LocalHealth};
 use crate::{
     bootstrap::{BootstrapRequest, BootstrapResponse},
-    clock::Clock,
     cluster_map::{ClusterMap, MapCommand, MapReply, Registration},
     codec::{decode, encode},
     group::{Group as _, ProposeError},
@@ -16,11 +17,8 @@ use crate::{
     limits::PEER_REQUEST_TIMEOUT,
     node_health::NodeHealth,
     peer::network::Network,
-    protocol::ProtocolVersion,
     transport::Refusal,
 };
-
-use super::{bootstrap_client::BootstrapClient, groups::Groups, local_health::LocalHealth};
 
 /// Answers bootstrap requests.
 pub(super) struct BootstrapHandler<N: Network> {
@@ -102,14 +100,14 @@ impl<N: Network> BootstrapHandler<N> {
             return BootstrapResponse::Unreachable;
         }
         let deadline = Instant::now() + PEER_REQUEST_TIMEOUT;
-        let Some(meta) = groups.meta.current_replica() else {
+        let Some(members_group) = groups.members_group.current_replica() else {
             return BootstrapResponse::TryAgain;
         };
-        let registered = meta.propose(MapCommand::Register(registration), deadline);
+        let registered = members_group.propose(MapCommand::Register(registration), deadline);
         match registered.await {
             Ok(MapReply::Registered(node)) => BootstrapResponse::Registered {
                 node,
-                plan: meta.read_with(|map| map.bootstrap_plan().clone()),
+                plan: members_group.read_with(|map| map.bootstrap_plan().clone()),
                 time: self.clock.now(),
             },
             Ok(MapReply::WrongPredecessor(owner)) => BootstrapResponse::WrongPredecessor(owner),

@@ -50,7 +50,7 @@ impl<N: Network> CatchUp<N> {
                     targets.insert(group, end);
                 }
             }
-            let mut all = check_slot(GroupId::META, &self.groups.meta, &targets).await;
+            let mut all = check_slot(GroupId::MEMBERS, &self.groups.members_group, &targets).await;
             for (shard, slot) in self.groups.shards() {
                 all &= check_slot(GroupId::of_shard(shard), slot, &targets).await;
             }

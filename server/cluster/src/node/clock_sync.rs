@@ -1,4 +1,4 @@
-//! Keeps this node's [clock](crate::clock) within one message delay of the fastest one.
+//! Keeps this node's [clock](trandb_database::clock) within one message delay of the fastest one.
 //!
 //! A write takes a round trip to a majority, which is longer than that delay. So a write that begins after
 //! another one has ended gets the later stamp, whichever nodes lead their shards. The milliseconds of the probes
@@ -8,19 +8,17 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use tokio::time::Instant;
+use trandb_database::{clock::Clock, protocol};
 use trandb_engine::Stamp;
-
-use crate::{
-    clock::Clock,
-    cluster_map::ClusterMap,
-    peer::{Peers, network::Network},
-    protocol,
-};
 
 use super::{
     groups::Groups,
     lifecycle::Lifecycle,
     peer_request::{self, PeerRequest},
+};
+use crate::{
+    cluster_map::ClusterMap,
+    peer::{Peers, network::Network},
 };
 
 /// Time between two rounds.

@@ -32,7 +32,7 @@ pub struct Config {
     /// Returns a random number other than 0 that was never returned before.
     pub random: Arc<dyn Fn() -> u128 + Send + Sync>,
     /// Returns the wall-clock time in milliseconds since 1970. Called once, by the node that
-    /// bootstraps a cluster: see [`clock`](crate::clock).
+    /// bootstraps a cluster: see [`clock`](trandb_database::clock).
     pub wall_clock: Arc<dyn Fn() -> LogTime + Send + Sync>,
 }
 

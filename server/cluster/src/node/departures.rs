@@ -14,19 +14,22 @@ use crate::{
 
 use super::{groups::Groups, peer_health::PeerHealth};
 
-/// Retires the departing nodes that have ended, if this node leads the meta group. `own` is its report.
+/// Retires the departing nodes that have ended, if this node leads the members group. `own` is its report.
 pub(super) async fn retire_departed(groups: &Groups, peers: &PeerHealth, own: &HealthReport) {
-    let meta = groups.meta_group();
-    if !meta.is_leader() {
+    let members_group = groups.members_group();
+    if !members_group.is_leader() {
         return;
     }
-    let meta = meta.status();
+    let members_group = members_group.status();
     let reports = || peers.reports.values().chain([own]);
     let departed: Vec<NodeId> = groups.map(|map| {
         let departing = map.departing().keys().copied();
         departing
             .filter(|node| peers.suspects.contains(node))
-            .filter(|node| meta.membership_committed && !meta.membership.members.contains_key(node))
+            .filter(|node| {
+                members_group.membership_committed
+                    && !members_group.membership.members.contains_key(node)
+            })
             .filter(|node| has_left_all_shards(map, *node, reports()))
             .collect()
     });

@@ -1,4 +1,4 @@
-//! The replicas of a member: one of the meta group, and those of its shards.
+//! The replicas of a member: one of the members group, and those of its shards.
 
 use std::{
     num::NonZeroU16,
@@ -15,7 +15,7 @@ use crate::{
     cluster_map::{ClusterMap, MapCommand, MapReply, NodeInfo},
     group::{Group as _, ProposeError, RaftGroup},
     ids::NodeId,
-    limits::META_PROPOSE_TIMEOUT,
+    limits::MEMBERS_PROPOSE_TIMEOUT,
     peer::{AddressBook, Listing},
     transport::Address,
 };
@@ -33,12 +33,12 @@ pub(super) struct Groups {
     pub(super) info: NodeInfo,
     /// The addresses of the other nodes. They follow the newest map.
     pub(super) addresses: Arc<AddressBook>,
-    pub(super) meta: ReplicaSlot<ClusterMap>,
-    /// The epoch of the meta group that this node is asked to begin alone; 0 for none.
-    pub(super) requested_meta_epoch: AtomicU64,
+    pub(super) members_group: ReplicaSlot<ClusterMap>,
+    /// The epoch of the members group that this node is asked to begin alone; 0 for none.
+    pub(super) requested_members_epoch: AtomicU64,
     pub(super) shard_count: NonZeroU16,
     shards: Box<[ReplicaSlot<Replica>]>,
-    /// A map fetched from another node, newer than that of the meta group's replica here. An
+    /// A map fetched from another node, newer than that of the members group's replica here. An
     /// evicted node needs it, since it receives no more changes.
     newer_map: RwLock<Option<ClusterMap>>,
     /// Whether the newest map has evicted this node.
@@ -46,21 +46,21 @@ pub(super) struct Groups {
 }
 
 impl Groups {
-    /// Creates the groups of a node with its replica of the meta group and the slots of all shards.
+    /// Creates the groups of a node with its replica of the members group and the slots of all shards.
     pub(super) fn new(
         node: NodeId,
         info: NodeInfo,
         addresses: Arc<AddressBook>,
-        meta: RaftGroup<ClusterMap>,
+        members_group: RaftGroup<ClusterMap>,
         shards: Vec<ReplicaSlot<Replica>>,
     ) -> Self {
         let groups = Self {
             node,
             info,
             addresses,
-            requested_meta_epoch: AtomicU64::new(0),
-            shard_count: meta.read_with(ClusterMap::shard_count),
-            meta: ReplicaSlot::with(meta),
+            requested_members_epoch: AtomicU64::new(0),
+            shard_count: members_group.read_with(ClusterMap::shard_count),
+            members_group: ReplicaSlot::with(members_group),
             shards: shards.into(),
             newer_map: RwLock::new(None),
             evicted: AtomicBool::new(false),
@@ -69,9 +69,9 @@ impl Groups {
         groups
     }
 
-    pub(super) fn meta_group(&self) -> RaftGroup<ClusterMap> {
-        let replica = self.meta.replica();
-        replica.expect("a member always has a replica of the meta group")
+    pub(super) fn members_group(&self) -> RaftGroup<ClusterMap> {
+        let replica = self.members_group.replica();
+        replica.expect("a member always has a replica of the members group")
     }
 
     /// The slots of all shards, in order.
@@ -107,13 +107,13 @@ impl Groups {
             .newer_map
             .read()
             .unwrap_or_else(PoisonError::into_inner);
-        self.meta_group().read_with(|map| match &*newer {
+        self.members_group().read_with(|map| match &*newer {
             Some(newer) if newer.revision() > map.revision() => read(newer),
             _ => read(map),
         })
     }
 
-    /// Keeps `map` beside the meta group's replica, unless a newer one is kept already.
+    /// Keeps `map` beside the members group's replica, unless a newer one is kept already.
     pub(super) fn adopt_map(&self, map: ClusterMap) {
         {
             let mut newer = self
@@ -136,7 +136,8 @@ impl Groups {
                 (node, Listing { name, addr })
             });
             self.addresses.set_listed(listed.collect());
-            self.meta.set_map_epoch(map.meta_placement().epoch);
+            self.members_group
+                .set_map_epoch(map.members_placement().epoch);
             for (shard, slot) in self.shards() {
                 if let Some(placement) = map.placement(shard) {
                     slot.set_map_epoch(placement.epoch);
@@ -169,15 +170,15 @@ impl Groups {
         self.evicted.load(Ordering::Relaxed)
     }
 
-    /// Proposes a change of the cluster map. Fails unless this node leads the meta group.
+    /// Proposes a change of the cluster map. Fails unless this node leads the members group.
     pub(super) async fn propose_map_change(
         &self,
         command: MapCommand,
     ) -> Result<MapReply, ProposeError> {
-        let deadline = Instant::now() + META_PROPOSE_TIMEOUT;
-        let meta = self.meta.current_replica();
-        let meta = meta.ok_or(ProposeError::NotLeader { leader: None })?;
-        meta.propose(command, deadline).await
+        let deadline = Instant::now() + MEMBERS_PROPOSE_TIMEOUT;
+        let members_group = self.members_group.current_replica();
+        let members_group = members_group.ok_or(ProposeError::NotLeader { leader: None })?;
+        members_group.propose(command, deadline).await
     }
 
     /// Whether the newest map has another peer address for this node.
@@ -203,7 +204,7 @@ impl Groups {
     /// The addresses of all other nodes that may hold a replica: those of the map, and the members of the
     /// groups here.
     pub(super) fn other_holders(&self) -> Vec<Address> {
-        let mut holders = self.meta_group().status().membership.members;
+        let mut holders = self.members_group().status().membership.members;
         for replica in self.replicas() {
             holders.extend(replica.status().membership.members);
         }

@@ -27,11 +27,11 @@ pub(super) async fn leave<N: Network>(groups: &Groups, peers: &Peers<N>, deadlin
 }
 
 /// Writes to the cluster map that this node leaves, so that the others need not detect it. Does
-/// nothing without a leader of the meta group.
+/// nothing without a leader of the members group.
 async fn announce_leave<N: Network>(groups: &Groups, peers: &Peers<N>, deadline: Instant) {
     let deadline = deadline.min(Instant::now() + DRAIN_TIMEOUT);
     let leave = MapCommand::Leave { node: groups.node };
-    let left = groups.meta_group().propose(leave, deadline).await;
+    let left = groups.members_group().propose(leave, deadline).await;
     if let Err(ProposeError::NotLeader {
         leader: Some(leader),
     }) = left
@@ -45,7 +45,7 @@ async fn announce_leave<N: Network>(groups: &Groups, peers: &Peers<N>, deadline:
 /// Writes to the cluster map that this node is up again. Returns whether that has happened.
 pub(super) async fn announce_return<N: Network>(groups: &Groups, peers: &Peers<N>) -> bool {
     let (node, info) = (groups.node, groups.info.clone());
-    let Some(leader) = groups.meta_group().other_leader() else {
+    let Some(leader) = groups.members_group().other_leader() else {
         return groups
             .propose_map_change(MapCommand::Return { node, info })
             .await
@@ -63,7 +63,7 @@ async fn hand_over_leadership(groups: &Groups) {
             let up = members.filter(|member| member.state == MemberState::Up);
             up.map(|member| member.node).collect()
         });
-        let mut leads = hand_over_group(&groups.meta_group(), &up).await;
+        let mut leads = hand_over_group(&groups.members_group(), &up).await;
         for replica in groups.replicas() {
             leads |= hand_over_group(&replica, &up).await;
         }

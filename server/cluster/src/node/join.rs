@@ -6,24 +6,22 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use tokio::time::sleep;
-
-use crate::{
-    bootstrap::{
-        BootstrapPlan, BootstrapRequest, BootstrapResponse, Commitment, IncarnationId, NextStep,
-    },
-    clock::Clock,
-    cluster_map::Registration,
-    ids::{ClusterId, NodeId},
-    limits::REGISTER_ATTEMPTS_MAX,
-    peer::network::Network,
-    protocol::SUPPORTED,
-};
+use trandb_database::{clock::Clock, protocol::SUPPORTED};
 
 use super::{
     bootstrap_client::{BootstrapClient, member_health},
     config::Config,
     join_progress::{JoinProgress, Responses},
     lifecycle::{ExitReason, Lifecycle},
+};
+use crate::{
+    bootstrap::{
+        BootstrapPlan, BootstrapRequest, BootstrapResponse, Commitment, IncarnationId, NextStep,
+    },
+    cluster_map::Registration,
+    ids::{ClusterId, NodeId},
+    limits::REGISTER_ATTEMPTS_MAX,
+    peer::network::Network,
 };
 
 /// Time between two rounds of requests.

@@ -4,17 +4,9 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep_until};
 use trandb_common::limits::PEER_BODY_BYTES_MAX;
+use trandb_database::protocol::{self, ProtocolVersion};
 use trandb_engine::ShardId;
 use trandb_trace::{Instrument as _, Stage};
-
-use crate::{
-    cluster_map::ClusterMap,
-    codec::decode,
-    limits::READ_ATTEMPT_TIMEOUT,
-    peer::{Peers, network::Network},
-    protocol::{self, ProtocolVersion},
-    transport::{Address, Transport as _, TransportError},
-};
 
 use super::{
     groups::Groups,
@@ -23,6 +15,13 @@ use super::{
     peer_request::{ForwardedRequest, LeadershipClaim, PeerRequest, TracedResult},
     read_index::confirmed_claim,
     shard_request::{RequestError, RouteError, RouteResult, ShardRequest, ShardResponse},
+};
+use crate::{
+    cluster_map::ClusterMap,
+    codec::decode,
+    limits::READ_ATTEMPT_TIMEOUT,
+    peer::{Peers, network::Network},
+    transport::{Address, Transport as _, TransportError},
 };
 
 /// Delay before the next search for a leader. A notification of the group's next change would not

@@ -3,12 +3,9 @@
 use std::{future::pending, time::Duration};
 
 use tokio::sync::watch;
+use trandb_database::{protocol::ProtocolVersion, task};
 
-use crate::{
-    ids::{ClusterId, GroupId, NodeId},
-    protocol::ProtocolVersion,
-    task,
-};
+use crate::ids::{ClusterId, GroupId, NodeId};
 
 /// A phase of a node. Phases may be skipped, but never come back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -4,9 +4,9 @@ use crate::cluster_map::{ClusterMap, MapCommand, MemberState};
 
 use super::{failure_detector::Liveness, groups::Groups, names::node_name};
 
-/// Updates the cluster map, if this node leads the meta group.
+/// Updates the cluster map, if this node leads the members group.
 pub(super) async fn update_map(groups: &Groups, liveness: Vec<Liveness>) {
-    if !groups.meta_group().is_leader() {
+    if !groups.members_group().is_leader() {
         return;
     }
     for member in liveness {

@@ -3,16 +3,9 @@
 use std::{sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep, timeout_at};
+use trandb_database::{clock::Clock, protocol};
 use trandb_engine::{Command, ListQuery, LogTime, ShardId};
 use trandb_trace::{Instrument as _, Stage};
-
-use crate::{
-    clock::Clock,
-    cluster_map::ClusterMap,
-    group::{Group as _, Leadership, RaftGroup, ReadError},
-    limits::READ_ATTEMPT_TIMEOUT,
-    protocol,
-};
 
 use super::{
     admission::AdmissionControl,
@@ -23,6 +16,11 @@ use super::{
     read_index::{self, Confirmation, ReadIndexSender},
     replica::Replica,
     shard_request::{RequestError, RouteError, RouteResult, ShardRequest, ShardResponse},
+};
+use crate::{
+    cluster_map::ClusterMap,
+    group::{Group as _, Leadership, RaftGroup, ReadError},
+    limits::READ_ATTEMPT_TIMEOUT,
 };
 
 /// Time between two checks whether a new leader has applied the entries of earlier terms.

@@ -68,7 +68,7 @@ async fn start_nodes(memory_limit: u64, disks: &[SimulatedDisk]) -> Vec<Node> {
                 replicas: NonZeroU8::new(3).expect("not 0"),
                 version_epoch: 1,
                 outcome_bytes: 1_000_000,
-                protocol: crate::protocol::SUPPORTED.newest,
+                protocol: trandb_database::protocol::SUPPORTED.newest,
             },
             memory_limit,
             settings: Settings::default(),

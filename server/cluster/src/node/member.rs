@@ -6,19 +6,8 @@ use std::{
 };
 
 use tokio::sync::{Semaphore, watch};
+use trandb_database::{clock::Clock, task};
 use trandb_engine::ShardId;
-
-use crate::{
-    clock::Clock,
-    cluster_map::{BootstrapPlan, ClusterMap},
-    group::{
-        ChangeError, Group as _, RaftGroup, ReplicaId, SlotState, SnapshotPermits, StateMachine,
-    },
-    ids::{Epoch, NodeId},
-    limits::MEMBERSHIP_CHANGES_MAX,
-    peer::{MemberId, Peers, network::Network},
-    task,
-};
 
 use super::{
     admin::Admin,
@@ -51,6 +40,15 @@ use super::{
     router::Router,
     snapshot_scheduler::SnapshotScheduler,
     status::StatusReporter,
+};
+use crate::{
+    cluster_map::{BootstrapPlan, ClusterMap},
+    group::{
+        ChangeError, Group as _, RaftGroup, ReplicaId, SlotState, SnapshotPermits, StateMachine,
+    },
+    ids::{Epoch, NodeId},
+    limits::MEMBERSHIP_CHANGES_MAX,
+    peer::{MemberId, Peers, network::Network},
 };
 
 /// A member of a cluster.
@@ -250,15 +248,15 @@ impl<N: Network> MemberBuilder<N> {
             .members_with_ids()
             .map(|(node, member)| (node, member.info.peer_addr.clone()))
             .collect();
-        let meta = match stored.meta.replica {
-            Some(replica) => factory.resume_meta(replica).await?,
-            None => factory.start_meta(Epoch::FIRST, node).await?,
+        let members_group = match stored.members_group.replica {
+            Some(replica) => factory.resume_members_group(replica).await?,
+            None => factory.start_members_group(Epoch::FIRST, node).await?,
         };
         // Every initial member sets the same voters before it answers any message of the groups.
         // That is as if each log began with this membership. Other nodes get their replicas when
         // leaders add them.
-        if is_initial && meta.epoch() == Epoch::FIRST {
-            initialize_once(&meta, &voters).await?;
+        if is_initial && members_group.epoch() == Epoch::FIRST {
+            initialize_once(&members_group, &voters).await?;
         }
         let first = ReplicaId::first(node);
         // A recovery without any data begins a later epoch with its survivor alone.
@@ -286,7 +284,7 @@ impl<N: Network> MemberBuilder<N> {
             node,
             self.config.info.clone(),
             addresses,
-            meta,
+            members_group,
             shards,
         ))
     }

@@ -8,7 +8,9 @@ use std::{
     },
 };
 
-use crate::{change_log_bytes::ChangeLogBytes, ids::NodeId, node_health::MemoryUsage};
+use trandb_database::change_log_bytes::ChangeLogBytes;
+
+use crate::{ids::NodeId, node_health::MemoryUsage};
 
 /// The memory of this node.
 #[derive(Debug)]

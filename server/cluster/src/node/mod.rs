@@ -38,12 +38,12 @@
 use std::sync::{Arc, OnceLock};
 
 use tokio::time::{Instant, timeout_at};
+use trandb_database::{clock::Clock, protocol::ProtocolVersion, task};
 use trandb_engine::ShardId;
 use trandb_storage::JournalStats;
 
 use crate::{
     bootstrap::{Bootstrapper, Commitment, IncarnationId},
-    clock::Clock,
     group::Group as _,
     limits::DRAIN_TIMEOUT,
     node_health::MemoryUsage,
@@ -51,8 +51,6 @@ use crate::{
         Identity, Listener, MemberId, Peers,
         network::{Accept, Network, Tcp},
     },
-    protocol::ProtocolVersion,
-    task,
 };
 
 mod admin;
@@ -108,15 +106,15 @@ mod snapshot_scheduler;
 mod status;
 mod upgrade;
 
-pub use admin_command::AdminError;
 pub use config::{Config, InvalidConfig, RecoveryMode};
-pub use disk::{LoadError, StoredNode, is_node_directory};
+pub use disk::{LoadError, StoredNode};
 pub use lifecycle::ExitReason;
 pub use problems::{NodeProblem, ProblemKind};
 pub use recovery::RecoveredGroup;
 pub use router::Router;
-pub use shard_request::{RequestError, Unresolved, operations_added_in};
+pub use shard_request::RequestError;
 pub use status::{GroupStatus, MemberStatus, NodeStatus};
+pub use trandb_database::cluster_admin::AdminError;
 pub use trandb_engine::ListQuery;
 
 use bootstrap_client::BootstrapClient;
@@ -376,7 +374,7 @@ impl<N: Network> Node<N> {
             for replica in groups.replicas() {
                 replica.shutdown().await;
             }
-            groups.meta_group().shutdown().await;
+            groups.members_group().shutdown().await;
         }
         self.lifecycle.reached(Phase::Closed).await;
         self.peers.shut_down(deadline).await;
@@ -396,7 +394,7 @@ impl<N: Network> Node<N> {
         member.admin.remove_member(name, deadline).await
     }
 
-    /// Makes the member `name` the leader of `shard`, or of the meta group if `shard` is `None`.
+    /// Makes the member `name` the leader of `shard`, or of the members group if `shard` is `None`.
     /// Returns once it leads.
     ///
     /// # Errors
@@ -459,9 +457,9 @@ impl<N: Network> Node<N> {
     #[cfg(simulation)]
     pub fn progress(&self) -> Option<Vec<crate::group::Progress>> {
         let groups = self.groups()?;
-        let meta = std::iter::once(groups.meta_group().progress());
+        let members_group = std::iter::once(groups.members_group().progress());
         let shards = groups.replicas().map(|replica| replica.progress());
-        Some(meta.chain(shards).collect())
+        Some(members_group.chain(shards).collect())
     }
 
     /// Purges all applied entries from the logs of all shards.

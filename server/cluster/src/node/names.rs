@@ -34,8 +34,9 @@ pub(super) fn group_list(groups: impl IntoIterator<Item = GroupId>) -> String {
         (_, 0) => Some(format!("shards {spelled}")),
         (_, more) => Some(format!("shards {spelled} and {more} more")),
     };
-    let meta = groups.get(&GroupId::META).map(ToString::to_string);
-    meta.into_iter()
+    let members_group = groups.get(&GroupId::MEMBERS).map(ToString::to_string);
+    members_group
+        .into_iter()
         .chain(shards)
         .collect::<Vec<_>>()
         .join(", ")

@@ -1,6 +1,6 @@
 //! The pace of a shard: its leader counts the shard's [steady time](trandb_engine::Shard::steady_time).
 //!
-//! The [cluster's time](crate::clock) may jump, so no time to live depends on it. A new leader continues the
+//! The [cluster's time](trandb_database::clock) may jump, so no time to live depends on it. A new leader continues the
 //! steady time of its log. It adds the time since it has applied the last command, and then follows its own
 //! monotonic clock. That command was proposed before it was applied, so the leader counts only time that
 //! has certainly passed. The time in which the leader was down, or lacked that command, does not count: keys

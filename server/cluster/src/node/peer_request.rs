@@ -47,9 +47,9 @@ pub(super) enum PeerRequest {
     ReplicaSummaries,
     /// Fetches the `Fingerprints` of all shard replicas.
     Fingerprints,
-    /// Restarts the meta group in this epoch with the receiver as its only voter. The response is
+    /// Restarts the members group in this epoch with the receiver as its only voter. The response is
     /// whether that happened.
-    BeginMetaEpoch(Epoch),
+    BeginMembersEpoch(Epoch),
     /// Announces that the sender has restarted with its data, maybe at [another address](super::relocation). The
     /// response is whether the cluster map says so.
     Return(NodeInfo),
@@ -84,8 +84,8 @@ pub(super) struct TracedResult {
 /// The replica of the sender whose membership is in question.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum MembershipQuery {
-    /// The replica of the meta group.
-    Meta,
+    /// The replica of the members group.
+    Members,
     /// The replica of a shard.
     Shard {
         shard: ShardId,

@@ -2,24 +2,16 @@
 //!
 //! The results feed the [failure detector](super::failure_detector) and the [health of the
 //! peers](super::peer_health). The responses also carry the cluster's time, which keeps every
-//! [clock](crate::clock) from falling behind, the [free memory](super::memory) of the responder, and the
+//! [clock](trandb_database::clock) from falling behind, the [free memory](super::memory) of the responder, and the
 //! owner of this node's name, which tells of an [eviction](super::eviction).
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use tokio::{sync::watch, time::Instant};
-
-use crate::{
-    bootstrap::{BootstrapRequest, BootstrapResponse},
+use trandb_database::{
     clock::Clock,
-    cluster_map::ClusterMap,
-    group::Group as _,
-    ids::NodeId,
-    node_health::{HealthReport, NodeHealth},
-    peer::{MemberId, Peers, network::Network},
     protocol::{self, ProtocolVersion, SUPPORTED},
-    transport::Address,
 };
 
 use super::{
@@ -34,6 +26,15 @@ use super::{
     memory::PeerMemory,
     peer_health::PeerHealth,
     replica_retirement, upgrade,
+};
+use crate::{
+    bootstrap::{BootstrapRequest, BootstrapResponse},
+    cluster_map::ClusterMap,
+    group::Group as _,
+    ids::NodeId,
+    node_health::{HealthReport, NodeHealth},
+    peer::{MemberId, Peers, network::Network},
+    transport::Address,
 };
 
 /// Time between two rounds of probes.
@@ -150,9 +151,9 @@ impl<N: Network> Prober<N> {
         }
     }
 
-    /// Fetches the newest cluster map if the meta group may no longer send its changes here.
+    /// Fetches the newest cluster map if the members group may no longer send its changes here.
     async fn update_map(&self, mut probes: Vec<Probe>) {
-        let has_leader = self.groups.meta_group().status().leader_is_active;
+        let has_leader = self.groups.members_group().status().leader_is_active;
         // Without a leader the map may name only members that are gone.
         if !has_leader {
             probes.extend(self.probe(self.seeds_outside_map()).await);

@@ -29,21 +29,20 @@ use tokio::{
     sync::{mpsc, oneshot},
     time::{Instant, timeout, timeout_at},
 };
+use trandb_database::task;
 use trandb_engine::ShardId;
-
-use crate::{
-    group::{Leadership, ReadError, Voter},
-    ids::NodeId,
-    limits::{READ_INDEX_OVERLAP_AFTER, READ_INDEX_READS_MAX, READ_INDEX_TIMEOUT},
-    peer::{Peers, network::Network},
-    task,
-    transport::Address,
-};
 
 use super::{
     groups::Groups,
     lifecycle::{Lifecycle, Phase},
     peer_request::{self, LeadershipClaim, PeerRequest},
+};
+use crate::{
+    group::{Leadership, ReadError, Voter},
+    ids::NodeId,
+    limits::{READ_INDEX_OVERLAP_AFTER, READ_INDEX_READS_MAX, READ_INDEX_TIMEOUT},
+    peer::{Peers, network::Network},
+    transport::Address,
 };
 
 /// A read that waits for the confirmation of its shard's leader.

@@ -24,7 +24,7 @@ use tokio::time::Instant;
 use crate::{
     cluster_map::{ClusterMap, MapCommand, NodeInfo},
     ids::NodeId,
-    limits::{META_PROPOSE_TIMEOUT, PEER_REQUEST_TIMEOUT},
+    limits::{MEMBERS_PROPOSE_TIMEOUT, PEER_REQUEST_TIMEOUT},
     peer::{AddressBook, Peers, network::Network},
     transport::{Address, Refusal, TransportError},
 };
@@ -101,7 +101,7 @@ impl<N: Network> Relocation<N> {
         let calls = addresses.into_iter().map(async |addr| {
             let to = self.client.identify(addr).await?;
             let request = PeerRequest::Return(info.clone()).to_request();
-            let deadline = Instant::now() + PEER_REQUEST_TIMEOUT + META_PROPOSE_TIMEOUT;
+            let deadline = Instant::now() + PEER_REQUEST_TIMEOUT + MEMBERS_PROPOSE_TIMEOUT;
             Some((to.node, self.peers.call_at(&to, request, deadline).await))
         });
         let mut accepting = Vec::new();
@@ -117,7 +117,7 @@ impl<N: Network> Relocation<N> {
 
     /// Writes the address to the map if this node leads its group. Another leader does so for an announcement.
     async fn write_to_map(&self) {
-        if self.groups.meta_group().is_leader() {
+        if self.groups.members_group().is_leader() {
             let (node, info) = (self.groups.node, self.groups.info.clone());
             let returned = MapCommand::Return { node, info };
             // After an error the next round tries again.

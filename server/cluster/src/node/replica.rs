@@ -252,7 +252,7 @@ mod tests {
             replicas: NonZeroU8::MIN,
             version_epoch: 1,
             outcome_bytes: 1_000_000,
-            protocol: crate::protocol::SUPPORTED.newest,
+            protocol: trandb_database::protocol::SUPPORTED.newest,
         };
         let mut replica = config.empty(Epoch::FIRST);
         replica.attach(&config, Arc::clone(memory));

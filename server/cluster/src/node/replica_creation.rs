@@ -112,7 +112,7 @@ impl<N: Network> ReplicaCreator<N> {
         let id = ReplicaId { node, created };
         let replica = self.factory.start_shard(shard, epoch, id).await;
         let replica = replica.map_err(|error| {
-            // Unexpected: the meta group has started with the same settings.
+            // Unexpected: the members group has started with the same settings.
             tracing::error!(%shard, %error, "cannot start a replica");
             Refusal::ShuttingDown
         })?;

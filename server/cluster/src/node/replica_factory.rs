@@ -23,7 +23,7 @@ pub(super) struct ReplicaFactory<N: Network> {
     pub(super) settings: Settings,
     pub(super) peers: Arc<Peers<N>>,
     pub(super) memory: Arc<LocalMemory>,
-    /// Limits the snapshots of all shards together. The meta group has its own permits: its state
+    /// Limits the snapshots of all shards together. The members group has its own permits: its state
     /// is small, and every other group depends on it.
     pub(super) snapshot_permits: SnapshotPermits,
     /// The streams of all groups, by id; empty without a data directory.
@@ -49,22 +49,22 @@ impl<N: Network> ReplicaFactory<N> {
         ReplicaState::new(group, epoch, id, lifecycle.empty(epoch), &self.settings)
     }
 
-    /// Starts a replica of the meta group with the cluster's first map.
-    pub(super) async fn start_meta(
+    /// Starts a replica of the members group with the cluster's first map.
+    pub(super) async fn start_members_group(
         &self,
         epoch: Epoch,
         node: NodeId,
     ) -> Result<RaftGroup<ClusterMap>, ChangeError> {
-        let replica = self.create(GroupId::META, epoch, ReplicaId::first(node), &self.plan);
-        self.resume_meta(replica).await
+        let replica = self.create(GroupId::MEMBERS, epoch, ReplicaId::first(node), &self.plan);
+        self.resume_members_group(replica).await
     }
 
-    /// Starts an existing replica of the meta group.
-    pub(super) async fn resume_meta(
+    /// Starts an existing replica of the members group.
+    pub(super) async fn resume_members_group(
         &self,
         replica: ReplicaState<ClusterMap>,
     ) -> Result<RaftGroup<ClusterMap>, ChangeError> {
-        let store = self.store(GroupId::META).cloned();
+        let store = self.store(GroupId::MEMBERS).cloned();
         let (peers, permits) = (Arc::clone(&self.peers), SnapshotPermits::default());
         RaftGroup::start_from(replica, store, peers, permits, &self.settings).await
     }

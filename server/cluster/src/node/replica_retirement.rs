@@ -20,16 +20,8 @@
 use std::{sync::Arc, time::Duration};
 
 use tokio::time::Instant;
+use trandb_database::task::sleep_coalesced;
 use trandb_engine::ShardId;
-
-use crate::{
-    group::{Group as _, RaftGroup, ReadError, ReplicaId, StateMachine},
-    ids::{Epoch, NodeId},
-    limits::PEER_REQUEST_TIMEOUT,
-    peer::{Peers, network::Network},
-    task::sleep_coalesced,
-    transport::Address,
-};
 
 use super::{
     groups::Groups,
@@ -38,6 +30,13 @@ use super::{
     read_index::{self, ReadIndexSender},
     replica::{Replica, delete_replica},
     replica_slot::ReplicaSlot,
+};
+use crate::{
+    group::{Group as _, RaftGroup, ReadError, ReplicaId, StateMachine},
+    ids::{Epoch, NodeId},
+    limits::PEER_REQUEST_TIMEOUT,
+    peer::{Peers, network::Network},
+    transport::Address,
 };
 
 /// Time between two checks of all slots.
@@ -93,12 +92,12 @@ impl<N: Network> ReplicaRetirement<N> {
 }
 
 /// Whether no group needs this evicted node any more: it holds no shard and is no member of the
-/// meta group. If it exited earlier, its groups could lack its votes forever.
+/// members group. If it exited earlier, its groups could lack its votes forever.
 pub(super) async fn may_exit<N: Network>(groups: &Groups, peers: &Peers<N>) -> bool {
     if groups.replicas().next().is_some() {
         return false;
     }
-    let removed = removal_epoch(peers, groups.other_members(), MembershipQuery::Meta).await;
+    let removed = removal_epoch(peers, groups.other_members(), MembershipQuery::Members).await;
     removed.is_some()
 }
 
@@ -141,10 +140,10 @@ pub(super) async fn check_membership(
 ) -> MembershipCheck {
     let deadline = Instant::now() + PEER_REQUEST_TIMEOUT;
     match query {
-        MembershipQuery::Meta => {
-            let meta = groups.meta_group();
-            let confirmed = meta.read_barrier(deadline);
-            check_at_leader(&meta, ReplicaId::first(from), confirmed).await
+        MembershipQuery::Members => {
+            let members_group = groups.members_group();
+            let confirmed = members_group.read_barrier(deadline);
+            check_at_leader(&members_group, ReplicaId::first(from), confirmed).await
         }
         MembershipQuery::Shard { shard, created } => match groups.replica(shard) {
             Some(group) => {

@@ -8,17 +8,17 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use crate::{
-    ids::GroupId,
-    peer::{Peers, network::Network},
-    task::sleep_coalesced,
-};
+use trandb_database::task::sleep_coalesced;
 
 use super::{
     groups::Groups,
     lifecycle::{ExitReason, Lifecycle},
     names::group_list,
     recovery::is_led_elsewhere,
+};
+use crate::{
+    ids::GroupId,
+    peer::{Peers, network::Network},
 };
 
 /// Time between two checks. A replica must have failed at two of them: by then the current leader
@@ -64,7 +64,7 @@ impl<N: Network> ReplicaWatchdog<N> {
 fn failed_replicas(groups: &Groups) -> BTreeMap<GroupId, String> {
     let shards = groups.shards();
     let shards = shards.map(|(shard, slot)| (GroupId::of_shard(shard), slot.failure()));
-    std::iter::once((GroupId::META, groups.meta.failure()))
+    std::iter::once((GroupId::MEMBERS, groups.members_group.failure()))
         .chain(shards)
         .filter_map(|(group, error)| Some((group, error?)))
         .collect()

@@ -15,18 +15,17 @@ use tokio::{
     time::Instant,
 };
 use trandb_common::Key;
+use trandb_database::{protocol, task};
 use trandb_engine::{Batch, Command, Mutation, Reply, Shard, ShardId, TransactionOps, Update};
-
-use crate::{
-    group::StateMachine as _,
-    limits::{BATCH_BYTES, BATCH_DEADLINE_SPREAD, BATCH_QUEUE_MAX},
-    peer::network::Network,
-    protocol, task,
-};
 
 use super::{
     leader_client::LeaderClient,
     shard_request::{RequestError, ShardRequest, ShardResponse},
+};
+use crate::{
+    group::StateMachine as _,
+    limits::{BATCH_BYTES, BATCH_DEADLINE_SPREAD, BATCH_QUEUE_MAX},
+    peer::network::Network,
 };
 
 type Responder = oneshot::Sender<Result<ShardResponse, RequestError>>;

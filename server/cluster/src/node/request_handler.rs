@@ -27,7 +27,7 @@ use super::{
     member::Member,
     peer_request::{ForwardedRequest, NODE_EPOCH, PeerRequest, TracedResult},
     read_index::{Confirmation, confirm_claims},
-    recovery::{begin_meta_epoch, replica_summaries},
+    recovery::{begin_members_epoch, replica_summaries},
     relocation::accept_address,
     replica_creation::find_or_create_replica,
     replica_retirement::check_membership,
@@ -54,10 +54,10 @@ impl<N: Network> Handler for RequestHandler<N> {
             return handle_peer_request(member, &self.bootstrap.client, from, request).await;
         }
         let groups = &member.groups;
-        if request.group == GroupId::META {
+        if request.group == GroupId::MEMBERS {
             let created = target_created(&request).ok_or(Refusal::Malformed)?;
-            return match groups.meta.look_up(request.epoch, created)? {
-                Lookup::Found(meta) => Box::pin(meta.handle(from, request)).await,
+            return match groups.members_group.look_up(request.epoch, created)? {
+                Lookup::Found(members_group) => Box::pin(members_group.handle(from, request)).await,
                 Lookup::New => Err(Refusal::UnknownGroup),
             };
         }
@@ -116,8 +116,8 @@ async fn handle_peer_request<N: Network>(
                 .health
                 .reserve_memory(groups, shard, bytes),
         ),
-        PeerRequest::BeginMetaEpoch(epoch) => {
-            encode(&Box::pin(begin_meta_epoch(groups, epoch)).await)
+        PeerRequest::BeginMembersEpoch(epoch) => {
+            encode(&Box::pin(begin_members_epoch(groups, epoch)).await)
         }
         PeerRequest::Leave => {
             let leave = MapCommand::Leave { node: from };

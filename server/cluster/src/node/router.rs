@@ -7,25 +7,23 @@ use tokio::{
     sync::{Notify, futures::OwnedNotified},
     time::{Instant, sleep},
 };
-use trandb_common::{Key, TransactionId, wire::ListedKey};
+use trandb_common::Key;
+use trandb_database::protocol::{self, ProtocolVersion};
 use trandb_engine::{
-    AttemptId, BackupPage, Command, ListQuery, ListedEntry, LogTime, Query, QueryReply, ReadReply,
-    Reply, Shard, ShardId, TransactionStatus,
+    Command, ListQuery, ListedEntry, Query, QueryReply, ReadReply, Reply, Shard, ShardId,
 };
 use trandb_trace::{Instrument as _, Stage};
-
-use crate::{
-    group::{Group as _, RaftGroup},
-    peer::network::{Network, Tcp},
-    protocol::{self, ProtocolVersion},
-};
 
 use super::{
     groups::Groups,
     leader_client::LeaderClient,
     replica::Replica,
     request_batcher::{self, RequestBatcher},
-    shard_request::{RequestError, ShardRequest, ShardResponse, Unresolved},
+    shard_request::{RequestError, ShardRequest, ShardResponse},
+};
+use crate::{
+    group::{Group as _, RaftGroup},
+    peer::network::{Network, Tcp},
 };
 
 /// Time between two polls for the locks or changes of a shard that this node has no replica of.
@@ -121,32 +119,9 @@ impl<N: Network> Router<N> {
         query: &ListQuery,
         deadline: Instant,
     ) -> Result<Vec<ListedEntry>, RequestError> {
-        let operation = match query.clone() {
-            ListQuery {
-                prefix,
-                start: None,
-                after,
-                before,
-                reverse: false,
-                limit,
-                ..
-            } if self.protocol() < protocol::KEY_FEATURES => ShardRequest::ListForward {
-                prefix,
-                after,
-                before,
-                limit,
-            },
-            query => ShardRequest::List(Box::new(query)),
-        };
-        let row = |ListedKey { key, version, size }| ListedEntry {
-            key,
-            version,
-            size,
-            ttl: None,
-        };
-        match self.route(shard, operation, deadline).await? {
-            ShardResponse::Listed(keys) => Ok(keys),
-            ShardResponse::ListedForward(keys) => Ok(keys.into_iter().map(row).collect()),
+        let query = Query::List(query.clone());
+        match self.query(shard, &query, deadline).await? {
+            QueryReply::List(keys) => Ok(keys),
             _ => Err(RequestError::Unavailable),
         }
     }
@@ -162,88 +137,14 @@ impl<N: Network> Router<N> {
         query: &Query,
         deadline: Instant,
     ) -> Result<QueryReply, RequestError> {
-        match self
-            .route(
-                shard,
-                ShardRequest::Query(Box::new(query.clone())),
-                deadline,
-            )
-            .await?
-        {
-            ShardResponse::Query(reply) => Ok(reply),
-            _ => Err(RequestError::Unavailable),
-        }
+        let request = ShardRequest::for_query(query.clone(), self.protocol());
+        let response = self.route(shard, request, deadline).await?;
+        response.into_query_reply().ok_or(RequestError::Unavailable)
     }
 
     /// The cluster's version of the protocol, as far as this node knows.
     pub fn protocol(&self) -> ProtocolVersion {
         self.leaders.protocol()
-    }
-
-    /// Returns the status of a transaction as `shard` has it.
-    ///
-    /// # Errors
-    ///
-    /// See [`read`](Self::read).
-    pub async fn transaction_status(
-        &self,
-        shard: ShardId,
-        transaction: TransactionId,
-        deadline: Instant,
-    ) -> Result<Option<TransactionStatus>, RequestError> {
-        let operation = ShardRequest::TransactionStatus(transaction);
-        match self.route(shard, operation, deadline).await? {
-            ShardResponse::TransactionStatus(status) => Ok(status),
-            _ => Err(RequestError::Unavailable),
-        }
-    }
-
-    /// Returns the transactions of `shard` that are unresolved since log time `since` or longer, at
-    /// most `limit` of each kind.
-    ///
-    /// # Errors
-    ///
-    /// See [`read`](Self::read).
-    pub async fn unresolved(
-        &self,
-        shard: ShardId,
-        since: LogTime,
-        limit: usize,
-        deadline: Instant,
-    ) -> Result<Unresolved, RequestError> {
-        let operation = ShardRequest::Unresolved { since, limit };
-        match self.route(shard, operation, deadline).await? {
-            ShardResponse::Unresolved(unresolved) => Ok(unresolved),
-            _ => Err(RequestError::Unavailable),
-        }
-    }
-
-    /// Returns a [page of a backup](trandb_engine::Shard::backup_page).
-    ///
-    /// # Errors
-    ///
-    /// See [`read`](Self::read).
-    pub async fn backup_page(
-        &self,
-        shard: ShardId,
-        attempt: AttemptId,
-        after: Option<&Key>,
-        deadline: Instant,
-    ) -> Result<Option<BackupPage>, RequestError> {
-        let operation = ShardRequest::BackupPage {
-            attempt,
-            after: after.cloned(),
-        };
-        match self.route(shard, operation, deadline).await? {
-            ShardResponse::BackupPage(page) => Ok(Some(page)),
-            ShardResponse::PermanentEntries(entries) => Ok(entries.map(|entries| BackupPage {
-                entries: entries
-                    .into_iter()
-                    .map(|(key, value)| (key, value, None))
-                    .collect(),
-            })),
-            _ => Err(RequestError::Unavailable),
-        }
     }
 
     /// Waits until an attempt may have released locks of `shard`, counted from this call. All

@@ -2,16 +2,15 @@
 
 use serde::{Deserialize, Serialize};
 use trandb_common::{Key, TransactionId, Value, limits::LIST_LIMIT_MAX, wire::ListedKey};
+use trandb_database::protocol::{self, ProtocolVersion, operations_added_in};
 use trandb_engine::{
-    AttemptId, BackupPage, Command, InDoubtAttempt, ListQuery, ListedEntry, LogTime, Mutation,
-    Query, QueryReply, ReadReply, Reply, Shard, TransactionOps, TransactionStatus,
-    UnfinalizedCommit,
+    AttemptId, BackupPage, Command, ListQuery, ListedEntry, LogTime, Query, QueryReply, ReadReply,
+    Reply, Shard, TransactionStatus, Unresolved,
 };
 
 use crate::{
     group::{ProposeError, ReadError},
     limits::BATCH_BYTES,
-    protocol::{self, ProtocolVersion},
     transport::Address,
 };
 
@@ -62,15 +61,6 @@ impl RequestError {
     }
 }
 
-/// Transactions that their coordinators left unfinished at a shard.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Unresolved {
-    /// Prepared attempts without a decision.
-    pub in_doubt: Vec<InDoubtAttempt>,
-    /// Committed transactions that some participants may not have finalized.
-    pub unfinalized: Vec<UnfinalizedCommit>,
-}
-
 /// A request to a shard.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) enum ShardRequest {
@@ -115,6 +105,31 @@ pub(super) enum ShardResponse {
 }
 
 impl ShardRequest {
+    /// Returns the request that carries `query` in a cluster with this protocol.
+    pub(super) fn for_query(query: Query, protocol: ProtocolVersion) -> Self {
+        match query {
+            Query::List(ListQuery {
+                prefix,
+                start: None,
+                after,
+                before,
+                reverse: false,
+                limit,
+                ..
+            }) if protocol < protocol::KEY_FEATURES => Self::ListForward {
+                prefix,
+                after,
+                before,
+                limit,
+            },
+            Query::List(range) => Self::List(Box::new(range)),
+            Query::TransactionStatus(transaction) => Self::TransactionStatus(transaction),
+            Query::Unresolved { since, limit } => Self::Unresolved { since, limit },
+            Query::BackupPage { attempt, after } => Self::BackupPage { attempt, after },
+            query => Self::Query(Box::new(query)),
+        }
+    }
+
     /// Answers a read-only request from the state of the shard. Returns `None` for a command.
     pub(super) fn read_from(&self, shard: &Shard) -> Option<ShardResponse> {
         Some(match self {
@@ -145,10 +160,9 @@ impl ShardRequest {
             Self::TransactionStatus(transaction) => {
                 ShardResponse::TransactionStatus(shard.transaction_status(*transaction))
             }
-            Self::Unresolved { since, limit } => ShardResponse::Unresolved(Unresolved {
-                in_doubt: shard.in_doubt(*since, *limit),
-                unfinalized: shard.unfinalized(*since, *limit),
-            }),
+            Self::Unresolved { since, limit } => {
+                ShardResponse::Unresolved(shard.unresolved(*since, *limit))
+            }
             Self::BackupPage { attempt, after } => {
                 match shard.backup_page(*attempt, after.as_ref()) {
                     Some(page) if page.entries.iter().any(|(.., ttl)| ttl.is_some()) => {
@@ -217,6 +231,35 @@ impl ShardRequest {
     }
 }
 
+impl ShardResponse {
+    /// Returns the reply to the query of [`ShardRequest::for_query`], or `None` for another kind of response.
+    pub(super) fn into_query_reply(self) -> Option<QueryReply> {
+        Some(match self {
+            Self::Executed(_) | Self::Read(_) | Self::ReadBatch(_) => return None,
+            Self::Query(reply) => reply,
+            Self::Listed(keys) => QueryReply::List(keys),
+            Self::ListedForward(keys) => {
+                let row = |ListedKey { key, version, size }| ListedEntry {
+                    key,
+                    version,
+                    size,
+                    ttl: None,
+                };
+                QueryReply::List(keys.into_iter().map(row).collect())
+            }
+            Self::TransactionStatus(status) => QueryReply::TransactionStatus(status),
+            Self::Unresolved(unresolved) => QueryReply::Unresolved(unresolved),
+            Self::BackupPage(page) => QueryReply::BackupPage(Some(page)),
+            Self::PermanentEntries(entries) => QueryReply::BackupPage(entries.map(|entries| {
+                let entries = entries.into_iter().map(|(key, value)| (key, value, None));
+                BackupPage {
+                    entries: entries.collect(),
+                }
+            })),
+        })
+    }
+}
+
 fn read_batch(shard: &Shard, keys: &[Key]) -> Vec<ReadReply> {
     let mut replies = Vec::with_capacity(keys.len());
     let mut bytes = 0;
@@ -231,16 +274,6 @@ fn read_batch(shard: &Shard, keys: &[Key]) -> Vec<ReadReply> {
         }
     }
     replies
-}
-
-/// The version of the protocol that a transaction needs; `None` if every version will do.
-pub fn operations_added_in(operations: &TransactionOps) -> Option<ProtocolVersion> {
-    let is_new = |write| !matches!(write, &Mutation::Put { .. } | &Mutation::Delete { .. });
-    operations
-        .writes
-        .iter()
-        .any(is_new)
-        .then_some(protocol::KEY_FEATURES)
 }
 
 /// Reasons why a node's replica did not answer. Nothing changed, except after

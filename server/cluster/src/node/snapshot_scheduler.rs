@@ -52,7 +52,7 @@ impl SnapshotScheduler {
 
     async fn write_snapshot(&self, group: GroupId) -> Result<bool, SnapshotError> {
         let Some(shard) = group.shard() else {
-            return self.groups.meta_group().write_snapshot().await;
+            return self.groups.members_group().write_snapshot().await;
         };
         match self.groups.replica(shard) {
             Some(replica) => replica.write_snapshot().await,

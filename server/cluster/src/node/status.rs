@@ -9,16 +9,8 @@ use std::{
 };
 
 use tokio::sync::watch;
+use trandb_database::protocol::{self, ProtocolVersion};
 use trandb_engine::ShardId;
-
-use crate::{
-    cluster_map::{ClusterMap, MemberState, NodeInfo},
-    group::{Group as _, RaftGroup, Role, StateMachine, Status},
-    ids::{Epoch, GroupId, NodeId},
-    node_health::HealthReport,
-    peer::MemberId,
-    protocol::{self, ProtocolVersion},
-};
 
 use super::{
     groups::Groups,
@@ -27,6 +19,13 @@ use super::{
     problems::{NodeProblem, ProblemKind, reported_problems},
     replica::Replica,
     replica_slot::ReplicaSlot,
+};
+use crate::{
+    cluster_map::{ClusterMap, MemberState, NodeInfo},
+    group::{Group as _, RaftGroup, Role, StateMachine, Status},
+    ids::{Epoch, GroupId, NodeId},
+    node_health::HealthReport,
+    peer::MemberId,
 };
 
 /// Status of a node and its cluster.
@@ -44,7 +43,7 @@ pub struct NodeStatus {
     pub departing: Vec<MemberStatus>,
     /// The problems of all nodes, this one included.
     pub problems: Vec<NodeProblem>,
-    /// The meta group, then the shards.
+    /// The members group, then the shards.
     pub groups: Vec<GroupStatus>,
     /// Whether another node has taken this node's name, or it was removed. It should exit.
     pub evicted: bool,
@@ -72,7 +71,7 @@ pub struct MemberStatus {
 pub struct GroupStatus {
     /// The group.
     pub group: GroupId,
-    /// The shard of the group; `None` for the meta group.
+    /// The shard of the group; `None` for the members group.
     pub shard: Option<ShardId>,
     /// The group's epoch.
     pub epoch: Epoch,
@@ -143,7 +142,7 @@ impl StatusReporter {
             diverged: self.diverged.borrow().contains(&shard),
             ..shard_status(&self.groups, peers, shard, slot)
         });
-        let all = std::iter::once(meta_group_status(&self.groups)).chain(shards);
+        let all = std::iter::once(members_group_status(&self.groups)).chain(shards);
         all.map(|mut status| {
             status.available &= self.can_commit(peers, &status.voters);
             status.ready &= status.available && !status.diverged;
@@ -231,10 +230,10 @@ fn find_problems(
     problems
 }
 
-fn meta_group_status(groups: &Groups) -> GroupStatus {
-    let should_vote = |map: &ClusterMap| map.meta_placement().voters.contains(&groups.node);
+fn members_group_status(groups: &Groups) -> GroupStatus {
+    let should_vote = |map: &ClusterMap| map.members_placement().voters.contains(&groups.node);
     let should_vote = groups.map(should_vote);
-    replica_status(GroupId::META, &groups.meta_group(), should_vote)
+    replica_status(GroupId::MEMBERS, &groups.members_group(), should_vote)
 }
 
 fn shard_status(

@@ -1,17 +1,17 @@
-//! Raises the cluster's [version of the protocol](crate::protocol).
+//! Raises the cluster's [version of the protocol](trandb_database::protocol).
 
 use std::collections::BTreeMap;
 
+use trandb_database::protocol::ProtocolVersion;
+
+use super::{groups::Groups, recovery::has_removed_voter};
 use crate::{
     cluster_map::{ClusterMap, MapCommand},
     ids::NodeId,
     peer::{Peers, network::Network},
-    protocol::ProtocolVersion,
 };
 
-use super::{groups::Groups, recovery::has_removed_voter};
-
-/// Raises the version to the lowest of `offers`, if this node leads the meta group and all members
+/// Raises the version to the lowest of `offers`, if this node leads the members group and all members
 /// have made one. A removed node may run an earlier release, and would exit: the version waits while one votes.
 pub(super) async fn raise_protocol<N: Network>(
     groups: &Groups,
@@ -23,7 +23,7 @@ pub(super) async fn raise_protocol<N: Network>(
     };
     let members = offers.keys().copied().collect();
     let is_due = |map: &ClusterMap| to > map.protocol() && map.node_ids().is_subset(&members);
-    if groups.meta_group().is_leader()
+    if groups.members_group().is_leader()
         && groups.map(is_due)
         && !has_removed_voter(groups, peers).await
     {

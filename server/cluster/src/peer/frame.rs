@@ -33,7 +33,7 @@ use crate::{
     transport::Refusal,
 };
 
-/// The version of the framing. The bodies of requests have [versions](crate::protocol) of their own.
+/// The version of the framing. The bodies of requests have [versions](trandb_database::protocol) of their own.
 pub const VERSION: u16 = 2;
 
 /// Size of a frame's length field.

@@ -232,7 +232,7 @@ mod tests {
         use PeerKind::{Member, Unidentified};
         let asked = |kind, to, group| check_request(MEMBER, kind, NodeId(to), group);
         let wrong_node = Err(Refusal::WrongNode { here: NodeId(7) });
-        for group in [GroupId::META, GroupId(3)] {
+        for group in [GroupId::MEMBERS, GroupId(3)] {
             assert_eq!(asked(Member, 7, group), Ok(()));
             assert_eq!(asked(Member, 6, group), wrong_node);
             assert_eq!(asked(Member, 0, group), wrong_node);
@@ -252,7 +252,7 @@ mod tests {
             UNASSIGNED,
             PeerKind::Unidentified,
             NodeId::NONE,
-            GroupId::META,
+            GroupId::MEMBERS,
         );
         assert_eq!(asked, Err(Refusal::BootstrapOnly));
     }

@@ -25,9 +25,9 @@ use trandb_cluster::{
 };
 use trandb_common::{Key, Value};
 use trandb_engine::{
-    AttemptId, Body, Command, Condition, Coordinator, Decision, Effect, Finalize, HomeDecision,
-    LogTime, Mutation, ReadReply, Reply, ShardId, Transaction, TransactionId, TransactionOps,
-    route,
+    AttemptId, Command, Condition, Coordinator, Decision, Effect, Finalize, HomeDecision, LogTime,
+    Mutation, ReadReply, Reply, ShardId, Transaction, TransactionId, TransactionOps,
+    ValidTransaction, route,
 };
 
 static RANDOM: AtomicU64 = AtomicU64::new(1);
@@ -285,7 +285,7 @@ async fn transact((node, router): &(Node, Router), id: u128, key: &Key) -> HomeD
         key: key.clone(),
         value: Value::try_from("value").expect("legal"),
     };
-    let body = Body::new(TransactionOps {
+    let body = ValidTransaction::new(TransactionOps {
         writes: vec![write],
         ..TransactionOps::default()
     });

@@ -7,7 +7,7 @@
 //! 3. `Read` starts an [undo log](crate::undo_log) and releases the lock. It fails if the lock was lost.
 //!
 //! Prepared attempts cannot wait for the backup in turn: a locked home answers `Busy`, which aborts them.
-//! The lease is replicated state. The view is not, so a replica that starts from a snapshot lacks it.
+//! A running backup is replicated state. The view is not, so a replica that starts from a snapshot lacks it.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ const PAGE_BYTES: usize = 1024 * 1024;
 
 /// The claim of a backup on a shard. A shard serves one backup at a time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(super) struct BackupLease {
+pub(super) struct RunningBackup {
     attempt: AttemptId,
     expires: LogTime,
     blocks_writes: bool,
@@ -44,7 +44,7 @@ impl Shard {
             expires,
             ..
         } = *backup;
-        let own = self.backup.filter(|lease| lease.attempt == attempt);
+        let own = self.backup.filter(|running| running.attempt == attempt);
         let expired = Reply::Refused(Refusal::Expired { clock: self.clock });
         match (step, own) {
             // A late copy must not take the lock again after writes have passed.
@@ -55,7 +55,7 @@ impl Shard {
                 Reply::Refused(Refusal::Overloaded)
             }
             (BackupStep::Lock, _) => {
-                self.backup = Some(BackupLease {
+                self.backup = Some(RunningBackup {
                     attempt,
                     expires,
                     blocks_writes: true,
@@ -66,12 +66,12 @@ impl Shard {
                     .map_or(Reply::Ack, |holder| Reply::Busy { holder })
             }
             (BackupStep::Read, None) => expired,
-            (BackupStep::Read, Some(lease)) => {
-                if lease.blocks_writes {
+            (BackupStep::Read, Some(running)) => {
+                if running.blocks_writes {
                     self.entries.begin_backup();
                 }
-                let expires = expires.max(lease.expires);
-                self.backup = Some(BackupLease {
+                let expires = expires.max(running.expires);
+                self.backup = Some(RunningBackup {
                     attempt,
                     expires,
                     blocks_writes: false,
@@ -79,7 +79,7 @@ impl Shard {
                 Reply::Finalized
             }
             (BackupStep::End, _) => {
-                self.end_backup_if(|lease| lease.attempt == attempt);
+                self.end_backup_if(|running| running.attempt == attempt);
                 Reply::Finalized
             }
         }
@@ -87,16 +87,16 @@ impl Shard {
 
     /// The backup that blocks all writes.
     pub(super) fn backup_lock(&self) -> Option<AttemptId> {
-        let lease = self.backup.as_ref()?;
-        lease.blocks_writes.then_some(lease.attempt)
+        let running = self.backup.as_ref()?;
+        running.blocks_writes.then_some(running.attempt)
     }
 
     pub(super) fn end_expired_backup(&mut self) {
         let clock = self.clock;
-        self.end_backup_if(|lease| clock > lease.expires);
+        self.end_backup_if(|running| clock > running.expires);
     }
 
-    fn end_backup_if(&mut self, has_ended: impl FnOnce(&mut BackupLease) -> bool) {
+    fn end_backup_if(&mut self, has_ended: impl FnOnce(&mut RunningBackup) -> bool) {
         if self.backup.take_if(has_ended).is_some() {
             self.entries.end_backup();
         }
@@ -105,7 +105,7 @@ impl Shard {
     /// The entries after `after` at the moment of the backup `attempt`. Returns `None` if this replica
     /// has no view for it.
     pub fn backup_page(&self, attempt: AttemptId, after: Option<&Key>) -> Option<BackupPage> {
-        self.backup.filter(|lease| lease.attempt == attempt)?;
+        self.backup.filter(|running| running.attempt == attempt)?;
         let mut bytes = 0;
         let slots = self
             .entries

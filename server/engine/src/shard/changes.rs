@@ -40,8 +40,8 @@ impl Shard {
         reply
     }
 
-    /// Starts the change log, or renews its lease.
-    pub(super) fn lease_change_log(&mut self, expires: LogTime) -> Reply {
+    /// Starts the change log, or extends its lifetime.
+    pub(super) fn keep_change_log(&mut self, expires: LogTime) -> Reply {
         if let Some(log) = &mut self.change_log {
             log.expires = log.expires.max(expires);
         } else {
@@ -59,9 +59,9 @@ impl Shard {
         Reply::Logging(self.change_log_end().unwrap_or_default())
     }
 
-    /// Like [`lease_change_log`](Self::lease_change_log), and makes the log record changes of deadlines.
-    pub(super) fn lease_change_log_with_deadlines(&mut self, expires: LogTime) -> Reply {
-        let reply = self.lease_change_log(expires);
+    /// Like [`keep_change_log`](Self::keep_change_log), and makes the log record changes of deadlines.
+    pub(super) fn keep_change_log_with_deadlines(&mut self, expires: LogTime) -> Reply {
+        let reply = self.keep_change_log(expires);
         if let Some(log) = &mut self.change_log {
             log.has_deadlines = true;
         }

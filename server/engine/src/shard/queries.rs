@@ -2,14 +2,14 @@
 
 use trandb_common::Key;
 
+use super::Shard;
 use crate::{
-    ChangePage, ChangeRecord, ListQuery, ListedEntry, Mutation, Query, QueryReply, Stamp,
+    ChangePage, ChangeRecord, ListQuery, ListedEntry, LogTime, Mutation, Query, QueryReply, Stamp,
+    Unresolved,
     change_log::{PAGE_BYTES, RecordKind},
     entry::Entry,
     locks::Lock,
 };
-
-use super::Shard;
 
 impl Shard {
     /// Lists keys, without the [writes that are only prepared](Query::PreparedWriters).
@@ -41,6 +41,14 @@ impl Shard {
             && due.any(|entry| !entry.is_due(self.steady_time()) && range.locate(entry.key).is_eq())
     }
 
+    /// Returns the transactions that are unfinished since log time `since` or earlier, at most `limit` of each kind.
+    pub fn unresolved(&self, since: LogTime, limit: usize) -> Unresolved {
+        Unresolved {
+            in_doubt: self.in_doubt(since, limit),
+            unfinalized: self.unfinalized(since, limit),
+        }
+    }
+
     /// Answers a query.
     pub fn query(&self, query: &Query) -> QueryReply {
         self.try_query(query).unwrap_or(QueryReply::CursorExpired)
@@ -69,6 +77,16 @@ impl Shard {
             Query::Observe { part, now } => QueryReply::Observe(self.observe(part, *now)),
             Query::Confirm { checks, since, now } => {
                 QueryReply::Confirm(self.confirm(checks, *since, *now))
+            }
+            Query::List(range) => QueryReply::List(self.list(range)),
+            Query::TransactionStatus(id) => {
+                QueryReply::TransactionStatus(self.transaction_status(*id))
+            }
+            Query::Unresolved { since, limit } => {
+                QueryReply::Unresolved(self.unresolved(*since, *limit))
+            }
+            Query::BackupPage { attempt, after } => {
+                QueryReply::BackupPage(self.backup_page(*attempt, after.as_ref()))
             }
             Query::Blocker(request) => QueryReply::Blocker(self.blocker(request)),
             Query::LogEnd => QueryReply::LogEnd(log?.end(), self.attempts.writers().collect()),

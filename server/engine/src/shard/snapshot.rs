@@ -37,7 +37,7 @@ use crate::{
     undo_log::SnapshotHandle,
 };
 
-use super::{Shard, backup::BackupLease};
+use super::{Shard, backup::RunningBackup};
 
 const MAGIC: &[u8] = b"trandb shard 2";
 const CHECKSUM_BYTES: usize = 8;
@@ -101,7 +101,7 @@ enum Item {
     Entry(Key, Value, u64),
     Outcome(TransactionId, Box<Record>),
     End,
-    Backup(BackupLease),
+    Backup(RunningBackup),
     ExpiringEntry(Key, Value, u64, LogTime),
     OutcomeWithResult(TransactionId, Box<Record>, Box<VersionedValue>),
     ChangeLog {
@@ -353,7 +353,7 @@ impl SnapshotRestorer {
                 let log = shard.change_log.as_mut().ok_or(malformed("changes"))?;
                 log.has_deadlines = true;
             }
-            Item::Backup(lease) => shard.backup = Some(lease),
+            Item::Backup(running) => shard.backup = Some(running),
             Item::End => {
                 let locks = std::mem::take(&mut self.locks);
                 shard.locks = LockTable::from_locks(locks).ok_or(malformed("locks"))?;

@@ -1,7 +1,7 @@
 //! The two times of a shard.
 //!
 //! *Log time* is the latest `now` of all commands. It never runs backwards, whatever the proposers' clocks
-//! do. It may jump: a cluster adopts the latest time that any of its nodes has counted. Attempts and leases
+//! do. It may jump: a cluster adopts the latest time that any of its nodes has counted. Attempts and lifetimes
 //! expire by log time, and ending one early breaks no promise.
 //!
 //! *Steady time* never advances faster than real time (I16). The deadlines of keys and the retention of

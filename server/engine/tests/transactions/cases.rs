@@ -3,7 +3,7 @@
 use std::num::NonZeroU16;
 
 use trandb_common::Version;
-use trandb_engine::{Body, Check, Mutation, Transaction, TransactionOps};
+use trandb_engine::{Check, Mutation, Transaction, TransactionOps, ValidTransaction};
 
 use super::{
     keys::{key, value},
@@ -12,7 +12,7 @@ use super::{
 
 /// Parses a body: `x@0?1` checks for version 1, `x@0?` for absence, `x@0` reads, `x@0=v` puts,
 /// `x@0!` deletes.
-pub(crate) fn body(text: &str, shards: NonZeroU16) -> Body {
+pub(crate) fn body(text: &str, shards: NonZeroU16) -> ValidTransaction {
     let mut operations = TransactionOps::default();
     for word in text.split_whitespace() {
         if let Some((name, text)) = word.split_once('=') {
@@ -37,7 +37,7 @@ pub(crate) fn body(text: &str, shards: NonZeroU16) -> Body {
             operations.reads.push(key(word, shards));
         }
     }
-    Body::new(operations).expect("legal")
+    ValidTransaction::new(operations).expect("legal")
 }
 
 /// Creates clients with these bodies. `initial` and `puts` contain words like `x@0=v`. The prefix

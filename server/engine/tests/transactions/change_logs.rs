@@ -9,10 +9,10 @@ use std::{
 use proptest::{prelude::*, test_runner::RngSeed};
 use trandb_common::{Key, Value};
 use trandb_engine::{
-    AttemptId, Body, ChangeMerger, Command, Condition, Coordinator, Cursor, Effect, Input,
-    KeyChange, LinkedRecords, LogTime, Mutation, Query, QueryReply, ReadReply, Reply, Shard,
-    ShardId, SnapshotRestorer, Stamp, TimedWrite, Transaction, TransactionId, TransactionOps,
-    TransactionOutcome, Ttl, Update, route,
+    AttemptId, ChangeMerger, Command, Condition, Coordinator, Cursor, Effect, Input, KeyChange,
+    LinkedRecords, LogTime, Mutation, Query, QueryReply, ReadReply, Reply, Shard, ShardId,
+    SnapshotRestorer, Stamp, TimedWrite, Transaction, TransactionId, TransactionOps,
+    TransactionOutcome, Ttl, Update, ValidTransaction, route,
 };
 
 const SHARDS: NonZeroU16 = NonZeroU16::new(3).expect("not 0");
@@ -22,7 +22,7 @@ struct Running(Coordinator, VecDeque<Effect>);
 
 impl Running {
     fn start(id: usize, operations: TransactionOps) -> Self {
-        let body = Body::new(operations).expect("legal");
+        let body = ValidTransaction::new(operations).expect("legal");
         let transaction = Transaction {
             id: TransactionId(id as u128),
             retain_outcome: true,
@@ -158,9 +158,9 @@ proptest! {
         if !running[0].1.0.is_within_one_shard() {
             running[0].1.step(&mut shards, Stamp(0));
         }
-        let lease = Command::LogChanges { expires: LogTime(1), now: LogTime(0) };
+        let log_changes = Command::LogChanges { expires: LogTime(1), now: LogTime(0) };
         let ends = shards.iter_mut().map(|shard| {
-            let _ = shard.apply(&lease);
+            let _ = shard.apply(&log_changes);
             shard.change_log_end().expect("a log")
         });
         let mut reader = Reader { merger: ChangeMerger::new(Cursor(ends.collect())), pages: Vec::new(), events: Vec::new() };
@@ -195,12 +195,12 @@ proptest! {
 #[test]
 fn checked_key_expires_after_the_transaction() {
     let mut shards = vec![Shard::new(1); 3];
-    let lease = (1..9)
+    let expiring = (1..9)
         .map(key)
-        .find(|lease| route(lease, SHARDS) != route(&key(0), SHARDS))
+        .find(|expiring| route(expiring, SHARDS) != route(&key(0), SHARDS))
         .expect("another shard");
-    let participant = usize::from(route(&lease, SHARDS).0);
-    let mutation = Mutation::put(lease.clone(), Value::default(), Ttl::try_from(1).ok());
+    let participant = usize::from(route(&expiring, SHARDS).0);
+    let mutation = Mutation::put(expiring.clone(), Value::default(), Ttl::try_from(1).ok());
     let put = Command::Write(Box::new(TimedWrite {
         mutation,
         condition: Condition::default(),
@@ -210,7 +210,7 @@ fn checked_key_expires_after_the_transaction() {
         panic!("not written")
     };
     let checks = vec![trandb_engine::Check {
-        key: lease.clone(),
+        key: expiring.clone(),
         version: Some(version),
     }];
     let [mut first, mut second, mut third] = [1, 2, 3].map(|id| {
@@ -224,7 +224,7 @@ fn checked_key_expires_after_the_transaction() {
     });
     first.step(&mut shards, Stamp(0));
     let expire = Command::Expire {
-        keys: vec![lease.clone()],
+        keys: vec![expiring.clone()],
         now: LogTime(1_000),
     };
     assert_eq!(
@@ -237,5 +237,5 @@ fn checked_key_expires_after_the_transaction() {
     );
     assert!(first.finish(&mut shards));
     assert!(!third.finish(&mut shards));
-    assert_eq!(shards[participant].read(&lease), ReadReply::Done(None));
+    assert_eq!(shards[participant].read(&expiring), ReadReply::Done(None));
 }

@@ -5,9 +5,9 @@
 use std::{collections::BTreeMap, num::NonZeroU16, sync::Arc};
 
 use trandb_engine::{
-    AttemptId, Blocker, Body, Call, Command, Coordinator, Effect, Input, LockMode, LockRequest,
-    LogTime, Prepare, Query, QueryReply, Reply, Shard, ShardId, Ticket, Transaction, TransactionId,
-    TransactionOutcome, Waiter,
+    AttemptId, Blocker, Call, Command, Coordinator, Effect, Input, LockMode, LockRequest, LogTime,
+    Prepare, Query, QueryReply, Reply, Shard, ShardId, Ticket, Transaction, TransactionId,
+    TransactionOutcome, ValidTransaction, Waiter,
 };
 
 use super::{
@@ -42,10 +42,10 @@ struct Client {
 
 struct World {
     has_queues: bool,
-    bodies: Vec<Body>,
+    bodies: Vec<ValidTransaction>,
     clients: Vec<Client>,
     shards: Vec<Shard>,
-    /// The requests that should be in the queues, with the ends of their leases.
+    /// The requests that should be in the queues, with the ends of their lifetimes.
     queued: BTreeMap<(ShardId, Ticket), (Arc<LockRequest>, LogTime)>,
     events: BTreeMap<(LogTime, u128), (usize, Event)>,
     now: LogTime,

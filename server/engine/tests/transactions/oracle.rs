@@ -11,9 +11,9 @@ use std::{
 
 use trandb_common::{Key, Value, Version};
 use trandb_engine::{
-    AttemptId, Body, Command, Commit, Decision, Digest, FailedCheck, HomeDecision, Mutation,
+    AttemptId, Command, Commit, Decision, Digest, FailedCheck, HomeDecision, Mutation,
     PartVersions, ReadReply, Refusal, Reply, ResolveScope, Shard, ShardId, TransactionId,
-    TransactionOps, TransactionOutcome, VersionedValue,
+    TransactionOps, TransactionOutcome, ValidTransaction, VersionedValue,
 };
 
 use super::keys::name;
@@ -112,7 +112,7 @@ impl Oracle {
         shard: ShardId,
         command: &Command,
         reply: &Reply,
-        body: &Body,
+        body: &ValidTransaction,
     ) {
         match (command, reply) {
             (Command::Put { key, value, .. }, Reply::Written(version)) => {
@@ -210,7 +210,7 @@ impl Oracle {
         commit: &Commit,
         home_reads: &[Option<VersionedValue>],
         versions: &[PartVersions],
-        body: &Body,
+        body: &ValidTransaction,
     ) {
         let attempt = commit.attempt;
         let transaction = commit.transaction;
@@ -383,7 +383,7 @@ impl Oracle {
         &mut self,
         client: usize,
         transaction: TransactionId,
-        body: &Body,
+        body: &ValidTransaction,
         outcome: &TransactionOutcome,
     ) {
         let win = self.commits.get(&transaction).cloned();

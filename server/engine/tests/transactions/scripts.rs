@@ -28,9 +28,9 @@ use trandb_common::{
     limits::{ATTEMPT_GRACE, OUTCOME_BYTES_MAX, TRANSACTION_TIMEOUT_MAX},
 };
 use trandb_engine::{
-    AttemptId, Body, Call, Command, Condition, Coordinator, Effect, Forget, HomeDecision, Input,
-    LogTime, NotCommittedReason, ReadReply, Refusal, Reply, Resolve, ResolveScope, Resolver,
-    SendFailure, Shard, ShardId, Step, Transaction, TransactionId, TransactionOutcome,
+    AttemptId, Call, Command, Condition, Coordinator, Effect, Forget, HomeDecision, Input, LogTime,
+    NotCommittedReason, ReadReply, Refusal, Reply, Resolve, ResolveScope, Resolver, SendFailure,
+    Shard, ShardId, Step, Transaction, TransactionId, TransactionOutcome, ValidTransaction,
     VersionedValue, route,
 };
 
@@ -187,7 +187,7 @@ impl ScriptRunner {
     fn begin(&mut self, name: &str, id: &str, body: &str) -> Vec<String> {
         let index = self.clients.len();
         let attempt = AttemptId((index as u128 + 1) * ATTEMPTS_EACH);
-        let body: Body = cases::body(body, self.count);
+        let body: ValidTransaction = cases::body(body, self.count);
         let transaction = Transaction {
             id: TransactionId(id.parse().unwrap_or(1000 + index as u128)),
             retain_outcome: id != "-",

@@ -11,9 +11,9 @@ use std::{
 
 use trandb_common::{Key, Value, limits::OUTCOME_BYTES_MAX};
 use trandb_engine::{
-    AttemptId, Body, Call, Command, Condition, Coordinator, Effect, Forget, Input, LogTime,
+    AttemptId, Call, Command, Condition, Coordinator, Effect, Forget, Input, LogTime,
     NotCommittedReason, Refusal, Reply, Resolver, SendFailure, Shard, ShardId, Step, Transaction,
-    TransactionId, TransactionOutcome, route,
+    TransactionId, TransactionOutcome, ValidTransaction, route,
 };
 
 use super::oracle::{ATTEMPTS_EACH, Invariant, Oracle, client_of};
@@ -605,7 +605,7 @@ impl Simulation {
 }
 
 /// A transaction with a client's id.
-pub(crate) fn transaction(id: u128, body: Body) -> Transaction {
+pub(crate) fn transaction(id: u128, body: ValidTransaction) -> Transaction {
     Transaction {
         id: TransactionId(id),
         retain_outcome: true,

@@ -5,12 +5,11 @@ use futures_util::{Stream, StreamExt as _, stream};
 use http::{Response, StatusCode, header::CONTENT_LENGTH};
 use http_body::Body as _;
 use http_body_util::BodyExt as _;
-
-use crate::http::{Body, ResponseLost};
+use trandb_http::{ResponseBody, ResponseLost};
 
 /// Returns a response of which no byte is sent.
-pub(super) fn lost() -> Response<Body> {
-    let mut response = Response::new(Body::lost());
+pub(super) fn lost() -> Response<ResponseBody> {
+    let mut response = Response::new(ResponseBody::lost());
     // For the metrics.
     *response.status_mut() = StatusCode::GATEWAY_TIMEOUT;
     response
@@ -18,7 +17,7 @@ pub(super) fn lost() -> Response<Body> {
 
 /// Ends a response in the middle of its body, and a stream in the middle of its second chunk. A response
 /// without a body is lost.
-pub(super) async fn cut(response: Response<Body>) -> Response<Body> {
+pub(super) async fn cut(response: Response<ResponseBody>) -> Response<ResponseBody> {
     let (mut head, body) = response.into_parts();
     let body = match body.size_hint().exact() {
         Some(0) => return lost(),
@@ -42,7 +41,9 @@ fn first_half(bytes: &Bytes) -> Bytes {
     bytes.slice(..bytes.len() / 2)
 }
 
-fn fail_after(chunks: impl Stream<Item = Result<Bytes, axum::Error>> + Send + 'static) -> Body {
+fn fail_after(
+    chunks: impl Stream<Item = Result<Bytes, axum::Error>> + Send + 'static,
+) -> ResponseBody {
     let failure = stream::once(async {
         // hyper sends its buffer when a body is pending, and discards it when a body fails.
         tokio::task::yield_now().await;

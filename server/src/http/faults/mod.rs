@@ -6,7 +6,7 @@
 //! The fast path passes every request with an unknown header on, so `Trandb-Test` always arrives here.
 
 mod cut;
-mod exposure;
+mod possible;
 
 use std::{sync::Arc, time::Duration};
 
@@ -16,18 +16,17 @@ use http_body_util::Full;
 use tokio::time::{Instant, sleep};
 use tracing::info;
 use trandb_common::ErrorCode;
-
-use self::exposure::Exposure;
-use super::{
-    App, Body, HandlerFuture, RequestBody, rejected, rejection::Rejection, routes,
+use trandb_config::faults::{Committed, Failure};
+use trandb_database::{self as database, Shards};
+use trandb_http::{
+    HandlerFuture, RequestBody, ResponseBody, Service as _, rejected, rejection::Rejection,
     upload::IncomingBody,
 };
-use crate::{
-    Shards,
-    access::{Audience, Principal},
-    database,
-    testing::{Committed, Failure, Fault, Testing},
-};
+use trandb_security::{Audience, Principal};
+
+use self::possible::PossibleFaults;
+use super::{App, routes};
+use crate::testing::{Fault, Testing};
 
 /// In a request the fault to inject, in a response the injected one.
 static TRANDB_TEST: HeaderName = HeaderName::from_static("trandb-test");
@@ -45,7 +44,7 @@ impl<S: Shards> App<S> {
     /// Returns whether a request asks for a fault, or may get one unasked.
     #[inline]
     pub(super) fn may_inject_fault(&self, headers: &HeaderMap, audience: Audience) -> bool {
-        let testing = self.layers().testing.as_deref();
+        let testing = self.inner.layers.testing.as_deref();
         // One pass over the few headers is faster than a lookup.
         headers.keys().any(|name| *name == TRANDB_TEST)
             || (audience == Audience::KeyUsers && testing.is_some_and(Testing::has_faults))
@@ -59,7 +58,7 @@ impl<S: Shards> App<S> {
         mut body: IncomingBody<B>,
         principal: Principal,
     ) -> HandlerFuture {
-        let Some(testing) = self.layers().testing.clone() else {
+        let Some(testing) = self.inner.layers.testing.clone() else {
             return rejected(invalid_header(
                 "the server was started without --testing. Remove the header, or use a test server",
             ));
@@ -67,12 +66,12 @@ impl<S: Shards> App<S> {
         let app = self.clone();
         Box::pin(async move {
             let requested = requested_fault(&head.headers)?;
-            let body = exposure::read_body(&app.inner, &head, &mut body).await?;
-            let Some(exposure) = Exposure::of(&head, &body.0, &principal) else {
+            let body = possible::read_body(&app.inner, &head, &mut body).await?;
+            let Some(possible) = PossibleFaults::of(&head, &body.0, &principal) else {
                 // The handler explains why the request is invalid.
                 return app.dispatch(head, replay(body.0), principal).await;
             };
-            let fault = choose_fault(&testing, requested, &exposure)?;
+            let fault = choose_fault(&testing, requested, &possible)?;
             let request = HeldRequest {
                 resets: testing.resets(),
                 app,
@@ -85,7 +84,7 @@ impl<S: Shards> App<S> {
                 return Ok(request.run().await);
             }
             // Like the real fault, it takes its course when the client stops waiting.
-            let injected = tokio::spawn(inject(fault, request, exposure)).await;
+            let injected = tokio::spawn(inject(fault, request, possible)).await;
             injected.map_err(|_| database::Error::Unknown.into())
         })
     }
@@ -110,18 +109,18 @@ fn requested_fault(headers: &HeaderMap) -> Result<Option<Fault>, Rejection> {
 fn choose_fault(
     testing: &Testing,
     requested: Option<Fault>,
-    exposure: &Exposure,
+    possible: &PossibleFaults,
 ) -> Result<Fault, Rejection> {
     if let Some(fault) = requested {
-        let obstacle = fault.failure.and_then(|failure| exposure.obstacle(failure));
+        let obstacle = fault.failure.and_then(|failure| possible.obstacle(failure));
         return obstacle.map_or(Ok(fault), |reason| Err(invalid_header(reason)));
     }
-    let scheduled = testing.take_scheduled(|failure| exposure.obstacle(failure).is_none());
+    let scheduled = testing.take_scheduled(|failure| possible.obstacle(failure).is_none());
     Ok(scheduled.unwrap_or_else(|| {
         let mut fault = testing.draw();
         fault.failure = fault
             .failure
-            .filter(|&drawn| exposure.allows_unasked(drawn));
+            .filter(|&drawn| possible.allows_unasked(drawn));
         fault
     }))
 }
@@ -137,7 +136,7 @@ struct HeldRequest<S> {
     /// The number of resets before its arrival.
     resets: u64,
     head: request::Parts,
-    body: exposure::ReceivedBody,
+    body: possible::ReceivedBody,
     principal: Principal,
 }
 
@@ -147,7 +146,7 @@ impl<S: Shards> HeldRequest<S> {
         self.testing.resets() != self.resets
     }
 
-    async fn run(self) -> Response<Body> {
+    async fn run(self) -> Response<ResponseBody> {
         // The handler counts the bytes in flight itself.
         let (body, permit) = self.body;
         drop(permit);
@@ -156,7 +155,7 @@ impl<S: Shards> HeldRequest<S> {
     }
 
     /// Gives the request its fate. Returns its response, if it is carried out now.
-    async fn settle(self, committed: Committed) -> Option<Response<Body>> {
+    async fn settle(self, committed: Committed) -> Option<Response<ResponseBody>> {
         match committed {
             Committed::Yes => return Some(self.run().await),
             Committed::No => {}
@@ -174,8 +173,8 @@ impl<S: Shards> HeldRequest<S> {
 async fn inject<S: Shards>(
     fault: Fault,
     request: HeldRequest<S>,
-    exposure: Exposure,
-) -> Response<Body> {
+    possible: PossibleFaults,
+) -> Response<ResponseBody> {
     request.testing.count(fault);
     let route = routes::path_template(request.head.uri.path());
     info!(%fault, method = %request.head.method, route, "fault injected");
@@ -183,8 +182,8 @@ async fn inject<S: Shards>(
         sleep(fault.delay).await;
     }
     let mut response = match fault.failure {
-        _ if request.is_obsolete() => exposure.unavailable.into_response(),
-        Some(failure) => fail(failure, request, exposure).await,
+        _ if request.is_obsolete() => possible.unavailable.into_response(),
+        Some(failure) => fail(failure, request, possible).await,
         None => request.run().await,
     };
     if let Ok(name) = HeaderValue::try_from(fault.to_string()) {
@@ -196,19 +195,19 @@ async fn inject<S: Shards>(
 async fn fail<S: Shards>(
     failure: Failure,
     request: HeldRequest<S>,
-    exposure: Exposure,
-) -> Response<Body> {
+    possible: PossibleFaults,
+) -> Response<ResponseBody> {
     match failure {
-        Failure::Unavailable => exposure.unavailable.into_response(),
+        Failure::Unavailable => possible.unavailable.into_response(),
         Failure::Conflict => {
-            if let Some(rival) = exposure.rival
+            if let Some(rival) = possible.rival
                 && let Err(rejection) = rival.write(request.app.database()).await
             {
                 return rejection.into_response();
             }
             request.run().await
         }
-        Failure::Unknown(committed) => match (request.settle(committed).await, exposure.unknown) {
+        Failure::Unknown(committed) => match (request.settle(committed).await, possible.unknown) {
             // An invalid request reaches no shard, so its outcome is never unknown.
             (Some(response), _) if response.status() == StatusCode::BAD_REQUEST => response,
             (_, unknown) => unknown.map_or_else(cut::lost, Rejection::into_response),

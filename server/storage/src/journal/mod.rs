@@ -37,7 +37,7 @@ pub enum Fsync {
 
 /// The caller of [`Journal::step`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Drive {
+pub enum JournalDriver {
     /// Threads of the journal.
     #[default]
     Threads,
@@ -68,7 +68,7 @@ pub struct JournalOptions {
     /// replaces it where that is larger.
     pub log_bytes: u64,
     /// The caller of [`Journal::step`].
-    pub drive: Drive,
+    pub driver: JournalDriver,
 }
 
 impl Default for JournalOptions {
@@ -77,7 +77,7 @@ impl Default for JournalOptions {
             fsync: Fsync::default(),
             segment_bytes: 16 << 20,
             log_bytes: 48 << 20,
-            drive: Drive::default(),
+            driver: JournalDriver::default(),
         }
     }
 }
@@ -130,7 +130,7 @@ impl Journal {
             shared,
             threads: Vec::new(),
         };
-        if journal.shared.options.drive == Drive::Threads {
+        if journal.shared.options.driver == JournalDriver::Threads {
             journal.spawn("journal writer", Shared::run_writer)?;
             journal.spawn("journal files", Shared::run_allocator)?;
             journal.spawn("journal watch", Shared::run_watchdog)?;
@@ -332,7 +332,7 @@ impl Journal {
 
     /// Writes and syncs all records, and marks a clean end. Records appended later are dropped.
     pub async fn close(&self) -> Result<(), JournalFailed> {
-        if self.shared.options.drive == Drive::Owner {
+        if self.shared.options.driver == JournalDriver::Owner {
             return self.shared.finish();
         }
         self.shared.request_close();
@@ -349,7 +349,7 @@ impl Journal {
     }
 
     /// Writes the waiting records, syncs them under [`Fsync::Always`], and allocates and deletes
-    /// segments. Only for [`Drive::Owner`].
+    /// segments. Only for [`JournalDriver::Owner`].
     ///
     /// On a [stalled](crate::disk::Disk::is_stalled) disk it only times the stall, by tokio's clock.
     pub fn step(&self) -> Result<(), JournalFailed> {

@@ -12,7 +12,7 @@ use std::{
 use tokio::sync::watch;
 
 use super::{
-    Drive, Fsync, JournalOptions, JournalStats,
+    Fsync, JournalDriver, JournalOptions, JournalStats,
     calls::Calls,
     format::{FRAME_HEADER, RECORD_HEADER, next_frame, record_header},
     log::Log,
@@ -190,7 +190,8 @@ impl Shared {
     /// Like [`Shared::is_allocated`], but first allocates segments if no thread does.
     pub(super) fn has_room(&self, left: usize) -> bool {
         let has_room = || self.is_allocated(left);
-        let may_maintain = || self.options.drive == Drive::Owner && !self.disk().is_stalled();
+        let may_maintain =
+            || self.options.driver == JournalDriver::Owner && !self.disk().is_stalled();
         // The next step reports an error.
         has_room() || (may_maintain() && self.maintain().is_ok() && has_room())
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use trandb_storage::{
-    DataDir, Drive, Journal, JournalOptions, OpenError, StreamId,
+    DataDir, Journal, JournalDriver, JournalOptions, OpenError, StreamId,
     disk::{Disk, SimulatedDisk},
 };
 
@@ -15,7 +15,7 @@ fn open(disk: &SimulatedDisk) -> Result<(Journal, Records), OpenError> {
     let directory = DataDir::on_disk(Arc::new(disk.clone()))?;
     let options = JournalOptions {
         segment_bytes: 2048,
-        drive: Drive::Owner,
+        driver: JournalDriver::Owner,
         ..JournalOptions::default()
     };
     let (journal, mut recovery) = Journal::open(&directory, options)?;

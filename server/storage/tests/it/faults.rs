@@ -3,8 +3,8 @@
 use std::{error::Error, sync::Arc, time::Duration};
 
 use trandb_storage::{
-    DataDir, DiskFull, DiskState, Drive, Fsync, Journal, JournalOptions, OpenError, Position,
-    SnapshotWriter, StreamId, disk::SimulatedDisk,
+    DataDir, DiskFull, DiskState, Fsync, Journal, JournalDriver, JournalOptions, OpenError,
+    Position, SnapshotWriter, StreamId, disk::SimulatedDisk,
 };
 
 use crate::model::poll;
@@ -12,16 +12,16 @@ use crate::model::poll;
 const SEGMENT_BYTES: u64 = 4096;
 
 fn open(disk: &SimulatedDisk, fsync: Fsync) -> Journal {
-    open_driven(disk, fsync, Drive::Owner)
+    open_driven(disk, fsync, JournalDriver::Owner)
 }
 
-fn open_driven(disk: &SimulatedDisk, fsync: Fsync, drive: Drive) -> Journal {
+fn open_driven(disk: &SimulatedDisk, fsync: Fsync, driver: JournalDriver) -> Journal {
     let directory = DataDir::on_disk(Arc::new(disk.clone())).expect("a disk without faults");
     let options = JournalOptions {
         fsync,
         segment_bytes: SEGMENT_BYTES,
         log_bytes: 4 * SEGMENT_BYTES,
-        drive,
+        driver,
     };
     let opened = Journal::open(&directory, options);
     opened.expect("a disk without faults").0
@@ -92,9 +92,9 @@ fn snapshots_free_space_on_a_full_disk() {
 
 #[test]
 fn first_records_need_space() {
-    for drive in [Drive::Owner, Drive::Threads] {
+    for driver in [JournalDriver::Owner, JournalDriver::Threads] {
         let disk = SimulatedDisk::new(1);
-        let journal = open_driven(&disk, Fsync::Never, drive);
+        let journal = open_driven(&disk, Fsync::Never, driver);
         journal.append(StreamId(1), &[0; 5000]);
         journal.sync_first_records().expect("space");
         disk.set_free_bytes(0);

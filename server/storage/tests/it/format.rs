@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use trandb_storage::{
-    DataDir, Drive, Journal, JournalOptions, StreamId,
+    DataDir, Journal, JournalDriver, JournalOptions, StreamId,
     disk::{Disk, SimulatedDisk},
 };
 
@@ -66,7 +66,7 @@ fn disk_with(segment: &[u8]) -> (SimulatedDisk, DataDir) {
 fn options() -> JournalOptions {
     JournalOptions {
         segment_bytes: 2048,
-        drive: Drive::Owner,
+        driver: JournalDriver::Owner,
         ..JournalOptions::default()
     }
 }

@@ -9,7 +9,7 @@ use std::{
 };
 
 use trandb_storage::{
-    DataDir, Drive, Fsync, Journal, JournalOptions, OpenError, Position, StreamId,
+    DataDir, Fsync, Journal, JournalDriver, JournalOptions, OpenError, Position, StreamId,
     disk::SimulatedDisk,
 };
 
@@ -92,7 +92,7 @@ impl Model {
             fsync: self.fsync,
             segment_bytes: 2048,
             log_bytes: 8192,
-            drive: Drive::Owner,
+            driver: JournalDriver::Owner,
         };
         let (journal, mut recovery) = Journal::open(&directory, options)?;
         let end = journal.end();

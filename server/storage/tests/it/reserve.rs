@@ -6,7 +6,7 @@ use std::sync::{
 };
 
 use trandb_storage::{
-    DataDir, DiskState, Drive, Journal, JournalOptions, SnapshotError, StreamId,
+    DataDir, DiskState, Journal, JournalDriver, JournalOptions, SnapshotError, StreamId,
     disk::SimulatedDisk,
 };
 
@@ -32,7 +32,7 @@ impl Owner {
         let options = JournalOptions {
             segment_bytes: SEGMENT_BYTES,
             log_bytes: 4 * SEGMENT_BYTES,
-            drive: Drive::Owner,
+            driver: JournalDriver::Owner,
             ..JournalOptions::default()
         };
         Self {

@@ -198,7 +198,7 @@ fn cluster_recovers_from_one_survivor() {
     }
 }
 
-/// A node joins between the recoveries of the meta group and of the shards. It is a member then,
+/// A node joins between the recoveries of the members group and of the shards. It is a member then,
 /// but does not respond yet.
 #[test]
 fn joining_node_does_not_abort_recovery() {
@@ -368,7 +368,7 @@ fn late_replacement_receives_snapshots() {
 
 /// Three nodes hold the shard. One lags and returns just when the second one restarts without its
 /// memory and the third one is isolated. Two more nodes hold no replica, but keep the quorum of the
-/// meta group, so that the restarted node can join. If it voted in the name of its predecessor, the
+/// members group, so that the restarted node can join. If it voted in the name of its predecessor, the
 /// lagging replica would win the election, and acknowledged writes would be lost.
 #[test]
 fn new_node_refuses_messages_to_its_predecessor() {

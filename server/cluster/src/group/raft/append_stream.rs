@@ -163,7 +163,7 @@ mod tests {
         let peer = ReplicaClient {
             local: Arc::new(LocalReplica {
                 transport: Arc::new(Follower),
-                group: GroupId::META,
+                group: GroupId::MEMBERS,
                 epoch: Epoch::FIRST,
                 id,
                 log,

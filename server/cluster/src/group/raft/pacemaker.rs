@@ -8,9 +8,10 @@
 use std::sync::Weak;
 
 use openraft::{ServerState, async_runtime::WatchReceiver as _};
+use trandb_database::task::sleep_coalesced;
 
 use super::{Inner, Settings};
-use crate::{group::StateMachine, task::sleep_coalesced};
+use crate::group::StateMachine;
 
 /// The heartbeat intervals without contact after which a follower's ticks begin. They begin one interval
 /// later at most. No election is due before the leader's lease and an election timeout have passed.

@@ -15,7 +15,7 @@ use crate::{
 /// Timing and limits of a replica. All replicas of a group should have the same settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
-    /// Interval of the leader's heartbeats. It is rounded to the [grid](crate::task::sleep_coalesced) of 100 ms.
+    /// Interval of the leader's heartbeats. It is rounded to the [grid](trandb_database::task::sleep_coalesced) of 100 ms.
     /// A group without new entries and without a lease doubles it.
     pub heartbeat: Duration,
     /// Minimum election timeout. Should be several heartbeats.

@@ -11,13 +11,7 @@ use tokio::{
     sync::oneshot,
     time::{Instant, sleep},
 };
-
-use crate::{
-    group::{Role, StateMachine},
-    limits::SNAPSHOT_IDLE_TIMEOUT,
-    task::run_blocking,
-    transport::Refusal,
-};
+use trandb_database::task::run_blocking;
 
 use super::{
     Inner,
@@ -26,6 +20,11 @@ use super::{
     snapshot_permits::SnapshotPermit,
     state_machine_store::{ReceivedState, Snapshot},
     types::{SnapshotMeta, TypeConfig, VoteOf, position},
+};
+use crate::{
+    group::{Role, StateMachine},
+    limits::SNAPSHOT_IDLE_TIMEOUT,
+    transport::Refusal,
 };
 
 /// Interval between two checks for a stalled snapshot.

@@ -29,15 +29,7 @@ use openraft::{
     raft::SnapshotResponse,
 };
 use tokio::time::sleep;
-
-use crate::{
-    codec::decode,
-    group::StateMachine,
-    limits::{SNAPSHOT_CHUNK_TIMEOUT, SNAPSHOT_OFFER_TIMEOUT},
-    task,
-    task::run_blocking,
-    transport::Transport,
-};
+use trandb_database::task::{self, run_blocking};
 
 use super::{
     replica_client::{ReplicaClient, rpc_error},
@@ -45,6 +37,12 @@ use super::{
     snapshot_permits::SnapshotPermit,
     state_machine_store::StateMachineStore,
     types::{LogId, TypeConfig, VoteOf},
+};
+use crate::{
+    codec::decode,
+    group::StateMachine,
+    limits::{SNAPSHOT_CHUNK_TIMEOUT, SNAPSHOT_OFFER_TIMEOUT},
+    transport::Transport,
 };
 
 /// Time for openraft to record the replica's position and to send it the entries after that.

@@ -1,10 +1,10 @@
 //! Writes the state to a snapshot file, which replaces the group's earlier records in the journal.
 
+use trandb_database::task::run_blocking;
 use trandb_storage::SnapshotError;
 
-use crate::{group::StateMachine, limits::DISK_CHUNK_BYTES, task::run_blocking};
-
 use super::{Inner, snapshot_sender::EndSnapshotOnDrop, state_machine_store::snapshot_meta};
+use crate::{group::StateMachine, limits::DISK_CHUNK_BYTES};
 
 impl<S: StateMachine> Inner<S> {
     /// Returns `false` if the replica has no disk, is receiving a snapshot, or shuts down meanwhile.

@@ -21,17 +21,16 @@ use openraft::{
     entry::RaftEntry as _,
     storage::{EntryResponder, RaftStateMachine},
 };
-
-use crate::{
-    group::{ReplicaId, StateMachine},
-    limits::APPLY_BATCH_MAX,
-    task::run_blocking,
-};
+use trandb_database::task::run_blocking;
 
 use super::{
     disk::store::SnapshotFile,
     fingerprints::FingerprintHistory,
     types::{EntryOf, LeaderTerm, LogId, SnapshotMeta, StoredMembership, TypeConfig},
+};
+use crate::{
+    group::{ReplicaId, StateMachine},
+    limits::APPLY_BATCH_MAX,
 };
 
 /// A snapshot with its state, or with its metadata alone.

@@ -64,11 +64,6 @@ pub enum LoadError {
     },
 }
 
-/// Whether a cluster node has used the directory.
-pub fn is_node_directory(directory: &DataDir) -> bool {
-    directory.property(ENTRIES).is_some()
-}
-
 /// The content of a node's data directory.
 pub struct StoredNode {
     pub(in crate::node) disk: NodeDisk,
@@ -80,7 +75,7 @@ pub struct StoredNode {
 
 /// The slots of all groups.
 pub(in crate::node) struct StoredGroups {
-    pub(in crate::node) meta: Replay<ClusterMap>,
+    pub(in crate::node) members_group: Replay<ClusterMap>,
     pub(in crate::node) shards: Vec<Replay<Replica>>,
 }
 
@@ -189,7 +184,7 @@ impl StoredGroups {
     pub(in crate::node) fn new(plan: &BootstrapPlan, settings: &Settings) -> Self {
         let shards = (0..plan.config.shards.get()).map(ShardId);
         Self {
-            meta: Replay::new(GroupId::META, settings),
+            members_group: Replay::new(GroupId::MEMBERS, settings),
             shards: shards
                 .map(|shard| Replay::new(GroupId::of_shard(shard), settings))
                 .collect(),
@@ -198,7 +193,7 @@ impl StoredGroups {
 
     /// The stored map of the cluster that was created from `plan`.
     pub(in crate::node) fn map(&self, plan: &BootstrapPlan) -> ClusterMap {
-        let replica = self.meta.replica.as_ref();
+        let replica = self.members_group.replica.as_ref();
         replica.map_or_else(
             || ClusterMap::new(plan),
             |replica| replica.read_with(Clone::clone),
@@ -207,14 +202,14 @@ impl StoredGroups {
 
     /// Continues the streams of all groups, in the order of their ids.
     pub(in crate::node) fn stores(&self, journal: &Arc<Journal>) -> Vec<Arc<GroupStore>> {
-        let slots =
-            std::iter::once(self.meta.slot).chain(self.shards.iter().map(|shard| shard.slot));
+        let slots = std::iter::once(self.members_group.slot)
+            .chain(self.shards.iter().map(|shard| shard.slot));
         let store =
             |(group, slot)| Arc::new(GroupStore::new(Arc::clone(journal), GroupId(group), slot));
         (0..).zip(slots).map(store).collect()
     }
 
-    /// The shard of a stream, or `None` for the meta group.
+    /// The shard of a stream, or `None` for the members group.
     fn shard(&mut self, stream: StreamId) -> Result<Option<&mut Replay<Replica>>, InvalidRecord> {
         let Some(shard) = stream.0.checked_sub(1) else {
             return Ok(None);
@@ -231,19 +226,19 @@ impl StoredGroups {
             let file = recovery.open_snapshot(stream)?;
             match self.shard(stream)? {
                 Some(shard) => shard.load_snapshot(file)?,
-                None => self.meta.load_snapshot(file)?,
+                None => self.members_group.load_snapshot(file)?,
             }
         }
         while let Some(record) = recovery.next_record()? {
             match self.shard(record.stream)? {
                 Some(shard) => shard.apply(record.bytes, &plan.config)?,
-                None => self.meta.apply(record.bytes, plan)?,
+                None => self.members_group.apply(record.bytes, plan)?,
             }
         }
         Ok(())
     }
 
-    /// Lets the replicas of shards abstain, durably. The meta group syncs all of its entries.
+    /// Lets the replicas of shards abstain, durably. The members group syncs all of its entries.
     fn abstain(&self, journal: &Arc<Journal>) -> Result<(), OpenError> {
         tracing::warn!(
             "a crash may have dropped unsynced entries: this node votes again once it has caught up"

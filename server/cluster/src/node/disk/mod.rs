@@ -14,12 +14,12 @@ mod load;
 
 pub(super) use addresses::AddressHistory;
 pub(super) use load::StoredGroups;
-pub use load::{LoadError, StoredNode, is_node_directory};
+pub use load::{LoadError, StoredNode};
 
 const COMMITMENT_STREAM: StreamId = StreamId(GroupId::NODE.0 as u64);
 
 /// The property of a node's directory that says whether acknowledged entries may be unsynced.
-const ENTRIES: &str = "entries";
+const ENTRIES: &str = trandb_storage::DataDir::NODE_PROPERTY;
 const SYNCED: &str = "synced";
 const UNSYNCED: &str = "unsynced";
 

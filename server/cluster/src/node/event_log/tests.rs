@@ -1,12 +1,12 @@
+use trandb_database::protocol::SUPPORTED;
+
+use super::*;
 use crate::{
     cluster_map::{MemberState, NodeInfo},
     ids::{ClusterId, Epoch},
     node::{GroupStatus, MemberStatus, NodeProblem, ProblemKind},
     peer::MemberId,
-    protocol::SUPPORTED,
 };
-
-use super::*;
 
 /// Three nodes and 256 shards, as n1 sees them. n2 leads all groups.
 fn healthy() -> NodeStatus {

@@ -15,17 +15,7 @@ use tokio::{
     sync::{Semaphore, watch},
     time::Instant,
 };
-
-use crate::{
-    cluster_map::ClusterMap,
-    group::{ChangeError, Group as _, RaftGroup, ReplicaIdScheme, StateMachine, replace_member},
-    ids::{GroupId, NodeId},
-    limits::{MEMBERSHIP_CHANGE_TIMEOUT, PEER_REQUEST_TIMEOUT},
-    node_health::DiskCondition,
-    peer::{Peers, network::Network},
-    protocol, task,
-    transport::Address,
-};
+use trandb_database::{protocol, task};
 
 use super::{
     groups::Groups,
@@ -33,6 +23,15 @@ use super::{
     local_health::LocalHealth,
     peer_health::PeerHealth,
     peer_request::{self, PeerRequest},
+};
+use crate::{
+    cluster_map::ClusterMap,
+    group::{ChangeError, Group as _, RaftGroup, ReplicaIdScheme, StateMachine, replace_member},
+    ids::{GroupId, NodeId},
+    limits::{MEMBERSHIP_CHANGE_TIMEOUT, PEER_REQUEST_TIMEOUT},
+    node_health::DiskCondition,
+    peer::{Peers, network::Network},
+    transport::Address,
 };
 
 mod full_followers;
@@ -64,11 +63,11 @@ pub(super) struct Reconciler<N: Network> {
 }
 
 impl<N: Network> Reconciler<N> {
-    /// Spawns a task for the meta group and one for each shard.
+    /// Spawns a task for the members group and one for each shard.
     pub(super) fn spawn(self) {
         let reconciler = Arc::new(self);
-        let meta = |groups: &Groups| groups.meta.current_replica();
-        task::spawn(Arc::clone(&reconciler).run(GroupId::META, meta));
+        let members_group = |groups: &Groups| groups.members_group.current_replica();
+        task::spawn(Arc::clone(&reconciler).run(GroupId::MEMBERS, members_group));
         for (shard, _) in reconciler.groups.shards() {
             let replica = move |groups: &Groups| groups.replica(shard);
             task::spawn(Arc::clone(&reconciler).run(GroupId::of_shard(shard), replica));
@@ -165,8 +164,8 @@ impl<N: Network> Reconciler<N> {
             return;
         }
         let deadline = Instant::now() + MEMBERSHIP_CHANGE_TIMEOUT;
-        // A node has the same replica of the meta group for as long as it runs.
-        let id_scheme = if group == GroupId::META {
+        // A node has the same replica of the members group for as long as it runs.
+        let id_scheme = if group == GroupId::MEMBERS {
             ReplicaIdScheme::OncePerNode
         } else {
             ReplicaIdScheme::Unique

@@ -62,7 +62,7 @@ impl DesiredMembership {
     pub(super) fn of_group(map: &ClusterMap, group: GroupId) -> Option<Self> {
         match group.shard() {
             Some(shard) => map.placement(shard).map(Self::for_shard),
-            None => Some(Self::for_meta_group(map)),
+            None => Some(Self::for_members_group(map)),
         }
     }
 
@@ -74,9 +74,9 @@ impl DesiredMembership {
         }
     }
 
-    /// In the meta group every member without a vote is a learner.
-    fn for_meta_group(map: &ClusterMap) -> Self {
-        let placement = map.meta_placement();
+    /// In the members group every member without a vote is a learner.
+    fn for_members_group(map: &ClusterMap) -> Self {
+        let placement = map.members_placement();
         Self {
             voters: placement.voters.clone(),
             learners: &map.node_ids() - &placement.voters,
@@ -289,7 +289,7 @@ mod tests {
                 replicas: NonZeroU8::new(5).expect("not 0"),
                 version_epoch: 1,
                 outcome_bytes: 1,
-                protocol: crate::protocol::SUPPORTED.newest,
+                protocol: trandb_database::protocol::SUPPORTED.newest,
             },
             members: (1..).zip(["a", "b", "c", "d", "e"]).map(member).collect(),
         })
@@ -297,7 +297,7 @@ mod tests {
 
     fn register(map: &mut ClusterMap, name: &str) {
         let _ = map.apply(&MapCommand::Register(Registration {
-            versions: crate::protocol::SUPPORTED,
+            versions: trandb_database::protocol::SUPPORTED,
             incarnation: IncarnationId(100 + u128::from(map.last_node_id().0)),
             predecessor: map.members()[name].node,
             info: node_info(name),
@@ -346,7 +346,7 @@ mod tests {
         }
     }
 
-    /// The next step of the leader 1 of the meta group.
+    /// The next step of the leader 1 of the members group.
     fn step(membership: &Membership, map: &ClusterMap) -> Option<Step> {
         step_with_suspects(membership, map, [])
     }
@@ -356,7 +356,7 @@ mod tests {
         map: &ClusterMap,
         suspects: [u64; N],
     ) -> Option<Step> {
-        let desired = DesiredMembership::for_meta_group(map);
+        let desired = DesiredMembership::for_members_group(map);
         next_step(&leader(1, membership), map, &desired, &ids(suspects))
     }
 
@@ -459,7 +459,7 @@ mod tests {
         let mut map = initial_map();
         remove(&mut map, 2);
         // Three of the four members should vote. The fourth should be a learner.
-        let voters = map.meta_placement().voters.clone();
+        let voters = map.members_placement().voters.clone();
         assert_eq!(voters.len(), 3);
         let step = step(&membership([1, 2, 3, 4, 5], &[]), &map);
         let surplus = &ids([1, 2, 3, 4, 5]) - &voters;
@@ -490,14 +490,14 @@ mod tests {
     fn member_without_vote_becomes_learner() {
         let mut map = initial_map();
         remove(&mut map, 5);
-        let voters = map.meta_placement().voters.clone();
+        let voters = map.members_placement().voters.clone();
         let others = &map.node_ids() - &voters;
         let learner = others.first().expect("three of four vote").0;
         let first = voters.first().expect("three of four vote").0;
         let mut current = membership([], &[]);
         current.members = voters.iter().map(|node| (*node, String::new())).collect();
         current.voters = vec![voters];
-        let desired = DesiredMembership::for_meta_group(&map);
+        let desired = DesiredMembership::for_members_group(&map);
         let step = next_step(&leader(first, &current), &map, &desired, &BTreeSet::new());
         let name = ["a", "b", "c", "d"][usize::try_from(learner).expect("small") - 1];
         assert_eq!(step, Some(Step::AddLearner(address(learner, name))));
@@ -513,7 +513,7 @@ mod tests {
         let surplus = membership([1, 2, 3, 4, 5], &[0]);
         assert_eq!(step(&surplus, &map), Some(Step::Remove(ids([0]))));
         let _ = map.apply(&MapCommand::Register(Registration {
-            versions: crate::protocol::SUPPORTED,
+            versions: trandb_database::protocol::SUPPORTED,
             incarnation: IncarnationId(300),
             predecessor: NodeId::NONE,
             info: node_info("f"),

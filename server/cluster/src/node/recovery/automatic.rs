@@ -17,7 +17,7 @@ use super::{
 /// Time between two checks for shards that lost their quorum.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Recovers shards without an operator, if this node leads the meta group and the mode allows it.
+/// Recovers shards without an operator, if this node leads the members group and the mode allows it.
 pub(in crate::node) struct AutomaticRecovery<N: Network> {
     pub(in crate::node) groups: Arc<Groups>,
     pub(in crate::node) peers: Arc<Peers<N>>,
@@ -27,12 +27,12 @@ pub(in crate::node) struct AutomaticRecovery<N: Network> {
 
 impl<N: Network> AutomaticRecovery<N> {
     pub(in crate::node) async fn run(self) {
-        let may_abstain = self.groups.meta_group().store().is_some();
+        let may_abstain = self.groups.members_group().store().is_some();
         if self.mode == RecoveryMode::Manual && !may_abstain {
             return;
         }
         while self.lifecycle.next_round(POLL_INTERVAL).await {
-            if self.groups.meta_group().is_leader() {
+            if self.groups.members_group().is_leader() {
                 self.recover_shards().await;
             }
         }

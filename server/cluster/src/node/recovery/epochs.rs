@@ -26,22 +26,28 @@ use crate::{
 /// Time between two checks for a new epoch.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Restarts the meta group in `epoch` with this node as its only voter, unless the group has an
+/// Restarts the members group in `epoch` with this node as its only voter, unless the group has an
 /// active leader or is in that epoch already. Returns whether this node is the survivor.
 ///
 /// The [`EpochFollower`] does the work, since the caller may be dropped halfway.
-pub(in crate::node) async fn begin_meta_epoch(groups: &Groups, epoch: Epoch) -> bool {
-    let meta = groups.meta_group();
-    if meta.status().leader_is_active || meta.epoch() >= epoch {
+pub(in crate::node) async fn begin_members_epoch(groups: &Groups, epoch: Epoch) -> bool {
+    let members_group = groups.members_group();
+    if members_group.status().leader_is_active || members_group.epoch() >= epoch {
         return false;
     }
-    groups.requested_meta_epoch.store(epoch.0, Ordering::SeqCst);
+    groups
+        .requested_members_epoch
+        .store(epoch.0, Ordering::SeqCst);
     let deadline = Instant::now() + PEER_REQUEST_TIMEOUT;
-    while groups.meta_group().epoch() < epoch && Instant::now() < deadline {
+    while groups.members_group().epoch() < epoch && Instant::now() < deadline {
         sleep(POLL_INTERVAL).await;
     }
-    groups.map(|map| (map.meta_placement().epoch, map.meta_placement().survivor))
-        == (epoch, groups.node)
+    groups.map(|map| {
+        (
+            map.members_placement().epoch,
+            map.members_placement().survivor,
+        )
+    }) == (epoch, groups.node)
 }
 
 /// Moves the replicas of this node to the current epochs of their groups, until the node stops.
@@ -55,7 +61,7 @@ impl<N: Network> EpochFollower<N> {
     pub(in crate::node) async fn run(self) {
         while self.lifecycle.next_round(POLL_INTERVAL).await {
             self.groups.follow_map();
-            self.update_meta_group().await;
+            self.update_members_group().await;
             let pending = pending_epochs(&self.groups);
             let own = pending
                 .iter()
@@ -86,27 +92,27 @@ impl<N: Network> EpochFollower<N> {
         }
     }
 
-    async fn update_meta_group(&self) {
-        let requested = self.groups.requested_meta_epoch.load(Ordering::SeqCst);
-        if Epoch(requested) > self.groups.meta_group().epoch() {
-            self.restart_meta_group(Epoch(requested)).await;
+    async fn update_members_group(&self) {
+        let requested = self.groups.requested_members_epoch.load(Ordering::SeqCst);
+        if Epoch(requested) > self.groups.members_group().epoch() {
+            self.restart_members_group(Epoch(requested)).await;
         }
-        let latest = self.groups.meta.latest_peer_epoch();
-        if latest > self.groups.meta_group().epoch() {
-            self.discard_meta_replica(latest).await;
+        let latest = self.groups.members_group.latest_peer_epoch();
+        if latest > self.groups.members_group().epoch() {
+            self.discard_members_replica(latest).await;
         }
     }
 
-    async fn restart_meta_group(&self, epoch: Epoch) {
+    async fn restart_members_group(&self, epoch: Epoch) {
         let groups = &self.groups;
-        let fence = groups.meta.fence().await;
-        let old = groups.meta_group();
+        let fence = groups.members_group.fence().await;
+        let old = groups.members_group();
         if old.status().leader_is_active || old.epoch() >= epoch {
-            groups.requested_meta_epoch.store(0, Ordering::SeqCst);
+            groups.requested_members_epoch.store(0, Ordering::SeqCst);
             return;
         }
         tracing::error!(
-            groups = %GroupId::META,
+            groups = %GroupId::MEMBERS,
             "a group has lost its majority: restarting it from this node's replica"
         );
         let (factory, addr) = (&self.factory, &groups.info.peer_addr);
@@ -114,19 +120,19 @@ impl<N: Network> EpochFollower<N> {
         install(&fence, epoch, new.await);
     }
 
-    /// Replaces the replica of the meta group after another node has restarted the group. The map
+    /// Replaces the replica of the members group after another node has restarted the group. The map
     /// stays available meanwhile.
-    async fn discard_meta_replica(&self, epoch: Epoch) {
+    async fn discard_members_replica(&self, epoch: Epoch) {
         let groups = &self.groups;
-        let fence = groups.meta.fence().await;
-        let old = groups.meta_group();
+        let fence = groups.members_group.fence().await;
+        let old = groups.members_group();
         if old.epoch() >= epoch {
             return;
         }
-        tracing::warn!(groups = %GroupId::META, "another node has restarted a group");
+        tracing::warn!(groups = %GroupId::MEMBERS, "another node has restarted a group");
         groups.adopt_map(groups.map(Clone::clone));
         old.shutdown().await;
-        let new = self.factory.start_meta(epoch, groups.node).await;
+        let new = self.factory.start_members_group(epoch, groups.node).await;
         install(&fence, epoch, new);
     }
 

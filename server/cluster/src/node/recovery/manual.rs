@@ -6,8 +6,17 @@ use std::{
 };
 
 use tokio::time::{Instant, sleep};
+use trandb_database::cluster_admin::AdminError;
 use trandb_engine::ShardId;
 
+use super::{
+    epochs::begin_members_epoch,
+    quorum_loss::{
+        ReplicaSummary, Survivors, choose_survivor, find_node, find_survivors, find_unaccounted,
+        next_epoch,
+    },
+    summaries::{collect_summaries, summaries_of_group},
+};
 use crate::{
     cluster_map::{ClusterMap, Placement},
     group::Group as _,
@@ -15,23 +24,14 @@ use crate::{
     limits::{LEADER_CONTACT_TIMEOUT, PEER_REQUEST_TIMEOUT},
     node::{
         admin::Admin,
-        admin_command::{AdminCommand, AdminError},
+        admin_command::AdminCommand,
         groups::Groups,
         peer_request::{self, PeerRequest},
     },
     peer::{Peers, network::Network},
 };
 
-use super::{
-    epochs::begin_meta_epoch,
-    quorum_loss::{
-        ReplicaSummary, Survivors, choose_survivor, find_node, find_survivors, find_unaccounted,
-        next_epoch,
-    },
-    summaries::{collect_summaries, summaries_of_group},
-};
-
-/// Time between two checks for a leader of the meta group, or for the answer of a new member.
+/// Time between two checks for a leader of the members group, or for the answer of a new member.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Time in which the last messages of a dead node arrive.
@@ -40,7 +40,7 @@ const IN_FLIGHT_ALLOWANCE: Duration = Duration::from_millis(200);
 /// A group that was restarted from one replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecoveredGroup {
-    /// The shard; `None` for the meta group.
+    /// The shard; `None` for the members group.
     pub shard: Option<ShardId>,
     /// The new epoch.
     pub epoch: Epoch,
@@ -50,7 +50,7 @@ pub struct RecoveredGroup {
     pub is_empty: bool,
 }
 
-/// Recovers every group that needs it: first the meta group, then the shards.
+/// Recovers every group that needs it: first the members group, then the shards.
 pub(in crate::node) async fn recover<N: Network>(
     admin: &Admin<N>,
     dead: &[String],
@@ -88,10 +88,10 @@ pub(in crate::node) async fn recover<N: Network>(
     {
         return Err(AdminError::MemberAlive(recovery.member_name(*alive)));
     }
-    recovery.recover_meta_group(&summaries).await?;
-    recovery.wait_for_meta_leader().await?;
+    recovery.recover_members_group(&summaries).await?;
+    recovery.wait_for_members_leader().await?;
     while let Err(error) = recovery.recover_shards().await {
-        // A node that waited for the meta group to register answers as a member moments later.
+        // A node that waited for the members group to register answers as a member moments later.
         if !is_new_member(groups, &members, &error) || Instant::now() >= deadline {
             return Err(error);
         }
@@ -124,16 +124,16 @@ struct ManualRecovery<'a, N: Network> {
 }
 
 impl<N: Network> ManualRecovery<'_, N> {
-    async fn recover_meta_group(
+    async fn recover_members_group(
         &mut self,
         summaries: &BTreeMap<NodeId, Vec<ReplicaSummary>>,
     ) -> Result<(), AdminError> {
-        let summaries = summaries_of_group(summaries, GroupId::META);
+        let summaries = summaries_of_group(summaries, GroupId::MEMBERS);
         let placement = self.groups.map(|map| Placement {
             // The map never orders a survivor to begin an epoch of this group, so there is none to
             // wait for.
             survivor: NodeId::NONE,
-            ..map.meta_placement().clone()
+            ..map.members_placement().clone()
         });
         let survivors = find_survivors(&placement, &summaries);
         let Survivors::MostComplete(survivor, _) = survivors else {
@@ -141,7 +141,7 @@ impl<N: Network> ManualRecovery<'_, N> {
         };
         self.check_all_accounted(&survivors, &summaries)?;
         let epoch = next_epoch(&survivors, &placement);
-        if !self.begin_meta_epoch_at(survivor, epoch).await {
+        if !self.begin_members_epoch_at(survivor, epoch).await {
             return Err(AdminError::Unknown);
         }
         self.recovered.push(RecoveredGroup {
@@ -153,22 +153,22 @@ impl<N: Network> ManualRecovery<'_, N> {
         Ok(())
     }
 
-    /// Returns whether `survivor` has restarted the meta group.
-    async fn begin_meta_epoch_at(&self, survivor: NodeId, epoch: Epoch) -> bool {
+    /// Returns whether `survivor` has restarted the members group.
+    async fn begin_members_epoch_at(&self, survivor: NodeId, epoch: Epoch) -> bool {
         if survivor == self.groups.node {
-            return begin_meta_epoch(self.groups, epoch).await;
+            return begin_members_epoch(self.groups, epoch).await;
         }
         let others = self.groups.other_holders();
         let Some(to) = others.iter().find(|other| other.node == survivor) else {
             return false;
         };
-        let request = PeerRequest::BeginMetaEpoch(epoch);
+        let request = PeerRequest::BeginMembersEpoch(epoch);
         let deadline = Instant::now() + PEER_REQUEST_TIMEOUT;
         peer_request::send(self.peers, to, &request, deadline).await == Some(true)
     }
 
-    async fn wait_for_meta_leader(&self) -> Result<(), AdminError> {
-        while !self.groups.meta_group().status().leader_is_active {
+    async fn wait_for_members_leader(&self) -> Result<(), AdminError> {
+        while !self.groups.members_group().status().leader_is_active {
             if Instant::now() >= self.deadline {
                 return Err(AdminError::Unknown);
             }

@@ -17,7 +17,7 @@
 //!    when a leader of the new epoch sends a message, or confirms that they are no members. Until then
 //!    they might still be needed.
 //!
-//! The state of the meta group is the map itself. So it restarts without step 2, and only by an
+//! The state of the members group is the map itself. So it restarts without step 2, and only by an
 //! operator.
 //!
 //! A shard also loses its quorum if most voters crash under a lazy `--fsync`, and abstain. It is then
@@ -50,7 +50,7 @@ mod summaries;
 pub use manual::RecoveredGroup;
 
 pub(super) use automatic::AutomaticRecovery;
-pub(super) use epochs::{EpochFollower, begin_meta_epoch};
+pub(super) use epochs::{EpochFollower, begin_members_epoch};
 pub(super) use manual::recover;
 pub(super) use summaries::{
     has_removed_voter, is_led_elsewhere, leaders_log_ends, replica_summaries,

@@ -5,13 +5,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use trandb_database::protocol::HEALTH_REPORTS;
 
 use crate::{
     cluster_map::{ClusterMap, Placement},
     group::{LogPosition, ReplicaId},
     ids::{Epoch, NodeId},
     node::config::RecoveryMode,
-    protocol::HEALTH_REPORTS,
 };
 
 /// A node's summary of its replica of one group.

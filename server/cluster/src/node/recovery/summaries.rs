@@ -47,7 +47,7 @@ pub(in crate::node) fn replica_summaries(groups: &Groups) -> Vec<ReplicaSummary>
         Some(replica) => ReplicaSummary::new(&replica),
         None => ReplicaSummary::empty(slot.epoch()),
     });
-    std::iter::once(ReplicaSummary::new(&groups.meta_group()))
+    std::iter::once(ReplicaSummary::new(&groups.members_group()))
         .chain(shards)
         .collect()
 }

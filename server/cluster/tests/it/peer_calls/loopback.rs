@@ -196,7 +196,7 @@ async fn node_of_another_cluster_is_refused() {
 #[tokio::test]
 async fn requests_for_other_nodes_are_refused() {
     let wrong = Refusal::WrongNode { here: NodeId(3) };
-    for group in [GroupId::META, GroupId(1), GroupId::BOOTSTRAP] {
+    for group in [GroupId::MEMBERS, GroupId(1), GroupId::BOOTSTRAP] {
         assert_eq!(refused(identity(3), identity(1), 2, group).await, wrong);
     }
 }
@@ -210,7 +210,7 @@ async fn calls_to_itself_are_refused() {
 #[tokio::test]
 async fn unassigned_node_may_only_bootstrap() {
     let only = Refusal::BootstrapOnly;
-    for group in [GroupId::META, GroupId(1)] {
+    for group in [GroupId::MEMBERS, GroupId(1)] {
         let refusal = refused(identity(2), Identity::unassigned(), 2, group).await;
         assert_eq!(refusal, only);
         // Members must name their recipient, which must have a node id.

@@ -2,7 +2,7 @@
 //!
 //! **Invariant: values are accepted only while the reserve can take a snapshot of every stream.** On
 //! a full disk snapshots can therefore replace the log, whose segments are then used again. Records
-//! that add no data (deletes, expiry, leases, backups, elections) never run out of space for good.
+//! that add no data (deletes, expiry, change logs, backups, elections) never run out of space for good.
 //!
 //! A round of snapshots needs space for the growth of the data since the latest ones, and for one
 //! snapshot beside the file that it replaces. Only the owner knows the size of the data. The reserve

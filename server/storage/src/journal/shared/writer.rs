@@ -8,7 +8,7 @@ use std::{
 
 use super::{
     super::{
-        Drive, Fsync,
+        Fsync, JournalDriver,
         log::Log,
         segments::{FullSegment, Segments},
     },
@@ -239,7 +239,7 @@ impl Shared {
     /// Blocks until all records before `position` are durable, whatever the policy. `false` if the
     /// disk has no room for them.
     pub(crate) fn sync_through(&self, position: u64) -> Result<bool, JournalFailed> {
-        if self.options.drive == Drive::Owner {
+        if self.options.driver == JournalDriver::Owner {
             return self.sync_all();
         }
         self.request_sync(position);

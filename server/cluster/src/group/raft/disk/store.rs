@@ -5,18 +5,17 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use serde::Serialize;
 use tokio::sync::OwnedMutexGuard;
+use trandb_database::task::run_blocking;
 use trandb_storage::{
     DiskFull, Journal, Position, Reservation, SnapshotError, SnapshotWriter, StreamId,
 };
 
+use super::record::{Record, ReplicaHeader, SlotState, SnapshotHeader};
 use crate::{
     codec::encode_record,
     group::ReplicaId,
     ids::{Epoch, GroupId},
-    task::run_blocking,
 };
-
-use super::record::{Record, ReplicaHeader, SlotState, SnapshotHeader};
 
 /// The stream of a group. It outlives the replicas, which use it one after another.
 ///

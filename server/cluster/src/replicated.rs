@@ -1,0 +1,270 @@
+//! Shards replicated over the nodes of a cluster, each ordered by its Raft group.
+//!
+//! Until this node has joined its cluster, no shard is available.
+
+use std::{
+    num::NonZeroU16,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use futures_util::future::{BoxFuture, Either};
+use tokio::time::Sleep;
+use trandb_common::{
+    Key,
+    wire::cluster::{ClusterOverview, ClusterReport, ClusterStatus, RecoveredGroup},
+};
+use trandb_database::{
+    cluster_admin::{AdminError, ClusterAdmin},
+    protocol::ProtocolVersion,
+    shards::{ShardError, ShardStats, Shards},
+    sync::Instant,
+    task::sleep_coalesced,
+};
+use trandb_engine::{Command, LogTime, Query, QueryReply, ReadReply, Reply, ShardId};
+use trandb_storage::JournalStats;
+
+use crate::{
+    node::{Node, RequestError, Router},
+    peer::network::{Network, Tcp},
+};
+
+/// The shards of a cluster, accessed through one of its nodes.
+pub struct ReplicatedShards<N: Network = Tcp> {
+    node: Node<N>,
+    count: NonZeroU16,
+    router: Arc<OnceLock<Router<N>>>,
+}
+
+/// The cluster has a different number of shards than this node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the cluster has {theirs} shards, but this node is configured for {ours}: \
+     start it with --shards {theirs}"
+)]
+pub struct ShardCountMismatch {
+    ours: NonZeroU16,
+    theirs: NonZeroU16,
+}
+
+impl<N: Network> ReplicatedShards<N> {
+    /// Creates the shards of the cluster that `node` joins. The cluster must have `count` shards.
+    pub fn new(node: Node<N>, count: NonZeroU16) -> Self {
+        Self {
+            node,
+            count,
+            router: Arc::default(),
+        }
+    }
+
+    /// Waits until the node has joined, and makes the shards available. Returns `false` if the node
+    /// was stopped before.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the number of shards differs: keys would be routed to the wrong shards.
+    pub fn open(&self) -> impl Future<Output = Result<bool, ShardCountMismatch>> + Send + use<N> {
+        let (node, ours) = (self.node.clone(), self.count);
+        let router = Arc::clone(&self.router);
+        async move {
+            let Some(found) = node.joined().await else {
+                return Ok(false);
+            };
+            let theirs = found.shard_count();
+            if theirs != ours {
+                return Err(ShardCountMismatch { ours, theirs });
+            }
+            Ok(router.set(found).is_ok())
+        }
+    }
+
+    fn router(&self) -> Result<&Router<N>, ShardError> {
+        self.router.get().ok_or(ShardError::Unavailable)
+    }
+
+    fn joined_node(&self) -> Result<&Node<N>, AdminError> {
+        let is_open = self.router.get().is_some();
+        is_open.then_some(&self.node).ok_or(AdminError::Unknown)
+    }
+}
+
+impl From<RequestError> for ShardError {
+    fn from(error: RequestError) -> Self {
+        match error {
+            RequestError::Unavailable
+            | RequestError::Overloaded
+            | RequestError::TooLarge { .. } => Self::Unavailable,
+            RequestError::MemoryFull { limit, used } => Self::MemoryFull { limit, used },
+            RequestError::DiskFull => Self::DiskFull,
+            RequestError::Unknown => Self::Unknown,
+        }
+    }
+}
+
+/// The shortest timeout of an operation, since its shard may have to elect a leader first.
+const ELECTION_ALLOWANCE: Duration = Duration::from_secs(2);
+
+/// The shortest timeout of a recovery, which waits for unresponsive nodes and for the members
+/// group.
+const RECOVERY_TIMEOUT_MIN: Duration = Duration::from_secs(10);
+
+impl<N: Network> Shards for ReplicatedShards<N> {
+    fn count(&self) -> NonZeroU16 {
+        self.count
+    }
+
+    async fn read(
+        &self,
+        shard: ShardId,
+        key: &Key,
+        deadline: Instant,
+    ) -> Result<ReadReply, ShardError> {
+        Ok(self
+            .router()?
+            .read(shard, key, allow_for_election(deadline))
+            .await?)
+    }
+
+    async fn execute(
+        &self,
+        shard: ShardId,
+        command: &Command,
+        deadline: Instant,
+    ) -> Result<Reply, ShardError> {
+        let reply = self
+            .router()?
+            .execute(shard, command, allow_for_election(deadline));
+        Ok(reply.await?)
+    }
+
+    async fn query(
+        &self,
+        shard: ShardId,
+        query: &Query,
+        deadline: Instant,
+    ) -> Result<QueryReply, ShardError> {
+        if matches!(query, Query::DueKeys { .. }) {
+            // Without a read barrier, so that an idle cluster sends nothing.
+            return self.peek(shard, query).ok_or(ShardError::Unavailable);
+        }
+        Ok(self
+            .router()?
+            .query(shard, query, allow_for_election(deadline))
+            .await?)
+    }
+
+    fn peek(&self, shard: ShardId, query: &Query) -> Option<QueryReply> {
+        let router = self.router.get()?;
+        router.inspect_replica(shard, |shard, _| shard.query(query))
+    }
+
+    fn changes_logged(&self, shard: ShardId) -> impl Future<Output = ()> + Send {
+        or_pending(self.router.get().map(|router| router.changes_logged(shard)))
+    }
+
+    fn lock_released(&self, shard: ShardId) -> impl Future<Output = ()> + Send {
+        or_pending(self.router.get().map(|router| router.lock_released(shard)))
+    }
+
+    fn is_responsible_for(&self, shard: ShardId) -> bool {
+        self.router
+            .get()
+            .is_some_and(|router| router.is_leader_of(shard))
+    }
+
+    fn sleep_between_rounds(&self, interval: Duration) -> Sleep {
+        sleep_coalesced(interval)
+    }
+
+    /// The replies of a group are replicated already.
+    async fn wait_durable(&self) -> Result<(), ShardError> {
+        Ok(())
+    }
+
+    fn stored_bytes(&self) -> u64 {
+        self.node.memory().used
+    }
+
+    async fn stats(&self, id: ShardId, overdue: LogTime, _: Instant) -> Option<ShardStats> {
+        let router = self.router.get()?;
+        router.inspect_replica(id, |shard, writes| ShardStats::new(shard, writes, overdue))
+    }
+
+    fn log_stats(&self) -> Option<JournalStats> {
+        self.node.journal_stats()
+    }
+
+    fn cluster_admin(&self) -> Option<&dyn ClusterAdmin> {
+        Some(self)
+    }
+}
+
+impl<N: Network> ClusterAdmin for ReplicatedShards<N> {
+    fn remove_member<'a>(
+        &'a self,
+        name: &'a str,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<(), AdminError>> {
+        let deadline = allow_for_election(deadline);
+        Box::pin(async move { self.joined_node()?.remove_member(name, deadline).await })
+    }
+
+    fn transfer_leadership<'a>(
+        &'a self,
+        shard: Option<ShardId>,
+        name: &'a str,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<(), AdminError>> {
+        let deadline = allow_for_election(deadline);
+        Box::pin(async move {
+            let node = self.joined_node()?;
+            node.transfer_leadership(shard, name, deadline).await
+        })
+    }
+
+    fn recover<'a>(
+        &'a self,
+        dead: &'a [String],
+        may_start_empty: &'a [ShardId],
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<Vec<RecoveredGroup>, AdminError>> {
+        let deadline = deadline.max(Instant::now() + RECOVERY_TIMEOUT_MIN);
+        Box::pin(async move {
+            let recovered = self
+                .joined_node()?
+                .recover(dead, may_start_empty, deadline)
+                .await?;
+            Ok(recovered.into_iter().map(Into::into).collect())
+        })
+    }
+
+    fn protocol(&self) -> Option<ProtocolVersion> {
+        self.router.get().map(Router::protocol)
+    }
+
+    fn report(&self) -> ClusterOverview {
+        let Some(status) = self.node.status() else {
+            let joining = ClusterStatus {
+                clustered: true,
+                ..ClusterStatus::default()
+            };
+            return ClusterReport::from(joining).into();
+        };
+        let mut overview = status.report();
+        overview.report.status.ready &= self.router.get().is_some();
+        overview
+    }
+
+    fn is_evicted(&self) -> bool {
+        self.node.is_evicted()
+    }
+}
+
+/// Extends a deadline by the time of an election.
+fn allow_for_election(deadline: Instant) -> Instant {
+    deadline.max(Instant::now() + ELECTION_ALLOWANCE)
+}
+
+fn or_pending(event: Option<impl Future<Output = ()>>) -> impl Future<Output = ()> {
+    event.map_or(Either::Right(std::future::pending()), Either::Left)
+}

@@ -1,0 +1,53 @@
+//! The settings of regular backups.
+
+use std::{num::NonZeroUsize, path::PathBuf, time::Duration};
+
+use clap::Args;
+use trandb_database::regular_backups::BackupSchedule;
+
+const EVERY_DEFAULT: Duration = Duration::from_hours(1);
+const KEEP_DEFAULT: NonZeroUsize = NonZeroUsize::new(24).expect("not zero");
+
+/// The settings of regular backups.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
+pub struct BackupFlags {
+    /// Directory for regular backups, which `trandb restore` reads; it is created if it does not exist
+    #[arg(
+        long = "backup-dir",
+        env = "TRANDB_BACKUP_DIR",
+        value_name = "DIRECTORY"
+    )]
+    pub dir: Option<PathBuf>,
+
+    /// Time between two backups [default: 1h]
+    #[arg(long = "backup-every", env = "TRANDB_BACKUP_EVERY", value_name = "DURATION", value_parser = interval, requires = "dir")]
+    pub every: Option<Duration>,
+
+    /// Number of backups to keep; older ones are deleted [default: 24]
+    #[arg(
+        long = "backup-keep",
+        env = "TRANDB_BACKUP_KEEP",
+        value_name = "NUMBER",
+        requires = "dir"
+    )]
+    pub keep: Option<NonZeroUsize>,
+}
+
+fn interval(text: &str) -> Result<Duration, String> {
+    match humantime::parse_duration(text) {
+        Ok(interval) if interval >= Duration::from_secs(1) => Ok(interval),
+        Ok(_) => Err("the interval must be at least 1s".to_owned()),
+        Err(error) => Err(format!("{error}; an interval looks like 15m, 1h or 7d")),
+    }
+}
+
+impl BackupFlags {
+    /// Returns the schedule, or `None` without a directory.
+    pub fn schedule(&self) -> Option<BackupSchedule> {
+        Some(BackupSchedule {
+            directory: self.dir.clone()?,
+            every: self.every.unwrap_or(EVERY_DEFAULT),
+            keep: self.keep.unwrap_or(KEEP_DEFAULT),
+        })
+    }
+}

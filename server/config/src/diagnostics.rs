@@ -1,0 +1,101 @@
+//! The settings as `/diagnostics` shows them.
+
+use std::{collections::BTreeMap, path::Path, time::Duration};
+
+use trandb_cluster::node::RecoveryMode;
+use trandb_storage::Fsync;
+use trandb_telemetry::monitoring::ProcessInfo;
+
+use super::Config;
+
+impl Config {
+    /// Describes the process that runs with these settings. Must be called within the runtime.
+    pub fn process_info(&self) -> ProcessInfo {
+        ProcessInfo::new(
+            settings(self),
+            self.exposure_warning(),
+            self.backup.schedule().as_ref(),
+            self.data.data_dir.as_deref(),
+        )
+    }
+}
+
+/// Returns the settings that may be shown. Each is named here, so that a new flag cannot leak a secret.
+fn settings(config: &Config) -> BTreeMap<String, String> {
+    let time = |time: Duration| humantime::format_duration(time).to_string();
+    let path = |path: &Path| path.display().to_string();
+    let mut all = vec![
+        ("listen", config.listen.to_string()),
+        ("shards", config.shards().to_string()),
+        ("memory-limit", config.memory_limit.to_string()),
+        ("allowed-hosts", config.allowed_hosts.join(",")),
+        ("connections-max", config.connections_max.to_string()),
+        ("header-timeout", time(config.header_timeout)),
+        ("body-timeout", time(config.body_timeout)),
+        ("write-timeout", time(config.write_timeout)),
+        ("drain-delay", time(config.drain_delay)),
+        ("drain-timeout", time(config.drain_timeout)),
+        ("log", config.log.clone()),
+        ("cors-origin", config.access.cors_origin.join(",")),
+        ("insecure", config.access.insecure.to_string()),
+    ];
+    all.extend(
+        config
+            .testing
+            .testing
+            .then(|| ("testing", true.to_string())),
+    );
+    let peer_name = config.access.peer_tls_name.as_ref();
+    all.extend(peer_name.map(|name| ("peer-tls-name", name.as_ref().to_owned())));
+    all.extend(config.threads.map(|count| ("threads", count.to_string())));
+    all.extend(
+        config
+            .telemetry
+            .slow_log
+            .map(|limit| ("slow-log", time(limit))),
+    );
+    for (name, file) in [
+        ("tls-cert", &config.access.tls_cert),
+        ("tls-client-ca", &config.access.tls_client_ca),
+        ("peer-tls-cert", &config.access.peer_tls_cert),
+        ("tokens", &config.access.tokens),
+        ("audit-log", &config.access.audit_log),
+        ("load", &config.testing.load),
+    ] {
+        all.extend(file.as_deref().map(|file| (name, path(file))));
+    }
+    if let Ok(Some((directory, fsync))) = config.data.directory() {
+        let fsync = match fsync {
+            Fsync::Always => "always",
+            Fsync::EverySecond => "everysec",
+            Fsync::Never => "never",
+        };
+        all.extend([("data-dir", path(directory)), ("fsync", fsync.to_owned())]);
+    }
+    if let Some(backups) = config.backup.schedule() {
+        all.extend([
+            ("backup-dir", path(&backups.directory)),
+            ("backup-every", time(backups.every)),
+            ("backup-keep", backups.keep.to_string()),
+        ]);
+    }
+    if let Ok(Some(member)) = config.cluster.member_config(config.listen) {
+        let recovery = match member.recovery {
+            RecoveryMode::Manual => "manual",
+            RecoveryMode::AutoIfLeader => "auto-if-leader",
+            RecoveryMode::Auto => "auto",
+        };
+        all.extend([
+            ("name", member.info.name),
+            ("zone", member.info.zone),
+            ("peers", member.peers.join(",")),
+            ("peer-listen", member.peer_listen.to_string()),
+            ("dead-after", time(member.dead_after)),
+            ("recovery", recovery.to_owned()),
+            ("read-lease", config.cluster.read_lease.to_string()),
+            ("hold-version", config.cluster.hold_version.to_string()),
+        ]);
+    }
+    let used = all.into_iter().filter(|(_, value)| !value.is_empty());
+    used.map(|(name, value)| (name.to_owned(), value)).collect()
+}

@@ -1,0 +1,566 @@
+//! The configuration of the server, from flags, `TRANDB_*` variables and defaults, in this order.
+//!
+//! [`Config`] turns them into the settings of the other crates, which know no flags.
+
+mod access;
+mod backup;
+mod cluster;
+mod data;
+mod diagnostics;
+pub mod faults;
+mod telemetry;
+mod testing;
+mod variables;
+
+use std::{
+    env,
+    ffi::{OsStr, OsString},
+    fmt,
+    net::SocketAddr,
+    num::NonZeroU16,
+    str::FromStr,
+    time::Duration,
+};
+
+use bytesize::ByteSize;
+use clap::{
+    Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, parser::ValueSource,
+};
+use trandb_cluster::limits::LOG_COMPACT_AT_BYTES;
+use trandb_common::limits::{LIST_BYTES_MAX, VALUE_BYTES_MAX};
+use trandb_engine::Shard;
+use trandb_http::connection;
+use trandb_telemetry::{logging::LogFormat, system};
+
+pub use self::{
+    access::AccessFlags,
+    backup::BackupFlags,
+    cluster::{ClusterFlags, MemberConfig},
+    data::{DataFlags, FsyncPolicy},
+    telemetry::TelemetryFlags,
+    testing::TestingFlags,
+    variables::unknown_variables,
+};
+
+/// The command line of `trandb-server`.
+#[derive(Debug, Parser)]
+#[command(
+    name = "trandb-server",
+    version,
+    about = "An in-memory key-value database over HTTP",
+    long_about = "An in-memory key-value database over HTTP.\n\n\
+        Without flags it listens on 127.0.0.1:8080 and keeps all data in the memory of this \
+        process, so that the data is lost when it ends. With --data-dir the data survives. With \
+        --peers the server is a node of a cluster. Each flag can also be set by the environment \
+        variable shown with it; the flag takes precedence.\n\n\
+        Try:\n  \
+        curl -X PUT --data-binary hello http://127.0.0.1:8080/keys/greeting\n  \
+        curl http://127.0.0.1:8080/keys/greeting",
+    after_help = "SIGTERM, SIGINT and SIGQUIT shut the server down gracefully: readiness turns 503, \
+        requests in flight finish, and the exit code is 0. A second signal ends the process \
+        immediately.\n\n\
+        Exit codes:\n  \
+        0   ended by a signal\n  \
+        1   the server could not start, or a second signal ended it\n  \
+        2   unknown or invalid arguments\n  \
+        74  the disk of --data-dir failed"
+)]
+pub struct CommandLine {
+    /// The subcommand; without one the binary serves.
+    #[command(subcommand)]
+    pub command: Option<Command>,
+    /// The settings of the server.
+    #[command(flatten)]
+    pub config: Config,
+}
+
+/// The origin of the listen address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ListenSource {
+    /// The `--listen` flag.
+    Flag,
+    /// The `TRANDB_LISTEN` variable or the default.
+    EnvOrDefault,
+}
+
+impl CommandLine {
+    /// Parses `arguments`, including the program's name, and the environment of this process.
+    ///
+    /// An empty variable counts as unset, because Compose files and shells leave such variables
+    /// behind.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Parser::try_parse_from`].
+    pub fn try_from_args(
+        arguments: impl IntoIterator<Item = OsString>,
+    ) -> Result<(Self, ListenSource), clap::Error> {
+        let is_empty = |name: &OsStr| env::var_os(name).is_some_and(|value| value.is_empty());
+        let command = Self::command().mut_args(|argument| {
+            if argument.get_env().is_some_and(is_empty) {
+                argument.env(None::<&str>)
+            } else {
+                argument
+            }
+        });
+        let matches = command.try_get_matches_from(arguments)?;
+        let listen = match matches.value_source("listen") {
+            Some(ValueSource::CommandLine) => ListenSource::Flag,
+            _ => ListenSource::EnvOrDefault,
+        };
+        Ok((Self::from_arg_matches(&matches)?, listen))
+    }
+}
+
+/// The subcommands.
+#[derive(Debug, Clone, Copy, Subcommand)]
+pub enum Command {
+    /// Check whether the server is alive: exit code 0 if so, 1 otherwise
+    ///
+    /// In a container it checks the container's server at its actual address. Elsewhere, and with
+    /// --listen, it checks the listen address.
+    Healthcheck,
+}
+
+/// The settings of the server.
+#[derive(Debug, Clone, Args)]
+pub struct Config {
+    /// Address and port to serve on; port 0 picks a free one
+    #[arg(
+        long,
+        global = true,
+        env = "TRANDB_LISTEN",
+        value_name = "ADDRESS:PORT",
+        default_value = "127.0.0.1:8080",
+        value_parser = socket_address
+    )]
+    pub listen: SocketAddr,
+
+    /// Number of shards; the same on all nodes of a cluster [default: 16; in a cluster 4]
+    #[arg(long, env = "TRANDB_SHARDS", value_name = "NUMBER")]
+    pub shards: Option<NonZeroU16>,
+
+    /// The settings of the data directory.
+    #[command(flatten)]
+    pub data: DataFlags,
+
+    /// The settings of regular backups.
+    #[command(flatten)]
+    pub backup: BackupFlags,
+
+    /// Number of worker threads [default: one per core]
+    #[arg(long, env = "TRANDB_THREADS", value_name = "NUMBER",
+        value_parser = clap::value_parser!(u16).range(1..=1024))]
+    pub threads: Option<u16>,
+
+    /// Memory for keys and values, as a size (512MiB) or a percentage (75%) of the memory of the
+    /// control group or machine; at least 5MiB. Writes beyond it fail with 507. In a cluster a
+    /// percentage excludes 16MiB for the log of each shard, but at most a quarter
+    #[arg(
+        long,
+        env = "TRANDB_MEMORY_LIMIT",
+        value_name = "SIZE|PERCENT",
+        default_value = "75%"
+    )]
+    pub memory_limit: MemoryLimit,
+
+    /// Upper bound of the bytes of request and response bodies in flight; at least 7MiB. Requests
+    /// beyond it fail with 503 [default: an eighth of the memory limit, from 16MiB to 1GiB]
+    #[arg(long, env = "TRANDB_IN_FLIGHT_LIMIT", value_name = "SIZE", value_parser = size)]
+    pub in_flight_limit: Option<ByteSize>,
+
+    /// Accepted host names (Host header) besides localhost and IP addresses, separated by commas; * accepts any
+    /// [default: any, but only localhost on a loopback address, which web pages could reach]
+    #[arg(long, env = "TRANDB_ALLOWED_HOSTS", value_name = "NAMES", value_delimiter = ',',
+        value_parser = host_name)]
+    pub allowed_hosts: Vec<String>,
+
+    /// Upper bound of concurrent connections, if the limit of open files allows it. Further
+    /// connections are only served health checks, and 503 otherwise
+    #[arg(long, env = "TRANDB_CONNECTIONS_MAX", value_name = "NUMBER", default_value = "4096",
+        value_parser = clap::value_parser!(u32).range(1..))]
+    pub connections_max: u32,
+
+    /// Time for a client to send the head of a request, and the longest idle time of a connection;
+    /// longer than the idle timeout of clients and load balancers
+    #[arg(long, env = "TRANDB_HEADER_TIMEOUT", value_name = "DURATION", default_value = "75s",
+        value_parser = timeout)]
+    pub header_timeout: Duration,
+
+    /// Time for a client to send the next 16KiB of a body, or its end
+    #[arg(long, env = "TRANDB_BODY_TIMEOUT", value_name = "DURATION", default_value = "30s",
+        value_parser = timeout)]
+    pub body_timeout: Duration,
+
+    /// Longest time without progress in sending a response
+    #[arg(long, env = "TRANDB_WRITE_TIMEOUT", value_name = "DURATION", default_value = "30s",
+        value_parser = timeout)]
+    pub write_timeout: Duration,
+
+    /// Time to keep serving after a signal with readiness at 503, so that load balancers notice
+    #[arg(long, env = "TRANDB_DRAIN_DELAY", value_name = "DURATION", default_value = "0s",
+        value_parser = duration)]
+    pub drain_delay: Duration,
+
+    /// Time for requests in flight to finish after the drain delay
+    #[arg(long, env = "TRANDB_DRAIN_TIMEOUT", value_name = "DURATION", default_value = "8s",
+        value_parser = duration)]
+    pub drain_timeout: Duration,
+
+    /// Log level (error, warn, info, debug, trace) or a filter such as `trandb_server=debug`;
+    /// messages of the Raft library are off unless the filter names `openraft`
+    #[arg(
+        long,
+        env = "TRANDB_LOG",
+        value_name = "FILTER",
+        default_value = "info,openraft=off"
+    )]
+    pub log: String,
+
+    /// Log format; auto is text on a terminal and JSON otherwise
+    #[arg(
+        long,
+        env = "TRANDB_LOG_FORMAT",
+        value_name = "FORMAT",
+        default_value = "auto"
+    )]
+    pub log_format: LogFormat,
+
+    /// The cluster settings.
+    #[command(flatten)]
+    pub cluster: ClusterFlags,
+
+    /// The settings of access control.
+    #[command(flatten)]
+    pub access: AccessFlags,
+
+    /// The settings of traces and the slow log.
+    #[command(flatten)]
+    pub telemetry: TelemetryFlags,
+
+    /// The settings for the tests of other programs.
+    #[command(flatten)]
+    pub testing: TestingFlags,
+}
+
+/// The default number of shards of a single server, chosen by measurement: see
+/// `docs/reference/performance.md`.
+pub const SHARDS_DEFAULT: NonZeroU16 = NonZeroU16::new(16).expect("not 0");
+
+/// The default number of shards in a cluster. Each shard has its own log, so fewer shards allow
+/// larger batches.
+pub const CLUSTER_SHARDS_DEFAULT: NonZeroU16 = NonZeroU16::new(4).expect("not 0");
+
+impl Config {
+    /// Returns the number of shards.
+    pub fn shards(&self) -> NonZeroU16 {
+        let default = if self.cluster.is_empty() {
+            SHARDS_DEFAULT
+        } else {
+            CLUSTER_SHARDS_DEFAULT
+        };
+        self.shards.unwrap_or(default)
+    }
+}
+
+impl From<&Config> for connection::Settings {
+    fn from(config: &Config) -> Self {
+        Self {
+            connections_max: config.connections_max as usize,
+            allowed_hosts: config.allowed_hosts.clone(),
+            header_timeout: config.header_timeout,
+            write_timeout: config.write_timeout,
+            drain_delay: config.drain_delay,
+            drain_timeout: config.drain_timeout,
+            fast_path: config.testing.testing_faults.is_none(),
+        }
+    }
+}
+
+/// The memory limit for keys and values.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MemoryLimit {
+    /// A number of bytes.
+    Bytes(u64),
+    /// A percentage of the available memory, 1 to 100.
+    Percent(u8),
+}
+
+impl FromStr for MemoryLimit {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let Some(percent) = text.strip_suffix('%') else {
+            return size(text).map(|size| Self::Bytes(size.0));
+        };
+        match percent.trim().parse() {
+            Ok(percent @ 1..=100) => Ok(Self::Percent(percent)),
+            _ => Err("a percentage is 1% to 100%".into()),
+        }
+    }
+}
+
+impl fmt::Display for MemoryLimit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Bytes(bytes) => ByteSize(*bytes).fmt(f),
+            Self::Percent(percent) => write!(f, "{percent}%"),
+        }
+    }
+}
+
+impl MemoryLimit {
+    /// Returns the limit in bytes, given `total` bytes of memory.
+    pub fn bytes_of(self, total: u64) -> u64 {
+        match self {
+            Self::Bytes(bytes) => bytes,
+            Self::Percent(percent) => total / 100 * u64::from(percent),
+        }
+    }
+}
+
+/// The smallest memory limit: below it some valid values could never be stored.
+pub const MEMORY_LIMIT_MIN: ByteSize = ByteSize::mib(5);
+
+/// The smallest limit of bytes in flight: below it some valid values and responses would be
+/// rejected forever, although the error says that a retry may succeed.
+pub const IN_FLIGHT_LIMIT_MIN: ByteSize = ByteSize::mib(7);
+
+const _: () = assert!(Shard::GROWTH_MAX <= MEMORY_LIMIT_MIN.0);
+const _: () = assert!(LIST_BYTES_MAX as u64 <= IN_FLIGHT_LIMIT_MIN.0);
+const _: () = assert!(VALUE_BYTES_MAX as u64 <= IN_FLIGHT_LIMIT_MIN.0);
+
+/// The resolved limits of this machine, in bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ByteLimits {
+    /// The limit of keys and values.
+    pub memory_limit: u64,
+    /// The limit of bodies in flight.
+    pub in_flight_limit: u64,
+}
+
+impl Config {
+    /// Resolves the limits on this machine.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a limit is too small, or if a percentage is given and the system does not report
+    /// its memory. The message names the remedy.
+    pub fn byte_limits(&self) -> anyhow::Result<ByteLimits> {
+        match self.memory_limit {
+            MemoryLimit::Bytes(_) => self.byte_limits_for(0),
+            MemoryLimit::Percent(_) => self.byte_limits_for(system::total_memory()?),
+        }
+    }
+
+    fn byte_limits_for(&self, total: u64) -> anyhow::Result<ByteLimits> {
+        let memory_limit = self.memory_limit.bytes_of(total) - self.log_reserve(total);
+        anyhow::ensure!(
+            memory_limit >= MEMORY_LIMIT_MIN.0,
+            "--memory-limit {} comes to {memory_limit} bytes, too little for the \
+             largest value and its key: set it to 5MiB or more",
+            self.memory_limit
+        );
+        let default = (memory_limit / 8).clamp(16 << 20, 1 << 30);
+        let in_flight_limit = self.in_flight_limit.map_or(default, |size| size.0);
+        anyhow::ensure!(
+            in_flight_limit >= IN_FLIGHT_LIMIT_MIN.0,
+            "--in-flight-limit comes to {in_flight_limit} bytes, too little for the \
+             largest value or response: set it to 7MiB or more, or omit it"
+        );
+        Ok(ByteLimits {
+            memory_limit,
+            in_flight_limit,
+        })
+    }
+
+    /// Returns the memory that a percentage reserves for the Raft logs of the shards. A limit in
+    /// bytes is taken literally.
+    fn log_reserve(&self, total: u64) -> u64 {
+        match self.memory_limit {
+            MemoryLimit::Percent(_) if !self.cluster.is_empty() => {
+                let logs = u64::from(self.shards().get()) * LOG_COMPACT_AT_BYTES as u64;
+                logs.min(self.memory_limit.bytes_of(total) / 4)
+            }
+            _ => 0,
+        }
+    }
+}
+
+/// Replaces the library's message, which describes its parser.
+fn size(text: &str) -> Result<ByteSize, String> {
+    text.parse()
+        .map_err(|_| "a size looks like 512MiB or 2GiB".into())
+}
+
+/// Upper bound of all durations, so that deadlines never overflow.
+const DURATION_MAX: Duration = Duration::from_hours(24);
+
+fn duration(text: &str) -> Result<Duration, String> {
+    let duration = humantime::parse_duration(text).map_err(|error| error.to_string())?;
+    if duration > DURATION_MAX {
+        return Err("the maximum is a day".into());
+    }
+    Ok(duration)
+}
+
+/// The shortest timeout: below it even clients on the same machine would fail.
+const TIMEOUT_MIN: Duration = Duration::from_millis(10);
+
+/// Rejects zero, which would fail every request, and is easily mistaken for "no timeout".
+fn timeout(text: &str) -> Result<Duration, String> {
+    let timeout = duration(text)?;
+    if timeout.is_zero() {
+        return Err("a timeout cannot be zero or disabled: the maximum is a day (24h)".into());
+    }
+    if timeout < TIMEOUT_MIN {
+        return Err("the timeout must be at least 10ms".into());
+    }
+    Ok(timeout)
+}
+
+/// Accepts no port, because ports are not compared.
+fn host_name(text: &str) -> Result<String, String> {
+    let is_port = |port: &str| !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit());
+    let has_port = text
+        .rsplit_once(':')
+        .is_some_and(|(name, port)| is_port(port) && (!name.contains(':') || name.ends_with(']')));
+    if text.is_empty() || text.contains(['/', ' ']) || has_port {
+        return Err("a host is a name or an address without a port, such as db.example".into());
+    }
+    Ok(text.to_owned())
+}
+
+fn socket_address(text: &str) -> Result<SocketAddr, String> {
+    text.parse().map_err(|_| {
+        "an address is an IP address and a port, such as 127.0.0.1:8080 or [::1]:8080; 0.0.0.0 \
+         listens on all interfaces; host names are not supported"
+            .to_owned()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(arguments: &[&str]) -> Result<Config, clap::Error> {
+        let arguments = std::iter::once(&"trandb-server").chain(arguments);
+        CommandLine::try_parse_from(arguments).map(|line| line.config)
+    }
+
+    #[test]
+    fn command_line_is_consistent() {
+        CommandLine::command().debug_assert();
+    }
+
+    #[test]
+    fn every_flag_has_a_variable_of_its_name() {
+        for argument in CommandLine::command().get_arguments() {
+            let Some(flag) = argument
+                .get_long()
+                .filter(|flag| !["help", "version"].contains(flag))
+            else {
+                continue;
+            };
+            let variable = argument
+                .get_env()
+                .map(|name| name.to_string_lossy().into_owned());
+            let expected = format!("TRANDB_{}", flag.to_uppercase().replace('-', "_"));
+            assert_eq!(variable, Some(expected), "--{flag}");
+        }
+    }
+
+    #[test]
+    fn memory_limit_takes_percent_or_bytes() {
+        let sizes = |arguments: &[&str]| limits_of(arguments).expect("large enough");
+        assert_eq!(sizes(&["--memory-limit", "50%"]).memory_limit, 500 << 20);
+        assert_eq!(sizes(&["--memory-limit", "64MiB"]).memory_limit, 64 << 20);
+        assert_eq!(
+            sizes(&["--memory-limit", "64MiB"]).in_flight_limit,
+            16 << 20,
+            "at least"
+        );
+        assert_eq!(
+            sizes(&["--in-flight-limit", "7MiB"]).in_flight_limit,
+            7 << 20
+        );
+        assert_eq!(sizes(&["--memory-limit", "5MiB"]).memory_limit, 5 << 20);
+    }
+
+    /// A percentage excludes the usual size of the logs. A limit in bytes does not.
+    #[test]
+    fn percentage_reserves_memory_for_raft_logs() {
+        let member = ["--join", "n1:8081"];
+        let sizes = |more: &[&str]| limits_of(&[&member, more].concat()).expect("large enough");
+        assert_eq!(sizes(&[]).memory_limit, (750 - 4 * 16) << 20);
+        assert_eq!(sizes(&["--shards", "2"]).memory_limit, (750 - 2 * 16) << 20);
+        let most = sizes(&["--shards", "64", "--memory-limit", "80%"]);
+        assert_eq!(most.memory_limit, 600 << 20);
+        assert_eq!(sizes(&["--memory-limit", "64MiB"]).memory_limit, 64 << 20);
+    }
+
+    /// On a machine with 1,000 MiB.
+    fn limits_of(arguments: &[&str]) -> anyhow::Result<ByteLimits> {
+        parse(arguments).expect("legal").byte_limits_for(1000 << 20)
+    }
+
+    #[test]
+    fn limits_below_minimum_are_rejected() {
+        for (flag, value, remedy) in [
+            ("--memory-limit", "0", "5MiB or more"),
+            ("--memory-limit", "512", "5MiB or more"),
+            ("--memory-limit", "5242879B", "5MiB or more"),
+            ("--in-flight-limit", "0", "7MiB or more"),
+            ("--in-flight-limit", "4MiB", "7MiB or more"),
+            ("--in-flight-limit", "7340031B", "7MiB or more"),
+        ] {
+            let error = limits_of(&[flag, value]).expect_err(value).to_string();
+            assert!(error.contains(flag), "{error}");
+            assert!(error.contains(remedy), "{error}");
+        }
+        // A valid percentage may still yield too little.
+        let share = parse(&["--memory-limit", "1%"]).expect("legal");
+        let error = share
+            .byte_limits_for(100 << 20)
+            .expect_err("1 MiB")
+            .to_string();
+        assert!(error.contains("1% comes to 1048576 bytes"), "{error}");
+    }
+
+    #[test]
+    fn invalid_address_error_shows_an_example() {
+        for flag in ["--listen", "--peer-listen"] {
+            let error = parse(&[flag, "localhost:8080"]).expect_err("a name");
+            assert!(
+                error.to_string().contains("such as 127.0.0.1:8080"),
+                "{error}"
+            );
+        }
+    }
+
+    #[test]
+    fn invalid_flag_values_are_rejected() {
+        for illegal in [
+            &["--memory-limit", "0%"][..],
+            &["--memory-limit", "101%"],
+            &["--memory-limit", "much"],
+            &["--shards", "0"],
+            &["--shards", "70000"],
+            &["--listen", "localhost"],
+            &["--connections-max", "0"],
+            &["--body-timeout", "5"],
+            &["--body-timeout", "0s"],
+            &["--header-timeout", "0s"],
+            &["--write-timeout", "0s"],
+            &["--write-timeout", "9ms"],
+            &["--body-timeout", "25h"],
+            &["--drain-delay", "500000000000y"],
+            &["--allowed-hosts", "http://db.example"],
+            &["--allowed-hosts", "db.example:8080"],
+            &["--log-format", "xml"],
+            &["--unknown"],
+        ] {
+            assert!(parse(illegal).is_err(), "{illegal:?}");
+        }
+    }
+}

@@ -1,0 +1,41 @@
+//! The settings for the tests of other programs.
+
+use std::path::PathBuf;
+
+use anyhow::ensure;
+use clap::{Args, builder::FalseyValueParser};
+
+use super::Config;
+use crate::faults::FaultRates;
+
+/// The settings for the tests of other programs.
+#[derive(Debug, Clone, Default, Args)]
+pub struct TestingFlags {
+    /// Start with the keys of this file, in the format of `trandb export`; for a single server without
+    /// --data-dir
+    #[arg(long, env = "TRANDB_LOAD", value_name = "FILE")]
+    pub load: Option<PathBuf>,
+
+    /// Act as a test double, never for real data: requests may ask for faults with the header
+    /// Trandb-Test, and POST /testing/reset removes all keys
+    #[arg(long, env = "TRANDB_TESTING", value_parser = FalseyValueParser::new())]
+    pub testing: bool,
+
+    /// With --testing, let a share of all requests for keys fail, such as
+    /// unknown=1%,conflict=5%,timeout=1%,cut=1%,503=1%,delay=10%:300ms,seed=7
+    #[arg(long, env = "TRANDB_TESTING_FAULTS", value_name = "RATES")]
+    pub testing_faults: Option<FaultRates>,
+}
+
+impl Config {
+    /// Fails if `--load` would meet data that outlives this process.
+    pub fn check_load(&self) -> anyhow::Result<()> {
+        ensure!(
+            self.testing.load.is_none()
+                || (self.data.data_dir.is_none() && self.cluster.is_empty()),
+            "--load is for a single server without --data-dir, since each restart would overwrite newer \
+             values: start without it, and run `trandb import FILE` once"
+        );
+        Ok(())
+    }
+}

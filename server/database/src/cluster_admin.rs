@@ -1,0 +1,101 @@
+//! The administration of a cluster.
+
+use futures_util::future::BoxFuture;
+use serde::{Deserialize, Serialize};
+use trandb_common::wire::cluster::{ClusterOverview, RecoveredGroup};
+use trandb_engine::ShardId;
+
+use crate::{protocol::ProtocolVersion, sync::Instant};
+
+/// Changes to a cluster and its state, through any of its nodes.
+///
+/// After an error nothing has changed, except possibly after [`AdminError::Unknown`].
+pub trait ClusterAdmin: Send + Sync {
+    /// Removes the member `name` from the cluster. Returns when the removal is decided; it is
+    /// carried out later.
+    fn remove_member<'a>(
+        &'a self,
+        name: &'a str,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<(), AdminError>>;
+
+    /// Transfers the leadership of `shard`, or of the members group, to the member `name`.
+    fn transfer_leadership<'a>(
+        &'a self,
+        shard: Option<ShardId>,
+        name: &'a str,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<(), AdminError>>;
+
+    /// Recovers the groups that have lost their majorities from the remaining replicas. Data that
+    /// only the members `dead` held is lost. A shard without any replica starts empty only if it is in
+    /// `may_start_empty`.
+    fn recover<'a>(
+        &'a self,
+        dead: &'a [String],
+        may_start_empty: &'a [ShardId],
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<Vec<RecoveredGroup>, AdminError>>;
+
+    /// Returns the cluster's version of the protocol, or `None` until this node has joined.
+    fn protocol(&self) -> Option<ProtocolVersion>;
+
+    /// Returns this node's view of the cluster.
+    fn report(&self) -> ClusterOverview;
+
+    /// Returns whether this node was removed or replaced. It must then serve no clients.
+    fn is_evicted(&self) -> bool;
+}
+
+/// Reasons why an operator's command failed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum AdminError {
+    /// No member has this name.
+    #[error("there is no member of this name")]
+    UnknownMember,
+    /// The cluster would have no members left.
+    #[error("it is the only member")]
+    LastMember,
+    /// The shard does not exist.
+    #[error("there is no such shard")]
+    UnknownShard,
+    /// The member has no vote in the group, lacks too many entries, has a bad disk, or does not answer.
+    #[error(
+        "this member cannot lead the group now: it has no vote there, lacks entries, or has a bad disk"
+    )]
+    CannotLead,
+    /// The member was declared dead, but it answers.
+    #[error("the member {0} is not dead: it answers")]
+    MemberAlive(String),
+    /// The member does not answer and was not declared dead.
+    #[error(
+        "the member {0} does not answer and may hold newer data: start it and try again, or declare it dead"
+    )]
+    MayHoldNewerData(String),
+    /// A concurrent recovery was faster.
+    #[error("another recovery of the group was faster")]
+    AlreadyRecovered,
+    /// No leader confirmed the command in time: it may have run, or may still run.
+    #[error("no leader answered in time: the change may still happen, see /cluster")]
+    Unknown,
+    /// No node that answers has any data of these shards, and the operator has not accepted that.
+    #[error(
+        "no node that answers has any data of shard {shards}: start a node that has it, or accept the loss of \
+         all its keys with `trandb cluster recover --allow-empty {shards}` (`allow_empty` in the query). No other \
+         group needs recovery now",
+        shards = listed(.0)
+    )]
+    WouldStartEmpty(Vec<ShardId>),
+    /// A node that the map no longer knows has the most complete replica: another one has taken its name, or it
+    /// was removed before version 7 of the protocol.
+    #[error(
+        "the former member {0} has the most complete replica, and cannot continue a shard: start the \
+         missing nodes, or stop {0} and declare it dead"
+    )]
+    SurvivorRemoved(String),
+}
+
+fn listed(shards: &[ShardId]) -> String {
+    let shards: Vec<_> = shards.iter().map(|shard| shard.0.to_string()).collect();
+    shards.join(",")
+}

@@ -1,0 +1,425 @@
+//! The database: reads and writes of single keys, and transactions.
+//!
+//! [`Database`] routes each key to its shard and waits for keys that are locked by an undecided
+//! transaction. It works alike over all implementations of [`Shards`].
+
+mod expiry;
+mod key_wait;
+mod ranges;
+
+use std::{sync::Arc, time::Duration};
+
+use trandb_common::{
+    Key, TransactionId, Value, Version,
+    limits::LOCK_WAIT_MAX,
+    wire::cluster::{ClusterOverview, ClusterReport, ClusterStatus},
+};
+use trandb_engine::{
+    Command, Condition, LockMode, LogTime, Mutation, MutationError, ReadReply, Refusal, Reply,
+    ShardId, TimedWrite, Ttl, VersionedValue, route,
+};
+use trandb_trace::{Instrument as _, Stage};
+
+use self::key_wait::KeyWait;
+use crate::{
+    backup::{BackupError, BackupReader},
+    cluster_admin::ClusterAdmin,
+    protocol,
+    read_counts::ReadCounts,
+    shards::{ShardError, ShardStats, Shards, shard_ids, speaks},
+    sync::Instant,
+    transactions::{self, Committed, Status, TransactionContext, TransactionSpec, Transactions},
+    watch::Watches,
+};
+
+/// The error of a request. Only after [`Unknown`](Self::Unknown) may the database have changed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Error {
+    /// The key or its shard stayed locked for [`LOCK_WAIT_MAX`].
+    LockTimeout,
+    /// The write exceeds the memory limit.
+    MemoryFull {
+        /// In bytes.
+        limit: u64,
+        /// In bytes.
+        used: u64,
+    },
+    /// The disk has no room for the write.
+    DiskFull,
+    /// The condition failed. Holds the key's current version.
+    PreconditionFailed(Option<Version>),
+    /// The write does not apply to the key's value.
+    Inapplicable(MutationError),
+    /// The cluster's protocol lacks the operation.
+    ProtocolTooOld,
+    /// No replica of the key's shard could serve the request in time.
+    ShardUnavailable,
+    /// The write may have happened, or may still happen.
+    Unknown,
+}
+
+impl From<ShardError> for Error {
+    fn from(error: ShardError) -> Self {
+        match error {
+            ShardError::LockTimeout => Self::LockTimeout,
+            ShardError::MemoryFull { limit, used } => Self::MemoryFull { limit, used },
+            ShardError::DiskFull => Self::DiskFull,
+            ShardError::Unavailable => Self::ShardUnavailable,
+            ShardError::Unknown => Self::Unknown,
+        }
+    }
+}
+
+/// A write that has succeeded without waiting.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Written {
+    /// The client may learn its version.
+    Settled(Version),
+    /// The client may learn its version after [`Shards::wait_durable`].
+    Unsynced(Version),
+}
+
+/// A value and its time to live.
+pub type ValueWithTtl = (VersionedValue, Option<Ttl>);
+
+/// A database of keys and values over several shards.
+#[derive(Debug)]
+pub struct Database<S> {
+    shards: Arc<S>,
+    transactions: Transactions<S>,
+    reads: ReadCounts,
+    watches: Watches<S>,
+}
+
+impl<S: Shards> Database<S> {
+    /// Creates a database over `shards`. Transactions take their ids and time from `context`.
+    pub fn new(shards: S, context: TransactionContext) -> Self {
+        let shards = Arc::new(shards);
+        let transactions = Transactions::new(Arc::clone(&shards), context);
+        Self {
+            watches: Watches::new(Arc::clone(&shards), Arc::clone(transactions.context())),
+            transactions,
+            reads: ReadCounts::new(shards.count()),
+            shards,
+        }
+    }
+
+    /// Returns the shards.
+    pub fn shards(&self) -> &S {
+        &self.shards
+    }
+
+    /// Returns the streams of changes.
+    pub fn watches(&self) -> &Watches<S> {
+        &self.watches
+    }
+
+    fn now(&self) -> LogTime {
+        self.transactions.context().now()
+    }
+
+    /// Fails if the cluster has no expiry, updates, ranges and watches yet.
+    pub fn check_key_features(&self) -> Result<(), Error> {
+        speaks(self.shards(), protocol::KEY_FEATURES)
+            .then_some(())
+            .ok_or(Error::ProtocolTooOld)
+    }
+
+    /// Returns the state of the cluster, or that of a single server.
+    pub fn cluster_report(&self) -> ClusterOverview {
+        let single_server = || {
+            let status = ClusterStatus {
+                ready: true,
+                ..ClusterStatus::default()
+            };
+            ClusterReport::from(status).into()
+        };
+        let admin = self.shards.cluster_admin();
+        admin.map_or_else(single_server, ClusterAdmin::report)
+    }
+
+    /// Returns whether this is a node that was removed or replaced.
+    pub fn is_evicted(&self) -> bool {
+        let admin = self.shards.cluster_admin();
+        admin.is_some_and(ClusterAdmin::is_evicted)
+    }
+
+    /// Returns the shard of `key`.
+    pub fn shard_of(&self, key: &Key) -> ShardId {
+        route(key, self.shards.count())
+    }
+
+    /// Returns the key's value and version.
+    pub async fn get(&self, key: &Key) -> Result<Option<VersionedValue>, Error> {
+        Ok(self.get_with_ttl(key).await?.map(|(found, _)| found))
+    }
+
+    /// Returns the key's value, its version and the time that it has left.
+    pub async fn get_with_ttl(&self, key: &Key) -> Result<Option<ValueWithTtl>, Error> {
+        let shard = self.shard_of(key);
+        self.count_read(shard);
+        match self.try_get(shard, key) {
+            Some(found) => Ok(found),
+            // Boxed, because this future is large and rarely needed.
+            None => Box::pin(self.wait_and_get(shard, key)).await,
+        }
+    }
+
+    /// Like [`get_with_ttl`](Self::get_with_ttl), but returns `None` instead of waiting. `shard` is the
+    /// [shard of the key](Self::shard_of).
+    #[expect(
+        clippy::option_option,
+        reason = "whether it is known, and whether there is a value"
+    )]
+    pub fn try_get(&self, shard: ShardId, key: &Key) -> Option<Option<ValueWithTtl>> {
+        match self.shards.try_read(shard, key)? {
+            ReadReply::Done(found) => Some(found.map(|found| (found, None))),
+            ReadReply::Expiring(found, deadline) => self
+                .now()
+                .ttl_until(deadline)
+                .map(|ttl| Some((found, Some(ttl)))),
+            ReadReply::Locked(_) => None,
+        }
+    }
+
+    async fn wait_and_get(&self, shard: ShardId, key: &Key) -> Result<Option<ValueWithTtl>, Error> {
+        let deadline = Instant::now() + LOCK_WAIT_MAX;
+        let mut wait = KeyWait::new(&self.transactions, LockMode::Shared);
+        loop {
+            // Subscribed before the attempt, so that no release is missed.
+            let released = self.shards.lock_released(shard);
+            match self.shards.read(shard, key, deadline).await? {
+                ReadReply::Done(found) => return Ok(found.map(|found| (found, None))),
+                ReadReply::Expiring(found, due) => {
+                    if let Some(ttl) = self.now().ttl_until(due) {
+                        return Ok(Some((found, Some(ttl))));
+                    }
+                    // The log decides the expiry, so that no later read finds the value again.
+                    match self.expire(shard, vec![key.clone()], deadline).await {
+                        Ok(Reply::Locked(_)) => wait.until(released, key, deadline).await?,
+                        Ok(_) => {}
+                        Err(_) => return Err(Error::ShardUnavailable),
+                    }
+                }
+                ReadReply::Locked(_) => wait.until(released, key, deadline).await?,
+            }
+        }
+    }
+
+    /// Writes a value, if the condition holds.
+    pub async fn put(
+        &self,
+        key: Key,
+        value: Value,
+        condition: Condition,
+    ) -> Result<Version, Error> {
+        match self.write(Mutation::Put { key, value }, condition).await? {
+            Reply::Written(version) => Ok(version),
+            other => unreachable!("a put is answered by {other:?}"),
+        }
+    }
+
+    /// Writes a value, if that needs no waiting and succeeds. After `None` nothing was written.
+    pub fn try_put(&self, key: Key, value: Value, ttl: Option<Ttl>) -> Option<Written> {
+        let shard = self.shard_of(&key);
+        let command = match ttl {
+            None => Command::Put {
+                key,
+                value,
+                condition: Condition::default(),
+            },
+            Some(ttl) => self
+                .write_command(
+                    Mutation::PutExpiring { key, value, ttl },
+                    Condition::default(),
+                )
+                .ok()?,
+        };
+        match self.try_write(shard, &command) {
+            Some(Ok(Reply::Written(version))) => Some(Written::Settled(version)),
+            Some(_) => None,
+            None => match self.shards.try_execute_unsynced(shard, &command)? {
+                Reply::Written(version) => Some(Written::Unsynced(version)),
+                _ => None,
+            },
+        }
+    }
+
+    /// Deletes the key's value, if the condition holds.
+    pub async fn delete(&self, key: Key, condition: Condition) -> Result<(), Error> {
+        self.write(Mutation::Delete { key }, condition)
+            .await
+            .map(drop)
+    }
+
+    /// Carries out any write, if the condition holds. The reply is `Written`, `Updated` or `Deleted`.
+    pub async fn write(&self, mutation: Mutation, condition: Condition) -> Result<Reply, Error> {
+        let shard = self.shard_of(mutation.key());
+        let command = self.write_command(mutation, condition)?;
+        match self.try_write(shard, &command) {
+            Some(reply) => reply,
+            None => Box::pin(self.wait_and_write(shard, command)).await,
+        }
+    }
+
+    /// Like [`write`](Self::write) without a condition, if that needs no waiting and succeeds. After `None` nothing
+    /// was written.
+    pub fn try_mutate(&self, mutation: Mutation) -> Option<Reply> {
+        let shard = self.shard_of(mutation.key());
+        self.try_write(
+            shard,
+            &self.write_command(mutation, Condition::default()).ok()?,
+        )?
+        .ok()
+    }
+
+    /// Chooses the cheapest command. A condition needs the time, since it must not hold for a key that is due.
+    fn write_command(&self, mutation: Mutation, condition: Condition) -> Result<Command, Error> {
+        let is_timeless = condition == Condition::default() || self.check_key_features().is_err();
+        Ok(match mutation {
+            Mutation::Put { key, value } if is_timeless => Command::Put {
+                key,
+                value,
+                condition,
+            },
+            Mutation::Delete { key } if is_timeless => Command::Delete { key, condition },
+            mutation => {
+                self.check_key_features()?;
+                Command::Write(Box::new(TimedWrite {
+                    mutation,
+                    condition,
+                    now: self.now(),
+                }))
+            }
+        })
+    }
+
+    /// Runs `command`, unless it has to wait.
+    fn try_write(&self, shard: ShardId, command: &Command) -> Option<Result<Reply, Error>> {
+        match self.shards.try_execute(shard, command)? {
+            Ok(reply) => write_result(reply),
+            Err(error) => Some(Err(error.into())),
+        }
+    }
+
+    async fn wait_and_write(&self, shard: ShardId, command: Command) -> Result<Reply, Error> {
+        let deadline = Instant::now() + LOCK_WAIT_MAX;
+        let mut wait = KeyWait::new(&self.transactions, LockMode::Exclusive);
+        loop {
+            let released = self.shards.lock_released(shard);
+            let reply = self.shards.execute(shard, &command, deadline).await?;
+            if let Some(done) = write_result(reply) {
+                return done;
+            }
+            let key = command.key().expect("a plain write has a key");
+            wait.until(released, key, deadline).await?;
+        }
+    }
+
+    /// Fixes one moment of all shards, and returns the reader of its entries.
+    pub async fn begin_backup(&self) -> Result<BackupReader<S>, BackupError> {
+        BackupReader::begin(&self.shards, self.transactions.context()).await
+    }
+
+    /// Runs a transaction atomically.
+    pub fn transact(
+        &self,
+        spec: TransactionSpec,
+    ) -> impl Future<Output = Result<Committed, transactions::Error>> + Send {
+        self.transactions.run(spec).in_span(Stage::Coordinator)
+    }
+
+    /// Returns the status of the transaction `id`, or `None` if no shard knows it.
+    ///
+    /// Queries all shards, because the id does not identify the home shard. A decision of the home
+    /// is returned even if other shards do not respond.
+    pub fn transaction_status(
+        &self,
+        id: TransactionId,
+    ) -> impl Future<Output = Result<Option<Status>, transactions::Error>> + Send {
+        self.transactions.status(id)
+    }
+
+    /// Aborts the transaction `id`, unless it is committed, and returns its final status. It stays
+    /// aborted even if its request arrives later.
+    ///
+    /// Sends the abort to all shards, since any of them may be the home. If some of them fail, the
+    /// transaction may still commit there. Repeating the call is safe.
+    pub fn abort_transaction(
+        &self,
+        id: TransactionId,
+    ) -> impl Future<Output = Result<Status, transactions::Error>> + Send {
+        self.transactions.abort(id)
+    }
+
+    /// Records that the clients have received the outcomes of these transactions, which need not be
+    /// retained. The key of each identifies its home: the first key written, else checked, else
+    /// read.
+    ///
+    /// A shard that is busy is informed by the next [round of the
+    /// resolver](Self::run_resolver_once).
+    pub fn acknowledge(&self, transactions: Vec<(TransactionId, Key)>) {
+        self.transactions.acknowledge(transactions);
+    }
+
+    /// Resolves abandoned transactions and removes expired keys, until the future is dropped.
+    pub async fn run_maintenance(&self) {
+        futures_util::future::join(self.transactions.run_resolver(), self.run_expiry()).await;
+    }
+
+    /// Runs one round over all shards. It delivers acknowledgements, and resolves abandoned
+    /// transactions where this process [is responsible](Shards::is_responsible_for). A busy shard
+    /// is left to the next round.
+    pub fn run_resolver_once(&self) -> impl Future<Output = ()> + Send {
+        self.transactions.run_resolver_once()
+    }
+
+    /// Resolves all undecided transactions, whatever their age. Only for a process that has not served
+    /// anything yet, and whose predecessors are gone: otherwise it would abort running transactions.
+    pub fn resolve_all(&self) -> impl Future<Output = ()> + Send {
+        self.transactions.resolve_all()
+    }
+
+    /// Returns the number of overdue undecided attempts that the last [round of the
+    /// resolver](Self::run_resolver_once) found, at the shards for which this process is
+    /// responsible.
+    pub fn in_doubt(&self) -> u64 {
+        self.transactions.in_doubt()
+    }
+
+    /// Counts a read of one key. A caller of [`try_get`](Self::try_get) does so if it uses the result.
+    pub fn count_read(&self, shard: ShardId) {
+        self.reads.record(shard);
+    }
+
+    /// Returns the number of this process's reads of single keys of `shard`.
+    pub fn reads(&self, shard: ShardId) -> u64 {
+        self.reads.total(shard)
+    }
+
+    /// Returns the figures of the shards that this process holds. A shard that stays locked is left out.
+    pub async fn shard_stats(&self) -> Vec<(ShardId, ShardStats)> {
+        const WAIT_MAX: Duration = Duration::from_millis(100);
+        let (overdue, deadline) = (self.transactions.overdue(), Instant::now() + WAIT_MAX);
+        let mut all = Vec::new();
+        for shard in shard_ids(self.shards.count()) {
+            if let Some(stats) = self.shards.stats(shard, overdue, deadline).await {
+                all.push((shard, stats));
+            }
+        }
+        all
+    }
+}
+
+/// Returns the result of a command, or `None` if its key is locked.
+fn write_result(reply: Reply) -> Option<Result<Reply, Error>> {
+    match reply {
+        Reply::Locked(_) => None,
+        Reply::ConditionFailed(current) => Some(Err(Error::PreconditionFailed(current))),
+        Reply::Refused(Refusal::Inapplicable { error, .. }) => {
+            Some(Err(Error::Inapplicable(error)))
+        }
+        Reply::Written(_) | Reply::Updated(_) | Reply::Deleted => Some(Ok(reply)),
+        other => unreachable!("a plain write is answered by {other:?}"),
+    }
+}

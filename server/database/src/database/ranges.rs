@@ -1,0 +1,148 @@
+//! Listings and counts over all shards.
+//!
+//! Each read sees all writes that were answered before it began: it passes the
+//! [commit barrier](crate::commit_barrier) first. Deletions by prefix and exports consist of these reads.
+//!
+//! The shards are read one after another, so a result is not of one moment. [`Database::at_one_moment`] makes it
+//! so, optimistically: it reads, and then asks the change logs whether the range has stood still. Writers never
+//! wait for it.
+
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use tokio::time::sleep;
+use trandb_common::{
+    Key,
+    limits::LOCK_WAIT_MAX,
+    wire::keys::{KeyInfo, KeyPage},
+};
+use trandb_engine::{Command, ListQuery, ListedEntry, Query, QueryReply};
+
+use crate::{
+    Database, Error, Shards,
+    commit_barrier::await_commits,
+    protocol,
+    shards::{ShardQueries as _, shard_ids, speaks},
+    sync::Instant,
+    watch,
+};
+
+/// The attempts to read a range at one moment. No further one begins after [`LOCK_WAIT_MAX`].
+const CONSISTENT_ATTEMPTS_MAX: u32 = 10;
+
+/// The pause after the first attempt. It grows linearly.
+const CONSISTENT_RETRY_DELAY: Duration = Duration::from_millis(2);
+
+/// The lifetime of the change logs for one attempt.
+const CONSISTENT_LIFETIME: Duration = Duration::from_secs(5);
+
+impl<S: Shards> Database<S> {
+    /// Returns a page of keys from all shards.
+    ///
+    /// Any shard may contain the whole page, so each is asked for a full page, but only for keys before
+    /// the last one found so far. With n shards, about log n pages are read in total.
+    pub async fn list(&self, mut listing: ListQuery) -> Result<KeyPage, Error> {
+        if listing.reverse || listing.start.is_some() {
+            self.check_key_features()?;
+        }
+        await_commits(self.shards(), &listing, LOCK_WAIT_MAX).await?;
+        listing.now = self.now();
+        let deadline = Instant::now() + LOCK_WAIT_MAX;
+        let mut keys = Vec::new();
+        for shard in shard_ids(self.shards.count()) {
+            keys.extend(self.shards.list(shard, &listing, deadline).await?);
+            keys.sort_unstable_by(|a, b| listing.order(&a.key, &b.key));
+            keys.truncate(listing.limit);
+            if keys.len() == listing.limit {
+                let bound = if listing.reverse {
+                    &mut listing.after
+                } else {
+                    &mut listing.before
+                };
+                *bound = keys.last().map(|last| last.key.clone());
+            }
+        }
+        let row = |ListedEntry {
+                       key,
+                       version,
+                       size,
+                       ttl,
+                   }| KeyInfo::new(key, version, size, ttl);
+        Ok(KeyPage::new(
+            keys.into_iter().map(row).collect(),
+            listing.limit,
+            None,
+        ))
+    }
+
+    /// Returns the number of keys in a range.
+    pub async fn count(&self, range: ListQuery) -> Result<u64, Error> {
+        self.check_key_features()?;
+        await_commits(self.shards(), &range, LOCK_WAIT_MAX).await?;
+        let query = Query::Count(ListQuery {
+            now: self.now(),
+            ..range
+        });
+        let deadline = Instant::now() + LOCK_WAIT_MAX;
+        let counts =
+            shard_ids(self.shards.count()).map(|shard| self.shards.query(shard, &query, deadline));
+        let count = |reply| match reply {
+            QueryReply::Count(count) => Ok(count),
+            _ => Err(Error::ShardUnavailable),
+        };
+        try_join_all(counts).await?.into_iter().map(count).sum()
+    }
+
+    /// Repeats `read` until no key of `range` has changed meanwhile. Returns its last result, and whether that
+    /// is of one moment. `last_key` tells where a result ends within the range.
+    pub async fn at_one_moment<T, F: Future<Output = Result<T, Error>>>(
+        &self,
+        range: &ListQuery,
+        read: impl Fn() -> F,
+        last_key: impl Fn(&T) -> Option<Key>,
+    ) -> Result<(T, bool), Error> {
+        self.check_key_features()?;
+        let give_up_at = tokio::time::Instant::now() + LOCK_WAIT_MAX;
+        let mut attempts = 0;
+        loop {
+            let before = watch::keep_change_logs(self.shards(), &self.logging_command()).await;
+            let before = before.map_err(|_| Error::ShardUnavailable)?;
+            let result = read().await?;
+            let checks = shard_ids(self.shards.count()).map(|shard| {
+                let query = Query::Unchanged {
+                    after: before.at(shard),
+                    range: range.clone(),
+                    last: last_key(&result),
+                };
+                async move {
+                    self.shards
+                        .query(shard, &query, Instant::now() + LOCK_WAIT_MAX)
+                        .await
+                }
+            });
+            let is_unchanged = try_join_all(checks)
+                .await?
+                .iter()
+                .all(|reply| *reply == QueryReply::Unchanged(true));
+            attempts += 1;
+            if is_unchanged
+                || attempts == CONSISTENT_ATTEMPTS_MAX
+                || tokio::time::Instant::now() >= give_up_at
+            {
+                return Ok((result, is_unchanged));
+            }
+            sleep(CONSISTENT_RETRY_DELAY * attempts).await;
+        }
+    }
+
+    /// The command that makes a shard log all that a listing can show, during one attempt.
+    fn logging_command(&self) -> Command {
+        let now = self.now();
+        let expires = now.after(CONSISTENT_LIFETIME);
+        if speaks(self.shards(), protocol::CURRENT_RANGES) {
+            Command::LogChangesAndDeadlines { expires, now }
+        } else {
+            Command::LogChanges { expires, now }
+        }
+    }
+}

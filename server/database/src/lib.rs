@@ -1,0 +1,39 @@
+//! The database of TranDB: keys, transactions, watches and backups over any [`Shards`].
+//!
+//! It knows neither HTTP nor where the commands of a shard are ordered.
+//!
+//! ```text
+//! Database            routing keys to shards, waiting for locked keys, expiry, listings
+//!   transactions        two-phase commit over several shards
+//!   backup              one moment of all shards, as a stream
+//!   watch               the committed changes, as streams
+//!     Shards              the interface of the shards
+//!       trandb-local        one process: a lock and a function call
+//!       trandb-cluster      one Raft group per shard
+//! ```
+//!
+//! [`clock`], [`task`], [`sync`], [`protocol`], [`log_space`] and [`change_log_bytes`] also serve both kinds of
+//! shards. The tests that need shards are in `trandb-local`.
+
+pub mod backup;
+pub mod change_log_bytes;
+pub mod clock;
+pub mod cluster_admin;
+mod commit_barrier;
+mod database;
+pub mod hook;
+pub mod log_space;
+pub mod protocol;
+mod read_counts;
+pub mod regular_backups;
+pub mod shards;
+pub mod sync;
+pub mod task;
+pub mod transactions;
+pub mod watch;
+
+pub use self::{
+    cluster_admin::ClusterAdmin,
+    database::{Database, Error, ValueWithTtl, Written},
+    shards::Shards,
+};

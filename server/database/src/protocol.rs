@@ -1,0 +1,98 @@
+//! Versions of the protocol between nodes, for upgrades without a stop.
+//!
+//! A release speaks a [range](SUPPORTED) of versions, which overlaps that of the release before it. The
+//! cluster has one version, in its map. No node sends a message or proposes a command of a later version.
+//! The leader of the members group raises the version once every member offers a later one. It never falls.
+//!
+//! A new version only adds variants at the ends of enums, so that all earlier encodings stay valid.
+//!
+//! | version | adds |
+//! |---|---|
+//! | 1 | |
+//! | 2 | the commands and pages of backups |
+//! | 3 | forwarded requests that return their spans |
+//! | 4 | expiry, updates, ranges, change logs, the time in nanoseconds, batches of requests |
+//! | 5 | forwarded reads that confirm their leader |
+//! | 6 | no message: a restarted voter respects its leader's lease |
+//! | 7 | health reports, departing nodes, reserved memory, steady time, optimistic reads, lock queues, aborts within the budget for outcomes, the prepared writes of a range, deadlines in change logs |
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use trandb_engine::{Mutation, TransactionOps};
+
+/// A version of the protocol.
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+pub struct ProtocolVersion(pub u16);
+
+impl fmt::Display for ProtocolVersion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// Consecutive versions.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct VersionRange {
+    /// The first version.
+    pub oldest: ProtocolVersion,
+    /// The last version.
+    pub newest: ProtocolVersion,
+}
+
+/// The first version with backups.
+pub const BACKUPS: ProtocolVersion = ProtocolVersion(2);
+
+/// The first version with traces across nodes.
+pub const TRACES: ProtocolVersion = ProtocolVersion(3);
+
+/// The first version with expiry, updates, ranges and watches.
+pub const KEY_FEATURES: ProtocolVersion = ProtocolVersion(4);
+
+/// The first version with batches of commands and of reads.
+pub const BATCHES: ProtocolVersion = KEY_FEATURES;
+
+/// The first version in which a forwarded read confirms its leader.
+pub const CONFIRMING_READS: ProtocolVersion = ProtocolVersion(5);
+
+/// The first version in which leaders may serve reads under a lease.
+pub const READ_LEASES: ProtocolVersion = ProtocolVersion(6);
+
+/// The first version with health reports, departing nodes, and memory that is reserved for a new replica.
+pub const HEALTH_REPORTS: ProtocolVersion = ProtocolVersion(7);
+
+/// The first version in which keys and outcomes expire by a time that does not jump.
+pub const STEADY_TIME: ProtocolVersion = ProtocolVersion(7);
+
+/// The first version in which a transaction without writes needs no log entry.
+pub const OPTIMISTIC_READS: ProtocolVersion = ProtocolVersion(7);
+
+/// The first version in which waiting requests have priority by age.
+pub const LOCK_QUEUES: ProtocolVersion = ProtocolVersion(7);
+
+/// The first version in which retained aborts stay within the budget for outcomes.
+pub const BUDGETED_ABORTS: ProtocolVersion = ProtocolVersion(7);
+
+/// The first version in which shards name the prepared writes of a range, and log changes of deadlines.
+pub const CURRENT_RANGES: ProtocolVersion = ProtocolVersion(7);
+
+/// The versions that this release speaks.
+pub const SUPPORTED: VersionRange = VersionRange {
+    oldest: ProtocolVersion(1),
+    newest: HEALTH_REPORTS,
+};
+
+impl VersionRange {
+    /// Whether the range contains `version`.
+    pub fn contains(self, version: ProtocolVersion) -> bool {
+        (self.oldest..=self.newest).contains(&version)
+    }
+}
+
+/// The version of the protocol that a transaction needs; `None` if every version will do.
+pub fn operations_added_in(operations: &TransactionOps) -> Option<ProtocolVersion> {
+    let is_new = |write| !matches!(write, &Mutation::Put { .. } | &Mutation::Delete { .. });
+    operations.writes.iter().any(is_new).then_some(KEY_FEATURES)
+}

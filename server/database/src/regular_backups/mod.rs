@@ -1,0 +1,11 @@
+//! Regular backups into a directory, which the nodes of a cluster may share.
+
+mod claim;
+mod countdown;
+mod directory;
+mod schedule;
+
+pub use self::{
+    directory::{BackupDirectory, latest_backup},
+    schedule::{BackupSchedule, BackupTask, system_time},
+};

@@ -1,0 +1,212 @@
+//! Writes backups into a directory at regular times, and deletes the oldest ones.
+
+use std::{
+    num::NonZeroUsize,
+    path::PathBuf,
+    pin::pin,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use anyhow::{Context as _, anyhow};
+use futures_util::TryStreamExt as _;
+use tokio::{
+    task::spawn_blocking,
+    time::{Instant, sleep},
+};
+use tracing::{error, info};
+
+use super::{
+    claim::Claim,
+    countdown::Countdown,
+    directory::{BackupDirectory, PartialBackup},
+};
+use crate::{
+    Database,
+    backup::{BackupReader, encode},
+    clock::{new_epoch, wall_clock},
+    shards::Shards,
+};
+
+/// The longest time between two looks at the directory, also after a failed backup.
+const CHECK_INTERVAL: Duration = Duration::from_mins(1);
+
+/// The longest wait of a starting node for its cluster to be ready. Failures are reported after it.
+const START_WAIT_MAX: Duration = Duration::from_mins(1);
+
+/// The time between two looks at the cluster during that wait.
+const START_POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Regular backups.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BackupSchedule {
+    /// The directory, which belongs to one server or cluster.
+    pub directory: PathBuf,
+    /// The time between two backups.
+    pub every: Duration,
+    /// The number of backups to keep.
+    pub keep: NonZeroUsize,
+}
+
+/// Writes the backups of a schedule.
+pub struct BackupTask {
+    schedule: BackupSchedule,
+    directory: BackupDirectory,
+    countdown: Countdown,
+    /// The owner of the directory if this is a single server. A node acts for its cluster.
+    server_name: Option<String>,
+    claim: Option<Claim>,
+    /// Whether another database had the directory. Its backups stay its own after it has ended.
+    is_refused: bool,
+}
+
+/// The result of one look at the directory.
+enum Outcome {
+    /// The next backup is due after this time.
+    NotDue(Duration),
+    /// Another process is writing a backup.
+    Busy,
+    Written,
+    /// The database is empty. A server that has lost its data must not displace the backups that hold it.
+    Empty,
+}
+
+impl BackupTask {
+    /// Creates the directory, and checks that it is writable and that no other server uses it. Blocks for
+    /// the disk.
+    pub fn prepare<S: Shards>(
+        schedule: BackupSchedule,
+        database: &Database<S>,
+    ) -> anyhow::Result<Self> {
+        let is_node = database.cluster_report().report.status.clustered;
+        let mut task = Self {
+            directory: BackupDirectory::new(&schedule.directory),
+            countdown: Countdown::new(schedule.every),
+            schedule,
+            server_name: (!is_node).then(|| format!("server {:x}", new_epoch())),
+            claim: None,
+            is_refused: false,
+        };
+        drop(
+            task.directory
+                .begin()
+                .context("cannot write to --backup-dir")?,
+        );
+        // A full disk must not prevent the start: `run` repeats the claim, and reports its errors.
+        if let Some(name) = &task.server_name
+            && let Ok(claim) = Claim::take(&task.directory, name)
+        {
+            task.claim = Some(claim.ok_or_else(|| task.refusal())?);
+        }
+        Ok(task)
+    }
+
+    /// Runs until the future is dropped. A backup is due when the latest one is as old as the interval,
+    /// or there is none.
+    pub async fn run<S: Shards>(mut self, database: &Database<S>) {
+        let deadline = Instant::now() + START_WAIT_MAX;
+        while !database.cluster_report().report.status.ready && Instant::now() < deadline {
+            sleep(START_POLL_INTERVAL).await;
+        }
+        let retry_delay = CHECK_INTERVAL.min(self.schedule.every);
+        let mut was_empty = false;
+        loop {
+            let outcome = self.write_if_due(database).await;
+            let is_empty = matches!(outcome, Ok(Outcome::Empty));
+            if is_empty && !was_empty {
+                info!("no backup was written: the database is empty");
+            }
+            was_empty = is_empty;
+            let delay = match outcome {
+                Ok(Outcome::NotDue(left)) => left.min(CHECK_INTERVAL),
+                Ok(Outcome::Written) => Duration::ZERO,
+                // Leaves the time to restore one of them.
+                Ok(Outcome::Empty) if self.countdown.has_backups() => self.schedule.every,
+                Ok(Outcome::Empty | Outcome::Busy) => retry_delay,
+                Err(error) => {
+                    error!(error = format!("{error:#}"), "no backup was written");
+                    retry_delay
+                }
+            };
+            sleep(delay).await;
+        }
+    }
+
+    async fn write_if_due<S: Shards>(&mut self, database: &Database<S>) -> anyhow::Result<Outcome> {
+        self.renew_claim(database).await?;
+        if let Some(left) = self.time_left().await? {
+            return Ok(Outcome::NotDue(left));
+        }
+        let directory = self.directory.clone();
+        let Some(partial) = spawn_blocking(move || directory.begin()).await?? else {
+            return Ok(Outcome::Busy);
+        };
+        // Another node may have just finished a backup.
+        if let Some(left) = self.time_left().await? {
+            return Ok(Outcome::NotDue(left));
+        }
+        self.write(partial, database.begin_backup().await?).await
+    }
+
+    /// Claims the directory again, which may have been removed or replaced.
+    async fn renew_claim<S: Shards>(&mut self, database: &Database<S>) -> anyhow::Result<()> {
+        if !self.is_refused {
+            let cluster = database.cluster_report().report.status.cluster;
+            let owner = self.server_name.clone().or(cluster);
+            let owner = owner.context("this node has not joined its cluster")?;
+            let directory = self.directory.clone();
+            self.claim = spawn_blocking(move || Claim::take(&directory, &owner)).await??;
+            self.is_refused = self.claim.is_none();
+        }
+        if self.is_refused {
+            return Err(self.refusal());
+        }
+        Ok(())
+    }
+
+    fn refusal(&self) -> anyhow::Error {
+        anyhow!(
+            "--backup-dir {} is in use by another server or cluster, and each would delete the backups of \
+             the other: start this server with a directory of its own",
+            self.schedule.directory.display()
+        )
+    }
+
+    /// Returns the time until the next backup, or `None` if it is due.
+    async fn time_left(&mut self) -> anyhow::Result<Option<Duration>> {
+        let directory = self.directory.clone();
+        let backups = spawn_blocking(move || directory.list()).await?;
+        let backups = backups
+            .with_context(|| format!("cannot list {}", self.schedule.directory.display()))?;
+        let left = self.countdown.update(backups, system_time(wall_clock()));
+        Ok(Some(left).filter(|left| !left.is_zero()))
+    }
+
+    async fn write<S: Shards>(
+        &self,
+        mut partial: PartialBackup,
+        reader: BackupReader<S>,
+    ) -> anyhow::Result<Outcome> {
+        /// The frames of a backup without keys: its header and its end.
+        const EMPTY_FRAMES: usize = 2;
+        let context = || format!("cannot write to {}", self.schedule.directory.display());
+        let (taken_at_ms, keep) = (wall_clock(), self.schedule.keep);
+        let (mut frames, mut count) = (pin!(encode(reader, taken_at_ms)), 0);
+        while let Some(frame) = frames.try_next().await? {
+            let written = spawn_blocking(move || partial.write(&frame).map(|()| partial));
+            partial = written.await?.with_context(context)?;
+            count += 1;
+        }
+        if count == EMPTY_FRAMES {
+            return Ok(Outcome::Empty);
+        }
+        let published = spawn_blocking(move || partial.publish(system_time(taken_at_ms), keep));
+        published.await?.with_context(context)?;
+        Ok(Outcome::Written)
+    }
+}
+
+/// Converts milliseconds since 1970.
+/// Converts a time in milliseconds since 1970.
+pub fn system_time(milliseconds: u64) -> SystemTime {
+    UNIX_EPOCH + Duration::from_millis(milliseconds)
+}

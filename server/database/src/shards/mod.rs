@@ -1,0 +1,193 @@
+//! The interface between the database and its shards.
+//!
+//! The operations are the engine's: read a key, answer a query or run a command, at a given shard. An
+//! implementation decides *where* commands are ordered, never *what* they do. `trandb-local` uses a lock
+//! and a function call, `trandb-cluster` a Raft group per shard.
+
+mod queries;
+mod stats;
+
+use std::{future::Future, num::NonZeroU16, time::Duration};
+
+use tokio::time::{Sleep, sleep};
+use trandb_common::{Key, limits::OUTCOME_BYTES_MAX};
+use trandb_engine::{Command, LogTime, Query, QueryReply, ReadReply, Reply, ShardId};
+use trandb_storage::{DiskFull, JournalStats};
+
+pub use self::{queries::ShardQueries, stats::ShardStats};
+use crate::{cluster_admin::ClusterAdmin, protocol::ProtocolVersion, sync::Instant};
+
+/// The error of an operation at a shard. Only after [`Unknown`](Self::Unknown) may the command have
+/// changed anything.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum ShardError {
+    /// The shard's own lock was not acquired before the deadline.
+    #[error("the shard stayed locked for too long")]
+    LockTimeout,
+    /// The command exceeds the memory limit.
+    #[error("the memory limit of {limit} bytes is reached: {used} bytes are used")]
+    MemoryFull {
+        /// In bytes.
+        limit: u64,
+        /// In bytes.
+        used: u64,
+    },
+    /// The disk has no room for the command.
+    #[error("the disk is full")]
+    DiskFull,
+    /// No replica could serve the shard before the deadline.
+    #[error("the shard is unavailable")]
+    Unavailable,
+    /// The command was sent, but no reply arrived. It may have been applied, or may still be. Reads
+    /// never fail this way.
+    #[error("the outcome of the command is unknown")]
+    Unknown,
+}
+
+impl From<DiskFull> for ShardError {
+    fn from(DiskFull: DiskFull) -> Self {
+        Self::DiskFull
+    }
+}
+
+/// The outcomes of transactions use at most this fraction of the memory limit.
+const OUTCOME_MEMORY_DIVISOR: u64 = 8;
+
+/// Returns the memory for the outcomes of transactions in each of `count` shards, in bytes.
+pub fn outcome_bytes(memory_limit: u64, count: NonZeroU16) -> u64 {
+    (memory_limit / OUTCOME_MEMORY_DIVISOR / u64::from(count.get())).min(OUTCOME_BYTES_MAX)
+}
+
+/// Returns the ids of `count` shards.
+pub fn shard_ids(count: NonZeroU16) -> impl Iterator<Item = ShardId> {
+    (0..count.get()).map(ShardId)
+}
+
+/// Returns whether the shards have all commands and queries of `version`. Only a cluster in an upgrade lacks some.
+pub(crate) fn speaks(shards: &impl Shards, version: ProtocolVersion) -> bool {
+    shards
+        .cluster_admin()
+        .and_then(ClusterAdmin::protocol)
+        .is_none_or(|spoken| spoken >= version)
+}
+
+/// All shards of a database.
+///
+/// A caller may drop a future before it completes. The command is then applied either completely or
+/// not at all.
+///
+/// A crash undoes nothing that a reply has shown, with one exception. Replies to the commands and queries of
+/// transactions and backups come early: their caller awaits [`wait_durable`](Self::wait_durable) before it answers a client.
+pub trait Shards: Send + Sync + 'static {
+    /// Whether [`try_read`](Self::try_read) and [`try_execute`](Self::try_execute) are implemented.
+    const HAS_TRY_OPS: bool = false;
+
+    /// Returns the number of shards, which never changes.
+    fn count(&self) -> NonZeroU16;
+
+    /// Reads `key` at `shard`.
+    fn read(
+        &self,
+        shard: ShardId,
+        key: &Key,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<ReadReply, ShardError>> + Send;
+
+    /// Runs `command` at `shard`.
+    fn execute(
+        &self,
+        shard: ShardId,
+        command: &Command,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<Reply, ShardError>> + Send;
+
+    /// Like [`read`](Self::read), but returns `None` instead of waiting.
+    ///
+    /// It avoids the clock and the timer of a timed wait, which is rarely needed.
+    fn try_read(&self, _shard: ShardId, _key: &Key) -> Option<ReadReply> {
+        None
+    }
+
+    /// Like [`execute`](Self::execute), but returns `None` instead of waiting. `command` was not
+    /// run then. Never fails with [`Unknown`](ShardError::Unknown).
+    fn try_execute(
+        &self,
+        _shard: ShardId,
+        _command: &Command,
+    ) -> Option<Result<Reply, ShardError>> {
+        None
+    }
+
+    /// Runs a plain write for which [`try_execute`](Self::try_execute) would only have to wait for a sync.
+    /// The caller awaits [`wait_durable`](Self::wait_durable) before it shows the reply. After `None`
+    /// nothing has changed.
+    fn try_execute_unsynced(&self, _shard: ShardId, _command: &Command) -> Option<Reply> {
+        None
+    }
+
+    /// Answers a query from the current state of `shard`. The reply to [`Query::DueKeys`] may be out of date.
+    fn query(
+        &self,
+        shard: ShardId,
+        query: &Query,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<QueryReply, ShardError>> + Send;
+
+    /// Answers a query from this process's copy of a shard, which may be out of date. Returns `None` if
+    /// there is none, or if [`query`](Self::query) costs no more.
+    fn peek(&self, _shard: ShardId, _query: &Query) -> Option<QueryReply> {
+        None
+    }
+
+    /// Completes when the change log of `shard` may have grown since the call. It can miss changes, so the caller
+    /// also polls.
+    fn changes_logged(&self, shard: ShardId) -> impl Future<Output = ()> + Send;
+
+    /// Completes when a crash can no longer undo anything that earlier replies have shown.
+    ///
+    /// # Errors
+    ///
+    /// The disk takes too long, or has failed. The state may be lost.
+    fn wait_durable(&self) -> impl Future<Output = Result<(), ShardError>> + Send;
+
+    /// Completes when a transaction may have released keys of `shard` since the call. All waiters
+    /// wake at once, and each tries again.
+    fn lock_released(&self, shard: ShardId) -> impl Future<Output = ()> + Send;
+
+    /// Returns whether this process should resolve the unfinished work at `shard`. One process per
+    /// shard is enough.
+    fn is_responsible_for(&self, _shard: ShardId) -> bool {
+        true
+    }
+
+    /// Sleeps for about `interval`, in a background loop.
+    fn sleep_between_rounds(&self, interval: Duration) -> Sleep {
+        sleep(interval)
+    }
+
+    /// Returns the bytes stored by this process that count against the memory limit.
+    fn stored_bytes(&self) -> u64 {
+        0
+    }
+
+    /// Returns the figures of `shard`, or `None` if this process has no copy or cannot read it in time.
+    /// Attempts prepared at `overdue` or earlier count as in doubt.
+    fn stats(
+        &self,
+        _shard: ShardId,
+        _overdue: LogTime,
+        _deadline: Instant,
+    ) -> impl Future<Output = Option<ShardStats>> + Send {
+        std::future::ready(None)
+    }
+
+    /// Returns figures about the log on disk, or `None` if the data is in memory only.
+    fn log_stats(&self) -> Option<JournalStats> {
+        None
+    }
+
+    /// Returns the administration of the cluster, or `None` for a single server.
+    fn cluster_admin(&self) -> Option<&dyn ClusterAdmin> {
+        None
+    }
+}

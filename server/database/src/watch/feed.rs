@@ -1,0 +1,243 @@
+//! The task that follows the change logs and paces the deliveries to watchers.
+
+use std::{
+    convert::Infallible,
+    ops::Deref,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use futures_util::future::select_all;
+use tokio::{
+    sync::{Notify, Semaphore, oneshot},
+    task::yield_now,
+    time::{Instant, sleep, sleep_until, timeout},
+};
+use trandb_common::limits::WATCH_RETENTION;
+use trandb_engine::{ChangeMerger, Command, Cursor};
+
+use super::{WatchError, logs, selection::Prefix, topics::Topics};
+use crate::{Shards, shards::shard_ids, task, transactions::TransactionContext};
+
+/// Time between two renewals of the change logs' lifetime.
+const RENEW_INTERVAL: Duration = Duration::from_mins(1);
+
+/// Time between two rounds without a notification. An isolated replica sends none.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Pause after a round with more than [`BUSY_RECORDS`], so that the next one finds a batch.
+const BATCH_DELAY: Duration = Duration::from_millis(1);
+const BUSY_RECORDS: usize = 4;
+
+/// The records after which other tasks get the thread.
+pub(super) const RECORDS_PER_YIELD: usize = 512;
+
+/// Time for which failed rounds are repeated. Then the watchers had better try another node.
+const OUTAGE_MAX: Duration = Duration::from_secs(3);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+
+/// The pauses that a delivery and each of its bytes cause: at most 10,000 deliveries or 100 MB per second.
+/// Watchers thus take a small part of one core, and get larger batches when there are many.
+const DELIVERY_COST: Duration = Duration::from_micros(100);
+const BYTE_COST: Duration = Duration::from_nanos(10);
+
+/// The cost of the deliveries that follow each other without a pause.
+const BURST_COST: Duration = Duration::from_millis(2);
+
+/// The watchers that may read the logs at the same time. Each holds a page of every shard.
+const CATCH_UPS_MAX: usize = 4;
+
+/// The state that the task shares with the watchers.
+#[derive(Debug)]
+pub(super) struct Feed {
+    topics: Mutex<Topics>,
+    /// Notified after each round, and on failure.
+    progressed: Notify,
+    /// Notified when a watcher is ready.
+    watcher_ready: Notify,
+    /// The time at which all deliveries so far are paid for.
+    paid_at: Mutex<Instant>,
+    pub(super) catch_ups: Semaphore,
+}
+
+/// Keeps a feed's task running.
+#[derive(Debug)]
+pub(super) struct FeedHandle {
+    feed: Arc<Feed>,
+    _stop: oneshot::Sender<()>,
+}
+
+impl FeedHandle {
+    pub(super) fn start<S: Shards>(shards: Arc<S>, context: Arc<TransactionContext>) -> Self {
+        let feed = Arc::new(Feed {
+            topics: Mutex::default(),
+            progressed: Notify::new(),
+            watcher_ready: Notify::new(),
+            paid_at: Mutex::new(Instant::now()),
+            catch_ups: Semaphore::new(CATCH_UPS_MAX),
+        });
+        let (stop, stopped) = oneshot::channel();
+        let handle = Self {
+            feed: Arc::clone(&feed),
+            _stop: stop,
+        };
+        task::spawn(async move {
+            let keep_logs = || async {
+                let now = context.now();
+                let expires = now.after(WATCH_RETENTION + RENEW_INTERVAL);
+                logs::keep_change_logs(&*shards, &Command::LogChanges { expires, now }).await
+            };
+            let follow = async {
+                keep_logs().await?;
+                feed.follow(&*shards).await
+            };
+            let renew = async {
+                loop {
+                    sleep(RENEW_INTERVAL).await;
+                    // The lifetime outlasts several failed renewals.
+                    let _ = keep_logs().await;
+                }
+            };
+            tokio::select! {
+                biased;
+                _ = stopped => {}
+                Err(error) = follow => feed.fail(error),
+                () = feed.dispatch() => {}
+                () = renew => {}
+            }
+        });
+        handle
+    }
+}
+
+impl Deref for FeedHandle {
+    type Target = Feed;
+
+    fn deref(&self) -> &Feed {
+        &self.feed
+    }
+}
+
+impl Feed {
+    pub(super) fn topics(&self) -> MutexGuard<'_, Topics> {
+        self.topics.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn fail(&self, error: WatchError) {
+        self.topics().fail(error);
+        self.progressed.notify_waiters();
+    }
+
+    /// Waits until the feed has started and has passed `target`.
+    pub(super) async fn reach(&self, target: Option<&Cursor>) -> Result<(), WatchError> {
+        loop {
+            let progressed = self.progressed.notified();
+            if self.topics().failure().is_some() {
+                return Err(WatchError::Unavailable);
+            }
+            if self
+                .topics()
+                .cursor()
+                .is_some_and(|cursor| target.is_none_or(|target| cursor.covers(target)))
+            {
+                return Ok(());
+            }
+            progressed.await;
+        }
+    }
+
+    /// See [`Topics::enqueue`].
+    pub(super) fn enqueue(&self, prefix: &Prefix, cursor: &Cursor) -> oneshot::Receiver<()> {
+        let mut topics = self.topics();
+        let turn = topics.enqueue(prefix, cursor);
+        if topics.has_turns() {
+            self.watcher_ready.notify_one();
+        }
+        turn
+    }
+
+    /// Delays further deliveries for `bytes` that were sent or skipped.
+    pub(super) fn charge_bytes(&self, bytes: usize) {
+        self.charge(BYTE_COST * u32::try_from(bytes).unwrap_or(u32::MAX));
+    }
+
+    fn charge(&self, cost: Duration) -> Instant {
+        let mut paid_at = self.paid_at.lock().unwrap_or_else(PoisonError::into_inner);
+        *paid_at = paid_at.max(Instant::now()) + cost;
+        *paid_at
+    }
+
+    async fn dispatch(&self) {
+        loop {
+            let Some(watcher) = self.topics().next_turn() else {
+                self.watcher_ready.notified().await;
+                continue;
+            };
+            let _ = watcher.send(());
+            let paid_at = self.charge(DELIVERY_COST);
+            if paid_at > Instant::now() + BURST_COST {
+                sleep_until(paid_at - BURST_COST).await;
+            } else if self.topics().is_crowded() {
+                // A crowd gets one delivery per turn of the scheduler. Turns are long while requests fill the thread.
+                yield_now().await;
+            }
+        }
+    }
+
+    async fn follow(&self, shards: &impl Shards) -> Result<Infallible, WatchError> {
+        let mut merger = start_merger(shards).await?;
+        self.topics().advance_to(merger.cursor());
+        let mut succeeded_at = Instant::now();
+        loop {
+            // Subscribed before the round, so that no change is missed.
+            let changed = select_all(
+                shard_ids(shards.count()).map(|shard| Box::pin(shards.changes_logged(shard))),
+            );
+            match logs::read_round(shards, &mut merger).await {
+                Ok(()) => succeeded_at = Instant::now(),
+                Err(WatchError::Unavailable) if succeeded_at.elapsed() < OUTAGE_MAX => {
+                    sleep(RETRY_DELAY).await;
+                    continue;
+                }
+                Err(error) => return Err(error),
+            }
+            if self.publish(&mut merger).await > BUSY_RECORDS {
+                sleep(BATCH_DELAY).await;
+            } else if merger.has_caught_up() {
+                let _ = timeout(POLL_INTERVAL, changed).await;
+            } else {
+                yield_now().await;
+            }
+        }
+    }
+
+    /// Publishes the records that `merger` releases, and returns their number.
+    async fn publish(&self, merger: &mut ChangeMerger) -> usize {
+        let mut records = 0;
+        while let Some((shard, record)) = merger.release() {
+            self.topics().publish(shard, &record, merger.cursor());
+            records += 1;
+            if records % RECORDS_PER_YIELD == 0 {
+                self.watcher_ready.notify_one();
+                yield_now().await;
+            }
+        }
+        self.progressed.notify_waiters();
+        self.watcher_ready.notify_one();
+        records
+    }
+}
+
+/// Returns a merger whose cursor splits no transaction.
+///
+/// The first ends may include a finalize without its commit. The second ends include that commit.
+async fn start_merger(shards: &impl Shards) -> Result<ChangeMerger, WatchError> {
+    let mut merger = ChangeMerger::new(logs::ends(shards).await?);
+    let second_ends = logs::ends(shards).await?;
+    while !merger.cursor().covers(&second_ends) {
+        if merger.release().is_none() {
+            logs::read_round(shards, &mut merger).await?;
+        }
+    }
+    Ok(merger)
+}

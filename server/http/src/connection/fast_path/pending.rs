@@ -1,0 +1,206 @@
+//! The response to a simple request that waits for the disk, or for other nodes.
+
+use std::{
+    fmt, io,
+    pin::Pin,
+    task::{Context, Poll, ready},
+};
+
+use bytes::{Buf as _, Bytes};
+use futures_util::future::BoxFuture;
+use http::{Response, StatusCode};
+use http_body::Body as _;
+use tokio::{io::AsyncWrite, time::Instant};
+use trandb_common::{Key, Mutation, Version};
+use trandb_database::{Error, Shards as _, ValueWithTtl};
+use trandb_engine::{Condition, Reply};
+use trandb_telemetry::metrics::RequestLabels;
+use trandb_trace::Recorder;
+
+use super::{
+    super::coalesce::Coalesce,
+    response::{
+        ConnectionHeaders, RESPONSE_BYTES_MAX, VALUE_BYTES_MAX, write_head, write_regular_head,
+        write_value,
+    },
+};
+use crate::{ResponseBody, Service, in_flight::Permit, rejection::Rejection};
+
+/// The result of a request.
+enum Completion {
+    Written(Version),
+    /// A value of at most [`VALUE_BYTES_MAX`].
+    Value(ValueWithTtl),
+    /// Any other result, as the regular path would send it.
+    Regular(Box<Response<ResponseBody>>),
+}
+
+impl Completion {
+    fn error(error: Error) -> Self {
+        Self::Regular(Box::new(Rejection::from(error).into_response()))
+    }
+
+    fn status(&self) -> StatusCode {
+        match self {
+            Self::Written(_) | Self::Value(_) => StatusCode::OK,
+            Self::Regular(response) => response.status(),
+        }
+    }
+}
+
+/// A response that is not sent yet.
+pub(super) struct PendingResponse {
+    state: State,
+    labels: RequestLabels,
+    since: Instant,
+    /// Whether the request has `Connection: keep-alive`.
+    pub(super) wants_keep_alive: bool,
+}
+
+enum State {
+    Waiting(BoxFuture<'static, Completion>),
+    /// The head is written. `chunk` is the unsent part of the body's latest frame.
+    Sending {
+        body: ResponseBody,
+        chunk: Bytes,
+    },
+}
+
+impl PendingResponse {
+    /// Waits until an applied write is durable.
+    pub(super) fn unsynced<S: Service>(app: &S, segment: &str, version: Version) -> Self {
+        let owned = app.clone();
+        Self::new(app, RequestLabels::PUT_KEY, segment, async move {
+            match owned.database().shards().wait_durable().await {
+                Ok(()) => Completion::Written(version),
+                Err(_) => Completion::error(Error::Unknown),
+            }
+        })
+    }
+
+    /// Reads a key.
+    pub(super) fn read<S: Service>(app: &S, segment: &str, key: Key) -> Self {
+        let owned = app.clone();
+        Self::new(app, RequestLabels::GET_KEY, segment, async move {
+            let is_small = |bytes| bytes <= VALUE_BYTES_MAX && owned.in_flight().has_room(bytes);
+            match owned.database().get_with_ttl(&key).await {
+                Ok(Some(found)) if is_small(found.0.value.len()) => Completion::Value(found),
+                Ok(found) => Completion::Regular(Box::new(owned.read_response(&key, found))),
+                Err(error) => Completion::error(error),
+            }
+        })
+    }
+
+    /// Carries out a put or an addition, whose body is in flight until then.
+    pub(super) fn write<S: Service>(app: &S, segment: &str, write: Mutation, body: Permit) -> Self {
+        let labels = if write.is_update() {
+            RequestLabels::ADD
+        } else {
+            RequestLabels::PUT_KEY
+        };
+        let owned = app.clone();
+        Self::new(app, labels, segment, async move {
+            let _body = body;
+            match owned.database().write(write, Condition::default()).await {
+                Ok(Reply::Written(version)) => Completion::Written(version),
+                Ok(Reply::Updated(sum)) => Completion::Value((sum, None)),
+                Ok(other) => unreachable!("a put or an addition is answered by {other:?}"),
+                Err(error) => Completion::error(error),
+            }
+        })
+    }
+
+    fn new<S: Service>(
+        app: &S,
+        labels: RequestLabels,
+        segment: &str,
+        request: impl Future<Output = Completion> + Send + 'static,
+    ) -> Self {
+        let path = || labels.route.replace("{key}", segment);
+        let request: BoxFuture<'static, _> = Box::pin(request);
+        let request = match app.telemetry().observe(labels, None, path) {
+            None => request,
+            Some(observation) => Box::pin(async move {
+                let (completion, spans) = Recorder::run(request).await;
+                observation.finish(completion.status(), spans);
+                completion
+            }),
+        };
+        Self {
+            state: State::Waiting(request),
+            labels,
+            since: Instant::now(),
+            wants_keep_alive: false,
+        }
+    }
+
+    /// Waits for the result, and writes the response to `stream`. Earlier responses are sent first.
+    pub(super) fn poll_respond<S: Service>(
+        &mut self,
+        cx: &mut Context<'_>,
+        app: &S,
+        stream: &mut Coalesce<impl AsyncWrite + Unpin>,
+        connection: ConnectionHeaders<'_>,
+    ) -> Poll<io::Result<()>> {
+        if let State::Waiting(request) = &mut self.state {
+            ready!(stream.poll_send_buffered(cx))?;
+            let output = ready!(stream.poll_reserve(cx, RESPONSE_BYTES_MAX))?;
+            let completion = ready!(request.as_mut().poll(cx));
+            let metrics = app.metrics();
+            metrics.record_wait(self.labels, self.since.elapsed());
+            match completion {
+                Completion::Written(version) => {
+                    metrics.record_success(self.labels);
+                    write_head(output, version, "", connection, 0);
+                }
+                Completion::Value((found, ttl)) => {
+                    metrics.record_success(self.labels);
+                    write_value(output, &found, ttl, connection);
+                }
+                Completion::Regular(response) => {
+                    metrics.record_response(self.labels, &response);
+                    write_regular_head(output, &response, connection);
+                    self.state = State::Sending {
+                        body: response.into_body(),
+                        chunk: Bytes::new(),
+                    };
+                }
+            }
+        }
+        match &mut self.state {
+            State::Waiting(_) => Poll::Ready(Ok(())),
+            State::Sending { body, chunk } => poll_send_body(cx, body, chunk, stream),
+        }
+    }
+}
+
+fn poll_send_body(
+    cx: &mut Context<'_>,
+    body: &mut ResponseBody,
+    chunk: &mut Bytes,
+    stream: &mut Coalesce<impl AsyncWrite + Unpin>,
+) -> Poll<io::Result<()>> {
+    loop {
+        while !chunk.is_empty() {
+            match ready!(Pin::new(&mut *stream).poll_write(cx, chunk))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                written => chunk.advance(written),
+            }
+        }
+        let Some(frame) = ready!(Pin::new(&mut *body).poll_frame(cx)) else {
+            return stream.poll_send_all(cx);
+        };
+        *chunk = frame
+            .map_err(io::Error::other)?
+            .into_data()
+            .unwrap_or_default();
+    }
+}
+
+impl fmt::Debug for PendingResponse {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("PendingResponse")
+            .field(&self.labels)
+            .finish()
+    }
+}

@@ -1,0 +1,472 @@
+//! Simple requests: GET, PUT or `add` of one key, answered from bytes to bytes.
+
+use std::mem::MaybeUninit;
+
+use httparse::{Header, Status};
+use trandb_common::{Key, Mutation, Ttl, Update, Value, mutation::parse_integer, path};
+use trandb_database::{Shards as _, Written};
+use trandb_engine::Reply;
+use trandb_security::{Right, TokenCache};
+use trandb_telemetry::metrics::RequestLabels;
+
+use super::{
+    pending::PendingResponse,
+    response::{ConnectionHeaders, VALUE_BYTES_MAX, write_head, write_value},
+};
+use crate::{Service, key_action};
+
+/// More headers than ordinary clients and their proxies send.
+const HEADERS_MAX: usize = 32;
+
+/// Headers that do not affect the response to a simple request. Any other header makes a request not simple.
+const IGNORED_HEADERS: [&str; 14] = [
+    "user-agent",
+    "accept",
+    "accept-encoding",
+    "accept-language",
+    "content-type",
+    "cache-control",
+    "pragma",
+    "forwarded",
+    "via",
+    "x-forwarded-for",
+    "x-forwarded-host",
+    "x-forwarded-proto",
+    "x-real-ip",
+    "tracestate",
+];
+
+/// The first request in the input.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum ParsedHead<'a> {
+    /// The head is incomplete.
+    Partial,
+    /// A complete simple request and its length in bytes.
+    Simple(SimpleRequest<'a>, usize),
+    /// Another request and its length in bytes. Its body may be incomplete.
+    Other(u64),
+    /// The end of the request is unknown, or this is no request: only hyper can tell.
+    UnknownLength,
+}
+
+/// A simple request.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct SimpleRequest<'a> {
+    /// The key, percent-encoded.
+    pub(super) segment: &'a str,
+    action: Action<'a>,
+    ttl: Option<Ttl>,
+    /// The only `Host` header.
+    pub(super) host: &'a [u8],
+    /// Whether the request has `Connection: keep-alive`.
+    pub(super) wants_keep_alive: bool,
+    /// The only `Authorization` header.
+    authorization: Option<&'a [u8]>,
+    has_traceparent: bool,
+    /// Whether the segment differs from the key.
+    has_escapes: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Action<'a> {
+    Get,
+    Put(&'a [u8]),
+    Add(i64),
+}
+
+impl<'a> ParsedHead<'a> {
+    pub(super) fn parse(input: &'a [u8]) -> Self {
+        // The common case after the only request in the input.
+        if input.is_empty() {
+            return Self::Partial;
+        }
+        let mut headers = [const { MaybeUninit::uninit() }; HEADERS_MAX];
+        let mut head = httparse::Request::new(&mut []);
+        let head_bytes = match head.parse_with_uninit_headers(input, &mut headers) {
+            Ok(Status::Complete(bytes)) => bytes,
+            Ok(Status::Partial) => return Self::Partial,
+            Err(_) => return Self::UnknownLength,
+        };
+        let segment = match head.method {
+            Some("POST") => head
+                .path
+                .and_then(key_action)
+                .and_then(|(segment, action)| (action == "add").then_some(segment)),
+            // A further slash is no `pchar`, which saves the search of `key_segment`.
+            _ => head
+                .path
+                .and_then(|path| path.strip_prefix(path::KEYS)?.strip_prefix('/')),
+        };
+        let classes = segment.map_or(NO_PCHAR, character_classes);
+        let segment = segment.filter(|_| classes & NO_PCHAR == 0);
+        let Some(headers) = ParsedHeaders::parse(head.headers, segment.is_some()) else {
+            return Self::UnknownLength;
+        };
+        let content_length = headers.content_length;
+        let (1, Some(bytes)) = (
+            head.version.unwrap_or_default(),
+            content_length.unwrap_or(0).checked_add(head_bytes as u64),
+        ) else {
+            return Self::UnknownLength;
+        };
+        let simple = || {
+            let segment = segment?;
+            let body = input.get(head_bytes..usize::try_from(bytes).ok()?)?;
+            let action = match (head.method?, content_length) {
+                ("GET", None) => Action::Get,
+                ("PUT", Some(_)) => Action::Put(body),
+                ("POST", None | Some(0)) => Action::Add(1),
+                ("POST", _) => Action::Add(parse_integer(body)?),
+                _ => return None,
+            };
+            let request = SimpleRequest {
+                segment,
+                action,
+                ttl: headers.ttl,
+                host: headers.host?,
+                wants_keep_alive: headers.wants_keep_alive,
+                authorization: headers.authorization,
+                has_traceparent: headers.has_traceparent,
+                has_escapes: classes & ESCAPE != 0,
+            };
+            Some(Self::Simple(request, head_bytes + body.len()))
+        };
+        let simple = if headers.is_simple { simple() } else { None };
+        simple.unwrap_or(Self::Other(bytes))
+    }
+}
+
+/// The headers of a request that matter here.
+struct ParsedHeaders<'a> {
+    content_length: Option<u64>,
+    ttl: Option<Ttl>,
+    host: Option<&'a [u8]>,
+    authorization: Option<&'a [u8]>,
+    has_traceparent: bool,
+    /// Whether the request has `Connection: keep-alive`.
+    wants_keep_alive: bool,
+    /// Whether all other headers can be ignored.
+    is_simple: bool,
+}
+
+impl<'a> ParsedHeaders<'a> {
+    /// Returns `None` if the end of the request or of the connection depends on more than a length.
+    fn parse(headers: &[Header<'a>], may_be_simple: bool) -> Option<Self> {
+        const FRAMING: [&str; 3] = ["transfer-encoding", "expect", "upgrade"];
+        let mut parsed = Self {
+            content_length: None,
+            ttl: None,
+            host: None,
+            authorization: None,
+            has_traceparent: false,
+            wants_keep_alive: false,
+            is_simple: may_be_simple,
+        };
+        for Header { name, value } in headers {
+            let is = |known: &&str| name.eq_ignore_ascii_case(known);
+            if is(&"content-length") {
+                if parsed.content_length.is_some() {
+                    return None;
+                }
+                parsed.content_length = Some(parse_decimal(value)?);
+            } else if is(&"connection") {
+                if !value.eq_ignore_ascii_case(b"keep-alive") {
+                    return None;
+                }
+                parsed.wants_keep_alive = true;
+            } else if is(&"host") {
+                // A second Host is an error, which the regular path reports.
+                parsed.is_simple &= parsed.host.is_none();
+                parsed.host = Some(value);
+            } else if is(&"authorization") {
+                parsed.is_simple &= parsed.authorization.is_none();
+                parsed.authorization = Some(value);
+            } else if is(&"ttl") {
+                let ttl = str::from_utf8(value)
+                    .ok()
+                    .and_then(|text| text.parse().ok());
+                parsed.is_simple &= parsed.ttl.is_none() && ttl.is_some();
+                parsed.ttl = ttl;
+            } else if is(&"traceparent") {
+                parsed.has_traceparent = true;
+            } else if FRAMING.iter().any(is) {
+                return None;
+            } else if parsed.is_simple && !IGNORED_HEADERS.iter().any(is) {
+                parsed.is_simple = false;
+            }
+        }
+        Some(parsed)
+    }
+}
+
+fn parse_decimal(digits: &[u8]) -> Option<u64> {
+    let append = |number: u64, digit: &u8| {
+        let digit = char::from(*digit).to_digit(10)?;
+        number.checked_mul(10)?.checked_add(digit.into())
+    };
+    digits
+        .iter()
+        .try_fold(0, append)
+        .filter(|_| !digits.is_empty())
+}
+
+/// A character that a segment may not contain (RFC 3986, `pchar`). hyper decides about such paths.
+const NO_PCHAR: u8 = 1;
+/// The percent sign.
+const ESCAPE: u8 = 2;
+
+/// Returns the union of the classes of a segment's characters.
+fn character_classes(segment: &str) -> u8 {
+    const CLASSES: [u8; 256] = {
+        let (mut table, mut byte) = ([NO_PCHAR; 256], 0_u8);
+        while byte.is_ascii() {
+            table[byte as usize] = match byte {
+                b'%' => ESCAPE,
+                b'!'
+                | b'$'..=b'.'
+                | b'0'..=b';'
+                | b'='
+                | b'@'..=b'Z'
+                | b'_'
+                | b'a'..=b'z'
+                | b'~' => 0,
+                _ => NO_PCHAR,
+            };
+            byte += 1;
+        }
+        table
+    };
+    segment
+        .bytes()
+        .fold(0, |classes, byte| classes | CLASSES[usize::from(byte)])
+}
+
+/// The result of a simple request.
+#[derive(Debug)]
+pub(super) enum Handled {
+    /// Nothing was done.
+    No,
+    /// The response is in the output.
+    Responded,
+    /// The request is under way.
+    Pending(PendingResponse),
+}
+
+impl SimpleRequest<'_> {
+    /// Carries out the request, or begins to. A response appended to `output` has at most
+    /// [`RESPONSE_BYTES_MAX`](super::response::RESPONSE_BYTES_MAX) bytes.
+    pub(super) fn handle<S: Service>(
+        &self,
+        app: &S,
+        tokens: &mut TokenCache,
+        connection: ConnectionHeaders<'_>,
+        output: &mut Vec<u8>,
+    ) -> Handled {
+        let key = if self.has_escapes {
+            path::decode_key(self.segment)
+        } else {
+            Key::new(self.segment)
+        };
+        let Ok(key) = key else {
+            return Handled::No;
+        };
+        if app.refuses_data() {
+            return Handled::No;
+        }
+        let right = match self.action {
+            Action::Get => Right::Read,
+            Action::Put(_) => Right::Write,
+            Action::Add(_) => Right::Update,
+        };
+        if !app
+            .access()
+            .admits_unmetered(tokens, self.authorization, right, key.as_str())
+            || app.telemetry().may_sample(self.has_traceparent)
+        {
+            return Handled::No;
+        }
+        let handled = if S::Shards::HAS_TRY_OPS {
+            self.try_respond(app, key, connection, output)
+        } else {
+            self.begin(app, key).map(Handled::Pending)
+        };
+        handled.unwrap_or(Handled::No)
+    }
+
+    /// Carries out the request if it succeeds without waiting for a lock.
+    fn try_respond<S: Service>(
+        &self,
+        app: &S,
+        key: Key,
+        connection: ConnectionHeaders<'_>,
+        output: &mut Vec<u8>,
+    ) -> Option<Handled> {
+        match self.action {
+            Action::Get => {
+                let shard = app.database().shard_of(&key);
+                let (found, ttl) = app.database().try_get(shard, &key)??;
+                let bytes = found.value.len();
+                if bytes > VALUE_BYTES_MAX || !app.in_flight().has_room(bytes) {
+                    return None;
+                }
+                app.metrics().record_success(RequestLabels::GET_KEY);
+                app.database().count_read(shard);
+                write_value(output, &found, ttl, connection);
+            }
+            Action::Add(amount) => {
+                let Reply::Updated(sum) = app.database().try_mutate(self.addition(key, amount))?
+                else {
+                    return None;
+                };
+                app.metrics().record_success(RequestLabels::ADD);
+                write_value(output, &sum, None, connection);
+            }
+            Action::Put(bytes) => {
+                if !app.in_flight().has_room(bytes.len()) {
+                    return None;
+                }
+                let value = Value::copy_from(bytes).ok()?;
+                let version = match app.database().try_put(key, value, self.ttl)? {
+                    Written::Settled(version) => version,
+                    Written::Unsynced(version) => {
+                        let pending = PendingResponse::unsynced(app, self.segment, version);
+                        return Some(Handled::Pending(pending));
+                    }
+                };
+                app.metrics().record_success(RequestLabels::PUT_KEY);
+                write_head(output, version, "", connection, 0);
+            }
+        }
+        Some(Handled::Responded)
+    }
+
+    /// Begins the request at shards that always wait, unless its body exceeds a limit.
+    fn begin<S: Service>(&self, app: &S, key: Key) -> Option<PendingResponse> {
+        let (write, bytes) = match self.action {
+            Action::Get => return Some(PendingResponse::read(app, self.segment, key)),
+            Action::Add(amount) => (self.addition(key, amount), 0),
+            Action::Put(bytes) => (
+                Mutation::put(key, Value::copy_from(bytes).ok()?, self.ttl),
+                bytes.len(),
+            ),
+        };
+        let body = app.in_flight().try_acquire(bytes as u64)?;
+        Some(PendingResponse::write(app, self.segment, write, body))
+    }
+
+    fn addition(&self, key: Key, amount: i64) -> Mutation {
+        Mutation::Update {
+            key,
+            update: Update::Add(amount),
+            ttl: self.ttl,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(line: &str, headers: &str, body: &str) -> String {
+        let request = format!("{line} HTTP/1.1\r\nhost: h\r\n{headers}\r\n{body}");
+        let parsed = ParsedHead::parse(request.as_bytes());
+        match &parsed {
+            ParsedHead::Simple(_, bytes) => assert_eq!(*bytes, request.len()),
+            ParsedHead::Other(bytes) => assert_eq!(*bytes, request.len() as u64),
+            _ => {}
+        }
+        format!("{parsed:?}")
+    }
+
+    #[test]
+    fn simple_get_and_put_are_recognized() {
+        let parsed = parse(
+            "GET /keys/user:1",
+            "Accept: */*\r\nconnection: Keep-Alive\r\n",
+            "",
+        );
+        assert!(
+            parsed.starts_with("Simple(SimpleRequest { segment: \"user:1\", action: Get, ")
+                && parsed.contains("wants_keep_alive: true"),
+            "{parsed}"
+        );
+        let parsed = parse("PUT /keys/%C3%A4", "Content-Length: 5\r\n", "value");
+        let value = format!("action: Put({:?})", b"value");
+        assert!(
+            parsed.contains("\"%C3%A4\"") && parsed.contains(&value),
+            "{parsed}"
+        );
+    }
+
+    #[test]
+    fn other_requests_are_not_simple() {
+        for (line, headers, body) in [
+            ("DELETE /keys/a", "", ""),
+            ("HEAD /keys/a", "", ""),
+            ("GET /keys", "", ""),
+            ("GET /keys/a/b", "", ""),
+            ("GET /keys/a?b", "", ""),
+            ("GET /keys/a\"b", "", ""),
+            ("GET /keys/a", "content-length: 1\r\n", "x"),
+            ("PUT /keys/a", "", ""),
+            ("PUT /keys/a", "if-match: *\r\ncontent-length: 1\r\n", "x"),
+            (
+                "PUT /keys/a",
+                "content-length: 1\r\ncontent-encoding: gzip\r\n",
+                "x",
+            ),
+            (
+                "PUT /keys/a",
+                "idempotency-key: 1\r\ncontent-length: 1\r\n",
+                "x",
+            ),
+            ("GET /keys/a", "x-request-id: 1\r\n", ""),
+            ("GET /keys/a", "host: h\r\n", ""),
+        ] {
+            let parsed = parse(line, headers, body);
+            assert!(parsed.starts_with("Other("), "{line} {headers:?}: {parsed}");
+        }
+    }
+
+    #[test]
+    fn request_without_host_is_not_simple() {
+        let request = b"GET /keys/a HTTP/1.1\r\n\r\n";
+        assert_eq!(
+            ParsedHead::parse(request),
+            ParsedHead::Other(request.len() as u64)
+        );
+    }
+
+    /// A wrong guess would allow request smuggling.
+    #[test]
+    fn ambiguous_framing_is_left_to_hyper() {
+        for headers in [
+            "transfer-encoding: chunked\r\ncontent-length: 1\r\n",
+            "content-length: 1\r\ncontent-length: 1\r\n",
+            "content-length: +1\r\n",
+            "content-length: 1, 1\r\n",
+            "content-length: \r\n",
+            "content-length: 18446744073709551615\r\n",
+            "content-length : 1\r\n",
+            "expect: 100-continue\r\ncontent-length: 1\r\n",
+            "connection: close\r\n",
+            "connection: upgrade\r\nupgrade: h2c\r\n",
+        ] {
+            assert_eq!(
+                parse("PUT /keys/a", headers, "x"),
+                "UnknownLength",
+                "{headers:?}"
+            );
+        }
+        assert_eq!(
+            ParsedHead::parse(b"GET /keys/a HTTP/1.0\r\n\r\n"),
+            ParsedHead::UnknownLength
+        );
+        assert_eq!(
+            ParsedHead::parse(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"),
+            ParsedHead::UnknownLength
+        );
+        let many = "a: b\r\n".repeat(HEADERS_MAX);
+        assert_eq!(parse("GET /keys/a", &many, ""), "UnknownLength");
+    }
+}

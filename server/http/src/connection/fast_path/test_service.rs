@@ -1,0 +1,82 @@
+//! A service for tests that stand in for hyper, so that no request reaches a handler.
+
+use std::{num::NonZeroU16, sync::Arc};
+
+use http::{Response, request};
+use trandb_common::Key;
+use trandb_database::{Database, ValueWithTtl, transactions::TransactionContext};
+use trandb_local::{LocalShards, MemoryBudget};
+use trandb_security::AccessControl;
+use trandb_telemetry::{metrics::Metrics, traces::Telemetry};
+
+use crate::{
+    Arrival, Phase, RequestBody, ResponseBody, ResponseFuture, Service, in_flight::InFlightBytes,
+};
+
+#[derive(Clone)]
+pub(super) struct WithoutHandlers {
+    database: Arc<Database<LocalShards>>,
+    in_flight: Arc<InFlightBytes>,
+    metrics: Arc<Metrics>,
+    access: AccessControl,
+    telemetry: Telemetry,
+}
+
+impl WithoutHandlers {
+    pub(super) fn new() -> Self {
+        let shards = LocalShards::new(NonZeroU16::MIN, 1, Arc::new(MemoryBudget::new(1 << 20)));
+        Self {
+            database: Arc::new(Database::new(shards, TransactionContext::new(1, 0))),
+            in_flight: InFlightBytes::new(1 << 20),
+            metrics: Arc::default(),
+            access: AccessControl::default(),
+            telemetry: Telemetry::default(),
+        }
+    }
+}
+
+impl Service for WithoutHandlers {
+    type Shards = LocalShards;
+
+    fn handle_parts<B: RequestBody>(&self, _: request::Parts, _: B, _: Arrival) -> ResponseFuture {
+        unreachable!("only hyper calls a handler")
+    }
+
+    fn read_response(&self, _: &Key, _: Option<ValueWithTtl>) -> Response<ResponseBody> {
+        unreachable!("no read of local shards is pending")
+    }
+
+    fn is_health_path(_: &str) -> bool {
+        false
+    }
+
+    fn enter(&self, _: Phase) {}
+
+    fn is_draining(&self) -> bool {
+        false
+    }
+
+    fn refuses_data(&self) -> bool {
+        false
+    }
+
+    fn database(&self) -> &Database<LocalShards> {
+        &self.database
+    }
+
+    fn in_flight(&self) -> &Arc<InFlightBytes> {
+        &self.in_flight
+    }
+
+    fn metrics(&self) -> &Metrics {
+        &self.metrics
+    }
+
+    fn access(&self) -> &AccessControl {
+        &self.access
+    }
+
+    fn telemetry(&self) -> &Telemetry {
+        &self.telemetry
+    }
+}

@@ -1,0 +1,209 @@
+//! The errors of the database as problems. Each says what became of the write, and what to do.
+
+use trandb_common::{
+    ErrorCode, MutationError, Problem,
+    limits::{self, TRANSACTION_BYTES_MAX},
+    wire::transaction::FailedCheck,
+};
+use trandb_database::{
+    self as database, backup::BackupError, cluster_admin::AdminError, shards::ShardError,
+    transactions, watch::WatchError,
+};
+
+use crate::rejection::{Rejection, to_sentence};
+
+/// The problem of a write that does not apply to the value of its key.
+fn inapplicable(error: MutationError) -> Problem {
+    let problem = Problem::new(
+        error.code(),
+        format!("{} This request changed nothing.", to_sentence(&error)),
+    );
+    if error == MutationError::ValueTooLarge {
+        problem.with_limit(limits::VALUE_BYTES_MAX, None)
+    } else {
+        problem
+    }
+}
+
+impl From<database::Error> for Rejection {
+    fn from(error: database::Error) -> Self {
+        match error {
+            database::Error::LockTimeout => Self::new(
+                ErrorCode::LockTimeout,
+                "The key stayed locked for one second. This request changed nothing. Try again.",
+            ),
+            database::Error::MemoryFull { limit, used } => {
+                let mut problem = Problem::new(
+                    ErrorCode::MemoryFull,
+                    "The stored data has reached the memory limit. This request changed nothing. Reads and \
+                     deletes still work. Delete keys, or raise the server's memory limit.",
+                );
+                (problem.limit, problem.actual) = (Some(limit), Some(used));
+                problem.into()
+            }
+            database::Error::DiskFull => Self::new(
+                ErrorCode::DiskFull,
+                "A server's disk is full. This request changed nothing. Values are refused until keys are \
+                 deleted, or space is freed on the disk of the data directory. A delete or a read is refused \
+                 only until a snapshot has shortened the log: try it again, and free space if that lasts.",
+            ),
+            database::Error::ShardUnavailable => Self::new(
+                ErrorCode::ShardUnavailable,
+                "The key's shard is unreachable, has no majority, or its disk is stalled or full. This request \
+                 changed nothing. Try again.",
+            ),
+            database::Error::Inapplicable(error) => inapplicable(error).into(),
+            database::Error::ProtocolTooOld => Self::new(
+                ErrorCode::NotReady,
+                "This request needs protocol version 4, and changed nothing. Upgrade all nodes, and start them \
+                 without --hold-version.",
+            ),
+            database::Error::Unknown => Self::new(
+                ErrorCode::OutcomeUnknown,
+                "The write may have taken effect, or may still do so. Read the key to find out. A write with \
+                 an Idempotency-Key can be retried.",
+            ),
+            // If a write arrives twice, the second copy fails because of the first.
+            database::Error::PreconditionFailed(current) => Self::precondition_failed(current)
+                .with_detail(
+                    "This request changed nothing, but an earlier copy of it may have, if a proxy or client \
+                     sent one. Read the key again.",
+                ),
+        }
+    }
+}
+
+/// Status 409 with the checks that have failed.
+pub fn conflict(detail: &str, failed: Vec<FailedCheck>) -> Rejection {
+    let mut problem = Problem::new(ErrorCode::Conflict, detail);
+    problem.failed = Some(failed);
+    problem.into()
+}
+
+impl From<transactions::Error> for Rejection {
+    fn from(error: transactions::Error) -> Self {
+        match error {
+            transactions::Error::Conflict(failed) => {
+                let detail = match failed.as_slice() {
+                    [] => {
+                        "The transaction with this id was aborted earlier, and the id cannot be used again. \
+                         Send it with a new id."
+                    }
+                    _ => {
+                        "The versions of some keys do not match the checks. This request changed nothing. \
+                         Read the keys again."
+                    }
+                };
+                conflict(detail, failed)
+            }
+            transactions::Error::TooMuchRead { bytes } => {
+                let limit = TRANSACTION_BYTES_MAX as u64;
+                let detail = format!(
+                    "The values that a transaction reads may have at most {limit} bytes in total. These have \
+                     {bytes}. This request changed nothing. Split the reads into several transactions."
+                );
+                let mut problem = Problem::new(ErrorCode::TransactionTooLarge, detail);
+                (problem.limit, problem.actual) = (Some(limit), Some(bytes));
+                problem.into()
+            }
+            transactions::Error::Inapplicable { write, error } => {
+                let (at, problem) = (format!("writes[{write}]"), inapplicable(error));
+                Problem {
+                    detail: format!("{at}: {}", problem.detail),
+                    at: Some(at),
+                    ..problem
+                }
+                .into()
+            }
+            transactions::Error::ProtocolTooOld => database::Error::ProtocolTooOld.into(),
+            transactions::Error::IdReused => Self::new(
+                ErrorCode::IdReused,
+                "A transaction with another body already has this id. This one had no effect. Use a new id \
+                 for every transaction.",
+            ),
+            transactions::Error::LockTimeout => Self::new(
+                ErrorCode::LockTimeout,
+                "Other transactions kept the keys locked until the timeout. This request changed nothing. \
+                 Try again.",
+            ),
+            transactions::Error::ShardUnavailable => Self::new(
+                ErrorCode::ShardUnavailable,
+                "A shard did not respond. This request changed nothing. Try again.",
+            ),
+            transactions::Error::Overloaded => Self::new(
+                ErrorCode::Overloaded,
+                "A shard has no room for the outcome of another transaction. This request changed nothing. \
+                 Try again later. Outcomes with an id are kept for ten minutes: acknowledge them, send \
+                 transactions without an id, or give the server more memory.",
+            ),
+            transactions::Error::MemoryFull { limit, used } => {
+                database::Error::MemoryFull { limit, used }.into()
+            }
+            transactions::Error::DiskFull => database::Error::DiskFull.into(),
+            transactions::Error::Unknown {
+                id,
+                has_client_id: promised,
+            } => {
+                let detail = if promised {
+                    "The transaction may have taken effect. Request its outcome at `transaction`, or send it \
+                     again with the same id."
+                } else {
+                    "The transaction may have taken effect. Request its outcome at `transaction`. A \
+                     transaction with an id could be retried."
+                };
+                let mut problem = Problem::new(ErrorCode::OutcomeUnknown, detail);
+                problem.transaction = Some(format!("/transactions/{id}"));
+                problem.into()
+            }
+        }
+    }
+}
+
+impl From<BackupError> for Rejection {
+    fn from(error: BackupError) -> Self {
+        let (code, remedy) = match error {
+            BackupError::ProtocolTooOld => (ErrorCode::ClusterConflict, ""),
+            BackupError::InProgress => (ErrorCode::Overloaded, " Try again later."),
+            BackupError::Shard(ShardError::DiskFull) => (
+                ErrorCode::DiskFull,
+                " Try again when a snapshot has shortened the log. If that lasts, free some space.",
+            ),
+            BackupError::LockTimeout | BackupError::Lost | BackupError::Shard(_) => {
+                (ErrorCode::ShardUnavailable, " Try again.")
+            }
+        };
+        Self::new(code, format!("No backup was taken: {error}.{remedy}"))
+    }
+}
+
+impl From<AdminError> for Rejection {
+    fn from(error: AdminError) -> Self {
+        let code = match error {
+            AdminError::LastMember
+            | AdminError::CannotLead
+            | AdminError::MemberAlive(_)
+            | AdminError::WouldStartEmpty(_)
+            | AdminError::SurvivorRemoved(_)
+            | AdminError::MayHoldNewerData(_) => ErrorCode::ClusterConflict,
+            AdminError::UnknownMember => ErrorCode::MemberNotFound,
+            AdminError::UnknownShard => ErrorCode::InvalidQuery,
+            AdminError::AlreadyRecovered | AdminError::Unknown => ErrorCode::OutcomeUnknown,
+        };
+        Self::new(code, to_sentence(&error))
+    }
+}
+
+/// The problem of a watch that cannot begin or go on.
+pub fn watch_problem(error: WatchError) -> Problem {
+    match error {
+        WatchError::CursorExpired => Problem::new(
+            ErrorCode::CursorExpired,
+            "The changes after this id are no longer retained. To go on without a gap, begin a watch without \
+             an id, read the keys once it is ready, and then apply its events.",
+        ),
+        WatchError::Unavailable => Problem::new(
+            ErrorCode::ShardUnavailable,
+            "A watch needs all shards, and one does not respond or has a full disk. Try again.",
+        ),
+    }
+}

@@ -1,0 +1,112 @@
+//! A limit on the bytes of request and response bodies in flight.
+//!
+//! Requests are either many or large. A limit on their number alone would be too low for small
+//! values, or useless for large ones.
+
+use std::sync::{Arc, atomic::Ordering};
+
+use trandb_database::sync::AtomicU64;
+
+/// The bytes in flight and their limit.
+#[derive(Debug)]
+pub struct InFlightBytes {
+    bytes: AtomicU64,
+    limit: u64,
+}
+
+/// A reservation of bytes, released when it is dropped.
+#[derive(Debug)]
+pub struct Permit {
+    bytes: u64,
+    counter: Arc<InFlightBytes>,
+}
+
+impl InFlightBytes {
+    /// Creates a counter at zero. `limit` is in bytes.
+    pub fn new(limit: u64) -> Arc<Self> {
+        Arc::new(Self {
+            bytes: AtomicU64::new(0),
+            limit,
+        })
+    }
+
+    /// Returns the limit in bytes.
+    pub fn limit(&self) -> u64 {
+        self.limit
+    }
+
+    /// Returns the current bytes in flight.
+    pub fn used(&self) -> u64 {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether `bytes` would currently fit. For bodies that are in flight only during a
+    /// function call.
+    pub fn has_room(&self, bytes: usize) -> bool {
+        bytes == 0 || self.used().saturating_add(bytes as u64) <= self.limit
+    }
+
+    /// Reserves `bytes`, unless that exceeds the limit. 0 bytes always fit.
+    pub fn try_acquire(self: &Arc<Self>, bytes: u64) -> Option<Permit> {
+        self.try_add(bytes).then(|| Permit {
+            bytes,
+            counter: Arc::clone(self),
+        })
+    }
+
+    /// Reserves `bytes` even beyond the limit, for bodies that can no longer be rejected.
+    pub fn force_acquire(self: &Arc<Self>, bytes: u64) -> Permit {
+        self.bytes.fetch_add(bytes, Ordering::Relaxed);
+        Permit {
+            bytes,
+            counter: Arc::clone(self),
+        }
+    }
+
+    fn try_add(&self, bytes: u64) -> bool {
+        // Atomic, so that a rejected reservation never counts against others.
+        let fitting = |now: u64| now.checked_add(bytes).filter(|sum| *sum <= self.limit);
+        bytes == 0
+            || self
+                .bytes
+                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, fitting)
+                .is_ok()
+    }
+}
+
+impl Permit {
+    /// Reserves `bytes` more. Returns `false` and changes nothing if that exceeds the limit.
+    #[must_use]
+    pub fn try_grow(&mut self, bytes: u64) -> bool {
+        let fits = self.counter.try_add(bytes);
+        if fits {
+            self.bytes += bytes;
+        }
+        fits
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        self.counter.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn permit_counts_until_dropped() {
+        let in_flight = InFlightBytes::new(10);
+        let mut permit = in_flight.try_acquire(4).expect("fits");
+        assert!(permit.try_grow(6));
+        assert!(!permit.try_grow(1));
+        assert!(in_flight.try_acquire(1).is_none());
+        assert!(in_flight.try_acquire(0).is_some());
+        assert_eq!(in_flight.used(), 10);
+        drop(permit);
+        assert_eq!(in_flight.used(), 0);
+        assert!(in_flight.try_acquire(10).is_some());
+    }
+}

@@ -1,0 +1,57 @@
+//! JSON request bodies. JSON between systems is UTF-8 (RFC 8259, section 8.1).
+
+use std::str;
+
+/// Decodes a JSON body as UTF-8, without the byte-order mark that some editors add.
+///
+/// # Errors
+///
+/// The reason why the body is not text, as the end of a sentence.
+pub fn decode_utf8(body: &[u8]) -> Result<&str, &'static str> {
+    let body = body.strip_prefix(b"\xef\xbb\xbf").unwrap_or(body);
+    if body.trim_ascii().is_empty() {
+        return Err("it is empty");
+    }
+    // The first two characters of JSON are ASCII. In UTF-16 and UTF-32 one of their bytes is zero.
+    if let [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0, ..] | [_, 0, ..] = body {
+        return Err("it is UTF-16 or UTF-32, and JSON is sent as UTF-8");
+    }
+    str::from_utf8(body).map_err(|_| "it is not UTF-8")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn utf_16(text: &str, bytes_of: fn(u16) -> [u8; 2]) -> Vec<u8> {
+        text.encode_utf16().flat_map(bytes_of).collect()
+    }
+
+    #[test]
+    fn one_utf_8_mark_is_skipped() {
+        assert_eq!(decode_utf8(b"{}"), Ok("{}"));
+        assert_eq!(decode_utf8("\u{feff}{}".as_bytes()), Ok("{}"));
+        assert_eq!(
+            decode_utf8("\u{feff}\u{feff}{}".as_bytes()),
+            Ok("\u{feff}{}")
+        );
+    }
+
+    #[test]
+    fn other_encodings_are_named() {
+        for json in ["{}", "\u{feff}{}"] {
+            for bytes_of in [u16::to_le_bytes, u16::to_be_bytes] {
+                let error = decode_utf8(&utf_16(json, bytes_of)).expect_err(json);
+                assert!(error.contains("UTF-16"), "{error}");
+            }
+        }
+        assert_eq!(decode_utf8(b"{\"\xe4\":1}"), Err("it is not UTF-8"));
+    }
+
+    #[test]
+    fn empty_body_is_reported_as_empty() {
+        for body in ["", "\r\n ", "\u{feff}"] {
+            assert_eq!(decode_utf8(body.as_bytes()), Err("it is empty"));
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! Errors as HTTP responses.
+
+use http::{
+    HeaderValue, Response, StatusCode,
+    header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, ETAG, RETRY_AFTER},
+};
+use trandb_common::{
+    ErrorCode, InvalidKey, Outcome, PROBLEM_CONTENT_TYPE, Problem, ValueTooLarge, Version, limits,
+};
+use trandb_telemetry::metrics::ErrorCodeLabel;
+
+use crate::{ResponseBody, etag};
+
+/// An error response: a problem and the headers that belong to it.
+#[derive(Debug)]
+pub struct Rejection {
+    /// Boxed because it is large and rare.
+    problem: Box<Problem>,
+    allow: Option<Box<str>>,
+}
+
+impl Rejection {
+    /// Creates the response with the status of `code`.
+    pub fn new(code: ErrorCode, detail: impl Into<String>) -> Self {
+        Problem::new(code, detail).into()
+    }
+
+    /// Status 405 with the methods that the path allows.
+    pub fn method_not_allowed(allow: &str) -> Self {
+        let detail = format!("Allowed methods: {allow}.");
+        Self {
+            allow: Some(allow.into()),
+            ..Self::new(ErrorCode::MethodNotAllowed, detail)
+        }
+    }
+
+    /// Status 412 for a key with the version `current`.
+    pub fn precondition_failed(current: Option<Version>) -> Self {
+        let detail = match current {
+            Some(version) => {
+                format!("The key has version {version}, which does not satisfy the condition.")
+            }
+            None => "The key has no value.".to_owned(),
+        };
+        Problem::new(ErrorCode::PreconditionFailed, detail)
+            .with_current_version(current)
+            .into()
+    }
+
+    /// Marks the outcome as unknown: the transaction in question may have been committed.
+    #[must_use]
+    pub fn with_outcome_unknown(mut self) -> Self {
+        self.problem.outcome = Outcome::Unknown;
+        self
+    }
+
+    /// Appends a sentence to the detail.
+    #[must_use]
+    pub fn with_detail(mut self, sentence: &str) -> Self {
+        self.problem.detail.push(' ');
+        self.problem.detail.push_str(sentence);
+        self
+    }
+
+    /// Converts the rejection into a response.
+    pub fn into_response(self) -> Response<ResponseBody> {
+        let Self { problem, allow } = self;
+        // A problem has only text and numbers: serialization cannot fail.
+        let json = serde_json::to_vec(&problem).unwrap_or_default();
+        let mut response = Response::new(ResponseBody::from(json));
+        *response.status_mut() =
+            StatusCode::from_u16(problem.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+        let headers = response.headers_mut();
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static(PROBLEM_CONTENT_TYPE));
+        headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+        if let Some(milliseconds) = problem.retry_after_ms {
+            headers.insert(RETRY_AFTER, HeaderValue::from(milliseconds.div_ceil(1000)));
+        }
+        if let Some(Ok(allow)) = allow.as_deref().map(HeaderValue::from_str) {
+            headers.insert(ALLOW, allow);
+        }
+        if let Some(Some(current)) = problem.current_version {
+            headers.insert(ETAG, etag(current));
+        }
+        response
+            .extensions_mut()
+            .insert(ErrorCodeLabel(problem.code));
+        response
+    }
+}
+
+impl From<Problem> for Rejection {
+    fn from(problem: Problem) -> Self {
+        Self {
+            problem: Box::new(problem),
+            allow: None,
+        }
+    }
+}
+
+impl From<Rejection> for axum::response::Response {
+    fn from(rejection: Rejection) -> Self {
+        rejection.into_response().map(axum::body::Body::new)
+    }
+}
+
+impl axum::response::IntoResponse for Rejection {
+    fn into_response(self) -> axum::response::Response {
+        self.into()
+    }
+}
+
+/// An invalid key in a path.
+impl From<InvalidKey> for Rejection {
+    fn from(error: InvalidKey) -> Self {
+        let detail = to_sentence(&error);
+        match error {
+            InvalidKey::TooLong { actual } => Problem::new(ErrorCode::KeyTooLongInPath, detail)
+                .with_limit(limits::KEY_BYTES_MAX, u64::try_from(actual).ok())
+                .into(),
+            InvalidKey::NotUtf8 => Self::new(ErrorCode::InvalidUtf8, detail),
+            InvalidKey::Empty | InvalidKey::DotSegment | InvalidKey::BadEscape => {
+                Self::new(ErrorCode::InvalidKey, detail)
+            }
+        }
+    }
+}
+
+/// Formats an error as a sentence.
+pub(crate) fn to_sentence(error: &impl std::fmt::Display) -> String {
+    let mut text = format!("{error}.");
+    if let Some(first) = text.get_mut(..1) {
+        first.make_ascii_uppercase();
+    }
+    text
+}
+
+impl From<ValueTooLarge> for Rejection {
+    fn from(error: ValueTooLarge) -> Self {
+        value_too_large(u64::try_from(error.actual).ok())
+    }
+}
+
+/// Status 413. `actual` is the size in bytes, if known.
+pub(crate) fn value_too_large(actual: Option<u64>) -> Rejection {
+    let detail = format!(
+        "A value may have at most {} bytes.",
+        limits::VALUE_BYTES_MAX
+    );
+    Problem::new(ErrorCode::ValueTooLarge, detail)
+        .with_limit(limits::VALUE_BYTES_MAX, actual)
+        .into()
+}

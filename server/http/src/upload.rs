@@ -1,0 +1,376 @@
+//! Request bodies from clients that may be slow, faulty or disconnected.
+
+use std::{
+    future::poll_fn,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use http_body::{Frame, SizeHint};
+use tokio::{
+    runtime::Handle,
+    time::{Instant, timeout_at},
+};
+use trandb_common::{
+    ErrorCode, Value,
+    limits::{TRANSACTION_BODY_BYTES_MAX, VALUE_BYTES_MAX},
+};
+use trandb_security::Principal;
+use trandb_trace::{Instrument as _, Stage};
+
+use super::{
+    RequestBody,
+    rejection::{Rejection, value_too_large},
+};
+use crate::in_flight::{InFlightBytes, Permit};
+
+/// A body must deliver this many bytes within each timeout.
+const PROGRESS_BYTES: usize = 16 * 1024;
+
+/// Upper bound of the memory reserved for a declared length, which costs a client nothing.
+const INITIAL_CAPACITY_MAX: usize = 64 * 1024;
+
+/// The deadline for the next [`PROGRESS_BYTES`] of a body.
+///
+/// Each such amount of progress restarts the timeout. A large upload over a slow line succeeds, and one that
+/// only trickles does not.
+struct ProgressDeadline {
+    timeout: Duration,
+    deadline: Instant,
+    /// Bytes received since the timeout was restarted.
+    bytes: usize,
+}
+
+impl ProgressDeadline {
+    /// Starts the timeout.
+    fn new(timeout: Duration) -> Self {
+        Self {
+            timeout,
+            deadline: Instant::now() + timeout,
+            bytes: 0,
+        }
+    }
+
+    fn record_bytes(&mut self, bytes: usize) {
+        self.bytes += bytes;
+        if self.bytes >= PROGRESS_BYTES {
+            *self = Self::new(self.timeout);
+        }
+    }
+}
+
+/// A request body that is being received.
+///
+/// Dropping it discards the unread rest in the background. A client that sends its whole body before it
+/// reads the response would otherwise see a connection reset instead of an error.
+pub struct IncomingBody<B: RequestBody> {
+    /// `None` after its end.
+    body: Option<B>,
+    is_sending: bool,
+    /// The client that is charged for each chunk.
+    payer: Option<Box<Principal>>,
+}
+
+impl<B: RequestBody> IncomingBody<B> {
+    /// With `Expect: 100-continue` the client sends nothing until hyper polls the body.
+    pub fn new(body: B, expects_continue: bool) -> Self {
+        Self {
+            body: Some(body),
+            is_sending: !expects_continue,
+            payer: None,
+        }
+    }
+
+    /// Counts the request against a client's rate. A body without a declared length counts as it arrives.
+    pub fn charge_to(&mut self, payer: &Principal) {
+        let length = self.content_length();
+        payer.charge(1, length.unwrap_or(0));
+        self.payer = length.is_none().then(|| Box::new(payer.clone()));
+    }
+
+    /// Drops the body without reading it. If more of it is on its way, the connection closes.
+    pub fn abandon(&mut self) {
+        self.body = None;
+    }
+
+    /// The `Content-Length`, if there is one.
+    pub fn content_length(&self) -> Option<u64> {
+        self.body.as_ref()?.size_hint().exact()
+    }
+}
+
+impl<B: RequestBody> http_body::Body for IncomingBody<B> {
+    type Data = Bytes;
+    type Error = B::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
+        self.is_sending = true;
+        let Some(body) = &mut self.body else {
+            return Poll::Ready(None);
+        };
+        let frame = ready!(Pin::new(body).poll_frame(cx));
+        match &frame {
+            Some(Ok(frame)) => {
+                if let (Some(payer), Some(data)) = (&self.payer, frame.data_ref()) {
+                    payer.charge(1, data.len() as u64);
+                }
+            }
+            Some(Err(_)) | None => self.body = None,
+        }
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.as_ref().is_none_or(B::is_end_stream)
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.as_ref().map(B::size_hint).unwrap_or_default()
+    }
+}
+
+impl<B: RequestBody> Drop for IncomingBody<B> {
+    fn drop(&mut self) {
+        let is_coming = |body: &B| self.is_sending && !body.is_end_stream();
+        if let Some(body) = self.body.take().filter(is_coming)
+            && let Ok(runtime) = Handle::try_current()
+        {
+            runtime.spawn(discard(body));
+        }
+    }
+}
+
+fn next_frame<B: RequestBody>(
+    body: &mut B,
+) -> impl Future<Output = Option<Result<Frame<Bytes>, B::Error>>> + Unpin {
+    poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx))
+}
+
+/// Reads the next chunk. Returns `None` at the end of the body.
+///
+/// # Errors
+///
+/// `request_timeout` if the body makes no progress, `malformed_body` if it ends early or is malformed.
+async fn next_chunk(
+    body: &mut impl RequestBody,
+    progress: &mut ProgressDeadline,
+) -> Result<Option<Bytes>, Rejection> {
+    loop {
+        let mut frame = next_frame(body);
+        // Bytes that are already available need no timer.
+        let frame = match futures_util::poll!(&mut frame) {
+            Poll::Ready(frame) => frame,
+            Poll::Pending => timeout_at(progress.deadline, frame)
+                .in_span(Stage::Body)
+                .await
+                .map_err(|_| too_slow())?,
+        };
+        match frame {
+            Some(Ok(frame)) => {
+                // Trailers are ignored.
+                if let Ok(data) = frame.into_data() {
+                    progress.record_bytes(data.len());
+                    return Ok(Some(data));
+                }
+            }
+            Some(Err(error)) => return Err(malformed(&error.into())),
+            None => return Ok(None),
+        }
+    }
+}
+
+/// Reads and drops the rest of a body, within limits on size and time.
+async fn discard<B: RequestBody>(mut body: B) {
+    const BYTES_MAX: usize = TRANSACTION_BODY_BYTES_MAX;
+    const TIMEOUT: Duration = Duration::from_secs(5);
+    let mut progress = ProgressDeadline::new(TIMEOUT);
+    let mut bytes = 0;
+    while bytes <= BYTES_MAX
+        && let Ok(Some(Ok(frame))) = timeout_at(progress.deadline, next_frame(&mut body)).await
+    {
+        let length = frame.data_ref().map_or(0, Bytes::len);
+        progress.record_bytes(length);
+        bytes += length;
+    }
+}
+
+/// A completely received value. Its bytes count as in flight until this is dropped.
+#[derive(Debug)]
+pub struct ReceivedValue {
+    /// The value.
+    pub value: Value,
+    /// Its share of the bytes in flight.
+    pub permit: Permit,
+}
+
+/// Reads a whole body as a value. Each `timeout` must bring 16 KiB.
+///
+/// A `Content-Length` above the limit is rejected before any byte is read. Without one, the first byte above
+/// the limit is. The value owns exactly its bytes and keeps no part of the connection's buffer.
+pub async fn read_value(
+    body: &mut impl RequestBody,
+    in_flight: &Arc<InFlightBytes>,
+    timeout: Duration,
+) -> Result<ReceivedValue, Rejection> {
+    let content_length = body.size_hint().exact();
+    if content_length.is_some_and(|bytes| bytes > VALUE_BYTES_MAX as u64) {
+        return Err(value_too_large(content_length));
+    }
+    let mut permit = in_flight.try_acquire(0).ok_or_else(overloaded)?;
+    let mut progress = ProgressDeadline::new(timeout);
+
+    // A small body usually arrives in one chunk, together with its head.
+    let Some(first) = next_chunk(body, &mut progress).await? else {
+        // An ended body must not be polled again.
+        return Ok(ReceivedValue {
+            value: Value::default(),
+            permit,
+        });
+    };
+    reserve(&mut permit, &first)?;
+    if content_length == Some(first.len() as u64) {
+        return Ok(ReceivedValue {
+            value: Value::copy_from(&first)?,
+            permit,
+        });
+    }
+
+    let content_length = content_length
+        .and_then(|bytes| usize::try_from(bytes).ok())
+        .unwrap_or_default();
+    let mut bytes = Vec::with_capacity(
+        content_length.clamp(first.len(), INITIAL_CAPACITY_MAX.max(first.len())),
+    );
+    bytes.extend_from_slice(&first);
+    drop(first);
+    while let Some(chunk) = next_chunk(body, &mut progress).await? {
+        if bytes.len() + chunk.len() > VALUE_BYTES_MAX {
+            return Err(value_too_large(None));
+        }
+        reserve(&mut permit, &chunk)?;
+        bytes.extend_from_slice(&chunk);
+    }
+    Ok(ReceivedValue {
+        value: Value::copy_from(&bytes)?,
+        permit,
+    })
+}
+
+/// Reads a whole body of at most `limit` bytes, which count as in flight until the permit is dropped. Each
+/// `timeout` must bring 16 KiB. `too_large` gets the declared length of a longer body.
+pub async fn read_bytes(
+    body: &mut impl RequestBody,
+    in_flight: &Arc<InFlightBytes>,
+    timeout: Duration,
+    limit: u64,
+    too_large: impl FnOnce(Option<u64>) -> Rejection,
+) -> Result<(Vec<u8>, Permit), Rejection> {
+    let content_length = body.size_hint().exact();
+    if content_length.is_some_and(|bytes| bytes > limit) {
+        return Err(too_large(content_length));
+    }
+    let mut permit = in_flight.try_acquire(0).ok_or_else(overloaded)?;
+    let mut progress = ProgressDeadline::new(timeout);
+    let mut bytes = Vec::new();
+    while let Some(chunk) = next_chunk(body, &mut progress).await? {
+        if (bytes.len() + chunk.len()) as u64 > limit {
+            return Err(too_large(None));
+        }
+        reserve(&mut permit, &chunk)?;
+        bytes.extend_from_slice(&chunk);
+    }
+    Ok((bytes, permit))
+}
+
+fn reserve(permit: &mut Permit, chunk: &Bytes) -> Result<(), Rejection> {
+    if permit.try_grow(chunk.len() as u64) {
+        Ok(())
+    } else {
+        Err(overloaded())
+    }
+}
+
+/// Status 503 for a body that exceeds the limit of bytes in flight.
+pub fn overloaded() -> Rejection {
+    Rejection::new(
+        ErrorCode::Overloaded,
+        "The server has too many bytes in flight. This request changed nothing. Try again in a moment, or \
+         send fewer requests at a time.",
+    )
+}
+
+fn too_slow() -> Rejection {
+    Rejection::new(
+        ErrorCode::RequestTimeout,
+        "The body arrived too slowly. This request changed nothing.",
+    )
+}
+
+fn malformed(error: &super::BoxError) -> Rejection {
+    Rejection::new(
+        ErrorCode::MalformedBody,
+        format!("The body ended early or is malformed ({error}). This request changed nothing."),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+
+    use futures_util::{StreamExt as _, stream};
+    use http_body_util::StreamBody;
+
+    use super::*;
+
+    /// Reads a body of `length` bytes in chunks, one after each pause.
+    async fn read_slowly(
+        chunk: usize,
+        pause: Duration,
+        length: usize,
+    ) -> Result<ReceivedValue, Rejection> {
+        let chunks = stream::iter(0..length / chunk).then(move |_| async move {
+            tokio::time::sleep(pause).await;
+            Ok::<_, Infallible>(Frame::data(Bytes::from(vec![b'x'; chunk])))
+        });
+        let mut body = IncomingBody::new(StreamBody::new(Box::pin(chunks)), false);
+        let in_flight = InFlightBytes::new(u64::MAX);
+        read_value(&mut body, &in_flight, Duration::from_secs(30)).await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_but_steady_upload_succeeds() {
+        let chunk = 10_000;
+        // 100 kB/s takes longer than the timeout.
+        let upload = read_slowly(chunk, Duration::from_millis(100), 4_000_000).await;
+        assert_eq!(upload.expect("steady progress").value.len(), 4_000_000);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn stalled_upload_times_out() {
+        for (chunk, pause) in [(10, 1), (1_000_000, 31)] {
+            let begun = Instant::now();
+            let read = read_slowly(chunk, Duration::from_secs(pause), 2_000_000).await;
+            assert!(read.is_err(), "{chunk} bytes every {pause} s");
+            assert!(begun.elapsed() < Duration::from_secs(61));
+        }
+    }
+
+    /// Unlike hyper's, many bodies panic if they are polled after their end.
+    #[tokio::test]
+    async fn ended_body_is_not_polled_again() {
+        let nothing = stream::unfold((), |()| async { None::<(Result<_, Infallible>, ())> });
+        let body = StreamBody::new(Box::pin(
+            nothing.map(|frame| frame.map(Frame::<Bytes>::data)),
+        ));
+        let mut body = IncomingBody::new(body, false);
+        let in_flight = InFlightBytes::new(0);
+        let upload = read_value(&mut body, &in_flight, Duration::from_secs(1)).await;
+        assert!(upload.expect("read").value.is_empty());
+    }
+}

@@ -1,0 +1,130 @@
+//! Snapshots in the background. They replace the records before them, so that the log stays short
+//! and a restart fast.
+
+use std::{future::pending, num::NonZeroU16, sync::Arc, time::Duration};
+
+use tokio::{task::spawn_blocking, time::sleep};
+use tracing::{debug, warn};
+use trandb_engine::SnapshotCursor;
+use trandb_storage::{Position, SnapshotError, StreamId};
+
+use super::{CLOCK_RECORD_BYTES, ShardLog};
+use crate::{
+    MemoryBudget,
+    slot::{Slot, SlotState},
+};
+
+/// The size of a chunk, in bytes. Writes of the shard wait while one is copied, about 0.1 ms.
+const CHUNK_BYTES: usize = 64 * 1024;
+
+/// The delay after a failed snapshot.
+const RETRY_DELAY: Duration = Duration::from_secs(10);
+
+/// Writes a snapshot of each shard whose records have become too old.
+pub struct SnapshotTask {
+    pub(super) slots: Arc<[Slot]>,
+    shard_count: NonZeroU16,
+    memory: Arc<MemoryBudget>,
+    log: ShardLog,
+}
+
+impl SnapshotTask {
+    /// Creates the task, and lets the journal hold the space for its snapshots.
+    pub(crate) fn new(
+        slots: Arc<[Slot]>,
+        shard_count: NonZeroU16,
+        memory: Arc<MemoryBudget>,
+        log: ShardLog,
+    ) -> Self {
+        let budget = Arc::clone(&memory);
+        log.journal
+            .hold_reserve(move || budget.used() + budget.change_logs.in_snapshots());
+        Self {
+            slots,
+            shard_count,
+            memory,
+            log,
+        }
+    }
+
+    /// Runs until the future is dropped.
+    pub async fn run(self) {
+        loop {
+            let stream = self.log.journal.wait_snapshot_due().await;
+            match self.write_snapshot(stream).await {
+                Ok(()) => debug!(shard = stream.0, "snapshot written"),
+                Err(error) => {
+                    warn!(shard = stream.0, %error, "no snapshot was written: the log grows");
+                    sleep(RETRY_DELAY).await;
+                }
+            }
+        }
+    }
+
+    /// Writes a snapshot of the shard that `stream` belongs to.
+    ///
+    /// # Errors
+    ///
+    /// The previous snapshot and the records after it remain.
+    pub async fn write_snapshot(&self, stream: StreamId) -> Result<(), SnapshotError> {
+        let slot = usize::try_from(stream.0).map(|number| &self.slots[number]);
+        let slot = slot.expect("a stream is the number of a shard");
+        let space = self.log.journal.reserve(CLOCK_RECORD_BYTES, 0).await?;
+        let (cursor, position) = self
+            .change(slot, |state| {
+                // The snapshot has the shard's log time, so the records before it must have it, too.
+                self.log.append_clock(stream, &mut state.log_tail);
+                (
+                    state.shard.begin_bounded_snapshot(self.shard_count),
+                    self.log.end(),
+                )
+            })
+            .await;
+        drop(space);
+        let written = self.write_chunks(slot, cursor, stream, position).await;
+        // Frees the memory of the undo log.
+        self.change(slot, |state| state.shard.end_snapshot()).await;
+        written
+    }
+
+    async fn write_chunks(
+        &self,
+        slot: &Slot,
+        mut cursor: SnapshotCursor,
+        stream: StreamId,
+        position: Position,
+    ) -> Result<(), SnapshotError> {
+        let journal = Arc::clone(&self.log.journal);
+        let mut writer = run_blocking(move || journal.begin_snapshot(stream, position)).await?;
+        loop {
+            let chunk = slot
+                .state
+                .read()
+                .await
+                .shard
+                .next_chunk(&mut cursor, CHUNK_BYTES);
+            let Some(chunk) = chunk else {
+                return run_blocking(move || writer.finish()).await;
+            };
+            writer = run_blocking(move || writer.write_chunk(&chunk).map(|()| writer)).await?;
+        }
+    }
+
+    /// Changes a shard under its lock, and counts the memory.
+    async fn change<T>(&self, slot: &Slot, change: impl FnOnce(&mut SlotState) -> T) -> T {
+        let mut state = slot.state.write().await;
+        let before = state.shard.bytes();
+        let changed = change(&mut state);
+        self.memory.adjust(before, state.shard.bytes());
+        changed
+    }
+}
+
+/// Runs an operation that waits for the disk.
+async fn run_blocking<T: Send + 'static>(operation: impl FnOnce() -> T + Send + 'static) -> T {
+    match spawn_blocking(operation).await {
+        Ok(done) => done,
+        // The process is exiting.
+        Err(_) => pending().await,
+    }
+}

@@ -1,0 +1,98 @@
+//! Access control. `docs/operating/security.md` states what it defends against.
+//!
+//! A request is checked before its body is read: its [origin](OriginPolicy), its token, the token's rate, and
+//! the right to its route. Handlers then check each key with the request's `Principal`, before they use the
+//! database. So a refusal does not depend on stored data.
+
+mod audit;
+pub mod challenge;
+mod metrics;
+mod origins;
+pub mod reload;
+mod tarpit;
+pub mod tls;
+mod token_cache;
+mod tokens;
+
+use std::sync::Arc;
+
+use http::{header::AUTHORIZATION, request};
+use trandb_common::{ErrorCode, Problem};
+
+pub use self::{
+    audit::{AuditEntry, AuditLog},
+    origins::{Cors, OriginPolicy},
+    tarpit::{Penalty, Tarpit},
+    token_cache::TokenCache,
+    tokens::{Principal, Right, Token, Tokens, unauthorized},
+};
+use crate::{reload::Reloaded, tls::Tls};
+
+/// The settings of access control. The default admits all requests but those of foreign web pages.
+#[derive(Debug, Clone, Default)]
+pub struct AccessControl {
+    /// The certificates.
+    pub tls: Tls,
+    /// The valid tokens. Without them, every client has all rights.
+    pub tokens: Option<Arc<Reloaded<Tokens>>>,
+    /// The rules for browsers.
+    pub origins: OriginPolicy,
+    /// The log of refusals and administration.
+    pub audit: Option<Arc<AuditLog>>,
+}
+
+/// The clients that may use a route.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Audience {
+    /// All clients. The route reveals no data.
+    Public,
+    /// Clients with any valid token.
+    Authenticated,
+    /// Clients with a right to some keys.
+    KeyUsers,
+    /// Clients with the right `admin`.
+    Admins,
+}
+
+impl AccessControl {
+    /// Identifies the client of a request.
+    pub fn authenticate(&self, head: &request::Parts) -> Principal {
+        let mut headers = head.headers.get_all(AUTHORIZATION).iter();
+        self.identify(headers.next().filter(|_| headers.next().is_none()))
+    }
+
+    /// Returns the client with this `Authorization` header, by the current tokens.
+    pub fn identify(&self, authorization: Option<&http::HeaderValue>) -> Principal {
+        let Some(tokens) = &self.tokens else {
+            return Principal::Unrestricted;
+        };
+        let token = authorization.and_then(|header| tokens.get().find(header.as_bytes()).cloned());
+        token.map_or(Principal::Anonymous, Principal::Token)
+    }
+
+    /// Whether a request for one key passes all checks of its token, and needs no accounting.
+    #[inline]
+    pub fn admits_unmetered(
+        &self,
+        cache: &mut TokenCache,
+        authorization: Option<&[u8]>,
+        right: Right,
+        key: &str,
+    ) -> bool {
+        self.tokens.as_ref().is_none_or(|tokens| {
+            let tokens = tokens.get();
+            let token = authorization.and_then(|header| cache.find(&tokens, header));
+            token.is_some_and(|token| {
+                token.rate.is_none() && !token.has_expired() && token.has_right(right, key)
+            })
+        })
+    }
+}
+
+/// A refusal with status 403.
+pub fn forbidden(reason: &str) -> Problem {
+    Problem::new(
+        ErrorCode::Forbidden,
+        format!("{reason} This request changed nothing."),
+    )
+}

@@ -1,0 +1,286 @@
+//! The valid tokens, and the checks of their rights.
+
+use std::{
+    path::PathBuf,
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+
+use anyhow::Context as _;
+use foldhash::HashMap;
+use trandb_access::{TokenEntry, TokenHash, token_file};
+use trandb_common::{ErrorCode, Key, Problem};
+use trandb_engine::{Mutation, TransactionOps};
+use trandb_telemetry::rate::RateLimit;
+
+use super::{Audience, forbidden};
+use crate::reload::{Reloaded, TextFile};
+
+/// For rate limits, this many bytes of a body count as one request. Both take about the same time.
+const BYTES_PER_REQUEST: u64 = 4 * 1024;
+
+/// The longest time for which earlier requests block a token.
+const DEBT_MAX: Duration = Duration::from_mins(1);
+
+/// The content of `--tokens`.
+#[derive(Debug)]
+pub struct Tokens(HashMap<TokenHash, Arc<Token>>);
+
+impl Tokens {
+    /// Loads the file, and follows its changes.
+    pub fn start(path: PathBuf) -> anyhow::Result<Arc<Reloaded<Self>>> {
+        Reloaded::start("tokens", vec![path], |files, _| Self::parse(files))
+    }
+
+    fn parse(files: &[TextFile]) -> anyhow::Result<Self> {
+        let TextFile { path, text } = &files[0];
+        let entries = token_file::parse(text).with_context(|| path.display().to_string())?;
+        if entries.is_empty() {
+            tracing::warn!("--tokens has no token: all clients are refused");
+        }
+        for warning in entries.iter().flat_map(TokenEntry::warnings) {
+            tracing::warn!("--tokens: {warning}");
+        }
+        let tokens = entries.into_iter().map(|entry| {
+            let rate = entry.rate.map(|rate| RateLimit::new(rate, DEBT_MAX));
+            (entry.hash, Arc::new(Token { entry, rate }))
+        });
+        Ok(Self(tokens.collect()))
+    }
+
+    /// The hashes of all tokens.
+    pub fn hashes(&self) -> impl Iterator<Item = &TokenHash> {
+        self.0.keys()
+    }
+
+    /// Returns the token of an `Authorization` header. It may have expired.
+    pub(super) fn find(&self, authorization: &[u8]) -> Option<&Arc<Token>> {
+        self.0.get(&TokenHash::from_authorization(authorization)?)
+    }
+}
+
+/// A token of the file.
+#[derive(Debug)]
+pub struct Token {
+    entry: TokenEntry,
+    pub(super) rate: Option<RateLimit>,
+}
+
+/// A right to a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Right {
+    /// Reading the value.
+    Read,
+    /// Writing or deleting the value.
+    Write,
+    /// Both of them. An update reveals the value.
+    Update,
+    /// Learning the key's version. Each of the other rights includes it.
+    Check,
+}
+
+impl Right {
+    /// The right that `write` needs.
+    pub(crate) fn for_write(write: &Mutation) -> Self {
+        if write.is_update() {
+            Self::Update
+        } else {
+            Self::Write
+        }
+    }
+}
+
+impl Token {
+    #[expect(clippy::disallowed_methods, reason = "tokens expire at a date")]
+    pub(super) fn has_expired(&self) -> bool {
+        self.entry
+            .expires
+            .is_some_and(|expiry| expiry.0 <= SystemTime::now())
+    }
+
+    pub(super) fn has_right(&self, right: Right, key: &str) -> bool {
+        let TokenEntry {
+            read, write, admin, ..
+        } = &self.entry;
+        *admin
+            || match right {
+                Right::Read => read.contains(key),
+                Right::Write => write.contains(key),
+                Right::Update => read.contains(key) && write.contains(key),
+                Right::Check => read.contains(key) || write.contains(key),
+            }
+    }
+
+    fn refusal(&self, audience: Audience) -> Option<Problem> {
+        let TokenEntry {
+            read, write, admin, ..
+        } = &self.entry;
+        match audience {
+            _ if self.has_expired() => {
+                Some(unauthorized("The token has expired: ask for a new one."))
+            }
+            Audience::Admins if !admin => Some(forbidden(
+                "This request needs a token with the right `admin`.",
+            )),
+            Audience::KeyUsers if !admin && read.is_empty() && write.is_empty() => {
+                Some(forbidden("The token has no right to any key."))
+            }
+            _ => self
+                .rate
+                .as_ref()
+                .map(RateLimit::debt)
+                .filter(|debt| !debt.is_zero())
+                .map(rate_exceeded),
+        }
+    }
+}
+
+/// The client of a request.
+#[derive(Debug, Clone)]
+pub enum Principal {
+    /// Any client of a server without tokens.
+    Unrestricted,
+    /// A client without a known token.
+    Anonymous,
+    /// A client with a known token.
+    Token(Arc<Token>),
+}
+
+impl Principal {
+    /// The name of the token.
+    pub(crate) fn name(&self) -> Option<&str> {
+        match self {
+            Self::Token(token) => Some(&token.entry.name),
+            Self::Unrestricted | Self::Anonymous => None,
+        }
+    }
+
+    /// Returns the error for a request that this client may not make now.
+    pub fn refusal(&self, audience: Audience) -> Option<Problem> {
+        match (self, audience) {
+            (Self::Unrestricted, _) | (_, Audience::Public) => None,
+            (Self::Anonymous, _) => Some(unauthorized(
+                "The token is missing or unknown. Send it as `Authorization: Bearer TOKEN`.",
+            )),
+            (Self::Token(token), _) => token.refusal(audience),
+        }
+    }
+
+    fn rate(&self) -> Option<&RateLimit> {
+        match self {
+            Self::Token(token) => token.rate.as_ref(),
+            Self::Unrestricted | Self::Anonymous => None,
+        }
+    }
+
+    /// Whether the client has a rate limit.
+    pub fn is_metered(&self) -> bool {
+        self.rate().is_some()
+    }
+
+    /// Counts requests and the bytes of bodies against the client's rate.
+    pub fn charge(&self, requests: u64, bytes: u64) {
+        if let Some(rate) = self.rate() {
+            rate.charge(requests + bytes / BYTES_PER_REQUEST);
+        }
+    }
+
+    /// Returns whether the client has `right` to `key`.
+    pub fn has_right(&self, right: Right, key: &Key) -> bool {
+        self.covers(right, key.as_str())
+    }
+
+    fn covers(&self, right: Right, prefix: &str) -> bool {
+        match self {
+            Self::Unrestricted => true,
+            Self::Anonymous => false,
+            Self::Token(token) => token.has_right(right, prefix),
+        }
+    }
+
+    /// Returns the error for a key to which the client lacks the right.
+    pub fn key_refusal(&self, right: Right, key: &Key) -> Option<Problem> {
+        (!self.has_right(right, key)).then(|| {
+            forbidden(match right {
+                Right::Read => "The token may not read this key.",
+                Right::Write => "The token may not write this key.",
+Right::Update => "An update returns the new value, so the token needs the rights to read and to write this key.",
+                Right::Check => "The token may neither read nor write this key.",
+            })
+        })
+    }
+
+    /// Returns the error for the first operation to which the client lacks the right.
+    pub fn transaction_refusal(&self, operations: &TransactionOps) -> Option<Problem> {
+        let refusal = |list: &str, keys: &mut dyn Iterator<Item = (Right, &Key)>| {
+            keys.enumerate().find_map(|(index, (right, key))| {
+                let problem = self.key_refusal(right, key)?;
+                Some(Problem {
+                    at: Some(format!("{list}[{index}]")),
+                    ..problem
+                })
+            })
+        };
+        let TransactionOps {
+            checks,
+            reads,
+            writes,
+        } = operations;
+        refusal(
+            "checks",
+            &mut checks.iter().map(|check| (Right::Check, &check.key)),
+        )
+        .or_else(|| refusal("reads", &mut reads.iter().map(|key| (Right::Read, key))))
+        .or_else(|| {
+            refusal(
+                "writes",
+                &mut writes
+                    .iter()
+                    .map(|write| (Right::for_write(write), write.key())),
+            )
+        })
+    }
+
+    /// Returns the error for a prefix with keys to which the client lacks the right.
+    pub fn prefix_refusal(&self, right: Right, prefix: &str) -> Option<Problem> {
+        let verb = if right == Right::Read {
+            "read"
+        } else {
+            "read and write"
+        };
+        (!self.covers(right, prefix)).then(|| {
+            forbidden(&format!(
+                "The token may not {verb} all keys with this prefix. Choose a longer one."
+            ))
+        })
+    }
+
+    /// The disjoint, ascending prefixes of the readable keys that start with `prefix`.
+    pub fn readable_prefixes<'a>(&'a self, prefix: &'a str) -> Vec<&'a str> {
+        match self {
+            Self::Anonymous => Vec::new(),
+            Self::Token(token) if !token.entry.admin => token.entry.read.intersect(prefix),
+            Self::Token(_) | Self::Unrestricted => vec![prefix],
+        }
+    }
+}
+
+/// A refusal with status 401.
+pub fn unauthorized(remedy: &str) -> Problem {
+    Problem::new(
+        ErrorCode::Unauthorized,
+        format!("{remedy} This request changed nothing."),
+    )
+}
+
+fn rate_exceeded(debt: Duration) -> Problem {
+    let detail = format!(
+        "The token has exceeded its rate. This request changed nothing. Try again in {} s.",
+        debt.as_secs() + 1
+    );
+    let mut problem = Problem::new(ErrorCode::Overloaded, detail);
+    problem.retry_after_ms = problem
+        .retry_after_ms
+        .max(u64::try_from(debt.as_millis()).ok());
+    problem
+}

@@ -1,0 +1,211 @@
+//! The faults that can happen to a request, and the errors that it would really get.
+
+use bytes::Bytes;
+use http::{Method, request};
+use trandb_common::{Key, Mutation, TransactionId, TransactionOps, Ttl, Update, Value, path};
+use trandb_config::faults::Failure;
+use trandb_database::{self as database, Database, Shards, transactions};
+use trandb_engine::{Condition, Tags};
+use trandb_http::{
+    RequestBody, headers,
+    in_flight::Permit,
+    key_action, key_segment,
+    rejection::Rejection,
+    upload::{IncomingBody, ReceivedValue},
+};
+use trandb_security::{Principal, Right};
+
+use crate::http::{
+    Inner,
+    keys::{Target, authorized_target},
+    many_keys::deletion_unknown,
+    routes,
+    transactions::{self as handlers, CommitHead},
+};
+
+/// The body of a request. Its bytes count as in flight.
+pub(super) type ReceivedBody = (Bytes, Option<Permit>);
+
+/// Reads the body as the request's handler would.
+pub(super) async fn read_body<S: Shards, B: RequestBody>(
+    inner: &Inner<S>,
+    head: &request::Parts,
+    body: &mut IncomingBody<B>,
+) -> Result<ReceivedBody, Rejection> {
+    if is_commit(head) && handlers::parse_commit_head(&head.headers).is_ok() {
+        let (bytes, permit) = handlers::read_body(inner, body).await?;
+        return Ok((bytes.into(), Some(permit)));
+    }
+    if written_key(head).is_none() {
+        return Ok((Bytes::new(), None));
+    }
+    let ReceivedValue { value, permit } = inner.read_value(body).await?;
+    Ok((value.into_bytes(), Some(permit)))
+}
+
+fn is_commit(head: &request::Parts) -> bool {
+    head.method == Method::POST && head.uri.path() == "/transactions"
+}
+
+/// Returns the key's segment and the required right, if the request writes one key.
+fn written_key(head: &request::Parts) -> Option<(&str, Right)> {
+    let path = head.uri.path();
+    match (&head.method, key_action(path)) {
+        (&Method::POST | &Method::DELETE, Some((segment, "ttl"))) => Some((segment, Right::Write)),
+        (&Method::POST, Some((segment, _))) => Some((segment, Right::Update)),
+        (&Method::PUT | &Method::DELETE, None) => Some((key_segment(path)?, Right::Write)),
+        _ => None,
+    }
+}
+
+/// The faults that can happen to one request.
+pub(super) struct PossibleFaults {
+    /// Its error if a shard has no leader.
+    pub(super) unavailable: Rejection,
+    /// Its error if the reply of a shard is lost. `None` for a read.
+    pub(super) unknown: Option<Rejection>,
+    /// `None` if no write lets the request conflict.
+    pub(super) rival: Option<Rival>,
+}
+
+impl PossibleFaults {
+    /// Returns `None` for a write that is invalid or forbidden.
+    pub(super) fn of(head: &request::Parts, body: &Bytes, principal: &Principal) -> Option<Self> {
+        if let Some((segment, right)) = written_key(head) {
+            let target = authorized_target(segment, head, principal, right).ok()?;
+            return Self::of_key_write(head, target, body);
+        }
+        if is_commit(head) {
+            let head = handlers::parse_commit_head(&head.headers).ok()?;
+            return Self::of_commit(head, body, principal);
+        }
+        let unavailable = match (routes::path_template(head.uri.path()), &head.method) {
+            ("/transactions/{id}", &Method::GET | &Method::HEAD)
+            | ("/transactions/{id}/abort", &Method::POST) => {
+                handlers::parse_id(head).ok()?;
+                handlers::status_unknown(&transactions::Error::ShardUnavailable)
+            }
+            (route, _) if route.starts_with("/transactions") => return None,
+            _ => database::Error::ShardUnavailable.into(),
+        };
+        let deletes_range = head.method == Method::DELETE && head.uri.path() == path::KEYS;
+        Some(Self {
+            unavailable,
+            unknown: deletes_range.then(deletion_unknown),
+            rival: None,
+        })
+    }
+
+    fn of_key_write(head: &request::Parts, target: Target, body: &Bytes) -> Option<Self> {
+        let Target { key, preconditions } = target;
+        let ttl = headers::ttl(&head.headers).ok()?;
+        let condition = preconditions.condition;
+        let rival = match (condition.if_match, condition.if_none_match) {
+            (Some(versions @ Tags::OneOf(_)), _) => Some(Rival::Rewrite(key, versions)),
+            (None, Some(Tags::Any)) => Some(Rival::Create(key, Value::copy_from(body).ok()?, ttl)),
+            _ => None,
+        };
+        Some(match headers::idempotency_key(&head.headers).ok()? {
+            Some(id) => Self::of_transaction(Some(id), rival),
+            None => Self {
+                unavailable: database::Error::ShardUnavailable.into(),
+                unknown: Some(database::Error::Unknown.into()),
+                rival,
+            },
+        })
+    }
+
+    fn of_commit(head: CommitHead, body: &[u8], principal: &Principal) -> Option<Self> {
+        let (transaction, _) = handlers::parse_body(head, body).ok()?;
+        let operations = transaction.body.operations();
+        if principal.transaction_refusal(operations).is_some() {
+            return None;
+        }
+        let rival = Rival::of_transaction(operations, principal);
+        Some(Self::of_transaction(transaction.id, rival))
+    }
+
+    fn of_transaction(id: Option<TransactionId>, rival: Option<Rival>) -> Self {
+        let unknown = transactions::Error::Unknown {
+            // No outcome is kept under an id of the server, so any new one is as good.
+            id: id.unwrap_or_else(|| TransactionId(fastrand::u128(..))),
+            has_client_id: id.is_some(),
+        };
+        Self {
+            unavailable: transactions::Error::ShardUnavailable.into(),
+            unknown: Some(unknown.into()),
+            rival,
+        }
+    }
+
+    /// Returns the reason why `failure` cannot happen to the request, or `None` if it can.
+    pub(super) fn obstacle(&self, failure: Failure) -> Option<&'static str> {
+        match failure {
+            Failure::Unknown(_) if self.unknown.is_none() => {
+                Some("only a write of keys has an unknown outcome. Use timeout, cut or 503")
+            }
+            Failure::Conflict if self.rival.is_none() => Some(
+                "only a write with a version in If-Match or with If-None-Match: *, and a transaction that \
+                 checks a key which its client may write, can conflict",
+            ),
+            _ => None,
+        }
+    }
+
+    /// Returns whether the rates may give `failure` to the request. They never change a value.
+    pub(super) fn allows_unasked(&self, failure: Failure) -> bool {
+        let creates_key =
+            failure == Failure::Conflict && matches!(self.rival, Some(Rival::Create(..)));
+        self.obstacle(failure).is_none() && !creates_key
+    }
+}
+
+/// The write of another client, which makes a condition fail.
+pub(super) enum Rival {
+    /// Gives the key a new version, if it has one of these. Value and expiry stay.
+    Rewrite(Key, Tags),
+    /// Creates the key with the request's own value.
+    Create(Key, Value, Option<Ttl>),
+}
+
+impl Rival {
+    /// Prefers a key that exists, and then one that is written: a key that is only checked may be a lock.
+    fn of_transaction(operations: &TransactionOps, principal: &Principal) -> Option<Self> {
+        let write_of = |key: &Key| operations.writes.iter().find(|write| write.key() == key);
+        let checks = operations.checks.iter();
+        let check = checks
+            .filter(|check| principal.has_right(Right::Write, &check.key))
+            .min_by_key(|check| (check.version.is_none(), write_of(&check.key).is_none()))?;
+        let (key, write) = (check.key.clone(), write_of(&check.key));
+        if let Some(version) = check.version {
+            return Some(Self::Rewrite(key, Tags::OneOf([version].into())));
+        }
+        let value = write.and_then(Mutation::value).cloned().unwrap_or_default();
+        Some(Self::Create(key, value, write.and_then(Mutation::ttl)))
+    }
+
+    /// Carries the write out, unless the request's condition fails without it.
+    pub(super) async fn write<S: Shards>(self, database: &Database<S>) -> Result<(), Rejection> {
+        let mut condition = Condition::default();
+        let mutation = match self {
+            Self::Rewrite(key, versions) => {
+                condition.if_match = Some(versions);
+                Mutation::Update {
+                    key,
+                    update: Update::Append(Value::default()),
+                    ttl: None,
+                }
+            }
+            Self::Create(key, value, ttl) => {
+                condition.if_none_match = Some(Tags::Any);
+                Mutation::put(key, value, ttl)
+            }
+        };
+        match database.write(mutation, condition).await {
+            Ok(_) | Err(database::Error::PreconditionFailed(_)) => Ok(()),
+            // The request itself has changed nothing.
+            Err(database::Error::Unknown) => Err(database::Error::ShardUnavailable.into()),
+            Err(error) => Err(error.into()),
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! The parameters of a watch, which its ticket repeats.
+
+use std::borrow::Cow;
+
+use http::Uri;
+use trandb_common::Key;
+use trandb_database::watch::Selection;
+use trandb_http::{query, rejection::Rejection};
+use trandb_security::{Principal, Right};
+
+use super::listing::parse_prefix;
+
+/// The parameters of a watch.
+pub(super) struct WatchQuery<'a> {
+    pub(super) selection: Selection,
+    pub(super) after: Option<Cow<'a, str>>,
+    pub(super) ticket: Option<Cow<'a, str>>,
+    pub(super) errors: Option<ErrorForm>,
+}
+
+/// The form in which a client gets a 503 or a 410.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ErrorForm {
+    Status,
+    Events,
+}
+
+impl<'a> WatchQuery<'a> {
+    pub(super) fn parse(uri: &'a Uri) -> Result<Self, Rejection> {
+        let names = ["prefix", "key", "after", "ticket", "errors"];
+        let [prefix, key, after, ticket, errors] =
+            query::values(uri.query().unwrap_or_default(), names)?;
+        let errors = errors.map(|form| match &*form {
+            "status" => Ok(ErrorForm::Status),
+            "events" => Ok(ErrorForm::Events),
+            _ => Err(query::invalid_query(
+                "`errors` must be `status` or `events`.".to_owned(),
+            )),
+        });
+        Ok(Self {
+            selection: parse_selection(prefix, key)?,
+            after,
+            ticket,
+            errors: errors.transpose()?,
+        })
+    }
+}
+
+pub(super) fn parse_selection(
+    prefix: Option<Cow<'_, str>>,
+    key: Option<Cow<'_, str>>,
+) -> Result<Selection, Rejection> {
+    match (prefix, key) {
+        (prefix, None) => parse_prefix(prefix).map(Selection::Prefix),
+        (None, Some(key)) => Key::new(&key)
+            .map(Selection::Key)
+            .map_err(|error| query::invalid_value("key", error)),
+        (Some(_), Some(_)) => Err(query::invalid_query(
+            "A watch has either `prefix` or `key`.".to_owned(),
+        )),
+    }
+}
+
+pub(super) fn check_right(principal: &Principal, selection: &Selection) -> Result<(), Rejection> {
+    let refusal = match selection {
+        Selection::Prefix(prefix) => principal.prefix_refusal(Right::Read, prefix),
+        Selection::Key(key) => principal.key_refusal(Right::Read, key),
+    };
+    refusal.map_or(Ok(()), |problem| Err(problem.into()))
+}

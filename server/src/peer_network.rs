@@ -1,0 +1,116 @@
+//! Connections between nodes, without or with TLS.
+
+use std::{collections::VecDeque, io, net::SocketAddr, num::NonZeroU32, sync::Arc};
+
+use tokio::{
+    net::{TcpListener, TcpStream},
+    task::{AbortHandle, JoinSet},
+    time::timeout,
+};
+use tokio_rustls::TlsAcceptor;
+use tokio_util::either::Either;
+use tracing::warn;
+use trandb_cluster::peer::network::{Accept, Network, Tcp};
+use trandb_security::{
+    reload::Reloaded,
+    tls::{HANDSHAKE_TIMEOUT, MaybeTlsStream, PeerTls},
+};
+use trandb_telemetry::rate::LineLimit;
+
+/// Beyond this many unfinished handshakes, the oldest is dropped.
+const HANDSHAKES_MAX: usize = 64;
+
+/// Connects to other nodes.
+#[derive(Debug, Clone)]
+pub struct PeerNetwork(pub Option<Arc<Reloaded<PeerTls>>>);
+
+impl PeerNetwork {
+    /// Accepts other nodes with the same settings.
+    pub fn listen(&self, listener: TcpListener) -> PeerListener {
+        PeerListener {
+            listener,
+            tls: self.0.clone(),
+            handshakes: JoinSet::new(),
+            by_age: VecDeque::new(),
+            warnings: LineLimit::new(NonZeroU32::MIN),
+        }
+    }
+}
+
+impl Network for PeerNetwork {
+    type Stream = MaybeTlsStream;
+
+    async fn connect(&self, addr: &str) -> io::Result<MaybeTlsStream> {
+        let stream = Tcp.connect(addr).await?;
+        let Some(connector) = self.0.as_ref().map(|tls| tls.get().connector()) else {
+            return Ok(Either::Left(stream));
+        };
+        let handshake = connector.connect(stream.peer_addr()?.ip().into(), stream);
+        match Box::pin(handshake).await {
+            Ok(stream) => Ok(Either::Right(Box::new(stream.into()))),
+            Err(error) => Err(io::Error::other(format!(
+                "TLS failed ({error}): all nodes need the same --peer-tls-ca and --peer-tls-name"
+            ))),
+        }
+    }
+}
+
+/// Accepts other nodes. A connection takes one of the slots for nodes only after its handshake.
+#[derive(Debug)]
+pub struct PeerListener {
+    listener: TcpListener,
+    tls: Option<Arc<Reloaded<PeerTls>>>,
+    handshakes: JoinSet<(io::Result<MaybeTlsStream>, SocketAddr)>,
+    /// The handshakes, oldest first.
+    by_age: VecDeque<AbortHandle>,
+    warnings: LineLimit,
+}
+
+impl PeerListener {
+    fn begin_handshake(&mut self, acceptor: TlsAcceptor, stream: TcpStream, from: SocketAddr) {
+        self.by_age.retain(|handshake| !handshake.is_finished());
+        if self.by_age.len() >= HANDSHAKES_MAX
+            && let Some(oldest) = self.by_age.pop_front()
+        {
+            oldest.abort();
+        }
+        let handshake = async move {
+            let stream = timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await??;
+            Ok(Either::Right(Box::new(stream.into())))
+        };
+        self.by_age.push_back(
+            self.handshakes
+                .spawn(async move { (handshake.await, from) }),
+        );
+    }
+
+    fn warn(&self, error: &io::Error, from: SocketAddr) {
+        if let Some(suppressed) = self.warnings.admit() {
+            warn!(%from, %error, suppressed, "TLS with a peer failed: both nodes need certificates of the same --peer-tls-ca, valid for any --peer-tls-name");
+        }
+    }
+}
+
+impl Accept for PeerListener {
+    type Stream = MaybeTlsStream;
+
+    async fn accept(&mut self) -> io::Result<(MaybeTlsStream, SocketAddr)> {
+        loop {
+            tokio::select! {
+                biased;
+                Some(handshake) = self.handshakes.join_next() => match handshake {
+                    Ok((Ok(stream), from)) => return Ok((stream, from)),
+                    Ok((Err(error), from)) => self.warn(&error, from),
+                    Err(_aborted) => {}
+                },
+                accepted = Accept::accept(&mut self.listener) => {
+                    let (stream, from) = accepted?;
+                    match &self.tls {
+                        Some(tls) => self.begin_handshake(tls.get().acceptor(), stream, from),
+                        None => return Ok((Either::Left(stream), from)),
+                    }
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,361 @@
+//! The metrics that are read from the database and the process when they are requested.
+
+use std::sync::atomic::AtomicU64;
+
+use prometheus_client::{
+    encoding::{EncodeGaugeValue, EncodeLabelSet, prometheus_text::encode},
+    metrics::{
+        counter::{ConstCounter, Counter},
+        family::Family,
+        gauge::{ConstGauge, Gauge},
+        info::Info,
+    },
+    registry::{Registry, Unit},
+};
+use trandb_common::wire::{
+    Limits,
+    cluster::{ClusterReport, GroupStatus, MemberState, ReplicaRole},
+};
+use trandb_database::{
+    Database, Shards,
+    shards::{ShardStats, shard_ids},
+};
+use trandb_engine::ShardId;
+use trandb_storage::{DiskState, JournalStats};
+
+use crate::{
+    monitoring::{BackupStatus, DiskSpace, ProcessInfo},
+    system::{ProcessUsage, process_usage},
+};
+
+/// The sources of the gauges.
+#[derive(Debug)]
+pub struct Gauges<'a, S> {
+    /// The database.
+    pub database: &'a Database<S>,
+    /// The limits of the server.
+    pub limits: &'a Limits,
+    /// The bytes of request and response bodies in flight.
+    pub in_flight_bytes: u64,
+    /// `None` for a server in the process of a test.
+    pub process: Option<&'a ProcessInfo>,
+}
+
+impl<S: Shards> Gauges<'_, S> {
+    /// Returns the metrics of `registry` and all gauges in the Prometheus text format.
+    pub async fn render(&self, mut registry: Registry) -> String {
+        let shards = self.database.shard_stats().await;
+        register_capacity(self, &mut registry);
+        if let Some(log) = self.database.shards().log_stats() {
+            register_log(&log, &mut registry);
+        }
+        if let Some(space) = self.process.and_then(ProcessInfo::disk_space) {
+            register_disk(space, &mut registry);
+        }
+        if let Some(info) = self.process {
+            register_backups(&info.backups, &mut registry);
+        }
+        register_shards(self.database, &shards, &mut registry);
+        let cluster = self.database.cluster_report().report;
+        if cluster.status.clustered {
+            register_cluster(&cluster, &mut registry);
+        }
+        let mut process = Registry::with_prefix("process");
+        if let Some(info) = self.process {
+            let help = "Start of the process since 1970";
+            let seconds = info.start_time / 1000;
+            register_gauge(&mut process, "start_time_seconds", help, seconds);
+        }
+        if let Some(usage) = process_usage() {
+            register_process(&usage, &mut process);
+        }
+        let mut text = String::new();
+        for registry in [registry, process] {
+            // Writing to a `String` cannot fail.
+            let _ = encode(&mut text, &registry);
+        }
+        text
+    }
+}
+
+/// Registers the version, the limits and their current use.
+fn register_capacity<S: Shards>(gauges: &Gauges<'_, S>, registry: &mut Registry) {
+    let version = [("version", env!("CARGO_PKG_VERSION"))];
+    registry.register("build", "Version of the server", Info::new(version));
+    let limits = gauges.limits;
+    let mut bytes = |name: &str, help: &str, value: u64| {
+        registry.register_with_unit(name, help, Unit::Bytes, ConstGauge::new(value));
+    };
+    bytes(
+        "stored",
+        "Bytes of stored keys and values that count against the memory limit",
+        gauges.database.shards().stored_bytes(),
+    );
+    bytes("stored_max", "Memory limit", limits.memory_bytes_max);
+    bytes(
+        "in_flight",
+        "Bytes of request and response bodies in flight",
+        gauges.in_flight_bytes,
+    );
+    bytes(
+        "in_flight_max",
+        "Limit of bytes in flight",
+        limits.in_flight_bytes_max,
+    );
+    register_gauge(
+        registry,
+        "watchers",
+        "Open watches",
+        gauges.database.watches().count(),
+    );
+    register_gauge(
+        registry,
+        "connections_max",
+        "Limit of client connections",
+        limits.connections_max,
+    );
+    register_gauge(
+        registry,
+        "transactions_in_doubt",
+        "Transactions that were undecided for seconds after their coordinator stopped, at the last scan of \
+         the shards",
+        gauges.database.in_doubt(),
+    );
+}
+
+/// Registers the state of the log on disk.
+fn register_log(log: &JournalStats, registry: &mut Registry) {
+    registry.register_with_unit(
+        "log",
+        "Size of the log on disk without snapshots",
+        Unit::Bytes,
+        ConstGauge::new(log.log_bytes),
+    );
+    register_gauge(
+        registry,
+        "snapshot_bytes",
+        "Size of the latest snapshots on disk",
+        log.snapshot_bytes,
+    );
+    let help = "Space held for snapshots on a full disk";
+    register_gauge(registry, "disk_reserve_bytes", help, log.reserve_bytes);
+    let is = |state| u64::from(log.disk_state == state);
+    let help = "1 while values are refused for lack of disk space";
+    register_gauge(registry, "disk_full", help, is(DiskState::Full));
+    let help = "1 while a write or sync of the log has not returned for two seconds";
+    register_gauge(registry, "disk_stalled", help, is(DiskState::Stalled));
+    registry.register(
+        "log_syncs",
+        "Syncs of the log to the disk",
+        ConstCounter::new(log.syncs),
+    );
+    registry.register_with_unit(
+        "snapshot_age",
+        "Time since the last snapshot of any shard, or since the start",
+        Unit::Seconds,
+        ConstGauge::new(log.snapshot_age.as_secs_f64()),
+    );
+}
+
+fn register_disk(space: DiskSpace, registry: &mut Registry) {
+    let help = "Size of the file system of the data directory";
+    register_gauge(registry, "disk_size_bytes", help, space.size);
+    let help = "Free space on the file system of the data directory";
+    register_gauge(registry, "disk_free_bytes", help, space.free);
+}
+
+fn register_backups(backups: &BackupStatus, registry: &mut Registry) {
+    register_gauge(
+        registry,
+        "backup_last_success_timestamp_seconds",
+        "Time of the latest backup in --backup-dir since 1970, or 0 without a backup",
+        backups.latest_timestamp(),
+    );
+    register_gauge(
+        registry,
+        "backup_interval_seconds",
+        "Time between two regular backups, or 0 without --backup-dir",
+        backups.interval.as_secs(),
+    );
+}
+
+/// A gauge of each shard that this node holds: name, help text and value.
+type ShardMetric = (&'static str, &'static str, fn(&ShardStats) -> u64);
+
+const SHARD_METRICS: [ShardMetric; 3] = [
+    (
+        "shard_keys",
+        "Keys in this node's copy of the shard",
+        |shard| shard.keys,
+    ),
+    (
+        "shard_stored_bytes",
+        "Bytes of the shard that count against the memory limit",
+        |shard| shard.bytes,
+    ),
+    (
+        "shard_transactions_in_doubt",
+        "Transactions that have held locks in this node's copy of the shard for three seconds",
+        |shard| shard.in_doubt.len() as u64,
+    ),
+];
+
+/// Registers the size and load of each shard.
+fn register_shards<S: Shards>(
+    database: &Database<S>,
+    held: &[(ShardId, ShardStats)],
+    registry: &mut Registry,
+) {
+    let label = |shard: ShardId| [("shard", shard.0)];
+    let reads = Family::<_, Counter>::default();
+    for shard in shard_ids(database.shards().count()) {
+        reads
+            .get_or_create(&label(shard))
+            .inc_by(database.reads(shard));
+    }
+    let help = "Reads of single keys of the shard by clients of this node";
+    registry.register("shard_reads", help, reads);
+    let writes = Family::<_, Counter>::default();
+    for (shard, stats) in held {
+        writes.get_or_create(&label(*shard)).inc_by(stats.writes);
+    }
+    let help = "Writes to this node's copy of the shard, from clients of all nodes";
+    registry.register("shard_writes", help, writes);
+    for (name, help, value) in SHARD_METRICS {
+        let gauges = Family::<_, Gauge<u64, AtomicU64>>::default();
+        for (shard, stats) in held {
+            gauges.get_or_create(&label(*shard)).set(value(stats));
+        }
+        registry.register(name, help, gauges);
+    }
+}
+
+fn register_gauge<N>(registry: &mut Registry, name: &str, help: &str, value: N)
+where
+    N: EncodeGaugeValue + std::fmt::Debug + Send + Sync + 'static,
+{
+    registry.register(name, help, ConstGauge::new(value));
+}
+
+/// A gauge of each Raft group: name, help text and value.
+type GroupMetric = (&'static str, &'static str, fn(&GroupStatus) -> u64);
+
+const GROUP_METRICS: [GroupMetric; 6] = [
+    (
+        "group_has_leader",
+        "Whether the group has a leader that was active recently",
+        |group| u64::from(group.leader.is_some()),
+    ),
+    (
+        "group_leads",
+        "Whether this node leads the group",
+        |group| u64::from(group.role == ReplicaRole::Leader),
+    ),
+    (
+        "group_term",
+        "Raft term of the group, which grows with each election",
+        |group| group.term,
+    ),
+    (
+        "group_epoch",
+        "Epoch of the group, which grows with each forced recovery",
+        |group| group.epoch,
+    ),
+    (
+        "group_lag_entries",
+        "Log entries of the group that this node has not applied yet",
+        |group| group.lag,
+    ),
+    (
+        "group_follower_lag_entries",
+        "Log entries that the slowest follower lacks, if this node leads the group",
+        |group| group.lagging.values().flatten().copied().max().unwrap_or(0),
+    ),
+];
+
+/// Registers the cluster state as this node sees it.
+fn register_cluster(report: &ClusterReport, registry: &mut Registry) {
+    let cluster = &report.status;
+    register_gauge(
+        registry,
+        "cluster_ready",
+        "Whether the node is a ready member of its cluster",
+        u32::from(cluster.ready),
+    );
+    if let Some(version) = report.protocol_version {
+        let help = "Version of the protocol between the nodes";
+        register_gauge(
+            registry,
+            "cluster_protocol_version",
+            help,
+            u32::from(version),
+        );
+    }
+    let members = Family::<[(&str, &str); 1], Gauge>::default();
+    for (state, name) in [
+        (MemberState::Up, "up"),
+        (MemberState::Silent, "silent"),
+        (MemberState::Dead, "dead"),
+        (MemberState::Left, "left"),
+    ] {
+        let count = cluster
+            .members
+            .iter()
+            .filter(|member| member.state == state);
+        let gauge = members.get_or_create_owned(&[("state", name)]);
+        gauge.set(i64::try_from(count.count()).unwrap_or(i64::MAX));
+    }
+    registry.register("cluster_members", "Members of the cluster", members);
+    for (name, help, value) in GROUP_METRICS {
+        let groups = Family::<GroupLabel, Gauge<u64, AtomicU64>>::default();
+        let held = cluster.groups.iter();
+        for group in held.filter(|group| group.role != ReplicaRole::None) {
+            groups
+                .get_or_create(&GroupLabel::new(group))
+                .set(value(group));
+        }
+        registry.register(name, help, groups);
+    }
+    let diverged = Family::<GroupLabel, Gauge>::default();
+    for shard in &report.fingerprints {
+        let group = shard.shard.to_string();
+        let gauge = diverged.get_or_create_owned(&GroupLabel { group });
+        gauge.set(shard.diverged.into());
+    }
+    registry.register(
+        "group_diverged",
+        "Whether replicas of the group have different entries at the same log index, which is a defect",
+        diverged,
+    );
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct GroupLabel {
+    /// The shard number, or `members` for the group that keeps the cluster map.
+    group: String,
+}
+
+impl GroupLabel {
+    fn new(group: &GroupStatus) -> Self {
+        let shard = group.shard.map(|shard| shard.to_string());
+        Self {
+            group: shard.unwrap_or_else(|| "members".to_owned()),
+        }
+    }
+}
+
+/// Registers process metrics under their standard Prometheus names.
+fn register_process(usage: &ProcessUsage, registry: &mut Registry) {
+    registry.register_with_unit(
+        "resident_memory",
+        "Resident memory size",
+        Unit::Bytes,
+        ConstGauge::new(usage.resident_bytes),
+    );
+    registry.register_with_unit(
+        "cpu",
+        "Total user and system CPU time",
+        Unit::Seconds,
+        ConstCounter::new(usage.cpu.as_secs_f64()),
+    );
+}

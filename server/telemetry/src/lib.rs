@@ -1,0 +1,12 @@
+//! Logs, metrics, traces and the slow log of the server.
+//!
+//! [`metrics`] counts requests as they come. [`gauges`] reads the state of the database when it is asked, and
+//! [`monitoring`] that of the process and its disk.
+
+pub mod gauges;
+pub mod logging;
+pub mod metrics;
+pub mod monitoring;
+pub mod rate;
+pub mod system;
+pub mod traces;

@@ -1,0 +1,47 @@
+//! The settings and surroundings of the process.
+
+use std::{collections::BTreeMap, path::Path};
+
+use trandb_database::{clock::wall_clock, regular_backups::BackupSchedule};
+
+use super::{BackupStatus, DiskSpace, measurement::Measurement};
+use crate::system;
+
+/// The settings and surroundings of the process.
+#[derive(Debug)]
+pub struct ProcessInfo {
+    /// In milliseconds since 1970.
+    pub(crate) start_time: u64,
+    /// The memory of the container or machine, in bytes.
+    pub system_memory: Option<u64>,
+    /// The settings that may be shown, by the names of their flags.
+    pub settings: BTreeMap<String, String>,
+    /// The warning that other machines can reach a port without protection.
+    pub exposure: Option<String>,
+    pub(crate) backups: BackupStatus,
+    disk_space: Option<Measurement<DiskSpace>>,
+}
+
+impl ProcessInfo {
+    /// Describes this process, and begins to measure its directories. Must be called within the runtime.
+    pub fn new(
+        settings: BTreeMap<String, String>,
+        exposure: Option<String>,
+        backups: Option<&BackupSchedule>,
+        data_dir: Option<&Path>,
+    ) -> Self {
+        Self {
+            start_time: wall_clock(),
+            system_memory: system::total_memory().ok(),
+            settings,
+            exposure,
+            backups: backups.map(BackupStatus::watch).unwrap_or_default(),
+            disk_space: data_dir.map(DiskSpace::watch),
+        }
+    }
+
+    /// Returns the space for the data directory, if there is one.
+    pub(crate) fn disk_space(&self) -> Option<DiskSpace> {
+        self.disk_space.as_ref()?.latest()
+    }
+}

@@ -1,0 +1,118 @@
+//! The slow log: a line for each slow request, and the latest ones for `GET /slow`.
+
+use std::{
+    collections::VecDeque,
+    num::NonZeroU32,
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use tracing::warn;
+use trandb_common::{
+    limits::KEY_BYTES_MAX,
+    wire::slow::{SlowRequest, SlowRequests},
+};
+use trandb_trace::{Stage, exclusive_times};
+
+use super::{FinishedRequest, TraceContext};
+use crate::rate::LineLimit;
+
+const LINES_PER_SECOND: NonZeroU32 = NonZeroU32::new(10).expect("not zero");
+const REQUESTS_MAX: usize = 128;
+
+/// The requests that took at least a threshold.
+#[derive(Debug)]
+pub struct SlowLog {
+    threshold: Duration,
+    lines: LineLimit,
+    /// Oldest first.
+    latest: Mutex<VecDeque<SlowRequest>>,
+}
+
+impl SlowLog {
+    /// Creates an empty log.
+    pub fn new(threshold: Duration) -> Self {
+        Self {
+            threshold,
+            lines: LineLimit::new(LINES_PER_SECOND),
+            latest: Mutex::default(),
+        }
+    }
+
+    /// Returns the latest slow requests.
+    pub fn report(&self) -> SlowRequests {
+        let mut report = SlowRequests::default();
+        report.threshold_us = Some(microseconds(self.threshold));
+        report.requests = self.latest().iter().cloned().collect();
+        report
+    }
+
+    /// Logs a request if it is slow.
+    pub(super) fn offer(
+        &self,
+        request: &FinishedRequest,
+        mut path: String,
+        context: Option<&TraceContext>,
+    ) {
+        if request.spans[0].end < self.threshold {
+            return;
+        }
+        let Some(suppressed) = self.lines.admit() else {
+            return;
+        };
+        let mut slow = summarize(request);
+        path.truncate(path.floor_char_boundary(KEY_BYTES_MAX));
+        slow.path = path;
+        slow.trace_id = context.map(|context| format!("{:032x}", context.trace_id));
+        warn!(
+            method = slow.method,
+            route = request.labels.route,
+            status = slow.status,
+            total_us = slow.total_us,
+            body_us = slow.body_us,
+            queue_us = slow.queue_us,
+            lock_us = slow.lock_us,
+            consensus_us = slow.consensus_us,
+            disk_us = slow.disk_us,
+            peer_us = slow.peer_us,
+            other_us = slow.other_us,
+            trace_id = slow.trace_id,
+            suppressed,
+            "slow request"
+        );
+        let mut latest = self.latest();
+        if latest.len() == REQUESTS_MAX {
+            latest.pop_front();
+        }
+        latest.push_back(slow);
+    }
+
+    fn latest(&self) -> MutexGuard<'_, VecDeque<SlowRequest>> {
+        self.latest.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn summarize(request: &FinishedRequest) -> SlowRequest {
+    let mut slow = SlowRequest::default();
+    slow.time = humantime::format_rfc3339_millis(request.start).to_string();
+    slow.method = request.labels.method.into();
+    slow.status = request.status.as_u16();
+    slow.total_us = microseconds(request.spans[0].end);
+    for (stage, time) in exclusive_times(&request.spans) {
+        let sum = match stage {
+            Stage::Body => &mut slow.body_us,
+            Stage::Queue => &mut slow.queue_us,
+            Stage::Lock => &mut slow.lock_us,
+            Stage::Consensus => &mut slow.consensus_us,
+            Stage::Disk => &mut slow.disk_us,
+            Stage::Peer => &mut slow.peer_us,
+            Stage::Request | Stage::Coordinator | Stage::Shard(_) => &mut slow.other_us,
+        };
+        *sum += microseconds(time);
+    }
+    slow
+}
+
+fn microseconds(time: Duration) -> u64 {
+    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
+}
