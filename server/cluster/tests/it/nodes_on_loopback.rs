@@ -309,7 +309,7 @@ async fn transact((node, router): &(Node, Router), id: u128, key: &Key) -> HomeD
     }
 }
 
-/// Outcomes expire after ten minutes of the cluster's time, which a joining node must not advance.
+/// A joining node must advance neither the cluster's time, by which attempts and lifetimes end, nor that of outcomes.
 #[tokio::test]
 async fn fast_clock_expires_no_outcomes() {
     let mut all = cluster(1, u64::MAX).await;
@@ -333,6 +333,13 @@ async fn fast_clock_expires_no_outcomes() {
         other => panic!("{other:?}"),
     };
     assert_eq!(versions(again), versions(first), "a single commit");
+    for (node, _) in &all {
+        let time = node.clock().now();
+        assert!(
+            time < LogTime(DAY_MS + HOUR_MS),
+            "the cluster's time has jumped to {time:?}"
+        );
+    }
     stop(all).await;
 }
 
