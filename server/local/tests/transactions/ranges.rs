@@ -34,6 +34,16 @@ async fn listed(harness: &Harness, prefix: &str) -> Result<usize, Error> {
 }
 
 #[tokio::test(start_paused = true)]
+async fn full_page_names_the_next_one() {
+    let (harness, keys) = (Harness::new(), keys());
+    for key in &keys {
+        harness.put(key, "value").await;
+    }
+    let page = harness.0.list(ListQuery::new("", 2)).await;
+    assert_eq!(page.expect("available").next.as_ref(), Some(&keys[1]));
+}
+
+#[tokio::test(start_paused = true)]
 async fn listing_sees_an_answered_commit() {
     let harness = with_fault(Step::Finalize, CommandFault::DelayedCommand(DELAY));
     let committed = harness.0.transact(write_to_all_shards("new")).await;
