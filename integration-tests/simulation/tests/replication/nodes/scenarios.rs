@@ -427,6 +427,26 @@ fn node_without_replica_finds_new_leader() {
     }
 }
 
+/// Two nodes have no replica, so one of them still has none when the crashed leader has been replaced.
+#[test]
+fn node_without_replica_forgets_a_leader_that_stays_down() {
+    for seed in SEEDS {
+        let plan = NodesPlan {
+            hosts: 5,
+            founders: 5,
+            shards: 1,
+            faults: vec![(3_500, Fault::CrashLeader { back_ms: 7_000 })],
+            faults_end_ms: 10_000,
+            ..NodesPlan::fault_free(seed)
+        };
+        let outcome = run_without_violation(&plan);
+        assert_eq!(outcome.counts.crashes, 1, "{:?}", outcome.counts);
+        let late = Duration::from_millis(9_500);
+        let writers = outcome.last_written.values().filter(|last| **last > late);
+        assert!(writers.count() >= 4, "{:?}", outcome.last_written);
+    }
+}
+
 /// One direction of a link fails, so that responses get lost. A forwarded write may have been
 /// applied: it must neither be reported as refused nor be sent again.
 #[test]
