@@ -279,6 +279,27 @@ fn a_cluster_shrinks_to_one_node() {
     }
 }
 
+/// Before protocol 7 the map has no departing nodes. A removed node must find out by itself that its vote is needed.
+#[test]
+fn removed_node_of_protocol_6_stays_until_its_votes_have_moved() {
+    for seed in 1..6 {
+        let plan = NodesPlan {
+            first_host_offers: trandb_cluster::protocol::READ_LEASES,
+            removals: vec![(3_000, 2, None), (6_000, 3, None)],
+            faults: vec![(5_500, Fault::Latency { max_ms: 150 })],
+            shards: 6,
+            faults_end_ms: 12_000,
+            ..NodesPlan::fault_free(seed)
+        };
+        let outcome = run_without_violation(&plan);
+        assert_eq!(outcome.counts.removed, 2, "{:?}", outcome.counts);
+        assert!(
+            outcome.last_written[&1] > Duration::from_secs(11),
+            "{outcome:?}"
+        );
+    }
+}
+
 /// The two remaining voters would have no majority, so the removed node must keep its votes until
 /// the crashed one is replaced.
 #[test]
@@ -427,7 +448,8 @@ fn node_without_replica_finds_new_leader() {
     }
 }
 
-/// Two nodes have no replica, so one of them still has none when the crashed leader has been replaced.
+/// Two nodes have no replica, so one of them still has none when the crashed leader has been replaced. Without
+/// health reports only its failed requests tell it to search again.
 #[test]
 fn node_without_replica_forgets_a_leader_that_stays_down() {
     for seed in SEEDS {
@@ -436,6 +458,7 @@ fn node_without_replica_forgets_a_leader_that_stays_down() {
             founders: 5,
             shards: 1,
             faults: vec![(3_500, Fault::CrashLeader { back_ms: 7_000 })],
+            first_host_offers: trandb_cluster::protocol::READ_LEASES,
             faults_end_ms: 10_000,
             ..NodesPlan::fault_free(seed)
         };
