@@ -7,13 +7,15 @@ use trandb_checker::{
     picture::{Bar, Picture, Window},
 };
 
-use crate::{Node, Workload, history::History};
+use crate::{Node, Workload, WorkloadKind, history::History};
 
 /// A part of a history that no correct store could have produced.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Anomaly {
     /// The workload that found it.
+    pub kind: WorkloadKind,
+    /// The same workload, or the most similar one if [`Workload`] has no name for it.
     pub workload: Workload,
     /// The prefix that turns a key of the history into a key of the store.
     pub prefix: String,
@@ -25,7 +27,8 @@ pub struct Anomaly {
     pub steps: Vec<Step>,
     /// The reasons why one step must precede another, a sentence each.
     pub constraints: Vec<String>,
-    /// All operations on the keys of its round, as JSON lines for `trandb-check`.
+    /// All operations on the keys of its round, as JSON lines for `trandb-check`. A workload without
+    /// a [model](WorkloadKind::model) has the steps and the latest operations of their client.
     pub history: String,
     /// The steps on a time line, as an HTML page.
     pub picture: String,
@@ -54,8 +57,13 @@ pub struct Step {
 }
 
 impl Anomaly {
+    /// Returns the name of the workload that found it.
+    pub fn workload_name(&self) -> &'static str {
+        self.kind.name()
+    }
+
     pub(crate) fn new(
-        workload: Workload,
+        kind: WorkloadKind,
         prefix: String,
         evidence: &Evidence,
         history: &History,
@@ -81,19 +89,20 @@ impl Anomaly {
         });
         let constraints = evidence.edges.iter().map(|edge| edge.reason.clone());
         Self {
-            workload,
+            kind,
+            workload: kind.closest(),
             name: evidence.anomaly.clone(),
             summary: evidence.sentence.clone(),
             steps: steps.collect(),
             constraints: constraints.collect(),
             history: history.to_json_lines(nodes),
-            picture: draw(workload, &prefix, evidence, history),
+            picture: draw(kind, &prefix, evidence, history),
             prefix,
         }
     }
 }
 
-fn draw(workload: Workload, name: &str, evidence: &Evidence, history: &History) -> String {
+fn draw(kind: WorkloadKind, name: &str, evidence: &Evidence, history: &History) -> String {
     let evidence = std::slice::from_ref(evidence);
     let operations = history.records.len();
     let window = Window::around(evidence, operations);
@@ -105,7 +114,7 @@ fn draw(workload: Workload, name: &str, evidence: &Evidence, history: &History) 
     bars.sort_unstable_by_key(|bar| bar.id);
     let picture = Picture {
         name,
-        model: workload.model(),
+        model: kind.model().unwrap_or(kind.name()),
         operations,
         evidence,
         window: &window,

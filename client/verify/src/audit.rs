@@ -1,11 +1,6 @@
 //! The end of each round: final checks, the verdict, and the deletion of its keys.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    panic::resume_unwind,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{panic::resume_unwind, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt as _, stream};
 use tokio::{sync::mpsc, task::spawn_blocking, time::sleep};
@@ -13,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 use trandb_checker::Verdict as Judgement;
 
 use crate::{
-    Anomaly, Node, Verdict, Workload,
+    Anomaly, Error, Node, Workload,
     context::Context,
     history::{Actor, History, Operation, Record},
     keyspace, lock,
@@ -30,65 +25,30 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The timeout of a first attempt, and its growth with each further one.
 const TIMEOUT_STEP: Duration = Duration::from_secs(1);
 
-/// Attempts of a round's last watched write. Each one is part of the history.
-const MARKER_ATTEMPTS_MAX: usize = 100;
-
-/// The results of all audits.
-#[derive(Default)]
-pub(crate) struct Findings {
-    /// The earliest anomaly of each workload, with its round.
-    anomalies: BTreeMap<Workload, (u64, Anomaly)>,
-    /// The first reason why a round has no verdict.
-    undecided: Option<String>,
-    /// Workloads with a round that could have shown an anomaly.
-    exercised: BTreeSet<Workload>,
-    pub(crate) watch_events: u64,
-}
-
-impl Findings {
-    pub(crate) fn verdict(self, workloads: &[Workload], fault: Result<(), String>) -> Verdict {
-        if !self.anomalies.is_empty() {
-            let anomalies = self.anomalies.into_values().map(|(_, anomaly)| anomaly);
-            return Verdict::Anomalies(anomalies.collect());
-        }
-        let idle = workloads
-            .iter()
-            .find(|workload| !self.exercised.contains(workload));
-        let idle = idle.map(|workload| {
-            format!("the workload {workload} had no successful write that was read back")
-        });
-        fault
-            .err()
-            .or(self.undecided)
-            .or(idle)
-            .map_or(Verdict::Passed, Verdict::Undecided)
-    }
-}
+/// Failed attempts of a round's last watched write that its history has. An attempt with an unknown
+/// outcome must be among them.
+const MARKER_ATTEMPTS_MAX: u32 = 100;
 
 /// Audits each closed round. Requests are retried until `give_up`.
 pub(crate) async fn run(
     context: &Context<'_>,
     mut closed: mpsc::Receiver<Arc<Round>>,
     give_up: &CancellationToken,
-) -> Findings {
-    let findings = Mutex::default();
+) {
     let rounds = stream::poll_fn(|task| closed.poll_recv(task));
     let audits = rounds.for_each_concurrent(None, |round| {
         let auditor = Auditor {
             context,
-            findings: &findings,
             round,
             attempts: 0,
         };
         auditor.audit(give_up)
     });
     audits.await;
-    std::mem::take(&mut lock(&findings))
 }
 
 struct Auditor<'a> {
     context: &'a Context<'a>,
-    findings: &'a Mutex<Findings>,
     round: Arc<Round>,
     /// Failed requests so far. They select the node and the timeout of the next one.
     attempts: u32,
@@ -156,7 +116,7 @@ impl Auditor<'_> {
         ));
         let history = History::new(records);
         let events: usize = feeds.values().map(|feed| feed.events.len()).sum();
-        lock(self.findings).watch_events += events as u64;
+        lock(&self.context.findings).watch_events += events as u64;
         let split = watch::find_split_event(&feeds, &history);
         self.judge(Workload::Watch, history, split).await;
     }
@@ -164,19 +124,31 @@ impl Auditor<'_> {
     /// Returns the value of the marker that was acknowledged.
     async fn write_marker(&mut self, give_up: &CancellationToken) -> Option<String> {
         let round = Arc::clone(&self.round);
-        for _ in 0..MARKER_ATTEMPTS_MAX {
-            if give_up.is_cancelled() {
-                break;
-            }
+        let (mut failed, mut unknown) = (0, 0);
+        while unknown < MARKER_ATTEMPTS_MAX && !give_up.is_cancelled() {
             let value = round.unique_value();
             // Never cancelled: a watcher may deliver a write that the history would then lack.
             let record = self
                 .send(async |node| watch::write_all(node, &round, value).await)
                 .await;
-            let is_acknowledged = record.operation.result.is_ok();
-            round.record(Workload::Watch, record);
-            if is_acknowledged {
-                return Some(value.to_string());
+            match record.operation.result {
+                Ok(_) => {
+                    round.record(Workload::Watch, record);
+                    return Some(value.to_string());
+                }
+                Err(Error::Unknown(_)) => {
+                    unknown += 1;
+                    round.record(Workload::Watch, record);
+                    // The attempts must outlast a long outage.
+                    give_up
+                        .run_until_cancelled(sleep(RETRY_DELAY * (unknown - 1)))
+                        .await;
+                }
+                Err(_) if failed < MARKER_ATTEMPTS_MAX => {
+                    failed += 1;
+                    round.record(Workload::Watch, record);
+                }
+                Err(_) => {}
             }
             self.back_off().await;
         }
@@ -206,20 +178,14 @@ impl Auditor<'_> {
                 found
             }
         };
-        let mut findings = lock(self.findings);
+        let (context, kind) = (self.context, workload.into());
         if workloads::is_exercised(&history) {
-            findings.exercised.insert(workload);
+            lock(&context.findings).exercised.insert(kind);
         }
-        let number = self.round.number;
-        let is_earliest = findings
-            .anomalies
-            .get(&workload)
-            .is_none_or(|(known, _)| number < *known);
-        if let Some(evidence) = evidence.filter(|_| is_earliest) {
+        if let Some(evidence) = evidence {
             let prefix = self.round.key(workload, "");
-            let anomaly = Anomaly::new(workload, prefix, &evidence, &history, self.context.nodes);
-            findings.anomalies.insert(workload, (number, anomaly));
-            self.context.stop.cancel();
+            let anomaly = Anomaly::new(kind, prefix, &evidence, &history, context.nodes);
+            context.report(self.round.number, anomaly);
         }
     }
 
@@ -264,8 +230,6 @@ impl Auditor<'_> {
     }
 
     fn undecided(&self, reason: &str) {
-        lock(self.findings)
-            .undecided
-            .get_or_insert_with(|| reason.to_owned());
+        lock(&self.context.findings).add_undecided(reason);
     }
 }

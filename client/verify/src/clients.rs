@@ -25,6 +25,9 @@ const READER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Runs all clients and readers until the load ends and their operations have returned.
 pub(crate) async fn run(context: &Context<'_>, rounds: &Rounds<'_>) {
+    if context.options.workloads.is_empty() {
+        return;
+    }
     let mut seeds = Rng::with_seed(context.options.seed);
     let clients = (0..context.options.clients).map(|n| client(context, rounds, n, seeds.fork()));
     let clients = join_all(clients);

@@ -19,10 +19,10 @@ pub(crate) struct Clock {
     ticks: AtomicU64,
 }
 
-/// A point in a run. Only the tick orders events, so no verdict depends on a clock.
+/// A point in a run. Only the tick orders events. The time serves verdicts on expiry alone.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Moment {
-    tick: u64,
+    pub(crate) tick: u64,
     pub(crate) elapsed: Duration,
 }
 

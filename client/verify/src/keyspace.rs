@@ -5,13 +5,16 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
-use crate::{Error, Node, Workload, Write};
+use crate::{Error, Node, Workload, WorkloadKind, Write};
 
 /// Keys that one listing returns.
 const LISTED_MAX: usize = 1000;
 
 /// Deletes in one commit. etcd permits 128.
 const DELETES_MAX: usize = 100;
+
+/// Listings that the removal works through: more than a run has keys for.
+const PAGES_MAX: usize = 40;
 
 /// Attempts of each step of the preparation and of the removal.
 const ATTEMPTS_MAX: usize = 20;
@@ -83,8 +86,8 @@ impl Keyspace {
         }
     }
 
-    pub(crate) fn of_workload(&self, workload: Workload) -> String {
-        format!("{}{workload}/", self.prefix)
+    pub(crate) fn of_workload(&self, kind: impl Into<WorkloadKind>) -> String {
+        format!("{}{}/", self.prefix, kind.into())
     }
 
     pub(crate) fn of_round(&self, workload: Workload, round: u64) -> String {
@@ -164,12 +167,15 @@ impl Keyspace {
 
     /// Deletes all keys of the run. Returns whether a listing has confirmed that none is left.
     pub(crate) async fn remove(&self, nodes: &[Node]) -> bool {
+        let mut pages = 0;
         for node in nodes.iter().cycle().take(ATTEMPTS_MAX.max(2 * nodes.len())) {
-            match self.remove_page(node).await {
-                Ok(0) => return true,
-                Ok(_) => {}
-                Err(_) => sleep(RETRY_DELAY).await,
+            while let Ok(keys) = self.remove_page(node).await {
+                pages += 1;
+                if keys == 0 || pages == PAGES_MAX {
+                    return keys == 0;
+                }
             }
+            sleep(RETRY_DELAY).await;
         }
         false
     }

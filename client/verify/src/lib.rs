@@ -1,18 +1,19 @@
 //! Checks that a running store keeps its consistency guarantees.
 //!
-//! [`run`] sends [workloads](Workload) through all [nodes](Node) of a store, records each call and
-//! its result, and judges that history with `trandb-checker`. A system takes part by implementing
+//! [`run_suite`] sends the [workloads](WorkloadKind) of a [`Suite`] through all [nodes](Node) of a
+//! store, records each call and its result, and judges them. A system takes part by implementing
 //! [`Store`]; [`stores`] has TranDB, etcd and Redis. `trandb verify` is the command for it.
 //!
-//! A run is a sequence of *rounds*. Each round has fresh keys and a history of its own, which is
-//! judged and dropped while the clients are in later rounds.
+//! The four workloads of [`Workload`] run in *rounds*. Each round has fresh keys and a history of
+//! its own, which `trandb-checker` judges while the clients are in later rounds. The other workloads
+//! are *scenarios*: their keys outlive rounds, and each response is judged at once.
 //!
 //! Invariants:
 //!
 //! - A write counts as failed only if it certainly did not happen. Any other write without a
 //!   response may take effect at any later time, or never.
 //! - A run writes and deletes only below a prefix of its own, `PREFIX/run-ID/`.
-//! - Keys, bytes and memory are bounded by the open rounds, whatever the duration.
+//! - Keys, bytes and memory are bounded, whatever the duration.
 //! - A run without enough evidence is [undecided](Verdict::Undecided), never passed.
 //!
 //! Tests: `tests/simulated` has a store with a defect for each check; `integration-tests/tests/verify`
@@ -23,6 +24,7 @@ mod audit;
 mod clients;
 mod context;
 mod feeds;
+mod findings;
 mod history;
 mod keyspace;
 mod node;
@@ -30,9 +32,11 @@ mod options;
 mod report;
 mod round;
 mod run;
+mod scenarios;
 mod statistics;
 mod store;
 pub mod stores;
+mod suite;
 mod watchers;
 mod workload;
 mod workloads;
@@ -47,8 +51,9 @@ pub use crate::{
     node::Node,
     options::Options,
     report::{Counts, NodeReport, Phase, PhaseReport, Report, Verdict},
-    run::{Control, run},
+    run::{Control, run, run_suite},
     store::{Check, Entry, Error, Store, Watch, WatchEvent, Write},
+    suite::{Suite, WorkloadKind},
     workload::Workload,
 };
 

@@ -27,6 +27,14 @@ impl Node {
         self.store.can_watch()
     }
 
+    pub(crate) fn can_expire(&self) -> bool {
+        self.store.can_expire()
+    }
+
+    pub(crate) fn can_add_once(&self) -> bool {
+        self.store.can_add_once()
+    }
+
     /// Returns the same node with a timeout of at most `limit`.
     pub(crate) fn within(&self, limit: Duration) -> Self {
         Self {
@@ -64,6 +72,29 @@ impl Node {
 
     pub(crate) async fn list(&self, prefix: &str, limit: usize) -> Result<Vec<String>, Error> {
         self.limit(self.store.list(prefix, limit)).await
+    }
+
+    pub(crate) async fn count(&self, prefix: &str) -> Result<u64, Error> {
+        self.limit(self.store.count(prefix)).await
+    }
+
+    pub(crate) async fn delete_prefix(&self, prefix: &str) -> Result<(), Error> {
+        self.limit(self.store.delete_prefix(prefix)).await
+    }
+
+    pub(crate) async fn put_expiring(
+        &self,
+        check: Option<&Check>,
+        key: &str,
+        value: &str,
+        ttl: Duration,
+    ) -> Result<String, Error> {
+        self.limit(self.store.put_expiring(check, key, value, ttl))
+            .await
+    }
+
+    pub(crate) async fn add_once(&self, id: u64, key: &str, amount: i64) -> Result<i64, Error> {
+        self.limit(self.store.add_once(id, key, amount)).await
     }
 
     pub(crate) async fn watch(&self, prefix: &str, after: Option<&str>) -> Result<Watch, Error> {

@@ -13,7 +13,7 @@ pub struct Options {
     pub clients: usize,
     /// The upper limit of the clients' operations per second, together.
     pub rate: u32,
-    /// The workloads, which run at the same time.
+    /// The workloads of [`run`](crate::run). [`run_suite`](crate::run_suite) ignores them.
     pub workloads: Vec<Workload>,
     /// The prefix of all keys. It must hold no keys except those of runs.
     pub prefix: String,
@@ -24,7 +24,7 @@ pub struct Options {
 }
 
 impl Default for Options {
-    /// A minute of all workloads, with a random seed.
+    /// A minute of [`Workload::ALL`], with a random seed.
     fn default() -> Self {
         Self {
             duration: Duration::from_mins(1),

@@ -1,6 +1,6 @@
 //! The result of a run.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use crate::Anomaly;
 
@@ -16,6 +16,8 @@ pub struct Report {
     pub phases: Vec<PhaseReport>,
     /// The nodes, in the given order.
     pub nodes: Vec<NodeReport>,
+    /// The operations of each workload of the run, by its [name](crate::WorkloadKind::name).
+    pub operations: BTreeMap<&'static str, Counts>,
     /// Watch events that were judged, over all watchers.
     pub watch_events: u64,
     /// Watches that could not resume from their cursor, and started over.

@@ -1,15 +1,21 @@
 //! A run from its first check to its report.
 
-use std::sync::{Arc, Mutex, atomic::AtomicU64};
+use std::{
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 
 use futures_util::future::BoxFuture;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    Node, Options, Phase, Report, SetupError, Workload, audit, clients, context::Context,
-    feeds::Feeds, history::Clock, keyspace::Keyspace, lock, round::Rounds, statistics::Statistics,
-    watchers,
+    Node, Options, Phase, Report, SetupError, Suite, WorkloadKind, audit, clients,
+    context::Context, feeds::Feeds, history::Clock, keyspace::Keyspace, lock, round::Rounds,
+    scenarios, statistics::Statistics, watchers,
 };
 
 /// The caller's means to disturb, end and observe a run.
@@ -25,19 +31,31 @@ pub struct Control<'a> {
     pub operations: Arc<AtomicU64>,
 }
 
-/// Runs the workloads through `nodes`, which must be nodes of one store. The first anomaly ends
-/// the run.
+/// Like [`run_suite`], with the workloads of [`Options::workloads`].
 pub async fn run(
     nodes: &[Node],
     options: &Options,
     control: Control<'_>,
 ) -> Result<Report, SetupError> {
-    validate(nodes, options)?;
+    let suite = Suite::of(options.workloads.iter().copied().map(WorkloadKind::from));
+    run_suite(nodes, options, &suite, control).await
+}
+
+/// Runs the workloads of `suite` through `nodes`, which must be nodes of one store. Any of them may
+/// be down. The first anomaly ends the run.
+pub async fn run_suite(
+    nodes: &[Node],
+    options: &Options,
+    suite: &Suite,
+    control: Control<'_>,
+) -> Result<Report, SetupError> {
+    let kinds = suite.workloads(nodes)?;
+    validate(options, &kinds)?;
     let id = fastrand::Rng::with_seed(options.seed).u32(..);
     let keyspace = Keyspace::new(&options.prefix, id);
     let (writer, other_run) = keyspace.inspect(nodes).await?;
     let report = match keyspace.probe(writer, nodes).await {
-        Ok(()) => load_and_audit(nodes, options, &keyspace, control).await,
+        Ok(()) => load_and_audit(nodes, options, &kinds, &keyspace, control).await,
         Err(error) => Err(error),
     };
     let is_cleaned_up = timeout(options.patience, keyspace.remove(nodes)).await == Ok(true);
@@ -48,25 +66,42 @@ pub async fn run(
     })
 }
 
-fn validate(nodes: &[Node], options: &Options) -> Result<(), SetupError> {
+fn validate(options: &Options, kinds: &[WorkloadKind]) -> Result<(), SetupError> {
     let problem = if options.prefix.is_empty() {
         "the prefix must not be empty"
-    } else if options.clients == 0 || options.rate == 0 || options.workloads.is_empty() {
+    } else if options.clients == 0 || options.rate == 0 || kinds.is_empty() {
         "a run needs at least one client, one workload and one operation per second"
-    } else if options.workloads.contains(&Workload::Watch) && !nodes.iter().all(Node::can_watch) {
-        "this system has no watches: choose other workloads"
     } else {
         return Ok(());
     };
     Err(SetupError::Options(problem))
 }
 
+/// Divides the rate among the workloads. Returns the settings of the rounds, and the time for one
+/// operation of one share.
+fn divide_rate(options: &Options, kinds: &[WorkloadKind]) -> (Options, Duration) {
+    let shares = |kind: &WorkloadKind| u64::from(kind.shares());
+    let total: u64 = kinds.iter().map(shares).sum();
+    let in_rounds = kinds.iter().filter(|kind| kind.in_rounds().is_some());
+    let rate = u64::from(options.rate) * in_rounds.map(shares).sum::<u64>() / total;
+    let rounds = Options {
+        workloads: kinds.iter().filter_map(|kind| kind.in_rounds()).collect(),
+        rate: rate.max(1).try_into().unwrap_or(options.rate),
+        ..options.clone()
+    };
+    let period = Duration::from_secs(total) / options.rate;
+    (rounds, period.max(Duration::from_micros(100)))
+}
+
 async fn load_and_audit(
     nodes: &[Node],
     options: &Options,
+    kinds: &[WorkloadKind],
     keyspace: &Keyspace,
     control: Control<'_>,
 ) -> Result<Report, SetupError> {
+    let (options, period) = divide_rate(options, kinds);
+    let options = &options;
     let feeds = Feeds::default();
     let watchers = watchers::begin(nodes, options, keyspace, &feeds).await?;
     let context = Context {
@@ -75,7 +110,9 @@ async fn load_and_audit(
         keyspace,
         clock: Clock::start(),
         feeds,
-        statistics: Mutex::new(Statistics::new(nodes)),
+        statistics: Mutex::new(Statistics::new(nodes, kinds)),
+        findings: Mutex::default(),
+        is_disturbed: AtomicBool::new(false),
         stop: control.stop.child_token(),
         ended: CancellationToken::new(),
         operations: control.operations,
@@ -94,21 +131,24 @@ async fn load_and_audit(
         fault
     };
     let audit = async {
-        let findings = audit::run(&context, closed, &give_up).await;
+        let scenarios = scenarios::run(&context, kinds, period, &give_up);
+        tokio::join!(biased; audit::run(&context, closed, &give_up), scenarios);
         audited.cancel();
-        findings
     };
     let watch = audited.run_until_cancelled(watchers::follow(&context, watchers));
-    let (fault, findings, _) = tokio::join!(biased; load, audit, watch);
+    let (fault, (), _) = tokio::join!(biased; load, audit, watch);
 
+    let findings = std::mem::take(&mut *lock(&context.findings));
+    let operations = lock(&context.statistics).workloads.clone();
     let watch_restarts = context.feeds.restarts();
     let (phases, nodes) = lock(&context.statistics).reports();
     Ok(Report {
         watch_events: findings.watch_events,
-        verdict: findings.verdict(&options.workloads, fault),
+        verdict: findings.verdict(kinds, fault),
         prefix: keyspace.prefix.clone(),
         phases,
         nodes,
+        operations,
         watch_restarts,
         other_run: None,
         is_cleaned_up: false,
@@ -127,7 +167,9 @@ async fn schedule(
     if let Some(fault) = fault {
         if wait(duration / 3).await.is_some() {
             context.begin(Phase::During);
+            context.is_disturbed.store(true, Ordering::Relaxed);
             result = fault.await;
+            context.is_disturbed.store(false, Ordering::Relaxed);
             if !context.stop.is_cancelled() {
                 context.begin(Phase::After);
             }

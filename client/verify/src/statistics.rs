@@ -1,17 +1,18 @@
-//! Counts operations and stalls by phase and by node.
+//! Counts operations and stalls by phase, node and workload.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
-use crate::{Counts, Error, Node, NodeReport, Phase, PhaseReport, history::Record};
+use crate::{Counts, Error, Node, NodeReport, Phase, PhaseReport, WorkloadKind, history::Record};
 
 pub(crate) struct Statistics {
     /// The phases so far, each with its start.
     phases: Vec<(Duration, PhaseReport)>,
     nodes: Vec<NodeReport>,
+    pub(crate) workloads: BTreeMap<&'static str, Counts>,
 }
 
 impl Statistics {
-    pub(crate) fn new(nodes: &[Node]) -> Self {
+    pub(crate) fn new(nodes: &[Node], kinds: &[WorkloadKind]) -> Self {
         let nodes = nodes.iter().map(|node| NodeReport {
             name: node.name.clone(),
             counts: Counts::default(),
@@ -20,6 +21,10 @@ impl Statistics {
         let mut statistics = Self {
             phases: Vec::new(),
             nodes: nodes.collect(),
+            workloads: kinds
+                .iter()
+                .map(|kind| (kind.name(), Counts::default()))
+                .collect(),
         };
         statistics.begin(Phase::Before, Duration::ZERO);
         statistics
@@ -43,13 +48,14 @@ impl Statistics {
     }
 
     /// Counts an operation that has just returned.
-    pub(crate) fn count(&mut self, record: &Record) {
+    pub(crate) fn count(&mut self, kind: WorkloadKind, record: &Record) {
         let add = |counts: &mut Counts| match record.operation.result {
             Ok(_) | Err(Error::Conflict) => counts.ok += 1,
             Err(Error::Failed(_) | Error::Refused(_)) => counts.failed += 1,
             Err(Error::Unknown(_)) => counts.unknown += 1,
         };
         add(&mut self.phase_since(record.call.elapsed).counts);
+        add(self.workloads.entry(kind.name()).or_default());
         if let Some(node) = record.node {
             add(&mut self.nodes[node].counts);
         }

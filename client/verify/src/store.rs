@@ -1,7 +1,12 @@
 //! The interface between the workloads and a system under test.
 
+use std::time::Duration;
+
 use async_trait::async_trait;
 use futures_util::stream::BoxStream;
+
+/// Keys that the defaults of [`Store::count`] and [`Store::delete_prefix`] handle.
+const PREFIX_KEYS_MAX: usize = 100;
 
 /// A client of one node of a key-value store.
 ///
@@ -30,6 +35,53 @@ pub trait Store: Send + Sync {
         let current = current.map_err(|_| Error::Failed(format!("{key} is no integer")))?;
         let write = Write::put(key.clone(), current.saturating_add(amount));
         self.commit(&[Check::unchanged(key, entry)], &[write]).await
+    }
+
+    /// Counts the keys that start with `prefix`. A run counts fewer than 100. The default lists them.
+    async fn count(&self, prefix: &str) -> Result<u64, Error> {
+        Ok(self.list(prefix, PREFIX_KEYS_MAX).await?.len() as u64)
+    }
+
+    /// Deletes the keys that start with `prefix`. A run deletes fewer than 100. The default lists
+    /// them, and deletes them in one commit.
+    async fn delete_prefix(&self, prefix: &str) -> Result<(), Error> {
+        let keys = self.list(prefix, PREFIX_KEYS_MAX).await;
+        let mut keys = keys.map_err(Error::of_read)?;
+        // A defective listing must not make the run delete other keys.
+        keys.retain(|key| key.starts_with(prefix));
+        if keys.is_empty() {
+            return Ok(());
+        }
+        let deletes: Vec<_> = keys.into_iter().map(Write::delete).collect();
+        self.commit(&[], &deletes).await
+    }
+
+    /// Whether [`put_expiring`](Self::put_expiring) is implemented.
+    fn can_expire(&self) -> bool {
+        false
+    }
+
+    /// Writes a key that expires after `ttl`, which is whole seconds. `check` concerns the same key.
+    /// Returns the new version, as a read has it.
+    async fn put_expiring(
+        &self,
+        _check: Option<&Check>,
+        _key: &str,
+        _value: &str,
+        _ttl: Duration,
+    ) -> Result<String, Error> {
+        Err(Error::Refused("this system has no expiry".to_owned()))
+    }
+
+    /// Whether [`add_once`](Self::add_once) is implemented.
+    fn can_add_once(&self) -> bool {
+        false
+    }
+
+    /// Like [`add`](Self::add), but all calls with the same `id` add once together, at whatever
+    /// nodes, for nine minutes. Returns the sum. An error concerns only its own call.
+    async fn add_once(&self, _id: u64, _key: &str, _amount: i64) -> Result<i64, Error> {
+        Err(Error::Refused("this system has no ids".to_owned()))
     }
 
     /// Whether [`watch`](Self::watch) is implemented.

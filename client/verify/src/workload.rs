@@ -1,8 +1,10 @@
-//! The kinds of workloads and their names. `workloads` has their operations and checks.
+//! The workloads that run in rounds. `workloads` has their operations and checks.
 
 use std::fmt;
 
-/// A kind of operations, with the guarantee that it tests.
+use crate::WorkloadKind;
+
+/// A workload whose histories `trandb-check` can judge. [`WorkloadKind`] names all workloads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Workload {
     /// Reads, writes, deletes and compare-and-sets of single keys are linearizable.
@@ -16,7 +18,7 @@ pub enum Workload {
 }
 
 impl Workload {
-    /// All workloads.
+    /// All four.
     pub const ALL: [Self; 4] = [
         Self::Registers,
         Self::Transactions,
@@ -26,12 +28,7 @@ impl Workload {
 
     /// Returns the name on the command line.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::Registers => "registers",
-            Self::Transactions => "transactions",
-            Self::Counters => "counters",
-            Self::Watch => "watch",
-        }
+        WorkloadKind::from(self).name()
     }
 
     /// Returns the `--model` of `trandb-check` for the workload's histories.

@@ -30,7 +30,7 @@ pub(super) fn save(folder: &Path, report: &Report, anomaly: &Anomaly) -> Result<
         .next()
         .unwrap_or_default();
     let write = |extension: &str, text: &str| {
-        let path = folder.join(format!("verify-run-{id}-{}.{extension}", anomaly.workload));
+        let path = folder.join(format!("verify-run-{id}-{}.{extension}", anomaly.kind));
         let mut output = Output::open(Some(&path))?;
         output.write(text.as_bytes())?;
         output.finish().map(|()| path)

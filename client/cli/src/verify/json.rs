@@ -24,6 +24,10 @@ pub(super) fn summary(summary: &Summary) -> Json {
     let nodes = report.nodes.iter().map(|node| {
         json!({"node": node.name, "operations": counts(node.counts), "last_error": node.last_error})
     });
+    let by_workload = report
+        .operations
+        .iter()
+        .map(|(&name, &operations)| (name, counts(operations)));
     json!({
         "verdict": verdict,
         "reason": reason,
@@ -31,6 +35,7 @@ pub(super) fn summary(summary: &Summary) -> Json {
         "workloads": summary.workloads.iter().map(|workload| workload.name()).collect::<Json>(),
         "prefix": report.prefix,
         "operations": counts(report.counts()),
+        "operations_by_workload": by_workload.collect::<Json>(),
         "longest_stall_seconds": report.longest_stall().as_secs_f64(),
         "watch_events": report.watch_events,
         "phases": phases.collect::<Json>(),
@@ -59,8 +64,8 @@ fn anomaly(anomaly: &Anomaly, saved: Option<&Saved>) -> Json {
         })
     });
     json!({
-        "workload": anomaly.workload.name(),
-        "model": anomaly.workload.model(),
+        "workload": anomaly.workload_name(),
+        "model": anomaly.kind.model(),
         "prefix": anomaly.prefix,
         "anomaly": anomaly.name,
         "sentence": anomaly.summary,

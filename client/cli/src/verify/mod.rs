@@ -26,7 +26,7 @@ use clap::{
 use futures_util::FutureExt as _;
 use indicatif::HumanCount;
 use tokio::signal::unix::{SignalKind, signal};
-use trandb_verify::{CancellationToken, Control, Node, Report, SetupError, Verdict, Workload};
+use trandb_verify::{CancellationToken, Control, Report, SetupError, Suite, Verdict, WorkloadKind};
 
 use self::files::Saved;
 use crate::{
@@ -73,8 +73,8 @@ pub(crate) struct Options {
     rate: u32,
 
     /// Workloads, separated by commas; by default all that the system supports
-    #[arg(long, short, value_name = "NAMES", value_delimiter = ',', value_parser = workload_parser())]
-    workload: Vec<Workload>,
+    #[arg(long, short, alias = "workloads", value_name = "NAMES", value_delimiter = ',', value_parser = workload_parser())]
+    workload: Vec<WorkloadKind>,
 
     /// Prefix of all keys; it must hold no other keys
     #[arg(long, default_value = "verify/", value_parser = NonEmptyStringValueParser::new())]
@@ -106,29 +106,25 @@ impl Options {
     }
 
     /// Returns the chosen workloads, each once.
-    fn workloads(&self, nodes: &[Node]) -> Vec<Workload> {
-        let is_chosen = |workload: &Workload| match self.workload.as_slice() {
-            [] => *workload != Workload::Watch || nodes.iter().all(Node::can_watch),
-            named => named.contains(workload),
-        };
-        Workload::ALL.into_iter().filter(is_chosen).collect()
+    fn suite(&self) -> Suite {
+        if self.workload.is_empty() {
+            return Suite::all();
+        }
+        let kinds = WorkloadKind::ALL.iter().copied();
+        Suite::of(kinds.filter(|kind| self.workload.contains(kind)))
     }
 }
 
-fn workload_parser() -> impl TypedValueParser<Value = Workload> {
-    PossibleValuesParser::new(Workload::ALL.map(Workload::name)).try_map(|name| {
-        let found = Workload::ALL
-            .into_iter()
-            .find(|workload| workload.name() == name);
-        found.ok_or("there is no such workload")
-    })
+fn workload_parser() -> impl TypedValueParser<Value = WorkloadKind> {
+    PossibleValuesParser::new(WorkloadKind::ALL.iter().map(|kind| kind.name()))
+        .try_map(|name| WorkloadKind::from_name(&name).ok_or("there is no such workload"))
 }
 
 /// A finished run, as it is printed.
 struct Summary {
     report: Report,
     system: System,
-    workloads: Vec<Workload>,
+    workloads: Vec<WorkloadKind>,
     is_interrupted: bool,
     /// The files of each anomaly; `None` if they could not be written.
     saved: Vec<Option<Saved>>,
@@ -159,14 +155,18 @@ pub(crate) async fn verify(global: &Global, options: &Options) -> Result<(), Fai
 async fn run(global: &Global, options: &Options) -> Result<Summary, Failure> {
     files::prepare(&options.output)?;
     let (nodes, mut warnings) = nodes::connect(global, options.system).await?;
+    let suite = options.suite();
+    let workloads = suite
+        .workloads(&nodes)
+        .map_err(|error| setup_failure(&error))?;
     let settings = trandb_verify::Options {
         duration: options.duration,
         clients: options.clients.into(),
         rate: options.rate,
-        workloads: options.workloads(&nodes),
         prefix: options.prefix.clone(),
         patience: global.timeout.saturating_mul(PATIENCE_TIMEOUTS),
         seed: fastrand::u64(..),
+        ..trandb_verify::Options::default()
     };
     let is_quiet = global.json;
     let control = Control {
@@ -179,10 +179,10 @@ async fn run(global: &Global, options: &Options) -> Result<Summary, Failure> {
     };
     let (stop, operations) = (control.stop.clone(), Arc::clone(&control.operations));
 
-    notify(is_quiet, &text::plan(&settings, nodes.len()));
+    notify(is_quiet, &text::plan(&settings, &workloads, nodes.len()));
     let bar = Bar::new(100);
     let report = tokio::select! {
-        report = trandb_verify::run(&nodes, &settings, control) => report,
+        report = trandb_verify::run_suite(&nodes, &settings, &suite, control) => report,
         never = show_progress(&bar, options.duration, &operations) => match never {},
     };
     bar.clear();
@@ -203,7 +203,7 @@ async fn run(global: &Global, options: &Options) -> Result<Summary, Failure> {
     Ok(Summary {
         report,
         system: options.system,
-        workloads: settings.workloads,
+        workloads,
         is_interrupted: stop.is_cancelled(),
         saved,
         warnings,

@@ -4,18 +4,14 @@ use std::{fmt, time::Duration};
 
 use comfy_table::{CellAlignment, Table, presets::NOTHING};
 use indicatif::HumanCount;
-use trandb_verify::{Anomaly, Counts, Options, Phase, Report, Step, Verdict, Workload};
+use trandb_verify::{Anomaly, Counts, Options, Phase, Report, Step, Verdict, WorkloadKind};
 
 use super::{Summary, System, files::Saved};
 use crate::escape::message as escaped;
 
 /// Describes a run before it starts.
-pub(super) fn plan(options: &Options, nodes: usize) -> String {
-    let workloads: Vec<_> = options
-        .workloads
-        .iter()
-        .map(|workload| workload.name())
-        .collect();
+pub(super) fn plan(options: &Options, workloads: &[WorkloadKind], nodes: usize) -> String {
+    let workloads: Vec<_> = workloads.iter().map(|workload| workload.name()).collect();
     format!(
         "verifying {} for {} through {nodes} node{}, below {:?}",
         workloads.join(", "),
@@ -91,12 +87,13 @@ impl fmt::Display for Summary {
             Verdict::Anomalies(anomalies) => {
                 let workloads: Vec<_> = anomalies
                     .iter()
-                    .map(|found| found.workload.name())
+                    .map(|found| found.workload_name())
                     .collect();
                 writeln!(f, "ANOMALY in {}: {operations}", workloads.join(", "))?;
             }
         }
         writeln!(f, "longest stall: {}", format_time(report.longest_stall()))?;
+        writeln!(f, "\n{}", workload_table(report, &self.workloads))?;
         if report.phases.len() > 1 {
             writeln!(f, "\n{}", phase_table(report))?;
         }
@@ -120,23 +117,24 @@ impl Summary {
     fn write_anomalies(&self, f: &mut fmt::Formatter<'_>, anomalies: &[Anomaly]) -> fmt::Result {
         for (index, (anomaly, saved)) in anomalies.iter().zip(&self.saved).enumerate() {
             let Anomaly {
-                workload,
+                kind,
                 name,
                 summary,
                 ..
             } = anomaly;
-            writeln!(f, "\n{workload}, {name}: {}", escaped(summary))?;
+            writeln!(f, "\n{kind}, {name}: {}", escaped(summary))?;
             if index == 0 || saved.is_none() {
                 write_steps(f, anomaly)?;
             }
             if let Some(Saved { history, picture }) = saved {
                 writeln!(f, "  picture: {}", escaped(&picture.to_string_lossy()))?;
                 let history = escaped(&history.to_string_lossy());
-                writeln!(
-                    f,
-                    "  history: {history} (trandb-check --model {})",
-                    workload.model()
-                )?;
+                match kind.model() {
+                    Some(model) => {
+                        writeln!(f, "  history: {history} (trandb-check --model {model})")?
+                    }
+                    None => writeln!(f, "  history: {history}")?,
+                }
             }
         }
         if self.system == System::Trandb {
@@ -152,7 +150,7 @@ impl Summary {
 }
 
 fn write_steps(f: &mut fmt::Formatter<'_>, anomaly: &Anomaly) -> fmt::Result {
-    if anomaly.workload == Workload::Watch {
+    if anomaly.kind == WorkloadKind::Watch {
         writeln!(
             f,
             "  An append is a write. A watcher's read lists the values that it got for the key."
@@ -187,14 +185,26 @@ fn describe(step: &Step) -> String {
 }
 
 /// Names the guarantees that the workloads have tested.
-fn guarantees(workloads: &[Workload]) -> &'static str {
+fn guarantees(workloads: &[WorkloadKind]) -> &'static str {
     let has = |workload| workloads.contains(&workload);
-    match (has(Workload::Registers), has(Workload::Transactions)) {
+    match (
+        has(WorkloadKind::Registers),
+        has(WorkloadKind::Transactions),
+    ) {
         (true, true) => "linearizable and strictly serializable",
         (true, false) => "linearizable",
         (false, true) => "strictly serializable",
         (false, false) => "consistent",
     }
+}
+
+fn workload_table(report: &Report, workloads: &[WorkloadKind]) -> String {
+    let rows = workloads.iter().map(|kind| {
+        let counts = report.operations.get(kind.name()).copied();
+        let [ok, failed, unknown] = count_cells(counts.unwrap_or_default());
+        vec![kind.to_string(), ok, failed, unknown]
+    });
+    table(&["WORKLOAD", "OK", "FAILED", "UNKNOWN"], 1..4, rows)
 }
 
 fn phase_table(report: &Report) -> String {

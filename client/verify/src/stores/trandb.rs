@@ -1,42 +1,74 @@
 //! TranDB, through its Rust client.
 
+use std::{fmt, sync::Arc, time::Duration};
+
 use async_trait::async_trait;
 use futures_util::StreamExt as _;
 use trandb_client::{
-    Change, ChangeOp, Client, ClientBuilder, Key, Mutation, Outcome, RetryPolicy, TransactionOps,
-    Value, Version,
+    Change, ChangeOp, Client, ClientBuilder, Key, Mutation, Outcome, Put, RetryPolicy,
+    TransactionOps, Value, Version,
 };
 
 use super::{describe, text};
 use crate::{Check, Entry, Error, Store, Watch, WatchEvent, Write};
 
 /// One node of TranDB.
-#[derive(Debug, Clone)]
-pub struct Trandb(Client);
+#[derive(Clone)]
+pub struct Trandb {
+    client: Client,
+    builders: Option<Arc<dyn Fn() -> ClientBuilder + Send + Sync>>,
+}
 
 impl Trandb {
     /// Creates a client from a builder with one endpoint. It turns the builder's retries off.
+    ///
+    /// The workload `idempotency` needs [`from_builders`](Self::from_builders).
     pub fn new(builder: ClientBuilder) -> Result<Self, trandb_client::Error> {
-        builder.retries(RetryPolicy::none()).build().map(Self)
+        Ok(Self {
+            client: builder.retries(RetryPolicy::none()).build()?,
+            builders: None,
+        })
+    }
+
+    /// Like [`new`](Self::new), from a source of equal builders. It supports all workloads.
+    ///
+    /// Each addition under an id gets a client of its own. A lasting client would acknowledge the
+    /// outcome, and the server would then forget the id.
+    pub fn from_builders(
+        builders: impl Fn() -> ClientBuilder + Send + Sync + 'static,
+    ) -> Result<Self, trandb_client::Error> {
+        let mut store = Self::new(builders())?;
+        store.builders = Some(Arc::new(builders));
+        Ok(store)
     }
 
     /// Writes one key by its own route, which does not share the code of transactions.
-    async fn write_key(
-        &self,
-        check: Option<&Check>,
-        key: &str,
-        value: Option<&str>,
-    ) -> Result<(), Error> {
-        let Some(value) = value else {
-            return Ok(self.0.delete(key).await?);
-        };
-        let put = self.0.put(key, value.to_owned());
-        match check.map(parse_version).transpose()? {
-            None => put.await?,
-            Some(None) => put.if_absent().await?,
-            Some(Some(version)) => put.if_version(version).await?,
-        };
+    async fn write_key(&self, check: Option<&Check>, write: &Write) -> Result<(), Error> {
+        if let Some(value) = &write.value {
+            self.put(check, &write.key, value)?.await?;
+            return Ok(());
+        }
+        let delete = self.client.delete(write.key.as_str());
+        match check.map(parse_version).transpose()?.flatten() {
+            None => delete.await?,
+            Some(version) => delete.if_version(version).await?,
+        }
         Ok(())
+    }
+
+    fn put(&self, check: Option<&Check>, key: &str, value: &str) -> Result<Put, Error> {
+        let put = self.client.put(key, value.to_owned());
+        Ok(match check.map(parse_version).transpose()? {
+            None => put,
+            Some(None) => put.if_absent(),
+            Some(Some(version)) => put.if_version(version),
+        })
+    }
+}
+
+impl fmt::Debug for Trandb {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Trandb").field(&self.client).finish()
     }
 }
 
@@ -51,7 +83,7 @@ impl Store for Trandb {
             value: text(&entry.value),
             version: entry.version.to_string(),
         };
-        let entries = self.0.get_many(keys).await?;
+        let entries = self.client.get_many(keys).await?;
         Ok(entries
             .into_iter()
             .map(|entry| entry.map(convert))
@@ -60,30 +92,29 @@ impl Store for Trandb {
 
     async fn commit(&self, checks: &[Check], writes: &[Write]) -> Result<(), Error> {
         match (checks, writes) {
-            ([], [Write { key, value }]) => self.write_key(None, key, value.as_deref()).await,
-            (
-                [check],
-                [
-                    Write {
-                        key,
-                        value: Some(value),
-                    },
-                ],
-            ) if check.key == *key => self.write_key(Some(check), key, Some(value)).await,
+            ([], [write]) => self.write_key(None, write).await,
+            // The client has no delete on the condition that the key is absent.
+            ([check], [write])
+                if check.key == write.key && (check.version.is_some() || write.value.is_some()) =>
+            {
+                self.write_key(Some(check), write).await
+            }
             _ => {
                 let operations = TransactionOps {
                     checks: checks.iter().map(convert_check).collect::<Result<_, _>>()?,
                     reads: Vec::new(),
                     writes: writes.iter().map(convert_write).collect::<Result<_, _>>()?,
                 };
-                self.0.commit_ops(self.0.new_id(), &operations).await?;
+                self.client
+                    .commit_ops(self.client.new_id(), &operations)
+                    .await?;
                 Ok(())
             }
         }
     }
 
     async fn list(&self, prefix: &str, limit: usize) -> Result<Vec<String>, Error> {
-        let page = self.0.list(prefix).limit(limit).await?;
+        let page = self.client.list(prefix).limit(limit).await?;
         Ok(page
             .keys
             .iter()
@@ -92,8 +123,46 @@ impl Store for Trandb {
     }
 
     async fn add(&self, key: &str, amount: i64) -> Result<(), Error> {
-        self.0.add(key, amount).await?;
+        self.client.add(key, amount).await?;
         Ok(())
+    }
+
+    async fn count(&self, prefix: &str) -> Result<u64, Error> {
+        Ok(self.client.list(prefix).count().await?.count)
+    }
+
+    async fn delete_prefix(&self, prefix: &str) -> Result<(), Error> {
+        self.client.list(prefix).delete_all().await?;
+        Ok(())
+    }
+
+    fn can_expire(&self) -> bool {
+        true
+    }
+
+    async fn put_expiring(
+        &self,
+        check: Option<&Check>,
+        key: &str,
+        value: &str,
+        ttl: Duration,
+    ) -> Result<String, Error> {
+        Ok(self.put(check, key, value)?.ttl(ttl).await?.to_string())
+    }
+
+    fn can_add_once(&self) -> bool {
+        self.builders.is_some()
+    }
+
+    async fn add_once(&self, id: u64, key: &str, amount: i64) -> Result<i64, Error> {
+        let builders = self.builders.as_ref();
+        let builder = builders.ok_or_else(|| refused("this client cannot repeat an id"))?();
+        // Clients with the same seed make the same ids.
+        let client = builder
+            .retries(RetryPolicy::none())
+            .jitter_seed(id)
+            .build()?;
+        Ok(client.add(key, amount).idempotent().await?)
     }
 
     fn can_watch(&self) -> bool {
@@ -101,7 +170,7 @@ impl Store for Trandb {
     }
 
     async fn watch(&self, prefix: &str, after: Option<&str>) -> Result<Watch, Error> {
-        let watch = self.0.watch(prefix);
+        let watch = self.client.watch(prefix);
         let stream = match after {
             Some(cursor) => watch.after(cursor).await?,
             None => watch.await?,
@@ -172,6 +241,6 @@ fn parse_version(check: &Check) -> Result<Option<Version>, Error> {
         .map_err(refused)
 }
 
-fn refused(error: impl std::fmt::Display) -> Error {
+fn refused(error: impl fmt::Display) -> Error {
     Error::Refused(error.to_string())
 }

@@ -1,0 +1,132 @@
+//! Listings: keys below a fresh prefix are committed, and at once listed, counted or deleted by
+//! that prefix.
+//!
+//! A store may acknowledge a commit before all its shards have applied it, so no pause precedes
+//! the next request. A write that is not acknowledged ends the trial.
+
+use super::{
+    Checked,
+    session::{Reply, Session},
+};
+use crate::{Write, history::Record};
+
+pub(super) const TASKS: usize = 2;
+
+/// Keys in a trial: enough to span several shards.
+const KEYS: usize = 8;
+
+struct Trial<'s, 'a> {
+    session: &'s mut Session<'a>,
+    prefix: String,
+    names: Vec<String>,
+    /// The acknowledged writes so far.
+    writes: Vec<Record>,
+}
+
+pub(super) async fn run(mut session: Session<'_>, task: usize) -> Checked {
+    for number in 0_u64.. {
+        let prefix = format!("{task}/{number}/");
+        let mut trial = Trial {
+            session: &mut session,
+            names: (0..KEYS).map(|key| format!("{prefix}k{key}")).collect(),
+            prefix,
+            writes: Vec::new(),
+        };
+        if !trial.run().await? {
+            let names = trial.names;
+            session.discard(&names).await;
+        }
+        if !session.next_turn().await {
+            break;
+        }
+    }
+    Ok(())
+}
+
+impl Trial<'_, '_> {
+    /// Returns whether all keys are deleted.
+    async fn run(&mut self) -> Checked<bool> {
+        let mut present = self.names.clone();
+        let puts: Vec<_> = present
+            .iter()
+            .map(|name| Write::put(name.clone(), 1))
+            .collect();
+        let reply = self.session.commit(None, &puts).await;
+        if !self.acknowledge(reply) {
+            return Ok(false);
+        }
+        if self.session.rng.bool() {
+            self.expect(&present).await?;
+        }
+        if self.session.rng.u8(..3) == 0 {
+            let deletes: Vec<_> = present.drain(..KEYS / 2).map(Write::delete).collect();
+            let reply = self.session.commit(None, &deletes).await;
+            if !self.acknowledge(reply) {
+                return Ok(false);
+            }
+            self.expect(&present).await?;
+        }
+        let reply = self.session.delete_prefix(&self.prefix).await;
+        if !self.acknowledge(reply) {
+            return Ok(false);
+        }
+        if self.session.rng.bool() {
+            self.expect(&[]).await?;
+        }
+        self.expect_deleted().await.map(|()| true)
+    }
+
+    /// Returns whether the write was acknowledged.
+    fn acknowledge(&mut self, reply: Reply<()>) -> bool {
+        if reply.result.is_err() {
+            return false;
+        }
+        self.writes.push(reply.record);
+        if self.session.rng.bool() {
+            self.session.keep_node();
+        }
+        true
+    }
+
+    /// Lists or counts the prefix.
+    async fn expect(&mut self, present: &[String]) -> Checked {
+        let (name, record, is_right) = if self.session.rng.bool() {
+            let Reply { record, result } = self.session.list(&self.prefix).await;
+            (
+                "wrong-listing",
+                record,
+                result.map(|names| names == present),
+            )
+        } else {
+            let Reply { record, result } = self.session.count(&self.prefix).await;
+            (
+                "wrong-count",
+                record,
+                result.map(|count| count == present.len() as u64),
+            )
+        };
+        if is_right == Ok(false) {
+            let (prefix, count) = (&self.prefix, present.len());
+            let sentence = format!("the acknowledged writes leave {count} keys below {prefix}");
+            return self.fail(name, sentence, &record);
+        }
+        Ok(())
+    }
+
+    /// Reads the keys themselves, since a listing may share the mistake of the deletion.
+    async fn expect_deleted(&mut self) -> Checked {
+        let (read, entries) = self.session.read_surely(&self.names).await;
+        self.session.mark_exercised();
+        let left = entries.iter().flatten().count();
+        if left > 0 {
+            let sentence = format!("{left} keys have outlived the deletion of {}", self.prefix);
+            return self.fail("missed-deletion", sentence, &read);
+        }
+        Ok(())
+    }
+
+    fn fail(&self, name: &str, sentence: String, read: &Record) -> Checked {
+        let steps: Vec<_> = self.writes.iter().chain([read]).collect();
+        Err(self.session.anomaly(name, sentence, &steps))
+    }
+}
