@@ -7,6 +7,8 @@ set positional-arguments
 
 host := `rustc --print host-tuple`
 target_dir := env("CARGO_TARGET_DIR", "target")
+last_release := "77a65ac"
+previous := target_dir / "previous"
 cloud_tools := absolute_path(target_dir / "cloud")
 in_cloud := "cd docker/cloud && export AWS_EC2_METADATA_DISABLED=true PATH=" + quote(cloud_tools / "python/bin:" + cloud_tools / "kubernetes/bin") + ":$PATH &&"
 
@@ -66,6 +68,31 @@ test: && integration-test
 # Build the image and test it in containers (needs Docker)
 integration-test: image
     cargo test --workspace --test containers --test module -- --ignored
+
+# Run the image under overlapping faults for about SECONDS, from SEED on (needs Docker, root and nft)
+container-faults SECONDS="600" SEED="" *FLAGS: (_release-image last_release)
+    just container-faults-without-upgrade {{ SECONDS }} '{{ SEED }}' --previous-tag {{ last_release }} {{ FLAGS }}
+
+# The same without the upgrade from the last release, whose image takes minutes to build
+container-faults-without-upgrade SECONDS="600" SEED="" *FLAGS: image
+    # With a test, so that the dependencies have the features of `cargo test` and are not built again.
+    cargo build --workspace --bin trandb-container-faults --test module
+    {{ target_dir }}/debug/trandb-container-faults {{ SECONDS }} {{ SEED }} {{ FLAGS }} \
+        --output {{ target_dir }}/container-faults
+
+# Builds the image `trandb:COMMIT`, unless it exists
+_release-image COMMIT:
+    docker image inspect trandb:{{ COMMIT }} >/dev/null 2>&1 || just _build-release-image {{ COMMIT }}
+
+_build-release-image COMMIT: (_release-source COMMIT)
+    cd {{ previous }}/source && RUSTFLAGS="-C target-feature=+crt-static" \
+        cargo build --release --locked -p trandb-server --target {{ host }} --target-dir ..
+    install -m 755 {{ previous }}/{{ host }}/release/trandb-server {{ previous }}/source/docker/context/
+    cd {{ previous }}/source && docker build --target prebuilt -t trandb:{{ COMMIT }} -f docker/Dockerfile .
+
+_release-source COMMIT:
+    rm -rf {{ previous }}/source && mkdir -p {{ previous }}/source
+    git archive {{ COMMIT }} | tar -x --touch -C {{ previous }}/source
 
 # Let schemathesis test a server against /openapi.json; another SEED draws other requests
 contract SEED="1" EXAMPLES="50":
@@ -140,16 +167,14 @@ interleavings *NAME:
     rm -f {{ target_dir }}/debug/trandb-server
 
 # Upgrade a cluster under load from the release at COMMIT, downgrade it, and upgrade it again
-upgrade-test COMMIT:
-    rm -rf {{ target_dir }}/previous/source && mkdir -p {{ target_dir }}/previous/source
-    git archive {{ COMMIT }} | tar -x --touch -C {{ target_dir }}/previous/source
-    cd {{ target_dir }}/previous/source && cargo build --locked -p trandb-server --target-dir ..
+upgrade-test COMMIT=last_release: (_release-source COMMIT)
+    cd {{ previous }}/source && cargo build --locked -p trandb-server --target-dir ..
     cargo build --workspace --test cluster --bin trandb-server
-    TRANDB_PREVIOUS=$(realpath {{ target_dir }}/previous/debug/trandb-server) \
+    TRANDB_PREVIOUS=$(realpath {{ previous }}/debug/trandb-server) \
         cargo test --workspace --test cluster -- --ignored --nocapture previous_release
 
 # Fail if a program that uses the client, common or checker of COMMIT would no longer compile
-semver COMMIT="f0f30a5":
+semver COMMIT=last_release:
     command -v cargo-semver-checks >/dev/null || cargo install --locked --version 0.51.0 cargo-semver-checks
     cargo semver-checks --baseline-rev {{ COMMIT }} --release-type minor --default-features \
         -p trandb-client -p trandb-common -p trandb-checker

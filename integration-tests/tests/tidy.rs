@@ -34,6 +34,7 @@ const RANKS: &[(&str, u32)] = &[
     ("trandb-config", 6),
     ("trandb-server", 7),
     ("trandb-bench", 8),
+    ("trandb-container-faults", 8),
     ("trandb-planted", 8),
     ("trandb-integration-tests", 8),
     ("trandb-soak", 9),

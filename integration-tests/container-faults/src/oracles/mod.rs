@@ -1,0 +1,5 @@
+//! The judgements that `trandb-verify` cannot make, since they need the operator's rights or outlast its runs.
+
+pub(crate) mod backups;
+pub(crate) mod health;
+pub(crate) mod ledger;
