@@ -14,6 +14,8 @@
 //! `Found-by` is the full name of one test; `lib` stands for the unit tests of a library. `Seeds`
 //! is present if the test draws its runs from a seed. It is the number of seeds within which the
 //! test must find the bug, whatever the first seed.
+//!
+//! A patch from another folder needs no header. Its `Found-by` only says which test to try first.
 
 use std::{
     fmt, fs,
@@ -22,16 +24,23 @@ use std::{
 
 use anyhow::{Context as _, bail, ensure};
 use diffy::patch_set::{FileOperation, ParseOptions, PatchSet};
-
-use crate::working_copy;
+use serde::{Deserialize, Serialize};
 
 /// The name that stands for the unit tests of a library.
 pub(crate) const LIB_TESTS: &str = "lib";
 
+/// What precedes the name of a program to stand for its unit tests.
+pub(crate) const PROGRAM_TESTS: &str = "bin:";
+
 /// Only code that users run is patched.
 const PRODUCT_DIRS: &[&str] = &[
     "client/src/",
+    "client/cli/src/",
+    "client/verify/src/",
     "common/src/",
+    "common/access/src/",
+    "common/backup/src/",
+    "common/checker/src/",
     "server/src/",
     "server/cluster/src/",
     "server/config/src/",
@@ -42,6 +51,7 @@ const PRODUCT_DIRS: &[&str] = &[
     "server/security/src/",
     "server/storage/src/",
     "server/telemetry/src/",
+    "server/trace/src/",
 ];
 
 /// The test binaries that need the simulated network, each with its package.
@@ -57,15 +67,36 @@ pub(crate) struct Bug {
     pub(crate) name: String,
     /// The mistake and its effect, in one or two sentences.
     pub(crate) description: String,
-    /// The test that must find the bug.
-    pub(crate) found_by: TestId,
+    pub(crate) origin: Origin,
+    /// The test that must find the bug. Every bug of the repository has one.
+    pub(crate) found_by: Option<TestId>,
     /// The number of seeds within which the test must find it; `None` for tests without seeds.
     pub(crate) seeds_max: Option<u32>,
-    diff: String,
+    pub(crate) edit: Edit,
+}
+
+/// Where a bug comes from.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// `integration-tests/planted/bugs`.
+    Repository,
+    /// Another folder of patches.
+    Folder,
+    /// `cargo mutants`, for this package.
+    Mutant(String),
+}
+
+/// What a bug does to the sources.
+#[derive(Debug)]
+pub(crate) enum Edit {
+    /// A unified diff.
+    Diff(String),
+    /// A file and its new text.
+    File(PathBuf, String),
 }
 
 /// The full name of a test.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) struct TestId {
     /// The package in the workspace.
     pub(crate) package: String,
@@ -79,6 +110,11 @@ impl TestId {
     /// Whether the test is built for the simulated network, like `just cluster-sim`.
     pub(crate) fn uses_simulated_network(&self) -> bool {
         SIMULATED_NETWORK_TESTS.contains(&(&self.package, &self.binary))
+    }
+
+    /// The test as the field `Found-by` names it.
+    pub(crate) fn as_field(&self) -> String {
+        format!("{} {} {}", self.package, self.binary, self.test)
     }
 }
 
@@ -102,8 +138,8 @@ impl fmt::Display for TestId {
 }
 
 /// All bugs of the repository, ordered by name.
-pub(crate) fn all() -> anyhow::Result<Vec<Bug>> {
-    let folder = working_copy::repository_root().join("integration-tests/planted/bugs");
+pub(crate) fn all(root: &Path) -> anyhow::Result<Vec<Bug>> {
+    let folder = root.join("integration-tests/planted/bugs");
     let entries = fs::read_dir(&folder).with_context(|| folder.display().to_string())?;
     let mut bugs = Vec::new();
     for entry in entries {
@@ -119,7 +155,52 @@ pub(crate) fn all() -> anyhow::Result<Vec<Bug>> {
     Ok(bugs)
 }
 
+/// Adds the patches of another folder, ordered by name. A name that is taken gets a `+` at its end.
+pub(crate) fn add_folder(bugs: &mut Vec<Bug>, folder: &Path) -> anyhow::Result<()> {
+    let entries = fs::read_dir(folder).with_context(|| folder.display().to_string())?;
+    let mut paths = Vec::new();
+    for entry in entries {
+        paths.push(entry?.path());
+    }
+    paths.sort();
+    for path in paths {
+        let name = path.file_name().and_then(|name| name.to_str());
+        let Some(mut name) = name.and_then(|name| name.strip_suffix(".patch").map(str::to_owned))
+        else {
+            continue;
+        };
+        while bugs.iter().any(|bug| bug.name == name) {
+            name.push('+');
+        }
+        let text = fs::read_to_string(&path).with_context(|| path.display().to_string())?;
+        bugs.push(Bug::parse_leniently(name, &text));
+    }
+    Ok(())
+}
+
 impl Bug {
+    /// Takes from the header what is well-formed.
+    fn parse_leniently(name: String, text: &str) -> Self {
+        let lines = text.split_inclusive('\n');
+        let header = lines.take_while(|line| !line.starts_with("--- "));
+        let (header, diff) = text.split_at(header.map(str::len).sum());
+        let fields = unfold_fields(header);
+        let field = |name| fields.iter().find_map(|field| field.strip_prefix(name));
+        Self {
+            name,
+            description: field("Bug: ").unwrap_or_default().to_owned(),
+            origin: Origin::Folder,
+            found_by: field("Found-by: ").and_then(|test| TestId::parse(test).ok()),
+            seeds_max: field("Seeds: ").and_then(|seeds| seeds.trim().parse().ok()),
+            edit: Edit::Diff(diff.to_owned()),
+        }
+    }
+
+    /// Whether its test is built for the simulated network.
+    pub(crate) fn uses_simulated_network(&self) -> bool {
+        (self.found_by.as_ref()).is_some_and(TestId::uses_simulated_network)
+    }
+
     fn parse(name: &str, text: &str) -> anyhow::Result<Self> {
         let (header, diff) = text
             .split_once("\n\n")
@@ -147,16 +228,21 @@ impl Bug {
         Ok(Self {
             name: name.to_owned(),
             description,
-            found_by: found_by.context("the field `Found-by` is missing")?,
+            origin: Origin::Repository,
+            found_by: Some(found_by.context("the field `Found-by` is missing")?),
             seeds_max: seeds,
-            diff: diff.to_owned(),
+            edit: Edit::Diff(diff.to_owned()),
         })
     }
 
     /// The files that the patch changes, as paths below `root` with their new contents.
     pub(crate) fn patched_files(&self, root: &Path) -> anyhow::Result<Vec<(PathBuf, String)>> {
+        let diff = match &self.edit {
+            Edit::Diff(diff) => diff,
+            Edit::File(path, text) => return Ok(vec![(path.clone(), text.clone())]),
+        };
         let mut files = Vec::new();
-        for patch in PatchSet::parse(&self.diff, ParseOptions::unidiff()) {
+        for patch in PatchSet::parse(diff, ParseOptions::unidiff()) {
             let patch = patch.with_context(|| self.name.clone())?;
             let path = match patch.operation().strip_prefix(1) {
                 FileOperation::Modify { original, modified } if original == modified => {
@@ -186,7 +272,7 @@ impl Bug {
 }
 
 impl TestId {
-    fn parse(text: &str) -> anyhow::Result<Self> {
+    pub(crate) fn parse(text: &str) -> anyhow::Result<Self> {
         let words: Vec<&str> = text.split_whitespace().collect();
         let [package, binary, test] = words[..] else {
             bail!("`Found-by` must name a package, a test binary and a test: {text:?}");
@@ -221,9 +307,10 @@ impl Bug {
         Self {
             name: "name".into(),
             description: "One is two.".into(),
-            found_by: TestId::parse("package binary test").expect("three words"),
+            origin: Origin::Repository,
+            found_by: TestId::parse("package binary test").ok(),
             seeds_max,
-            diff: String::new(),
+            edit: Edit::Diff(String::new()),
         }
     }
 }
@@ -245,7 +332,7 @@ mod tests {
         let bug = parsed(HEADER, DIFF).expect("whole");
         assert_eq!(bug.description, "One is two.");
         assert_eq!(
-            bug.found_by.to_string(),
+            bug.found_by.expect("a test").to_string(),
             "cargo test -p p --test b -- --exact t::name"
         );
         assert_eq!(bug.seeds_max, Some(7));
@@ -270,6 +357,16 @@ mod tests {
             ("Seeds", "Size"),
         ] {
             assert!(parsed(&HEADER.replace(now, then), DIFF).is_err(), "{then}");
+        }
+    }
+
+    #[test]
+    fn patch_from_another_folder_needs_no_header() {
+        let git = "diff --git a/server/src/x.rs b/server/src/x.rs\n";
+        for (header, has_test) in [("", false), ("Found-by: ?\n\n", false), (HEADER, true)] {
+            let bug = Bug::parse_leniently("name".into(), &format!("{header}\n{git}{DIFF}"));
+            assert_eq!(bug.found_by.is_some(), has_test);
+            assert!(matches!(bug.edit, Edit::Diff(diff) if diff == DIFF));
         }
     }
 

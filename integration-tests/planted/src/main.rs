@@ -1,40 +1,110 @@
-//! Mutation tests: plants known bugs into the product's code and checks that the tests find each
-//! one.
+//! Mutation tests: plants bugs into a copy of the product's code and checks that the tests find them.
 //!
-//! Every bug is a patch in `integration-tests/planted/bugs` and names the test that must find it. The patches are
-//! applied one at a time to a copy of the repository, whose tests are then built and run.
+//! - A patch in `integration-tests/planted/bugs` names the test that must find it. It counts as found only
+//!   if that test fails, not if it hangs or crashes, and if the test passes without the bug.
+//! - For a patch from another folder (`--from`) and for a mutant (`--mutants`), a [`search`] looks for such
+//!   a test among those that reach the bug, which a [`survey`] has noted.
 //!
-//! Each test must also pass without a bug. A bug counts as found only if its test fails, not if
-//! the code fails to compile or the test hangs or crashes. The repository itself is never changed.
+//! Nearly all bugs share one build, in which a variable of the environment turns one of them on: see
+//! [`weave`]. Selecting bugs by name does not change that build. The repository itself is never changed.
 
 mod bug;
+mod builder;
+mod campaign;
+mod cargo;
+mod check;
+mod hash;
+mod mutants;
+mod named;
+mod parallel;
+mod plan;
 mod report;
+mod search;
+mod survey;
 mod test_run;
+mod weave;
 mod working_copy;
 
-use std::{collections::BTreeMap, process::ExitCode, time::Instant};
-
-use anyhow::{bail, ensure};
-use clap::Parser;
-
-use crate::{
-    bug::{Bug, TestId},
-    report::{Report, Row},
-    test_run::{Seeds, TestBinary, TestResult},
-    working_copy::WorkingCopy,
+use std::{
+    path::{Path, PathBuf},
+    process::ExitCode,
+    time::{Duration, Instant},
 };
 
-/// Plants bugs into a copy of the code and fails unless the tests find all of them.
+use anyhow::ensure;
+use clap::{Parser, ValueEnum};
+
+use crate::{
+    bug::{Bug, Origin},
+    builder::Builder,
+    campaign::{Campaign, Settings},
+    plan::{Entry, Form, Plan},
+    survey::Reuse,
+};
+
+/// Plants bugs into a copy of the code and fails unless the tests find all patches.
 #[derive(Debug, Parser)]
+#[expect(clippy::struct_excessive_bools, reason = "flags")]
 struct Arguments {
-    /// Names of the bugs to plant; all if omitted
+    /// Names of the bugs to test, or their beginnings followed by `*`; all if omitted
     names: Vec<String>,
-    /// Number of runs for tests that draw from a seed, each with another seed
-    #[arg(long, default_value_t = 5)]
+    /// Test only these kinds of bugs; the others stay in the build
+    #[arg(long, value_delimiter = ',', value_name = "KINDS")]
+    only: Vec<Kind>,
+    /// Add the patches of a folder, and search for tests that find them
+    #[arg(long, value_name = "DIR")]
+    from: Vec<PathBuf>,
+    /// Add mutants of these crates, such as `engine`; of the usual ones if none follows
+    #[arg(long, num_args = 0.., value_delimiter = ',', value_name = "CRATE")]
+    mutants: Option<Vec<String>>,
+    /// Number of mutants of each crate
+    #[arg(long, default_value_t = 30)]
+    sample: usize,
+    /// Draws the sample
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// Number of runs for named tests that draw from a seed, each with another seed
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     repeats: u32,
+    /// Time of the search for each bug
+    #[arg(long, default_value_t = 60, value_name = "SECONDS")]
+    budget: u64,
+    /// Searches leave out the tests that take longer without a bug
+    #[arg(long, default_value_t = 120, value_name = "SECONDS")]
+    survey_timeout: u64,
+    /// Number of tests that run at a time
+    #[arg(long, default_value_t = 1)]
+    jobs: usize,
+    /// Skip the bugs that need a build of their own
+    #[arg(long)]
+    woven_only: bool,
+    /// Forget the survey of the tests, and which bugs did not compile
+    #[arg(long)]
+    fresh: bool,
+    /// Keep the survey although bugs are in new functions; the tests that reach their files are tried
+    #[arg(long, conflicts_with = "fresh")]
+    keep_survey: bool,
+    /// Only check that the bugs compile
+    #[arg(long)]
+    check: bool,
     /// List the bugs without planting them
     #[arg(long)]
     list: bool,
+    /// The workspace, if not the one that this program was built from
+    #[arg(long, value_name = "DIR")]
+    root: Option<PathBuf>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Kind {
+    /// The repository's, except those that follow
+    Planted,
+    /// The repository's whose tests need the simulated network
+    Simulated,
+    /// Those of `--from`
+    From,
+    /// Those of `--mutants`
+    Mutants,
 }
 
 fn main() -> ExitCode {
@@ -48,103 +118,94 @@ fn main() -> ExitCode {
 }
 
 fn run(arguments: &Arguments) -> anyhow::Result<()> {
-    let bugs = select_bugs(bug::all()?, arguments)?;
+    let began = Instant::now();
+    let root = arguments
+        .root
+        .as_deref()
+        .unwrap_or(working_copy::repository_root());
+    let root = root.canonicalize()?;
+    let plan = Plan::new(&root, arguments.bugs(&root)?);
+    let entries = arguments.select(&plan)?;
     if arguments.list {
-        for bug in &bugs {
-            println!("{}: {}", bug.name, bug.description);
-        }
+        list(&entries);
         return Ok(());
     }
-    let began = Instant::now();
-    let copy = WorkingCopy::create()?;
-    let mut baseline = Baseline::new();
-    let mut report = Report::default();
-    for bug in &bugs {
-        let row = test_bug(&copy, bug, arguments.repeats)?;
-        eprintln!("{}", row.summary());
-        let seeds = baseline.entry(&bug.found_by).or_default();
-        *seeds = (*seeds).max(baseline_seeds(&row));
-        report.add(row);
+    let mut builder = Builder::new(&root, &plan, arguments.fresh || arguments.check)?;
+    if arguments.check {
+        return check::run(&mut builder, &entries);
     }
-    println!("{report}");
-    check_baseline(&copy, baseline, arguments.repeats)?;
-    println!("total: {} s", began.elapsed().as_secs());
-    report.check_all_found()
+    let mut campaign = Campaign::new(arguments.settings(&root), builder, entries);
+    let result = campaign.run();
+    let report = campaign.into_report();
+    println!("\n{report}\n\ntotal: {} s", began.elapsed().as_secs());
+    result.and_then(|()| report.check_all_found())
 }
 
-/// Selects the bugs named in the arguments.
-fn select_bugs(mut bugs: Vec<Bug>, arguments: &Arguments) -> anyhow::Result<Vec<Bug>> {
-    for name in &arguments.names {
-        ensure!(
-            bugs.iter().any(|bug| bug.name == *name),
-            "there is no integration-tests/planted/bugs/{name}.patch"
-        );
-    }
-    if !arguments.names.is_empty() {
-        bugs.retain(|bug| arguments.names.contains(&bug.name));
-    }
-    // Bugs in the same crate follow each other, so that the crates below it are not built again.
-    bugs.sort_by_cached_key(|bug| {
-        let files = bug
-            .patched_files(working_copy::repository_root())
-            .unwrap_or_default();
-        (
-            bug.found_by.uses_simulated_network(),
-            files.into_iter().next().map(|(path, _)| path),
-        )
-    });
-    Ok(bugs)
-}
-
-/// The tests that must pass without a bug, each with its number of seeds.
-type Baseline<'a> = BTreeMap<&'a TestId, Option<u32>>;
-
-/// The seeds that must pass without this bug. In the simulated network a seed takes seconds, so those after
-/// the one that has found the bug are left out.
-fn baseline_seeds(row: &Row<'_>) -> Option<u32> {
-    let needed = row.runs.iter().map(|run| match run {
-        TestResult::Failed(Some(seeds)) if row.bug.found_by.uses_simulated_network() => {
-            Some(*seeds)
-        }
-        _ => row.bug.seeds_max,
-    });
-    needed.max().flatten()
-}
-
-/// Checks that every test passes without a bug. Otherwise its failures would prove nothing.
-fn check_baseline(copy: &WorkingCopy, tests: Baseline<'_>, repeats: u32) -> anyhow::Result<()> {
-    for (test, runs) in tests {
-        let binary = match TestBinary::build(copy, test)? {
-            Ok(binary) => binary,
-            Err(error) => bail!("{test} does not compile:\n{error}"),
+fn list(entries: &[&Entry]) {
+    for Entry { bug, form, .. } in entries {
+        let note = match form {
+            Form::Woven(_) => String::new(),
+            Form::Alone(why) => format!(" [not woven: {why}]"),
+            Form::Unviable(why) | Form::Stale(why) => format!(" [unusable: {why}]"),
         };
-        for seeds in Seeds::repeated(runs, repeats) {
-            match binary.run(test, seeds)? {
-                TestResult::Passed => {}
-                other => bail!("{test} without a planted bug: {other}"),
-            }
-        }
-        eprintln!("passes without a bug: {test}");
+        println!("{}: {}{note}", bug.name, bug.description);
     }
-    Ok(())
+    let woven = entries.iter().filter_map(|entry| entry.change()).count();
+    eprintln!("{woven} of {} bugs can be woven", entries.len());
 }
 
-/// Plants one bug and runs its test.
-fn test_bug<'a>(copy: &WorkingCopy, bug: &'a Bug, repeats: u32) -> anyhow::Result<Row<'a>> {
-    let began = Instant::now();
-    let planted = copy.plant(bug.patched_files(copy.folder())?)?;
-    let runs = match TestBinary::build(copy, &bug.found_by)? {
-        Ok(binary) => Seeds::repeated(bug.seeds_max, repeats)
-            .map(|seeds| binary.run(&bug.found_by, seeds))
-            .collect::<Result<_, _>>()?,
-        Err(error) => vec![TestResult::Unusable(format!("does not compile:\n{error}"))],
-    };
-    drop(planted);
-    Ok(Row {
-        bug,
-        runs,
-        duration: began.elapsed(),
-    })
+impl Arguments {
+    fn bugs(&self, root: &Path) -> anyhow::Result<Vec<Bug>> {
+        let mut bugs = bug::all(root)?;
+        for folder in &self.from {
+            bug::add_folder(&mut bugs, folder)?;
+        }
+        if let Some(crates) = &self.mutants {
+            bugs.extend(mutants::sample(root, crates, self.sample, self.seed)?);
+        }
+        Ok(bugs)
+    }
+
+    fn select<'a>(&self, plan: &'a Plan) -> anyhow::Result<Vec<&'a Entry>> {
+        let is_named = |bug: &Bug, name: &str| match name.strip_suffix('*') {
+            Some(beginning) => bug.name.starts_with(beginning),
+            None => bug.name == name,
+        };
+        let mut entries: Vec<&Entry> = plan.entries.iter().collect();
+        for name in &self.names {
+            ensure!(
+                entries.iter().any(|entry| is_named(&entry.bug, name)),
+                "there is no bug {name}"
+            );
+        }
+        entries.retain(|Entry { bug, .. }| {
+            let kind = match bug.origin {
+                Origin::Repository if bug.uses_simulated_network() => Kind::Simulated,
+                Origin::Repository => Kind::Planted,
+                Origin::Folder => Kind::From,
+                Origin::Mutant(_) => Kind::Mutants,
+            };
+            (self.only.is_empty() || self.only.contains(&kind))
+                && (self.names.is_empty() || self.names.iter().any(|name| is_named(bug, name)))
+        });
+        Ok(entries)
+    }
+
+    fn settings(&self, root: &Path) -> Settings {
+        Settings {
+            jobs: self.jobs,
+            repeats: self.repeats,
+            budget: Duration::from_secs(self.budget),
+            is_woven_only: self.woven_only,
+            survey_file: working_copy::state_dir(root).join("survey.jsonl"),
+            survey_timeout: Duration::from_secs(self.survey_timeout),
+            reuse: match (self.fresh, self.keep_survey) {
+                (true, _) => Reuse::Never,
+                (false, false) => Reuse::IfComplete,
+                (false, true) => Reuse::Always,
+            },
+        }
+    }
 }
 
 #[cfg(test)]
@@ -154,7 +215,7 @@ mod tests {
     /// Keeps the patches applicable: it fails as soon as a change to the code breaks one of them.
     #[test]
     fn every_patch_applies_and_names_its_test() {
-        let bugs = bug::all().expect("every patch has its header");
+        let bugs = bug::all(working_copy::repository_root()).expect("every patch has its header");
         let violations: Vec<String> = bugs
             .iter()
             .filter_map(|bug| bug.patched_files(working_copy::repository_root()).err())

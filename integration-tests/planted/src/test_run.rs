@@ -1,22 +1,25 @@
-//! Building and running one test of the working copy.
+//! Runs one test of the working copy, in a process of its own and within limits.
 
 use std::{
-    fmt, fs,
-    path::PathBuf,
-    process::{Command, ExitStatus, Stdio},
-    time::Duration,
+    collections::BTreeSet,
+    fmt,
+    fs::{self, File},
+    io::{self, Read as _, Seek as _, SeekFrom},
+    path::Path,
+    process::{Command, ExitStatus},
+    thread,
+    time::{Duration, Instant},
 };
 
-use anyhow::Context as _;
-use cargo_metadata::Message;
-use trandb_processes::{ChildProcess, read_log, redirect_output};
+use anyhow::{Context as _, ensure};
+use trandb_processes::{ChildProcess, redirect_output};
 
 use crate::{
-    bug::{LIB_TESTS, TestId},
-    working_copy::{self, WorkingCopy},
+    bug::TestId,
+    cargo::{Binaries, TestBinary},
 };
 
-/// Timeout of a test. A test that hangs has not found the bug.
+/// Timeout of a test that a bug names. If it hangs, it has not found the bug.
 const TEST_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// Additional timeout per seed, several times the usual duration.
@@ -25,15 +28,13 @@ const TIMEOUT_PER_SEED: Duration = Duration::from_millis(200);
 /// Timeout of a test in the simulated network, where a run takes about a second.
 const SIMULATED_NETWORK_TIMEOUT: Duration = Duration::from_mins(6);
 
-/// The test binaries that start the server, whose binary must then be built too.
-const TESTS_WITH_SERVER: &[&str] = &[
-    "access",
-    "client",
-    "cluster",
-    "contract",
-    "faults",
-    "resource_use",
-];
+/// The limits of each process: no core file, 4 GiB of memory, files of 2 GiB, and `$0` seconds of CPU,
+/// which end an endless loop even if this program has been killed.
+const WITHIN_LIMITS: &str =
+    r#"ulimit -S -c 0; ulimit -S -d 4194304; ulimit -S -f 4194304; ulimit -S -t "$0"; exec "$@""#;
+
+/// How much of the end of a test's output is read.
+const OUTPUT_BYTES_MAX: u64 = 16 << 20;
 
 /// The seeds of a run, passed to the test as environment variables.
 #[derive(Debug, Clone, Copy)]
@@ -51,16 +52,28 @@ impl Seeds {
             runs,
         })
     }
+
+    /// The time after which a test with these seeds hangs.
+    pub(crate) fn timeout(self, test: &TestId) -> Duration {
+        if test.uses_simulated_network() {
+            return SIMULATED_NETWORK_TIMEOUT;
+        }
+        TEST_TIMEOUT + TIMEOUT_PER_SEED * self.runs.unwrap_or_default()
+    }
 }
 
 /// The result of running a test.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum TestResult {
     /// The test passed.
     Passed,
     /// The test failed, after this many seeds if it uses any.
     Failed(Option<u32>),
-    /// The test neither passed nor failed, for this reason.
+    /// The test did not end in this time.
+    TimedOut(Duration),
+    /// The test's process died, with this status and output.
+    Crashed(String),
+    /// The test could not run, for this reason.
     Unusable(String),
 }
 
@@ -70,119 +83,136 @@ impl fmt::Display for TestResult {
             Self::Passed => f.write_str("passed"),
             Self::Failed(None) => f.write_str("failed"),
             Self::Failed(Some(seeds)) => write!(f, "failed after {seeds} seeds"),
+            Self::TimedOut(timeout) => write!(f, "timed out after {timeout:?}"),
+            Self::Crashed(how) => write!(f, "crashed {how}"),
             Self::Unusable(why) => f.write_str(why),
         }
     }
 }
 
-/// A compiled test binary.
+/// How to run a test.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Run<'a> {
+    pub(crate) test: &'a TestId,
+    /// The name of the woven bug that is on.
+    pub(crate) bug: Option<&'a str>,
+    /// Without them, the test draws the seeds of `cargo test`.
+    pub(crate) seeds: Option<Seeds>,
+    pub(crate) timeout: Duration,
+}
+
+/// What a run has shown.
 #[derive(Debug)]
-pub(crate) struct TestBinary {
-    executable: PathBuf,
-    package: PathBuf,
-    log: PathBuf,
+pub(crate) struct Observation {
+    pub(crate) result: TestResult,
+    pub(crate) duration: Duration,
+    /// The names of the sites that the test or its child processes have reached.
+    pub(crate) reached: BTreeSet<String>,
 }
 
-impl TestId {
-    /// The arguments for cargo. Selecting the whole workspace gives dependencies the same features
-    /// as in ordinary builds, so that they are not built again.
-    fn cargo_arguments(&self) -> Vec<&str> {
-        if self.binary == LIB_TESTS {
-            return vec!["test", "--no-run", "--package", &self.package, "--lib"];
+impl Run<'_> {
+    pub(crate) fn observe(self, binaries: &Binaries) -> Observation {
+        let began = Instant::now();
+        let (result, reached) = self
+            .execute(binaries)
+            .unwrap_or_else(|error| (TestResult::Unusable(format!("{error:#}")), BTreeSet::new()));
+        Observation {
+            result,
+            duration: began.elapsed(),
+            reached,
         }
-        let mut build = vec!["build", "--workspace", "--test", &self.binary];
-        if TESTS_WITH_SERVER.contains(&self.binary.as_str()) {
-            build.extend(["--bin", "trandb-server"]);
-        }
-        build
-    }
-}
-
-impl TestBinary {
-    /// Builds the test binary. The inner error contains the compiler's output.
-    pub(crate) fn build(copy: &WorkingCopy, test: &TestId) -> anyhow::Result<Result<Self, String>> {
-        // Start cargo by name: rustup's proxy sets the toolchain for its child processes. Without
-        // it, a dependency with its own toolchain file would be built with that toolchain.
-        let mut command = Command::new("cargo");
-        let (profile, value) = working_copy::PROFILE;
-        command
-            .env(profile, value)
-            .current_dir(copy.folder())
-            .args(test.cargo_arguments())
-            .args(["--locked", "--message-format=json-render-diagnostics"])
-            .env("CARGO_TARGET_DIR", working_copy::artifact_dir())
-            .env("CARGO_BUILD_BUILD_DIR", working_copy::build_dir())
-            .stderr(Stdio::piped());
-        if test.uses_simulated_network() {
-            // The settings of `just cluster-sim`, but unoptimized: one test is faster than its build.
-            command.env("RUSTFLAGS", "--cfg tokio_unstable").env(
-                "RUSTC_WORKSPACE_WRAPPER",
-                working_copy::repository_root().join("integration-tests/simulation/rustc"),
-            );
-        }
-        let output = command.output().context("cargo could not be started")?;
-        if !output.status.success() {
-            let error = String::from_utf8_lossy(&output.stderr).into_owned();
-            return Ok(Err(error));
-        }
-        for message in Message::parse_stream(&output.stdout[..]) {
-            if let Message::CompilerArtifact(artifact) = message?
-                && artifact.profile.test
-                && let Some(executable) = artifact.executable
-                && let Some(package) = artifact.manifest_path.parent()
-                && test.package.strip_prefix("trandb-") == package.file_name()
-            {
-                // Tests look for the server's binary relative to their own.
-                let destination = working_copy::artifact_dir().join("debug/deps");
-                fs::create_dir_all(&destination)?;
-                let destination = destination.join(&test.binary);
-                fs::copy(executable, &destination)?;
-                return Ok(Ok(Self {
-                    executable: destination,
-                    package: package.into(),
-                    log: working_copy::artifact_dir().join("output.txt"),
-                }));
-            }
-        }
-        anyhow::bail!("cargo built no binary for {test}")
     }
 
-    /// Runs the test.
-    pub(crate) fn run(&self, test: &TestId, seeds: Seeds) -> anyhow::Result<TestResult> {
-        let mut command = Command::new(&self.executable);
+    fn execute(self, binaries: &Binaries) -> anyhow::Result<(TestResult, BTreeSet<String>)> {
+        let binary = binaries.of(self.test).context("has no test binary")?;
+        // Also takes the files that a killed test leaves behind.
+        let folder = tempfile::tempdir()?;
+        let (log, reached) = (folder.path().join("log"), folder.path().join("reached"));
+        File::create(&reached)?;
+        let mut command = self.command(binary);
         command
-            .args(["--exact", &test.test])
-            .current_dir(&self.package)
-            .env("CARGO_MANIFEST_DIR", &self.package)
-            .env("INSTA_UPDATE", "no")
-            .env("RUST_BACKTRACE", "0")
-            // Random by default.
-            .env("PROPTEST_RNG_SEED", seeds.base.to_string())
-            .env("TRANDB_SEED", seeds.base.to_string())
-            // Shrinking the failing run would only take time.
-            .env("TRANDB_SHRINK", "no");
-        if let Some(runs) = seeds.runs {
-            command.env("TRANDB_SEEDS", runs.to_string());
-        }
-        redirect_output(&mut command, &self.log)?;
+            .env("PLANTED_REACHED", &reached)
+            .env("TMPDIR", folder.path());
+        redirect_output(&mut command, &log)?;
         // The group includes all processes that the test starts.
         let mut group = ChildProcess::spawn_group(&mut command, Duration::ZERO)?;
-        let timeout = if test.uses_simulated_network() {
-            SIMULATED_NETWORK_TIMEOUT
-        } else {
-            TEST_TIMEOUT + TIMEOUT_PER_SEED * seeds.runs.unwrap_or_default()
-        };
-        let status = group.wait_timeout(timeout)?;
+        let status = group.wait_timeout(self.timeout)?;
         drop(group);
-        Ok(classify(status, timeout, &read_log(&self.log)?))
+        let reached = fs::read_to_string(reached)?
+            .lines()
+            .map(str::to_owned)
+            .collect();
+        Ok((classify(status, self.timeout, &read_end(&log)?), reached))
     }
+
+    fn command(self, binary: &TestBinary) -> Command {
+        let cores = thread::available_parallelism().map_or(1, usize::from) as u64;
+        let cpu_seconds = (self.timeout.as_secs() + 10) * cores;
+        let mut command = Command::new("sh");
+        command
+            .args(["-c", WITHIN_LIMITS, &cpu_seconds.to_string()])
+            .arg(&binary.executable)
+            .args(["--exact", &self.test.test])
+            .current_dir(&binary.folder)
+            .env("CARGO_MANIFEST_DIR", &binary.folder)
+            .env("CARGO_PKG_NAME", &self.test.package)
+            .env("PLANTED_BUG", self.bug.unwrap_or_default())
+            .env("INSTA_UPDATE", "no")
+            .env("RUST_BACKTRACE", "0")
+            // As in `.cargo/config.toml`.
+            .env("PROPTEST_RNG_SEED", "1")
+            // A failing case must not be kept for the next bug.
+            .env("PROPTEST_DISABLE_FAILURE_PERSISTENCE", "1")
+            // Shrinking the failing run would only take time.
+            .env("PROPTEST_MAX_SHRINK_ITERS", "0");
+        // The server's own tests pass their environment on to it, and it warns of unknown variables.
+        if self.test.package != "trandb-server" {
+            command.env("TRANDB_SHRINK", "no");
+        }
+        if let Some(Seeds { base, runs }) = self.seeds {
+            command
+                .env("PROPTEST_RNG_SEED", base.to_string())
+                .env("TRANDB_SEED", base.to_string());
+            command.envs(runs.map(|runs| ("TRANDB_SEEDS", runs.to_string())));
+        }
+        command
+    }
+}
+
+/// The names of the tests of a binary that are not ignored.
+pub(crate) fn list(binary: &TestBinary) -> anyhow::Result<Vec<String>> {
+    let names = |flags: &[&str]| -> anyhow::Result<BTreeSet<String>> {
+        let mut command = Command::new(&binary.executable);
+        let output = command
+            .args(["--list", "--format=terse"])
+            .args(flags)
+            .output()?;
+        ensure!(output.status.success(), "{command:?} failed");
+        let lines = String::from_utf8(output.stdout)?;
+        let names = lines.lines().filter_map(|line| line.strip_suffix(": test"));
+        Ok(names.map(str::to_owned).collect())
+    };
+    Ok(names(&[])?
+        .difference(&names(&["--ignored"])?)
+        .cloned()
+        .collect())
+}
+
+fn read_end(log: &Path) -> io::Result<String> {
+    let mut file = File::open(log)?;
+    file.seek(SeekFrom::Start(
+        file.metadata()?.len().saturating_sub(OUTPUT_BYTES_MAX),
+    ))?;
+    let mut bytes = Vec::new();
+    file.read_to_end(&mut bytes)?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
 /// Classifies a run by its exit status and output. A missing `status` means that the test timed
 /// out.
 fn classify(status: Option<ExitStatus>, timeout: Duration, output: &str) -> TestResult {
     let Some(status) = status else {
-        return TestResult::Unusable(format!("timed out after {timeout:?}"));
+        return TestResult::TimedOut(timeout);
     };
     let result = output
         .lines()
@@ -196,7 +226,7 @@ fn classify(status: Option<ExitStatus>, timeout: Duration, output: &str) -> Test
     } else if result.contains("0 passed; 0 failed") {
         TestResult::Unusable("is ignored or does not exist".into())
     } else {
-        TestResult::Unusable(format!("crashed ({status}):\n{output}"))
+        TestResult::Crashed(format!("({status}):\n{output}"))
     }
 }
 
@@ -232,13 +262,16 @@ mod tests {
             (1, passed),
         ] {
             assert!(
-                matches!(judged(code, output), TestResult::Unusable(_)),
+                matches!(
+                    judged(code, output),
+                    TestResult::Unusable(_) | TestResult::Crashed(_)
+                ),
                 "{output}"
             );
         }
         assert!(matches!(
             classify(None, TEST_TIMEOUT, failed),
-            TestResult::Unusable(_)
+            TestResult::TimedOut(_)
         ));
     }
 

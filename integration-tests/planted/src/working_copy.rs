@@ -1,15 +1,23 @@
 //! The working copy of the repository into which bugs are planted.
 //!
 //! It is stored in `target/planted/tree` and reused between runs. Unchanged files are not written
-//! again, so that cargo rebuilds only what a bug affects.
+//! again, so that cargo rebuilds only what has changed. The repository is read once, and can be edited
+//! during a run.
 
 use std::{
-    collections::BTreeSet,
-    env, fs,
+    collections::{BTreeMap, BTreeSet},
+    fs::{self, File},
+    os::unix::fs::symlink,
     path::{Path, PathBuf},
 };
 
 use anyhow::Context as _;
+
+const LINTS: &str = "[workspace.lints.rust]\n";
+
+/// A bug need not be tidy, and may panic for certain.
+const ALLOWED: &str =
+    "warnings = \"allow\"\narithmetic_overflow = \"allow\"\nunconditional_panic = \"allow\"\n";
 
 /// The root directory of the repository.
 pub(crate) fn repository_root() -> &'static Path {
@@ -17,52 +25,48 @@ pub(crate) fn repository_root() -> &'static Path {
     here.ancestors().nth(2).unwrap_or(here)
 }
 
-/// The directory for binaries built from the working copy.
-pub(crate) fn artifact_dir() -> PathBuf {
-    repository_root().join("target/planted/programs")
+/// The folder for all that is kept between runs.
+pub(crate) fn state_dir(root: &Path) -> PathBuf {
+    root.join("target/planted")
 }
-
-/// The directory for intermediate build files: the repository's own, since the dependencies are the
-/// same. The workspace's crates are told apart by their [profile](PROFILE).
-pub(crate) fn build_dir() -> PathBuf {
-    env::var_os("CARGO_TARGET_DIR").map_or_else(|| repository_root().join("target"), PathBuf::from)
-}
-
-/// The environment for builds of the working copy. Cargo identifies a workspace crate by its path
-/// in the workspace and its profile. With the same profile, the next build of the repository would
-/// reuse a crate with a planted bug. The working copy is therefore built without debug information.
-pub(crate) const PROFILE: (&str, &str) = ("CARGO_PROFILE_DEV_DEBUG", "false");
 
 #[derive(Debug)]
 pub(crate) struct WorkingCopy {
     folder: PathBuf,
-}
-
-/// A planted bug. Dropping it restores the files.
-#[derive(Debug)]
-#[must_use]
-pub(crate) struct PlantedBug {
-    /// The original files.
-    originals: Vec<(PathBuf, Vec<u8>)>,
+    originals: BTreeMap<PathBuf, Vec<u8>>,
+    /// Keeps other runs out.
+    _lock: File,
 }
 
 impl WorkingCopy {
-    /// Copies all files that git tracks or would add, including uncommitted changes.
-    pub(crate) fn create() -> anyhow::Result<Self> {
-        let tree = Self {
-            folder: repository_root().join("target/planted/tree"),
-        };
-        fs::create_dir_all(&tree.folder)?;
-        let wanted = files_below(repository_root())?;
-        for gone in files_below(&tree.folder)?.difference(&wanted) {
-            fs::remove_file(tree.folder.join(gone))?;
+    /// Reads all files that git tracks or would add, including uncommitted changes.
+    pub(crate) fn open(root: &Path) -> anyhow::Result<Self> {
+        let state = state_dir(root);
+        let folder = state.join("tree");
+        fs::create_dir_all(&folder)?;
+        let lock = File::create(state.join("lock"))?;
+        lock.try_lock()
+            .context("another run uses the working copy")?;
+        // Tests look for recorded histories beside the repository.
+        if let Ok(shared) = root.join("../shared").canonicalize() {
+            let _ = fs::remove_file(state.join("shared"));
+            symlink(shared, state.join("shared"))?;
         }
-        for path in &wanted {
-            let (from, to) = (repository_root().join(path), tree.folder.join(path));
-            let bytes = fs::read(&from).with_context(|| from.display().to_string())?;
-            write_if_changed(&to, &bytes)?;
+        let mut originals = BTreeMap::new();
+        for path in files_below(root)? {
+            let mut bytes =
+                fs::read(root.join(&path)).with_context(|| path.display().to_string())?;
+            if path == Path::new("Cargo.toml") {
+                let manifest = String::from_utf8(bytes)?;
+                bytes = manifest.replace(LINTS, &[LINTS, ALLOWED].concat()).into();
+            }
+            originals.insert(path, bytes);
         }
-        Ok(tree)
+        Ok(Self {
+            folder,
+            originals,
+            _lock: lock,
+        })
     }
 
     /// The root directory of the working copy.
@@ -70,31 +74,18 @@ impl WorkingCopy {
         &self.folder
     }
 
-    /// Plants a bug by writing its patched files. Their paths are below [`Self::folder`].
-    pub(crate) fn plant(
-        &self,
-        patched_files: Vec<(PathBuf, String)>,
-    ) -> anyhow::Result<PlantedBug> {
-        let mut planted = PlantedBug {
-            originals: Vec::new(),
-        };
-        for (path, text) in patched_files {
-            let path = self.folder.join(path);
-            planted.originals.push((path.clone(), fs::read(&path)?));
-            fs::write(&path, text)?;
-        }
-        Ok(planted)
-    }
-}
-
-impl Drop for PlantedBug {
-    fn drop(&mut self) {
-        for (path, bytes) in &self.originals {
-            // The next run restores the file from the repository.
-            if let Err(error) = fs::write(path, bytes) {
-                eprintln!("{}: {error}", path.display());
+    /// Makes the copy equal to the repository, except for these files.
+    pub(crate) fn write(&self, changed: &BTreeMap<PathBuf, String>) -> anyhow::Result<()> {
+        for path in files_below(&self.folder)? {
+            if !self.originals.contains_key(&path) {
+                fs::remove_file(self.folder.join(path))?;
             }
         }
+        for (path, original) in &self.originals {
+            let bytes = changed.get(path).map_or(&original[..], String::as_bytes);
+            write_if_changed(&self.folder.join(path), bytes)?;
+        }
+        Ok(())
     }
 }
 
