@@ -157,3 +157,35 @@ async fn malformed_page_is_rejected() {
     let script = Script::new([proxy_error(404)]);
     assert!(script.client().list("").await.is_err());
 }
+
+#[tokio::test]
+async fn deletion_goes_on_behind_its_page_and_reports_errors() {
+    let step = |next: &str| {
+        respond(
+            200,
+            &[],
+            format!(r#"{{"deleted":2,"remaining":1,"next":{next}}}"#),
+        )
+    };
+    let script = Script::new([step("\"p2\""), step("\"p4\""), step("null")]);
+    let deleted = script.client().list("p").end("p9").delete_all().await;
+    assert_eq!(deleted.expect("deleted"), 6);
+    assert_eq!(
+        targets(&script)[2],
+        "/keys?prefix=p&end=p9&after=p4&all=true"
+    );
+
+    let script = Script::new([step("\"p2\""), problem(ErrorCode::OutcomeUnknown)]);
+    let deleted = script.client().list("p").delete_all().await;
+    assert_eq!(deleted.expect_err("lost").code(), Some("outcome_unknown"));
+}
+
+/// A deletion without its bound would remove other keys.
+#[tokio::test]
+async fn invalid_bound_is_not_dropped() {
+    let all = Script::new([]).client().list("");
+    for range in [all.clone().start(""), all.clone().end(""), all.after("")] {
+        let error = range.delete_all().await.expect_err("no key");
+        assert_eq!(error.code(), Some("invalid_key"));
+    }
+}

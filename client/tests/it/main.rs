@@ -6,6 +6,7 @@
 mod failover;
 mod leader_routing;
 mod listing;
+mod lock;
 mod network;
 mod public_items;
 mod responses;
@@ -15,3 +16,4 @@ mod scripted;
 mod tcp_server;
 mod tower_transport;
 mod transactions;
+mod watch;

@@ -10,9 +10,12 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
 use http::{Request, Response, StatusCode, header};
 use tokio::time::{Instant, sleep};
-use trandb_client::{Client, ClientBuilder, Endpoint, Problem, Transport, TransportError, Version};
+use trandb_client::{
+    BodyStream, Client, ClientBuilder, Endpoint, Problem, Transport, TransportError, Version,
+};
 use trandb_common::{ErrorCode, PROBLEM_CONTENT_TYPE};
 
 /// The result of one request.
@@ -124,6 +127,18 @@ impl Transport for Script {
             Step::ResponseTooLarge => Err(TransportError::answer_too_large()),
             Step::NoResponse => std::future::pending().await,
         }
+    }
+
+    /// After its body a stream stays silent, unless the response has `connection: close`.
+    async fn open(
+        &self,
+        endpoint: &Endpoint,
+        request: Request<Bytes>,
+    ) -> Result<Response<BodyStream>, TransportError> {
+        let response = self.send(endpoint, request).await?;
+        let ends = !response.status().is_success() || response.headers().contains_key("connection");
+        let silence = stream::pending().take(usize::from(!ends));
+        Ok(response.map(|body| stream::iter([Ok(body)]).chain(silence).boxed()))
     }
 }
 

@@ -383,3 +383,71 @@ async fn idempotent_write_is_retried_under_its_id() {
     let id = id(&sent[0].request);
     assert!(id.to_str().expect("text").parse::<TransactionId>().is_ok());
 }
+
+/// Only the answer `not_committed` to the abort proves that a write has not happened.
+#[tokio::test(start_paused = true)]
+async fn outcome_stays_unknown_without_proof() {
+    let endings: [fn() -> Vec<Step>; 3] = [
+        || vec![status("committed"), problem(ErrorCode::Overloaded)],
+        || vec![status("in_progress")],
+        || vec![problem(ErrorCode::Overloaded)],
+    ];
+    let client = |steps: Vec<Step>| {
+        let script = Script::new([Step::MaybeSent].into_iter().chain(steps));
+        script.configure(|builder| builder.retries(RetryPolicy::none()))
+    };
+    for ending in endings {
+        let put = client(ending()).put("a", "1").idempotent().await;
+        let run = client(ending()).transaction(|tx| async move { tx.add("a", 1) });
+        for error in [put.expect_err("lost"), run.await.expect_err("lost")] {
+            assert_eq!(error.outcome(), Outcome::Unknown, "{error}");
+            assert!(error.transaction_id().is_some(), "{error}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn commit_checks_absent_keys_and_has_the_timeout() {
+    let script = Script::new([problem(ErrorCode::KeyNotFound), committed(TransactionId(0))]);
+    let client = script.configure(|builder| builder.timeout(Duration::from_secs(42)));
+    copy_a_to_b(&client).await.expect("committed");
+    let request = posted(&script.sent()[1]);
+    assert_eq!(request.timeout_ms, Some(42_000));
+    let body = request.check().expect("legal");
+    let checks = body.operations().checks.iter();
+    assert!(
+        checks
+            .map(|check| (check.key.as_str(), check.version))
+            .eq([("a", None)])
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn first_of_two_concurrent_reads_is_checked() {
+    let newer = crate::scripted::response(200, &["etag: \"e1-2\""], "newer");
+    let late = Step::DelayedResponse(Duration::from_secs(1), newer);
+    let script = Script::new([late, found(), committed(TransactionId(0))]);
+    let tx = script.client().begin();
+    let reads = futures_util::future::try_join(tx.get("a"), tx.get("a")).await;
+    let (slow, fast) = reads.expect("read");
+    assert_eq!(slow, fast);
+    tx.delete("b").expect("legal");
+    tx.commit().await.expect("committed");
+    let body = posted(&script.sent()[2]).check().expect("legal");
+    assert_eq!(body.operations().checks[0].version, Some(version("e1-1")));
+}
+
+#[test]
+fn second_write_never_drops_the_first_silently() {
+    let tx = Script::new([]).client().begin();
+    tx.put("put", "1").expect("legal");
+    tx.add("sum", i64::MAX).expect("legal");
+    tx.add("sum", 1).expect_err("beyond 64 bits");
+    tx.add("put", 1).expect_err("a second write");
+    for key in ["put", "sum"] {
+        tx.append(key, "1").expect_err("a second write");
+        tx.set_if_greater(key, 1).expect_err("a second write");
+        tx.persist(key).expect_err("a second write");
+        tx.delete(key).expect("it replaces the first");
+    }
+}

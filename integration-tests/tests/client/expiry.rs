@@ -93,3 +93,21 @@ async fn transaction_reads_its_own_additions() {
         Some(13)
     );
 }
+
+/// A read of the lock's key finds the version of the current holder, which must not replace the required one.
+#[tokio::test(start_paused = true)]
+async fn read_of_the_lock_does_not_lift_the_fence() {
+    let (_server, client) = in_process(&[]);
+    let former = client.lock("lock", TTL).await.expect("free");
+    let _current = client.lock("lock", TTL).await.expect("expired");
+    for reads_first in [true, false] {
+        let tx = client.begin();
+        if reads_first {
+            tx.get("lock").await.expect("read");
+        }
+        tx.require(&former).expect("open");
+        tx.get_many(["lock", "report"]).await.expect("read");
+        tx.put("report", "stale").expect("legal");
+        assert!(tx.commit().await.expect_err("fenced").is_conflict());
+    }
+}

@@ -1,7 +1,9 @@
-//! The Rust client against the real server, in process and over HTTP.
+//! The Rust client and the command against the real server, in process and over HTTP.
 
+mod command;
 mod expiry;
 mod failover;
+mod model;
 mod single_keys;
 mod transactions;
 mod watches;

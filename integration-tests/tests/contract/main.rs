@@ -8,8 +8,11 @@ mod error_codes;
 mod internal_state;
 mod metrics;
 mod openapi;
+mod ranges;
 mod schemathesis;
 mod versions;
+mod watches;
+mod writes;
 
 use trandb_integration_tests::{
     contract::{self, Target, assert_recorded},

@@ -152,3 +152,42 @@ async fn late_copy_of_commit_runs_once() -> Result<(), Error> {
     }
     Ok(())
 }
+
+#[tokio::test(start_paused = true)]
+async fn faults_take_their_documented_time() {
+    let (server, client) = start().await;
+    server.inject("unknown,committed=later");
+    client.put("k", "v").await.expect_err("a fault");
+    for (pause_ms, has_happened) in [(249, false), (2, true)] {
+        sleep(Duration::from_millis(pause_ms)).await;
+        assert_eq!(text(&client, "k").await.is_some(), has_happened);
+    }
+
+    let patient = server.client_builder().timeout(Duration::from_hours(1));
+    let patient = patient.build().expect("a client");
+    for (fault, expected_ms) in [("timeout", 60_000), ("delay=300ms,cut", 300)] {
+        server.inject(fault);
+        let began = Instant::now();
+        patient.put("k", "v").await.expect_err(fault);
+        assert_eq!(began.elapsed(), Duration::from_millis(expected_ms));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_kind_of_write_can_have_an_unknown_outcome() {
+    let (server, client) = start().await;
+    server.set_faults("unknown=100%");
+    for error in [
+        client.delete("k").await.expect_err("a fault"),
+        client.add("k", 1).await.expect_err("a fault"),
+        client
+            .set_ttl("k", Duration::from_secs(1))
+            .await
+            .expect_err("a fault"),
+        client.persist("k").await.expect_err("a fault"),
+        client.list("k").delete_page().await.expect_err("a fault"),
+    ] {
+        assert_eq!(error.code(), Some("outcome_unknown"));
+    }
+    client.list("k").await.expect("a read has no outcome");
+}

@@ -144,3 +144,34 @@ async fn server_without_port_ends_with_its_value() {
     let error = client.get("k").await.expect_err("no server");
     assert_eq!(error.code(), Some("not_ready"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn loaded_expiry_counts_from_each_load() -> anyhow::Result<()> {
+    let mut file = tempfile::NamedTempFile::new()?;
+    file.write_all(br#"{"key":"k","text":"old"} {"key":"k","text":"new","ttl":60}"#)?;
+    let server = TestServer::builder().load(file.path());
+    let server = server.start_without_port().await?;
+    let client = server.client();
+    for _ in 0..2 {
+        sleep(Duration::from_secs(59)).await;
+        assert_eq!(text(&client, "k").await.as_deref(), Some("new"));
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!(text(&client, "k").await, None);
+        client.reload_test_server().await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn reset_drops_scheduled_faults_and_counts() -> anyhow::Result<()> {
+    let server = TestServer::builder().faults("delay=100%");
+    let server = server.start_without_port().await?;
+    let client = client_without_retries(&server);
+    client.get("k").await?;
+    assert_eq!(server.injected()["delay"], 1);
+    server.inject("503");
+    client.reset_test_server().await?;
+    assert!(server.injected().is_empty());
+    client.get("k").await?;
+    Ok(())
+}

@@ -16,6 +16,7 @@ mod public_items;
 mod recorded;
 mod round_trip;
 mod serializability;
+mod verdicts;
 mod workload;
 
 use trandb_checker::history::{BadHistory, Completed, Event, Events, Operations};

@@ -1,0 +1,189 @@
+//! Locks: their requests, and the moment at which a holder gives up. Time is paused.
+
+use std::{future::pending, iter::repeat_with, time::Duration};
+
+use tokio::time::{Instant, sleep};
+use trandb_client::{Client, Lock, RetryPolicy};
+use trandb_common::ErrorCode;
+
+use crate::scripted::{Script, Step, problem, respond, response, written};
+
+const TTL: Duration = Duration::from_secs(30);
+
+/// The time to live without the holder's margin for the server's clock.
+const SAFE_TIME: Duration = Duration::from_millis(29_400);
+
+/// The time between the start of a successful request and the next renewal.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(10);
+
+const DELAY: Duration = Duration::from_secs(2);
+
+fn free() -> Step {
+    problem(ErrorCode::KeyNotFound)
+}
+
+fn taken() -> Step {
+    respond(200, &["etag: \"e1-1\"", "content-length: 0"], "")
+}
+
+fn done() -> Step {
+    respond(204, &[], "")
+}
+
+/// Returns a client without retries, whose calls outlast a lock.
+fn client(script: &Script) -> Client {
+    script.configure(|builder| builder.retries(RetryPolicy::none()).timeout(4 * TTL))
+}
+
+/// Acquires a lock by two requests. The later ones get `steps`.
+async fn acquire(steps: impl IntoIterator<Item = Step>) -> (Script, Lock) {
+    let script = Script::new([free(), written()].into_iter().chain(steps));
+    let lock = client(&script).lock("lock", TTL).await.expect("free");
+    (script, lock)
+}
+
+/// Holds a lock during endless work. Returns the time from `start` until the work was dropped.
+async fn held_for(mut lock: Lock, start: Instant) -> Duration {
+    assert_eq!(lock.hold(pending::<()>()).await, None);
+    start.elapsed()
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_request_has_its_condition() {
+    let script = Script::new([free(), written(), done(), done()]);
+    let lock = client(&script)
+        .lock("l", Duration::from_millis(1_001))
+        .await;
+    let mut lock = lock.expect("free");
+    assert!(lock.renew().await.expect("renewed"));
+    assert!(lock.release().await.expect("released"));
+
+    let sent = script.sent();
+    let requests = sent.iter().map(|sent| {
+        let (request, names) = (&sent.request, ["if-match", "if-none-match", "ttl"]);
+        let headers = names.map(|name| request.headers().get(name));
+        let headers = headers.map(|value| value.map_or("-", |value| value.to_str().expect("text")));
+        format!(
+            "{} {} {}",
+            request.method(),
+            request.uri(),
+            headers.join(" ")
+        )
+    });
+    assert_eq!(
+        requests.collect::<Vec<_>>(),
+        [
+            "HEAD /keys/l - - -",
+            "PUT /keys/l - * 2",
+            "POST /keys/l/ttl \"e1-2\" - 2",
+            "DELETE /keys/l \"e1-2\" - -",
+        ]
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn lost_responses_are_recovered_by_id() {
+    let script = Script::new([free(), Step::MaybeSent, written(), Step::MaybeSent, done()]);
+    let lock = script.client().try_lock("lock", TTL).await;
+    let lock = lock.expect("answered").expect("free");
+    assert!(lock.release().await.expect("answered"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiter_polls_until_it_wins() {
+    let lost_race = [free(), problem(ErrorCode::PreconditionFailed)];
+    let steps = repeat_with(taken).take(100).chain(lost_race);
+    let script = Script::new(steps.chain([free(), written()]));
+    drop(client(&script).lock("lock", TTL).await.expect("free"));
+
+    let waits = script.waits();
+    let expected = Duration::from_millis(1)..=Duration::from_millis(201);
+    assert!(
+        waits[..100].iter().all(|wait| expected.contains(wait)),
+        "{waits:?}"
+    );
+    assert_eq!(script.steps_left(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn errors_are_no_answers() {
+    let refusal = || problem(ErrorCode::Overloaded);
+    for steps in [vec![refusal()], vec![free(), refusal()]] {
+        let error = client(&Script::new(steps)).lock("lock", TTL).await;
+        assert_eq!(error.expect_err("refused").code(), Some("overloaded"));
+    }
+    let (_, mut lock) = acquire([refusal(), refusal()]).await;
+    lock.renew().await.expect_err("refused");
+    lock.release().await.expect_err("refused");
+}
+
+#[tokio::test(start_paused = true)]
+async fn fencing_token_grows_with_epoch_then_counter() {
+    let mut tokens = Vec::new();
+    for version in [
+        "e1-1",
+        "e1-2",
+        "e1-ffffffffffffffff",
+        "e2-1",
+        "e100000000-1",
+    ] {
+        let script = Script::new([free(), respond(200, &[&format!("etag: \"{version}\"")], "")]);
+        let lock = client(&script).lock("lock", TTL).await.expect("free");
+        tokens.push(lock.fencing_token());
+    }
+    assert!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
+}
+
+/// The server may have counted the time to live from the moment at which the request was sent.
+#[tokio::test(start_paused = true)]
+async fn time_counts_from_the_request_not_its_response() {
+    let start = Instant::now();
+    let late = Step::DelayedResponse(DELAY, response(200, &["etag: \"e1-2\""], ""));
+    let script = Script::new([free(), late, Step::NoResponse]);
+    let lock = client(&script).lock("lock", TTL).await.expect("free");
+    assert_eq!(held_for(lock, start).await, SAFE_TIME);
+
+    let start = Instant::now();
+    let late = Step::DelayedResponse(DELAY, response(204, &[], ""));
+    let (_, lock) = acquire([late, Step::NoResponse]).await;
+    assert_eq!(held_for(lock, start).await, RENEWAL_INTERVAL + SAFE_TIME);
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_renewals_do_not_extend_the_time() {
+    let failures: [fn() -> Step; 3] = [
+        || Step::NotSent,
+        || Step::MaybeSent,
+        || problem(ErrorCode::OutcomeUnknown),
+    ];
+    for failure in failures {
+        let start = Instant::now();
+        let (_, lock) = acquire(repeat_with(failure).take(200)).await;
+        assert_eq!(held_for(lock, start).await, SAFE_TIME);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn work_outlasts_failed_renewals() {
+    let failures = repeat_with(|| Step::MaybeSent).take(20);
+    let (_, mut lock) = acquire(failures.chain(repeat_with(done).take(20))).await;
+    assert_eq!(lock.hold(sleep(5 * TTL)).await, Some(()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn work_ends_at_the_first_refused_renewal() {
+    for code in [ErrorCode::PreconditionFailed, ErrorCode::KeyNotFound] {
+        let start = Instant::now();
+        let (_, lock) = acquire([problem(code)]).await;
+        assert_eq!(held_for(lock, start).await, RENEWAL_INTERVAL, "{code}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn work_does_not_begin_after_the_time() {
+    let (_, mut lock) = acquire([problem(ErrorCode::PreconditionFailed)]).await;
+    sleep(SAFE_TIME).await;
+    assert_eq!(lock.hold(async {}).await, None);
+    assert!(!lock.renew().await.expect("answered"));
+    assert_eq!(lock.hold(async {}).await, None);
+}

@@ -1,0 +1,218 @@
+//! The data commands of `trandb` against the real server: expiry, updates, ranges, and their exit codes.
+
+use std::{fs, io::Write as _, process::Stdio};
+
+use tempfile::NamedTempFile;
+use trandb_client::Key;
+use trandb_engine::AttemptId;
+use trandb_integration_tests::{
+    in_process::LoopbackServer,
+    process::{ProcessOutput, run_cli},
+};
+use trandb_server::TestServer;
+
+const ID: &str = "0199c2f4-5d1e-7c3a-9a41-2f60c1f0a7d2";
+
+fn file(text: &str) -> NamedTempFile {
+    let mut file = NamedTempFile::new().expect("a file");
+    file.write_all(text.as_bytes()).expect("written");
+    file
+}
+
+/// A test double and the commands for it. Spaces separate their arguments.
+struct Shell(TestServer);
+
+impl Shell {
+    /// Starts a server on which each of `keys` has the value `1`.
+    fn with(keys: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
+        let record = |key: &str| format!("{{\"key\":\"{key}\",\"text\":\"1\"}}\n");
+        let records: String = keys.into_iter().map(|key| record(key.as_ref())).collect();
+        let records = file(&records);
+        let server = TestServer::builder().load(records.path()).start();
+        Self(server.expect("a server"))
+    }
+
+    fn feed(&self, command: &str, input: &str) -> ProcessOutput {
+        let arguments: Vec<_> = command.split(' ').collect();
+        let input = file(input).reopen().expect("a file");
+        run_cli(self.0.address(), &arguments, input)
+    }
+
+    /// Returns the output of a command that must succeed.
+    #[track_caller]
+    fn ok(&self, command: &str) -> String {
+        let ran = self.feed(command, "");
+        assert_eq!(ran.code, Some(0), "{command}: {ran:?}");
+        ran.stdout.trim_end().to_owned()
+    }
+
+    fn code(&self, command: &str) -> Option<i32> {
+        self.feed(command, "").code
+    }
+
+    /// Returns the time to live of `key`, rounded up to hours.
+    fn hours_left(&self, key: &str) -> Option<u32> {
+        let seconds: u32 = self.ok(&format!("ttl {key}")).parse().ok()?;
+        Some(seconds.div_ceil(3_600))
+    }
+}
+
+#[test]
+fn export_and_import_keep_the_remaining_time() {
+    let source = Shell::with(["p/stays", "q"]);
+    source.ok("put p/expires 1 --ttl 2h");
+    let exported = source.ok("export p/");
+    for import in ["import", "import --if-absent"] {
+        let target = Shell::with(["a"]);
+        assert_eq!(target.feed(import, &exported).code, Some(0));
+        assert_eq!(target.ok("list"), "a\np/expires\np/stays");
+        assert_eq!(target.hours_left("p/expires"), Some(2), "{import}");
+        assert_eq!(target.hours_left("p/stays"), None, "{import}");
+    }
+}
+
+#[test]
+fn failure_of_a_later_request_fails_the_command() {
+    let shell = Shell::with((0..1_100).map(|number| format!("k{number:04}")));
+    let fail_second = |fault| ["none", fault].map(|fault| shell.0.inject(fault));
+    fail_second("503");
+    assert_eq!(shell.code("list --retries=0"), Some(5));
+
+    fail_second("unknown");
+    let records = "{\"key\":\"a\",\"text\":\"\"}\n{\"key\":\"b\",\"text\":\"\"}\n";
+    assert_eq!(shell.feed("import --if-absent", records).code, Some(6));
+
+    fail_second("unknown,committed=no");
+    let ran = shell.feed("delete --prefix k", "");
+    assert_eq!((ran.code, ran.stdout.as_str()), (Some(6), ""));
+    assert!(ran.stderr.contains("have deleted 1,000 keys"), "{ran:?}");
+}
+
+#[test]
+fn export_without_its_listing_keeps_the_old_file() {
+    let (shell, old) = (Shell::with(["a"]), file("old"));
+    shell.0.inject("503");
+    let export = format!("export --retries=0 --output={}", old.path().display());
+    assert_eq!(shell.code(&export), Some(5));
+    assert_eq!(fs::read_to_string(old.path()).expect("a file"), "old");
+}
+
+#[test]
+fn deletion_takes_all_pages_of_its_prefix_and_no_other_key() {
+    let keys = (0..2_100).map(|number| format!("p/{number}"));
+    let shell = Shell::with(keys.chain(["p", "p0"].map(str::to_owned)));
+    for refused in ["delete", "delete --prefix=", "delete --dry-run p"] {
+        assert_eq!(shell.code(refused), Some(2), "{refused}");
+    }
+    assert_eq!(
+        shell.ok("delete --all --dry-run"),
+        "would delete 2,102 keys"
+    );
+    assert_eq!(
+        shell.ok("delete --prefix p/ --dry-run"),
+        "would delete 2,100 keys"
+    );
+    assert_eq!(shell.ok("delete --prefix p/"), "deleted 2,100 keys");
+    assert_eq!(shell.ok("list"), "p\np0");
+    assert_eq!(shell.ok("delete --all"), "deleted 2 keys");
+}
+
+#[test]
+fn ranges_have_their_prefix_and_both_bounds() {
+    let shell = Shell::with(["a", "b1", "b2", "b3", "c"]);
+    for (command, expected) in [
+        ("list b --start b2", "b2\nb3"),
+        ("list b --end b2", "b1"),
+        ("list --start b1 --end c --reverse --limit 2", "b3\nb2"),
+        ("count b --start b2 --end b3", "1"),
+        ("count b --consistent", "3"),
+        ("get-many c none a", "c\t1\nnone\na\t1"),
+    ] {
+        assert_eq!(shell.ok(command), expected, "{command}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn count_that_is_not_of_one_moment_exits_with_5() {
+    let server = LoopbackServer::start(&["--shards=1"]).await;
+    let (database, key) = (server.inner.app.database(), Key::new("k").expect("legal"));
+    let (shard, keys) = (database.shard_of(&key), [key]);
+    let locked = database.shards().lock_keys(shard, AttemptId(1), &[], &keys);
+    locked.await.expect("free");
+    let ran = run_cli(server.address, &["count", "--consistent"], Stdio::null());
+    assert_eq!((ran.code, ran.stdout.as_str()), (Some(5), ""), "{ran:?}");
+}
+
+#[test]
+fn expiry_is_set_kept_and_removed() {
+    let shell = Shell::with(["k"]);
+    for (command, hours) in [
+        ("add k --ttl 1h", Some(1)),
+        ("max k 5 --ttl 9h", Some(1)),
+        ("ttl k 2h", Some(2)),
+        ("ttl k --remove", None),
+        ("append k 0 --ttl 10800 --quiet", Some(3)),
+        ("put k 1", None),
+    ] {
+        shell.ok(command);
+        assert_eq!(shell.hours_left("k"), hours, "{command}");
+    }
+    let version = shell.ok("put new 1 --if-absent --ttl 4h");
+    assert_eq!(shell.hours_left("new"), Some(4));
+    shell.ok(&format!("put new 2 --if-version {version} --ttl 5h"));
+    assert_eq!(shell.hours_left("new"), Some(5));
+    for command in ["ttl none", "ttl none 5", "ttl none --remove"] {
+        assert_eq!(shell.code(command), Some(1), "{command}");
+    }
+    for command in ["ttl k 0", "ttl k 1500ms", "ttl k 4294967296"] {
+        assert_eq!(shell.code(command), Some(2), "{command}");
+    }
+}
+
+#[test]
+fn updates_happen_once_or_report_the_doubt() {
+    let shell = Shell::with(["n"]);
+    for (command, expected) in [("add n", "2"), ("add n -5", "-3"), ("max n -1", "-1")] {
+        shell.0.inject("cut");
+        assert_eq!(shell.ok(command), expected, "{command}");
+    }
+    shell.0.inject("cut");
+    assert_eq!(shell.code("append n x"), Some(6));
+    assert_eq!(shell.ok("append n y"), "-1xy");
+    assert_eq!(shell.code("add n"), Some(4));
+}
+
+#[test]
+fn script_runs_every_operation_once_under_its_id() {
+    let shell = Shell::with(["add", "max", "append", "ttl"]);
+    shell.ok("put persist 1 --ttl 9h");
+    let script = "put put 7 ttl 1h\nadd add 5 ttl 2h\nmax max 5 ttl 3h\nappend append 5 ttl 4h\n\
+                  ttl ttl 5h\npersist persist";
+    for _ in 0..2 {
+        assert_eq!(shell.feed(&format!("txn --id {ID}"), script).code, Some(0));
+    }
+    for (key, value, hours) in [
+        ("put", "7", Some(1)),
+        ("add", "6", Some(2)),
+        ("max", "5", Some(3)),
+        ("append", "15", Some(4)),
+        ("ttl", "1", Some(5)),
+        ("persist", "1", None),
+    ] {
+        assert_eq!(shell.ok(&format!("get {key}")), value, "{key}");
+        assert_eq!(shell.hours_left(key), hours, "{key}");
+    }
+}
+
+#[test]
+fn watch_selects_its_keys_and_reports_a_gap() {
+    let shell = Shell::with(["a"]);
+    let id = shell.ok("watch --print-id");
+    for command in ["put ab 1", "delete a", "put ab 2"] {
+        shell.ok(command);
+    }
+    let watch = |options| shell.ok(&format!("watch {options} --after {id}"));
+    assert_eq!(watch("--key a --limit 1"), "delete\ta");
+    assert_eq!(watch("a --limit 2"), "put\tab\t1\ndelete\ta");
+    assert_eq!(shell.code("watch --after AQEBAA"), Some(4));
+}
