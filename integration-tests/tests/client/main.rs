@@ -4,6 +4,7 @@ mod command;
 mod expiry;
 mod failover;
 mod model;
+mod outages;
 mod single_keys;
 mod transactions;
 mod watches;

@@ -1,7 +1,12 @@
 //! Transactions of the Rust client over HTTP, across many shards.
 
+use std::time::Duration;
+
+use tokio::time::sleep;
 use trandb_client::{Client, Error, Key, Operations, TransactionBody, Value, Write};
 use trandb_integration_tests::in_process::LoopbackServer;
+
+use crate::single_keys::in_process;
 
 const ACCOUNTS: usize = 8;
 const BALANCE: u64 = 100;
@@ -103,4 +108,33 @@ async fn retried_transaction_id_runs_once() {
     let other = client().commit_as(id, put("2")).await;
     let error = other.expect_err("another body");
     assert_eq!(error.code(), Some("id_reused"));
+}
+
+/// Each of four shards keeps outcomes in 160 KiB, which is about 400 of them.
+#[tokio::test(start_paused = true)]
+async fn outcomes_fill_their_budget_unless_acknowledged() {
+    let (server, client) = in_process(&["--shards=4", "--memory-limit=5MiB"]);
+    tokio::spawn(async move { server.app.database().run_maintenance().await });
+    for _ in 0..700 {
+        let tx = client.begin();
+        for key in ["a", "b", "c"] {
+            tx.add(key, 1).expect("legal");
+        }
+        tx.commit().await.expect("earlier ones are acknowledged");
+        sleep(Duration::from_millis(100)).await;
+    }
+    sleep(Duration::from_mins(1)).await;
+
+    let mut kept = 0;
+    while kept < 1_000 && client.put("k", "").idempotent().await.is_ok() {
+        kept += 1;
+    }
+    assert!((300..600).contains(&kept), "{kept}");
+    let refused = client.put("k", "").idempotent().await.expect_err("full");
+    assert_eq!(refused.code(), Some("overloaded"));
+    client.put("k", "").await.expect("a plain write goes on");
+    client
+        .abort_transaction(client.new_id())
+        .await
+        .expect("an abort goes on");
 }

@@ -204,3 +204,23 @@ fn transaction_has_up_to_16_mib_of_keys_and_values() {
     operations.reads.push(key("e"));
     assert!(operations.validate().is_err());
 }
+
+/// A client that has read a refusal relies on it, while another copy of its request may still be on the way.
+#[tokio::test(start_paused = true)]
+async fn copy_of_a_refused_write_never_happens() {
+    let check = json!({"checks": [{"key": "k", "version": null}], "writes": [{"op": "put", "key": "j", "text": ""}]});
+    for write in [
+        Request::put("/keys/k", "").header("if-none-match", "*"),
+        Request::post("/keys/k/add", i64::MAX.to_string()),
+        transaction(&check),
+    ] {
+        let (server, write) = (server_with(["k"]).await, with_id(write));
+        assert!(server.send_request(&write).await.status >= 400);
+        server.send_request(&Request::delete("/keys/k")).await;
+        sleep(Duration::from_secs(599)).await;
+        server.app.database().run_resolver_once().await;
+        assert!(server.send_request(&write).await.status >= 400, "{write:?}");
+        let status = json_of(&server, Request::get(format!("/transactions/{ID}"))).await;
+        assert_eq!(status["outcome"], "not_committed", "{write:?}");
+    }
+}

@@ -18,6 +18,22 @@ fn check(arguments: &str, events: &[Json]) -> i32 {
 }
 
 fn check_text(arguments: &str, history: &str) -> i32 {
+    let (code, report) = run(arguments, history);
+    let verdicts = [
+        ("legal", LEGAL),
+        ("illegal", ILLEGAL),
+        ("unknown", UNDECIDED),
+    ];
+    let verdict = report["verdict"].as_str().expect("a verdict");
+    assert!(
+        verdicts.contains(&(verdict, code)),
+        "{code}: {report}\n{history}"
+    );
+    code
+}
+
+/// Returns the exit code and the report.
+fn run(arguments: &str, history: &str) -> (i32, Json) {
     let mut child = Command::new(env!("CARGO_BIN_EXE_trandb-check"))
         .arg("--json")
         .arg("--model")
@@ -34,17 +50,7 @@ fn check_text(arguments: &str, history: &str) -> i32 {
     let output = child.wait_with_output().expect("an end");
     let report: Json = serde_json::from_slice(&output.stdout).expect("JSON");
     let code = output.status.code().expect("no signal");
-    let verdicts = [
-        ("legal", LEGAL),
-        ("illegal", ILLEGAL),
-        ("unknown", UNDECIDED),
-    ];
-    let verdict = report["verdict"].as_str().expect("a verdict");
-    assert!(
-        verdicts.contains(&(verdict, code)),
-        "{code}: {report}\n{history}"
-    );
-    code
+    (code, report)
 }
 
 /// Returns the call and the return of an operation.
@@ -381,4 +387,52 @@ fn initial_value_applies_to_keys() {
         [check("kv", &history), check("kv --initial 0", &history)],
         [ILLEGAL, LEGAL]
     );
+}
+
+#[test]
+fn unusable_history_has_no_verdict_even_after_an_anomaly() {
+    let stale = [write(0, "write", &json!(1)), read(0, "read", &json!(2))].concat();
+    let twice = write(0, "txn", &json!([["append", "x", 1]]));
+    let unknown_function = write(0, "pop", &json!(1));
+    for (arguments, history) in [
+        ("register", [&stale[..], &unknown_function].concat()),
+        (
+            "register --stream",
+            [&stale[..], &unknown_function].concat(),
+        ),
+        ("register --format edn", stale),
+        ("list-append", [&twice[..], &twice].concat()),
+        (
+            "long-fork --group-size 2",
+            read(0, "txn", &json!([["r", "x", 1]])),
+        ),
+    ] {
+        let lines: Vec<_> = history.iter().map(Json::to_string).collect();
+        let (code, report) = run(arguments, &lines.join("\n"));
+        assert_eq!(
+            (code, report["verdict"].as_str()),
+            (UNDECIDED, Some("unusable")),
+            "{arguments}"
+        );
+    }
+}
+
+#[test]
+fn versions_order_the_writes_of_registers() {
+    for (second, expected) in [(json!([2, 1]), LEGAL), (json!([1, 4]), ILLEGAL)] {
+        let set = |value, version| {
+            let [call, ret] = [
+                json!([["w", "x", value]]),
+                json!([["w", "x", value, version]]),
+            ];
+            operation(0, "txn", &call, "ok", &ret)
+        };
+        assert_eq!(
+            check(
+                "rw-register",
+                &[set(1, json!([1, 5])), set(2, second)].concat()
+            ),
+            expected
+        );
+    }
 }
