@@ -129,6 +129,8 @@ fn open_file(path: &Path) -> io::Result<Sink> {
             let path = fs::canonicalize(path)?;
             builder.permissions(there.permissions());
             let beside = builder.tempfile_in(folder_of(&path))?;
+            // The umask has narrowed the mode. Not every file system has modes.
+            let _ = beside.as_file().set_permissions(there.permissions());
             Ok(Sink::Beside(beside, path))
         }
         Ok(_) => Ok(Sink::Special(File::options().write(true).open(path)?)),
