@@ -7,10 +7,13 @@ use std::{
     collections::BTreeSet,
     net::TcpListener,
     process::{Command, Output},
+    time::Duration,
 };
 
 use clap::{CommandFactory as _, Parser as _};
-use trandb_config::{CommandLine, MemberConfig};
+use trandb_config::{CommandLine, Config, MemberConfig};
+use trandb_http::connection;
+use trandb_storage::Fsync;
 
 fn run(arguments: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_trandb-server"))
@@ -120,4 +123,96 @@ fn compose_file_describes_one_cluster() {
         let peers: BTreeSet<&String> = node.peers.iter().collect();
         assert_eq!(peers, distinct(|node| &node.info.peer_addr));
     }
+}
+
+fn config(flags: &str) -> Config {
+    let line = ["trandb-server"]
+        .into_iter()
+        .chain(flags.split_whitespace());
+    CommandLine::try_parse_from(line).expect("legal").config
+}
+
+#[test]
+fn each_fsync_policy_is_passed_on() {
+    for (flag, expected) in [
+        ("", Fsync::Always),
+        ("--fsync always", Fsync::Always),
+        ("--fsync everysec", Fsync::EverySecond),
+        ("--fsync never", Fsync::Never),
+    ] {
+        let config = config(&format!("--data-dir data {flag}"));
+        let (_, fsync) = config.data.directory().expect("legal").expect("set");
+        assert_eq!(fsync, expected, "{flag}");
+    }
+}
+
+#[test]
+fn backup_flags_make_the_schedule() {
+    assert_eq!(config("").backup.schedule(), None);
+    for (flags, expected) in [
+        ("", (3_600, 24)),
+        ("--backup-every 7d", (7 * 86_400, 24)),
+        ("--backup-every 1s --backup-keep 100", (1, 100)),
+    ] {
+        let schedule = config(&format!("--backup-dir own {flags}"))
+            .backup
+            .schedule();
+        let schedule = schedule.expect("a directory");
+        assert_eq!((schedule.every.as_secs(), schedule.keep.get()), expected);
+    }
+}
+
+/// A flag that is ignored for lack of another one would leave the server without a backup or a protection.
+#[test]
+fn incomplete_groups_of_flags_are_refused() {
+    for flags in [
+        "--backup-every 1h",
+        "--backup-keep 3",
+        "--backup-dir own --backup-keep 0",
+        "--backup-dir own --backup-every 999ms",
+        "--tls-cert file",
+        "--tls-key file",
+        "--tls-client-ca file",
+        "--peer-tls-cert file --peer-tls-key file",
+        "--peer-tls-cert file --peer-tls-ca file",
+        "--peer-tls-key file",
+        "--peer-tls-ca file",
+        "--peer-tls-name nodes.example",
+    ] {
+        let line = ["trandb-server"].into_iter().chain(flags.split(' '));
+        assert!(CommandLine::try_parse_from(line).is_err(), "{flags}");
+    }
+}
+
+#[test]
+fn each_limit_of_connections_has_its_flag() {
+    let settings = connection::Settings::from(&config(
+        "--header-timeout 1s --write-timeout 2s --drain-delay 3s --drain-timeout 4s --body-timeout 5s \
+         --connections-max 6 --allowed-hosts a.example,b.example",
+    ));
+    let times = [
+        settings.header_timeout,
+        settings.write_timeout,
+        settings.drain_delay,
+        settings.drain_timeout,
+    ];
+    assert_eq!(times, [1, 2, 3, 4].map(Duration::from_secs));
+    assert_eq!(settings.connections_max, 6);
+    assert_eq!(settings.allowed_hosts, ["a.example", "b.example"]);
+}
+
+#[test]
+fn defaults_expose_nothing_and_outlast_idle_clients() {
+    let config = config("");
+    assert_eq!(config.listen.to_string(), "127.0.0.1:8080");
+    assert!(config.header_timeout > Duration::from_mins(1));
+}
+
+#[test]
+fn tls_alone_does_not_end_the_warning() {
+    let tls = "--listen 10.0.0.1:1 --tls-cert file --tls-key file";
+    let warning = config(tls).exposure_warning().expect("no tokens");
+    assert!(warning.contains("no --tokens"), "{warning}");
+    let protected = config(&format!("{tls} --tokens file"));
+    assert_eq!(protected.exposure_warning(), None);
 }

@@ -217,3 +217,103 @@ async fn future_certificate_replaces_no_valid_one() {
     })
     .await;
 }
+
+/// A key in PKCS #1 by `openssl genrsa -traditional 2048`, and its certificate. It protects nothing.
+const RSA: &str = "\
+-----BEGIN RSA PRIVATE KEY-----
+MIIEpQIBAAKCAQEAsAKf3swSu+F+ETqVc7M4g/goGg6x+QZnTbfv6xYrbmYeuWfF
+leqwsQ7WmH2qyECIiucawzz8Fj0RCQtiaOfURJy35v8UF2i+bgI5zTflVoGX+HwF
+BITWAKcf8dJ24BjYlMHyBARpsfxzJSdTbP7crGDiTw9CLtLvcZUY0EdSd2TpDqYB
+GhS++EJsKbPX4TX1Xbcc8AyCI3+cF50x+l3PE37kvMVWRo2RoAZ3MEiMiBINvnSx
+eOTK/70NoEYl2i1gR2Kub9vNdnGjkiTyArtg1IV+8aMidAU/sskmGibMPIDb4JDG
+KoQpxPA02Yf0tVrzSaioTREp3TFXORKTllChywIDAQABAoIBAAEkj7G4B+8b0h0V
+2KqBlXbDdL3YeDVBsIo51LPYQ4xVr8hvLdpM3Zm2zvvtmzGxdpd3EsfRivDM3zaq
+KMReFR3WBBYb2A3s0pZ9sXrcE5OJrDZ+WHdrJYSjXRcf9AhsDm++QN8uAlMrhnRG
+3LfXvkywXW/xbxStdlkEhIqXjzboHTkZpM08dQtpejkHjaCCwozf/5dOwJaOb0fS
+SCp+4h68sf7AbSGvmqZgcF2Ce6fSKAfWRM7RIsjcwPp4/tKY3G1WWV3NKVg+7tpD
+tgm+cdg1T0KRlkjcQcr4+Nn9wTldmHVs8W7aES0vgghuZhxKV+tyW+2SB3Nq7fr4
+KjRkvjECgYEA18NhMrYLeq1y1siCrysXTl0DPuS9mZhEckN7dr51g1t3vD9/ASbS
+dL//ZKF80tcN3wdVhBHopylVWAa6Qfo1PM/2tnKlWJi9egk8tqw6b97CAqY0yutK
+fxn0uwssiAM6TI2KzrXUuCfdjm4bD/B677I14BF0MB6gA/8qoo3MIZcCgYEA0NVs
+XhWeyVD7YlsgjRxs9RW5exBIGTX7jVZ3BlMDo+JX7LjqwRS5dnm1+D2Btad7vLL3
+BaJiY11M7TBaGvAWQWMHwoIgRa9tSVeP+FjDLqpeJMcTxU70gFTYuaBTGo8G2q0I
+fR2zpfG+LmEM5tJtw/KAOweYPd2FP0fpHIXl3+0CgYEAlnSD3tza/Fze668+ke+2
+fMqXbNAM9oIbmKI+Aful7kdmIzsT0TXFI+yOpxmE9XFJFvECTOpAFfDYtl1anI9h
+eFp8a5Vef31jAypVz/whc8kd+ML1pVqVxDPRWGzeTKoTiTZaSPK6tv/1m1BkRqUm
+1Oascuc44iU46BCTJm9CnVkCgYEAuo29hfrIY0ztlHqVhJldGD+09yOfVK4trqAM
+KeEkwlUjeHvkcmGCID0v+rdvVQht+C7jjuv1+o/RdZ2ZELFjIDxIJVE7ZSUGets2
+6ILasahN+4q/taYHs1CYXpLDSll0pQqoJ6TN5DMlUqct8FEQ71eFh7YMIU/vhY1G
+yE0xAi0CgYEAnvLnAyrwsFr1Q7qjSDy540AwuXx0p9rmhh8BhJLPj9MpeSYObKpx
+YUhNC/XwJdKYlr2DeKWfFpXg1IelwrdfmgN7JZtt1hafbYmUkYAAR3/8LL45shoC
+xWbkoWxDUKr4lZxHV0gVwLmGNZmw44NlwrbyQm8HD4FKxacP7u7HtOE=
+-----END RSA PRIVATE KEY-----
+-----BEGIN CERTIFICATE-----
+MIIDFzCCAf+gAwIBAgIUOvPzvHZM6/O1qRthJpJdKFw8frowDQYJKoZIhvcNAQEL
+BQAwDzENMAsGA1UEAwwEdGVzdDAgFw0yNjEyMjYxODM5MTBaGA8yMTI2MTIwMjE4
+MzkxMFowDzENMAsGA1UEAwwEdGVzdDCCASIwDQYJKoZIhvcNAQEBBQADggEPADCC
+AQoCggEBALACn97MErvhfhE6lXOzOIP4KBoOsfkGZ0237+sWK25mHrlnxZXqsLEO
+1ph9qshAiIrnGsM8/BY9EQkLYmjn1ESct+b/FBdovm4COc035VaBl/h8BQSE1gCn
+H/HSduAY2JTB8gQEabH8cyUnU2z+3Kxg4k8PQi7S73GVGNBHUndk6Q6mARoUvvhC
+bCmz1+E19V23HPAMgiN/nBedMfpdzxN+5LzFVkaNkaAGdzBIjIgSDb50sXjkyv+9
+DaBGJdotYEdirm/bzXZxo5Ik8gK7YNSFfvGjInQFP7LJJhomzDyA2+CQxiqEKcTw
+NNmH9LVa80moqE0RKd0xVzkSk5ZQocsCAwEAAaNpMGcwHQYDVR0OBBYEFD5qERfb
+2O+d5Gg9bXaD6bdS5HmKMB8GA1UdIwQYMBaAFD5qERfb2O+d5Gg9bXaD6bdS5HmK
+MA8GA1UdEwEB/wQFMAMBAf8wFAYDVR0RBA0wC4IJbG9jYWxob3N0MA0GCSqGSIb3
+DQEBCwUAA4IBAQA55pagMn7kptCPfXcz5UblLrKNODaRqPmEhUMXP/J9uGcxTDn/
+Ud63BUMPdrbZFvp5ixLOHI1T/qlRw+vS0acmJHzPApYbLRUG1GJGSDx9qDMR1kqA
+2a4SDOGzVU2z4p9+3WfwWCnieT3IhbboTn6QQTWCSxClonFCleWv/1dq2NzwucT2
+BtcpjOn7Ubo5cIGFM+VwbVvA2xj3kj2UzXB1Zk+z02cJBNwgkT+bajr+aBBmsIxu
+uLrY1IG9bAXC4CQ05nEjaS+l3drGEQQ0KQ2a1rkcpsdu7eJQbqPT6jVsSnWhIUcV
+1ak/jlHqeQfMPGS/VJFgKUFr3/Y9zUb6Ix2s
+-----END CERTIFICATE-----
+";
+
+/// A key in SEC 1 by `openssl ecparam -name secp384r1 -genkey`, and its certificate. It protects nothing.
+const P_384: &str = "\
+-----BEGIN EC PARAMETERS-----
+BgUrgQQAIg==
+-----END EC PARAMETERS-----
+-----BEGIN EC PRIVATE KEY-----
+MIGkAgEBBDA2NdCpGWO5t+77AGKSy3DiStGA2VqmgNhiXVuF/4k6AjuQaReQiwr0
+IL9P9X35oWugBwYFK4EEACKhZANiAASc/lvdxxZbADcEy7BMGcrn16ppGLMiyXAV
+DwpK5sPHjjr76alWapOtwrr1HLBvjO/fzHCSM5Ij/80Njtyoc2qgkKRyaUYFHJRj
+z91+7aiGAzOAvyHJlFB4U12XvDiExOM=
+-----END EC PRIVATE KEY-----
+-----BEGIN CERTIFICATE-----
+MIIByDCCAU6gAwIBAgIUTUjl1pyqR7VzyrjRweK2RDfxVD8wCgYIKoZIzj0EAwIw
+DzENMAsGA1UEAwwEdGVzdDAgFw0yNjEyMjYxODM5MTBaGA8yMTI2MTIwMjE4Mzkx
+MFowDzENMAsGA1UEAwwEdGVzdDB2MBAGByqGSM49AgEGBSuBBAAiA2IABJz+W93H
+FlsANwTLsEwZyufXqmkYsyLJcBUPCkrmw8eOOvvpqVZqk63CuvUcsG+M79/McJIz
+kiP/zQ2O3KhzaqCQpHJpRgUclGPP3X7tqIYDM4C/IcmUUHhTXZe8OITE46NpMGcw
+HQYDVR0OBBYEFGi1q67tG5K/gHmIWPiNREiqIQVVMB8GA1UdIwQYMBaAFGi1q67t
+G5K/gHmIWPiNREiqIQVVMA8GA1UdEwEB/wQFMAMBAf8wFAYDVR0RBA0wC4IJbG9j
+YWxob3N0MAoGCCqGSM49BAMCA2gAMGUCMAGQ74Uu0kjnNmW/icAZDRJ9eb0LWEm0
+yzWqV3QnWPA4HssfgKNLcbIBvsSwPUnGhgIxAKkm7XNbNQz/x80V7tEPnsJbaKO/
+fkcyNtVIWA03x9ma6UXxk4bwrmf0NqqraRm1tA==
+-----END CERTIFICATE-----
+";
+
+#[test]
+fn every_kind_of_key_may_share_the_file_of_its_certificate() {
+    let key = KeyPair::generate_for(&rcgen::PKCS_ED25519).expect("a key");
+    let certificate = authority("localhost").self_signed(&key).expect("signed");
+    let ed25519 = certificate.pem() + &key.serialize_pem();
+    for file in [
+        RSA,
+        P_384,
+        &ed25519,
+        &format!("{OF_BARE_KEY}{RSA}{BARE_KEY}"),
+    ] {
+        let length = file.matches("BEGIN CERTIFICATE").count();
+        assert_eq!(identity(file, file), Ok(length), "{file}");
+    }
+}
+
+#[test]
+fn last_section_may_not_be_truncated() {
+    let whole = format!("{OF_BARE_KEY}{VERSION_1}");
+    let begun = OF_BARE_KEY.len() + "-----BEGIN ".len();
+    for length in begun..whole.trim_end().len() {
+        assert!(Pem::parse("file", &whole[..length]).is_err(), "{length}");
+    }
+}

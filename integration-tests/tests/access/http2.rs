@@ -232,3 +232,20 @@ async fn shutdown_completes_a_request_in_flight() {
     assert_eq!(response.await.expect("a response").status(), 200);
     assert!(server.wait_for_exit().await.success());
 }
+
+#[tokio::test]
+async fn credentials_are_required_as_in_http_1() {
+    for (flags, refusal) in [("--tls-client-ca @ca.pem", 403), ("--tokens @tokens", 401)] {
+        let secrets = Secrets::new();
+        let server = secrets.start(&format!("{TLS} {flags}"));
+        for (method, target, status) in [
+            ("GET", "/readyz", 200),
+            ("PUT", "/keys/k", refusal),
+            ("GET", "/metrics", refusal),
+        ] {
+            // The server closes a connection that lacks a certificate.
+            let client = Http2Client::connect(&secrets, &server).await;
+            assert_eq!(client.send(method, target, b"").await.0, status, "{flags}");
+        }
+    }
+}

@@ -3,8 +3,10 @@
 mod browsers;
 mod certificates;
 mod connections;
+mod handshakes;
 mod http2;
 mod inputs;
+mod policies;
 mod secrets;
 mod telemetry;
 mod tls;

@@ -26,6 +26,11 @@ async fn plain_http_reaches_only_the_probes() {
         refused.assert_problem(403, "forbidden");
         assert!(refused.text().contains("https://"));
     }
+    for probe in ["/livez", "/readyz", "/readyz?strict"].map(Request::get) {
+        send_request(server.address(), &probe)
+            .await
+            .assert_status(200);
+    }
     let check = run_to_exit(
         &["healthcheck", "--listen", &server.address().to_string()],
         &[],
@@ -234,4 +239,48 @@ async fn connects(from: &PeerNetwork, to: &PeerNetwork) -> bool {
         accepted = listener.accept() => accepted.is_ok(),
         _ = until_closed => false,
     }
+}
+
+#[tokio::test]
+async fn certificate_and_token_are_both_needed() {
+    let secrets = Secrets::new();
+    let server = secrets.start(&format!("{TLS} --tls-client-ca @ca.pem --tokens @tokens"));
+    let client = || secrets.https(server.address());
+    let certified =
+        || client().client_certificate(secrets.read("client.pem"), secrets.read("client.key"));
+    for (client, refusal) in [
+        (client().token("secret-admin"), Some("forbidden")),
+        (certified(), Some("unauthorized")),
+        (certified().token("secret-admin"), None),
+    ] {
+        let client = client.build().expect("valid");
+        // A probe must not admit the later requests of its connection.
+        assert!(client.is_ready().await.expect("a probe"));
+        let error = client.put("k", "").await.err();
+        assert_eq!(error.as_ref().map(|error| error.code()), refusal.map(Some));
+    }
+}
+
+#[tokio::test]
+async fn running_listener_follows_a_new_authority() {
+    use tokio::io::AsyncWriteExt as _;
+    let (old, new) = (Secrets::new(), Secrets::new());
+    let (node, renewed) = (network(&old, None), network(&new, None));
+    let socket = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let address = socket.local_addr().expect("bound").to_string();
+    let mut listener = node.listen(socket);
+    for name in ["peer.pem", "peer.key", "peer-ca.pem"] {
+        old.write(name, &new.read(name));
+    }
+    eventually("the node connects with its new files", async || {
+        connects(&node, &renewed).await
+    })
+    .await;
+    let connect = async {
+        let mut stream = renewed.connect(&address).await.expect("trusted");
+        stream.write_all(b"hello, node").await.expect("open");
+        stream
+    };
+    let (accepted, _stream) = tokio::join!(listener.accept(), connect);
+    assert!(accepted.is_ok());
 }

@@ -21,7 +21,7 @@ fn backups_in(directory: &Path) -> Vec<PathBuf> {
     backups
 }
 
-async fn gauge(server: &DurableServer, name: &str) -> u64 {
+pub(crate) async fn gauge(server: &DurableServer, name: &str) -> u64 {
     let metrics = server.send(&Request::get("/metrics")).await.text();
     let value = metrics.lines().find_map(|line| line.strip_prefix(name));
     value.expect(name).trim().parse().expect("a number")

@@ -1,10 +1,10 @@
 //! Files that were cut or changed.
 
-use std::{fs, path::PathBuf};
+use std::{fs, path::PathBuf, process::Command};
 
 use trandb_integration_tests::{process::run_to_exit, raw_http::Request};
 
-use crate::server::DurableServer;
+use crate::{server::DurableServer, startup::refusal};
 
 const WRITES: usize = 20;
 
@@ -73,4 +73,27 @@ async fn removed_directory_ends_the_server() {
     let (code, log) = server.wait_for_exit().await;
     assert_eq!(code, Some(74), "{log}");
     assert!(log.contains("Put the data directory back"), "{log}");
+}
+
+#[tokio::test]
+async fn command_in_the_message_allows_a_new_start() {
+    for is_missing in [false, true] {
+        let (mut server, path, offset) = killed_server(0).await;
+        let mut bytes = fs::read(&path).expect("a readable file");
+        bytes[offset] ^= 1;
+        fs::write(&path, bytes).expect("a writable file");
+        for segment in server.segments().iter().filter(|_| is_missing) {
+            fs::remove_file(segment).expect("own files");
+        }
+        let message = refusal(&["--data-dir", server.directory().to_str().expect("UTF-8")]).await;
+        let (_, rest) = message.split_once("aside with `").expect(&message);
+        let (command, _) = rest.split_once('`').expect(&message);
+        let status = Command::new("sh").args(["-c", command]).status();
+        assert!(status.expect("a shell").success(), "{command}");
+        server.restart();
+        server
+            .send(&Request::get("/keys/1"))
+            .await
+            .assert_status(404);
+    }
 }

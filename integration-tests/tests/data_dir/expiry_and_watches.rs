@@ -4,7 +4,7 @@ use std::{fs, time::Duration};
 
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use trandb_client::{ChangeOp, Client};
-use trandb_integration_tests::cluster::TestCluster as _;
+use trandb_integration_tests::{cluster::TestCluster as _, eventually};
 
 use crate::server::DurableServer;
 
@@ -72,4 +72,20 @@ async fn start_applies_the_stored_step_of_the_clock() {
     let found = client.get_with_ttl("key").await.expect("read");
     let left = found.and_then(|(_, ttl)| ttl).expect("an expiry");
     assert!(left.seconds() <= 1_801, "{left:?}");
+}
+
+/// The start goes on from the time of the shards, which is a step. No response waits until it is stored.
+#[tokio::test(flavor = "multi_thread")]
+async fn idle_server_stores_a_step_of_the_clock() {
+    const STORED: &str = "clock-offset -3600000\n";
+    let mut server = DurableServer::start(&["--fsync=never"]);
+    let client = Client::connect(&server.endpoints()[0]).expect("legal");
+    let put = client.put("key", "").ttl(Duration::from_hours(1));
+    put.await.expect("written");
+    server.stop().await;
+    let format = server.directory().join("FORMAT");
+    let read = || fs::read_to_string(&format).expect("readable");
+    fs::write(&format, read() + STORED).expect("writable");
+    server.restart();
+    eventually("the step is stored", async || !read().contains(STORED)).await;
 }

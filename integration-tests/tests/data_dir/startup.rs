@@ -2,9 +2,9 @@
 
 use std::fs;
 
-use trandb_integration_tests::{process::run_to_exit, raw_http::Request};
+use trandb_integration_tests::{eventually, process::run_to_exit, raw_http::Request};
 
-use crate::server::DurableServer;
+use crate::{backups::gauge, server::DurableServer};
 
 /// Starts a server that must fail. Returns its message.
 pub(crate) async fn refusal(arguments: &[&str]) -> String {
@@ -109,4 +109,77 @@ async fn log_is_measured() {
         .await
         .assert_status(200);
     assert!(syncs().await > before);
+}
+
+#[tokio::test]
+async fn fsync_flag_decides_about_syncs() {
+    const WRITES: u64 = 3;
+    for fsync in ["always", "everysec", "never"] {
+        let server = DurableServer::start(&["--fsync", fsync]);
+        let syncs = async || gauge(&server, "trandb_log_syncs_total").await;
+        let before = syncs().await;
+        for _ in 0..WRITES {
+            let put = Request::put("/keys/a", "1");
+            server.send(&put).await.assert_status(200);
+        }
+        match fsync {
+            "always" => assert!(syncs().await >= before + WRITES),
+            "everysec" => eventually("a sync", async || syncs().await > before).await,
+            _ => assert_eq!(syncs().await, before),
+        }
+    }
+}
+
+#[tokio::test]
+async fn loaded_data_counts_against_the_memory_limit() {
+    let mut server = DurableServer::start(&[]);
+    let put = |key| Request::put(format!("/keys/{key}"), vec![0; 3 << 20]);
+    for key in ["a", "b"] {
+        server.send(&put(key)).await.assert_status(200);
+    }
+    let stored = gauge(&server, "trandb_stored_bytes ").await;
+    server.stop().await;
+    server.set_flags(&["--memory-limit=5MiB"]);
+    server.restart();
+    assert_eq!(gauge(&server, "trandb_stored_bytes ").await, stored);
+    server
+        .send(&put("c"))
+        .await
+        .assert_problem(507, "memory_full");
+    let ready = server.send(&Request::get("/readyz")).await;
+    assert_eq!(
+        (ready.status, &*ready.text()),
+        (200, "degraded: memory_full\n")
+    );
+    server
+        .send(&Request::get("/readyz?strict"))
+        .await
+        .assert_status(503);
+
+    server
+        .send(&Request::delete("/keys/a"))
+        .await
+        .assert_status(204);
+    server
+        .send(&Request::get("/readyz?strict"))
+        .await
+        .assert_status(200);
+}
+
+#[tokio::test]
+async fn healthy_server_measures_its_disk_and_logs_no_warning() {
+    let mut server = DurableServer::start(&[]);
+    for _ in 0..2 {
+        server
+            .send(&Request::put("/keys/a", "1"))
+            .await
+            .assert_status(200);
+        let free = gauge(&server, "trandb_disk_free_bytes").await;
+        assert!((1..gauge(&server, "trandb_disk_size_bytes").await).contains(&free));
+        let log = server.log();
+        let is_healthy = |line: &str| line.contains(r#""INFO""#) || line.contains("ulimit");
+        assert!(log.lines().all(is_healthy), "{log}");
+        server.stop().await;
+        server.restart();
+    }
 }

@@ -1,6 +1,6 @@
 //! The commands `backup`, `backup verify` and `restore`.
 //!
-//! Tests: `integration-tests/tests/cluster/backups.rs`.
+//! Tests: `tests/it/backup.rs` and `integration-tests/tests/cluster/backups.rs`.
 
 mod download;
 mod file;

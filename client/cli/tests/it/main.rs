@@ -1,6 +1,7 @@
 //! The `trandb` binary against a small server that fails on request (`fake.rs`). The integration
 //! tests of the workspace run it against the real server.
 
+mod backup;
 mod bank;
 mod cluster;
 mod exit_codes;

@@ -25,6 +25,7 @@ use super::{OpenedShards, SnapshotTask, open_directory};
 use crate::{LocalShards, MemoryBudget};
 
 mod clock_steps;
+mod limits;
 
 const SHARDS: NonZeroU16 = NonZeroU16::new(2).expect("not 0");
 const EPOCH: u64 = 1;

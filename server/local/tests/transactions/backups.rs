@@ -1,11 +1,12 @@
 //! Backups beside slow transactions.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
-use tokio::time::sleep;
-use trandb_common::Value;
+use fastrand::Rng;
+use tokio::time::{Instant, sleep, timeout};
+use trandb_common::{Key, Value};
 use trandb_database::backup::{BackupError, BackupReader};
-use trandb_engine::{ShardId, Step};
+use trandb_engine::{Condition, Mutation, ShardId, Step, TransactionOps};
 
 use crate::harness::{CommandFault, FaultyShards, Harness, keys, value, write_to_all_shards};
 
@@ -73,4 +74,109 @@ async fn abandoned_backups_make_way() {
     harness.run_for_seconds(60).await;
     assert_eq!(stalled.next_block().await, Err(BackupError::Lost));
     assert!(harness.0.begin_backup().await.is_ok());
+}
+
+/// Blocks end at 1,024 keys or at their size, and a restore writes each one in a transaction.
+#[tokio::test(start_paused = true)]
+async fn blocks_hold_each_key_once_as_it_was() {
+    let (harness, mut rng) = (Harness::new(), Rng::with_seed(1));
+    let key = |number: u32| Key::new(&format!("k{number}")).expect("legal");
+    let mut expected = BTreeMap::new();
+    for number in 0..3_500 {
+        let is_large = number >= 3_494;
+        let text = "v".repeat(if is_large { 3 << 20 } else { rng.usize(..9) });
+        harness.put(&key(number), &text).await;
+        expected.insert(key(number), value(&text));
+    }
+    let mut reader = harness.0.begin_backup().await.expect("a backup");
+    let mut found = BTreeMap::new();
+    while let Some(block) = reader.next_block().await.expect("a view") {
+        let mut restore = TransactionOps::default();
+        for (key, value, ttl) in block {
+            assert!(
+                found.insert(key.clone(), value.clone()).is_none(),
+                "{key:?}"
+            );
+            restore.writes.push(Mutation::put(key, value, ttl));
+        }
+        restore.validate().expect("one transaction");
+        for _ in 0..100 {
+            harness.put(&key(rng.u32(..4_000)), "later").await;
+            let delete = harness
+                .0
+                .delete(key(rng.u32(..4_000)), Condition::default());
+            delete.await.expect("not locked");
+        }
+    }
+    assert!(found == expected);
+}
+
+#[tokio::test(start_paused = true)]
+async fn old_values_take_memory_until_their_shard_is_read() {
+    let harness = filled().await;
+    let mut reader = harness.0.begin_backup().await.expect("a backup");
+    let without_backup = harness.memory().used();
+    for key in keys() {
+        harness.put(&key, "new").await;
+    }
+    let mut used = Vec::new();
+    for _ in 0..4 {
+        reader.next_block().await.expect("a view");
+        used.push(harness.memory().used());
+    }
+    assert!(
+        used.is_sorted_by(|before, after| before > after),
+        "{used:?}"
+    );
+    assert_eq!(used[3], without_backup);
+}
+
+#[tokio::test(start_paused = true)]
+async fn unreadable_shard_fails_the_backup() {
+    let harness = filled().await;
+    let mut reader = harness.0.begin_backup().await.expect("a backup");
+    harness.faults().make_unavailable(ShardId(1));
+    assert!(matches!(reader.next_block().await, Ok(Some(_))));
+    assert!(reader.next_block().await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn unavailable_shard_delays_other_writes_by_half_a_second() {
+    let harness = filled().await;
+    let _unavailable = harness.local().hold_write_lock(ShardId(2)).await;
+    let write = async {
+        loop {
+            sleep(Duration::from_millis(30)).await;
+            let sent_at = Instant::now();
+            harness.put(&keys()[0], "new").await;
+            assert!(sent_at.elapsed() <= Duration::from_millis(510));
+        }
+    };
+    tokio::select! {
+        biased;
+        begun = harness.0.begin_backup() => assert_eq!(begun.err(), Some(BackupError::LockTimeout)),
+        () = write => {}
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn locks_of_a_dead_backup_end_within_three_seconds() {
+    let harness = filled().await;
+    let unavailable = harness.local().hold_write_lock(ShardId(2)).await;
+    // It is never polled again, and not dropped either.
+    let mut dead = Box::pin(harness.0.begin_backup());
+    assert!(timeout(Duration::from_millis(1), &mut dead).await.is_err());
+    let [key, ..] = keys();
+    let write = || {
+        harness
+            .0
+            .put(key.clone(), value("new"), Condition::default())
+    };
+    assert!(timeout(Duration::from_millis(1), write()).await.is_err());
+
+    // The resolver moves the time of the shards, the first one first.
+    sleep(Duration::from_millis(2_100)).await;
+    let _ = timeout(Duration::from_millis(1), harness.0.run_resolver_once()).await;
+    write().await.expect("unlocked");
+    drop(unavailable);
 }

@@ -167,7 +167,12 @@ impl Hook<LocalShards> for CommandFaults {
         deadline: Instant,
     ) -> Result<QueryReply, ShardError> {
         let is_unavailable = self.unavailable.load(Ordering::Relaxed) == shard.0;
-        if is_unavailable && matches!(query, Query::TransactionStatus(_)) {
+        if is_unavailable
+            && matches!(
+                query,
+                Query::TransactionStatus(_) | Query::BackupPage { .. }
+            )
+        {
             return Err(ShardError::Unavailable);
         }
         inner.query(shard, query, deadline).await

@@ -5,6 +5,7 @@ mod harness;
 mod queues;
 mod ranges;
 mod reads;
+mod regular_backups;
 
 use std::time::Duration;
 

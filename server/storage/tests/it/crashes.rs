@@ -1,5 +1,9 @@
 //! Crashes and failed syncs at every operation of the disk.
 
+use std::sync::Arc;
+
+use trandb_storage::{DataDir, disk::SimulatedDisk};
+
 use crate::model::Model;
 
 /// Opens the journal and uses it, four times, with a crash or the end of the process between. The
@@ -45,5 +49,30 @@ fn durable_records_survive_a_crash_at_any_operation() {
 fn incomplete_record_may_lose_its_beginning() {
     for crash_at in 60..100 {
         run(36, crash_at);
+    }
+}
+
+#[test]
+fn property_is_old_or_new_after_a_crash() {
+    for (seed, crash_after) in (0..100).zip((0..10).cycle()) {
+        let disk = SimulatedDisk::new(seed);
+        let open = || DataDir::on_disk(Arc::new(disk.clone())).expect("no damage");
+        let directory = open();
+        for name in ["changed", "kept"] {
+            directory.set_property(name, "old").expect("no fault");
+        }
+        disk.crash_at(disk.operations() + crash_after);
+        let is_stored = directory.set_property("changed", "a new one").is_ok();
+        let shown = directory.property("changed").expect("set");
+        assert_eq!(shown == "old", !is_stored);
+        disk.crash();
+
+        let directory = open();
+        assert_eq!(directory.property("kept").as_deref(), Some("old"));
+        let found = directory.property("changed").expect("set");
+        assert!(
+            found == "a new one" || found == shown,
+            "seed {seed}: {found}"
+        );
     }
 }

@@ -134,3 +134,31 @@ fn lost_files_are_reported() {
         );
     }
 }
+
+#[test]
+fn every_cut_of_a_snapshot_is_reported() {
+    let (disk, _) = filled_disk();
+    let name = format!("snapshots/{}", disk.list("snapshots").expect("a folder")[0]);
+    let mut bytes = [0; 100];
+    let size = disk
+        .open(&name)
+        .and_then(|file| file.read_at(0, &mut bytes));
+    for length in 0..size.expect("a file") {
+        let disk = disk.duplicate();
+        let cut = disk.create(&name).expect("no fault");
+        cut.write_at(0, &bytes[..length]).expect("no fault");
+        let error = open(&disk).expect_err("incomplete");
+        assert!(error.is_damage(), "{length}: {error}");
+    }
+}
+
+#[test]
+fn invalid_format_file_is_reported() {
+    let (disk, _) = filled_disk();
+    for text in ["", "trandb data 0\n", "trandb data\n", "log begun\n"] {
+        let file = disk.create("FORMAT").expect("no fault");
+        file.write_at(0, text.as_bytes()).expect("no fault");
+        let error = open(&disk).expect_err(text);
+        assert!(error.is_damage(), "{text}: {error}");
+    }
+}

@@ -4,7 +4,8 @@ use std::{error::Error, sync::Arc, time::Duration};
 
 use trandb_storage::{
     DataDir, DiskFull, DiskState, Fsync, Journal, JournalDriver, JournalOptions, OpenError,
-    Position, SnapshotWriter, StreamId, disk::SimulatedDisk,
+    Position, SnapshotWriter, StreamId,
+    disk::{Disk as _, SimulatedDisk},
 };
 
 use crate::model::poll;
@@ -230,4 +231,136 @@ fn records_after_the_end_are_never_durable() {
         assert!(matches!(poll(journal.wait_durable(position)), Some(Err(_))));
         assert_eq!(journal.end(), Position::default());
     }
+}
+
+#[test]
+fn relaxed_policies_wait_beyond_16_mib() {
+    for fsync in [Fsync::EverySecond, Fsync::Never] {
+        let journal = open(&SimulatedDisk::new(1), fsync);
+        let written = journal.append(StreamId(1), &[0; 100]);
+        journal.step().expect("no fault");
+        let limit = Position(written.0 + (16 << 20));
+        let beyond = journal.append(StreamId(1), &vec![0; 16 << 20]);
+        assert!(journal.is_durable(limit), "{fsync:?}");
+        assert!(!journal.is_durable(Position(limit.0 + 1)), "{fsync:?}");
+        assert!(poll(journal.wait_durable(beyond)).is_none(), "{fsync:?}");
+    }
+}
+
+/// A disk that is slow at every call has not stalled.
+#[tokio::test(start_paused = true)]
+async fn calls_that_return_in_time_are_no_stall() {
+    let disk = SimulatedDisk::new(1);
+    let journal = open(&disk, Fsync::Always);
+    for _ in 0..3 {
+        disk.set_stalled(true);
+        journal.append(StreamId(1), b"record");
+        journal.step().expect("a stall is no failure");
+        tokio::time::advance(Duration::from_millis(1_999)).await;
+        journal.step().expect("a stall is no failure");
+        assert_eq!(journal.disk_state(), DiskState::Healthy);
+        disk.set_stalled(false);
+        journal.step().expect("no fault");
+    }
+}
+
+fn write_snapshot(journal: &Journal, stream: StreamId, bytes: usize) -> bool {
+    let begun = journal.begin_snapshot(stream, journal.end());
+    let written = begun.and_then(|mut snapshot| {
+        snapshot.write_chunk(&vec![7; bytes])?;
+        snapshot.finish()
+    });
+    written.is_ok()
+}
+
+#[test]
+fn any_failed_sync_of_a_snapshot_is_reported() {
+    // A large snapshot is also synced while it is written.
+    for (bytes, successes) in [(10, 0), (3 << 20, 0), (3 << 20, 1)] {
+        let disk = SimulatedDisk::new(1);
+        let journal = open(&disk, Fsync::Always);
+        journal.append(StreamId(1), b"record");
+        journal.step().expect("no fault");
+        disk.fail_sync_after(successes);
+        assert!(!write_snapshot(&journal, StreamId(1), bytes), "{bytes}");
+        assert_eq!(disk.list("snapshots").expect("a folder"), [""; 0]);
+        journal.step().expect("the log is unharmed");
+    }
+}
+
+#[test]
+fn failed_allocation_is_no_full_disk() {
+    let disk = SimulatedDisk::new(1);
+    let journal = open(&disk, Fsync::Always);
+    disk.fail_sync_after(0);
+    let failure = journal.step().expect_err("the spare segment is not synced");
+    assert_eq!(failure.action, "allocate");
+}
+
+/// The log may grow as large as the snapshots. Shorter rounds would write all data again and again.
+#[test]
+fn directory_holds_one_snapshot_of_each_stream_and_as_much_log() {
+    const SNAPSHOT_BYTES: usize = 20_000;
+    let disk = SimulatedDisk::new(1);
+    let journal = open(&disk, Fsync::Never);
+    let bytes_in = |folder| -> u64 {
+        let names = disk.list(folder).expect("a folder").into_iter();
+        let files = names.map(|name| disk.open(&format!("{folder}/{name}")));
+        files
+            .map(|file| file?.size())
+            .sum::<Result<_, _>>()
+            .expect("files")
+    };
+    let mut log_bytes_max = 0;
+    for number in 0..600 {
+        journal.append(StreamId(number % 3), &[0; 500]);
+        journal.step().expect("no fault");
+        while let Some(stream) = poll(journal.wait_snapshot_due()) {
+            assert!(write_snapshot(&journal, stream, SNAPSHOT_BYTES));
+            journal.step().expect("no fault");
+        }
+        journal.step().expect("no fault");
+        let stats = journal.stats();
+        assert_eq!(
+            (stats.log_bytes, stats.snapshot_bytes),
+            (bytes_in("log"), bytes_in("snapshots"))
+        );
+        log_bytes_max = stats.log_bytes.max(log_bytes_max);
+    }
+    assert_eq!(disk.list("snapshots").expect("a folder").len(), 3);
+    let data_bytes = bytes_in("snapshots");
+    let expected = data_bytes - SEGMENT_BYTES..=data_bytes + 2 * SEGMENT_BYTES;
+    assert!(expected.contains(&log_bytes_max), "{log_bytes_max}");
+}
+
+#[test]
+fn start_deletes_unfinished_and_replaced_files() {
+    let disk = SimulatedDisk::new(1);
+    let journal = open(&disk, Fsync::Always);
+    journal.append(StreamId(1), &[0; 100]);
+    assert!(write_snapshot(&journal, StreamId(1), 10));
+    drop(journal);
+    let files = || ["log", "snapshots"].map(|folder| disk.list(folder).expect("a folder"));
+    let before = files();
+    // By name, the older snapshots come before and after the latest one, at 112.
+    for leftover in [
+        "log/00000009.segment.new",
+        "snapshots/1-200.snapshot.new",
+        "snapshots/1-100.snapshot",
+        "snapshots/1-99.snapshot",
+    ] {
+        disk.create(leftover).expect("no fault");
+    }
+    assert!(open(&disk, Fsync::Always).stats().snapshot_bytes > 0);
+    assert_eq!(files(), before);
+}
+
+#[test]
+fn directory_on_any_disk_belongs_to_one_process() {
+    let disk = SimulatedDisk::new(1);
+    let journal = open(&disk, Fsync::Always);
+    let second = || DataDir::on_disk(Arc::new(disk.clone()));
+    assert!(matches!(second(), Err(OpenError::InUse { .. })));
+    drop(journal);
+    second().expect("it is free again");
 }

@@ -2,11 +2,14 @@
 
 use std::{
     fs::{self, Permissions},
-    os::unix::fs::{PermissionsExt as _, symlink},
+    os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink},
     path::Path,
 };
 
-use trandb_storage::{DataDir, Journal, JournalOptions, OpenError, SnapshotWriter, StreamId};
+use trandb_storage::{
+    DataDir, Journal, JournalOptions, OpenError, SnapshotWriter, StreamId,
+    disk::{Disk as _, RealDisk},
+};
 
 fn mode(path: &Path) -> u32 {
     fs::metadata(path).expect("it exists").permissions().mode() & 0o777
@@ -107,4 +110,49 @@ fn literal_tilde_is_refused() {
     let message = refusal("~/data");
     assert!(message.contains("write the full path"), "{message}");
     assert!(!Path::new("~").exists());
+}
+
+#[test]
+fn reserve_is_private_and_takes_real_space() {
+    const BYTES: u64 = 1 << 20;
+    let folder = tempfile::tempdir().expect("a folder");
+    let (disk, path) = (RealDisk::new(folder.path()), folder.path().join("RESERVE"));
+    assert_eq!(disk.reserve_bytes().expect("no file"), 0);
+    for bytes in [BYTES, 3 * BYTES, 2 * BYTES] {
+        disk.resize_reserve(bytes).expect("space");
+        let file = fs::metadata(&path).expect("it exists");
+        assert!(file.blocks() * 512 >= bytes);
+        assert_eq!(file.len(), bytes);
+        assert_eq!(disk.reserve_bytes().expect("a file"), bytes);
+    }
+    assert_eq!(mode(&path), 0o600);
+
+    // A copy with holes holds no space.
+    let sparse = fs::File::create(&path).and_then(|file| file.set_len(BYTES));
+    sparse.expect("own files");
+    assert_eq!(disk.reserve_bytes().expect("a file"), 0);
+}
+
+#[test]
+fn both_folders_of_an_earlier_release_become_private() {
+    let folder = tempfile::tempdir().expect("a folder");
+    drop(DataDir::open(folder.path()).expect("an empty folder"));
+    let paths = ["log", "snapshots"].map(|name| folder.path().join(name));
+    for path in &paths {
+        fs::set_permissions(path, Permissions::from_mode(0o755)).expect("own files");
+    }
+    DataDir::open(folder.path()).expect("an existing directory");
+    assert_eq!(paths.map(|path| mode(&path)), [0o700; 2]);
+    assert_eq!(mode(&folder.path().join("LOCK")), 0o600);
+}
+
+/// Otherwise a directory that has lost its `FORMAT` would start with another number of shards.
+#[test]
+fn data_without_its_format_file_is_refused() {
+    let folder = tempfile::tempdir().expect("a folder");
+    drop(DataDir::open(folder.path()).expect("an empty folder"));
+    fs::remove_file(folder.path().join("FORMAT")).expect("own files");
+    let own = ["log", "snapshots"].map(|name| folder.path().join(name).join("audit"));
+    let opened = DataDir::open_beside(folder.path(), &[&own[0], &own[1]]);
+    assert!(matches!(opened, Err(OpenError::NotEmpty { .. })));
 }

@@ -211,3 +211,16 @@ fn log_without_a_reserve_goes_on_once_space_is_freed() {
     assert_eq!(owner.journal.disk_state(), DiskState::Healthy);
     owner.keep_logging();
 }
+
+#[test]
+fn reserve_follows_the_data_up_and_down() {
+    let owner = Owner::open(&SimulatedDisk::new(1), 0);
+    owner.hold_reserve();
+    for data_bytes in [100_000, 30_000, 0, 50_000] {
+        owner.data_bytes.store(data_bytes, Ordering::Relaxed);
+        owner.step();
+        let held = owner.journal.stats().reserve_bytes;
+        let expected = data_bytes + SEGMENT_BYTES / 8..=data_bytes + SEGMENT_BYTES / 4;
+        assert!(expected.contains(&held), "{held} for {data_bytes}");
+    }
+}

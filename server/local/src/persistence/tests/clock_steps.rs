@@ -221,3 +221,31 @@ async fn steady_clock_writes_nothing() {
     sleep(Duration::from_secs(10)).await;
     assert_eq!(machine.disk.operations(), operations);
 }
+
+#[tokio::test(start_paused = true)]
+async fn every_step_is_stored_within_a_tenth_of_a_second() {
+    let machine = Machine::new();
+    let process = machine.start();
+    let mut offset = 0;
+    // Steps below the tolerance add up.
+    for steps in [&[150][..], &[-400], &[60, 60], &[130]] {
+        for step in steps {
+            machine.step_clock(*step);
+            offset -= step;
+            sleep(Duration::from_millis(101)).await;
+        }
+        let stored = process.server.journal.directory().property("clock-offset");
+        assert_eq!(stored, Some(offset.to_string()), "{steps:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn step_is_stored_after_a_failed_attempt() {
+    let machine = Machine::new();
+    let process = machine.start();
+    machine.disk.fail_sync_after(0);
+    machine.step_clock(HOUR_MS);
+    sleep(Duration::from_secs(1)).await;
+    let stored = process.server.journal.directory().property("clock-offset");
+    assert_eq!(stored, Some((-HOUR_MS).to_string()));
+}

@@ -1,0 +1,224 @@
+//! `backup`, `backup verify` and `restore` report success only for a whole backup.
+
+use std::{
+    collections::BTreeMap,
+    fs::{self, Permissions},
+    os::unix::fs::PermissionsExt as _,
+};
+
+use tempfile::TempDir;
+use trandb_backup::{Block, Encoder};
+use trandb_common::{ErrorCode, Key, Problem, Value};
+use wiremock::{Mock, MockServer, ResponseTemplate, matchers::path};
+
+use crate::{
+    fake::{Fake, answer_with},
+    run::{Ran, trandb, trandb_at, trandb_fed},
+};
+
+/// More blocks than a restore has in flight.
+const BLOCKS: usize = 7;
+
+/// Returns a block whose values are its keys.
+fn block(number: usize, keys: usize) -> Block {
+    let entry = |index| {
+        let text = format!("{number}/{index:04}");
+        let key = Key::new(&text).expect("legal");
+        (key, Value::try_from(text.as_str()).expect("legal"), None)
+    };
+    (0..keys).map(entry).collect()
+}
+
+fn blocks() -> Vec<Block> {
+    (0..BLOCKS).map(|number| block(number, 3)).collect()
+}
+
+fn frames(blocks: Vec<Block>) -> Vec<Vec<u8>> {
+    let (mut encoder, header) = Encoder::begin(0);
+    let mut frames = vec![header];
+    frames.extend(blocks.into_iter().map(|block| encoder.block(block)));
+    frames.push(encoder.end());
+    frames
+}
+
+/// Returns a backup without its end, with a cut, with a flipped bit, and with bytes behind its end.
+fn invalid_backups() -> [Vec<u8>; 5] {
+    let frames = frames(blocks());
+    let (whole, without_end) = (frames.concat(), frames[..=BLOCKS].concat());
+    let mut flipped = whole.clone();
+    flipped[without_end.len() - 1] ^= 1;
+    let cut = whole[..whole.len() / 2].to_vec();
+    let longer = [&whole[..], b"\n"].concat();
+    [Vec::new(), without_end, cut, flipped, longer]
+}
+
+fn entries<'a>(blocks: impl IntoIterator<Item = &'a Block>) -> BTreeMap<String, Vec<u8>> {
+    let all = blocks.into_iter().flatten();
+    all.map(|(key, value, _)| (key.as_str().to_owned(), value.as_bytes().to_vec()))
+        .collect()
+}
+
+fn fake_with(entries: &BTreeMap<String, Vec<u8>>) -> Fake {
+    Fake::with(entries.iter().map(|(key, value)| (&**key, &**value)))
+}
+
+/// A file in a folder of its own.
+struct File {
+    path: String,
+    folder: TempDir,
+}
+
+impl File {
+    fn with(bytes: &[u8]) -> Self {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("backup").display().to_string();
+        fs::write(&path, bytes).expect("writable");
+        Self { path, folder }
+    }
+
+    fn mode(&self) -> u32 {
+        let metadata = fs::metadata(&self.path).expect("it exists");
+        metadata.permissions().mode() & 0o777
+    }
+}
+
+#[track_caller]
+fn assert_incomplete(ran: &Ran) {
+    assert!(matches!(ran.code, Some(4..=6)), "{ran:?}");
+    assert!(ran.stderr.contains("--resume"), "{ran:?}");
+}
+
+#[test]
+fn restore_writes_each_block_in_one_transaction() {
+    for count in [0, 1, 4, 5, BLOCKS] {
+        let keys = |number| if number == 1 { 1_024 } else { 3 };
+        let blocks: Vec<_> = (0..count).map(|at| block(at, keys(at))).collect();
+        let (fake, expected) = (Fake::start(), entries(&blocks));
+        let file = File::with(&frames(blocks).concat());
+        let ran = trandb_at(&fake.url(), &["restore", &file.path]);
+        let summary = format!("restored {} keys", expected.len());
+        assert!(ran.stderr.replace(',', "").contains(&summary), "{ran:?}");
+        ran.ok();
+        assert_eq!(fake.entries(), expected);
+        let requests = fake.requests();
+        let commits = requests.iter().filter(|line| line.starts_with("POST"));
+        assert_eq!(commits.count(), count);
+    }
+}
+
+#[test]
+fn restore_fails_with_any_one_block() {
+    for failing in 0..BLOCKS {
+        let mut blocks = blocks();
+        blocks[failing] = block(failing, 1_025);
+        let file = File::with(&frames(blocks).concat());
+        assert_incomplete(&trandb_at(&Fake::start().url(), &["restore", &file.path]));
+    }
+}
+
+#[test]
+fn restore_fails_with_any_error_of_the_server() {
+    let file = File::with(&frames(vec![block(0, 3)]).concat());
+    for code in [
+        ErrorCode::MemoryFull,
+        ErrorCode::DiskFull,
+        ErrorCode::Overloaded,
+        ErrorCode::Forbidden,
+        ErrorCode::ShardUnavailable,
+        ErrorCode::OutcomeUnknown,
+    ] {
+        let fake = Fake::start();
+        fake.answer_transactions(answer_with(&Problem::new(code, "as told")));
+        let ran = trandb_at(&fake.url(), &["--retries=0", "restore", &file.path]);
+        assert_incomplete(&ran);
+    }
+}
+
+/// Blocks are written concurrently, so an interrupted restore leaves any subset of them.
+#[test]
+fn resumed_restore_fills_every_gap() {
+    let blocks = blocks();
+    let file = File::with(&frames(blocks.clone()).concat());
+    for written in [0, 0b1, 0b111_1110, 0b101_0101, 0b011_1111, 0b111_1111] {
+        let subset = (0..BLOCKS).filter(|number| written >> number & 1 == 1);
+        let before = entries(subset.map(|number| &blocks[number]));
+        let fake = fake_with(&before);
+        if !before.is_empty() {
+            trandb_at(&fake.url(), &["restore", &file.path]).fails_with(3);
+            assert_eq!(fake.entries(), before);
+        }
+        trandb_at(&fake.url(), &["restore", "--resume", &file.path]).ok();
+        assert_eq!(fake.entries(), entries(&blocks), "{written:b}");
+    }
+}
+
+#[test]
+fn resumed_restore_skips_no_block_that_it_cannot_check() {
+    let file = File::with(&frames(blocks()).concat());
+    let resume = ["--retries=0", "restore", "--resume", &file.path];
+    let fake = Fake::start();
+    fake.fail(
+        "GET",
+        "6/0000",
+        &Problem::new(ErrorCode::Overloaded, "as told"),
+    );
+    assert_incomplete(&trandb_at(&fake.url(), &resume));
+
+    let fake = Fake::with([("6/0000", &b"other!"[..])]);
+    trandb_at(&fake.url(), &resume).fails_with(3);
+    assert_eq!(fake.value("6/0000").as_deref(), Some(&b"other!"[..]));
+}
+
+#[test]
+fn invalid_backup_is_neither_verified_nor_restored() {
+    for bytes in invalid_backups() {
+        let (fake, file) = (Fake::start(), File::with(&bytes));
+        trandb(&["backup", "verify", &file.path]).fails_with(4);
+        trandb_at(&fake.url(), &["restore", &file.path]).fails_with(4);
+        trandb_at(&fake.url(), &["restore", "--resume", &file.path]).fails_with(4);
+        assert_eq!(fake.entries(), BTreeMap::new());
+        trandb_fed(&fake.url(), &["backup", "verify", "-"], &bytes).fails_with(4);
+        assert_incomplete(&trandb_fed(&fake.url(), &["restore", "-"], &bytes));
+    }
+}
+
+async fn serve(response: ResponseTemplate) -> MockServer {
+    let server = MockServer::builder().start().await;
+    let backup = Mock::given(path("/backup")).respond_with(response);
+    backup.mount(&server).await;
+    server
+}
+
+#[tokio::test]
+async fn invalid_response_replaces_no_backup() {
+    let bodies = invalid_backups().map(|bytes| ResponseTemplate::new(200).set_body_bytes(bytes));
+    for response in bodies.into_iter().chain([ResponseTemplate::new(502)]) {
+        let (server, file) = (serve(response).await, File::with(b"earlier"));
+        trandb_at(&server.uri(), &["backup", &file.path]).fails_with(5);
+        assert_eq!(fs::read(&file.path).expect("it stays"), b"earlier");
+        assert_eq!(fs::read_dir(&file.folder).expect("a folder").count(), 1);
+        trandb_at(&server.uri(), &["backup", "-"]).fails_with(5);
+    }
+}
+
+#[tokio::test]
+async fn backup_is_saved_from_the_first_node_that_has_one() {
+    let bytes = frames(blocks()).concat();
+    let busy = serve(answer_with(&Problem::new(ErrorCode::NotReady, "as told"))).await;
+    let ready = serve(ResponseTemplate::new(200).set_body_bytes(bytes.clone())).await;
+    let endpoints = format!("{},{}", busy.uri(), ready.uri());
+
+    let piped = trandb_at(&endpoints, &["backup", "-"]);
+    assert_eq!((piped.code, &piped.stdout), (Some(0), &bytes));
+    trandb_at(&endpoints, &["backup", "/dev/full"]).fails_with(7);
+
+    let file = File::with(b"earlier");
+    // The usual umask would take a bit of this mode.
+    fs::set_permissions(&file.path, Permissions::from_mode(0o660)).expect("own files");
+    trandb_at(&endpoints, &["backup", &file.path]).ok();
+    assert_eq!(fs::read(&file.path).expect("saved"), bytes);
+    assert_eq!(file.mode(), 0o660);
+    fs::remove_file(&file.path).expect("own files");
+    trandb_at(&endpoints, &["backup", &file.path]).ok();
+    assert_eq!(file.mode(), 0o600);
+}

@@ -1,0 +1,375 @@
+//! Rights, rates, origins and the audit log, on a service in this process and in paused time.
+
+use std::{
+    fs,
+    num::NonZeroU16,
+    os::unix::fs::PermissionsExt as _,
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+
+use bytes::Bytes;
+use clap::Parser as _;
+use futures_util::future::join_all;
+use http_body_util::{BodyExt as _, Full};
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+use trandb_access::token_file::Expiry;
+use trandb_common::{Key, wire::Limits};
+use trandb_config::CommandLine;
+use trandb_database::{Database, transactions::TransactionContext};
+use trandb_integration_tests::eventually;
+use trandb_local::{LocalShards, MemoryBudget};
+use trandb_security::{AccessControl, Right, TokenCache};
+use trandb_server::{
+    App,
+    http::{Layers, Settings},
+};
+
+use crate::secrets::{Secrets, TLS, token};
+
+const SECOND: Duration = Duration::from_secs(1);
+const RELOAD_TIME: Duration = Duration::from_millis(1_200);
+
+/// Loads the files that these flags name, as a server does.
+pub(crate) fn access_control(secrets: &Secrets, flags: &str) -> AccessControl {
+    let line = ["server".to_owned()]
+        .into_iter()
+        .chain(secrets.flags(flags));
+    let line = CommandLine::try_parse_from(line).expect("legal");
+    line.config.start_access_control().expect("valid files")
+}
+
+pub(crate) async fn metrics(access: &AccessControl) -> String {
+    Service::new(access).send("", "GET /metrics", "").await.1
+}
+
+struct Service(App<LocalShards>);
+
+impl Service {
+    fn new(access: &AccessControl) -> Self {
+        let shards = LocalShards::new(NonZeroU16::MIN, 1, Arc::new(MemoryBudget::new(1 << 30)));
+        let settings = Settings {
+            limits: Limits::new(1 << 30, 1 << 24, 1),
+            body_timeout: SECOND,
+        };
+        let layers = Layers {
+            access: access.clone(),
+            ..Layers::default()
+        };
+        let database = Database::new(shards, TransactionContext::new(1, 0));
+        Self(App::with_layers(database, settings, layers))
+    }
+
+    /// Sends `METHOD TARGET header=value…` with the token `name`, unless that is empty.
+    async fn send(&self, name: &str, line: &str, body: &str) -> (u16, String) {
+        let mut words = line.split(' ');
+        let [method, target] = [(); 2].map(|()| words.next().expect("a word"));
+        let mut request = http::Request::builder().method(method).uri(target);
+        for (name, value) in words.filter_map(|header| header.split_once('=')) {
+            request = request.header(name, value);
+        }
+        if !name.is_empty() {
+            request = request.header("authorization", format!("Bearer {}", token(name)));
+        }
+        let request = request.header("content-length", body.len());
+        let request = request.body(Full::new(Bytes::from(body.to_owned())));
+        let (head, body) = self.0.handle(request.expect("legal")).await.into_parts();
+        let body = body.collect().await.expect("whole").to_bytes();
+        (head.status.into(), String::from_utf8_lossy(&body).into())
+    }
+
+    async fn status(&self, name: &str, line: &str) -> u16 {
+        self.send(name, line, "").await.0
+    }
+}
+
+fn with_tokens(tokens: &Value, flags: &str) -> (Secrets, AccessControl) {
+    let secrets = Secrets::new();
+    secrets.set_tokens(tokens);
+    let access = access_control(&secrets, format!("--tokens @tokens {flags}").trim_end());
+    (secrets, access)
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_route_needs_its_rights() {
+    let tokens = json!({
+        "none": {},
+        "other": { "read": ["a/b/"], "write": ["a/b/"] },
+        "read": { "read": ["a/"] },
+        "write": { "write": ["a/"] },
+        "both": { "read": ["a"], "write": ["a/"] },
+        "everything": { "read": [""], "write": [""] },
+    });
+    let (_secrets, access) = with_tokens(&tokens, "");
+    let service = Service::new(&access);
+    let commit = "POST /transactions content-type=application/json";
+    let id = "/transactions/0199c2f4-5d1e-7c3a-9a41-2f60c1f0a7d2";
+    let (status, abort) = (format!("GET {id}"), format!("POST {id}/abort"));
+    let (readers, writers) = ("read both everything", "write both everything");
+    let (updaters, key_users) = ("both everything", "other read write both everything");
+    for (line, body, expected) in [
+        ("GET /keys/a%2F1", "", readers),
+        ("GET /values?key=a/b/1&key=a/1&key=a/b/2", "", readers),
+        ("HEAD /watch?key=a/1", "", readers),
+        ("HEAD /watch?prefix=a/", "", readers),
+        ("POST /watch/tickets?key=a/1", "", readers),
+        ("POST /watch/tickets?prefix=a/", "", readers),
+        ("GET /count?prefix=a/1", "", readers),
+        ("GET /keys?prefix=a/1", "", readers),
+        (commit, r#"{"reads":[{"key":"a/1"}]}"#, readers),
+        ("PUT /keys/a%2F1 ttl=9", "1", writers),
+        ("POST /keys/a%2F1/ttl ttl=9", "", writers),
+        ("DELETE /keys/a%2F1", "", writers),
+        (
+            commit,
+            r#"{"writes":[{"op":"delete","key":"a/1"}]}"#,
+            writers,
+        ),
+        ("POST /keys/a%2F1/add", "1", updaters),
+        ("POST /keys/a%2F1/max", "1", updaters),
+        ("POST /keys/a%2F1/append", "1", updaters),
+        ("DELETE /keys?prefix=a/", "", updaters),
+        ("DELETE /keys?prefix=a", "", "everything"),
+        (
+            commit,
+            r#"{"checks":[{"key":"a/1","version":null}]}"#,
+            "read write both everything",
+        ),
+        (&status, "", key_users),
+        (&abort, "", key_users),
+        ("GET /backup", "", ""),
+        ("POST /cluster/transfer", "", ""),
+    ] {
+        let mut admitted = Vec::new();
+        for name in ["none", "other", "read", "write", "both", "everything"] {
+            if service.send(name, line, body).await.0 != 403 {
+                admitted.push(name);
+            }
+        }
+        assert_eq!(admitted.join(" "), expected, "{line} {body}");
+    }
+}
+
+/// The fast path keeps the latest token of each connection.
+#[tokio::test(start_paused = true)]
+async fn fast_path_agrees_with_the_handlers_across_reloads() {
+    let (secrets, access) = with_tokens(&json!({}), "");
+    let (mut cache, mut rng) = (TokenCache::default(), fastrand::Rng::with_seed(1));
+    let (names, prefixes) = (["a", "b", "ab", "unknown"], ["", "a", "a/", "b"]);
+    let mut name = names[0];
+    for _ in 0..20 {
+        let mut tokens = json!({});
+        for name in &names[..rng.usize(..4)] {
+            let [read, write] = [(); 2].map(|()| &prefixes[rng.usize(..=4)..]);
+            tokens[name] = json!({ "read": read, "write": write, "admin": rng.u8(..5) == 0 });
+        }
+        secrets.set_tokens(&tokens);
+        sleep(RELOAD_TIME).await;
+        for _ in 0..20 {
+            let (right, field) = [(Right::Read, "read"), (Right::Write, "write")][rng.usize(..2)];
+            let key = ["a", "a/1", "b", "c"][rng.usize(..4)];
+            let mut given = tokens[name][field].as_array().into_iter().flatten();
+            let expected = tokens[name]["admin"] == true
+                || given.any(|prefix| key.starts_with(prefix.as_str().expect("text")));
+            let header = format!("Bearer {}", token(name));
+            let principal = access.identify(Some(&header.parse().expect("legal")));
+            let found = [
+                access.admits_unmetered(&mut cache, Some(header.as_bytes()), right, key),
+                principal.has_right(right, &Key::new(key).expect("legal")),
+            ];
+            assert_eq!(found, [expected; 2], "{name}: {field} {key} by {tokens}");
+            assert!(!access.admits_unmetered(&mut cache, None, right, key));
+            if rng.bool() {
+                name = names[rng.usize(..4)];
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn token_expires_at_its_time_of_day() {
+    #[expect(clippy::disallowed_methods, reason = "tokens expire at a date")]
+    let now = SystemTime::now();
+    let until = |time| json!({ "admin": true, "expires": String::from(Expiry(time)) });
+    let tokens = json!({ "past": until(now - SECOND), "future": until(now + 1_800 * SECOND) });
+    let service = Service::new(&with_tokens(&tokens, "").1);
+    for line in ["GET /limits", "GET /keys", "GET /backup"] {
+        assert_eq!(service.status("past", line).await, 401);
+        assert_eq!(service.status("future", line).await, 200);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn missing_file_keeps_the_tokens_and_empty_file_revokes_them() {
+    let (secrets, access) = with_tokens(&json!({ "app": {} }), "");
+    let service = Service::new(&access);
+    fs::remove_file(&secrets.flags("@tokens")[0]).expect("own files");
+    sleep(RELOAD_TIME).await;
+    let (_, shown) = service.send("app", "GET /metrics", "").await;
+    assert!(shown.contains(r#"reload_failing{setting="tokens"} 1"#));
+    secrets.write("tokens", "# nobody\n");
+    sleep(RELOAD_TIME).await;
+    assert_eq!(service.status("app", "GET /limits").await, 401);
+}
+
+#[tokio::test(start_paused = true)]
+async fn rate_admits_its_requests_in_each_second() {
+    let metered = json!({ "admin": true, "rate": 20 });
+    let (_secrets, access) = with_tokens(&json!({ "one": metered, "other": metered }), "");
+    let service = Service::new(&access);
+    // The request that exceeds the rate is still admitted.
+    for (bytes, expected) in [(0, 21), (4_095, 21), (4_096, 11), (4 * 4_096, 5)] {
+        for name in ["one", "other"] {
+            let (body, mut admitted) = ("v".repeat(bytes), 0);
+            for _ in 0..30 {
+                admitted += u32::from(service.send(name, "PUT /keys/k", &body).await.0 == 200);
+            }
+            assert_eq!(admitted, expected, "{name}: {bytes} bytes");
+        }
+        sleep(2 * SECOND).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn flood_of_refusals_delays_only_refusals_and_probes() {
+    let (_secrets, access) = with_tokens(&json!({ "app": { "admin": true } }), "");
+    let service = Service::new(&access);
+    let delay = async |name, line| {
+        let sent_at = Instant::now();
+        service.status(name, line).await;
+        sent_at.elapsed()
+    };
+    let flood = join_all((0..1_000).map(|_| delay("", "GET /keys/k")));
+    let others = async {
+        sleep(SECOND / 100).await;
+        tokio::join!(delay("", "GET /livez"), delay("app", "GET /keys/k"))
+    };
+    let (delays, others) = tokio::join!(flood, others);
+    assert_eq!(delays.iter().filter(|delay| delay.is_zero()).count(), 251);
+    assert_eq!(delays.into_iter().max(), Some(2 * SECOND));
+    assert_eq!(others, (SECOND / 2, Duration::ZERO));
+}
+
+#[tokio::test(start_paused = true)]
+async fn page_with_an_unknown_name_writes_only_to_a_protected_server() {
+    let secrets = Secrets::new();
+    let own_page = "PUT /keys/k host=db.example origin=http://db.example";
+    for (flags, expected) in [
+        ("--insecure", 421),
+        ("--cors-origin https://app.example", 421),
+        ("--allowed-hosts db.example", 200),
+        ("--tokens @tokens", 200),
+        (TLS, 200),
+    ] {
+        let service = Service::new(&access_control(&secrets, flags));
+        assert_eq!(service.status("admin", own_page).await, expected, "{flags}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_exact_origin_is_allowed() {
+    let flags = "--cors-origin https://first.example,https://app.example";
+    let service = Service::new(&access_control(&Secrets::new(), flags));
+    for (headers, expected) in [
+        ("origin=https://app.example", 200),
+        ("origin=http://app.example", 403),
+        ("origin=https://app.example:8443", 403),
+        ("origin=https://my.app.example", 403),
+        ("origin=https://app.exam", 403),
+        ("origin=null", 403),
+        ("sec-fetch-site=same-site", 403),
+        ("sec-fetch-site=cross-site sec-fetch-dest=document", 403),
+        ("host=localhost origin=http://localhost.example", 403),
+        (
+            "host=localhost.example origin=http://localhost.example",
+            421,
+        ),
+        ("host=localhost origin=http://localhost", 200),
+    ] {
+        let status = service.status("", &format!("PUT /keys/k {headers}")).await;
+        assert_eq!(status, expected, "{headers}");
+    }
+}
+
+/// Returns the lines of the audit log up to a last one, which it appends.
+async fn audit_lines(secrets: &Secrets, service: &Service) -> Vec<Value> {
+    sleep(SECOND).await;
+    service.status("", "GET /keys/last origin=null").await;
+    tokio::time::resume();
+    eventually("the last line is written", async || {
+        let log = secrets.read("audit");
+        log.contains("/keys/last") && log.ends_with('\n')
+    })
+    .await;
+    let log = secrets.read("audit");
+    let parse = |line| serde_json::from_str(line).expect("JSON");
+    log.lines().map(parse).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn audit_log_has_each_kind_of_refusal_and_keeps_an_existing_file() {
+    let secrets = Secrets::new();
+    secrets.write("audit", "{}\n");
+    let path = secrets.flags("@audit").remove(0);
+    fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).expect("own files");
+    let access = access_control(&secrets, "--audit-log @audit");
+    let service = Service::new(&access);
+    for line in [
+        "GET /keys/absent",
+        "PUT /keys/k host=db.example origin=http://db.example",
+        "DELETE /keys/k origin=null",
+        "GET /backup",
+    ] {
+        service.status("", line).await;
+    }
+    let lines = audit_lines(&secrets, &service).await;
+    let fields = |line: &Value| json!([line["method"], line["status"], line["code"]]);
+    let expected = json!([
+        [null, null, null],
+        ["PUT", 421, "host_not_allowed"],
+        ["DELETE", 403, "forbidden"],
+        ["GET", 200, null],
+        ["GET", 403, "forbidden"],
+    ]);
+    assert_eq!(lines.iter().map(fields).collect::<Value>(), expected);
+    let mode = fs::metadata(path).expect("it exists").permissions().mode();
+    assert_eq!(mode & 0o777, 0o640);
+}
+
+#[tokio::test(start_paused = true)]
+async fn flood_of_refusals_is_counted_and_displaces_no_administration() {
+    let (secrets, access) = with_tokens(&json!({ "app": { "admin": true } }), "--audit-log @audit");
+    let service = Service::new(&access);
+    for _ in 0..150 {
+        service.status("", "GET /keys/k").await;
+    }
+    service.status("app", "GET /backup").await;
+    sleep(SECOND).await;
+    service.status("", "GET /keys/k").await;
+    let lines = audit_lines(&secrets, &service).await;
+    let fields = |line: &Value| json!([line["event"], line["suppressed"]]);
+    let expected = json!([
+        ["refusal", 0],
+        ["administration", 0],
+        ["refusal", 49],
+        ["refusal", 0]
+    ]);
+    assert_eq!(lines[100..].iter().map(fields).collect::<Value>(), expected);
+}
+
+#[test]
+fn trial_certificates_are_private_and_replace_no_file() {
+    let secrets = Secrets::new();
+    let path = |name: &str| std::path::PathBuf::from(secrets.flags(&format!("@{name}")).remove(0));
+    for name in ["server.key", "client.key", "peer.key"] {
+        let mode = fs::metadata(path(name))
+            .expect("written")
+            .permissions()
+            .mode();
+        assert_eq!(mode & 0o777, 0o600, "{name}");
+    }
+    fs::remove_file(path("ca.pem")).expect("own files");
+    trandb_access::trial::write_certificates(&path(""), &[], SECOND).expect_err("files exist");
+    assert!(!path("ca.pem").exists());
+}
