@@ -219,32 +219,6 @@ async fn superseded_node_exits_with_reason() {
     write(&cluster, 0, "k", "v").await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn unresponsive_member_is_silent_until_resumed() {
-    let cluster = ProcessCluster::start(3).await;
-    let state = async |number: usize| {
-        let seen = cluster_status(&cluster, number).await;
-        let members = seen["members"].as_array().expect("a list");
-        let states = members.iter().map(|member| member["state"].clone());
-        states.collect::<Vec<_>>()
-    };
-    assert_eq!(state(0).await, ["up"; 3]);
-    cluster.signal(2, Signal::SIGSTOP);
-    for number in [0, 1] {
-        eventually("both other nodes report it", async || {
-            state(number).await == ["up", "up", "silent"]
-        })
-        .await;
-    }
-    cluster.signal(2, Signal::SIGCONT);
-    for number in 0..3 {
-        eventually("the node is up again", async || {
-            state(number).await == ["up"; 3]
-        })
-        .await;
-    }
-}
-
 /// The other members could not replicate to a node that they cannot reach.
 #[tokio::test(flavor = "multi_thread")]
 async fn unreachable_node_cannot_replace_its_predecessor() {

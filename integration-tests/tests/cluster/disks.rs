@@ -2,7 +2,7 @@
 
 use std::{fs, process::Command};
 
-use trandb_integration_tests::{cluster::ProcessCluster, eventually, process::run_to_exit};
+use trandb_integration_tests::{cluster::ProcessCluster, process::run_to_exit};
 
 use crate::{
     availability::{cluster_status, read, write},
@@ -115,17 +115,4 @@ async fn foreign_directories_are_refused() {
         let message = refusal(&flags).await;
         assert!(message.contains(cause), "{message}");
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn stopped_node_returns_as_itself() {
-    let mut cluster = ProcessCluster::start_on_disk(3, &["--shards=1"]).await;
-    assert!(cluster.stop(1).await.success());
-    write(&cluster, 0, "k", "meanwhile").await;
-    cluster.ensure_ready().await;
-    eventually("the member is up again", async || {
-        let member = &cluster_status(&cluster, 0).await["members"][1];
-        member["state"] == "up" && member["node"] == 2
-    })
-    .await;
 }

@@ -157,28 +157,3 @@ async fn original_of_a_moved_node_is_refused() {
     copy.kill(2);
     assert_refused(&cluster, "n3 has moved to another address").await;
 }
-
-/// The copy of n3 never starts, so the map of the copies keeps the address of its original.
-#[tokio::test(flavor = "multi_thread")]
-async fn copy_of_a_cluster_leaves_the_original_alone() {
-    let mut original = cluster_with_data().await;
-    original.kill_all();
-    let mut copy = ProcessCluster::on_disk(3, &[]);
-    for number in [0, 1] {
-        copy_directory(&original.directory(number), &copy.directory(number));
-    }
-    original.ensure_ready().await;
-    for start in ["first", "second"] {
-        copy.kill_all();
-        copy.start_node(0);
-        copy.start_node(1);
-        assert_goes_on(&copy, &[0, 1]).await;
-        write(&copy, 0, start, "in the copy").await;
-        eventually("the copy misses n3", async || {
-            cluster_status(&copy, 0).await["members"][2]["state"] != "up"
-        })
-        .await;
-        assert_goes_on(&original, &[0, 1, 2]).await;
-        assert_eq!(read(&original, 2, start).await.0, 404);
-    }
-}

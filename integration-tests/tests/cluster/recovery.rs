@@ -117,41 +117,6 @@ async fn single_survivor_recovers_twice() {
     }
 }
 
-/// The member was declared dead while paused. It must adopt the writes of the new epoch, and never
-/// return its old state.
-#[tokio::test(flavor = "multi_thread")]
-async fn paused_member_joins_recovered_epoch() {
-    let mut cluster = ProcessCluster::start(3).await;
-    write(&cluster, 0, "k", "before").await;
-    wait_until_replicated(&cluster, 3).await;
-    cluster.kill(2);
-    cluster.signal(1, Signal::SIGSTOP);
-    eventually("the survivor rejects requests", async || {
-        get(&cluster, 0, "k").await.0 == 503
-    })
-    .await;
-    let recovered = recover(&cluster, 0, "dead=n2&dead=n3").await;
-    assert_eq!(recovered.as_array().map(Vec::len), Some(5), "{recovered}");
-    eventually("the survivor serves requests", async || {
-        put(&cluster, 0, "k", "after").await == 200
-    })
-    .await;
-    cluster.signal(1, Signal::SIGCONT);
-    let until = Instant::now() + Duration::from_secs(2);
-    while Instant::now() < until {
-        let (status, value) = get(&cluster, 1, "k").await;
-        assert!(status == 503 || value == "after", "{status}: {value}");
-    }
-    eventually("the member serves the new value", async || {
-        get(&cluster, 1, "k").await == (200, "after".to_owned())
-    })
-    .await;
-    cluster.ensure_ready().await;
-    for group in groups(&cluster_status(&cluster, 1).await) {
-        assert_eq!(group["epoch"], 2, "{group}");
-    }
-}
-
 /// The member was paused during two recoveries.
 #[tokio::test(flavor = "multi_thread")]
 async fn member_two_epochs_behind_catches_up() {

@@ -96,3 +96,14 @@ impl MemoryUsage {
         self.available() < self.limit / 100
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn memory_is_full_below_one_percent() {
+        let is_full = |used| MemoryUsage { limit: 1_000, used }.is_full();
+        assert_eq!([990, 991, 2_000].map(is_full), [false, true, true]);
+    }
+}

@@ -51,3 +51,39 @@ fn has_left_all_shards<'a>(
     let is_led = |shard| groups.iter().any(|group| group.shard == ShardId(shard));
     (0..map.shard_count().get()).all(is_led) && !groups.iter().any(|group| group.contains(node))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{cluster_map::tests::initial_map, ids::Epoch, node_health::LedShard};
+
+    #[test]
+    fn every_shard_must_report_the_departure() {
+        let (map, node) = (initial_map(), NodeId(3));
+        let has_left = |change: fn(&mut HealthReport)| {
+            let led = |shard| LedShard {
+                shard: ShardId(shard),
+                epoch: Epoch::FIRST,
+                term: 1,
+                voters: vec![[1, 2].map(NodeId).into()],
+                learners: [].into(),
+            };
+            let mut report = HealthReport {
+                map_revision: map.revision(),
+                leads: vec![led(0), led(1)],
+                ..HealthReport::default()
+            };
+            change(&mut report);
+            has_left_all_shards(&map, node, [&report].into_iter())
+        };
+        assert!(has_left(|_| {}));
+        assert!(!has_left(|report| report.leads.truncate(1)));
+        assert!(!has_left(|report| report.map_revision.1 -= 1));
+        assert!(!has_left(
+            |report| report.leads[1].learners = [NodeId(3)].into()
+        ));
+        assert!(!has_left(|report| report.leads[1]
+            .voters
+            .push([NodeId(3)].into())));
+    }
+}

@@ -155,4 +155,15 @@ mod tests {
         assert_eq!(is_dead(75, false), None);
         assert_eq!(is_dead(76, false), Some(true));
     }
+
+    #[test]
+    fn answer_restarts_the_time_until_death() {
+        let (mut detector, start) = (FailureDetector::new(DEAD_AFTER), Instant::now());
+        for second in 0..=50 {
+            let now = start + Duration::from_secs(second);
+            detector.record_round(now, [(NodeId(2), second == 19)].into_iter());
+            let is_dead = detector.liveness(now).iter().any(|member| member.dead);
+            assert_eq!(is_dead, second == 50, "{second}");
+        }
+    }
 }

@@ -33,7 +33,8 @@
 //! all share groups, lifecycle, peer_request, local_health ──> memory, room
 //! ```
 //!
-//! Tests: beside each module; `integration-tests/simulation/tests` has whole nodes in a simulated network.
+//! Tests: beside each module. `tests` has whole nodes in the situations of the manual, and
+//! `integration-tests/simulation/tests` under random faults.
 
 use std::sync::{Arc, OnceLock};
 
@@ -104,6 +105,8 @@ mod router;
 mod shard_request;
 mod snapshot_scheduler;
 mod status;
+#[cfg(all(test, not(simulation)))]
+mod tests;
 mod upgrade;
 
 pub use config::{Config, InvalidConfig, RecoveryMode};

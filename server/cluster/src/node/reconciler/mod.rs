@@ -270,4 +270,17 @@ mod tests {
         assert!(!is_due(7, transfer(3)), "the delay starts again");
         assert!(is_due(8, Some(Step::HandOverLeadership)));
     }
+
+    #[test]
+    fn bad_disk_ends_a_leadership_whichever_node_is_next() {
+        let (mut timer, start) = (TransferTimer::default(), Instant::now());
+        let mut is_due = |ms, to| {
+            let step = Step::Abdicate(NodeId(to));
+            timer.is_due(Some(&step), start + Duration::from_millis(ms))
+        };
+        assert!(!is_due(0, 2));
+        assert!(!is_due(1_499, 3));
+        assert!(is_due(1_500, 2));
+        assert!(!is_due(1_600, 2), "the transfer gets time");
+    }
 }

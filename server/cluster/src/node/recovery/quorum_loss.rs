@@ -447,4 +447,51 @@ mod tests {
         assert_eq!(missing(&map, &Survivors::NoData, &ids([4, 5])), None);
         assert_eq!(missing(&map, &Survivors::Sufficient, &ids([])), None);
     }
+
+    #[test]
+    fn half_of_the_voters_is_no_majority() {
+        let of_four = ReplicaSummary {
+            voters: vec![voters([1, 2, 3, 4])],
+            ..replica(5)
+        };
+        let all = [1, 2, 3].map(|node| (node, of_four.clone()));
+        assert_eq!(survivor(&placement(1, 0), &all[..2]), Some(2));
+        assert_eq!(survivor(&placement(1, 0), &all), None);
+    }
+
+    #[test]
+    fn later_epoch_outranks_a_longer_log() {
+        let later = ReplicaSummary {
+            epoch: Epoch(3),
+            ..replica(5)
+        };
+        let all = [(1, later.clone()), (2, replica(9))];
+        assert_eq!(survivor(&placement(1, 0), &all), Some(1));
+
+        let survivors = Survivors::MostComplete(NodeId(1), &later);
+        let next = |in_map| next_epoch(&survivors, &placement(in_map, 0));
+        assert_eq!([1, 5].map(next), [Epoch(4), Epoch(6)]);
+    }
+
+    #[test]
+    fn longer_log_outranks_a_former_leader() {
+        let former = ReplicaSummary {
+            is_leader: true,
+            ..replica(4)
+        };
+        let all = [(4, replica(5)), (5, former)];
+        assert_eq!(survivor(&placement(1, 0), &all), Some(4));
+    }
+
+    #[test]
+    fn voter_that_the_map_has_forgotten_blocks_recovery() {
+        let survivor = ReplicaSummary {
+            voters: vec![voters([1, 2, 3]), voters([1, 2, 9])],
+            ..replica(5)
+        };
+        let summaries = BTreeMap::from([(NodeId(1), &survivor)]);
+        let survivors = Survivors::MostComplete(NodeId(1), &survivor);
+        let missing = find_unaccounted(&survivors, &initial_map(), &summaries, &ids([2, 3]));
+        assert_eq!(missing, Some(NodeId(9)));
+    }
 }

@@ -1,0 +1,120 @@
+//! Majorities, minorities and readiness.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use trandb_engine::ReadReply;
+use trandb_storage::Fsync;
+
+use super::cluster::{Cluster, SHARD, after, key, large_text, put, value, within};
+use crate::{group::Group as _, node::RequestError};
+
+/// Writes 3 MiB, which take most of a second to reach another node. The last key is `last`.
+async fn fill(cluster: &Cluster, at: usize) {
+    for number in 0..96 {
+        cluster.write(at, &number.to_string(), &large_text()).await;
+    }
+    cluster.write(at, "last", "v").await;
+}
+
+fn holds_all(cluster: &Cluster, at: usize) -> bool {
+    let router = cluster.router(at);
+    let read = router.inspect_replica(SHARD, |shard, _| shard.read(&key("last")));
+    matches!(read, Some(ReadReply::Done(Some(_))))
+}
+
+#[tokio::test(start_paused = true)]
+async fn isolated_leader_serves_nothing_stale() {
+    for read_lease in [false, true] {
+        let cluster = Cluster::new(3).with(|config| config.settings.read_lease = read_lease);
+        let cluster = cluster.run().await;
+        cluster.write(1, "k", "old").await;
+        cluster.network.isolate(&[1]);
+
+        within(2, "another node leads", || {
+            [0, 2]
+                .iter()
+                .any(|at| cluster.router(*at).is_leader_of(SHARD))
+        })
+        .await;
+        cluster.write(0, "k", "new").await;
+        cluster.assert_unavailable(1).await;
+        assert!(cluster.execute(1, &put("k", "alone")).await.is_err());
+        assert_eq!([0, 1].map(|at| cluster.is_ready(at)), [true, false]);
+
+        cluster.network.heal();
+        assert_eq!(cluster.read(1, "k").await.value, value("new"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn forwarded_write_without_a_response_has_an_unknown_outcome() {
+    let cluster = Cluster::new(3).run().await;
+    cluster.write(0, "k", "old").await;
+    cluster.network.isolate(&[1]);
+    let written = cluster.execute(0, &put("k", "new")).await;
+    assert_eq!(written, Err(RequestError::Unknown));
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_without_a_replica_finds_the_next_leader() {
+    let mut cluster = Cluster::new(4).run().await;
+    let has_replica = |at: &usize| cluster.member(0, *at).holds == 1;
+    let other = (0..4).find(|at| !has_replica(at)).expect("a fourth node");
+    let leader = (0..4).find(|at| cluster.router(*at).is_leader_of(SHARD));
+    cluster.write(other, "k", "kept").await;
+
+    cluster.crash(&[leader.expect("a leader")]);
+    let found = cluster.try_read(other, "k", 2).await.expect("a leader");
+    assert_eq!(found.map(|found| found.value), Some(value("kept")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn restarted_node_is_ready_once_it_has_caught_up() {
+    for keeps_data in [true, false] {
+        let mut cluster = Cluster::new(3);
+        if keeps_data {
+            cluster = cluster.on_disks(Fsync::Always);
+        }
+        let mut cluster = cluster.run().await;
+        cluster.crash(&[2]);
+        fill(&cluster, 1).await;
+
+        cluster.start(2);
+        within(5, "the node is ready", || cluster.is_ready(2)).await;
+        assert!(holds_all(&cluster, 2), "with data: {keeps_data}");
+        assert_eq!(cluster.member(2, 2).holds, 1);
+        assert_eq!(cluster.member(2, 2).node, if keeps_data { 3 } else { 4 });
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn ready_node_serves_a_shard_while_it_receives_it() {
+    let cluster = Cluster::new(4).run().await;
+    let holds = |at: &usize| cluster.member(0, *at).holds == 1;
+    let receiver = (0..4).find(|at| !holds(at)).expect("a fourth node");
+    let follower = (0..4).find(|at| holds(at) && !cluster.router(*at).is_leader_of(SHARD));
+    fill(&cluster, receiver).await;
+    // The receiver gets a snapshot, and learns no leader from it before its end.
+    for at in (0..4).filter(holds) {
+        let replica = cluster.node(at).groups().and_then(|it| it.replica(SHARD));
+        replica
+            .expect("a holder")
+            .compact_log()
+            .await
+            .expect("it runs");
+    }
+
+    cluster
+        .remove(receiver, follower.expect("a follower"))
+        .await;
+    let end = after(10);
+    while !holds_all(&cluster, receiver) {
+        assert!(Instant::now() < end, "the shard does not arrive");
+        let deadline = Instant::now() + Duration::from_millis(300);
+        let router = cluster.router(receiver);
+        let read = router.read(SHARD, &key("last"), deadline).await;
+        assert!(matches!(read, Ok(ReadReply::Done(Some(_)))), "{read:?}");
+        sleep(Duration::from_millis(50)).await;
+    }
+}

@@ -1,0 +1,14 @@
+//! The promises of the manual about clusters, on whole nodes in one process.
+//!
+//! Network and disks are in memory, and the clock is paused. A cluster thus runs faster than real time, and a
+//! busy machine changes no timing. The order of elections differs from run to run.
+
+mod availability;
+mod cluster;
+mod disks;
+mod members;
+mod moves;
+mod network;
+mod recovery;
+mod time;
+mod upgrade;

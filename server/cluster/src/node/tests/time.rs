@@ -1,0 +1,86 @@
+//! Times to live across jumps of the cluster's time, new leaders and restarts.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use trandb_engine::{Command, Condition, ListQuery, Mutation, TimedWrite, Ttl};
+use trandb_storage::Fsync;
+
+use super::cluster::{Cluster, SHARD, after, key, value};
+
+const TTL: Duration = Duration::from_secs(5);
+
+/// Takes a lock, lets `event` happen a second later, and checks that the lock ends, but not early.
+async fn lock_lasts(event: impl AsyncFnOnce(&mut Cluster)) {
+    let mut cluster = Cluster::new(3).on_disks(Fsync::Always).run().await;
+    let taken = Instant::now();
+    let lock = Command::Write(Box::new(TimedWrite {
+        mutation: Mutation::PutExpiring {
+            key: key("lock"),
+            value: value("held"),
+            ttl: Ttl::rounded_up(TTL),
+        },
+        condition: Condition::default(),
+        now: cluster.node(0).clock().now(),
+    }));
+    let _ = cluster.execute(0, &lock).await.expect("a leader");
+    sleep(Duration::from_secs(1)).await;
+    event(&mut cluster).await;
+
+    loop {
+        let now = cluster.node(0).clock().now();
+        let all = ListQuery {
+            now,
+            ..ListQuery::new("", 1)
+        };
+        let listed = cluster.router(0).list(SHARD, &all, after(5)).await;
+        let keys = vec![key("lock")];
+        // It may meet a change of the leader.
+        let _ = cluster.execute(0, &Command::Expire { keys, now }).await;
+        let found = cluster.try_read(0, "lock", 5).await.expect("a leader");
+        if found.is_none() || listed.expect("a leader").is_empty() {
+            break;
+        }
+        assert!(taken.elapsed() < 2 * TTL, "the lock does not end");
+        sleep(Duration::from_millis(100)).await;
+    }
+    assert!(taken.elapsed() >= TTL, "{:?}", taken.elapsed());
+}
+
+fn jump(cluster: &Cluster) {
+    let clock = cluster.node(0).clock();
+    clock.advance_to(clock.now().after(Duration::from_hours(1)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn lock_outlasts_a_jump_of_time() {
+    lock_lasts(async |cluster| jump(cluster)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn lock_outlasts_its_leader() {
+    lock_lasts(async |cluster| cluster.crash(&[1])).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn lock_outlasts_a_restart_of_all_nodes() {
+    lock_lasts(async |cluster| {
+        cluster.crash(&[0, 1, 2]);
+        cluster.start(1);
+        cluster.join(0).await;
+        jump(cluster);
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn nodes_follow_the_latest_time() {
+    for version in [3, 7] {
+        let cluster = Cluster::new(3).with(|config| config.cluster.protocol.0 = version);
+        let cluster = cluster.run().await;
+        jump(&cluster);
+        let latest = cluster.node(0).clock().now();
+        sleep(Duration::from_secs(2)).await;
+        assert!((1..3).all(|at| cluster.node(at).clock().now() > latest));
+    }
+}

@@ -1,0 +1,374 @@
+//! The version of the protocol: when it rises, and what nodes send before.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use futures_util::future::join_all;
+use tokio::time::sleep;
+use trandb_common::Version;
+use trandb_database::protocol::{ProtocolVersion, SUPPORTED};
+use trandb_engine::{
+    AttemptId, Backup, BackupStep, Command, Commit, Condition, Digest, ListQuery, LockRequest,
+    LogTime, Mutation, Prepare, Query, Resolve, ResolveScope, Ticket, TimedWrite, TransactionId,
+    TransactionOps, Ttl,
+};
+use trandb_storage::Fsync;
+use trandb_trace::Recorder;
+
+use super::cluster::{Cluster, SHARD, after, key, put, throughout, value, within};
+use crate::{
+    bootstrap::BootstrapRequest,
+    codec::decode,
+    ids::GroupId,
+    node::{
+        ExitReason,
+        peer_request::{ForwardedRequest, PeerRequest},
+        shard_request::ShardRequest,
+    },
+};
+
+const PREVIOUS: ProtocolVersion = ProtocolVersion(SUPPORTED.newest.0 - 1);
+
+fn at_version(cluster: Cluster, version: ProtocolVersion) -> Cluster {
+    cluster.with(|config| config.cluster.protocol = version)
+}
+
+async fn restart_offering(cluster: &mut Cluster, at: usize, version: ProtocolVersion) {
+    cluster.stop(at).await;
+    cluster.machines[at].config.cluster.protocol = version;
+    cluster.join(at).await;
+}
+
+async fn assert_stays(cluster: &Cluster, version: ProtocolVersion) {
+    throughout(4, "the version stays", || {
+        cluster.status(0).protocol == version
+    })
+    .await;
+}
+
+async fn assert_rises(cluster: &Cluster, version: ProtocolVersion) {
+    within(15, "the version rises", || {
+        cluster.status(0).protocol == version
+    })
+    .await;
+}
+
+/// The last node is the leader of the members group, a follower, or down.
+#[tokio::test(start_paused = true)]
+async fn version_waits_for_the_last_member() {
+    for (last, is_down) in [(0, false), (2, false), (2, true)] {
+        let cluster = Cluster::new(3).on_disks(Fsync::Always);
+        let mut cluster = at_version(cluster, PREVIOUS);
+        for at in (0..3).filter(|at| *at != last) {
+            cluster.machines[at].config.cluster.protocol = SUPPORTED.newest;
+        }
+        // The first founder gives the cluster its version.
+        cluster.machines[0].config.cluster.protocol = PREVIOUS;
+        let mut cluster = cluster.run().await;
+        if last != 0 {
+            restart_offering(&mut cluster, 0, SUPPORTED.newest).await;
+        }
+        if is_down {
+            cluster.stop(last).await;
+            assert_stays(&cluster, PREVIOUS).await;
+            cluster.join(last).await;
+        }
+        assert_stays(&cluster, PREVIOUS).await;
+
+        restart_offering(&mut cluster, last, SUPPORTED.newest).await;
+        assert_rises(&cluster, SUPPORTED.newest).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn version_rises_to_the_lowest_offer_and_never_falls() {
+    let cluster = Cluster::new(2).on_disks(Fsync::Always);
+    let mut cluster = at_version(cluster, SUPPORTED.oldest).run().await;
+    restart_offering(&mut cluster, 0, SUPPORTED.newest).await;
+    restart_offering(&mut cluster, 1, PREVIOUS).await;
+    assert_rises(&cluster, PREVIOUS).await;
+    restart_offering(&mut cluster, 1, SUPPORTED.oldest).await;
+    assert_stays(&cluster, PREVIOUS).await;
+}
+
+/// With two replicas, the shards of the removed node cannot go on without it.
+#[tokio::test(start_paused = true)]
+async fn version_waits_for_a_removed_voter() {
+    let cluster = Cluster::new(3).with_shards(2, 2).on_disks(Fsync::Always);
+    let mut cluster = at_version(cluster, PREVIOUS).run().await;
+    for at in [0, 1] {
+        restart_offering(&mut cluster, at, SUPPORTED.newest).await;
+    }
+    cluster.settle().await;
+    cluster.crash(&[2]);
+    cluster.remove(0, 2).await;
+    assert_stays(&cluster, PREVIOUS).await;
+
+    cluster.start(2);
+    assert_rises(&cluster, SUPPORTED.newest).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn release_refuses_a_later_version() {
+    let later = ProtocolVersion(SUPPORTED.newest.0 + 1);
+    let refusal = Some(ExitReason::UnsupportedProtocol(later));
+    let cluster = Cluster::new(3).on_disks(Fsync::Always);
+    let mut cluster = at_version(cluster, later).run().await;
+    within(2, "a member ends", || cluster.exit_reason(0) == refusal).await;
+
+    // The other members go on, as nodes of a later release would.
+    cluster.crash(&[2]);
+    let new = cluster.add();
+    cluster.start_all();
+    sleep(Duration::from_secs(3)).await;
+    for at in [2, new] {
+        assert_eq!(cluster.exit_reason(at), refusal);
+        assert_eq!(cluster.node(at).status(), None, "it never takes part");
+    }
+}
+
+fn lock_request(now: LogTime) -> Arc<LockRequest> {
+    Arc::new(LockRequest {
+        ticket: Ticket {
+            since: now,
+            attempt: AttemptId(9),
+        },
+        transaction: None,
+        keys: Vec::new(),
+    })
+}
+
+/// The commands that clients cause, each with the first version that has it.
+fn commands(now: LogTime) -> Vec<(u16, Command)> {
+    let (attempt, expires) = (AttemptId(9), now.after(Duration::from_secs(5)));
+    let resolve = Resolve {
+        transaction: TransactionId(9),
+        digest: None,
+        scope: ResolveScope::Attempt { attempt, expires },
+        now,
+    };
+    let backup = Backup {
+        attempt,
+        step: BackupStep::End,
+        expires,
+        now,
+    };
+    let (request, ticket) = (lock_request(now), lock_request(now).ticket);
+    let mut commands = vec![
+        (1, put("k", "v")),
+        (1, Command::Resolve(resolve)),
+        (2, Command::Backup(backup)),
+        (4, Command::Expire { keys: vec![], now }),
+        (4, Command::LogChanges { expires, now }),
+        (7, Command::LogChangesAndDeadlines { expires, now }),
+        (
+            7,
+            Command::Enqueue {
+                request,
+                expires,
+                now,
+            },
+        ),
+        (7, Command::Dequeue { ticket, now }),
+    ];
+
+    let (key, value, ttl) = (
+        key("tx"),
+        value("v"),
+        Ttl::rounded_up(Duration::from_secs(9)),
+    );
+    let writes = [
+        (1, Mutation::Delete { key: key.clone() }),
+        (
+            4,
+            Mutation::SetTtl {
+                key: key.clone(),
+                ttl: None,
+            },
+        ),
+        (4, Mutation::PutExpiring { key, value, ttl }),
+    ];
+    for (id, (version, mutation)) in (1..).zip(writes) {
+        // A write of the first version comes first.
+        let first = Mutation::Delete {
+            key: self::key("first"),
+        };
+        let part = Arc::new(TransactionOps {
+            writes: vec![first, mutation.clone()],
+            ..TransactionOps::default()
+        });
+        let prepare = Prepare {
+            transaction: TransactionId(id),
+            attempt: AttemptId(id),
+            home: SHARD,
+            expires,
+            now,
+            part: Arc::clone(&part),
+        };
+        let commit = Commit {
+            transaction: TransactionId(10 + id),
+            retain_outcome: false,
+            digest: Digest::NONE,
+            attempt: AttemptId(10 + id),
+            home: SHARD,
+            expires,
+            now,
+            part,
+            participants: Vec::new(),
+            read_bytes: 0,
+        };
+        let condition = Condition::default();
+        commands.extend([
+            (
+                4,
+                Command::Write(Box::new(TimedWrite {
+                    mutation,
+                    condition,
+                    now,
+                })),
+            ),
+            (version, Command::Commit(Box::new(commit))),
+            (version, Command::Prepare(Box::new(prepare))),
+        ]);
+    }
+    commands
+}
+
+/// The queries, each with the first version that has it.
+fn queries(now: LogTime) -> Vec<(u16, Query)> {
+    let all = || ListQuery::new("k", 10);
+    let since = Version {
+        epoch: 1,
+        counter: 0,
+    };
+    vec![
+        (1, Query::List(all())),
+        (1, Query::TransactionStatus(TransactionId(9))),
+        (
+            1,
+            Query::Unresolved {
+                since: now,
+                limit: 1,
+            },
+        ),
+        (
+            2,
+            Query::BackupPage {
+                attempt: AttemptId(9),
+                after: None,
+            },
+        ),
+        (
+            4,
+            Query::List(ListQuery {
+                reverse: true,
+                ..all()
+            }),
+        ),
+        (
+            4,
+            Query::List(ListQuery {
+                start: Some(key("k")),
+                ..all()
+            }),
+        ),
+        (4, Query::Count(all())),
+        (4, Query::LogEnd),
+        (7, Query::PreparedWriters(all())),
+        (
+            7,
+            Query::Observe {
+                part: Arc::default(),
+                now,
+            },
+        ),
+        (
+            7,
+            Query::Confirm {
+                checks: Vec::new(),
+                since,
+                now,
+            },
+        ),
+        (7, Query::Blocker(lock_request(now))),
+    ]
+}
+
+/// The first version that can decode a request between nodes.
+fn first_version(group: GroupId, body: &[u8]) -> u16 {
+    if group == GroupId::BOOTSTRAP {
+        let request = decode(body).expect("a request");
+        return if matches!(request, BootstrapRequest::Probe { .. }) {
+            7
+        } else {
+            1
+        };
+    }
+    let carried = |request: ForwardedRequest| match request.operation {
+        ShardRequest::Execute(Command::Resolve(_)) => 7,
+        ShardRequest::Execute(Command::Batch(batch)) => {
+            let is_new = |command| {
+                matches!(
+                    command,
+                    Command::Resolve(_) | Command::Enqueue { .. } | Command::Dequeue { .. }
+                )
+            };
+            if batch.commands().any(is_new) { 7 } else { 4 }
+        }
+        ShardRequest::ReadBatch(_) | ShardRequest::List(_) => 4,
+        operation => operation.added_in().map_or(1, |version| version.0),
+    };
+    match decode(body).expect("a request") {
+        PeerRequest::Shard(request) => carried(request),
+        PeerRequest::TracedShard(request) => carried(request).max(3),
+        PeerRequest::Time => 4,
+        PeerRequest::ConfirmingRead(request, _) => carried(request).max(5),
+        PeerRequest::ReserveMemory(..) => 7,
+        _ => 1,
+    }
+}
+
+/// Sends all kinds of requests through a follower. Those of later versions must be refused.
+async fn use_all_features(cluster: &Cluster, version: u16) {
+    let (router, now) = (cluster.router(0), cluster.node(0).clock().now());
+    for (first, command) in commands(now) {
+        let reply = cluster.execute(0, &command).await;
+        assert_eq!(reply.is_ok(), first <= version, "{version}: {command:?}");
+    }
+    for (first, query) in queries(now) {
+        let reply = router.query(SHARD, &query, after(1)).await;
+        assert_eq!(reply.is_ok(), first <= version, "{version}: {query:?}");
+    }
+
+    // Concurrent requests share batches.
+    let mut commands = commands(now);
+    commands.retain(|(first, _)| *first <= version);
+    let replies = join_all(commands.iter().map(|(_, it)| cluster.execute(0, it))).await;
+    assert!(replies.iter().all(Result::is_ok), "{version}: {replies:?}");
+    join_all([(); 3].map(|()| cluster.read(0, "k"))).await;
+    cluster.read(0, "k").await;
+    Box::pin(Recorder::run(cluster.read(0, "k"))).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn nodes_send_nothing_of_a_later_version() {
+    for version in SUPPORTED.oldest.0..=SUPPORTED.newest.0 {
+        let cluster = at_version(Cluster::new(3), ProtocolVersion(version));
+        cluster.network.record_requests();
+        let mut cluster = cluster.run().await;
+        use_all_features(&cluster, version).await;
+        cluster.crash(&[2]);
+        cluster.start(2);
+        within(5, "a node is replaced", || cluster.is_ready(2)).await;
+
+        let requests = cluster.network.requests().into_iter();
+        let sent: BTreeSet<_> = requests
+            .map(|(group, body)| first_version(group, &body))
+            .collect();
+        // Version 6 has added no message.
+        let expected = (1..=version).filter(|version| *version != 6);
+        assert_eq!(sent, expected.collect(), "{version}");
+        let router = cluster.router(1);
+        let has_steady_time = router.inspect_replica(SHARD, |shard, _| shard.is_paced());
+        assert_eq!(has_steady_time, Some(version >= 7), "{version}");
+    }
+}
