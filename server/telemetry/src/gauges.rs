@@ -359,3 +359,84 @@ fn register_process(usage: &ProcessUsage, registry: &mut Registry) {
         ConstCounter::new(usage.cpu.as_secs_f64()),
     );
 }
+
+#[cfg(test)]
+mod tests {
+    use trandb_common::wire::cluster::{ClusterStatus, MemberStatus, ShardFingerprint};
+
+    use super::*;
+
+    fn member(state: MemberState) -> MemberStatus {
+        MemberStatus {
+            name: String::new(),
+            node: 1,
+            address: String::new(),
+            peer_address: String::new(),
+            zone: String::new(),
+            state,
+            leads: 0,
+            holds: 0,
+        }
+    }
+
+    fn group(shard: Option<u16>, role: ReplicaRole, leader: Option<u64>) -> GroupStatus {
+        GroupStatus {
+            shard,
+            epoch: 2,
+            role,
+            term: 3,
+            leader,
+            voters: Vec::new(),
+            changing: false,
+            lag: 4,
+            lagging: [(1, Some(0)), (2, Some(5)), (3, None)].into(),
+            ready: true,
+        }
+    }
+
+    /// The alerts and the doctor read these samples.
+    #[test]
+    fn cluster_in_trouble_shows_in_its_gauges() {
+        use MemberState::{Dead, Left, Silent};
+        let mut report = ClusterReport::from(ClusterStatus {
+            members: [Silent, Dead, Dead, Left, Left, Left].map(member).into(),
+            groups: vec![
+                group(None, ReplicaRole::Leader, Some(1)),
+                group(Some(0), ReplicaRole::Candidate, None),
+                group(Some(1), ReplicaRole::None, Some(2)),
+            ],
+            ..ClusterStatus::default()
+        });
+        report.protocol_version = Some(6);
+        report.fingerprints.push(ShardFingerprint {
+            shard: 0,
+            index: 1,
+            fingerprint: String::new(),
+            diverged: true,
+        });
+        let (mut registry, mut text) = (Registry::default(), String::new());
+        register_cluster(&report, &mut registry);
+        encode(&mut text, &registry).expect("text");
+
+        for sample in [
+            "cluster_ready 0",
+            "cluster_protocol_version 6",
+            r#"cluster_members{state="up"} 0"#,
+            r#"cluster_members{state="silent"} 1"#,
+            r#"cluster_members{state="dead"} 2"#,
+            r#"cluster_members{state="left"} 3"#,
+            r#"group_has_leader{group="members"} 1"#,
+            r#"group_has_leader{group="0"} 0"#,
+            r#"group_leads{group="members"} 1"#,
+            r#"group_leads{group="0"} 0"#,
+            r#"group_epoch{group="0"} 2"#,
+            r#"group_term{group="0"} 3"#,
+            r#"group_lag_entries{group="0"} 4"#,
+            r#"group_follower_lag_entries{group="members"} 5"#,
+            r#"group_diverged{group="0"} 1"#,
+        ] {
+            assert!(text.lines().any(|line| line == sample), "{sample}: {text}");
+        }
+        assert!(!text.contains(r#"group="1""#), "{text}");
+    }
+}

@@ -2,7 +2,7 @@
 //!
 //! `survey` asks every node. `health` and `settings` are pure checks of the responses.
 //!
-//! Tests: `tests.rs`, and `just monitoring-test` with real servers.
+//! Tests: `tests.rs`, `tests/it/doctor.rs`, and `just monitoring-test` with real servers.
 
 mod bundle;
 mod finding;

@@ -4,6 +4,7 @@ use serde_json::{from_value, json};
 use trandb_client::{
     cluster::{ClusterStatus, MemberState, NodeProblem, ReplicaRole},
     diagnostics::{Diagnostics, InDoubtTransaction, LogLine},
+    slow::{SlowRequest, SlowRequests},
 };
 
 use super::{
@@ -239,4 +240,132 @@ fn names_of_nodes_stay_text() {
     let mut archive = tar::Archive::new(flate2::read::GzDecoder::new(&bytes[..]));
     let mut entries = archive.entries().expect("an archive").flatten();
     assert!(entries.any(|entry| *entry.path_bytes() == *b"trandb-doctor/1-_____x/metrics.txt"));
+}
+
+#[test]
+fn each_state_of_a_member_has_its_finding() {
+    use MemberState::{Dead, Left, Silent};
+    for (state, while_it_runs) in [(Silent, "node_cut_off"), (Dead, "node_cut_off"), (Left, "")] {
+        finds("node_down", |s| lose_last_node(s, state));
+        finds(while_it_runs, |s| {
+            s.nodes[2].cluster.members[1].state = state
+        });
+    }
+}
+
+#[test]
+fn lag_is_reported_beyond_its_threshold() {
+    for (lag, expected) in [(10_000, ""), (10_001, "replica_lags")] {
+        finds(expected, |s| s.nodes[1].cluster.groups[0].lag = lag);
+        finds(expected, |s| {
+            s.nodes[2].cluster.groups[0].lagging = [(2, Some(lag))].into();
+        });
+    }
+}
+
+#[test]
+fn every_shared_setting_is_compared() {
+    for (flag, values) in [
+        ("dead-after", ["30s", "1m"]),
+        ("recovery", ["manual", "auto"]),
+        ("fsync", ["always", "everysec"]),
+    ] {
+        finds("settings_differ", |s| {
+            for value in values {
+                set(s, flag, value);
+                s.nodes.rotate_left(1);
+            }
+        });
+    }
+}
+
+#[test]
+fn clocks_are_compared_with_each_other_and_the_doctor() {
+    for (offsets, expected) in [
+        ([1_000, 0, 0], ""),
+        ([600, -401, 0], "clocks_apart"),
+        ([1_001; 3], "clocks_apart"),
+        ([-1_001; 3], "clocks_apart"),
+    ] {
+        finds(expected, |s| {
+            for offset in offsets {
+                first(s).time_ms = NOW_MS.saturating_add_signed(offset);
+                s.nodes.rotate_left(1);
+            }
+        });
+    }
+}
+
+#[test]
+fn one_weak_shard_is_reported() {
+    let with_shard = |s: &mut Survey, voters: &[u64]| {
+        let (mut member, mut group) = (s.cluster.members[0].clone(), s.cluster.groups[0].clone());
+        (member.node, group.voters) = (4, voters.to_vec());
+        s.cluster.members.push(member);
+        s.cluster.groups.push(group);
+    };
+    // The nodes 1 and 4 share a zone.
+    finds("", |s| with_shard(s, &[2, 3, 4]));
+    finds("one_zone", |s| with_shard(s, &[1, 2, 3, 4]));
+    finds("few_replicas", |s| with_shard(s, &[2, 3]));
+}
+
+#[test]
+fn latest_error_counts_among_other_lines() {
+    let line = |minutes: u64, level: &str| LogLine {
+        time_ms: NOW_MS - minutes * 60_000,
+        level: level.into(),
+        text: "text".into(),
+    };
+    finds("", |s| first(s).log = vec![line(1, "WARN")]);
+    finds("recent_error", |s| {
+        first(s).log = vec![line(60, "ERROR"), line(2, "ERROR"), line(1, "INFO")];
+    });
+}
+
+#[test]
+fn problems_of_the_last_node_are_found_too() {
+    let sample = "trandb_tls_certificate_expiry_timestamp_seconds";
+    let (soon, late) = (NOW_MS / 1000 + 1, NOW_MS);
+    finds("certificate_expiring", |s| {
+        s.nodes[2].metrics.0 = format!(
+            "{METRICS}{sample}{{listener=\"client\"}} {late}\n{sample}{{listener=\"peer\"}} {soon}\n"
+        );
+    });
+    finds("disk_stalled disk_full", |s| {
+        s.nodes[2].metrics.0 = format!("{METRICS}trandb_disk_full 1\ntrandb_disk_stalled 1\n");
+    });
+    finds("shards_declined", |s| {
+        s.nodes[2].problems = vec![NodeProblem::new("n1", "shards_declined", String::new(), "")];
+    });
+}
+
+#[test]
+fn bundle_has_each_node_and_no_key() {
+    let mut survey = healthy();
+    let mut slow = SlowRequests::default();
+    for path in ["/keys/private", "/keys/private/private/add"] {
+        let mut request = SlowRequest::default();
+        request.path = path.into();
+        slow.requests.push(request);
+    }
+    survey.nodes[2].slow = Some(slow);
+
+    let bytes = bundle::pack(&survey, &examine(&survey)).expect("a bundle");
+    let mut archive = tar::Archive::new(flate2::read::GzDecoder::new(&bytes[..]));
+    let mut files = Vec::new();
+    for entry in archive.entries().expect("an archive").flatten() {
+        files.push(entry.path().expect("a path").display().to_string());
+        let text = std::io::read_to_string(entry).expect("text");
+        assert!(!text.contains("private"), "{text}");
+    }
+    assert_eq!(files.len(), 2 + 3 * 3 + 1, "{files:?}");
+    for file in [
+        "cluster.json",
+        "metrics.txt",
+        "slow.json",
+        "diagnostics.json",
+    ] {
+        assert!(files.contains(&format!("trandb-doctor/3-n3/{file}")));
+    }
 }

@@ -198,3 +198,57 @@ fn leadership_is_transferred() {
         ]
     );
 }
+
+/// A ready cluster with a member in each of these states. The first three vote.
+fn cluster_of(states: &[MemberState]) -> ClusterStatus {
+    let mut status = cluster(true);
+    let first = status.members.remove(0);
+    for (node, state) in (1..).zip(states) {
+        let mut member = first.clone();
+        (member.name, member.node, member.state) = (format!("n{node}"), node, *state);
+        status.members.push(member);
+    }
+    status.groups[0].voters = vec![1, 2, 3];
+    status
+}
+
+#[test]
+fn member_that_is_not_up_fails_the_status_and_holds_no_copy() {
+    use MemberState::{Dead, Left, Silent, Up};
+    let fake = Fake::start();
+    for state in [Up, Silent, Left, Dead] {
+        fake.set_cluster(cluster_of(&[Up, Up, Up, state]));
+        let code = |arguments| trandb_at(&fake.url(), arguments).code;
+        let codes = [
+            code(&["cluster", "status"][..]),
+            code(&["cluster", "remove", "n1"]),
+        ];
+        let expected = if state == Up { [0, 0] } else { [5, 4] };
+        assert_eq!(codes, expected.map(Some), "{state:?}");
+    }
+}
+
+#[test]
+fn shard_with_most_copies_decides_about_a_removal() {
+    let fake = Fake::start();
+    let mut status = cluster_of(&[MemberState::Up; 3]);
+    let mut short = status.groups[0].clone();
+    (short.shard, short.voters) = (Some(1), vec![2, 3]);
+    status.groups.push(short);
+    fake.set_cluster(status);
+    let refused = trandb_at(&fake.url(), &["cluster", "remove", "n1"]).fails_with(4);
+    assert!(refused.contains("2 instead of 3 copies"), "{refused}");
+}
+
+#[test]
+fn empty_shards_need_both_confirmations() {
+    let fake = Fake::start();
+    fake.set_cluster(cluster(true));
+    let recover = ["cluster", "recover", "n1", "--allow-empty", "3,0"];
+    trandb_at(&fake.url(), &recover).fails_with(4);
+    assert_eq!(fake.requests(), ["GET /cluster "]);
+
+    trandb_at(&fake.url(), &[&recover[..], &["--yes"]].concat());
+    let sent = "POST /cluster/recover dead=n1&allow_empty=3&allow_empty=0";
+    assert_eq!(fake.requests().last().map(String::as_str), Some(sent));
+}

@@ -4,6 +4,7 @@
 mod backup;
 mod bank;
 mod cluster;
+mod doctor;
 mod exit_codes;
 mod export;
 mod fake;

@@ -84,7 +84,10 @@ fn unsafe_shrink_removes_nothing() {
 
 #[test]
 fn every_leader_must_confirm_the_move() {
-    let unsettled: [fn(&mut ClusterStatus); 4] = [
+    let unsettled: [fn(&mut ClusterStatus); 6] = [
+        // A removed node is no member, and may still vote.
+        |status| status.groups[1].voters = vec![2, 9],
+        |status| (status.groups[0].shard, status.groups[0].voters) = (None, vec![1, 2]),
         |status| status.groups[1].voters = vec![1, 2],
         |status| status.groups[1].changing = true,
         |status| status.groups[1].ready = false,

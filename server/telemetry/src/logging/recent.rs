@@ -91,10 +91,12 @@ mod tests {
     fn recent_lines_omit_private_data() {
         let lines = kept(|| {
             tracing::warn!(key = "secret", shard = 3, "slow");
+            tracing::error!(prefix = 1, value = 2, token = 3, uri = 4, "failed");
+            tracing::warn!(target: "trandb_telemetry::traces::slow_log", "slow request");
             tracing::debug!("secret");
             tracing::error!(target: "openraft::core", "secret");
         });
-        assert_eq!(lines, ["slow shard=3"]);
+        assert_eq!(lines, ["slow shard=3", "failed"]);
     }
 
     #[test]

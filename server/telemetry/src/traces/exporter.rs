@@ -241,3 +241,35 @@ async fn partial_success(mut response: Response) -> Option<ExportTracePartialSuc
         .ok()?
         .partial_success
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn rate_limits_only_the_traces_that_start_here() {
+        let exporter = Exporter::start(ExporterSettings {
+            // No trace is finished, so nothing is sent.
+            url: Url::parse("http://127.0.0.1:0").expect("a URL"),
+            headers: HeaderMap::new(),
+            rate: 3,
+            node: String::new(),
+        });
+        let exporter = exporter.expect("an exporter");
+        let sampled_of_five = |flags: Option<&str>| {
+            let mut headers = HeaderMap::new();
+            if let Some(flags) = flags {
+                let header = format!("00-{:032x}-{:016x}-{flags}", 1, 1);
+                headers.insert("traceparent", header.parse().expect("a header"));
+            }
+            (0..5).filter_map(|_| exporter.sample(&headers)).count()
+        };
+        tokio::time::sleep(EXPORT_INTERVAL / 2).await;
+        // Unused credit is not saved.
+        for seconds in [1, 3] {
+            tokio::time::sleep(seconds * EXPORT_INTERVAL).await;
+            let callers = [Some("00"), Some("01"), None, Some("01")];
+            assert_eq!(callers.map(sampled_of_five), [0, 5, 3, 5]);
+        }
+    }
+}

@@ -116,3 +116,89 @@ fn summarize(request: &FinishedRequest) -> SlowRequest {
 fn microseconds(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::SystemTime;
+
+    use http::StatusCode;
+    use trandb_trace::Span;
+
+    use super::*;
+    use crate::metrics::RequestLabels;
+
+    const THRESHOLD: Duration = Duration::from_micros(100);
+
+    /// A request that takes `total`. Its stages follow each other, and take 1, 2, 3 microseconds and so on.
+    fn request(total: Duration, stages: &[Stage]) -> FinishedRequest {
+        let span = |stage, parent, start, end| Span {
+            stage,
+            parent,
+            start,
+            end,
+            node: None,
+        };
+        let mut spans = vec![span(Stage::Request, None, Duration::ZERO, total)];
+        let mut end = Duration::ZERO;
+        for (micros, stage) in (1..).zip(stages) {
+            let start = end;
+            end += Duration::from_micros(micros);
+            spans.push(span(*stage, Some(0), start, end));
+        }
+        FinishedRequest {
+            labels: RequestLabels {
+                method: "GET",
+                route: "/keys/{key}",
+            },
+            status: StatusCode::OK,
+            start: SystemTime::UNIX_EPOCH,
+            spans,
+        }
+    }
+
+    fn paths(log: &SlowLog) -> Vec<String> {
+        let requests = log.report().requests.into_iter();
+        requests.map(|request| request.path).collect()
+    }
+
+    #[test]
+    fn stages_add_up_to_the_total() {
+        use Stage::{Body, Consensus, Coordinator, Disk, Lock, Peer, Queue, Shard};
+        let stages = [
+            Body,
+            Queue,
+            Lock,
+            Consensus,
+            Disk,
+            Peer,
+            Coordinator,
+            Shard(0),
+            Lock,
+        ];
+        let slow = summarize(&request(THRESHOLD, &stages));
+        assert_eq!([slow.body_us, slow.queue_us, slow.lock_us], [1, 2, 3 + 9]);
+        assert_eq!([slow.consensus_us, slow.disk_us, slow.peer_us], [4, 5, 6]);
+        assert_eq!([slow.other_us, slow.total_us], [70, 100]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn fast_requests_use_none_of_the_rate() {
+        let log = SlowLog::new(THRESHOLD);
+        let fast = request(THRESHOLD.saturating_sub(Duration::from_nanos(1)), &[]);
+        for (request, path) in [(fast, "fast"), (request(THRESHOLD, &[]), "slow")] {
+            (0..50).for_each(|_| log.offer(&request, path.to_owned(), None));
+        }
+        assert_eq!(paths(&log), ["slow"; 11]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn latest_requests_are_kept_in_order() {
+        let log = SlowLog::new(THRESHOLD);
+        let all: Vec<String> = (0..200).map(|number| number.to_string()).collect();
+        for path in &all {
+            log.offer(&request(THRESHOLD, &[]), path.clone(), None);
+            tokio::time::advance(Duration::from_millis(100)).await;
+        }
+        assert_eq!(paths(&log), all[200 - REQUESTS_MAX..]);
+    }
+}
