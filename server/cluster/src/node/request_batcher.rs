@@ -15,7 +15,10 @@ use tokio::{
     time::Instant,
 };
 use trandb_common::Key;
-use trandb_database::{protocol, task};
+use trandb_database::{
+    protocol::{self, ProtocolVersion},
+    task,
+};
 use trandb_engine::{Batch, Command, Mutation, Reply, Shard, ShardId, TransactionOps, Update};
 
 use super::{
@@ -30,6 +33,35 @@ use crate::{
 
 type Responder = oneshot::Sender<Result<ShardResponse, RequestError>>;
 
+/// The destination of the batches: a [`LeaderClient`], or a test's double of it.
+pub(super) trait Leaders: Send + Sync + 'static {
+    /// See [`LeaderClient::protocol`].
+    fn protocol(&self) -> ProtocolVersion;
+
+    /// See [`LeaderClient::send_to_leader`].
+    fn send_to_leader(
+        &self,
+        shard: ShardId,
+        request: &ShardRequest,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<ShardResponse, RequestError>> + Send;
+}
+
+impl<N: Network> Leaders for LeaderClient<N> {
+    fn protocol(&self) -> ProtocolVersion {
+        Self::protocol(self)
+    }
+
+    fn send_to_leader(
+        &self,
+        shard: ShardId,
+        request: &ShardRequest,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<ShardResponse, RequestError>> + Send {
+        Self::send_to_leader(self, shard, request, deadline)
+    }
+}
+
 /// The queue of a node's requests. Clones share it.
 #[derive(Clone)]
 pub(super) struct RequestBatcher(mpsc::Sender<QueuedRequest>);
@@ -43,7 +75,7 @@ struct QueuedRequest {
 
 impl RequestBatcher {
     /// Creates a batcher with its task, which ends when the batcher is dropped.
-    pub(super) fn spawn<N: Network>(leaders: Arc<LeaderClient<N>>) -> Self {
+    pub(super) fn spawn(leaders: Arc<impl Leaders>) -> Self {
         let (sender, queue) = mpsc::channel(BATCH_QUEUE_MAX);
         task::spawn(run(leaders, queue));
         Self(sender)
@@ -99,7 +131,7 @@ pub(super) fn may_share_batch(request: &ShardRequest) -> bool {
     has_small_reply && Shard::command_bytes(command) <= BATCH_BYTES
 }
 
-async fn run<N: Network>(leaders: Arc<LeaderClient<N>>, mut queue: mpsc::Receiver<QueuedRequest>) {
+async fn run(leaders: Arc<impl Leaders>, mut queue: mpsc::Receiver<QueuedRequest>) {
     while let Some(first) = queue.recv().await {
         // Requests that have arrived with the first one join its batch.
         yield_now().await;
@@ -157,12 +189,12 @@ impl OpenBatch {
         self.responders.push(queued.responder);
     }
 
-    fn spawn<N: Network>(self, leaders: &Arc<LeaderClient<N>>) {
+    fn spawn(self, leaders: &Arc<impl Leaders>) {
         task::spawn(self.send(Arc::clone(leaders)));
     }
 
     /// Sends the requests, and hands each response to its caller. Callers may have given up.
-    async fn send<N: Network>(self, leaders: Arc<LeaderClient<N>>) {
+    async fn send(self, leaders: Arc<impl Leaders>) {
         let Self {
             shard, deadline, ..
         } = self;
@@ -245,6 +277,9 @@ fn split(batch: ShardRequest) -> impl Iterator<Item = ShardRequest> {
     };
     requests.into_iter()
 }
+
+#[cfg(all(test, not(simulation)))]
+mod model_tests;
 
 #[cfg(all(test, not(simulation)))]
 mod tests {

@@ -115,10 +115,11 @@ async fn next_request<S: StateMachine>(
 
 #[cfg(all(test, not(simulation)))]
 mod tests {
-    use std::sync::Arc;
+    use std::sync::{Arc, Mutex};
 
     use bytes::Bytes;
     use openraft::{EntryPayload, storage::RaftLogStorage as _};
+    use proptest::{collection::vec, prelude::*, sample::select};
     use trandb_common::Key;
     use trandb_engine::{AttemptId, Command, Condition, Decision, Finalize, LogTime, Shard};
 
@@ -129,7 +130,7 @@ mod tests {
             replica_client::LocalReplica,
             rpc::AppendResponseOf,
             state_machine_store::StateMachineStore,
-            types::{EntryOf, Proposal, VoteOf, log_id},
+            types::{EntryOf, LogId, Proposal, VoteOf, log_id},
         },
         *,
     };
@@ -149,23 +150,14 @@ mod tests {
         }
     }
 
-    /// Sends `command` twice, and returns the time between the requests.
-    async fn delay_after(command: Command, is_committed: bool) -> Duration {
-        let (id, follower) = (ReplicaId::first(NodeId(1)), ReplicaId::first(NodeId(2)));
-        let entry = EntryOf::<Shard> {
-            log_id: log_id(LogPosition { term: 1, index: 0 }),
-            payload: EntryPayload::Normal(Proposal(Arc::new(command))),
-        };
-        let mut log = Log::new(usize::MAX, usize::MAX);
-        log.replay_entry(entry.clone()).expect("the first entry");
-        let committed = is_committed.then_some(entry.log_id);
-        log.save_committed(committed).await.expect("in memory");
-        let peer = ReplicaClient {
+    fn client<T>(log: Log<Shard>, transport: T) -> ReplicaClient<Shard, T> {
+        let follower = ReplicaId::first(NodeId(2));
+        ReplicaClient {
             local: Arc::new(LocalReplica {
-                transport: Arc::new(Follower),
+                transport: Arc::new(transport),
                 group: GroupId::MEMBERS,
                 epoch: Epoch::FIRST,
-                id,
+                id: ReplicaId::first(NodeId(1)),
                 log,
                 state_machine: StateMachineStore::new(Shard::new(1)),
                 snapshot_permits: SnapshotPermits::default(),
@@ -178,9 +170,38 @@ mod tests {
                 addr: String::new(),
             },
             snapshot_permit: None,
+        }
+    }
+
+    fn delete() -> Command {
+        Command::Delete {
+            key: Key::new("k").expect("legal"),
+            condition: Condition::default(),
+        }
+    }
+
+    fn finalize() -> Command {
+        Command::Finalize(Finalize {
+            attempt: AttemptId(1),
+            decision: Decision::Abort,
+            expires: LogTime(9),
+            now: LogTime(1),
+        })
+    }
+
+    /// Sends `command` twice, and returns the time between the requests.
+    async fn delay_after(command: Command, is_committed: bool) -> Duration {
+        let entry = EntryOf::<Shard> {
+            log_id: log_id(LogPosition { term: 1, index: 0 }),
+            payload: EntryPayload::Normal(Proposal(Arc::new(command))),
         };
+        let mut log = Log::new(usize::MAX, usize::MAX);
+        log.replay_entry(entry.clone()).expect("the first entry");
+        let committed = is_committed.then_some(entry.log_id);
+        log.save_committed(committed).await.expect("in memory");
+        let peer = client(log, Follower);
         let request = AppendRequest::<Shard> {
-            vote: VoteOf::new_committed(1, id),
+            vote: VoteOf::new_committed(1, peer.local.id),
             prev_log_id: None,
             entries: vec![entry],
             leader_commit: None,
@@ -193,18 +214,184 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_an_unneeded_follower_trails() {
-        let delete = Command::Delete {
-            key: Key::new("k").expect("legal"),
-            condition: Condition::default(),
+        assert_eq!(delay_after(delete(), true).await, TRAILING_DELAY);
+        assert_eq!(delay_after(delete(), false).await, Duration::ZERO);
+        assert_eq!(delay_after(finalize(), true).await, Duration::ZERO);
+    }
+
+    #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+    enum EntryKind {
+        Write,
+        ReleaseOfLocks,
+        NewLeader,
+    }
+
+    /// The time at which a majority commits the last entry of a request.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+    enum Commit {
+        BeforeRequest,
+        BeforeResponse,
+        AfterResponse,
+    }
+
+    /// One request and its response.
+    #[derive(Debug, Clone)]
+    struct Exchange {
+        entries: Vec<EntryKind>,
+        /// Whether the leader has a further entry when it builds the request.
+        is_behind: bool,
+        commit: Commit,
+        round_trip: Duration,
+    }
+
+    impl Exchange {
+        /// The model: whether the request after this one waits.
+        fn trails(&self) -> bool {
+            !self.entries.is_empty()
+                && self.entries.iter().all(|kind| *kind == EntryKind::Write)
+                && !self.is_behind
+                && self.commit != Commit::AfterResponse
+        }
+    }
+
+    /// Plays the leader's log and the follower, and records when each request is built and sent.
+    struct Script {
+        exchanges: Vec<Exchange>,
+        log: Log<Shard>,
+        times: Mutex<Vec<(Instant, Option<Instant>)>>,
+    }
+
+    impl Script {
+        /// The number of entries in the first `count` requests.
+        fn entries_in(&self, count: usize) -> u64 {
+            let exchanges = self.exchanges[..count].iter();
+            exchanges.map(|sent| sent.entries.len() as u64).sum()
+        }
+
+        fn append(&self, index: u64, kind: EntryKind) -> EntryOf<Shard> {
+            let entry = EntryOf::<Shard> {
+                log_id: log_id(LogPosition { term: 1, index }),
+                payload: match kind {
+                    EntryKind::Write => EntryPayload::Normal(Proposal(Arc::new(delete()))),
+                    EntryKind::ReleaseOfLocks => {
+                        EntryPayload::Normal(Proposal(Arc::new(finalize())))
+                    }
+                    EntryKind::NewLeader => EntryPayload::Blank,
+                },
+            };
+            self.log.truncate_from(index);
+            self.log.replay_entry(entry.clone()).expect("no gap");
+            entry
+        }
+
+        async fn commit(&self, entries: u64) {
+            let saved = self.log.clone().save_committed(last_of(entries)).await;
+            saved.expect("in memory");
+        }
+
+        async fn build_request(&self, number: usize) -> AppendRequest<Shard> {
+            if number > 0 && self.exchanges[number - 1].entries.is_empty() {
+                // Too late to replace the empty request, and in time for its response.
+                sleep(EMPTY_APPEND_DELAY + Duration::from_millis(1)).await;
+            }
+            self.times.lock().unwrap().push((Instant::now(), None));
+            let exchange = &self.exchanges[number];
+            let (first, end) = (self.entries_in(number), self.entries_in(number + 1));
+            self.log.truncate_from(first);
+            let entries = (first..).zip(&exchange.entries);
+            let entries = entries
+                .map(|(index, kind)| self.append(index, *kind))
+                .collect();
+            if exchange.is_behind {
+                self.append(end, EntryKind::Write);
+            }
+            let is_committed = exchange.commit == Commit::BeforeRequest;
+            self.commit(end.saturating_sub((!is_committed).into()))
+                .await;
+            AppendRequest::<Shard> {
+                vote: VoteOf::new_committed(1, ReplicaId::first(NodeId(1))),
+                prev_log_id: last_of(first),
+                entries,
+                leader_commit: None,
+            }
+        }
+    }
+
+    fn last_of(entries: u64) -> Option<LogId> {
+        let index = entries.checked_sub(1)?;
+        Some(log_id(LogPosition { term: 1, index }))
+    }
+
+    impl Transport for Script {
+        async fn call(&self, _: &Address, _: Request, _: Instant) -> Result<Bytes, TransportError> {
+            let number = self.times.lock().unwrap().len() - 1;
+            self.times.lock().unwrap()[number].1 = Some(Instant::now());
+            let (exchange, end) = (&self.exchanges[number], self.entries_in(number + 1));
+            sleep(exchange.round_trip).await;
+            // A follower is not behind for the entries that arrive during its request.
+            self.append(end, EntryKind::Write);
+            if exchange.commit == Commit::BeforeResponse {
+                self.commit(end).await;
+            }
+            Ok(encode(&AppendResponseOf::<Shard>::Success))
+        }
+    }
+
+    async fn check_exchanges(exchanges: Vec<Exchange>) {
+        let mut expected = Vec::new();
+        let mut now = Instant::now();
+        for exchange in &exchanges {
+            let sent_at = now + EMPTY_APPEND_DELAY * exchange.entries.is_empty().into();
+            // A request is built after the delay, so that it carries the entries of that time.
+            expected.push((now, Some(sent_at)));
+            now = sent_at + exchange.round_trip + TRAILING_DELAY * exchange.trails().into();
+        }
+        let (count, log) = (exchanges.len(), Log::new(usize::MAX, usize::MAX));
+        let script = Script {
+            exchanges,
+            log: log.clone(),
+            times: Mutex::default(),
         };
-        let finalize = Command::Finalize(Finalize {
-            attempt: AttemptId(1),
-            decision: Decision::Abort,
-            expires: LogTime(9),
-            now: LogTime(1),
-        });
-        assert_eq!(delay_after(delete.clone(), true).await, TRAILING_DELAY);
-        assert_eq!(delay_after(delete, false).await, Duration::ZERO);
-        assert_eq!(delay_after(finalize, true).await, Duration::ZERO);
+        let peer = client(log, script);
+        let script = &*peer.local.transport;
+        let requests = stream::iter(0..count).then(|number| script.build_request(number));
+        let responses = send_appends(&peer, Box::pin(requests.chain(stream::pending())));
+        assert_eq!(responses.take(count).count().await, count);
+        assert_eq!(*script.times.lock().unwrap(), expected);
+    }
+
+    fn exchanges() -> impl Strategy<Value = Exchange> {
+        let kind = prop_oneof![
+            6 => Just(EntryKind::Write),
+            1 => Just(EntryKind::ReleaseOfLocks),
+            1 => Just(EntryKind::NewLeader),
+        ];
+        let commits = [
+            Commit::BeforeRequest,
+            Commit::BeforeResponse,
+            Commit::AfterResponse,
+        ];
+        (
+            vec(kind, 0..4),
+            prop::bool::weighted(0.2),
+            select(commits.to_vec()),
+            1..15_u64,
+        )
+            .prop_map(|(entries, is_behind, commit, round_trip_ms)| Exchange {
+                entries,
+                is_behind,
+                commit,
+                round_trip: Duration::from_millis(round_trip_ms),
+            })
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(64))]
+
+        #[test]
+        fn requests_are_built_and_sent_as_in_the_model(exchanges in vec(exchanges(), 1..16)) {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+            runtime.expect("a runtime").block_on(check_exchanges(exchanges));
+        }
     }
 }

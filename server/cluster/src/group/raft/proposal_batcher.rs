@@ -6,8 +6,8 @@
 
 use std::{iter, time::Duration};
 
-use futures_util::{Stream, StreamExt as _};
-use openraft::{AsyncRuntime as _, errors::Fatal, raft::WriteResult};
+use futures_util::StreamExt as _;
+use openraft::{AsyncRuntime as _, base::BoxStream, errors::Fatal, raft::WriteResult};
 use tokio::{
     sync::{mpsc, oneshot},
     task::yield_now,
@@ -30,12 +30,33 @@ const IN_FLIGHT_WAIT_MAX: Duration = Duration::from_millis(20);
 type Responder<S> = oneshot::Sender<WriteResult<TypeConfig<S>>>;
 type Queued<S> = (Proposal<<S as StateMachine>::Command>, Responder<S>);
 
+/// The results of a batch, in the order of its proposals.
+type Results<S> = BoxStream<'static, Result<WriteResult<TypeConfig<S>>, Fatal<TypeConfig<S>>>>;
+
+/// The destination of the batches: [`Raft`], or a test's double of it.
+pub(super) trait BatchWriter<S: StateMachine>: Send + Sync + 'static {
+    /// Proposes a batch. Fails if the replica has stopped.
+    fn write_batch(
+        &self,
+        proposals: Vec<Proposal<S::Command>>,
+    ) -> impl Future<Output = Result<Results<S>, Fatal<TypeConfig<S>>>> + Send;
+}
+
+impl<S: StateMachine> BatchWriter<S> for Raft<S> {
+    fn write_batch(
+        &self,
+        proposals: Vec<Proposal<S::Command>>,
+    ) -> impl Future<Output = Result<Results<S>, Fatal<TypeConfig<S>>>> + Send {
+        self.client_write_many(proposals)
+    }
+}
+
 /// The queue of a replica's proposals.
 pub(super) struct ProposalBatcher<S: StateMachine>(mpsc::Sender<Queued<S>>);
 
 impl<S: StateMachine> ProposalBatcher<S> {
     /// Creates a batcher with its task, which ends when the batcher is dropped.
-    pub(super) fn spawn(raft: Raft<S>) -> Self {
+    pub(super) fn spawn(raft: impl BatchWriter<S>) -> Self {
         let (sender, queue) = mpsc::channel(PROPOSALS_MAX);
         Runtime::spawn(run::<S>(raft, queue));
         Self(sender)
@@ -52,13 +73,13 @@ impl<S: StateMachine> ProposalBatcher<S> {
     }
 }
 
-async fn run<S: StateMachine>(raft: Raft<S>, mut queue: mpsc::Receiver<Queued<S>>) {
+async fn run<S: StateMachine>(raft: impl BatchWriter<S>, mut queue: mpsc::Receiver<Queued<S>>) {
     while let Some(first) = queue.recv().await {
         // Requests that have arrived with the first one join its batch.
         yield_now().await;
         let batch = iter::once(first).chain(iter::from_fn(|| queue.try_recv().ok()));
         let (proposals, responders): (Vec<_>, _) = batch.take(PROPOSALS_MAX).unzip();
-        let Ok(results) = raft.client_write_many(proposals).await else {
+        let Ok(results) = raft.write_batch(proposals).await else {
             return;
         };
         let responded = Runtime::spawn(respond::<S>(results, responders));
@@ -66,15 +87,158 @@ async fn run<S: StateMachine>(raft: Raft<S>, mut queue: mpsc::Receiver<Queued<S>
     }
 }
 
-async fn respond<S: StateMachine>(
-    mut results: impl Stream<Item = Result<WriteResult<TypeConfig<S>>, Fatal<TypeConfig<S>>>> + Unpin,
-    responders: Vec<Responder<S>>,
-) {
+async fn respond<S: StateMachine>(mut results: Results<S>, responders: Vec<Responder<S>>) {
     for responder in responders {
         let Some(Ok(result)) = results.next().await else {
             return;
         };
         // The proposer may have given up.
         let _ = responder.send(result);
+    }
+}
+
+#[cfg(all(test, not(simulation)))]
+mod tests {
+    use std::sync::{Arc, Mutex};
+
+    use futures_util::stream;
+    use openraft::raft::WriteResponse;
+    use proptest::{collection::vec, prelude::*};
+    use tokio::{
+        runtime,
+        time::{Instant, sleep, sleep_until},
+    };
+    use trandb_engine::{Command, LogTime, Shard};
+
+    use super::{super::types::log_id, *};
+    use crate::group::LogPosition;
+
+    /// The time of a batch, and the numbers of its proposals.
+    type Batch = (Instant, Vec<u64>);
+
+    /// Commits each batch after the next of `latencies`, and stops after the last of them. A proposal's number
+    /// becomes its index.
+    struct ScriptedRaft {
+        latencies: Vec<Duration>,
+        batches: Mutex<Vec<Batch>>,
+    }
+
+    impl BatchWriter<Shard> for Arc<ScriptedRaft> {
+        async fn write_batch(
+            &self,
+            proposals: Vec<Proposal<Command>>,
+        ) -> Result<Results<Shard>, Fatal<TypeConfig<Shard>>> {
+            let number = |proposal: &Proposal<Command>| proposal.0.time().expect("a number").0;
+            let numbers: Vec<u64> = proposals.iter().map(number).collect();
+            let mut batches = self.batches.lock().unwrap();
+            let committed_at =
+                Instant::now() + *self.latencies.get(batches.len()).ok_or(Fatal::Stopped)?;
+            batches.push((Instant::now(), numbers.clone()));
+            Ok(Box::pin(stream::iter(numbers).then(
+                move |index| async move {
+                    sleep_until(committed_at).await;
+                    Ok(Ok(WriteResponse {
+                        log_id: log_id(LogPosition { term: 1, index }),
+                        response: None,
+                    }))
+                },
+            )))
+        }
+    }
+
+    fn start(latencies: Vec<Duration>) -> (Arc<ScriptedRaft>, Arc<ProposalBatcher<Shard>>) {
+        let batches = Mutex::default();
+        let raft = Arc::new(ScriptedRaft { latencies, batches });
+        (Arc::clone(&raft), Arc::new(ProposalBatcher::spawn(raft)))
+    }
+
+    /// Proposes `number`. Returns the index in its result, and the time of that result.
+    async fn write(batcher: Arc<ProposalBatcher<Shard>>, number: u64) -> Option<(u64, Instant)> {
+        let now = LogTime(number);
+        let command = Command::LogChanges { expires: now, now };
+        let written = batcher.write(Proposal(Arc::new(command))).await?;
+        Some((written.expect("a leader").log_id.index(), Instant::now()))
+    }
+
+    /// The model: a batch has all waiting proposals, and leaves once the previous one is committed or overdue.
+    fn expected_batches(arrivals: &[Instant], latencies: &[Duration]) -> Vec<Batch> {
+        let mut batches = Vec::<Batch>::new();
+        for (number, &arrival) in (0..).zip(arrivals) {
+            let count = batches.len();
+            match batches.last_mut() {
+                Some((sent_at, numbers)) if arrival <= *sent_at => numbers.push(number),
+                Some(&mut (sent_at, _)) => {
+                    let free_at = sent_at + latencies[count - 1].min(IN_FLIGHT_WAIT_MAX);
+                    batches.push((arrival.max(free_at), vec![number]));
+                }
+                None => batches.push((arrival, vec![number])),
+            }
+        }
+        batches
+    }
+
+    /// Each proposer is the pause before it, and whether it gives up after a millisecond.
+    async fn check_proposers(proposers: &[(Duration, bool)], latencies: &[Duration]) {
+        let (raft, batcher) = start(latencies.to_vec());
+        let (mut arrivals, mut results) = (Vec::new(), Vec::new());
+        for (number, &(pause, gives_up)) in (0..).zip(proposers) {
+            if !pause.is_zero() {
+                sleep(pause).await;
+            }
+            arrivals.push(Instant::now());
+            let patience = Duration::from_millis(if gives_up { 1 } else { 100_000 });
+            let result = tokio::spawn(timeout(patience, write(Arc::clone(&batcher), number)));
+            results.push((!gives_up).then_some(result));
+        }
+        sleep(Duration::from_secs(1)).await;
+        let expected = expected_batches(&arrivals, latencies);
+        assert_eq!(*raft.batches.lock().unwrap(), expected);
+        let mut results = results.into_iter();
+        for ((sent_at, numbers), &latency) in expected.into_iter().zip(latencies) {
+            for (number, result) in numbers.into_iter().zip(&mut results) {
+                if let Some(result) = result {
+                    assert_eq!(result.await.unwrap(), Ok(Some((number, sent_at + latency))));
+                }
+            }
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(64))]
+
+        #[test]
+        fn batches_and_results_follow_the_model(
+            proposers in vec(
+                (prop_oneof![Just(0), 1..4_u64, 1..30_u64].prop_map(Duration::from_millis), prop::bool::weighted(0.2)),
+                1..30,
+            ),
+            latencies in vec(prop_oneof![1..25_u64, 1..25_u64, Just(10_000)].prop_map(Duration::from_millis), 30),
+        ) {
+            let runtime = runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+            runtime.expect("a runtime").block_on(check_proposers(&proposers, &latencies));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn proposals_beyond_the_queue_wait_for_a_later_batch() {
+        let (raft, batcher) = start(vec![Duration::from_millis(1); 100]);
+        let numbers = 0..2 * PROPOSALS_MAX as u64;
+        let spawn = |number| tokio::spawn(write(Arc::clone(&batcher), number));
+        let results: Vec<_> = numbers.clone().map(spawn).collect();
+        for (number, result) in numbers.zip(results) {
+            assert_eq!(result.await.unwrap().expect("written").0, number);
+        }
+        let batches = raft.batches.lock().unwrap();
+        let longest = batches.iter().map(|(_, numbers)| numbers.len()).max();
+        assert_eq!(longest, Some(PROPOSALS_MAX));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn stopped_replica_ends_all_later_proposals() {
+        let (_, batcher) = start(vec![Duration::from_millis(1)]);
+        for number in 0..3 {
+            let written = write(Arc::clone(&batcher), number).await;
+            assert_eq!(written.is_some(), number == 0);
+        }
     }
 }
