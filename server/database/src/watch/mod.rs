@@ -13,6 +13,8 @@
 mod event;
 mod feed;
 mod logs;
+#[cfg(all(test, not(shuttle), not(simulation)))]
+mod pacing_tests;
 mod selection;
 mod topics;
 mod watcher;
