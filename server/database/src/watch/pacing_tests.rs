@@ -41,7 +41,7 @@ struct OneShard {
 impl OneShard {
     fn apply(&self, command: &Command) -> Reply {
         self.changed.notify_waiters();
-        self.shard.lock().unwrap().apply(command)
+        self.shard.lock().expect("no panic").apply(command)
     }
 }
 
@@ -51,7 +51,7 @@ impl Shards for OneShard {
     }
 
     async fn read(&self, _: ShardId, key: &Key, _: Instant) -> Result<ReadReply, ShardError> {
-        Ok(self.shard.lock().unwrap().read(key))
+        Ok(self.shard.lock().expect("no panic").read(key))
     }
 
     async fn execute(
@@ -64,7 +64,7 @@ impl Shards for OneShard {
     }
 
     async fn query(&self, _: ShardId, query: &Query, _: Instant) -> Result<QueryReply, ShardError> {
-        Ok(self.shard.lock().unwrap().query(query))
+        Ok(self.shard.lock().expect("no panic").query(query))
     }
 
     fn changes_logged(&self, _: ShardId) -> impl Future<Output = ()> + Send {
@@ -105,10 +105,10 @@ async fn receive(
     deliveries: Arc<Mutex<Vec<Delivery>>>,
 ) -> (usize, Watcher<OneShard>) {
     while writes > 0 {
-        let text = String::from_utf8(watcher.next().await.expect("a running feed")).unwrap();
+        let text = String::from_utf8(watcher.next().await.expect("a running feed")).expect("text");
         assert!(text.starts_with("data: "), "a heartbeat came first: {text}");
         writes -= text.matches("\n\n").count();
-        deliveries.lock().unwrap().push(Delivery {
+        deliveries.lock().expect("no panic").push(Delivery {
             at: Instant::now(),
             topic,
             bytes: text.len(),
@@ -154,7 +154,7 @@ async fn check_loads(loads: &[Load]) {
         for task in tasks {
             watchers.push(task.await.expect("all events"));
         }
-        let deliveries = deliveries.lock().unwrap();
+        let deliveries = deliveries.lock().expect("no panic");
         check_pace(written_at, &deliveries);
         check_turns(loads, &deliveries);
     }
@@ -162,7 +162,7 @@ async fn check_loads(loads: &[Load]) {
 
 /// Checks that deliveries are neither faster nor slower than their cost, and that they are full.
 fn check_pace(written_at: Instant, deliveries: &[Delivery]) {
-    let byte_cost = |delivery: &Delivery| BYTE_COST * u32::try_from(delivery.bytes).unwrap();
+    let byte_cost = |delivery: &Delivery| BYTE_COST * u32::try_from(delivery.bytes).expect("small");
     let mut paid_at = written_at;
     for (number, delivery) in deliveries.iter().enumerate() {
         let burst = &deliveries[number.saturating_sub(BURST_DELIVERIES)..number];

@@ -294,7 +294,10 @@ mod tests {
                 // Too late to replace the empty request, and in time for its response.
                 sleep(EMPTY_APPEND_DELAY + Duration::from_millis(1)).await;
             }
-            self.times.lock().unwrap().push((Instant::now(), None));
+            self.times
+                .lock()
+                .expect("no panic")
+                .push((Instant::now(), None));
             let exchange = &self.exchanges[number];
             let (first, end) = (self.entries_in(number), self.entries_in(number + 1));
             self.log.truncate_from(first);
@@ -324,8 +327,8 @@ mod tests {
 
     impl Transport for Script {
         async fn call(&self, _: &Address, _: Request, _: Instant) -> Result<Bytes, TransportError> {
-            let number = self.times.lock().unwrap().len() - 1;
-            self.times.lock().unwrap()[number].1 = Some(Instant::now());
+            let number = self.times.lock().expect("no panic").len() - 1;
+            self.times.lock().expect("no panic")[number].1 = Some(Instant::now());
             let (exchange, end) = (&self.exchanges[number], self.entries_in(number + 1));
             sleep(exchange.round_trip).await;
             // A follower is not behind for the entries that arrive during its request.
@@ -357,7 +360,7 @@ mod tests {
         let requests = stream::iter(0..count).then(|number| script.build_request(number));
         let responses = send_appends(&peer, Box::pin(requests.chain(stream::pending())));
         assert_eq!(responses.take(count).count().await, count);
-        assert_eq!(*script.times.lock().unwrap(), expected);
+        assert_eq!(*script.times.lock().expect("no panic"), expected);
     }
 
     fn exchanges() -> impl Strategy<Value = Exchange> {

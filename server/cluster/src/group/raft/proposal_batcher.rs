@@ -130,7 +130,7 @@ mod tests {
         ) -> Result<Results<Shard>, Fatal<TypeConfig<Shard>>> {
             let number = |proposal: &Proposal<Command>| proposal.0.time().expect("a number").0;
             let numbers: Vec<u64> = proposals.iter().map(number).collect();
-            let mut batches = self.batches.lock().unwrap();
+            let mut batches = self.batches.lock().expect("no panic");
             let committed_at =
                 Instant::now() + *self.latencies.get(batches.len()).ok_or(Fatal::Stopped)?;
             batches.push((Instant::now(), numbers.clone()));
@@ -192,12 +192,15 @@ mod tests {
         }
         sleep(Duration::from_secs(1)).await;
         let expected = expected_batches(&arrivals, latencies);
-        assert_eq!(*raft.batches.lock().unwrap(), expected);
+        assert_eq!(*raft.batches.lock().expect("no panic"), expected);
         let mut results = results.into_iter();
         for ((sent_at, numbers), &latency) in expected.into_iter().zip(latencies) {
             for (number, result) in numbers.into_iter().zip(&mut results) {
                 if let Some(result) = result {
-                    assert_eq!(result.await.unwrap(), Ok(Some((number, sent_at + latency))));
+                    assert_eq!(
+                        result.await.expect("no panic"),
+                        Ok(Some((number, sent_at + latency)))
+                    );
                 }
             }
         }
@@ -226,9 +229,9 @@ mod tests {
         let spawn = |number| tokio::spawn(write(Arc::clone(&batcher), number));
         let results: Vec<_> = numbers.clone().map(spawn).collect();
         for (number, result) in numbers.zip(results) {
-            assert_eq!(result.await.unwrap().expect("written").0, number);
+            assert_eq!(result.await.expect("no panic").expect("written").0, number);
         }
-        let batches = raft.batches.lock().unwrap();
+        let batches = raft.batches.lock().expect("no panic");
         let longest = batches.iter().map(|(_, numbers)| numbers.len()).max();
         assert_eq!(longest, Some(PROPOSALS_MAX));
     }

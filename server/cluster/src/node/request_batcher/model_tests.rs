@@ -121,7 +121,7 @@ impl Leaders for ScriptedLeaders {
         let members = members(request);
         let is_batch = request.added_in().is_some();
         assert_eq!(is_batch, members.len() > 1, "one request is no batch");
-        self.messages.lock().unwrap().push(Message {
+        self.messages.lock().expect("no panic").push(Message {
             members: members.clone(),
             shard,
             sent_at: Instant::now(),
@@ -131,7 +131,7 @@ impl Leaders for ScriptedLeaders {
         if request.is_command() {
             let refusal = |number: &usize| self.calls[*number].refusal.clone();
             members.iter().find_map(refusal).map_or(Ok(()), Err)?;
-            self.applied.lock().unwrap().extend(&members);
+            self.applied.lock().expect("no panic").extend(&members);
         }
         let first = self.calls[members[0]].result_alone(members[0])?;
         let members = members.into_iter();
@@ -217,11 +217,11 @@ async fn check_turns(protocol: ProtocolVersion, turns: &[Vec<Call>]) {
             writes.push(number);
         }
     }
-    let mut applied = leaders.applied.lock().unwrap().clone();
+    let mut applied = leaders.applied.lock().expect("no panic").clone();
     applied.sort_unstable();
     assert_eq!(applied, writes, "each write takes effect once");
 
-    let mut messages = leaders.messages.lock().unwrap().clone();
+    let mut messages = leaders.messages.lock().expect("no panic").clone();
     for batch in &expected {
         let sent = messages.iter().position(|message| message == batch);
         messages.remove(sent.unwrap_or_else(|| panic!("{batch:?} is not in {messages:?}")));
@@ -269,7 +269,9 @@ proptest! {
 /// The runtime never runs, so the queue fills. Its end then drops the queued requests.
 #[test]
 fn full_queue_refuses_and_dropped_commands_are_unknown() {
-    let runtime = runtime::Builder::new_current_thread().build().unwrap();
+    let runtime = runtime::Builder::new_current_thread()
+        .build()
+        .expect("a runtime");
     let batcher = {
         let _context = runtime.enter();
         RequestBatcher::spawn(ScriptedLeaders::new(protocol::BATCHES, Vec::new()))
