@@ -19,6 +19,7 @@ mod history;
 mod import_lines;
 mod key;
 mod key_operations;
+mod late_service;
 mod linearizability;
 mod peer_frames;
 mod precondition;
@@ -31,16 +32,17 @@ mod transactions;
 use std::{future::Future, num::NonZeroU16, sync::Arc, time::Duration};
 
 use trandb_common::wire::Limits;
-use trandb_server::{App, Database, LocalShards, http::Settings, memory::MemoryBudget};
+use trandb_server::{App, Database, LocalShards, Shards, http::Settings, memory::MemoryBudget};
 
 pub use self::{
     client_answer::client_answer,
     configuration::configuration,
-    connection_bytes::connection_bytes,
+    connection_bytes::{compare_paths, connection_bytes},
     history::{history_edn, history_json, history_log},
     import_lines::import_lines,
     key::{key_body, key_path},
     key_operations::key_operations,
+    late_service::PendingCounts,
     linearizability::linearizability,
     peer_frames::peer_frames,
     precondition::version_and_etag,
@@ -96,13 +98,18 @@ fn run<T>(future: impl Future<Output = T>) -> T {
 /// Creates an empty server with a memory limit.
 fn app(shards: NonZeroU16, memory_bytes_max: u64) -> App<LocalShards> {
     let memory = Arc::new(MemoryBudget::new(memory_bytes_max));
+    app_over(LocalShards::new(shards, EPOCH, memory), memory_bytes_max)
+}
+
+fn app_over<S: Shards>(shards: S, memory_bytes_max: u64) -> App<S> {
     let settings = Settings {
         limits: Limits::new(memory_bytes_max, IN_FLIGHT_BYTES_MAX, CONNECTIONS_MAX),
         body_timeout: BODY_TIMEOUT,
     };
+    App::new(database(shards), settings)
+}
+
+fn database<S: Shards>(shards: S) -> Database<S> {
     let source = trandb_server::transactions::TransactionContext::new(EPOCH, 0);
-    App::new(
-        Database::new(LocalShards::new(shards, EPOCH, memory), source),
-        settings,
-    )
+    Database::new(shards, source)
 }

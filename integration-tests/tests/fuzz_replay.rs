@@ -12,6 +12,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use fastrand::Rng;
+
+use self::fuzz::PendingCounts;
+
 /// Minimum size of a corpus. Fewer inputs mean a fuzzer that never ran, or a wrong path.
 const INPUTS_MIN: usize = 10;
 
@@ -93,4 +97,97 @@ replays! {
     transaction_body
     transactions
     version_and_etag
+}
+
+/// Asserts that the fast path has waited for reads, writes and syncs, and for failures among them.
+fn assert_all_kinds_pending(counts: &[PendingCounts]) {
+    assert!(counts.iter().any(|count| count.reads > 0), "{counts:?}");
+    assert!(counts.iter().any(|count| count.writes > 0), "{counts:?}");
+    for on_disk in [false, true] {
+        let has_failure =
+            |count: &PendingCounts| count.failures > 0 && (count.syncs > 0) == on_disk;
+        assert!(counts.iter().any(has_failure), "{counts:?}");
+    }
+}
+
+#[test]
+fn stored_inputs_reach_pending_responses() {
+    let paths = inputs("corpus", "connection_bytes");
+    let inputs = paths.iter().map(|path| fs::read(path).expect("an input"));
+    let with_scenario = inputs.filter(|input| input.starts_with(b"\xfc"));
+    let counts: Vec<_> = with_scenario
+        .map(|input| fuzz::compare_paths(&input))
+        .collect();
+    assert_all_kinds_pending(&counts);
+}
+
+#[test]
+fn pending_responses_equal_those_of_hyper() {
+    let mut rng = Rng::with_seed(1);
+    let mut counts = Vec::new();
+    for client in b"01234".repeat(12) {
+        for shards in *b"01" {
+            let input = draw_connection(&mut rng, shards, client);
+            println!("{}", input.escape_ascii());
+            counts.push(fuzz::compare_paths(&input));
+        }
+    }
+    assert_all_kinds_pending(&counts);
+    let has_waited = |count: &&PendingCounts| **count != PendingCounts::default();
+    assert!(counts.iter().filter(has_waited).count() > counts.len() / 2);
+}
+
+/// Draws an input of `connection_bytes`: the answers of the shards, and requests with splits and pauses.
+fn draw_connection(rng: &mut Rng, shards: u8, client: u8) -> Vec<u8> {
+    let mut input = vec![0xfc, shards, client];
+    for _ in 0..rng.usize(1..8) {
+        input.push(match rng.u8(..6) {
+            0 => rng.u8(b'@'..=b'G'),
+            1 => rng.u8(b'H'..=b'_'),
+            _ => rng.u8(b'0'..=b'7'),
+        });
+    }
+    input.push(b'\n');
+    for _ in 0..rng.usize(1..12) {
+        let mut request = draw_request(rng).into_bytes();
+        if rng.u8(..3) == 0 {
+            let at = if rng.bool() {
+                0
+            } else {
+                rng.usize(..request.len())
+            };
+            request.insert(at, rng.u8(0xfd..=0xfe));
+        }
+        input.extend(request);
+    }
+    input
+}
+
+fn draw_request(rng: &mut Rng) -> String {
+    let key = if rng.u8(..4) == 0 { "b%20" } else { "a" };
+    let (method, action, body) = match rng.u8(..16) {
+        0..6 => ("GET", "", None),
+        6..9 => ("PUT", "", Some(rng.u8(..).to_string())),
+        // Around the largest value that the fast path copies, and beyond its write buffer.
+        9 => (
+            "PUT",
+            "",
+            rng.choice([7_168, 7_169, 17_000])
+                .map(|bytes| "x".repeat(bytes)),
+        ),
+        10..13 => ("POST", "/add", rng.bool().then(|| "-3".to_owned())),
+        13 => ("POST", "/append", Some("x".to_owned())),
+        _ => ("DELETE", "", None),
+    };
+    let header = match rng.u8(..16) {
+        0..3 => "connection: keep-alive\r\n",
+        3..6 if method != "GET" => "ttl: 9\r\n",
+        6 => "if-none-match: *\r\n",
+        _ => "",
+    };
+    let end = body.map_or_else(
+        || "\r\n".to_owned(),
+        |body| format!("content-length: {}\r\n\r\n{body}", body.len()),
+    );
+    format!("{method} /keys/{key}{action} HTTP/1.1\r\nhost: h\r\n{header}{end}")
 }
