@@ -1,4 +1,5 @@
-//! Commands of each layer. Builds run first and do not count towards a layer's time.
+//! Commands of each layer. Builds run first and do not count towards a layer's time, except in the layers that
+//! are a single recipe.
 
 use std::{
     fmt::Write as _,
@@ -20,7 +21,7 @@ use crate::{
     SoakRun,
     child_process::{self, ChildExit, POLL_INTERVAL},
     fuzz_stats::FuzzStats,
-    report::{Finding, LayerResult},
+    report::{Finding, LayerResult, Tally},
     scenarios::{ScenarioLayer, run_scenarios},
     time_budget::{Layer, seconds_per_part},
 };
@@ -122,51 +123,66 @@ impl CommandResult {
     }
 }
 
-/// Builds what the layer needs.
+/// Checks that the machine has what the layer needs.
+fn check_tools(soak: &SoakRun, layer: Layer) -> Result<(), String> {
+    let needs = |what: &str, probe: &str| {
+        let limit = Duration::from_mins(1);
+        let result = ShellCommand::new(probe).run(soak, "tool.txt", limit, &|| {});
+        match result.end {
+            ChildExit::Passed => Ok(()),
+            ChildExit::Stopped => Err("the run was interrupted".to_owned()),
+            _ => Err(format!("needs {what}")),
+        }
+    };
+    let needs_commit = |commit: &str| {
+        let what = format!("the commit {commit} (git fetch --unshallow)");
+        needs(&what, &format!("git cat-file -e {commit}"))
+    };
+    if matches!(layer, Layer::Simulation | Layer::Sockets | Layer::Step) {
+        return Ok(());
+    }
+    needs("just (.ci/install-tools)", "just --version")?;
+    match layer {
+        Layer::Fuzz => needs("cargo-fuzz (.ci/install-tools)", "cargo fuzz --version"),
+        Layer::Contract if !soak.target.join("schemathesis/bin/schemathesis").exists() => {
+            Err("needs schemathesis (.ci/install-tools)".to_owned())
+        }
+        Layer::Containers | Layer::ContainerFaults => {
+            needs("Docker (see `docker info`)", "docker info")
+        }
+        Layer::Semver(commit) => {
+            let what = "cargo-semver-checks (`just semver` installs it)";
+            needs(what, "cargo semver-checks --version")?;
+            needs_commit(commit)
+        }
+        Layer::Packages => needs("git", "git --version"),
+        Layer::VerifyOthers => {
+            needs("etcd", "etcd --version")?;
+            needs("redis-server", "redis-server --version")
+        }
+        Layer::Upgrade(commit) => needs_commit(commit),
+        _ => Ok(()),
+    }
+}
+
+/// Builds what the layer needs, unless its recipe does so.
 ///
 /// # Errors
 ///
 /// The layer cannot run: a tool is missing or a build fails.
 pub(crate) fn prepare(soak: &SoakRun, layer: Layer) -> Result<(), String> {
-    let there = |command: &str, why: &str| {
-        let limit = Duration::from_mins(1);
-        let result = ShellCommand::new(command).run(soak, "tool.txt", limit, &|| {});
-        let there = result.end == ChildExit::Passed;
-        there.then_some(()).ok_or_else(|| why.to_owned())
-    };
+    check_tools(soak, layer)?;
     let build: &[&str] = match layer {
-        Layer::Simulation | Layer::Sockets => &[],
         Layer::Step => &["cargo test --profile checked -p trandb-common -p trandb-engine --no-run"],
-        Layer::Cluster => {
-            there("just --version", "just is missing: .ci/install-tools")?;
-            &["just cluster-sim 1 --list"]
-        }
-        Layer::Interleavings => {
-            there("just --version", "just is missing: .ci/install-tools")?;
-            &["just interleavings --list"]
-        }
-        Layer::Fuzz => {
-            there(
-                "cargo fuzz --version",
-                "cargo-fuzz is missing: .ci/install-tools",
-            )?;
-            there("just --version", "just is missing: .ci/install-tools")?;
-            &["cargo fuzz build --sanitizer none"]
-        }
-        Layer::Contract => {
-            let tool = soak.target.join("schemathesis/bin/schemathesis");
-            if !tool.exists() {
-                return Err("schemathesis is missing: .ci/install-tools".to_owned());
-            }
-            &["cargo test --workspace --test contract --no-run"]
-        }
-        Layer::Containers => {
-            there("docker info", "Docker is not available: see `docker info`")?;
-            &[
-                "just image",
-                "cargo test --workspace --test containers --no-run",
-            ]
-        }
+        Layer::Cluster => &["just cluster-sim 1 --list"],
+        Layer::Interleavings => &["just interleavings --list"],
+        Layer::Fuzz => &["cargo fuzz build --sanitizer none"],
+        Layer::Contract => &["cargo test --workspace --test contract --no-run"],
+        Layer::Containers => &[
+            "just image",
+            "cargo test --workspace --test containers --no-run",
+        ],
+        _ => &[],
     };
     for command in build {
         let tick = || soak.progress.tick(|| format!("building: {command}"));
@@ -182,9 +198,21 @@ pub(crate) fn prepare(soak: &SoakRun, layer: Layer) -> Result<(), String> {
     Ok(())
 }
 
-/// Runs a layer for about `seconds` and returns its findings.
-pub(crate) fn find_failures(soak: &SoakRun, layer: Layer, seconds: u64) -> LayerResult {
+/// Runs the layer `name` for about `seconds` and returns its findings.
+pub(crate) fn find_failures(soak: &SoakRun, layer: Layer, name: &str, seconds: u64) -> LayerResult {
+    let recipe = |arguments: &str| run_recipe(soak, name, arguments, seconds);
     match layer {
+        Layer::ContainerFaults => {
+            let seed = soak.layer_seed(name).0;
+            let outcome = recipe(&format!("container-faults {seconds} {seed}"));
+            let seeds = format!("from {seed} on");
+            LayerResult { seeds, ..outcome }
+        }
+        Layer::Semver(commit) => recipe(&format!("semver {commit}")),
+        Layer::Packages => recipe("packages"),
+        Layer::VerifyOthers => recipe("verify-others"),
+        Layer::Upgrade(commit) => recipe(&format!("upgrade-test {commit}")),
+        Layer::Planted => recipe("planted --check"),
         Layer::Simulation => run_scenarios(soak, simulation(), seconds),
         Layer::Sockets => run_scenarios(soak, sockets(), seconds),
         Layer::Step => {
@@ -274,6 +302,43 @@ fn sockets() -> ScenarioLayer {
 /// Number of parallel workers: one per core.
 pub(crate) fn workers() -> usize {
     thread::available_parallelism().map_or(1, std::num::NonZero::get)
+}
+
+/// Runs a recipe of the justfile once. It builds what it needs, so a failed build is a finding.
+fn run_recipe(soak: &SoakRun, name: &str, arguments: &str, seconds: u64) -> LayerResult {
+    let command = ShellCommand::new(&format!("just {arguments}"));
+    let limit = Duration::from_secs(seconds) + BUILD_TIMEOUT + COMMAND_TIMEOUT;
+    let tick = || soak.progress.tick(|| format!("{name}: {}", command.text()));
+    let result = command.run(soak, &format!("{name}.txt"), limit, &tick);
+    if result.end == ChildExit::Stopped {
+        return LayerResult::not_run("the run was interrupted".to_owned());
+    }
+    let tallies: Vec<Tally> = result.output.lines().filter_map(parse_tally).collect();
+    let operations = tallies.iter().filter(|tally| tally.kind == "operations");
+    let executions = [
+        (operations.map(|tally| tally.count).sum(), "operations"),
+        (count_passed_tests(&result.output), "tests passed"),
+    ];
+    let executions = executions.into_iter().find(|(count, _)| *count > 0);
+    LayerResult {
+        findings: Vec::from_iter(result.finding(name, command.text())),
+        executions: executions.map(|(count, unit)| (count, unit.to_owned())),
+        tallies,
+        ..LayerResult::default()
+    }
+}
+
+/// Parses a line `fault NAME COUNT` or `operations NAME COUNT`.
+fn parse_tally(line: &str) -> Option<Tally> {
+    let (kind, rest) = line.split_once(' ')?;
+    let (name, count) = rest.trim().rsplit_once(' ')?;
+    Some(Tally {
+        kind: ["fault", "operations"]
+            .into_iter()
+            .find(|known| *known == kind)?,
+        name: name.trim().to_owned(),
+        count: count.parse().ok()?,
+    })
 }
 
 /// Runs a command with successive seeds until the time is over or a round fails. At least one round
@@ -418,7 +483,11 @@ fn count_cluster_runs(output: &str) -> u64 {
 /// names one.
 fn failure_excerpt(output: &str) -> (String, Option<String>) {
     let lines: Vec<&str> = output.lines().collect();
-    let command = |line: &&str| line.strip_prefix("repeat it with: ").map(str::to_owned);
+    let command = |line: &&str| {
+        let marks = ["repeat it with: ", "to repeat it: "];
+        let command = marks.iter().find_map(|mark| line.strip_prefix(mark));
+        command.map(str::to_owned)
+    };
     let named = lines.iter().position(|line| command(line).is_some());
     let end = named.map_or(lines.len(), |named| named + 1);
     let shown = &lines[end.saturating_sub(LINES_SHOWN)..end];
@@ -472,5 +541,20 @@ mod tests {
             1_234
         );
         assert_eq!(count_requests(""), 0);
+    }
+
+    #[test]
+    fn output_of_container_faults_is_parsed() {
+        let output =
+            "a fault at 3\nfault at n1\nto repeat it: X\nfault full volume 0\noperations put  12";
+        assert_eq!(failure_excerpt(output).1.as_deref(), Some("X"));
+        let tallies: Vec<Tally> = output.lines().filter_map(parse_tally).collect();
+        let tallies = tallies
+            .iter()
+            .map(|tally| (tally.kind, &*tally.name, tally.count));
+        assert_eq!(
+            tallies.collect::<Vec<_>>(),
+            [("fault", "full volume", 0), ("operations", "put", 12)]
+        );
     }
 }

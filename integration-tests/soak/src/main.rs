@@ -29,13 +29,13 @@ use std::{
 };
 
 use anyhow::Context as _;
-use clap::Parser;
+use clap::{Parser, builder::PossibleValuesParser};
 use trandb_integration_tests::seed::{Seed, commit};
 
 use crate::{
     progress::Progress,
     report::{LayerResult, Report},
-    time_budget::{Share, allocate},
+    time_budget::{Share, allocate, layer_names},
 };
 
 /// Runs every test layer for a given time. Fails if a layer has findings.
@@ -46,6 +46,9 @@ struct Arguments {
     seconds: u64,
     /// Seed of all layers [default: random]
     seed: Option<String>,
+    /// Run only these layers, however short the time is
+    #[arg(long, value_name = "LAYER", value_delimiter = ',', value_parser = PossibleValuesParser::new(layer_names()))]
+    only: Vec<String>,
 }
 
 /// State shared by all layers.
@@ -97,7 +100,10 @@ fn soak(arguments: &Arguments) -> anyhow::Result<Report> {
         None => Seed(fastrand::u64(1..1 << 40)),
     };
     let seconds = arguments.seconds;
-    let again = format!("just soak {seconds} {seed}");
+    let again = match arguments.only.join(",").as_str() {
+        "" => format!("just soak {seconds} {seed}"),
+        only => format!("just soak {seconds} {seed} --only {only}"),
+    };
     println!("seed {seed}; repeat it with: {again}");
     let root = Path::new(env!("CARGO_MANIFEST_DIR"))
         .ancestors()
@@ -117,7 +123,7 @@ fn soak(arguments: &Arguments) -> anyhow::Result<Report> {
     fs::create_dir_all(&soak.folder).with_context(|| soak.folder.display().to_string())?;
     stop_on_signals(soak.stop.clone())?;
     let began = now();
-    let layers = allocate(seconds)
+    let layers = allocate(seconds, &arguments.only)
         .iter()
         .map(|share| (share.name, run_layer(&soak, share)))
         .collect();
@@ -162,14 +168,14 @@ fn run_layer(soak: &SoakRun, share: &Share) -> LayerResult {
     };
     let began = Instant::now();
     if let Err(reason) = layers::prepare(soak, share.layer) {
-        soak.progress.event(&format!("{name}: not run: {reason}"));
+        soak.progress.event(&format!("{name}: skipped: {reason}"));
         return LayerResult::not_run(reason);
     }
     let built = began.elapsed();
     soak.progress
         .event(&format!("{name}: for about {seconds} s"));
     let began = Instant::now();
-    let outcome = layers::find_failures(soak, share.layer, seconds);
+    let outcome = layers::find_failures(soak, share.layer, name, seconds);
     for finding in &outcome.findings {
         soak.progress.event(&format!(
             "{name}: FOUND: {}: {}",

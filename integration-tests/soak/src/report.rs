@@ -34,6 +34,15 @@ impl Finding {
     }
 }
 
+/// A count that a recipe has printed.
+#[derive(Debug, Clone)]
+pub(crate) struct Tally {
+    /// `fault` or `operations`.
+    pub(crate) kind: &'static str,
+    pub(crate) name: String,
+    pub(crate) count: u64,
+}
+
 /// Result of one layer.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct LayerResult {
@@ -43,6 +52,8 @@ pub(crate) struct LayerResult {
     /// Number of seeds, and the first one.
     pub(crate) seeds: String,
     pub(crate) counts: Counts,
+    /// The faults and operations of a layer that runs no scenarios.
+    pub(crate) tallies: Vec<Tally>,
     /// Number of histories checked.
     pub(crate) histories_checked: Option<u64>,
     /// Number of executions, and their unit.
@@ -62,7 +73,7 @@ impl LayerResult {
 
     fn verdict(&self) -> String {
         match (&self.not_run, self.findings.len()) {
-            (Some(reason), _) => format!("not run: {reason}"),
+            (Some(reason), _) => format!("skipped: {reason}"),
             (None, 0) => "nothing found".to_owned(),
             (None, findings) => format!("FOUND {findings}"),
         }
@@ -103,7 +114,7 @@ impl Report {
         let layers = self.layers.len();
         let partly = match not_run {
             0 => String::new(),
-            _ => format!(" ({not_run} of {layers} layers not run)"),
+            _ => format!(" ({not_run} of {layers} layers skipped)"),
         };
         let stopped = if self.stopped { "; INTERRUPTED" } else { "" };
         format!("{found}{partly}{stopped}")
@@ -125,13 +136,36 @@ impl Report {
             Some(format!("{name}: {unit}"))
         });
         let what: Vec<String> = what.collect();
-        blocks.push(Block::Line(format!(
-            "Units of the executions: {}.",
-            what.join("; ")
-        )));
-        self.push_operations(&mut blocks);
-        self.push_faults(&mut blocks);
+        if !what.is_empty() {
+            let units = format!("Units of the executions: {}.", what.join("; "));
+            blocks.push(Block::Line(units));
+        }
+        if self
+            .layers
+            .iter()
+            .any(|(_, outcome)| outcome.histories_checked.is_some())
+        {
+            self.push_operations(&mut blocks);
+            self.push_faults(&mut blocks);
+        }
+        self.push_tallies(&mut blocks);
         blocks
+    }
+
+    fn push_tallies(&self, blocks: &mut Vec<Block>) {
+        for (name, LayerResult { tallies, .. }) in &self.layers {
+            if tallies.is_empty() {
+                continue;
+            }
+            let never = tallies.iter().filter(|tally| tally.count == 0);
+            let never: Vec<String> = never.map(|tally| tally.name.clone()).collect();
+            let rows = tallies.iter().map(|Tally { kind, name, count }| {
+                vec![(*kind).to_owned(), name.clone(), count.to_string()]
+            });
+            blocks.push(Block::Heading(format!("Faults and operations of {name}")));
+            blocks.extend(never_occurred_warning(&never));
+            blocks.push(Block::table(&["kind", "name", "count"], rows.collect()));
+        }
     }
 
     fn push_findings(&self, blocks: &mut Vec<Block>) {
@@ -295,9 +329,9 @@ mod tests {
             ],
             ..Report::default()
         };
-        assert_eq!(report.headline(), "nothing found (1 of 2 layers not run)");
+        assert_eq!(report.headline(), "nothing found (1 of 2 layers skipped)");
         let text = render::text(&report.blocks());
-        assert!(text.contains("not run: no <tool>"), "{text}");
+        assert!(text.contains("skipped: no <tool>"), "{text}");
         let never: Vec<&str> = text
             .lines()
             .filter(|line| line.contains("NEVER OCCURRED"))

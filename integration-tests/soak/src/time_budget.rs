@@ -1,5 +1,11 @@
 //! Division of the total time among the layers.
 
+/// The commit of the first release.
+const FIRST_RELEASE: &str = "f0f30a5";
+
+/// The commit of the latest release.
+const LATEST_RELEASE: &str = "77a65ac";
+
 /// A test layer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Layer {
@@ -11,6 +17,14 @@ pub(crate) enum Layer {
     Fuzz,
     Contract,
     Containers,
+    ContainerFaults,
+    /// The public items against those of the release at this commit.
+    Semver(&'static str),
+    Packages,
+    VerifyOthers,
+    /// A rolling upgrade from the release at this commit.
+    Upgrade(&'static str),
+    Planted,
 }
 
 /// Time budget of a layer.
@@ -18,11 +32,15 @@ pub(crate) enum Layer {
 enum Budget {
     /// Share of the time that remains after the `Once` layers.
     Weight(u64),
-    /// Takes this many seconds. Runs if it fits, with earlier such layers, into a third of the total.
+    /// Like `Weight`, but runs only if its share is at least [`LONG_SECONDS_MIN`].
+    Long(u64),
+    /// Takes about this many seconds. Runs if it fits, with earlier such layers, into a third of the total.
     Once(u64),
 }
 
-/// Layers in the order in which they run. `Once` layers take at most a third of the time.
+const LONG_SECONDS_MIN: u64 = 60;
+
+/// Layers in the order in which they run. An hour has room for all of them.
 const LAYERS: &[(Layer, &str, Budget)] = &[
     (Layer::Step, "step", Budget::Weight(1)),
     (Layer::Simulation, "simulation", Budget::Weight(5)),
@@ -32,6 +50,21 @@ const LAYERS: &[(Layer, &str, Budget)] = &[
     (Layer::Fuzz, "fuzz", Budget::Weight(3)),
     (Layer::Contract, "contract", Budget::Once(60)),
     (Layer::Containers, "containers", Budget::Once(120)),
+    (Layer::ContainerFaults, "container-faults", Budget::Long(5)),
+    (Layer::VerifyOthers, "verify-others", Budget::Once(60)),
+    (
+        Layer::Upgrade(LATEST_RELEASE),
+        "upgrade-test",
+        Budget::Once(120),
+    ),
+    (Layer::Semver(LATEST_RELEASE), "semver", Budget::Once(120)),
+    (
+        Layer::Semver(FIRST_RELEASE),
+        "semver-first",
+        Budget::Once(120),
+    ),
+    (Layer::Packages, "packages", Budget::Once(180)),
+    (Layer::Planted, "planted", Budget::Once(300)),
 ];
 
 /// A layer with its share of the time.
@@ -43,23 +76,33 @@ pub(crate) struct Share {
     pub(crate) seconds: Result<u64, String>,
 }
 
-/// Divides the time among the layers.
-pub(crate) fn allocate(seconds: u64) -> Vec<Share> {
+/// Returns the names of all layers.
+pub(crate) fn layer_names() -> Vec<&'static str> {
+    LAYERS.iter().map(|(_, name, _)| *name).collect()
+}
+
+/// Divides the time among the layers named in `only`, or among all if it is empty. A named layer runs however
+/// short the time is.
+pub(crate) fn allocate(seconds: u64, only: &[String]) -> Vec<Share> {
+    let is_named = |name: &str| only.iter().any(|named| named == name);
+    let layers = LAYERS
+        .iter()
+        .filter(|(_, name, _)| only.is_empty() || is_named(name));
+    let layers: Vec<_> = layers.copied().collect();
     let third = seconds / 3;
     let mut left = third;
     let mut shares: Vec<Share> = Vec::new();
-    for (layer, name, budget) in LAYERS {
+    for &(layer, name, budget) in &layers {
         let seconds = match budget {
-            Budget::Weight(_) => Ok(0),
-            Budget::Once(needs) if *needs <= left => {
-                left -= needs;
-                Ok(*needs)
+            Budget::Weight(_) | Budget::Long(_) => Ok(0),
+            Budget::Once(needs) if needs <= left || is_named(name) => {
+                left = left.saturating_sub(needs);
+                Ok(needs)
             }
             Budget::Once(needs) => Err(format!(
-                "too little time: it needs {needs} s, but only {left} s remain for layers that run once"
+                "needs {needs} s, but only {left} s remain for layers that run once"
             )),
         };
-        let (layer, name) = (*layer, *name);
         shares.push(Share {
             layer,
             name,
@@ -67,10 +110,22 @@ pub(crate) fn allocate(seconds: u64) -> Vec<Share> {
         });
     }
     let rest = seconds - (third - left);
-    let weights: u64 = LAYERS.iter().map(|(_, _, budget)| budget.weight()).sum();
-    for (share, (_, _, budget)) in shares.iter_mut().zip(LAYERS) {
-        if let Budget::Weight(weight) = budget {
-            share.seconds = Ok((rest * weight / weights).max(1));
+    let mut weights: u64 = layers.iter().map(|(_, _, budget)| budget.weight()).sum();
+    for (share, &(_, name, budget)) in shares.iter_mut().zip(&layers) {
+        if let Budget::Long(weight) = budget
+            && let own = rest * weight / weights
+            && own < LONG_SECONDS_MIN
+            && !is_named(name)
+        {
+            share.seconds = Err(format!(
+                "needs {LONG_SECONDS_MIN} s, but its share is {own} s"
+            ));
+            weights -= weight;
+        }
+    }
+    for (share, (_, _, budget)) in shares.iter_mut().zip(&layers) {
+        if share.seconds.is_ok() && budget.weight() > 0 {
+            share.seconds = Ok((rest * budget.weight() / weights).max(1));
         }
     }
     shares
@@ -79,7 +134,7 @@ pub(crate) fn allocate(seconds: u64) -> Vec<Share> {
 impl Budget {
     fn weight(self) -> u64 {
         match self {
-            Self::Weight(weight) => weight,
+            Self::Weight(weight) | Self::Long(weight) => weight,
             Self::Once(_) => 0,
         }
     }
@@ -102,7 +157,7 @@ mod tests {
     #[test]
     fn allocation_uses_the_whole_time() {
         for seconds in [12, 60, 179, 180, 240, 539, 540, 3_600, 1_000_000] {
-            let shares = allocate(seconds);
+            let shares = allocate(seconds, &[]);
             let given: u64 = shares.iter().filter_map(|s| s.seconds.as_ref().ok()).sum();
             assert!(given <= seconds, "{seconds}: {shares:?}");
             assert!(
@@ -114,26 +169,51 @@ mod tests {
 
     #[test]
     fn short_runs_skip_expensive_layers() {
-        let shares = allocate(60);
+        let shares = allocate(60, &[]);
         assert_eq!(seconds_of(&shares, Layer::Simulation), Some(20));
         assert_eq!(seconds_of(&shares, Layer::Step), Some(4));
-        let containers = shares.last().expect("layers");
-        let reason = containers.seconds.clone().expect_err("too little time");
+        assert_eq!(seconds_of(&shares, Layer::ContainerFaults), None);
+        let containers = shares.iter().find(|share| share.layer == Layer::Containers);
+        let reason = containers
+            .expect("a layer")
+            .seconds
+            .clone()
+            .expect_err("too little time");
         assert!(
             reason.contains("120 s") && reason.contains("only 20 s"),
             "{reason}"
         );
-        assert!(allocate(0).iter().all(|share| share.seconds != Ok(0)));
+        assert!(allocate(0, &[]).iter().all(|share| share.seconds != Ok(0)));
     }
 
     #[test]
     fn once_layers_fit_into_a_third() {
-        assert_eq!(seconds_of(&allocate(179), Layer::Contract), None);
-        assert_eq!(seconds_of(&allocate(180), Layer::Contract), Some(60));
-        assert_eq!(seconds_of(&allocate(539), Layer::Containers), None);
-        let shares = allocate(540);
+        assert_eq!(seconds_of(&allocate(179, &[]), Layer::Contract), None);
+        assert_eq!(seconds_of(&allocate(180, &[]), Layer::Contract), Some(60));
+        assert_eq!(seconds_of(&allocate(539, &[]), Layer::Containers), None);
+        let shares = allocate(540, &[]);
         assert_eq!(seconds_of(&shares, Layer::Containers), Some(120));
-        assert_eq!(seconds_of(&shares, Layer::Simulation), Some(120));
+        assert_eq!(seconds_of(&shares, Layer::Simulation), Some(90));
+    }
+
+    #[test]
+    fn an_hour_runs_every_layer() {
+        let shares = allocate(3_600, &[]);
+        assert!(
+            shares.iter().all(|share| share.seconds.is_ok()),
+            "{shares:?}"
+        );
+    }
+
+    #[test]
+    fn named_layers_run_alone_in_any_time() {
+        let given = |seconds, only: [&str; 2]| -> Vec<_> {
+            let shares = allocate(seconds, &only.map(str::to_owned));
+            shares.into_iter().map(|share| share.seconds).collect()
+        };
+        assert_eq!(given(9, ["container-faults", "planted"]), [Ok(6), Ok(300)]);
+        assert_eq!(given(9, ["packages", "planted"]), [Ok(180), Ok(300)]);
+        assert_eq!(given(60, ["step", "simulation"]), [Ok(10), Ok(50)]);
     }
 
     #[test]
