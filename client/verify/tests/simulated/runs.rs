@@ -3,31 +3,13 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
-use trandb_verify::{Control, Node, Options, Phase, Report, SetupError, Verdict, Workload};
+use trandb_verify::{Control, Node, Options, Phase, SetupError, Workload};
 
 use crate::{
-    options, run,
+    assert_passed, assert_undecided, options, run,
     store::{Behavior, Memory, TIMEOUT},
     with_fault,
 };
-
-#[track_caller]
-fn assert_passed(report: &Report) {
-    match &report.verdict {
-        Verdict::Passed => {}
-        Verdict::Anomalies(found) => panic!("{}: {:#?}", found[0].summary, found[0].steps),
-        Verdict::Undecided(reason) => panic!("{reason}"),
-    }
-}
-
-#[track_caller]
-fn assert_undecided(report: &Report, expected: &str) {
-    let verdict = &report.verdict;
-    assert!(
-        matches!(verdict, Verdict::Undecided(reason) if reason.contains(expected)),
-        "{verdict:?}"
-    );
-}
 
 #[tokio::test(start_paused = true)]
 async fn a_correct_store_passes_within_bounds() {
