@@ -75,13 +75,18 @@ impl Verify {
         }
     }
 
-    /// Asserts that each anomaly has a picture, and a history that `trandb-check` finds illegal.
+    /// Asserts that each anomaly has a picture, and a history. `trandb-check` must find that
+    /// illegal, if it has a model for it.
     pub(crate) fn assert_saved(&self, ended: &Ended) {
         let anomalies = ended.report["anomalies"].as_array().expect("a list");
         assert!(!anomalies.is_empty());
         for anomaly in anomalies {
             let field = |name: &str| anomaly[name].as_str().expect("text");
             assert!(self.read(field("picture")).contains("<svg"));
+            if anomaly["model"].is_null() {
+                assert!(self.read(field("history")).contains("invoke"));
+                continue;
+            }
             let check = Command::new(profile_dir().join("trandb-check"))
                 .args(["--no-html", "--model", field("model"), field("history")])
                 .current_dir(self.folder.path())
@@ -97,6 +102,16 @@ impl Verify {
 }
 
 impl Ended {
+    /// Returns the workloads with a successful operation, in the order of the report.
+    pub(crate) fn active_workloads(&self) -> Vec<&str> {
+        let names = self.report["workloads"].as_array().expect("a list");
+        let counts = &self.report["operations_by_workload"];
+        let names = names.iter().filter_map(Json::as_str);
+        names
+            .filter(|name| counts[name]["ok"].as_u64() > Some(0))
+            .collect()
+    }
+
     #[track_caller]
     pub(crate) fn assert_exit(&self, code: i32) {
         assert_eq!(self.code, Some(code), "{:#}\n{}", self.report, self.stderr);

@@ -79,6 +79,10 @@ async fn etcd_passes_despite_a_crash() {
     let ended = verify.finish().await;
     ended.assert_exit(0);
     assert_ne!(ended.report["watch_events"], 0);
+    assert_eq!(
+        ended.active_workloads()[4..],
+        ["listings", "mirror", "audit"]
+    );
     assert_no_keys(&stores[1]).await;
 }
 
@@ -141,6 +145,7 @@ async fn redis_passes_without_a_failover() {
     ended.assert_exit(0);
     assert_eq!(ended.report["nodes"][1]["operations"]["ok"], 0);
     assert_eq!(ended.report["operations"]["unknown"], 0);
+    assert_eq!(ended.active_workloads()[3..], ["listings", "audit"]);
     assert_no_keys(&primary.store).await;
 }
 

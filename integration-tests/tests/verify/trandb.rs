@@ -7,7 +7,7 @@ use trandb_access::{TokenHash, trial};
 use trandb_client::Client;
 use trandb_integration_tests::{cluster::ProcessCluster, process::ServerProcess};
 use trandb_processes::free_address;
-use trandb_verify::stores::Trandb;
+use trandb_verify::{WorkloadKind, stores::Trandb};
 
 use crate::command::{Verify, assert_no_keys, progress};
 
@@ -42,6 +42,8 @@ async fn a_cluster_passes_despite_a_crash() {
     );
     assert_eq!(ended.report["phases"][1]["phase"], "during");
     assert_ne!(ended.report["watch_events"], 0);
+    let all: Vec<_> = WorkloadKind::ALL.iter().map(|kind| kind.name()).collect();
+    assert_eq!(ended.active_workloads(), all);
     assert_no_keys(&store).await;
 }
 
@@ -57,6 +59,11 @@ async fn lost_memory_is_an_anomaly() {
 
     let ended = verify.finish().await;
     ended.assert_exit(1);
+    let anomalies = ended.report["anomalies"].as_array().expect("a list");
+    assert!(
+        anomalies.iter().any(|found| found["workload"] == "audit"),
+        "{anomalies:#?}"
+    );
     verify.assert_saved(&ended);
     assert_no_keys(&store(server.address())).await;
 }
@@ -100,6 +107,24 @@ async fn an_absent_server_gives_no_verdict() {
         ended.assert_exit(2);
         assert!(ended.stderr.contains("refused"), "{}", ended.stderr);
     }
+}
+
+#[tokio::test]
+async fn workloads_are_chosen_by_name() {
+    let server = ServerProcess::start(&[]);
+    let mut verify = Verify::start(&url(server.address()), &["--workloads=locks,counters"]);
+    verify.held().await;
+    progress(&store(server.address())).await;
+    let ended = verify.finish().await;
+    ended.assert_exit(0);
+    assert_eq!(ended.active_workloads(), ["counters", "locks"]);
+
+    let redis = format!("redis://{}", free_address());
+    let ended = Verify::start(&redis, &["--system=redis", "--workload=locks"])
+        .wait()
+        .await;
+    ended.assert_exit(2);
+    assert!(ended.stderr.contains("not supported"), "{}", ended.stderr);
 }
 
 #[tokio::test]
