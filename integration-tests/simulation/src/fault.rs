@@ -1,12 +1,12 @@
 //! Faults of a simulated network and its processes, as data. Hosts count from 1.
 
-use std::time::Duration;
+use std::{iter, time::Duration};
 
 use fastrand::Rng;
 use serde::{Deserialize, Serialize};
 use turmoil::Sim;
 
-use super::{LATENCY_MIN, host_name};
+use super::{ClockRate, LATENCY_MIN, host_name};
 
 /// A fault, or the end of one. Faults of a leader or a follower refer to a single group, which the
 /// test chooses.
@@ -44,6 +44,11 @@ pub enum Fault {
         a: usize,
         /// The other host.
         b: usize,
+    },
+    /// Drops all messages between the leader and a follower.
+    PartitionFollower {
+        /// The follower, counted from 0.
+        nth: usize,
     },
     /// Drops all messages from one host to another.
     OneWay {
@@ -102,6 +107,18 @@ pub enum Fault {
         /// The rate per thousand messages.
         per_mille: u16,
     },
+    /// Sets the rate of a host's monotonic clock, for later processes too. `Heal` does not reset it.
+    Drift {
+        /// The host.
+        host: usize,
+        /// The rate.
+        rate: ClockRate,
+    },
+    /// Makes the leader's clock exact, and sets the rate of the followers' clocks.
+    DriftFollowers {
+        /// The rate.
+        rate: ClockRate,
+    },
     /// Transfers the leadership to another replica.
     TransferLeader,
     /// Drops applied entries from all logs, so that lagging replicas need a snapshot.
@@ -153,6 +170,19 @@ fn set_latency(sim: &Sim<'_>, (a, b): (usize, usize), min: Duration, max: Durati
 }
 
 impl Fault {
+    /// Returns the hosts whose clocks this fault sets, each with its rate. `led` is that of
+    /// [`Hosts::inject`](super::Hosts::inject).
+    pub(crate) fn clock_rates(self, led: &[usize]) -> Vec<(usize, ClockRate)> {
+        match self {
+            Self::Drift { host, rate } => vec![(host, rate)],
+            Self::DriftFollowers { rate } => {
+                let rates = iter::once(ClockRate::EXACT).chain(iter::repeat(rate));
+                led.iter().copied().zip(rates).collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+
     /// See [`Hosts::inject`](super::Hosts::inject).
     pub(crate) fn apply_to_links(
         self,
@@ -188,6 +218,9 @@ impl Fault {
             Self::TransferLeader => return Some(ProcessFault::TransferLeader),
             Self::CompactLogs => return Some(ProcessFault::CompactLogs),
             Self::Partition { a, b } => sim.partition(host_name(a), host_name(b)),
+            Self::PartitionFollower { nth } => {
+                sim.partition(host_name(leader?), host_name(follower(nth)?));
+            }
             Self::OneWay { from, to } => sim.partition_oneway(host_name(from), host_name(to)),
             Self::HoldMessages { a, b } => sim.hold(host_name(a), host_name(b)),
             Self::HoldHostMessages { host } => hold(sim, host),
@@ -234,6 +267,7 @@ impl Fault {
                 }
             }
             Self::Loss { per_mille } => sim.set_fail_rate(f64::from(per_mille) / 1_000.0),
+            Self::Drift { .. } | Self::DriftFollowers { .. } => {}
         }
         None
     }

@@ -1,16 +1,21 @@
-//! The hosts of a simulation: their processes start, crash and restart, and their links fail.
+//! The hosts of a simulation: their processes start, crash and restart, their links fail, and their clocks drift.
 
 use std::time::Duration;
 
+use tokio::sync::watch;
 use turmoil::Sim;
 
-use super::{Fault, LATENCY_MAX, ProcessFault, host_name, network};
+use super::{
+    ClockRate, Fault, LATENCY_MAX, ProcessFault, clock::with_clock_rate, host_name, network,
+};
 
 /// The hosts of a simulated network, numbered from 1. Each runs one process at a time.
 pub struct Hosts<'a> {
     sim: Sim<'a>,
     /// Faults of links apply to the hosts up to this number.
     count: usize,
+    /// The rate of the clock of each of these hosts.
+    clock_rates: Vec<watch::Sender<ClockRate>>,
     /// Times and hosts of pending starts.
     pending_starts: Vec<(Duration, usize)>,
 }
@@ -23,13 +28,18 @@ impl<'a> Hosts<'a> {
         F: Future<Output = turmoil::Result> + 'static,
     {
         let mut sim = network(seed).build();
+        let mut clock_rates = Vec::new();
         for host in 1..=count {
-            let process = process.clone();
-            sim.host(host_name(host), move || process(host));
+            let (process, rate) = (process.clone(), watch::Sender::new(ClockRate::EXACT));
+            clock_rates.push(rate.clone());
+            sim.host(host_name(host), move || {
+                with_clock_rate(rate.clone(), process(host))
+            });
         }
         Self {
             sim,
             count,
+            clock_rates,
             pending_starts: Vec::new(),
         }
     }
@@ -81,10 +91,15 @@ impl<'a> Hosts<'a> {
         self.pending_starts.iter().any(|(_, down)| *down == host)
     }
 
-    /// Applies a fault to the links, and returns the part that concerns processes. `led` are the
+    /// Applies a fault to the links and clocks, and returns the part that concerns processes. `led` are the
     /// hosts with a replica of the chosen group, the leader's first. Without a leader it is empty,
     /// and faults of the leader or its followers do nothing.
     pub fn inject(&mut self, fault: Fault, led: &[usize]) -> Option<ProcessFault> {
+        for (host, rate) in fault.clock_rates(led) {
+            if let Some(clock) = self.clock_rates.get(host - 1) {
+                clock.send_replace(rate);
+            }
+        }
         fault.apply_to_links(&mut self.sim, self.count, led)
     }
 

@@ -2,7 +2,7 @@
 //! (`just cluster-sim`), which lets nodes draw their random numbers from a seed.
 //!
 //! `Hosts` starts and crashes processes in a network in which everything follows from a seed, and
-//! `start_node` starts a node in such a process. `Fault` disturbs links and processes, and
+//! `start_node` starts a node in such a process. `Fault` disturbs links, clocks and processes, and
 //! `AdminQueues` carries an operator's requests. A test is the `Driver`: `Invariants` checks all
 //! nodes after every tick, and `for_each_seed` runs many seeds.
 
@@ -22,6 +22,7 @@ use trandb_cluster::{
 use turmoil::Builder;
 
 mod admin;
+mod clock;
 mod connection;
 mod disk;
 mod driver;
@@ -32,6 +33,7 @@ mod seeds;
 mod shared_state;
 
 pub use admin::{AdminAction, AdminQueues};
+pub use clock::ClockRate;
 pub use connection::{SimulatedListener, SimulatedNetwork, sent_totals};
 pub use disk::load_node;
 pub use driver::Driver;

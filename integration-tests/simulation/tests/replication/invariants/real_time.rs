@@ -1,6 +1,7 @@
 //! Real time: a time to live and a retained outcome last at least as long as promised.
 //!
 //! The simulator's time is the real one. A promise counts from the moment at which its request was sent.
+//! Leaders count with their monotonic clocks, so under drift a promise lasts as long as on the fastest clock.
 
 use std::{collections::BTreeMap, time::Duration};
 

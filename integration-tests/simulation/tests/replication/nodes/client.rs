@@ -29,7 +29,8 @@ impl Client {
         loop {
             let pause = self.rng.u64(..2 * self.plan.pause_ms);
             sleep(Duration::from_millis(pause)).await;
-            if self.world.lock().clients_paused {
+            let now = turmoil::sim_elapsed().unwrap_or_default();
+            if self.world.lock().clients_paused || self.plan.is_quiet(now) {
                 continue;
             }
             let name = format!("k{}", self.rng.u64(..self.plan.keys));

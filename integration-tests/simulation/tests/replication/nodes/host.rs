@@ -83,17 +83,26 @@ fn config(host: usize, process: u64, plan: &NodesPlan, world: &World) -> Config 
         memory_limit: u64::MAX,
         dead_after: Duration::from_millis(plan.dead_after_ms),
         recovery: RecoveryMode::Manual,
-        settings: Settings {
-            read_lease: plan.read_lease,
-            log_compact_at_bytes: plan.log_compact_at_bytes,
-            log_retain_bytes: plan.log_compact_at_bytes / 4,
-            // Small enough for several chunks.
-            snapshot_chunk_bytes: 500,
-            ..Settings::default()
-        },
+        settings: settings(plan),
         random: random_source(rng),
         wall_clock: Arc::new(LogTime::default),
     }
+}
+
+fn settings(plan: &NodesPlan) -> Settings {
+    let mut settings = Settings {
+        read_lease: plan.read_lease,
+        log_compact_at_bytes: plan.log_compact_at_bytes,
+        log_retain_bytes: plan.log_compact_at_bytes / 4,
+        // Small enough for several chunks.
+        snapshot_chunk_bytes: 500,
+        ..Settings::default()
+    };
+    if let Some(timeout_ms) = plan.election_timeout_ms {
+        settings.election_min = Duration::from_millis(timeout_ms);
+        settings.election_max = Duration::from_millis(timeout_ms + 1);
+    }
+    settings
 }
 
 /// Loads the disk of a host, as a power cut has left it. Returns the number of its first process, too.
@@ -256,12 +265,14 @@ fn spawn_clients(
     }
     if plan.takes_locks {
         let (rng, node, world) = (rng(plan.clients), node.clone(), world.clone());
+        let fastest_clock = plan.fastest_clock();
         spawn(async move {
             if let Some(router) = node.joined().await {
                 let clock = node.clock();
                 TimedClient {
                     rng,
                     clock,
+                    fastest_clock,
                     router,
                     world,
                 }

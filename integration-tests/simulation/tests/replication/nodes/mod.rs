@@ -2,6 +2,7 @@
 //! and replace each other.
 
 mod client;
+mod clocks;
 mod disasters;
 mod disks;
 mod host;
@@ -12,5 +13,6 @@ mod run;
 mod scale;
 mod scenarios;
 mod seeds;
+mod throughput;
 mod timed_client;
 mod world;

@@ -1,7 +1,9 @@
 //! The plan of a run of whole nodes: cluster, load, faults, membership changes and disasters.
 
+use std::{ops::Range, time::Duration};
+
 use trandb_cluster::protocol::{ProtocolVersion, SUPPORTED};
-use trandb_simulation::Fault;
+use trandb_simulation::{ClockRate, Fault};
 use trandb_storage::Fsync;
 
 /// The loss of every group's quorum, followed by a recovery from one node. The clients are paused
@@ -36,6 +38,8 @@ pub(crate) struct NodesPlan {
     pub(crate) takes_locks: bool,
     /// The average pause between two requests of a client.
     pub(crate) pause_ms: u64,
+    /// The periods in which the clients begin no request, in milliseconds.
+    pub(crate) quiet_ms: Vec<Range<u64>>,
     pub(crate) value_bytes: usize,
     pub(crate) log_compact_at_bytes: usize,
     /// Faults with their times in milliseconds. Faults of a leader refer to the first shard.
@@ -54,6 +58,8 @@ pub(crate) struct NodesPlan {
     /// The time after which an unresponsive node is marked as dead.
     pub(crate) dead_after_ms: u64,
     pub(crate) read_lease: bool,
+    /// A fixed election timeout. `None` for the random one of the product.
+    pub(crate) election_timeout_ms: Option<u64>,
     /// The latest version of the protocol that host 1 offers. It founds the cluster with that version.
     pub(crate) first_host_offers: ProtocolVersion,
     /// Quorum losses, one after another.
@@ -82,6 +88,7 @@ impl NodesPlan {
             keys: 4,
             takes_locks: false,
             pause_ms: 20,
+            quiet_ms: Vec::new(),
             value_bytes: 40,
             log_compact_at_bytes: 20_000,
             faults: Vec::new(),
@@ -96,12 +103,41 @@ impl NodesPlan {
                 30_000
             },
             read_lease: seed.is_multiple_of(3),
+            election_timeout_ms: None,
             first_host_offers: SUPPORTED.newest,
             quorum_losses: Vec::new(),
             removals: Vec::new(),
             changes: Vec::new(),
             disks: None,
         }
+    }
+
+    /// Draws a clock rate for each host, in all plans with leases and in a quarter of the others.
+    pub(crate) fn with_drift(mut self) -> Self {
+        let mut rng = fastrand::Rng::with_seed(self.seed.rotate_left(32));
+        if self.read_lease || rng.u8(..4) == 0 {
+            let drift = (1..=self.hosts).map(|host| {
+                let rate = ClockRate::draw(&mut rng);
+                (0, Fault::Drift { host, rate })
+            });
+            self.faults = drift.chain(self.faults).collect();
+        }
+        self
+    }
+
+    /// The highest rate of any clock in the run.
+    pub(crate) fn fastest_clock(&self) -> ClockRate {
+        let rates = self.faults.iter().filter_map(|(_, fault)| match fault {
+            Fault::Drift { rate, .. } | Fault::DriftFollowers { rate } => Some(*rate),
+            _ => None,
+        });
+        rates.max().unwrap_or(ClockRate::EXACT)
+    }
+
+    /// Whether the clients begin no request at `now`.
+    pub(crate) fn is_quiet(&self, now: Duration) -> bool {
+        let now_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
+        self.quiet_ms.iter().any(|period| period.contains(&now_ms))
     }
 
     /// When the first process of `host` starts.

@@ -50,6 +50,8 @@ pub(crate) struct Outcome {
     /// A hash, equal for equal runs.
     pub(crate) trace: u64,
     pub(crate) counts: NodeCounts,
+    /// The simulated time of the run.
+    pub(crate) duration: Duration,
     /// The time of the last write through each host.
     pub(crate) last_written: BTreeMap<usize, Duration>,
     /// The hosts that have refused a request.
@@ -79,6 +81,7 @@ pub(crate) fn run(plan: &NodesPlan) -> Outcome {
     let world = Shared::default();
     let mut run = Run::new(plan, &world);
     let played = panic::catch_unwind(AssertUnwindSafe(|| run.play()));
+    let duration = run.now();
     let violation = if let Ok(played) = played {
         played.err()
     } else {
@@ -92,6 +95,7 @@ pub(crate) fn run(plan: &NodesPlan) -> Outcome {
     Outcome {
         trace: world.trace.hash(),
         counts: world.counts.clone(),
+        duration,
         disk_operations: world
             .disks
             .iter()

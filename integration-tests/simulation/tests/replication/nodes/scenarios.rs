@@ -28,8 +28,9 @@ fn run_without_violation(plan: &NodesPlan) -> Outcome {
 
 #[test]
 fn node_runs_repeat_exactly_per_seed() {
+    // The second seed has leases, and so its clocks drift.
     for seed in [1_001, 1_002] {
-        let plan = NodesPlan::from_seed(seed);
+        let plan = NodesPlan::from_seed(seed).with_drift();
         assert_eq!(run(&plan), run(&plan), "seed {seed}");
     }
 }

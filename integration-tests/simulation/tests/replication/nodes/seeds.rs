@@ -5,6 +5,7 @@ use trandb_simulation::{Fault, FaultKind, draw_faults, for_each_seed};
 use super::{
     plan::{NodesPlan, QuorumLoss},
     run::run,
+    throughput::Throughput,
     world::NodeCounts,
 };
 
@@ -72,25 +73,27 @@ impl NodesPlan {
     }
 }
 
-/// Runs many seeds, and panics at the first violation. Returns the events of all runs, and whether
-/// the seeds were enough for every event to occur.
+/// Runs many seeds, half of them with clock drift, and panics at the first violation. Returns the events of all
+/// runs, and whether the seeds were enough for every event to occur.
 pub(super) fn hold(test: &str, plan_of: impl Fn(u64) -> NodesPlan) -> (NodeCounts, bool) {
     let mut total = NodeCounts::default();
+    let mut throughput = Throughput::start();
     let command = |seed| command(test, seed);
     let all_must_occur = for_each_seed(SEEDS, command, |seed, alone| {
-        let plan = plan_of(seed);
+        let plan = plan_of(seed).with_drift();
         if alone {
             println!("{plan:#?}");
         }
         let outcome = run(&plan);
-        println!("  {:?}", outcome.counts);
+        println!("  trace {:016x}, {:?}", outcome.trace, outcome.counts);
+        throughput.add(&outcome);
         total.add(&outcome.counts);
         match outcome.violation {
             Some(violation) => Err(format!("{plan:#?}\n{violation}")),
             None => Ok(()),
         }
     });
-    println!("total: {total:?}");
+    println!("total: {total:?}\n{throughput}");
     (total, all_must_occur)
 }
 

@@ -9,7 +9,7 @@ use trandb_engine::{
     AttemptId, Command, Commit, Condition, Digest, HomeDecision, Mutation, Reply, ShardId,
     TimedWrite, TransactionId, TransactionOps, route,
 };
-use trandb_simulation::SimulatedNetwork;
+use trandb_simulation::{ClockRate, SimulatedNetwork};
 
 use super::{
     super::invariants::real_time::{Kept, LOCKS, Promise, TRANSACTED},
@@ -20,6 +20,8 @@ use super::{
 pub(super) struct TimedClient {
     pub(super) rng: fastrand::Rng,
     pub(super) clock: Clock,
+    /// Any node may come to lead a shard, and then counts its time.
+    pub(super) fastest_clock: ClockRate,
     pub(super) router: Router<SimulatedNetwork>,
     pub(super) world: Shared,
 }
@@ -69,7 +71,7 @@ impl TimedClient {
             kept: Kept::Lock(key),
             shard,
             version,
-            until: sent + ttl,
+            until: sent + self.fastest_clock.real_time_min(ttl),
         })
     }
 
@@ -99,7 +101,7 @@ impl TimedClient {
             kept: Kept::Outcome(TransactionId(id)),
             shard,
             version: committed_version(self.execute(shard, &command).await?)?,
-            until: sent + OUTCOME_KEPT,
+            until: sent + self.fastest_clock.real_time_min(OUTCOME_KEPT),
         })
     }
 

@@ -70,6 +70,12 @@ impl NodeCounts {
         self.outcomes += other.outcomes;
     }
 
+    /// The number of client requests that have ended, whatever their result.
+    pub(crate) fn operations(&self) -> usize {
+        let failed = self.refused + self.unknown;
+        self.written + self.read + self.listed + self.locks + self.outcomes + failed
+    }
+
     /// The events that must occur in enough seeds.
     pub(crate) fn labelled(&self) -> [(&'static str, usize); 10] {
         [

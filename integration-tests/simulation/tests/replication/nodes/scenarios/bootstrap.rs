@@ -1,7 +1,5 @@
 //! Clusters that form, also under crashes and with duplicate names.
 
-use std::time::Duration;
-
 use trandb_simulation::Fault;
 
 use super::{NodesPlan, SEEDS, run_without_violation};

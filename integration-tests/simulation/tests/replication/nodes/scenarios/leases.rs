@@ -1,8 +1,10 @@
 //! Reads under a lease, while leaders change and clocks drift.
 
-use trandb_simulation::Fault;
+use std::time::Duration;
 
-use super::{NodesPlan, run_without_violation};
+use trandb_simulation::{ClockRate, Fault};
+
+use super::{NodesPlan, SEEDS, run, run_without_violation};
 
 /// The clients are many and slow, so that some of them are not blocked in a write when the next leader is elected.
 #[test]
@@ -50,4 +52,59 @@ fn leadership_transfer_ends_the_lease() {
     };
     let counts = run_without_violation(&plan).counts;
     assert!(counts.elections > 3 && counts.read > 100, "{counts:?}");
+}
+
+/// A leader with a slow clock is succeeded as early as Raft allows: a follower campaigns just after the other one's
+/// promise has ended. The followers' clocks have the given `rate`.
+///
+/// openraft's voters promise the longest election timeout, and a lease relies on the shortest one. A fixed timeout
+/// removes that slack, so that only the margin for drift remains. It is long, so that the margin exceeds an election.
+fn earliest_successor(seed: u64, rate: ClockRate) -> NodesPlan {
+    const TIMEOUT_MS: u64 = 2_000;
+    const HEARTBEAT_MS: u64 = 100;
+    const CUT_MS: u64 = 3_000;
+    let promise_ms = TIMEOUT_MS * 100 / u64::from(rate.0);
+    // The candidate waits for its own promise, and then for an election timeout.
+    let campaign_ms = CUT_MS + 2 * promise_ms;
+    let isolation_ms = CUT_MS + (promise_ms - 1) / HEARTBEAT_MS * HEARTBEAT_MS;
+    // Without writes the candidate's log stays complete.
+    let quiet = CUT_MS - 300..campaign_ms - HEARTBEAT_MS;
+    NodesPlan {
+        read_lease: true,
+        election_timeout_ms: Some(TIMEOUT_MS),
+        shards: 1,
+        clients: 40,
+        pause_ms: 400,
+        quiet_ms: vec![quiet],
+        keys: 1,
+        dead_after_ms: 30_000,
+        faults: vec![
+            (CUT_MS - 500, Fault::DriftFollowers { rate }),
+            (CUT_MS, Fault::PartitionFollower { nth: 0 }),
+            (isolation_ms, Fault::IsolateLeader),
+        ],
+        faults_end_ms: campaign_ms + 600,
+        ..NodesPlan::fault_free(seed)
+    }
+}
+
+#[test]
+fn lease_holds_at_the_bound_of_drift() {
+    for seed in SEEDS {
+        let plan = earliest_successor(seed, ClockRate::BOUND);
+        let outcome = run_without_violation(&plan);
+        let late = Duration::from_millis(plan.faults_end_ms - 500);
+        let writers = outcome.last_written.values().filter(|last| **last > late);
+        assert!(writers.count() >= 2, "no successor: {outcome:?}");
+    }
+}
+
+/// The leader's clock is a third slower than those of its followers.
+#[test]
+fn detects_a_stale_read_beyond_the_bound_of_drift() {
+    for seed in SEEDS {
+        let violation = run(&earliest_successor(seed, ClockRate(150))).violation;
+        let violation = violation.expect("the lease outlasts the election");
+        assert!(violation.contains("a stale "), "{violation}");
+    }
 }
