@@ -32,7 +32,7 @@ impl Shared {
         let mut last_sync = Instant::now();
         let mut complete = true;
         let mut gather = Duration::ZERO;
-        while !self.wait_for_records(complete, gather) {
+        while !self.wait_for_records(complete, gather, last_sync) {
             let sync = match self.options.fsync {
                 Fsync::Always => true,
                 Fsync::EverySecond => last_sync.elapsed() >= SYNC_INTERVAL,
@@ -63,9 +63,14 @@ impl Shared {
 
     /// Waits until there is something to do, for at most a second. Returns whether the journal is
     /// closing. While records wait for a segment (`!complete`), new ones are nothing to do.
-    fn wait_for_records(&self, complete: bool, gather: Duration) -> bool {
+    fn wait_for_records(&self, complete: bool, gather: Duration, last_sync: Instant) -> bool {
+        let timeout = match self.options.fsync {
+            // A write just before the next sync must not put it off.
+            Fsync::EverySecond => SYNC_INTERVAL.saturating_sub(last_sync.elapsed()),
+            Fsync::Always | Fsync::Never => SYNC_INTERVAL,
+        };
         let wake_at = if complete { 1 } else { usize::MAX };
-        let mut buffer = self.sleep(lock(&self.buffer), wake_at, SYNC_INTERVAL);
+        let mut buffer = self.sleep(lock(&self.buffer), wake_at, timeout);
         if self.options.fsync != Fsync::Always {
             buffer = self.sleep(buffer, usize::MAX, LAZY_WRITE_DELAY);
         } else if complete && buffer.waiting < buffer.expected {
