@@ -257,7 +257,10 @@ async fn certificate_and_token_are_both_needed() {
         // A probe must not admit the later requests of its connection.
         assert!(client.is_ready().await.expect("a probe"));
         let error = client.put("k", "").await.err();
-        assert_eq!(error.as_ref().map(|error| error.code()), refusal.map(Some));
+        assert_eq!(
+            error.as_ref().map(trandb_client::Error::code),
+            refusal.map(Some)
+        );
     }
 }
 

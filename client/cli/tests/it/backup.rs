@@ -140,7 +140,7 @@ fn resumed_restore_fills_every_gap() {
     let blocks = blocks();
     let file = File::with(&frames(blocks.clone()).concat());
     for written in [0, 0b1, 0b111_1110, 0b101_0101, 0b011_1111, 0b111_1111] {
-        let subset = (0..BLOCKS).filter(|number| written >> number & 1 == 1);
+        let subset = (0..BLOCKS).filter(|number| (written >> number) & 1 == 1);
         let before = entries(subset.map(|number| &blocks[number]));
         let fake = fake_with(&before);
         if !before.is_empty() {
