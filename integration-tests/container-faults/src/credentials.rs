@@ -1,29 +1,40 @@
 //! Certificates and tokens of a secure deployment.
 
-use std::{fs, time::Duration};
+use std::{
+    fs::{self, Permissions},
+    os::unix::fs::PermissionsExt as _,
+    path::Path,
+    time::Duration,
+};
 
 use serde_json::json;
+use tempfile::TempDir;
 use trandb_access::{TokenHash, new_token, trial};
 use trandb_client::ClientBuilder;
 
-use crate::docker::File;
+use crate::docker::SECRETS;
 
-const SERVER_FLAGS: [&str; 6] = [
-    "--tls-cert=/server.pem",
-    "--tls-key=/server.key",
-    "--tokens=/tokens.jsonl",
-    "--peer-tls-cert=/peer.pem",
-    "--peer-tls-key=/peer.key",
-    "--peer-tls-ca=/peer-ca.pem",
+/// Flags of a server, each with its file.
+const SERVER_FILES: [(&str, &str); 3] = [
+    ("tls-cert", "server.pem"),
+    ("tls-key", "server.key"),
+    ("tokens", "tokens.jsonl"),
 ];
+
+const PEER_FILES: [(&str, &str); 3] = [
+    ("peer-tls-cert", "peer.pem"),
+    ("peer-tls-key", "peer.key"),
+    ("peer-tls-ca", "peer-ca.pem"),
+];
+
+const OPERATOR_FILES: [(&str, &str); 2] = [("ca-cert", "ca.pem"), ("token-file", "operator.token")];
 
 /// The prefixes of all workloads. Their token permits no others.
 const PREFIXES: [&str; 3] = ["verify/", "ledger/", "ballast/"];
 
 /// The secrets of one run.
 pub(crate) struct Credentials {
-    /// The files of every container.
-    pub(crate) files: Vec<File>,
+    folder: TempDir,
     authority: Vec<u8>,
     workload_token: String,
 }
@@ -31,11 +42,8 @@ pub(crate) struct Credentials {
 impl Credentials {
     pub(crate) fn generate() -> anyhow::Result<Self> {
         let folder = tempfile::tempdir()?;
-        let read = |name: &str| fs::read(folder.path().join(name));
-        let mut files = Vec::new();
-        for name in trial::write_certificates(folder.path(), &[], Duration::from_hours(24))? {
-            files.push((format!("/{name}"), read(&name)?));
-        }
+        let path = folder.path();
+        trial::write_certificates(path, &[], Duration::from_hours(24))?;
         let token = || new_token().map_err(|error| anyhow::anyhow!("no randomness: {error}"));
         let (operator_token, workload_token) = (token()?, token()?);
         let hash = |token| String::from(TokenHash::of(token));
@@ -43,27 +51,47 @@ impl Credentials {
         let workloads = json!({
             "name": "workloads", "hash": hash(&workload_token), "read": PREFIXES, "write": PREFIXES
         });
-        let tokens = format!("{operator}\n{workloads}\n");
-        files.push(("/tokens.jsonl".to_owned(), tokens.into()));
-        files.push(("/operator.token".to_owned(), operator_token.into()));
+        fs::write(
+            path.join("tokens.jsonl"),
+            format!("{operator}\n{workloads}\n"),
+        )?;
+        fs::write(path.join("operator.token"), operator_token)?;
+        // The image runs as another user.
+        fs::set_permissions(path, Permissions::from_mode(0o755))?;
+        for entry in fs::read_dir(path)? {
+            fs::set_permissions(entry?.path(), Permissions::from_mode(0o644))?;
+        }
         Ok(Self {
-            files,
-            authority: read("ca.pem")?,
+            authority: fs::read(path.join("ca.pem"))?,
+            folder,
             workload_token,
         })
     }
 
-    /// The flags of `trandb` for the operator.
-    pub(crate) const COMMAND_FLAGS: [&str; 2] =
-        ["--ca-cert=/ca.pem", "--token-file=/operator.token"];
+    pub(crate) fn folder(&self) -> &Path {
+        self.folder.path()
+    }
 
-    pub(crate) fn server_flags(is_cluster: bool) -> impl Iterator<Item = String> {
-        let flags = SERVER_FLAGS.into_iter().map(str::to_owned);
-        flags.filter(move |flag| is_cluster || !flag.starts_with("--peer"))
+    pub(crate) fn server_flags(is_cluster: bool) -> Vec<String> {
+        let peer_files = PEER_FILES.into_iter().filter(|_| is_cluster);
+        SERVER_FILES
+            .into_iter()
+            .chain(peer_files)
+            .map(flag)
+            .collect()
+    }
+
+    /// Returns the flags of `trandb` for the operator.
+    pub(crate) fn command_flags() -> [String; 2] {
+        OPERATOR_FILES.map(flag)
     }
 
     pub(crate) fn apply(&self, client: ClientBuilder) -> ClientBuilder {
         let client = client.ca_certificates(self.authority.clone());
         client.token(&self.workload_token)
     }
+}
+
+fn flag((name, file): (&str, &str)) -> String {
+    format!("--{name}={SECRETS}/{file}")
 }

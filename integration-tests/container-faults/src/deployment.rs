@@ -14,7 +14,7 @@ use trandb_client::{Client, ClientBuilder, RetryPolicy};
 
 use crate::{
     credentials::Credentials,
-    docker::{CLIENT_PORT, File, HOSTS_MAX, Host, Network, Output, PEER_PORT, Process},
+    docker::{CLIENT_PORT, HOSTS_MAX, Host, Network, Output, PEER_PORT, Process},
     retry::retry,
     schedule::{HostId, Schedule},
     settings::Settings,
@@ -98,7 +98,8 @@ impl<'a> Deployment<'a> {
     }
 
     async fn create_node(&self, id: HostId, schedule: &Schedule) -> anyhow::Result<Node> {
-        let host = Host::start(self.docker, self.files()).await?;
+        let secrets = self.credentials.as_ref().map(Credentials::folder);
+        let host = Host::start(self.docker, secrets).await?;
         let address = self.network.address(id, 0);
         self.network.connect(host.id(), address).await?;
         let client = self.client_builder_for(&host).retries(RetryPolicy::none());
@@ -173,9 +174,10 @@ impl<'a> Deployment<'a> {
     /// Runs `trandb` on a host, as the operator of its node.
     pub(crate) async fn operate(&self, host: HostId, arguments: &[&str]) -> anyhow::Result<Output> {
         let endpoint = format!("--endpoint={}://127.0.0.1:{CLIENT_PORT}", self.scheme());
+        let credentials = Credentials::command_flags();
         let mut words = vec![endpoint.as_str()];
         if self.settings.is_secure {
-            words.extend(Credentials::COMMAND_FLAGS);
+            words.extend(credentials.iter().map(String::as_str));
         }
         words.extend(arguments);
         self.host(host).trandb(&words).await
@@ -233,7 +235,7 @@ impl<'a> Deployment<'a> {
         let tag = tag.unwrap_or(&self.images.current);
         let flags = self.flags(host);
         let _ = writeln!(node.log.borrow_mut(), "=== {tag}: {}", flags.join(" "));
-        let process = Process::start(&node.host, tag, flags, self.files()).await?;
+        let process = Process::start(&node.host, tag, flags).await?;
         *node.process.lock().await = Some(process);
         self.note(format_args!("{} starts on {host}", self.name(host)));
         Ok(())
@@ -320,17 +322,16 @@ impl<'a> Deployment<'a> {
             format!("{address}:{PEER_PORT}")
         };
         let peers = self.hosts().filter(|&it| it == host || self.is_member(it));
+        let peers: Vec<_> = peers.map(address).collect();
         flags.extend([
             format!("--name={}", self.name(host)),
             format!("--advertise=127.0.0.1:{}", node.host.port),
             format!("--peer-listen=0.0.0.0:{PEER_PORT}"),
             format!("--peer-advertise={}", address(host)),
-            format!(
-                "--peers={}",
-                peers.map(address).collect::<Vec<_>>().join(",")
-            ),
+            format!("--peers={}", peers.join(",")),
         ]);
-        if node.is_founder.get() {
+        // A server refuses to expect more founders than it has peers.
+        if node.is_founder.get() && peers.len() >= settings.founders {
             flags.push(format!("--bootstrap-expect={}", settings.founders));
         }
         flags
@@ -353,10 +354,6 @@ impl<'a> Deployment<'a> {
         } else {
             "http"
         }
-    }
-
-    fn files(&self) -> &[File] {
-        self.credentials.as_ref().map_or(&[], |it| &it.files)
     }
 
     fn node(&self, host: HostId) -> &Node {

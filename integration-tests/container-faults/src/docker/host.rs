@@ -4,7 +4,7 @@ use std::{
     collections::HashMap,
     fs,
     io::{self, Read as _},
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::Command,
     time::Duration,
 };
@@ -25,7 +25,7 @@ use testcontainers::{
 use tokio::{task::spawn_blocking, time::timeout};
 use trandb_processes::free_port;
 
-use super::{CLIENT_PORT, File, IMAGE, TEST_TAG, VOLUME};
+use super::{CLIENT_PORT, IMAGE, SECRETS, TEST_TAG, VOLUME};
 use crate::retry::retry;
 
 /// The image has no idle program, so the container of a host runs a spare server. Backups are restored into it.
@@ -69,16 +69,18 @@ impl Output {
 }
 
 impl Host {
-    pub(crate) async fn start(docker: &Docker, files: &[File]) -> anyhow::Result<Self> {
+    /// `secrets` is a folder of this machine.
+    pub(crate) async fn start(docker: &Docker, secrets: Option<&Path>) -> anyhow::Result<Self> {
         let port = free_port();
         let listen = SPARE_ENDPOINT.replace("http://", "--listen=");
-        let mut request = GenericImage::new(IMAGE, TEST_TAG)
+        let bind = secrets.map(|folder| vec![format!("{}:{SECRETS}:ro", folder.display())]);
+        let request = GenericImage::new(IMAGE, TEST_TAG)
             .with_cmd([&listen, "--threads=1"])
             .with_health_check(Healthcheck::none())
-            .with_host_config_modifier(move |config| add_port_and_volume(config, port));
-        for (path, content) in files {
-            request = request.with_copy_to(path.as_str(), content.clone());
-        }
+            .with_host_config_modifier(move |config| {
+                config.binds.clone_from(&bind);
+                add_port_and_volume(config, port);
+            });
         let container = request.start().await?;
         let state = docker.inspect_container(container.id(), None).await?.state;
         let pid = state.and_then(|state| state.pid);

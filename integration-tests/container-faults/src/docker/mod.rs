@@ -26,11 +26,11 @@ pub(crate) const TEST_TAG: &str = "test";
 /// The path of a host's volume in its containers.
 pub(crate) const VOLUME: &str = "/volume";
 
+/// The path of the certificates and tokens in all containers.
+pub(crate) const SECRETS: &str = "/secrets";
+
 pub(crate) const CLIENT_PORT: u16 = 8080;
 pub(crate) const PEER_PORT: u16 = 8081;
-
-/// A file in a container: its path and its content.
-pub(crate) type File = (String, Vec<u8>);
 
 /// Connects to Docker, and checks all that a run needs. Docker would look for a missing image in a registry.
 pub(crate) async fn connect(tags: impl Iterator<Item = &str>) -> anyhow::Result<Docker> {

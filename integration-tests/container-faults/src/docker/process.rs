@@ -5,7 +5,7 @@ use testcontainers::{
     ContainerAsync, GenericImage, ImageExt as _, core::Healthcheck, runners::AsyncRunner as _,
 };
 
-use super::{File, Host, IMAGE};
+use super::{Host, IMAGE};
 
 /// The time between SIGTERM and SIGKILL. It is only reached if a server hangs.
 const STOP_SECONDS: i32 = 90;
@@ -14,14 +14,9 @@ const STOP_SECONDS: i32 = 90;
 pub(crate) struct Process(ContainerAsync<GenericImage>);
 
 impl Process {
-    pub(crate) async fn start(
-        host: &Host,
-        tag: &str,
-        flags: Vec<String>,
-        files: &[File],
-    ) -> anyhow::Result<Self> {
+    pub(crate) async fn start(host: &Host, tag: &str, flags: Vec<String>) -> anyhow::Result<Self> {
         let host = host.id().to_owned();
-        let mut request = GenericImage::new(IMAGE, tag)
+        let request = GenericImage::new(IMAGE, tag)
             .with_cmd(flags)
             .with_health_check(Healthcheck::none())
             .with_host_config_modifier(move |config| {
@@ -29,9 +24,6 @@ impl Process {
                 config.volumes_from = Some(vec![host.clone()]);
                 config.publish_all_ports = Some(false);
             });
-        for (path, content) in files {
-            request = request.with_copy_to(path.as_str(), content.clone());
-        }
         Ok(Self(request.start().await?))
     }
 
