@@ -49,7 +49,8 @@ impl Network for PeerNetwork {
         match Box::pin(handshake).await {
             Ok(stream) => Ok(Either::Right(Box::new(stream.into()))),
             Err(error) => Err(io::Error::other(format!(
-                "TLS failed ({error}): all nodes need the same --peer-tls-ca and --peer-tls-name"
+                "TLS failed ({error}): {}",
+                likely_cause(&error)
             ))),
         }
     }
@@ -86,7 +87,7 @@ impl PeerListener {
 
     fn warn(&self, error: &io::Error, from: SocketAddr) {
         if let Some(suppressed) = self.warnings.admit() {
-            warn!(%from, %error, suppressed, "TLS with a peer failed: both nodes need certificates of the same --peer-tls-ca, valid for any --peer-tls-name");
+            warn!(%from, %error, suppressed, "TLS with a peer failed: {}", likely_cause(error));
         }
     }
 }
@@ -112,5 +113,29 @@ impl Accept for PeerListener {
                 }
             }
         }
+    }
+}
+
+/// Explains a failed handshake. A peer that refuses a certificate says so by an alert, and does not just close.
+fn likely_cause(error: &io::Error) -> &'static str {
+    match error.kind() {
+        io::ErrorKind::InvalidData => {
+            "both nodes need certificates of the same --peer-tls-ca, valid for any --peer-tls-name"
+        }
+        _ => "the peer has ended, is cut off, or runs without --peer-tls-cert",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_error_of_tls_blames_the_certificates() {
+        let blames = |kind: io::ErrorKind| likely_cause(&kind.into()).contains("--peer-tls-ca");
+        assert!(blames(io::ErrorKind::InvalidData));
+        assert!(!blames(io::ErrorKind::ConnectionReset));
+        assert!(!blames(io::ErrorKind::UnexpectedEof));
+        assert!(!blames(io::ErrorKind::TimedOut));
     }
 }
