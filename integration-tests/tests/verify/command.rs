@@ -124,8 +124,10 @@ pub(crate) async fn progress(store: &impl Store) {
     const CHANGES: usize = 20;
     let mut seen = BTreeSet::new();
     eventually("the run makes progress", async || {
-        let mut keys = store.list("verify/", 1000).await.unwrap_or_default();
-        keys.retain(|key| key.contains("/counters/"));
+        let any = store.list("verify/", 1).await.unwrap_or_default().concat();
+        let run = any.split('/').nth(1).unwrap_or_default();
+        let counters = format!("verify/{run}/counters/");
+        let keys = store.list(&counters, 1000).await.unwrap_or_default();
         for key in keys {
             let entries = store
                 .read(std::slice::from_ref(&key))

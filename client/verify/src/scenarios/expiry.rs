@@ -50,7 +50,7 @@ pub(super) async fn run(session: Session<'_>, number: usize) -> Checked {
         if let Some(write) = task.write(&name).await {
             task.follow(name, &write).await?;
         }
-        if !task.session.next_turn().await {
+        if !task.session.next_trial().await {
             break;
         }
     }

@@ -58,7 +58,7 @@ pub(super) async fn run(mut session: Session<'_>, task: usize) -> Checked {
             let dropped = kept.remove(if is_old { 0 } else { KEPT_MAX / 2 });
             session.discard(&[dropped.name]).await;
         }
-        if !session.next_turn().await {
+        if !session.next_trial().await {
             break;
         }
     }

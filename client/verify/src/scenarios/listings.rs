@@ -36,7 +36,7 @@ pub(super) async fn run(mut session: Session<'_>, task: usize) -> Checked {
             let names = trial.names;
             session.discard(&names).await;
         }
-        if !session.next_turn().await {
+        if !session.next_trial().await {
             break;
         }
     }

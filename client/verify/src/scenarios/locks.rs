@@ -62,7 +62,7 @@ pub(super) async fn run(mut session: Session<'_>, task: usize) -> Checked {
     };
     loop {
         lock.step(is_renewed).await?;
-        if !lock.session.next_turn().await {
+        if !lock.session.next_trial().await {
             break;
         }
     }

@@ -30,6 +30,9 @@ const TIMEOUT_STEP: Duration = Duration::from_secs(3);
 /// The least pause after a failed request.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
+/// Trials after the load, for a workload that has had none with a result.
+const EXTRA_TRIALS_MAX: u32 = 5;
+
 /// The latest operations of a task, which the history of an anomaly has besides its steps.
 const RECENT_MAX: usize = 200;
 
@@ -59,6 +62,7 @@ pub(super) struct Session<'a> {
     turn: Instant,
     /// Failed requests since the last response.
     failures: u32,
+    extra_trials: u32,
     last_node: usize,
     keeps_node: bool,
     log: Arc<Mutex<Log>>,
@@ -101,6 +105,7 @@ impl<'a> Session<'a> {
             period,
             turn: Instant::now(),
             failures: 0,
+            extra_trials: 0,
             last_node: 0,
             keeps_node: false,
             log: Arc::default(),
@@ -142,6 +147,21 @@ impl<'a> Session<'a> {
         let stop = &self.context.stop;
         stop.run_until_cancelled(sleep_until(self.turn)).await;
         !stop.is_cancelled()
+    }
+
+    /// Like [`next_turn`](Self::next_turn), but grants a few turns after the load if the workload
+    /// is not exercised. A short run on a slow store would otherwise have no verdict.
+    pub(super) async fn next_trial(&mut self) -> bool {
+        if self.next_turn().await {
+            return true;
+        }
+        if self.is_exercised() || self.extra_trials == EXTRA_TRIALS_MAX {
+            return false;
+        }
+        self.extra_trials += 1;
+        self.wait_for_end().await;
+        self.back_off().await;
+        true
     }
 
     /// Waits until both the load and the fault have ended.
@@ -285,6 +305,10 @@ impl<'a> Session<'a> {
         sleep(self.period.clamp(RETRY_DELAY, 5 * RETRY_DELAY)).await;
     }
 
+    fn is_exercised(&self) -> bool {
+        lock(&self.context.findings).exercised.contains(&self.kind)
+    }
+
     fn resolve(&self, check: Check) -> Check {
         Check {
             key: self.key(&check.key),
@@ -297,8 +321,7 @@ impl<'a> Session<'a> {
             self.last_node = self.router.choose(&mut self.rng);
         }
         // A slow store gets more time for the requests without which the run has no verdict.
-        let is_needed = self.context.ended.is_cancelled()
-            || !lock(&self.context.findings).exercised.contains(&self.kind);
+        let is_needed = self.context.ended.is_cancelled() || !self.is_exercised();
         let steps = if is_needed { self.failures + 1 } else { 1 };
         Call {
             index: self.last_node,

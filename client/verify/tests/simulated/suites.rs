@@ -58,6 +58,20 @@ async fn a_run_of_a_second_passes() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn idle_workloads_get_trials_after_the_load() {
+    use WorkloadKind::{Expiry, Idempotency, Listings, Locks};
+    let store = Memory::new(Behavior::Full, 1);
+    let (options, suite) = (
+        suite_options(1, 200),
+        Suite::of([Locks, Expiry, Listings, Idempotency]),
+    );
+    let full = store.behave(Behavior::Full, Duration::from_millis(1100));
+    let (report, ()) =
+        tokio::join!(biased; run_suite(&store, &options, &suite, Control::default()), full);
+    assert_passed(&report);
+}
+
 /// Some nodes are down or paused throughout, and the others suffer one fault after another.
 #[tokio::test(start_paused = true)]
 async fn faults_cause_no_alarm() {
