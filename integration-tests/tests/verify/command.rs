@@ -37,7 +37,7 @@ impl Verify {
             .env_clear()
             .envs(env::var_os("PATH").map(|path| ("PATH", path)))
             .args(["verify", "--json", "--duration=1s", "--timeout=30s"])
-            .args(["--endpoint", endpoints, "--while", HOLD])
+            .args(["--rate=400", "--endpoint", endpoints, "--while", HOLD])
             .args(arguments)
             .current_dir(folder.path())
             .stdout(file("stdout"))
