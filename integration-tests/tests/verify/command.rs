@@ -122,10 +122,14 @@ impl Ended {
 /// writes were therefore acknowledged.
 pub(crate) async fn progress(store: &impl Store) {
     const CHANGES: usize = 20;
-    let mut seen = BTreeSet::new();
+    let (mut seen, mut run) = (BTreeSet::new(), None);
     eventually("the run makes progress", async || {
-        let any = store.list("verify/", 1).await.unwrap_or_default().concat();
-        let run = any.split('/').nth(1).unwrap_or_default();
+        // A listing of all keys waits for the run's commits, so it is not repeated.
+        if run.is_none() {
+            let any = store.list("verify/", 1).await.unwrap_or_default().concat();
+            run = any.split('/').nth(1).map(str::to_owned);
+        }
+        let Some(run) = &run else { return false };
         let counters = format!("verify/{run}/counters/");
         let keys = store.list(&counters, 1000).await.unwrap_or_default();
         for key in keys {
