@@ -8,7 +8,7 @@ use http::{Method, Response, StatusCode};
 use trandb_common::{mutation::parse_integer, path};
 
 use crate::{
-    Client, Error, InvalidKey, Key, Ttl, Value, ValueTooLarge, Version,
+    Client, Error, InvalidKey, Key, TransactionId, Ttl, Value, ValueTooLarge, Version,
     effect::Effect,
     error::Kind,
     response::{self, AttemptError},
@@ -28,6 +28,8 @@ pub struct KeyUpdate<T> {
     parse: Parser<T>,
     ttl: Option<Ttl>,
     is_idempotent: bool,
+    /// The id that the caller has chosen.
+    id: Option<TransactionId>,
 }
 
 /// A change of a key's expiry. It is sent when it is awaited, and returns whether the key has a value.
@@ -96,6 +98,7 @@ impl Client {
             parse,
             ttl: None,
             is_idempotent: false,
+            id: None,
         }
     }
 
@@ -134,6 +137,13 @@ impl<T> KeyUpdate<T> {
         self.is_idempotent = true;
         self
     }
+
+    /// Like [`idempotent`](Self::idempotent), under an id chosen by the caller, such as one of [`Client::new_id`].
+    /// The same update can be sent again for ten minutes, even from another process, and runs once.
+    pub fn idempotent_as(mut self, id: TransactionId) -> Self {
+        self.id = Some(id);
+        self.idempotent()
+    }
 }
 
 impl SetTtl {
@@ -160,10 +170,11 @@ impl<T: Send + 'static> IntoFuture for KeyUpdate<T> {
                 None,
                 self.ttl,
             );
+            let id = || self.id.unwrap_or_else(|| self.client.new_id());
             write::send(
                 &self.client,
                 &key,
-                self.is_idempotent,
+                self.is_idempotent.then(id),
                 request,
                 operand.into_bytes(),
                 self.parse,
@@ -190,7 +201,7 @@ impl IntoFuture for SetTtl {
             write::send(
                 &self.client,
                 &key,
-                false,
+                None,
                 request,
                 Bytes::new(),
                 parse_has_value,

@@ -11,7 +11,7 @@ use http::{
 use trandb_common::path;
 
 use crate::{
-    Client, Error, InvalidKey, Key, Ttl, Value, ValueTooLarge, Version,
+    Client, Error, InvalidKey, Key, TransactionId, Ttl, Value, ValueTooLarge, Version,
     effect::Effect,
     error::Kind,
     request::{TTL, build_request},
@@ -156,7 +156,7 @@ impl Put {
         send(
             &self.client,
             &key,
-            self.is_idempotent,
+            self.is_idempotent.then(|| self.client.new_id()),
             request,
             value.into_bytes(),
             response::parse_put,
@@ -198,7 +198,7 @@ impl Delete {
         send(
             &self.client,
             &key,
-            self.is_idempotent,
+            self.is_idempotent.then(|| self.client.new_id()),
             request,
             Bytes::new(),
             response::parse_delete,
@@ -227,16 +227,15 @@ pub(crate) fn request(
 pub(crate) async fn send<A>(
     client: &Client,
     key: &Key,
-    is_idempotent: bool,
+    id: Option<TransactionId>,
     request: request::Builder,
     body: Bytes,
     read: impl Fn(&Response<Bytes>) -> Result<A, AttemptError>,
 ) -> Result<A, Error> {
-    if !is_idempotent {
+    let Some(id) = id else {
         let request = build_request(request, body, Effect::Write)?;
         return client.send(Some(key), Effect::Write, request, read).await;
-    }
-    let id = client.sender.transaction_ids.next();
+    };
     let request = request.header(IDEMPOTENCY_KEY, id.to_string());
     let request = build_request(request, body, Effect::IdempotentWrite)?;
     match client

@@ -138,3 +138,15 @@ async fn outcomes_fill_their_budget_unless_acknowledged() {
         .await
         .expect("an abort goes on");
 }
+
+#[tokio::test]
+async fn update_under_a_chosen_id_runs_once() {
+    let (_server, client) = in_process(&[]);
+    let (first, second) = (client.new_id(), client.new_id());
+    let mut sums = Vec::new();
+    for id in [first, first, second, first] {
+        let sum = client.add("n", 1).idempotent_as(id).await;
+        sums.push(sum.expect("a sum"));
+    }
+    assert_eq!(sums, [1, 1, 2, 1]);
+}

@@ -1,7 +1,5 @@
 //! Finds the nodes of the system under test, and creates a client for each.
 
-use std::{sync::Arc, time::Duration};
-
 use futures_util::future::join_all;
 use trandb_client::{
     Client, ClientBuilder, Endpoint, RetryPolicy,
@@ -30,7 +28,7 @@ pub(super) async fn connect(
 ) -> Result<(Vec<Node>, Vec<String>), Failure> {
     match system {
         System::Trandb => {
-            let credentials = Arc::new(global.credentials.load()?);
+            let credentials = global.credentials.load()?;
             Discovery {
                 global,
                 credentials,
@@ -70,7 +68,7 @@ fn redis(global: &Global) -> Result<Vec<Node>, Failure> {
 /// The search for all members of a TranDB cluster.
 struct Discovery<'a> {
     global: &'a Global,
-    credentials: Arc<Credentials>,
+    credentials: Credentials,
 }
 
 impl Discovery<'_> {
@@ -115,10 +113,11 @@ impl Discovery<'_> {
             }
         }
         let nodes = urls.iter().map(|url| {
-            let (credentials, endpoint) = (Arc::clone(&self.credentials), url.clone());
-            let timeout = self.global.timeout;
-            let store = Trandb::from_builders(move || builder(&credentials, &endpoint, timeout))?;
-            Ok(Node::new(url, store, timeout))
+            Ok(Node::new(
+                url,
+                Trandb::new(self.builder(url))?,
+                self.global.timeout,
+            ))
         });
         Ok((nodes.collect::<Result<_, Failure>>()?, warnings))
     }
@@ -145,13 +144,17 @@ impl Discovery<'_> {
     }
 
     async fn view(&self, url: &str) -> Result<ClusterStatus, Failure> {
-        let builder = builder(&self.credentials, url, self.global.timeout);
-        let client = builder.retries(RetryPolicy::none()).build()?;
+        let client = self.builder(url).retries(RetryPolicy::none()).build()?;
         Ok(client.cluster().await?)
     }
-}
 
-fn builder(credentials: &Credentials, url: &str, timeout: Duration) -> ClientBuilder {
-    let builder = Client::builder().endpoint(url);
-    credentials.apply(builder.timeout(timeout).try_timeout(timeout))
+    fn builder(&self, url: &str) -> ClientBuilder {
+        let timeout = self.global.timeout;
+        self.credentials.apply(
+            Client::builder()
+                .endpoint(url)
+                .timeout(timeout)
+                .try_timeout(timeout),
+        )
+    }
 }

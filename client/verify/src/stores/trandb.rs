@@ -1,45 +1,25 @@
 //! TranDB, through its Rust client.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{fmt, time::Duration};
 
 use async_trait::async_trait;
 use futures_util::StreamExt as _;
 use trandb_client::{
     Change, ChangeOp, Client, ClientBuilder, Key, Mutation, Outcome, Put, RetryPolicy,
-    TransactionOps, Value, Version,
+    TransactionId, TransactionOps, Value, Version,
 };
 
 use super::{describe, text};
 use crate::{Check, Entry, Error, Store, Watch, WatchEvent, Write};
 
 /// One node of TranDB.
-#[derive(Clone)]
-pub struct Trandb {
-    client: Client,
-    builders: Option<Arc<dyn Fn() -> ClientBuilder + Send + Sync>>,
-}
+#[derive(Debug, Clone)]
+pub struct Trandb(Client);
 
 impl Trandb {
     /// Creates a client from a builder with one endpoint. It turns the builder's retries off.
-    ///
-    /// The workload `idempotency` needs [`from_builders`](Self::from_builders).
     pub fn new(builder: ClientBuilder) -> Result<Self, trandb_client::Error> {
-        Ok(Self {
-            client: builder.retries(RetryPolicy::none()).build()?,
-            builders: None,
-        })
-    }
-
-    /// Like [`new`](Self::new), from a source of equal builders. It supports all workloads.
-    ///
-    /// Each addition under an id gets a client of its own. A lasting client would acknowledge the
-    /// outcome, and the server would then forget the id.
-    pub fn from_builders(
-        builders: impl Fn() -> ClientBuilder + Send + Sync + 'static,
-    ) -> Result<Self, trandb_client::Error> {
-        let mut store = Self::new(builders())?;
-        store.builders = Some(Arc::new(builders));
-        Ok(store)
+        builder.retries(RetryPolicy::none()).build().map(Self)
     }
 
     /// Writes one key by its own route, which does not share the code of transactions.
@@ -48,7 +28,7 @@ impl Trandb {
             self.put(check, &write.key, value)?.await?;
             return Ok(());
         }
-        let delete = self.client.delete(write.key.as_str());
+        let delete = self.0.delete(write.key.as_str());
         match check.map(parse_version).transpose()?.flatten() {
             None => delete.await?,
             Some(version) => delete.if_version(version).await?,
@@ -57,18 +37,12 @@ impl Trandb {
     }
 
     fn put(&self, check: Option<&Check>, key: &str, value: &str) -> Result<Put, Error> {
-        let put = self.client.put(key, value.to_owned());
+        let put = self.0.put(key, value.to_owned());
         Ok(match check.map(parse_version).transpose()? {
             None => put,
             Some(None) => put.if_absent(),
             Some(Some(version)) => put.if_version(version),
         })
-    }
-}
-
-impl fmt::Debug for Trandb {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Trandb").field(&self.client).finish()
     }
 }
 
@@ -83,7 +57,7 @@ impl Store for Trandb {
             value: text(&entry.value),
             version: entry.version.to_string(),
         };
-        let entries = self.client.get_many(keys).await?;
+        let entries = self.0.get_many(keys).await?;
         Ok(entries
             .into_iter()
             .map(|entry| entry.map(convert))
@@ -105,16 +79,14 @@ impl Store for Trandb {
                     reads: Vec::new(),
                     writes: writes.iter().map(convert_write).collect::<Result<_, _>>()?,
                 };
-                self.client
-                    .commit_ops(self.client.new_id(), &operations)
-                    .await?;
+                self.0.commit_ops(self.0.new_id(), &operations).await?;
                 Ok(())
             }
         }
     }
 
     async fn list(&self, prefix: &str, limit: usize) -> Result<Vec<String>, Error> {
-        let page = self.client.list(prefix).limit(limit).await?;
+        let page = self.0.list(prefix).limit(limit).await?;
         Ok(page
             .keys
             .iter()
@@ -123,16 +95,16 @@ impl Store for Trandb {
     }
 
     async fn add(&self, key: &str, amount: i64) -> Result<(), Error> {
-        self.client.add(key, amount).await?;
+        self.0.add(key, amount).await?;
         Ok(())
     }
 
     async fn count(&self, prefix: &str) -> Result<u64, Error> {
-        Ok(self.client.list(prefix).count().await?.count)
+        Ok(self.0.list(prefix).count().await?.count)
     }
 
     async fn delete_prefix(&self, prefix: &str) -> Result<(), Error> {
-        self.client.list(prefix).delete_all().await?;
+        self.0.list(prefix).delete_all().await?;
         Ok(())
     }
 
@@ -151,18 +123,12 @@ impl Store for Trandb {
     }
 
     fn can_add_once(&self) -> bool {
-        self.builders.is_some()
+        true
     }
 
     async fn add_once(&self, id: u64, key: &str, amount: i64) -> Result<i64, Error> {
-        let builders = self.builders.as_ref();
-        let builder = builders.ok_or_else(|| refused("this client cannot repeat an id"))?();
-        // Clients with the same seed make the same ids.
-        let client = builder
-            .retries(RetryPolicy::none())
-            .jitter_seed(id)
-            .build()?;
-        Ok(client.add(key, amount).idempotent().await?)
+        let id = TransactionId(id.into());
+        Ok(self.0.add(key, amount).idempotent_as(id).await?)
     }
 
     fn can_watch(&self) -> bool {
@@ -170,7 +136,7 @@ impl Store for Trandb {
     }
 
     async fn watch(&self, prefix: &str, after: Option<&str>) -> Result<Watch, Error> {
-        let watch = self.client.watch(prefix);
+        let watch = self.0.watch(prefix);
         let stream = match after {
             Some(cursor) => watch.after(cursor).await?,
             None => watch.await?,
