@@ -108,3 +108,9 @@ fn detects_a_stale_read_beyond_the_bound_of_drift() {
         assert!(violation.contains("a stale "), "{violation}");
     }
 }
+
+/// The same faults with exact clocks: a failure at the bound is due to the drift.
+#[test]
+fn lease_holds_without_drift() {
+    run_without_violation(&earliest_successor(1, ClockRate::EXACT));
+}
