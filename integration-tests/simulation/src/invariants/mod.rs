@@ -13,6 +13,8 @@
 //! | one decision per transaction | at each reply of a shard | `atomic_commitment` |
 //! | all nodes are ready and equal | after the faults | `convergence` |
 //!
+//! A check is skipped in ticks that change none of its inputs.
+//!
 //! Tests add invariants of client histories: durability, linearizability, no unwritten values.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -72,6 +74,10 @@ pub struct Invariants {
     log_extents: BTreeMap<(NodeId, ShardId, Epoch), LogExtent>,
     /// The last checked progress of each process.
     progress: BTreeMap<u64, Vec<Progress>>,
+    /// The last checked revision of the map of each process.
+    map_revisions: BTreeMap<u64, Option<(Epoch, u64)>>,
+    /// The processes that were live at the last check.
+    live: Vec<u64>,
 }
 
 impl Invariants {
@@ -93,16 +99,48 @@ impl Invariants {
     ) -> Result<TickReport, String> {
         let mut report = TickReport::default();
         let nodes: Vec<_> = nodes.collect();
-        for &(host, process, node) in &nodes {
+        let processes = nodes.iter().map(|(_, process, _)| *process);
+        let mut is_reconfigured = !processes.clone().eq(self.live.iter().copied());
+        for &(_, process, node) in &nodes {
             let progress = node.progress();
             // Most ticks change nothing at most nodes.
-            if progress.as_ref() == self.progress.get(&process) {
+            let Some(progress) = progress.filter(|now| Some(now) != self.progress.get(&process))
+            else {
                 continue;
-            }
-            for replica in progress.iter().flatten() {
+            };
+            let before = self.progress.remove(&process).unwrap_or_default();
+            for replica in progress.iter().filter(|now| !before.contains(now)) {
                 self.persistent_state.check(replica)?;
+                if let Some(shard) = replica.group.shard() {
+                    let looked = node.replica(shard, |status, state| {
+                        self.check_replica((replica.id.node, shard), status, state, &mut check)
+                    });
+                    report.snapshots += usize::from(looked.unwrap_or(Ok(false))?);
+                }
             }
-            self.progress.extend(progress.map(|now| (process, now)));
+            let revision = node.map_revision();
+            is_reconfigured |= self.map_revisions.insert(process, revision) != Some(revision)
+                || !progress
+                    .iter()
+                    .map(without_log)
+                    .eq(before.iter().map(without_log));
+            self.progress.insert(process, progress);
+        }
+        // A status is expensive, and new entries alone change no id, leader or voter.
+        if is_reconfigured {
+            self.live = processes.collect();
+            self.check_configuration(&nodes, &mut report)?;
+        }
+        Ok(report)
+    }
+
+    /// Checks the ids of all live nodes, and the leaders and voters of their groups.
+    fn check_configuration<N: Network>(
+        &mut self,
+        nodes: &[(usize, u64, &Node<N>)],
+        report: &mut TickReport,
+    ) -> Result<(), String> {
+        for &(host, process, node) in nodes {
             let Some(status) = node.status() else {
                 continue;
             };
@@ -117,17 +155,11 @@ impl Invariants {
                         self.election_safety
                             .check(group.group, group.epoch, group.term, me)?;
                     report.elections += usize::from(is_new);
-                    self.check_voters(node, group, &nodes)?;
-                }
-                if let Some(shard) = group.shard {
-                    let looked = node.replica(shard, |status, state| {
-                        self.check_replica((me, shard), status, state, &mut check)
-                    });
-                    report.snapshots += usize::from(looked.unwrap_or(Ok(false))?);
+                    self.check_voters(node, group, nodes)?;
                 }
             }
         }
-        Ok(report)
+        Ok(())
     }
 
     /// Checks the voters of a group that `leader` leads. `nodes` are all live ones.
@@ -177,5 +209,14 @@ impl Invariants {
             check(me, state)?;
         }
         Ok(by_snapshot)
+    }
+}
+
+/// The part of a replica's progress that ordinary writes do not change.
+fn without_log(progress: &Progress) -> Progress {
+    Progress {
+        last_index: None,
+        last_applied: None,
+        ..*progress
     }
 }

@@ -129,6 +129,7 @@ fn detects_lost_persistent_state() {
         },
         term,
         is_leader: false,
+        membership: None,
         last_index: Some(index),
         last_applied: Some(position(1, index)),
     };

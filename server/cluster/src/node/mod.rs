@@ -480,4 +480,10 @@ impl<N: Network> Node<N> {
     pub fn map(&self) -> Option<crate::cluster_map::ClusterMap> {
         Some(self.groups()?.map(Clone::clone))
     }
+
+    /// The revision of that map.
+    #[cfg(simulation)]
+    pub fn map_revision(&self) -> Option<(crate::ids::Epoch, u64)> {
+        Some(self.groups()?.map(crate::cluster_map::ClusterMap::revision))
+    }
 }

@@ -31,6 +31,8 @@ pub struct Progress {
     pub term: u64,
     /// Whether the replica leads.
     pub is_leader: bool,
+    /// The entry of the latest membership.
+    pub membership: Option<LogPosition>,
     /// The index of the last log entry.
     pub last_index: Option<u64>,
     /// The last applied entry.
@@ -51,6 +53,7 @@ impl<S: StateMachine> RaftGroup<S> {
             // Unlike `current_term`, the vote is reported only once it is stored.
             term: metrics.vote.leader_id.term,
             is_leader: metrics.state == ServerState::Leader,
+            membership: metrics.membership_config.log_id().as_ref().map(position),
             last_index: metrics.last_log_index,
             last_applied: self.inner.state_machine.with(last_applied),
         }
