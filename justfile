@@ -7,6 +7,7 @@ set positional-arguments
 
 host := `rustc --print host-tuple`
 target_dir := env("CARGO_TARGET_DIR", "target")
+first_release := "f0f30a5"
 last_release := "77a65ac"
 previous := target_dir / "previous"
 cloud_tools := absolute_path(target_dir / "cloud")
@@ -135,7 +136,6 @@ sim SEED:
 sim-many N:
     TRANDB_SEEDS={{ N }} cargo test --workspace --test simulation -- seeds:: --nocapture
 
-# For hundreds of seeds `TRANDB_PROFILE=checked` is faster: it takes longer to build.
 # Run groups, nodes and transactions in the simulated network with N seeds of each kind
 cluster-sim N="20" *NAME:
     @TRANDB_SEEDS={{ N }} integration-tests/simulation/run "replication cluster_simulation" {{ NAME }}
@@ -148,10 +148,10 @@ node-sim N="20" *NAME:
 cluster-sim-seed SEED:
     TRANDB_SEED={{ SEED }} just cluster-sim 1 random_faults
 
-# Run all layers of the tests for about SECONDS and report; SEED repeats what can be repeated
-soak SECONDS="3600" SEED="":
+# Run all layers of the tests for about SECONDS and report; a SEED repeats what can be repeated; `--only LAYER` chooses
+soak SECONDS="3600" *ARGUMENTS:
     cargo build --profile checked -p trandb-soak
-    {{ target_dir }}/checked/trandb-soak {{ SECONDS }} {{ SEED }}
+    {{ target_dir }}/checked/trandb-soak {{ SECONDS }} {{ ARGUMENTS }}
 
 alias prove := soak
 
@@ -173,17 +173,17 @@ upgrade-test COMMIT=last_release: (_release-source COMMIT)
     TRANDB_PREVIOUS=$(realpath {{ previous }}/debug/trandb-server) \
         cargo test --workspace --test cluster -- --ignored --nocapture previous_release
 
-# Fail if a program that uses the client, common or checker of COMMIT would no longer compile
+# Fail if a program that uses the libraries of COMMIT would no longer compile
 semver COMMIT=last_release:
     command -v cargo-semver-checks >/dev/null || cargo install --locked --version 0.51.0 cargo-semver-checks
     cargo semver-checks --baseline-rev {{ COMMIT }} --release-type minor --default-features \
-        -p trandb-client -p trandb-common -p trandb-checker
+        -p trandb-client -p trandb-common -p trandb-checker \
+        {{ if COMMIT == first_release { "" } else { "-p trandb-verify -p trandb-testcontainers" } }}
 
-# Break common and engine in some hundred small ways; fails where their tests do not notice
-mutants *FLAGS:
+# Break the product in a sample of small ways, and print the share that the tests catch; `just mutants engine --sample 100`
+mutants *ARGUMENTS:
     command -v cargo-mutants >/dev/null || cargo install --locked --version 27.1.0 cargo-mutants
-    mkdir -p {{ target_dir }}
-    PROPTEST_MAX_SHRINK_ITERS=0 cargo mutants -p trandb-common -p trandb-engine --jobs 1 --output {{ target_dir }} "$@"
+    just planted --only mutants --woven-only --mutants "$@"
 
 # Explore the large models of transactions, some minutes each
 prove-transactions:
@@ -215,8 +215,8 @@ _fuzz-target TARGET FOUND *FLAGS:
 
 # Plant bugs into a copy of the code and fail if a test misses one; `just planted --list`: which
 planted *ARGUMENTS:
-    # With the features of the whole workspace: what it depends on is built for the tests already.
-    cargo build --workspace --bin trandb-planted
+    # With a test, so that the dependencies have the features of `cargo test` and are not built again.
+    cargo build --workspace --bin trandb-planted --test whole_numbers
     {{ target_dir }}/debug/trandb-planted "$@"
 
 # Measure against the goals that need nothing installed; `just bench transactions`, `checker`, `cluster`, `disk`, `access`, `keys`

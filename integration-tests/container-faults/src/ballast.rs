@@ -27,7 +27,7 @@ pub(crate) async fn write(deployment: &Deployment<'_>, tally: &Tally) {
                 continue;
             };
             if let Some(code @ ("memory_full" | "disk_full")) = error.code() {
-                tally.count_operations(code, 1);
+                tally.count_failures(code, 1);
                 break;
             }
             turn += 1;

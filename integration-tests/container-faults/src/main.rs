@@ -87,7 +87,7 @@ async fn run_seeds(arguments: &Arguments) -> anyhow::Result<usize> {
         previous: arguments.previous_tag.clone(),
     };
     let docker = docker::connect(images.tags()).await?;
-    let (began, tally) = (Instant::now(), Tally::default());
+    let (began, tally) = (Instant::now(), Tally::new());
     let (mut runs, mut failed) = (0, Vec::new());
     while runs == 0 || began.elapsed() < Duration::from_secs(arguments.seconds) {
         let schedule = draw(first.wrapping_add(runs));

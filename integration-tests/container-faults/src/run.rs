@@ -182,10 +182,8 @@ impl Run<'_> {
             self.tally.count_operations(workload, counts.ok);
         }
         let counts = report.counts();
-        self.tally.count_operations("failed", counts.failed);
-        self.tally.count_operations("unknown", counts.unknown);
-        self.tally
-            .count_operations("watch-events", report.watch_events);
+        self.tally.count_failures("without-effect", counts.failed);
+        self.tally.count_failures("unknown-outcome", counts.unknown);
         Ok(report)
     }
 }

@@ -4,33 +4,42 @@ use std::{cell::RefCell, collections::BTreeMap, fmt};
 
 use crate::schedule::{Disaster, Fault};
 
-/// The counts of all runs.
-#[derive(Default)]
-pub(crate) struct Tally {
-    faults: RefCell<BTreeMap<&'static str, u64>>,
-    operations: RefCell<BTreeMap<String, u64>>,
-}
+/// The counts of all runs, by category and kind.
+pub(crate) struct Tally(RefCell<BTreeMap<(&'static str, String), u64>>);
 
 impl Tally {
-    pub(crate) fn count_fault(&self, kind: &'static str) {
-        *self.faults.borrow_mut().entry(kind).or_default() += 1;
+    /// Creates a tally that also shows the faults that never occur.
+    pub(crate) fn new() -> Self {
+        let kinds = Fault::KINDS.into_iter().chain(Disaster::KINDS);
+        let zeros = kinds.map(|kind| (("fault", kind.to_owned()), 0));
+        Self(RefCell::new(zeros.collect()))
     }
 
+    pub(crate) fn count_fault(&self, kind: &str) {
+        self.add("fault", kind, 1);
+    }
+
+    /// Counts operations that have succeeded.
     pub(crate) fn count_operations(&self, kind: &str, count: u64) {
-        let mut operations = self.operations.borrow_mut();
-        *operations.entry(kind.to_owned()).or_default() += count;
+        self.add("operations", kind, count);
+    }
+
+    /// Counts operations that have not succeeded.
+    pub(crate) fn count_failures(&self, kind: &str, count: u64) {
+        self.add("failures", kind, count);
+    }
+
+    fn add(&self, category: &'static str, kind: &str, count: u64) {
+        let mut counts = self.0.borrow_mut();
+        *counts.entry((category, kind.to_owned())).or_default() += count;
     }
 }
 
 /// Formats the lines that `just soak` reads.
 impl fmt::Display for Tally {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for kind in Fault::KINDS.into_iter().chain(Disaster::KINDS) {
-            let count = self.faults.borrow().get(kind).copied().unwrap_or_default();
-            writeln!(f, "fault {kind} {count}")?;
-        }
-        for (kind, count) in self.operations.borrow().iter() {
-            writeln!(f, "operations {kind} {count}")?;
+        for ((category, kind), count) in self.0.borrow().iter() {
+            writeln!(f, "{category} {kind} {count}")?;
         }
         Ok(())
     }

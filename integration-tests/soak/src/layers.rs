@@ -147,20 +147,17 @@ fn check_tools(soak: &SoakRun, layer: Layer) -> Result<(), String> {
         Layer::Contract if !soak.target.join("schemathesis/bin/schemathesis").exists() => {
             Err("needs schemathesis (.ci/install-tools)".to_owned())
         }
-        Layer::Containers | Layer::ContainerFaults => {
-            needs("Docker (see `docker info`)", "docker info")
-        }
-        Layer::Semver(commit) => {
-            let what = "cargo-semver-checks (`just semver` installs it)";
-            needs(what, "cargo semver-checks --version")?;
-            needs_commit(commit)
+        Layer::Containers => needs("Docker (see `docker info`)", "docker info"),
+        Layer::ContainerFaults => {
+            needs("Docker (see `docker info`)", "docker info")?;
+            needs("root and nft", "unshare --net nft list tables")
         }
         Layer::Packages => needs("git", "git --version"),
         Layer::VerifyOthers => {
-            needs("etcd", "etcd --version")?;
-            needs("redis-server", "redis-server --version")
+            needs("etcd (.ci/install-tools)", "etcd --version")?;
+            needs("redis-server (.ci/install-tools)", "redis-server --version")
         }
-        Layer::Upgrade(commit) => needs_commit(commit),
+        Layer::Semver(commit) | Layer::Upgrade(commit) => needs_commit(commit),
         _ => Ok(()),
     }
 }

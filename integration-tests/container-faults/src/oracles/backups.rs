@@ -37,7 +37,7 @@ impl Backups<'_> {
             let oldest = self.ledger.acknowledged.get();
             match self.take(host).await {
                 Ok(()) => self.judge(host, oldest).await?,
-                Err(_) => self.tally.count_operations("backups-failed", 1),
+                Err(_) => self.tally.count_failures("backups", 1),
             }
         }
         Ok(())
@@ -60,7 +60,7 @@ impl Backups<'_> {
     async fn judge(&self, host: HostId, oldest: u64) -> anyhow::Result<()> {
         let possible = oldest..=self.ledger.attempted.get();
         self.deployment.note(format_args!("backup on {host}"));
-        self.tally.count_operations("backups-restored", 1);
+        self.tally.count_operations("backups", 1);
         let records = restore(self.deployment.host(host), &self.ledger.prefix).await;
         let checked = records.and_then(|records| self.ledger.check(&records, possible));
         checked.with_context(|| format!("the latest backup on {host}"))
