@@ -178,14 +178,16 @@ impl VersionNames {
     /// Replaces names by versions in a request.
     fn expand_names(&self, request: &Request) -> Request {
         let mut request = request.clone();
+        let has_names = |bytes| str::from_utf8(bytes).is_ok_and(|text| text.contains("{v"));
+        let body_has_names = matches!(&request.body, Body::Sized(bytes) if has_names(bytes));
         for (index, version) in self.0.iter().enumerate() {
             let name = format!("{{v{}}}", index + 1);
             for (_, value) in &mut request.headers {
                 *value = value.replace(&name, version);
             }
-            if let Body::Sized(bytes) = &mut request.body
+            if body_has_names
+                && let Body::Sized(bytes) = &mut request.body
                 && let Ok(text) = str::from_utf8(bytes)
-                && text.contains(&name)
             {
                 *bytes = text.replace(&name, version).into_bytes();
             }
@@ -263,7 +265,8 @@ impl Transcript {
         if !response.body.is_empty() {
             let _ = writeln!(lines, "<\n< {}", display_bytes(&response.body));
         }
-        self.text += &fold_repetitions(&self.versions.replace_versions(&lines));
+        // Folded first: each version is a search through the text, which may have megabytes.
+        self.text += &self.versions.replace_versions(&fold_repetitions(&lines));
         self.text.push('\n');
     }
 }

@@ -22,8 +22,8 @@ use crate::{
 
 /// Cargo identifies a workspace crate by its path in the workspace and its profile. With the same
 /// profile, the next build of the repository would reuse a crate with a planted bug. The working copy
-/// is therefore built without debug information. Dependencies have none anyway, and are shared.
-const PROFILE: (&str, &str) = ("CARGO_PROFILE_DEV_DEBUG", "false");
+/// therefore has a level of debug information that nothing else uses. Dependencies have none, and are shared.
+const PROFILE: (&str, &str) = ("CARGO_PROFILE_DEV_DEBUG", "line-directives-only");
 
 /// Whether the crates are built like for `cargo test`, or like for `just cluster-sim`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
