@@ -13,7 +13,7 @@ use tokio::{
 };
 use trandb_common::wire::Limits;
 use trandb_database::{Database, Shards as _, transactions::TransactionContext};
-use trandb_engine::{Command, LogTime, ShardId};
+use trandb_engine::{Command, ListQuery, LogTime, Query, ShardId};
 use trandb_local::{
     LocalShards, MemoryBudget,
     persistence::{SnapshotTask, open_directory},
@@ -437,6 +437,24 @@ async fn no_response_shows_a_write_before_its_sync() {
             }
         }
     }
+}
+
+/// `/count` also waits before it counts, which covers no write that comes in between.
+#[tokio::test(start_paused = true)]
+async fn shard_counts_no_key_before_its_sync() {
+    let service = Service::with_keys(&SimulatedDisk::new(1), Fsync::Always).await;
+    let (shards, count) = (
+        service.app.database().shards(),
+        Query::Count(ListQuery::new("new", 1)),
+    );
+    tokio::spawn(service.request("PUT /keys/new value"));
+    sleep(MOMENT).await;
+    let mut waiting = 0;
+    for shard in [0, 1].map(ShardId) {
+        let counted = shards.query(shard, &count, Instant::now() + 10 * MOMENT);
+        waiting += usize::from(timeout(MOMENT, counted).await.is_err());
+    }
+    assert_eq!(waiting, 1, "the shard of the key");
 }
 
 #[tokio::test(start_paused = true)]
