@@ -141,8 +141,8 @@ impl Run<'_> {
             anyhow::Ok(())
         };
         let (report, injected, written, restored) = tokio::join!(
-            verify,
-            faults,
+            Box::pin(verify),
+            Box::pin(faults),
             ledger.write(deployment, LEDGER_PAUSE, &ended),
             backups.judge_regularly(&ended),
         );

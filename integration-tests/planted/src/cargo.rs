@@ -165,7 +165,7 @@ impl Cargo {
             for message in Message::parse_stream(&output.stdout[..]) {
                 match message? {
                     Message::CompilerArtifact(artifact) => {
-                        self.install(step.network, &artifact, &mut binaries)?
+                        self.install(step.network, &artifact, &mut binaries)?;
                     }
                     Message::CompilerMessage(it) if it.message.level == DiagnosticLevel::Error => {
                         self.add_error(&mut failure, &it.package_id, &it.message);

@@ -21,7 +21,7 @@ pub(crate) fn run(builder: &mut Builder<'_>, entries: &[&Entry]) -> anyhow::Resu
         match &entry.form {
             Form::Woven(_) if builder.rejection(entry).is_none() => {}
             Form::Stale(why) | Form::Unviable(why) => {
-                broken.push(format!("{}: {why}", entry.bug.name))
+                broken.push(format!("{}: {why}", entry.bug.name));
             }
             Form::Woven(_) | Form::Alone(_) => {
                 let overlaps = |other: &&Entry| {

@@ -132,7 +132,7 @@ fn candidates(first: &Authority, second: &Authority) -> Vec<(&'static str, Ident
         ..first.issue()
     };
     let future = first.issue_with(NODES, |params| {
-        params.not_before = date_time_ymd(3000, 1, 1)
+        params.not_before = date_time_ymd(3000, 1, 1);
     });
     let for_servers = first.issue_with(NODES, |params| {
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];

@@ -248,7 +248,7 @@ fn each_state_of_a_member_has_its_finding() {
     for (state, while_it_runs) in [(Silent, "node_cut_off"), (Dead, "node_cut_off"), (Left, "")] {
         finds("node_down", |s| lose_last_node(s, state));
         finds(while_it_runs, |s| {
-            s.nodes[2].cluster.members[1].state = state
+            s.nodes[2].cluster.members[1].state = state;
         });
     }
 }

@@ -85,10 +85,7 @@ impl fmt::Display for Summary {
                 )?;
             }
             Verdict::Anomalies(anomalies) => {
-                let workloads: Vec<_> = anomalies
-                    .iter()
-                    .map(|found| found.workload_name())
-                    .collect();
+                let workloads: Vec<_> = anomalies.iter().map(Anomaly::workload_name).collect();
                 writeln!(f, "ANOMALY in {}: {operations}", workloads.join(", "))?;
             }
         }
@@ -131,7 +128,7 @@ impl Summary {
                 let history = escaped(&history.to_string_lossy());
                 match kind.model() {
                     Some(model) => {
-                        writeln!(f, "  history: {history} (trandb-check --model {model})")?
+                        writeln!(f, "  history: {history} (trandb-check --model {model})")?;
                     }
                     None => writeln!(f, "  history: {history}")?,
                 }

@@ -97,7 +97,7 @@ impl Outline {
                 | Item::Static(syn::ItemStatic { ident, .. })
                 | Item::Struct(syn::ItemStruct { ident, .. })
                 | Item::Type(syn::ItemType { ident, .. }) => {
-                    self.add_fixed(module, Scope::Module, Some(ident), item)
+                    self.add_fixed(module, Scope::Module, Some(ident), item);
                 }
                 _ => self.add_fixed(module, Scope::Module, None, item),
             }
@@ -116,7 +116,7 @@ impl Outline {
         for item in &block.items {
             match item {
                 ImplItem::Fn(it) => {
-                    self.add_function(module, scope, &it.attrs, &it.vis, &it.sig, &it.block)
+                    self.add_function(module, scope, &it.attrs, &it.vis, &it.sig, &it.block);
                 }
                 ImplItem::Const(it) => self.add_fixed(module, scope, Some(&it.ident), item),
                 _ => self.add_fixed(module, scope, None, item),
@@ -147,7 +147,7 @@ impl Outline {
     fn add_use(&mut self, module: &str, start: &str, tree: &UseTree) {
         match tree {
             UseTree::Path(path) => {
-                self.add_use(module, &format!("{start} {}::", path.ident), &path.tree)
+                self.add_use(module, &format!("{start} {}::", path.ident), &path.tree);
             }
             UseTree::Group(group) => {
                 for tree in &group.items {

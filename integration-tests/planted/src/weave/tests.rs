@@ -41,7 +41,7 @@ fn one_program_behaves_like_each_bug() {
         "fn one() -> u32 { max(0, 1) } const fn zero",
     );
     let import = ("use std::fmt::Display", "use std::{cmp::max, fmt::Display}");
-    let bugs: [(&str, &[(&str, &str)], &str); 6] = [
+    let bugs: [(_, &[(&str, &str)], _); 6] = [
         (
             "operator",
             &[("* 2", "+ 2"), ("Doubles", "Adds")],

@@ -283,7 +283,6 @@ impl DiskFile for BlockingFile {
 }
 
 #[tokio::test]
-#[expect(clippy::await_holding_lock, reason = "the lock is the stall")]
 async fn blocked_call_of_either_thread_is_a_stall() {
     let stall = async |call, is_allocation| {
         let gate = Gate(call, Arc::default());
