@@ -83,6 +83,34 @@ async fn watch_ends_with_its_ticket_or_token() {
 }
 
 #[tokio::test]
+async fn watch_ends_when_its_token_loses_the_prefix() {
+    let secrets = Secrets::new();
+    let server = secrets.start("--tokens @tokens");
+    let ticket = ticket(server.address(), "key=config/a").await;
+    let mut events = watch(server.address(), &format!("key=config/a&ticket={ticket}")).await;
+    assert_eq!(events.status(), 200);
+    secrets.set_tokens(&json!({ "admin": { "admin": true }, "app": { "read": ["users/"] } }));
+    let path = "/keys/config%2Fa";
+    eventually("the right is gone", async || {
+        let read = by("app", Request::get(path));
+        send_request(server.address(), &read).await.status == 403
+    })
+    .await;
+    let write = by("admin", Request::put(path, "secret"));
+    send_request(server.address(), &write)
+        .await
+        .assert_status(200);
+    let read_to_end = async {
+        while let Some(chunk) = events.chunk().await.expect("no error") {
+            assert!(!String::from_utf8_lossy(&chunk).contains("secret"));
+        }
+    };
+    timeout(TEST_TIMEOUT, read_to_end)
+        .await
+        .expect("the watch ends");
+}
+
+#[tokio::test]
 async fn challenges_follow_rfc_6750() {
     let secrets = Secrets::new();
     let server = secrets.start("--tokens @tokens");

@@ -296,10 +296,40 @@ fn prefixes_of<'a, T>(
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use trandb_engine::Stamp;
 
     use super::*;
 
     proptest! {
+        /// A watcher that comes from another node has any number of each shard's records.
+        #[test]
+        fn resumed_watcher_gets_exactly_the_records_that_it_lacks(
+            shards in prop::collection::vec(0..3_u16, 0..12),
+            seen in prop::array::uniform3(0..5_u64),
+        ) {
+            let prefix: Prefix = b"k".as_slice().into();
+            let (mut topics, mut feed) = (Topics::default(), Cursor(vec![Stamp(0); 3]));
+            topics.advance_to(&feed);
+            topics.subscribe(&prefix);
+            let mut lacking = Vec::new();
+            for shard in shards {
+                let index = usize::from(shard);
+                feed.0[index].0 += 1;
+                let data = format!("data: {shard}.{}", feed.0[index].0);
+                let mut text = format!("{data}\n").into_bytes();
+                let data_bytes = text.len();
+                event::write_id(&mut text, &feed);
+                let (shard, cursor, text) = (ShardId(shard), feed.clone(), text.into());
+                topics.add_event(Arc::clone(&prefix), Arc::new(Event { shard, cursor, text, data_bytes }));
+                lacking.extend((feed.0[index].0 > seen[index]).then_some(data));
+            }
+            let mut cursor = Cursor(seen.map(Stamp).to_vec());
+            let output = String::from_utf8(topics.read(&prefix, &mut cursor).unwrap()).unwrap();
+            let delivered: Vec<_> = output.lines().filter(|line| line.starts_with("data")).collect();
+            prop_assert_eq!(delivered, lacking);
+            prop_assert!(cursor.covers(&feed));
+        }
+
         #[test]
         fn prefix_search_equals_a_scan(prefixes in prop::collection::vec("[abc]{0,4}", 0..20), text in "[abc]{1,5}") {
             let map: BTreeMap<Prefix, u8> = prefixes.iter().map(|prefix| (prefix.as_bytes().into(), 0)).collect();

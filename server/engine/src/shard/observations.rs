@@ -68,3 +68,54 @@ impl Shard {
         due.is_empty().then_some(()).ok_or(Unsettled::Due(due))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use trandb_common::Value;
+
+    use super::*;
+    use crate::{Command, Condition};
+
+    fn key(number: u8) -> Key {
+        Key::new(&number.to_string()).expect("legal")
+    }
+
+    /// Puts or deletes a key.
+    fn write(shard: &mut Shard, (number, is_put): (u8, bool)) {
+        let (key, condition) = (key(number), Condition::default());
+        let value = Value::try_from("v").expect("legal");
+        let _ = shard.apply(&if is_put {
+            Command::Put {
+                key,
+                value,
+                condition,
+            }
+        } else {
+            Command::Delete { key, condition }
+        });
+    }
+
+    fn writes() -> impl Strategy<Value = Vec<(u8, bool)>> {
+        prop::collection::vec((0..3_u8, any::<bool>()), 0..8)
+    }
+
+    proptest! {
+        #[test]
+        fn key_is_never_confirmed_after_a_put(before in writes(), after in writes()) {
+            let mut shard = Shard::new(1);
+            for step in before {
+                write(&mut shard, step);
+            }
+            let since = shard.version(shard.counter);
+            let checks = [Check { key: key(0), version: shard.current_version(&key(0)) }];
+            prop_assert_eq!(shard.confirm(&checks, since, LogTime(0)), Ok(()));
+            let mut was_put = false;
+            for step in after {
+                write(&mut shard, step);
+                was_put |= step == (0, true);
+                prop_assert!(!was_put || shard.confirm(&checks, since, LogTime(0)).is_err());
+            }
+        }
+    }
+}

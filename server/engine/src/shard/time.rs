@@ -82,8 +82,8 @@ mod tests {
 
     use super::*;
     use crate::{
-        AttemptId, Command, Commit, Digest, ListQuery, Mutation, ReadReply, Refusal, Reply,
-        ShardId, SnapshotRestorer, TransactionId, TransactionOps,
+        AttemptId, Backup, BackupStep, Command, Commit, Digest, ListQuery, Mutation, ReadReply,
+        Refusal, Reply, ShardId, SnapshotRestorer, TransactionId, TransactionOps,
     };
 
     const HOUR_MS: u64 = 3_600_000;
@@ -154,6 +154,27 @@ mod tests {
         assert!(deadline(&shard).is_some());
         let _ = apply_at(&mut shard, 30_000, expire(35_000 + HOUR_MS));
         assert_eq!(deadline(&shard), None);
+    }
+
+    #[test]
+    fn jump_does_not_shorten_the_time_in_a_backup() {
+        let mut shard = after_a_jump();
+        let (attempt, now) = (AttemptId(2), shard.clock());
+        for step in [BackupStep::Lock, BackupStep::Read] {
+            let expires = LogTime(now.0 + 1_000);
+            let backup = Backup {
+                attempt,
+                step,
+                expires,
+                now,
+            };
+            let _ = apply_at(&mut shard, 1_000, Command::Backup(backup));
+        }
+        let page = shard.backup_page(attempt, None).expect("a view");
+        let [(_, _, ttl)] = page.entries[..] else {
+            panic!("{page:?}");
+        };
+        assert_eq!(ttl.map(Ttl::seconds), Some(29));
     }
 
     #[test]
