@@ -39,9 +39,6 @@ const CLUSTER_SEEDS: u64 = 5;
 /// Schemathesis examples per operation.
 const EXAMPLES: u64 = 50;
 
-/// Histories per run of the container cluster.
-const HISTORIES: u64 = 5;
-
 /// Time after which a command counts as hung, in addition to its share of the run.
 const COMMAND_TIMEOUT: Duration = Duration::from_mins(15);
 
@@ -257,10 +254,7 @@ pub(crate) fn find_failures(soak: &SoakRun, layer: Layer, name: &str, seconds: u
         }
         Layer::Containers => {
             let command = "cargo test --workspace --test containers -- --ignored";
-            let round = |seed: Seed| {
-                let command = ShellCommand::new(command).with("TRANDB_SEED", seed.0);
-                command.with("TRANDB_SEEDS", HISTORIES)
-            };
+            let round = |_| ShellCommand::new(command);
             run_rounds(
                 soak,
                 "containers",

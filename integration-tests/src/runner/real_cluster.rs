@@ -1,4 +1,4 @@
-//! Runs on clusters of processes or containers.
+//! Runs on clusters of processes.
 //!
 //! These runs are not deterministic; only the history is checked. There is one fault at a time, and the
 //! next one only after all nodes are ready again, so acknowledged writes must survive. Limits and shard

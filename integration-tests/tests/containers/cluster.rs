@@ -1,4 +1,4 @@
-//! A cluster of three containers under the simulation's workloads, with one fault at a time.
+//! A cluster of three containers that find each other by name. `just container-faults` has all other faults.
 //!
 //! Each container is in two networks: one for clients and one for peers. Leaving the second
 //! isolates a node from its peers, while clients still reach it.
@@ -13,55 +13,25 @@ use testcontainers::{
             EndpointSettings, HostConfig, NetworkConnectRequest, NetworkCreateRequest,
             NetworkDisconnectRequest, PortBinding,
         },
-        query_parameters::KillContainerOptions,
     },
     core::IntoContainerPort,
     runners::AsyncRunner,
 };
-use trandb_integration_tests::{
-    campaign::search_without_shrinking,
-    cluster::TestCluster,
-    eventually,
-    faults::nodes::NodeFault,
-    runner::{
-        real_cluster::{ClusterFixture, adapt_scenario},
-        run_on_cluster,
-    },
-    scenario::Scenario,
-    seed::Seeds,
-};
+use trandb_integration_tests::eventually;
 use trandb_processes::free_port;
 
-use crate::node::{NAME, PORT, STOP_SECONDS, TAG, docker_with_image, http_client};
-
-/// Default number of histories.
-const SEEDS: u64 = 5;
+use crate::node::{NAME, PORT, TAG, docker_with_image, http_client};
 
 /// Port for peers.
 const PEER_PORT: u16 = 8081;
 
 const COUNT: usize = 3;
 
-#[test]
-#[ignore = "needs Docker and the image: just integration-test"]
-fn histories_with_container_faults_are_legal() {
-    let fixture = ClusterFixture::start(ContainerCluster::start(COUNT));
-    let counts = search_without_shrinking(
-        "containers cluster::histories_with_container_faults_are_legal",
-        &Seeds::from_env(SEEDS),
-        |seed| adapt_scenario(Scenario::draw(seed)),
-        |scenario| run_on_cluster(&fixture, scenario),
-    );
-    let counts = counts.unwrap_or_else(|found| panic!("{found}"));
-    println!("{counts}");
-    assert!(counts.operations() > 0, "{counts}");
-}
-
 /// An isolated node must reject requests, and recover by itself.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Docker and the image: just integration-test"]
 async fn isolated_node_serves_no_stale_reads() {
-    let mut nodes = ContainerCluster::start(COUNT).await;
+    let nodes = ContainerCluster::start(COUNT).await;
     let http = http_client();
     let put = async |number: usize, value: &'static str| {
         let url = format!("{}/keys/k", nodes.endpoints()[number]);
@@ -114,7 +84,7 @@ struct ContainerCluster {
 struct Member {
     /// Client port on the host.
     port: u16,
-    /// `None` while the container is down.
+    /// `None` until the container has started.
     container: Option<ContainerAsync<GenericImage>>,
 }
 
@@ -175,44 +145,6 @@ impl ContainerCluster {
         self.peers.disconnect(self.container(number).id()).await;
     }
 
-    /// Kills a container with SIGKILL and removes it.
-    async fn kill(&mut self, number: usize) {
-        let container = self.members[number].container.take();
-        let container = container.expect("a running container");
-        let docker = &self.peers.docker;
-        let killed = docker.kill_container(container.id(), None::<KillContainerOptions>);
-        killed.await.expect("docker kill");
-        container.rm().await.expect("docker rm");
-    }
-
-    async fn stop(&mut self, number: usize) {
-        let container = self.members[number].container.take();
-        let container = container.expect("a running container");
-        let stopped = container.stop_with_timeout(Some(STOP_SECONDS)).await;
-        stopped.expect("docker stop");
-        let code = container.exit_code().await.expect("docker inspect");
-        assert_eq!(code, Some(0), "a planned stop");
-        container.rm().await.expect("docker rm");
-    }
-}
-
-impl TestCluster for ContainerCluster {
-    fn supported_faults(&self) -> &'static [NodeFault] {
-        const KINDS: &[NodeFault] = &[
-            NodeFault::Crash,
-            NodeFault::Crash,
-            NodeFault::Pause,
-            NodeFault::Stop,
-            NodeFault::Isolate,
-            NodeFault::Isolate,
-        ];
-        KINDS
-    }
-
-    fn len(&self) -> usize {
-        self.members.len()
-    }
-
     fn endpoints(&self) -> Vec<String> {
         let places = self.members.iter();
         places
@@ -220,44 +152,7 @@ impl TestCluster for ContainerCluster {
             .collect()
     }
 
-    async fn inject(&mut self, number: usize, fault: NodeFault) {
-        match fault {
-            NodeFault::Crash => self.kill(number).await,
-            NodeFault::Stop => self.stop(number).await,
-            NodeFault::Isolate => self.disconnect(number).await,
-            NodeFault::CrashAll
-            | NodeFault::Remove
-            | NodeFault::Partition
-            | NodeFault::Mute
-            | NodeFault::Slow => {
-                unreachable!("not supported for containers")
-            }
-            NodeFault::Pause => {
-                let paused = self.container(number).pause().await;
-                paused.expect("docker pause");
-            }
-        }
-    }
-
-    async fn end_fault(&mut self, number: usize, fault: NodeFault) {
-        match fault {
-            NodeFault::Crash | NodeFault::Stop => self.start_node(number).await,
-            NodeFault::CrashAll
-            | NodeFault::Remove
-            | NodeFault::Partition
-            | NodeFault::Mute
-            | NodeFault::Slow => {
-                unreachable!("not supported for containers")
-            }
-            NodeFault::Isolate => self.connect(number).await,
-            NodeFault::Pause => {
-                let unpaused = self.container(number).unpause().await;
-                unpaused.expect("docker unpause");
-            }
-        }
-    }
-
-    async fn ensure_ready(&mut self) {
+    async fn ensure_ready(&self) {
         let http = http_client();
         for endpoint in self.endpoints() {
             let what = format!("the node at {endpoint} is ready");

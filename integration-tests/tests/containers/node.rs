@@ -20,7 +20,7 @@ pub(crate) const PORT: u16 = 8080;
 const TEST_TIMEOUT: Duration = trandb_integration_tests::TEST_TIMEOUT;
 
 /// Time that `docker stop` allows before SIGKILL.
-pub(crate) const STOP_SECONDS: i32 = 20;
+const STOP_SECONDS: i32 = 20;
 
 /// A running container. Removed on drop.
 pub(crate) struct Node {
