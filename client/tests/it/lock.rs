@@ -187,3 +187,11 @@ async fn work_does_not_begin_after_the_time() {
     assert!(!lock.renew().await.expect("answered"));
     assert_eq!(lock.hold(async {}).await, None);
 }
+
+#[tokio::test(start_paused = true)]
+async fn waiter_polls_often_at_first_and_backs_off() {
+    let script = Script::new(repeat_with(taken).take(10).chain([free(), written()]));
+    drop(client(&script).lock("lock", TTL).await.expect("free"));
+    let waits = script.waits();
+    assert!(waits[0] * 4 < waits[9], "{waits:?}");
+}

@@ -20,7 +20,7 @@ use trandb_config::CommandLine;
 use trandb_database::{Database, transactions::TransactionContext};
 use trandb_integration_tests::eventually;
 use trandb_local::{LocalShards, MemoryBudget};
-use trandb_security::{AccessControl, Right, TokenCache};
+use trandb_security::{AccessControl, Principal, Right, TokenCache};
 use trandb_server::{
     App,
     http::{Layers, Settings},
@@ -372,4 +372,48 @@ fn trial_certificates_are_private_and_replace_no_file() {
     fs::remove_file(path("ca.pem")).expect("own files");
     trandb_access::trial::write_certificates(&path(""), &[], SECOND).expect_err("files exist");
     assert!(!path("ca.pem").exists());
+}
+
+/// Two equal changes must not cancel each other out.
+#[tokio::test(start_paused = true)]
+async fn cached_token_admits_no_similar_header() {
+    let (_secrets, access) = with_tokens(&json!({ "app": { "admin": true } }), "");
+    let mut cache = TokenCache::default();
+    let mut admits =
+        |header: &[u8]| access.admits_unmetered(&mut cache, Some(header), Right::Read, "k");
+    let valid = format!("Bearer {}", token("app")).into_bytes();
+    for last in 0..valid.len() {
+        assert!(admits(&valid));
+        assert!(!admits(&valid[..last]), "{last} bytes");
+        for first in 0..=last {
+            let mut similar = valid.clone();
+            for index in [first, last] {
+                similar[index] = valid[index] ^ 1;
+            }
+            assert!(!admits(&similar), "bytes {first} and {last}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn flush_waits_for_the_audit_log() {
+    let secrets = Secrets::new();
+    let access = access_control(&secrets, "--audit-log @audit");
+    let layers = Layers {
+        access,
+        ..Layers::default()
+    };
+    let audit = layers.access.audit.as_ref().expect("asked for");
+    let (head, ()) = http::Request::new(()).into_parts();
+    for lines in 1..=200 {
+        let start = Instant::now();
+        drop(audit.begin(&head, None, Principal::Unrestricted, true));
+        layers.flush().await;
+        // A flush may give up on a busy machine.
+        let has_given_up = start.elapsed() >= SECOND;
+        assert!(
+            has_given_up || secrets.read("audit").lines().count() == lines,
+            "line {lines}"
+        );
+    }
 }

@@ -2,7 +2,13 @@
 
 use std::{fs, time::Duration};
 
-use trandb_common::{ErrorCode, Problem};
+use trandb_common::{
+    ErrorCode, Problem,
+    limits::{
+        TRANSACTION_BODY_BYTES_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX,
+        VALUE_BYTES_MAX,
+    },
+};
 use wiremock::ResponseTemplate;
 
 use crate::{
@@ -193,4 +199,36 @@ fn interrupt_aborts_the_transaction() {
         "{:?}",
         fake.requests()
     );
+}
+
+/// The text is invalid from its start, so that no time goes into parsing it.
+#[test]
+fn input_is_parsed_up_to_the_largest_body() {
+    let fake = filled();
+    for (excess, expected) in [(0, "is not a transaction"), (1, "has more than")] {
+        let text = "{]".to_owned() + &" ".repeat(TRANSACTION_BODY_BYTES_MAX - 2 + excess);
+        let stderr = txn(&fake, &text).fails_with(4);
+        assert!(stderr.contains(expected), "{stderr}");
+    }
+}
+
+/// Reading the missing file of the last line would end with another exit code.
+#[test]
+fn script_is_refused_as_soon_as_it_exceeds_a_limit() {
+    let fake = filled();
+    let folder = tempfile::tempdir().expect("a folder");
+    let file = folder.path().join("value");
+    fs::write(&file, vec![0; VALUE_BYTES_MAX - 1]).expect("written");
+    let large = (0..=TRANSACTION_BYTES_MAX / VALUE_BYTES_MAX)
+        .map(|key| format!("put k{key} @\"{}\"", file.display()));
+    let many = (0..=TRANSACTION_OPERATIONS_MAX).map(|key| format!("get k{key}"));
+    for (lines, limit) in [
+        (large.collect::<Vec<_>>(), TRANSACTION_BYTES_MAX),
+        (many.collect(), TRANSACTION_OPERATIONS_MAX),
+    ] {
+        let script = lines.join("\n") + "\nput last @no/such/file";
+        let stderr = txn(&fake, &script).fails_with(4);
+        assert!(stderr.contains(&limit.to_string()), "{stderr}");
+    }
+    assert_eq!(fake.requests(), [""; 0]);
 }

@@ -133,3 +133,9 @@ async fn an_anomaly_ends_the_run() {
     );
     assert!(store.state().entries.is_empty());
 }
+
+#[tokio::test(start_paused = true)]
+async fn ignored_deletes_are_found() {
+    let anomaly = find(Behavior::IgnoredRegisterDeletes, Registers).await;
+    assert_eq!(anomaly.name, "not-linearizable");
+}

@@ -3,12 +3,14 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
-use trandb_verify::{Control, Node, Options, Phase, SetupError, Workload};
+use trandb_verify::{
+    Control, Node, Options, Phase, SetupError, Suite, Workload, WorkloadKind, Write,
+};
 
 use crate::{
-    assert_passed, assert_undecided, options, run,
+    assert_passed, assert_undecided, options, run, run_suite,
     store::{Behavior, Memory, TIMEOUT},
-    with_fault,
+    suite_options, with_fault,
 };
 
 #[tokio::test(start_paused = true)]
@@ -161,4 +163,58 @@ async fn unrelated_servers_are_refused() {
     let result = trandb_verify::run(&nodes, &options(&Workload::ALL), Control::default()).await;
     assert!(matches!(result, Err(SetupError::SeparateNodes { .. })));
     assert!(stores[0].state().entries.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn operations_that_overlap_the_fault_count_for_it() {
+    let store = Memory::new(Behavior::Correct, 1);
+    // Requests that hang at the end of the fault time out after it.
+    let fault = async {
+        store.behave(Behavior::Paused, TIMEOUT * 5 / 2).await;
+        Ok(())
+    };
+    let report = run(&store, &options(&[Workload::Counters]), with_fault(fault)).await;
+    for phase in &report.phases {
+        let is_fault = phase.phase == Phase::During;
+        assert_eq!(
+            phase.counts.ok < phase.counts.total(),
+            is_fault,
+            "{phase:?}"
+        );
+        assert_eq!(phase.longest_stall >= TIMEOUT, is_fault, "{phase:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_final_write_for_watches_outlasts_an_outage() {
+    let store = Memory::new(Behavior::Correct, 1);
+    let fault = async {
+        let store = store.clone();
+        tokio::spawn(async move { store.behave(Behavior::Down, Duration::from_secs(3)).await });
+        Ok(())
+    };
+    assert_passed(&run(&store, &options(&[Workload::Watch]), with_fault(fault)).await);
+}
+
+/// Returns the store after a run of one workload that has passed.
+async fn store_after(kind: WorkloadKind, seconds: u64) -> Memory {
+    let (store, suite) = (Memory::new(Behavior::Correct, 1), Suite::of([kind]));
+    let options = suite_options(seconds, 100);
+    assert_passed(&run_suite(&store, &options, &suite, Control::default()).await);
+    store
+}
+
+#[tokio::test(start_paused = true)]
+async fn abandoned_locks_are_left_to_expire() {
+    let store = store_after(WorkloadKind::Locks, 6).await;
+    let state = store.state();
+    assert!(state.expired.keys().any(|key| key.contains("/locks/")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn mirrors_get_commits_that_both_put_and_delete() {
+    let store = store_after(WorkloadKind::Mirror, 2).await;
+    let is_put = |write: &Write| write.value.is_some();
+    let is_mixed = |commit: &Vec<Write>| commit.iter().any(is_put) && !commit.iter().all(is_put);
+    assert!(store.state().log.iter().any(is_mixed));
 }

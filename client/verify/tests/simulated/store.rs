@@ -62,6 +62,8 @@ pub(crate) enum Behavior {
     RacingAcquisitions,
     RefusedRenewals,
     UncheckedDeletes,
+    /// Acknowledges the delete of a single register, and keeps its value.
+    IgnoredRegisterDeletes,
     /// Some listings miss a key.
     ShortListings,
     /// Some listings have deleted keys.
@@ -86,10 +88,10 @@ pub(crate) struct State {
     /// The previous entry of each key.
     pub(crate) stale: BTreeMap<String, Entry>,
     deadlines: BTreeMap<String, Instant>,
-    expired: BTreeMap<String, Entry>,
+    pub(crate) expired: BTreeMap<String, Entry>,
     /// The time and the sum of each addition, by its id.
     ids: BTreeMap<u64, (Instant, i64)>,
-    log: Vec<Vec<Write>>,
+    pub(crate) log: Vec<Vec<Write>>,
     appended: Arc<Notify>,
     rng: Rng,
 }
@@ -261,6 +263,11 @@ impl State {
             {
                 return Err(Error::Conflict);
             }
+        }
+        if self.behavior == Behavior::IgnoredRegisterDeletes
+            && matches!(writes, [Write { key, value: None }] if key.contains("/registers/"))
+        {
+            return Ok(());
         }
         let version = self.log.len().to_string();
         for Write { key, value } in writes.iter().cloned() {

@@ -581,3 +581,25 @@ async fn resolver_retries_in_the_next_round() {
         value("new")
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn maintenance_runs_the_resolver_round_after_round() {
+    let harness = harness_with_old_values().await;
+    harness.faults().drop_after(2);
+    let lost = timeout(TIMEOUT * 2, harness.0.transact(write_to_all_shards("new"))).await;
+    assert!(lost.is_err(), "{lost:?}");
+    harness.faults().drop_after(usize::MAX);
+    harness.faults().make_unavailable(ShardId(0));
+    let home_returns = async {
+        sleep(TIMEOUT).await;
+        assert_eq!(harness.0.in_doubt(), 2);
+        harness.faults().set_faults(Box::new(|_, _| None));
+        sleep(TIMEOUT).await;
+        harness.assert_all_resolved("the home is back").await;
+    };
+    tokio::select! {
+        biased;
+        () = harness.0.run_maintenance() => panic!("it ends only when dropped"),
+        () = home_returns => {}
+    }
+}

@@ -1,13 +1,17 @@
-//! Transactions without writes and without an id.
+//! Reads: of single keys, and by transactions without writes and without an id.
 
 use std::time::Duration;
 
 use tokio::time::sleep;
+use trandb_common::Key;
 use trandb_database::{
+    Shards as _,
+    hook::Hook,
     shards::ShardError,
     transactions::{Error, TransactionSpec},
 };
-use trandb_engine::{AttemptId, Condition, Mutation, ShardId, Step};
+use trandb_engine::{AttemptId, Condition, Mutation, ReadReply, ShardId, Step};
+use trandb_local::LocalShards;
 
 use super::{
     harness::{CommandFault, Harness, absent, keys, transaction, value},
@@ -85,4 +89,32 @@ async fn disturbed_read_takes_locks_if_it_can() {
         let commits = harness.faults().times(Step::Commit).len();
         assert_eq!(commits, usize::from(!is_disk_full));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn reads_of_single_keys_are_counted_by_shard() {
+    let harness = Harness::new();
+    let [first, _, last] = keys();
+    for key in [&first, &last, &last] {
+        harness.get(key).await;
+    }
+    assert_eq!(
+        [0, 1, 2].map(|shard| harness.0.reads(ShardId(shard))),
+        [1, 0, 2]
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn hook_can_pass_immediate_reads_on_and_hides_no_bytes() {
+    struct Immediate;
+    impl Hook<LocalShards> for Immediate {
+        fn try_read(&self, inner: &LocalShards, shard: ShardId, key: &Key) -> Option<ReadReply> {
+            inner.try_read(shard, key)
+        }
+    }
+    let harness = harness_with_old_values().await;
+    let (shards, [first, ..]) = (harness.0.shards().with_hook(Immediate), keys());
+    let found = ReadReply::Done(harness.get(&first).await);
+    assert_eq!(shards.try_read(ShardId(0), &first), Some(found));
+    assert_eq!(shards.stored_bytes(), harness.memory().used());
 }

@@ -181,3 +181,13 @@ async fn leftover_of_a_crash_is_no_part_of_the_next_backup() {
         assert!(metadata.len() < 1_000);
     }
 }
+
+#[test]
+fn only_a_missing_directory_counts_as_empty() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let path = folder.path().join("backups");
+    let directory = BackupDirectory::new(&path);
+    assert_eq!(directory.list().expect("no error"), []);
+    fs::write(&path, "").expect("own files");
+    directory.list().expect_err("not a directory");
+}

@@ -1,7 +1,8 @@
 //! A full disk, a stalled disk, a failed sync, and a log that must stay short.
 
-use std::{error::Error, sync::Arc, time::Duration};
+use std::{cell::RefCell, error::Error, fmt, sync::Arc, time::Duration};
 
+use tracing::{Event, Metadata, Subscriber, field::Field, span};
 use trandb_storage::{
     DataDir, DiskFull, DiskState, Fsync, Journal, JournalDriver, JournalOptions, OpenError,
     Position, SnapshotWriter, StreamId,
@@ -363,4 +364,69 @@ fn directory_on_any_disk_belongs_to_one_process() {
     assert!(matches!(second(), Err(OpenError::InUse { .. })));
     drop(journal);
     second().expect("it is free again");
+}
+
+/// The snapshot's own position is durable already, and nothing else asks for a sync.
+#[test]
+fn snapshot_syncs_the_records_that_it_depends_on() {
+    let journal = open_driven(&SimulatedDisk::new(1), Fsync::Never, JournalDriver::Threads);
+    let own = journal.append(StreamId(1), b"replaced");
+    journal.sync_first_records().expect("space");
+    let mut snapshot = journal.begin_snapshot(StreamId(1), own).expect("space");
+    let later = journal.append(StreamId(1), b"later");
+    snapshot.depend_on(later);
+    snapshot.depend_on(own);
+    snapshot.finish().expect("space");
+    assert_eq!(journal.durable(), later);
+}
+
+thread_local! {
+    static LOGGED: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
+}
+
+/// Keeps the fields of each event in [`LOGGED`] of its thread.
+struct Recorder;
+
+impl Subscriber for Recorder {
+    fn event(&self, event: &Event<'_>) {
+        event.record(&mut |_: &Field, text: &dyn fmt::Debug| {
+            LOGGED.with_borrow_mut(|lines| lines.push(format!("{text:?}")));
+        });
+    }
+
+    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
+        metadata.is_event()
+    }
+
+    fn new_span(&self, _: &span::Attributes<'_>) -> span::Id {
+        span::Id::from_u64(1)
+    }
+
+    fn record(&self, _: &span::Id, _: &span::Record<'_>) {}
+    fn record_follows_from(&self, _: &span::Id, _: &span::Id) {}
+    fn enter(&self, _: &span::Id) {}
+    fn exit(&self, _: &span::Id) {}
+}
+
+#[tokio::test(start_paused = true)]
+async fn start_and_end_of_each_stall_are_logged_once() {
+    tracing::subscriber::set_global_default(Recorder).expect("the only one");
+    let disk = SimulatedDisk::new(1);
+    let journal = open(&disk, Fsync::Always);
+    for _ in 0..2 {
+        journal.append(StreamId(1), b"record");
+        for (is_stalled, expected) in [(true, "is stalled"), (false, "responds again")] {
+            LOGGED.take();
+            disk.set_stalled(is_stalled);
+            for _ in 0..5 {
+                journal.step().expect("a stall is no failure");
+                tokio::time::advance(Duration::from_secs(1)).await;
+            }
+            let lines = LOGGED.take();
+            assert!(
+                matches!(&lines[..], [line] if line.contains(expected)),
+                "{lines:?}"
+            );
+        }
+    }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use trandb_storage::{
-    DataDir, Journal, JournalDriver, JournalOptions, StreamId,
+    DataDir, Journal, JournalDriver, JournalOptions, OpenError, StreamId,
     disk::{Disk, SimulatedDisk},
 };
 
@@ -119,4 +119,31 @@ fn format_1_is_read() {
         Some(&b""[..])
     );
     assert_eq!(snapshot.next_chunk().expect("no damage"), None);
+}
+
+/// Each frame is valid, but the last one belongs to a log with one more byte of records.
+#[test]
+fn gap_inside_a_segment_is_reported_at_its_frame() {
+    const LAST_FRAME: usize = 200;
+    let (disk, directory) = disk_with(&decode(SEGMENT_HEADER));
+    let (journal, _) = Journal::open(&directory, options()).expect("a valid header");
+    journal.append(StreamId(1), b"first");
+    journal.append(StreamId(2), b"a");
+    journal.step().expect("a disk without faults");
+    let mut bytes = read(&disk, SEGMENT);
+    bytes.resize(LAST_FRAME, 0);
+    bytes.extend(&decode(FRAMES)[LAST_FRAME - 64..]);
+
+    let (disk, directory) = disk_with(&bytes);
+    match Journal::open(&directory, options()).err() {
+        Some(OpenError::Damaged {
+            path,
+            offset,
+            detail,
+        }) => {
+            assert_eq!((path, offset), (disk.path(SEGMENT), LAST_FRAME as u64));
+            assert_eq!(detail, "the next record is at 31");
+        }
+        other => panic!("{other:?}"),
+    }
 }

@@ -2,6 +2,7 @@
 
 use std::{
     fs::{self, Permissions},
+    io::ErrorKind,
     os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink},
     path::Path,
 };
@@ -9,6 +10,7 @@ use std::{
 use trandb_storage::{
     DataDir, Journal, JournalOptions, OpenError, SnapshotWriter, StreamId,
     disk::{Disk as _, RealDisk},
+    private,
 };
 
 fn mode(path: &Path) -> u32 {
@@ -155,4 +157,22 @@ fn data_without_its_format_file_is_refused() {
     let own = ["log", "snapshots"].map(|name| folder.path().join(name).join("audit"));
     let opened = DataDir::open_beside(folder.path(), &[&own[0], &own[1]]);
     assert!(matches!(opened, Err(OpenError::NotEmpty { .. })));
+}
+
+#[test]
+fn refused_write_names_the_nearest_folder_that_exists() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let missing = Path::new("no/such/folder");
+    for (directory, nearest) in [
+        (folder.path().to_owned(), folder.path()),
+        (folder.path().join(missing), folder.path()),
+        (missing.to_owned(), Path::new(".")),
+    ] {
+        for kind in [ErrorKind::PermissionDenied, ErrorKind::ReadOnlyFilesystem] {
+            match private::explain(&directory, &directory.join("LOCK"), "create", kind.into()) {
+                OpenError::NotWritable { path, .. } => assert_eq!(Path::new(&path), nearest),
+                other => panic!("{kind}: {other}"),
+            }
+        }
+    }
 }

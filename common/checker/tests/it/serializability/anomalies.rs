@@ -479,3 +479,35 @@ fn evidence_gives_reasons() {
         assert!(text.contains(part), "{text}");
     }
 }
+
+#[test]
+fn edges_of_a_cycle_are_named_by_their_kind() {
+    for (text, expected) in [
+        (
+            "0 0-9: a x 1; a y 2\n1 0-9: a x 2; a y 1\n2 0-9: r x [1 2]; r y [1 2]",
+            ["ww", "ww"],
+        ),
+        ("0 0-9: a x 1; r y [1]\n1 0-9: a y 1; r x [1]", ["wr", "wr"]),
+        (
+            "0 0-1: a x 1\n1 2-3: r x []\n2 0-9: r x [1]",
+            ["realtime", "rw"],
+        ),
+        (
+            "0 0-1: a x 1\n0 2-3: r x []\n2 0-9: r x [1]",
+            ["process", "rw"],
+        ),
+    ] {
+        let consistency = if expected[0] == "process" {
+            StrongSessionSerializable
+        } else {
+            StrictSerializable
+        };
+        let verdict = check_list_append(&transactions(text, list_op), &Options::new(consistency));
+        let Verdict::Illegal(evidence) = verdict.expect("usable") else {
+            panic!("{text} has a cycle")
+        };
+        let mut kinds: Vec<_> = evidence[0].edges.iter().map(|edge| edge.kind).collect();
+        kinds.sort_unstable();
+        assert_eq!(kinds, expected, "{text}");
+    }
+}
