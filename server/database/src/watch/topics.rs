@@ -300,6 +300,47 @@ mod tests {
 
     use super::*;
 
+    fn at(stamp: u64) -> Cursor {
+        Cursor(vec![Stamp(stamp)])
+    }
+
+    /// Returns a feed with one topic.
+    fn watched_by(watchers: usize) -> (Topics, Prefix) {
+        let (mut topics, prefix) = (Topics::default(), Prefix::from(&b"a"[..]));
+        topics.advance_to(&at(0));
+        for _ in 0..watchers {
+            topics.subscribe(&prefix);
+        }
+        (topics, prefix)
+    }
+
+    #[test]
+    fn topic_ends_with_its_last_watcher() {
+        let (mut topics, prefix) = watched_by(3);
+        for left in [2, 1, 0] {
+            topics.unsubscribe(&prefix);
+            assert_eq!(topics.by_prefix.contains_key(&prefix), left > 0, "{left}");
+        }
+    }
+
+    #[test]
+    fn only_a_watcher_that_lacks_events_gets_a_turn() {
+        let (mut topics, prefix) = watched_by(2);
+        let event = Event {
+            shard: ShardId(0),
+            cursor: at(1),
+            text: Box::default(),
+            data_bytes: 0,
+        };
+        topics.add_event(Arc::clone(&prefix), Arc::new(event));
+        let _current = topics.enqueue(&prefix, &at(1));
+        assert!(!topics.has_turns());
+        let _behind = topics.enqueue(&prefix, &at(0));
+        assert!(topics.has_turns());
+        assert!(topics.next_turn().is_some());
+        assert!(!topics.has_turns());
+    }
+
     proptest! {
         /// A watcher that comes from another node has any number of each shard's records.
         #[test]
