@@ -345,7 +345,7 @@ mod tests {
         /// A watcher that comes from another node has any number of each shard's records.
         #[test]
         fn resumed_watcher_gets_exactly_the_records_that_it_lacks(
-            shards in prop::collection::vec(0..3_u16, 0..12),
+            records in prop::collection::vec((0..3_u16, any::<bool>()), 0..12),
             seen in prop::array::uniform3(0..5_u64),
         ) {
             let prefix: Prefix = b"k".as_slice().into();
@@ -353,9 +353,12 @@ mod tests {
             topics.advance_to(&feed);
             topics.subscribe(&prefix);
             let mut lacking = Vec::new();
-            for shard in shards {
+            for (shard, is_watched) in records {
                 let index = usize::from(shard);
                 feed.0[index].0 += 1;
+                if !is_watched {
+                    continue;
+                }
                 let data = format!("data: {shard}.{}", feed.0[index].0);
                 let mut text = format!("{data}\n").into_bytes();
                 let data_bytes = text.len();
@@ -368,7 +371,7 @@ mod tests {
             let output = String::from_utf8(topics.read(&prefix, &mut cursor).unwrap()).unwrap();
             let delivered: Vec<_> = output.lines().filter(|line| line.starts_with("data")).collect();
             prop_assert_eq!(delivered, lacking);
-            prop_assert!(cursor.covers(&feed));
+            prop_assert!(cursor.covers(topics.by_prefix[&prefix].end()));
         }
 
         #[test]
