@@ -53,8 +53,8 @@ pub use crate::{
     report::{Counts, NodeReport, Phase, PhaseReport, Report, Verdict},
     run::{Control, run, run_suite},
     store::{Check, Entry, Error, Store, Watch, WatchEvent, Write},
-    suite::{Suite, WorkloadKind},
-    workload::Workload,
+    suite::Suite,
+    workload::{Workload, WorkloadKind},
 };
 
 /// Locks a mutex. A panic ends the whole run, so poisoning carries no information.

@@ -1,8 +1,117 @@
-//! The workloads that run in rounds. `workloads` has their operations and checks.
+//! The kinds of workloads and their names. `workloads` and `scenarios` have their operations and checks.
 
 use std::fmt;
 
-use crate::WorkloadKind;
+/// A kind of operations, with the guarantee that it tests. It succeeds [`Workload`], which names
+/// only the first four.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub enum WorkloadKind {
+    /// Reads, writes, deletes and compare-and-sets of single keys are linearizable.
+    Registers,
+    /// Transactions that read and extend lists are strictly serializable.
+    Transactions,
+    /// A counter has all acknowledged additions, and none that was not sent.
+    Counters,
+    /// Watches deliver each commit once, whole, and in the order of each key's writes.
+    Watch,
+    /// A lock keeps its holder for its time to live, by the client's clock.
+    Locks,
+    /// A key expires, never before its time, and never returns.
+    Expiry,
+    /// Listings, counts and deletions by prefix see all writes that were acknowledged before them.
+    Listings,
+    /// An addition happens once, however often it is sent under its id.
+    Idempotency,
+    /// A copy that a listing and a watch maintain converges to the store.
+    Mirror,
+    /// Writes and deletes from the whole run are intact at its end.
+    Audit,
+}
+
+impl WorkloadKind {
+    /// All workloads.
+    pub const ALL: &'static [Self] = &[
+        Self::Registers,
+        Self::Transactions,
+        Self::Counters,
+        Self::Watch,
+        Self::Locks,
+        Self::Expiry,
+        Self::Listings,
+        Self::Idempotency,
+        Self::Mirror,
+        Self::Audit,
+    ];
+
+    /// Returns the name on the command line.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Registers => "registers",
+            Self::Transactions => "transactions",
+            Self::Counters => "counters",
+            Self::Watch => "watch",
+            Self::Locks => "locks",
+            Self::Expiry => "expiry",
+            Self::Listings => "listings",
+            Self::Idempotency => "idempotency",
+            Self::Mirror => "mirror",
+            Self::Audit => "audit",
+        }
+    }
+
+    /// Returns the workload with this [name](Self::name).
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::ALL.iter().copied().find(|kind| kind.name() == name)
+    }
+
+    /// Returns the `--model` of `trandb-check` for the workload's histories, if there is one.
+    pub fn model(self) -> Option<&'static str> {
+        self.in_rounds().map(Workload::model)
+    }
+
+    /// Returns the workload if it runs in rounds. All others are scenarios.
+    pub(crate) fn in_rounds(self) -> Option<Workload> {
+        Workload::ALL
+            .into_iter()
+            .find(|&workload| Self::from(workload) == self)
+    }
+
+    /// Returns the value for [`Anomaly::workload`](crate::Anomaly::workload).
+    pub(crate) fn closest(self) -> Workload {
+        match self {
+            Self::Registers | Self::Locks | Self::Expiry | Self::Audit => Workload::Registers,
+            Self::Transactions | Self::Listings => Workload::Transactions,
+            Self::Counters | Self::Idempotency => Workload::Counters,
+            Self::Watch | Self::Mirror => Workload::Watch,
+        }
+    }
+
+    /// Returns the workload's shares of the rate.
+    pub(crate) fn shares(self) -> u32 {
+        match self {
+            Self::Expiry | Self::Idempotency | Self::Mirror | Self::Audit => 1,
+            _ => 2,
+        }
+    }
+}
+
+impl From<Workload> for WorkloadKind {
+    fn from(workload: Workload) -> Self {
+        match workload {
+            Workload::Registers => Self::Registers,
+            Workload::Transactions => Self::Transactions,
+            Workload::Counters => Self::Counters,
+            Workload::Watch => Self::Watch,
+        }
+    }
+}
+
+impl fmt::Display for WorkloadKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
 
 /// A workload whose histories `trandb-check` can judge. [`WorkloadKind`] names all workloads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
