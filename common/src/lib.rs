@@ -16,6 +16,7 @@ pub mod path;
 #[cfg(feature = "pem")]
 #[doc(hidden)]
 pub mod pem;
+pub mod predicate;
 pub mod transaction;
 pub mod whole_number;
 pub mod wire;
@@ -23,6 +24,7 @@ pub mod wire;
 mod error_code;
 mod key;
 mod problem;
+mod range;
 mod ttl;
 mod value;
 mod version;
@@ -31,6 +33,7 @@ pub use error_code::{ErrorCode, Outcome};
 pub use key::{InvalidKey, Key};
 pub use mutation::{Mutation, MutationError, TransactionOps, Update};
 pub use problem::{PROBLEM_CONTENT_TYPE, Problem};
+pub use range::{InvalidRangeVersion, KeyRange, RangeVersion};
 pub use transaction::{InvalidTransaction, TransactionBody, TransactionId};
 pub use ttl::{InvalidTtl, Ttl};
 pub use value::{Value, ValueTooLarge};

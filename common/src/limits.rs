@@ -70,6 +70,19 @@ pub const TRANSACTION_OPERATIONS_MAX: usize = 1024;
 /// size of the values that it reads.
 pub const TRANSACTION_BYTES_MAX: usize = 16 * 1024 * 1024;
 
+/// Most ranges that one transaction checks, reads and deletes.
+pub const TRANSACTION_RANGES_MAX: usize = 16;
+
+/// Most keys that a transaction reads or deletes in one range, and most keys of a page with values.
+pub const RANGE_KEYS_MAX: usize = 10_000;
+
+/// Default number of keys in a page with values.
+pub const RANGE_LIMIT_DEFAULT: usize = 1000;
+
+/// Largest results that are retained with the outcome of a transaction, in bytes (64 KiB). Each key or result counts
+/// 64 bytes more.
+pub const RETAINED_RESULT_BYTES_MAX: u64 = 64 * 1024;
+
 /// Largest body of `POST /transactions`, in bytes (32 MiB): 16 MiB as base64, with generous room
 /// for the other fields.
 pub const TRANSACTION_BODY_BYTES_MAX: usize = 32 * 1024 * 1024;

@@ -3,6 +3,7 @@
 pub mod cluster;
 pub mod diagnostics;
 pub mod keys;
+pub mod ranges;
 pub mod slow;
 pub mod transaction;
 pub mod watch;

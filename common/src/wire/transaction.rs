@@ -1,12 +1,15 @@
 //! The bodies of `POST /transactions`, in JSON and CBOR.
 //!
 //! Both formats have one schema and differ only in values: base64 text in JSON, byte strings in
-//! CBOR. A [`CommitRequest`] may be invalid; [`CommitRequest::check`] returns its operations or
-//! names the invalid element.
+//! CBOR. A [`TransactionRequest`] may be invalid; [`TransactionRequest::check`] returns its
+//! operations or names the invalid element.
 //!
 //! Memory is bounded: an overlong list is counted, but its excess elements are dropped.
 
 mod commit;
+mod request;
+mod response;
+mod target;
 
 use std::{borrow::Cow, fmt, marker::PhantomData, sync::Arc};
 
@@ -17,7 +20,11 @@ use serde::{
     de::{self, MapAccess, SeqAccess, Visitor, value::MapAccessDeserializer},
 };
 
-pub use self::commit::{CommitRequest, CommitResponse, MutationRow};
+pub use self::{
+    commit::{CommitRequest, CommitResponse, MutationRow},
+    request::{TransactionCheck, TransactionRead, TransactionRequest},
+    response::{CheckFailure, ReadResult, TransactionResponse},
+};
 use crate::{
     InvalidTransaction, Key, TransactionBody, TransactionId, Value, Version,
     limits::TRANSACTION_OPERATIONS_MAX,
@@ -302,18 +309,38 @@ fn convert_key(at: Place, text: &str) -> Result<Key, InvalidTransaction> {
 }
 
 fn convert_check(at: Place, row: &CheckRow) -> Result<transaction::Check, InvalidTransaction> {
-    let version = match row.version.as_deref().map(str::parse) {
-        None => None,
-        Some(Ok(version)) => Some(version),
-        Some(Err(_)) => {
-            let what = "`version` must be null, or the text of an ETag without the quotes";
-            return Err(InvalidTransaction::Malformed { at, what });
-        }
-    };
+    let version = convert_version(at, row.version.as_deref())?;
     Ok(transaction::Check {
         key: convert_key(at, &row.key)?,
         version,
     })
+}
+
+fn convert_version(at: Place, text: Option<&str>) -> Result<Option<Version>, InvalidTransaction> {
+    let what = "`version` must be null, or the text of an ETag without the quotes";
+    let version = text.map(str::parse).transpose();
+    version.map_err(|_| InvalidTransaction::Malformed { at, what })
+}
+
+/// Converts the fields `value` and `text` of a row.
+fn convert_value(
+    at: Place,
+    octets: Option<&Octets>,
+    text: Option<&str>,
+) -> Result<Option<Value>, InvalidTransaction> {
+    let value = match (octets, text) {
+        (Some(_), Some(_)) => {
+            let what = match at.list {
+                List::Checks => "a check must not have both a `value` and a `text`",
+                _ => "a write must not have both a `value` and a `text`",
+            };
+            return Err(InvalidTransaction::Malformed { at, what });
+        }
+        (Some(Octets(bytes)), None) => Some(Value::new(Arc::clone(bytes))),
+        (None, text) => text.map(Value::try_from),
+    };
+    let value = value.transpose();
+    value.map_err(|error| InvalidTransaction::Value { at, error })
 }
 
 fn convert_write(at: Place, row: &WriteRow) -> Result<transaction::Write, InvalidTransaction> {
@@ -400,6 +427,7 @@ macro_rules! only_objects {
 }
 
 only_objects! { Request CheckRow ReadRow WriteRow Acknowledged CommitRequest MutationRow }
+only_objects! { TransactionRequest TransactionCheck TransactionRead }
 
 /// The bytes of a value: base64 text in human-readable formats (RFC 4648, section 4, padded), a
 /// byte string in others.

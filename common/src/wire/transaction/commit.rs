@@ -1,6 +1,4 @@
-//! The request and the response of a commit.
-
-use std::sync::Arc;
+//! The request and the response of a commit that names only keys, and the row of any write.
 
 use compact_str::CompactString;
 use serde::{
@@ -10,16 +8,18 @@ use serde::{
 
 use super::{
     Acknowledged, Bounded, CheckRow, Decision, Found, Octets, ReadRow, convert_acknowledged,
-    convert_check, convert_key, convert_rows,
+    convert_check, convert_key, convert_rows, convert_value,
+    target::{Target, row_with_target},
 };
 use crate::{
-    InvalidTransaction, Key, Mutation, TransactionId, TransactionOps, Ttl, Update, Value, Version,
+    InvalidTransaction, Key, KeyRange, Mutation, TransactionId, TransactionOps, Ttl, Update, Version,
     limits::TRANSACTION_OPERATIONS_MAX,
+    predicate::RangeDelete,
     transaction::{List, Place},
     wire::keys::KeyValue,
 };
 
-/// The body of `POST /transactions`.
+/// A [`TransactionRequest`](super::TransactionRequest) without conditions and ranges.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, remote = "Self")]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
@@ -53,34 +53,33 @@ pub struct CommitRequest {
     pub acknowledged: Bounded<Acknowledged>,
 }
 
-/// A write of a transaction.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-#[serde(deny_unknown_fields, remote = "Self")]
-#[cfg_attr(feature = "openapi", schema(as = TransactionWrite))]
-pub struct MutationRow {
-    /// The kind of write.
-    #[serde(deserialize_with = "deserialize_name")]
-    op: MutationOp,
-    /// The key.
-    #[cfg_attr(feature = "openapi", schema(value_type = String))]
-    key: CompactString,
-    /// The bytes of a `put` or an `append`: base64 in JSON, a byte string in CBOR.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = "byte"))]
-    value: Option<Octets>,
-    /// The bytes as UTF-8 text, instead of `value`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    text: Option<String>,
-    /// The operand of an `add` or a `max`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[serde(deserialize_with = "crate::whole_number::optional")]
-    number: Option<i64>,
-    /// The time to live, in seconds. `add`, `append` and `max` set it only if the key has no expiry.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "openapi", schema(value_type = Option<u64>, minimum = 1, maximum = 4_294_967_295_u64))]
-    #[serde(deserialize_with = "crate::whole_number::optional")]
-    ttl: Option<Ttl>,
+row_with_target! {
+    /// A write of a transaction.
+    #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+    #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+    #[serde(deny_unknown_fields, remote = "Self")]
+    #[cfg_attr(feature = "openapi", schema(as = TransactionWrite))]
+    pub struct MutationRow {
+        /// The kind of write. Only `delete` takes a range.
+        #[serde(deserialize_with = "deserialize_name")]
+        op: MutationOp;
+        /// The bytes of a `put` or an `append`: base64 in JSON, a byte string in CBOR.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = "byte"))]
+        value: Option<Octets>,
+        /// The bytes as UTF-8 text, instead of `value`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        text: Option<String>,
+        /// The operand of an `add` or a `max`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        #[serde(deserialize_with = "crate::whole_number::optional")]
+        number: Option<i64>,
+        /// The time to live, in seconds. `add`, `append` and `max` set it only if the key has no expiry.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        #[cfg_attr(feature = "openapi", schema(value_type = Option<u64>, minimum = 1, maximum = 4_294_967_295_u64))]
+        #[serde(deserialize_with = "crate::whole_number::optional")]
+        ttl: Option<Ttl>,
+    }
 }
 
 /// The kind of a write.
@@ -105,7 +104,7 @@ fn deserialize_name<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Mutati
     MutationOp::deserialize(name)
 }
 
-/// The response to a committed transaction.
+/// A [`TransactionResponse`](super::TransactionResponse) without ranges.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[cfg_attr(feature = "openapi", schema(as = TransactionCommitted))]
@@ -161,7 +160,13 @@ impl CommitRequest {
             reads: convert_rows(List::Reads, &self.reads, |at, row| {
                 convert_key(at, &row.key)
             })?,
-            writes: convert_rows(List::Writes, &self.writes, convert_mutation)?,
+            writes: convert_rows(List::Writes, &self.writes, |at, row| {
+                let WriteOperation::Key(mutation) = row.convert(at)? else {
+                    let what = "this kind of request takes no range";
+                    return Err(InvalidTransaction::Malformed { at, what });
+                };
+                Ok(mutation)
+            })?,
         })
     }
 
@@ -185,29 +190,64 @@ impl From<&Mutation> for MutationRow {
             },
         };
         Self {
-            op,
-            key: write.key().as_str().into(),
             value: write.value().cloned().map(Octets::from),
-            text: None,
             number,
             ttl: write.ttl(),
+            ..Self::new(op).with_key(write.key())
         }
     }
 }
 
-fn convert_mutation(at: Place, row: &MutationRow) -> Result<Mutation, InvalidTransaction> {
-    let malformed = |what| Err(InvalidTransaction::Malformed { at, what });
-    let value = match (&row.value, &row.text) {
-        (Some(_), Some(_)) => {
-            return malformed("a write must not have both a `value` and a `text`");
+impl From<&RangeDelete> for MutationRow {
+    fn from(delete: &RangeDelete) -> Self {
+        Self::new(MutationOp::Delete).with_range(&delete.range)
+    }
+}
+
+/// A valid write.
+pub(super) enum WriteOperation {
+    Key(Mutation),
+    Range(RangeDelete),
+}
+
+impl MutationRow {
+    fn new(op: MutationOp) -> Self {
+        Self {
+            op,
+            key: None,
+            prefix: None,
+            start: None,
+            after: None,
+            end: None,
+            last: None,
+            value: None,
+            text: None,
+            number: None,
+            ttl: None,
         }
-        (Some(Octets(bytes)), None) => Some(Value::new(Arc::clone(bytes))),
-        (None, text) => text.as_deref().map(Value::try_from),
-    };
-    let key = convert_key(at, &row.key)?;
-    let value = value
-        .transpose()
-        .map_err(|error| InvalidTransaction::Value { at, error })?;
+    }
+
+    pub(super) fn convert(&self, at: Place) -> Result<WriteOperation, InvalidTransaction> {
+        let range = match self.target(at)? {
+            Target::Key(key) => return convert_mutation(at, key, self).map(WriteOperation::Key),
+            Target::Range(range) => range,
+        };
+        let has_operand = self.value.is_some() || self.text.is_some() || self.number.is_some();
+        let what = if self.op != MutationOp::Delete || has_operand || self.ttl.is_some() {
+            "only `delete` takes a range, and nothing else with it"
+        } else if range == KeyRange::default() {
+            // An unset variable in a script must not empty the database.
+            "the deletion of a range needs a `prefix` that is not empty, or a bound"
+        } else {
+            return Ok(WriteOperation::Range(RangeDelete::new(at.index, range)));
+        };
+        Err(InvalidTransaction::Malformed { at, what })
+    }
+}
+
+fn convert_mutation(at: Place, key: Key, row: &MutationRow) -> Result<Mutation, InvalidTransaction> {
+    let malformed = |what| Err(InvalidTransaction::Malformed { at, what });
+    let value = convert_value(at, row.value.as_ref(), row.text.as_deref())?;
     let update = |key, update| {
         Ok(Mutation::Update {
             key,

@@ -1,0 +1,324 @@
+//! The request of a commit with all kinds of checks, reads and writes.
+
+use compact_str::CompactString;
+use serde::{Deserialize, Deserializer, Serialize};
+
+use super::{
+    Acknowledged, Bounded, MutationRow, Octets, commit::WriteOperation, convert_acknowledged,
+    convert_rows, convert_value, convert_version,
+    target::{Target, row_with_target},
+};
+use crate::{
+    InvalidTransaction, Key, KeyRange, TransactionId, TransactionOps, Value,
+    limits::TRANSACTION_OPERATIONS_MAX,
+    predicate::{KeyCondition, Predicates, RangeCheck, RangeRead, RangeTest, ValueTest},
+    transaction::{Check, List, Place},
+};
+
+/// The body of `POST /transactions`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, remote = "Self")]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct TransactionRequest {
+    /// A UUID. A transaction that is sent again under its id runs only once. Without an id the
+    /// server generates one, and a lost response leaves the outcome unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = "uuid"))]
+    pub id: Option<TransactionId>,
+    /// The conditions, all of which must hold. A key has at most one check of its version.
+    #[serde(default, skip_serializing_if = "Bounded::is_empty")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Vec<TransactionCheck>))]
+    pub checks: Bounded<TransactionCheck>,
+    /// The keys and ranges to read, each key at most once. Reads return the values at the moment of the commit,
+    /// before the writes.
+    #[serde(default, skip_serializing_if = "Bounded::is_empty")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Vec<TransactionRead>))]
+    pub reads: Bounded<TransactionRead>,
+    /// The changes to make, at most one per key.
+    #[serde(default, skip_serializing_if = "Bounded::is_empty")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Vec<MutationRow>))]
+    pub writes: Bounded<MutationRow>,
+    /// The timeout, in milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "crate::whole_number::optional")]
+    pub timeout_ms: Option<u64>,
+    /// Earlier transactions whose responses have arrived. Their outcomes need no further retention.
+    #[serde(default, skip_serializing_if = "Bounded::is_empty")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Vec<Acknowledged>))]
+    pub acknowledged: Bounded<Acknowledged>,
+}
+
+row_with_target! {
+    /// A condition of a transaction: a key or a range, and one requirement.
+    #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(deny_unknown_fields, remote = "Self")]
+    #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+    pub struct TransactionCheck {
+        /// The expected version; `null` if the key must have no value, or the range no key.
+        #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "deserialize_some")]
+        #[cfg_attr(feature = "openapi", schema(value_type = Option<String>))]
+        #[expect(clippy::option_option, reason = "a forgotten `version` must not mean \"no value\"")]
+        version: Option<Option<String>>,
+        /// Whether the key has a value.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        exists: Option<bool>,
+        /// The key's expected value: base64 in JSON, a byte string in CBOR.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = "byte"))]
+        value: Option<Octets>,
+        /// The key's expected value as UTF-8 text.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        text: Option<String>,
+        /// The least integer that the key may have. A key without a value counts as 0.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        #[serde(deserialize_with = "crate::whole_number::optional")]
+        at_least: Option<i64>,
+        /// The greatest integer that the key may have. It may be combined with `at_least`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        #[serde(deserialize_with = "crate::whole_number::optional")]
+        at_most: Option<i64>,
+        /// The most keys that the range may have, before the writes of the transaction.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        #[serde(deserialize_with = "crate::whole_number::optional")]
+        count_at_most: Option<u64>,
+    }
+}
+
+#[expect(clippy::option_option, reason = "see the field")]
+fn deserialize_some<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Option<String>>, D::Error> {
+    Option::deserialize(d).map(Some)
+}
+
+row_with_target! {
+    /// A key or a range to read.
+    #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(deny_unknown_fields, remote = "Self")]
+    #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+    pub struct TransactionRead {
+        /// The most keys of a range to read. Without it the whole range is read.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        #[serde(deserialize_with = "crate::whole_number::optional")]
+        #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 10_000))]
+        limit: Option<u64>,
+        /// Whether the read of a range begins with the greatest key.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        reverse: Option<bool>,
+    }
+}
+
+impl From<&Check> for TransactionCheck {
+    fn from(check: &Check) -> Self {
+        Self {
+            version: Some(check.version.map(|version| version.to_string())),
+            ..Self::default().with_key(&check.key)
+        }
+    }
+}
+
+impl From<&KeyCondition> for TransactionCheck {
+    fn from(condition: &KeyCondition) -> Self {
+        let mut row = Self::default().with_key(&condition.key);
+        match &condition.test {
+            ValueTest::Exists(exists) => row.exists = Some(*exists),
+            ValueTest::Equals(value) => row.value = Some(value.clone().into()),
+            ValueTest::Between(least, most) => {
+                (row.at_least, row.at_most) = (Some(*least), Some(*most));
+            }
+        }
+        row
+    }
+}
+
+impl From<&RangeCheck> for TransactionCheck {
+    fn from(check: &RangeCheck) -> Self {
+        let mut row = Self::default().with_range(&check.range);
+        match check.test {
+            RangeTest::Version(version) => {
+                row.version = Some(version.map(|version| version.to_string()));
+            }
+            RangeTest::CountAtMost(most) => row.count_at_most = Some(most),
+        }
+        row
+    }
+}
+
+impl From<&RangeRead> for TransactionRead {
+    fn from(read: &RangeRead) -> Self {
+        let mut range = read.range.clone();
+        // In a reverse read `after` is an upper bound, so the lower one becomes the key that follows it.
+        if let Some(after) = range.after.take_if(|_| read.reverse) {
+            let following = Key::new(&format!("{after}\0")).unwrap_or(after);
+            range.start = range.start.max(Some(following));
+        }
+        Self {
+            limit: read.limit.map(|limit| limit as u64),
+            reverse: read.reverse.then_some(true),
+            ..Self::default().with_range(&range)
+        }
+    }
+}
+
+/// A valid check.
+enum AnyCheck {
+    Version(Check),
+    Value(KeyCondition),
+    Range(RangeCheck),
+}
+
+impl TransactionCheck {
+    fn convert(&self, at: Place) -> Result<AnyCheck, InvalidTransaction> {
+        let malformed = |what| Err(InvalidTransaction::Malformed { at, what });
+        let target = self.target(at)?;
+        let value = convert_value(at, self.value.as_ref(), self.text.as_deref())?;
+        let mut value_tests = self.value_tests(value);
+        let (value_test, excess) = (value_tests.next(), value_tests.next());
+        match (target, &self.version, value_test, excess, self.count_at_most) {
+            (Target::Key(key), Some(version), None, None, None) => {
+                let version = convert_version(at, version.as_deref())?;
+                Ok(AnyCheck::Version(Check { key, version }))
+            }
+            (Target::Key(key), None, Some(test), None, None) => {
+                Ok(AnyCheck::Value(KeyCondition::new(at.index, key, test)))
+            }
+            (Target::Key(_), ..) => malformed(
+                "the check of a key needs one of `version`, `exists`, `text`, `value`, or `at_least` and `at_most`",
+            ),
+            (Target::Range(range), Some(version), None, None, None) => {
+                let Ok(version) = version.as_deref().map(str::parse).transpose() else {
+                    return malformed("`version` must be null, or that in the `range` of a page");
+                };
+                let test = RangeTest::Version(version);
+                Ok(AnyCheck::Range(RangeCheck::new(at.index, range, test)))
+            }
+            (Target::Range(range), None, None, None, Some(most)) => {
+                let test = RangeTest::CountAtMost(most);
+                Ok(AnyCheck::Range(RangeCheck::new(at.index, range, test)))
+            }
+            (Target::Range(_), ..) => {
+                malformed("the check of a range needs either `version` or `count_at_most`")
+            }
+        }
+    }
+
+    fn value_tests(&self, value: Option<Value>) -> impl Iterator<Item = ValueTest> {
+        let (least, most) = (self.at_least, self.at_most);
+        let between = ValueTest::Between(least.unwrap_or(i64::MIN), most.unwrap_or(i64::MAX));
+        let tests = [
+            self.exists.map(ValueTest::Exists),
+            value.map(ValueTest::Equals),
+            least.or(most).map(|_| between),
+        ];
+        tests.into_iter().flatten()
+    }
+}
+
+/// A valid read.
+enum AnyRead {
+    Key(Key),
+    Range(RangeRead),
+}
+
+impl TransactionRead {
+    fn convert(&self, at: Place) -> Result<AnyRead, InvalidTransaction> {
+        match self.target(at)? {
+            Target::Key(key) if self.limit.is_none() && self.reverse.is_none() => {
+                Ok(AnyRead::Key(key))
+            }
+            Target::Key(_) => {
+                let what = "only the read of a range takes `limit` and `reverse`";
+                Err(InvalidTransaction::Malformed { at, what })
+            }
+            Target::Range(mut range) => {
+                let reverse = self.reverse.unwrap_or(false);
+                if let Some(after) = range.after.take() {
+                    range = range.following(after, reverse);
+                }
+                let limit = self
+                    .limit
+                    .map(|limit| usize::try_from(limit).unwrap_or(usize::MAX));
+                Ok(AnyRead::Range(RangeRead::new(
+                    at.index, range, limit, reverse,
+                )))
+            }
+        }
+    }
+}
+
+/// Inserts rows with an index among the others.
+fn interleave<T>(
+    others: impl Iterator<Item = T>,
+    placed: impl Iterator<Item = (usize, T)>,
+) -> Bounded<T> {
+    let (mut rows, mut placed): (Vec<_>, Vec<_>) = (others.collect(), placed.collect());
+    placed.sort_by_key(|(at, _)| *at);
+    for (at, row) in placed {
+        rows.insert(at.min(rows.len()), row);
+    }
+    rows.into_iter().collect()
+}
+
+impl TransactionRequest {
+    /// Creates the request for `operations` and `predicates`.
+    pub fn new(
+        id: Option<TransactionId>,
+        operations: &TransactionOps,
+        predicates: &Predicates,
+    ) -> Self {
+        let conditions = predicates.conditions.iter().map(|one| (one.at, one.into()));
+        let range_checks = predicates.range_checks.iter();
+        let range_reads = predicates.range_reads.iter();
+        let range_deletes = predicates.range_deletes.iter();
+        let key_reads = operations.reads.iter();
+        Self {
+            id,
+            checks: interleave(
+                operations.checks.iter().map(TransactionCheck::from),
+                conditions.chain(range_checks.map(|check| (check.at, check.into()))),
+            ),
+            reads: interleave(
+                key_reads.map(|key| TransactionRead::default().with_key(key)),
+                range_reads.map(|read| (read.at, read.into())),
+            ),
+            writes: interleave(
+                operations.writes.iter().map(MutationRow::from),
+                range_deletes.map(|delete| (delete.at, delete.into())),
+            ),
+            ..Self::default()
+        }
+    }
+
+    /// Validates each check, read and write by itself. [`Predicates::validate`] does the rest.
+    pub fn check(&self) -> Result<(TransactionOps, Predicates), InvalidTransaction> {
+        let actual = self.checks.len() + self.reads.len() + self.writes.len();
+        if actual > TRANSACTION_OPERATIONS_MAX {
+            return Err(InvalidTransaction::TooManyOperations { actual });
+        }
+        let (mut operations, mut predicates) = (TransactionOps::default(), Predicates::default());
+        for check in convert_rows(List::Checks, &self.checks, |at, row| row.convert(at))? {
+            match check {
+                AnyCheck::Version(check) => operations.checks.push(check),
+                AnyCheck::Value(condition) => predicates.conditions.push(condition),
+                AnyCheck::Range(check) => predicates.range_checks.push(check),
+            }
+        }
+        for read in convert_rows(List::Reads, &self.reads, |at, row| row.convert(at))? {
+            match read {
+                AnyRead::Key(key) => operations.reads.push(key),
+                AnyRead::Range(read) => predicates.range_reads.push(read),
+            }
+        }
+        for write in convert_rows(List::Writes, &self.writes, |at, row| row.convert(at))? {
+            match write {
+                WriteOperation::Key(mutation) => operations.writes.push(mutation),
+                WriteOperation::Range(delete) => predicates.range_deletes.push(delete),
+            }
+        }
+        Ok((operations, predicates))
+    }
+
+    /// The acknowledged transactions, each with the key whose shard stores the outcome.
+    pub fn check_acknowledged(&self) -> Result<Vec<(TransactionId, Key)>, InvalidTransaction> {
+        convert_acknowledged(&self.acknowledged)
+    }
+}
