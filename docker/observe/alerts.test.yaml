@@ -37,6 +37,17 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'up{job="trandb",instance="n1"}', values: '1 stale'}
+    alert_rule_test:
+      - alertname: TranDBAllNodesDown
+        eval_time: 23h59m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: "trandb"}
+            exp_annotations: *all-nodes-down
+      - {alertname: TranDBAllNodesDown, eval_time: 24h1m, exp_alerts: []}
+
+  - interval: 1m
+    input_series:
       - {series: 'trandb_cluster_members{job="trandb",instance="n1",state="silent"}', values: '1 0x29'}
       - {series: 'trandb_cluster_members{job="trandb",instance="n2",state="silent"}', values: '0x30'}
       - {series: 'trandb_cluster_members{job="trandb",instance="n1",state="dead"}', values: '0 1x29'}
