@@ -86,3 +86,42 @@ def test_disk_is_reported_without_node(host, tmp_path):
     with pytest.raises(ConnectionRefusedError):
         host.report()
     assert json.loads((tmp_path / "metrics").read_text())["MetricName"] == "DiskPercent"
+
+
+def test_alarms_get_the_values_of_the_node(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+    samples = """
+        stored_bytes 30
+        stored_max_bytes 120
+        transactions_in_doubt 0
+        shard_transactions_in_doubt{shard="0"} 2
+        shard_transactions_in_doubt{shard="1"} 3
+        cluster_members{state="up"} 4
+        cluster_members{state="silent"} 1
+        cluster_members{state="dead"} 2
+        group_diverged{group="members"} 0
+        group_diverged{group="0"} 1
+        group_has_leader{group="members"} 1
+        group_has_leader{group="0"} 0
+    """
+    text = "\n".join(f"trandb_{line.strip()}" for line in samples.strip().splitlines())
+    publish = Mock()
+    monkeypatch.setattr(host, "scrape", lambda: text)
+    monkeypatch.setattr(host, "publish", publish)
+    monkeypatch.setattr("shutil.disk_usage", lambda _: Mock(total=100, used=60, free=15))
+    host.report()
+    assert publish.call_args.args[0] == [
+        host.datum("DiskPercent", 80),
+        host.datum("MemoryPercent", 25),
+        host.datum("TransactionsInDoubt", 5),
+        host.datum("MembersDown", 3),
+        host.datum("DivergedShards", 1),
+        host.datum("HasLeader", 1, Group="members"),
+        host.datum("HasLeader", 0, Group="0"),
+    ]
+
+
+@pytest.mark.parametrize(("flags", "is_due", "backups"), [([], False, 0), ([], True, 1), (["--now"], False, 1)])
+def test_backup_is_taken_when_due_or_asked_for(flags: list[str], *, is_due: bool, backups: int) -> None:
+    agent = Mock(is_backup_due=lambda: is_due)
+    host_agent.main(agent, ["backup", *flags])
+    assert agent.backup.call_count == backups
