@@ -10,6 +10,7 @@ mod in_flight;
 mod keys;
 mod locks;
 mod memory;
+mod process;
 mod shutdown;
 mod startup;
 mod transactions;
