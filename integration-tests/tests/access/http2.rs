@@ -174,7 +174,9 @@ async fn one_connection_holds_many_watches() {
 
 #[tokio::test]
 async fn requests_count_against_the_connection_limit() {
-    let (_server, client) = start("--connections-max 4").await;
+    let secrets = Secrets::new();
+    let server = secrets.start(&format!("{TLS} --connections-max 4"));
+    let client = Http2Client::connect(&secrets, &server).await;
     let mut uploads = Vec::new();
     for _ in 0..4 {
         let mut sender = client.sender.clone().ready().await.expect("connected");
@@ -183,6 +185,8 @@ async fn requests_count_against_the_connection_limit() {
     }
     assert_eq!(client.send("GET", "/keys/k", b"").await.0, 503);
     assert_eq!(client.send("GET", "/livez", b"").await.0, 200);
+    let other = Http2Client::connect(&secrets, &server).await;
+    assert_eq!(other.send("GET", "/keys/k", b"").await.0, 503);
     for (response, mut stream) in uploads {
         stream.send_data(Bytes::new(), true).expect("sent");
         assert_eq!(response.await.expect("a response").status(), 200);
@@ -191,6 +195,14 @@ async fn requests_count_against_the_connection_limit() {
         client.send("GET", "/keys/k", b"").await.0 == 200
     })
     .await;
+}
+
+#[tokio::test]
+async fn connection_allows_256_requests() {
+    let (_server, client) = start("").await;
+    // The server's settings precede its first response.
+    assert_eq!(client.send("GET", "/count", b"").await.0, 200);
+    assert_eq!(client.sender.current_max_send_streams(), 256);
 }
 
 #[tokio::test]

@@ -42,6 +42,22 @@ async fn excess_connections_serve_only_health() {
 }
 
 #[tokio::test]
+async fn operator_is_served_beyond_the_limit() {
+    let server = LoopbackServer::start(&["--connections-max", "1"]).await;
+    let mut only = Connection::open(server.address).await;
+    let count = Request::get("/count");
+    only.send_request(&count).await.assert_status(200);
+    let served = ["/livez", "/readyz", "/metrics", "/diagnostics", "/cluster"];
+    let refused = ["/", "/limits", "/slow", "/backup", "/openapi.json"];
+    for (paths, status) in [(served, 200), (refused, 503)] {
+        for path in paths {
+            let request = Request::get(path).header("accept", "text/html, */*");
+            assert_eq!(server.send_request(&request).await.status, status, "{path}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn health_works_among_idle_connections() {
     let server = LoopbackServer::start(&["--connections-max", "1"]).await;
     let mut only = Connection::open(server.address).await;
