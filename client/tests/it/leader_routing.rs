@@ -130,3 +130,17 @@ async fn leaders_are_refreshed_periodically() {
     assert_eq!(script.order(), "aabbaa");
     assert_eq!(script.steps_left(), 0);
 }
+
+/// `/cluster` names addresses without a scheme. A token must not travel to a leader in plain text.
+#[tokio::test(start_paused = true)]
+async fn leader_is_reached_with_the_scheme_of_the_endpoint() {
+    for scheme in ["http", "https"] {
+        let script = Script::new([found(), two_leaders(), found()]);
+        let endpoint = format!("{scheme}://a");
+        let client = script.configure(|builder| builder.endpoint(&endpoint).prefer_leaders());
+        client.get("k").await.expect("at a, since nothing is known");
+        yield_now().await;
+        client.get(key_of(0)).await.expect("at b");
+        assert_eq!(script.sent()[2].endpoint, format!("{scheme}://b"));
+    }
+}
