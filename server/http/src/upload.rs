@@ -361,6 +361,14 @@ mod tests {
         }
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn each_timeout_needs_16_kib() {
+        for (chunk, succeeds) in [(16_384, true), (16_383, false)] {
+            let read = read_slowly(chunk, Duration::from_secs(29), 10 * chunk).await;
+            assert_eq!(read.is_ok(), succeeds, "{chunk}");
+        }
+    }
+
     /// Unlike hyper's, many bodies panic if they are polled after their end.
     #[tokio::test]
     async fn ended_body_is_not_polled_again() {
