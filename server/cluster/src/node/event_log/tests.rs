@@ -133,3 +133,59 @@ fn problem_is_logged_at_its_start_and_its_end() {
         ]
     );
 }
+
+#[test]
+fn each_change_has_its_line_and_level() {
+    type Change = fn(&mut NodeStatus);
+    let cases: [(Change, &[&str]); 6] = [
+        (
+            |status| status.members[2].state = MemberState::Dead,
+            &["WARN n3 is DEAD"],
+        ),
+        (
+            |status| status.members[2].state = MemberState::Left,
+            &["n3 has LEFT"],
+        ),
+        (|status| status.members.truncate(2), &["n3 is REMOVED"]),
+        (
+            |status| status.members[2].info.peer_addr = "new:1".to_owned(),
+            &["n3 has moved to new:1"],
+        ),
+        (
+            |status| status.members[2].node = NodeId(4),
+            &["n3 has started without its data"],
+        ),
+        (
+            |status| {
+                let mut new = status.members[2].clone();
+                (new.node, new.info.name) = (NodeId(4), "n4".to_owned());
+                status.members.push(new);
+                status.groups[2].voters = vec![[2, 3, 4].map(NodeId).into()];
+                status.groups[3].voters = vec![[1, 2, 3, 4].map(NodeId).into()];
+            },
+            &[
+                "n4 has joined",
+                "n1 no longer votes in shard 1",
+                "n4 now votes in shards 1-2",
+            ],
+        ),
+    ];
+    for (change, expected) in cases {
+        let mut changed = healthy();
+        change(&mut changed);
+        let lines = lines(&[healthy(), changed.clone(), changed]);
+        assert_eq!(lines.len(), 1 + expected.len(), "{lines:?}");
+        for (line, start) in lines[1..].iter().zip(expected) {
+            assert!(line.starts_with(start), "{start}: {lines:?}");
+        }
+    }
+}
+
+#[test]
+fn majority_is_lost_in_the_third_round() {
+    let warns = |rounds| {
+        let lines = lines(&[vec![healthy()], vec![alone(257); rounds]].concat());
+        lines.iter().any(|line| line.contains("no majority"))
+    };
+    assert_eq!([2, 3].map(warns), [false, true]);
+}
