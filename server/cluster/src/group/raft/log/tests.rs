@@ -219,3 +219,21 @@ async fn log_restarts_after_an_installed_snapshot() {
     let appended = log.append([entry(11, 0)], IOFlushed::noop()).await;
     assert!(appended.is_ok());
 }
+
+#[tokio::test]
+async fn default_log_keeps_48_mib_beyond_the_extra_bytes() {
+    const MIB: usize = 1 << 20;
+    let settings = crate::group::Settings::default();
+    for (extra_mib, written_mib, is_kept) in
+        [(0, 47, true), (0, 49, false), (5, 52, true), (5, 54, false)]
+    {
+        let log: Log<Shard> =
+            Log::new(settings.log_compact_at_bytes, settings.log_pinned_bytes_max);
+        for index in 0..written_mib {
+            log.replay_entry(entry(index, MIB)).expect("consecutive");
+        }
+        let _pin = log.pin(0).expect("there");
+        let purged = log.plan_purge(0, written_mib - 1, extra_mib * MIB);
+        assert_eq!(purged.is_none(), is_kept, "{written_mib}, {extra_mib}");
+    }
+}
