@@ -37,6 +37,22 @@ pub fn search(
     })
 }
 
+/// Like [`search`], whatever `TRANDB_SHRINK` says: for tests that expect a failure and examine its smallest run.
+///
+/// # Errors
+///
+/// The first failure.
+pub fn search_and_shrink(
+    test: &str,
+    seeds: &Seeds,
+    draw: impl Fn(Seed) -> Scenario,
+    run: impl Fn(&Scenario) -> Run,
+) -> Result<Counts, Box<FailureReport>> {
+    run_campaign(test, seeds, draw, &run, |failure| {
+        shrink_failure(failure, &run, || true)
+    })
+}
+
 fn shrink_unless_disabled(
     failure: &Failure,
     run: &impl Fn(&Scenario) -> Run,

@@ -22,7 +22,7 @@ use trandb_engine::{
     ReadReply, Reply, ShardId, TransactionStatus, Unresolved, VersionedValue as Held,
 };
 use trandb_integration_tests::{
-    campaign::search,
+    campaign::search_and_shrink,
     report::FailureReport,
     runner::{Run, run_simulated_on},
     scenario::Scenario,
@@ -277,7 +277,7 @@ fn failure_report_is_complete() {
         &seed,
         "commit ",
         &found.replay_command(),
-        "target/simulation",
+        "/simulation/report-",
     ] {
         let at = rest.find(part);
         let at = at.unwrap_or_else(|| panic!("{part:?} is missing, or too early, in\n{text}"));
@@ -318,7 +318,7 @@ fn find_for(test: &str, bug: Bug, workload: &str) -> Box<FailureReport> {
     let workload = workloads::by_name(workload);
     let seeds = Seeds::fixed(Seed(5), SEEDS_MAX);
     let draw = |seed| Scenario::for_workload(workload, seed);
-    match search(&test, &seeds, draw, |scenario| run(bug, scenario)) {
+    match search_and_shrink(&test, &seeds, draw, |scenario| run(bug, scenario)) {
         Err(found) => found,
         Ok(counts) => panic!("{bug:?} was not found: {counts}"),
     }
