@@ -55,6 +55,7 @@ pub struct Problem {
     pub current_version: Option<Option<Version>>,
     /// After `conflict`: all failed checks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<Vec<crate::wire::transaction::CheckFailure>>))]
     pub failed: Option<Vec<FailedCheck>>,
     /// The invalid element of the body, such as `writes[3]`.
     #[serde(default, skip_serializing_if = "Option::is_none")]

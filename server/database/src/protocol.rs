@@ -15,6 +15,7 @@
 //! | 5 | forwarded reads that confirm their leader |
 //! | 6 | no message: a restarted voter respects its leader's lease |
 //! | 7 | health reports, departing nodes, reserved memory, steady time, optimistic reads, lock queues, aborts within the budget for outcomes, the prepared writes of a range, deadlines in change logs |
+//! | 8 | conditions and ranges in transactions, retained results |
 
 use std::fmt;
 
@@ -78,10 +79,13 @@ pub const BUDGETED_ABORTS: ProtocolVersion = ProtocolVersion(7);
 /// The first version in which shards name the prepared writes of a range, and log changes of deadlines.
 pub const CURRENT_RANGES: ProtocolVersion = ProtocolVersion(7);
 
+/// The first version with conditions and ranges in transactions, and with retained results.
+pub const PREDICATES: ProtocolVersion = ProtocolVersion(8);
+
 /// The versions that this release speaks.
 pub const SUPPORTED: VersionRange = VersionRange {
     oldest: ProtocolVersion(1),
-    newest: HEALTH_REPORTS,
+    newest: PREDICATES,
 };
 
 impl VersionRange {

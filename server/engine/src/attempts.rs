@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use trandb_common::{Key, Version, limits::ATTEMPTS_MAX};
+use trandb_common::{Key, KeyRange, Version, limits::ATTEMPTS_MAX, predicate::Predicates};
 
 use crate::{
     AttemptId, InDoubtAttempt, LogTime, Mutation, TransactionId, TransactionOps,
@@ -45,6 +45,13 @@ pub(crate) fn prepared_bytes(part: &TransactionOps) -> u64 {
     let locks: u64 = part.looked_at().chain(part.changed()).map(lock).sum();
     let entries: u64 = part.writes.iter().map(written_bytes).sum();
     PREPARED_BYTES + FINALIZED_BYTES + locks + entries
+}
+
+/// The memory of the locks of conditions and ranges, in bytes.
+pub(crate) fn predicate_lock_bytes(predicates: &Predicates) -> u64 {
+    let keys = predicates.keys().map(|key| key.as_bytes().len());
+    let sizes = keys.chain(predicates.ranges().map(KeyRange::bytes));
+    sizes.map(|bytes| LOCK_BYTES + 2 * bytes as u64).sum()
 }
 
 /// The prepared and the finalized attempts of a participant.

@@ -6,8 +6,9 @@ use serde::{Deserialize, Serialize};
 use trandb_common::{Key, Value, Version};
 
 use crate::{
-    AttemptId, Check, Condition, Digest, FailedCheck, LockRequest, LogTime, Mutation,
-    MutationError, ShardId, Stamp, Ticket, TransactionId, TransactionOps, encoded::Encoded,
+    AttemptId, Check, Condition, Details, Digest, Extension, FailedCheck, LockRequest, LogTime,
+    Mutation, MutationError, ShardId, Stamp, Ticket, TransactionId, TransactionOps,
+    encoded::Encoded,
 };
 
 /// A command that changes a shard.
@@ -91,6 +92,9 @@ pub enum Command {
         /// The proposer's time.
         now: LogTime,
     },
+    /// A `Prepare`, `Commit` or `Enqueue` with conditions, ranges or results to retain. Its reply may be
+    /// [`Detailed`](Reply::Detailed).
+    Extended(Arc<Extension>, Box<Command>),
 }
 
 /// A sequence of commands, with the properties that a leader needs to admit and log it.
@@ -190,7 +194,7 @@ impl Command {
             | Self::LogChanges { now, .. }
             | Self::LogChangesAndDeadlines { now, .. } => Some(*now),
             Self::Stamped(stamp, command) => command.time().max(Some((*stamp).into())),
-            Self::Steady(_, command) => command.time(),
+            Self::Steady(_, command) | Self::Extended(_, command) => command.time(),
             Self::Batch(batch) => batch.commands().filter_map(|command| command.time()).max(),
         }
     }
@@ -214,15 +218,27 @@ impl Command {
             | Self::Dequeue { .. }
             | Self::Finalize(_)
             | Self::Backup(_) => true,
-            Self::Stamped(_, command) | Self::Steady(_, command) => command.spans_shards(),
+            Self::Stamped(_, command) | Self::Steady(_, command) | Self::Extended(_, command) => {
+                command.spans_shards()
+            }
             Self::Batch(batch) => batch.spans_shards,
         }
     }
 
-    /// The command without its stamp and its steady time.
+    /// Wraps the command if there is an extension.
+    pub(crate) fn extended(self, extension: Option<Extension>) -> Self {
+        match extension {
+            Some(extension) => Self::Extended(Arc::new(extension), Box::new(self)),
+            None => self,
+        }
+    }
+
+    /// The command without its stamp, its steady time and its extension.
     pub fn unstamped(&self) -> &Self {
         match self {
-            Self::Stamped(_, command) | Self::Steady(_, command) => command.unstamped(),
+            Self::Stamped(_, command) | Self::Steady(_, command) | Self::Extended(_, command) => {
+                command.unstamped()
+            }
             command => command,
         }
     }
@@ -427,7 +443,7 @@ pub enum Reply {
     },
     /// The participant votes no and holds no locks.
     VoteNo {
-        /// The checks that failed, at least one.
+        /// The checks that failed. Without any, a condition has failed.
         failed: Vec<FailedCheck>,
     },
     /// Another attempt holds one of the keys, or an older request waits for it. Nothing changed and nothing
@@ -450,6 +466,35 @@ pub enum Reply {
     Logging(Stamp),
     /// The replies to the commands of a batch, in order.
     Batch(Vec<Reply>),
+    /// Another reply, about a transaction with an [extension](Command::Extended).
+    Detailed(Box<Reply>, Box<Details>),
+}
+
+impl Reply {
+    /// The reply without its details.
+    pub fn plain(&self) -> &Self {
+        match self {
+            Self::Detailed(reply, _) => reply,
+            reply => reply,
+        }
+    }
+
+    /// Adds details, unless they are empty.
+    pub(crate) fn with(self, details: Details) -> Self {
+        match &details {
+            Details::Ranges(parts) if parts.is_empty() => self,
+            Details::Failed(failed) if failed.is_empty() => self,
+            _ => Self::Detailed(Box::new(self), Box::new(details)),
+        }
+    }
+
+    /// Splits off the details.
+    pub(crate) fn split(self) -> (Self, Option<Details>) {
+        match self {
+            Self::Detailed(reply, details) => (*reply, Some(*details)),
+            reply => (reply, None),
+        }
+    }
 }
 
 /// The home's decision about a transaction.

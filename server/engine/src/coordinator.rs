@@ -40,6 +40,8 @@
 //! Only decisions of the home are finalized (I2). A coordinator that gives up asks the home to
 //! record the abort first. Without a reply it leaves the attempt to a resolver.
 
+mod results;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     num::NonZeroU16,
@@ -47,24 +49,26 @@ use std::{
     time::Duration,
 };
 
-use trandb_common::{
-    Key,
-    limits::{ATTEMPT_GRACE, TRANSACTION_BYTES_MAX},
+use trandb_common::limits::{ATTEMPT_GRACE, TRANSACTION_BYTES_MAX};
+
+use self::results::{Results, committed_outcome};
+use crate::{
+    AttemptId, Call, Command, Commit, Decision, Details, Digest, Effect, Extension, FailedCheck,
+    FailedPredicate, Finalize, FinalizedPart, Forget, HomeDecision, Input, LogTime, MutationError,
+    NotCommittedReason, PartVersions, Prepare, Refusal, Reply, Resolve, ResolveScope, SendFailure,
+    ShardId, Step, Ticket, Transaction, TransactionOps, TransactionOutcome, Waiter,
 };
 
-use crate::{
-    AttemptId, Call, Command, Commit, Decision, Digest, Effect, FailedCheck, Finalize,
-    FinalizedPart, Forget, HomeDecision, Input, LogTime, MutationError, NotCommittedReason,
-    PartVersions, Prepare, Refusal, Reply, Resolve, ResolveScope, SendFailure, ShardId, Step,
-    Ticket, Transaction, TransactionOps, TransactionOutcome, VersionedValue, Waiter,
-    command::read_bytes,
-};
+/// The operations on the keys of each shard.
+type Parts = BTreeMap<ShardId, Arc<TransactionOps>>;
 
 /// The reason to give up an attempt.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 enum AbortReason {
     /// Checks failed: a retry cannot succeed.
-    Conflict(Vec<FailedCheck>),
+    Conflict(Vec<FailedCheck>, Vec<FailedPredicate>),
+    /// The range with this index has too many keys: a retry cannot succeed.
+    TooManyKeys(usize),
     /// The reads return this many bytes, more than the limit: a retry cannot succeed.
     TooMuchRead(u64),
     /// The write with this index does not apply: a retry cannot succeed.
@@ -90,7 +94,10 @@ impl AbortReason {
     /// Whether the whole transaction is aborted, and not only the attempt.
     fn is_permanent(&self) -> bool {
         match self {
-            Self::Conflict(_) | Self::TooMuchRead(_) | Self::Inapplicable(..) => true,
+            Self::Conflict(..)
+            | Self::TooManyKeys(_)
+            | Self::TooMuchRead(_)
+            | Self::Inapplicable(..) => true,
             Self::Busy(_) | Self::Unavailable(_) | Self::Unrecorded => false,
         }
     }
@@ -123,7 +130,8 @@ pub struct Coordinator {
     transaction: Transaction,
     digest: Digest,
     home: ShardId,
-    parts: BTreeMap<ShardId, Arc<TransactionOps>>,
+    shards: NonZeroU16,
+    parts: Parts,
     /// The time from the start of an attempt to its expiry.
     attempt_ttl: Duration,
     /// The time of the first attempt: the transaction's age in lock queues.
@@ -133,13 +141,7 @@ pub struct Coordinator {
     attempt: AttemptId,
     expires: LogTime,
     state: State,
-    /// The results of the participants' reads.
-    reads: BTreeMap<Key, Option<VersionedValue>>,
-    /// The results of the participants' updates.
-    updates: BTreeMap<Key, Option<VersionedValue>>,
-    /// The total size of the values read so far, in bytes, including values that a participant
-    /// withheld because its part was too large.
-    read_bytes: u64,
+    results: Results,
     /// Whether a `Commit` of the attempt may be in the home's log.
     commit_in_log: bool,
     /// Whether the client's timeout has passed.
@@ -161,6 +163,7 @@ impl Coordinator {
         let mut coordinator = Self {
             digest: transaction.digest(),
             home: transaction.body.home(shards),
+            shards,
             parts: transaction.body.parts(shards),
             transaction,
             attempt_ttl: timeout.saturating_add(ATTEMPT_GRACE),
@@ -169,9 +172,7 @@ impl Coordinator {
             attempt,
             expires: now,
             state: State::Done,
-            reads: BTreeMap::new(),
-            updates: BTreeMap::new(),
-            read_bytes: 0,
+            results: Results::default(),
             commit_in_log: false,
             timed_out: false,
         };
@@ -207,7 +208,7 @@ impl Coordinator {
             since: self.started,
             attempt,
         };
-        Waiter::for_transaction(ticket, self.transaction.id, self.home, &self.parts)
+        Waiter::for_transaction(ticket, &self.transaction, self.shards)
     }
 
     /// Starts an attempt.
@@ -216,9 +217,7 @@ impl Coordinator {
         self.attempt = attempt;
         self.expires = self.clock.after(self.attempt_ttl);
         self.commit_in_log = false;
-        self.reads.clear();
-        self.updates.clear();
-        self.read_bytes = 0;
+        self.results = Results::default();
         let others: BTreeSet<_> = self.participants().collect();
         if others.is_empty() {
             return self.send_commit(Vec::new(), now);
@@ -298,13 +297,13 @@ impl Coordinator {
 
     /// Handles a participant's reply to `Prepare`.
     fn on_vote(&mut self, shard: ShardId, reply: Reply, now: LogTime) -> Vec<Effect> {
+        let (reply, details) = reply.split();
         match reply {
             Reply::VoteYes {
                 reads,
                 first_version,
             } => {
-                self.read_bytes += read_bytes(&reads);
-                self.record_results(shard, reads);
+                self.results.add(shard, reads, details);
                 if let State::Preparing { votes, .. } = &mut self.state {
                     votes.push(PartVersions {
                         shard,
@@ -313,17 +312,19 @@ impl Coordinator {
                 }
                 self.count_votes(now)
             }
-            Reply::VoteNo { failed } => self.record_no_vote(AbortReason::Conflict(failed), now),
+            Reply::VoteNo { failed } => {
+                self.record_no_vote(AbortReason::Conflict(failed, unmet(details)), now)
+            }
             Reply::Busy { holder } => {
                 self.record_no_vote(AbortReason::Busy(Some((shard, holder))), now)
             }
             // One participant alone exceeds the limit. The total is reported after the last vote.
-            Reply::Refused(Refusal::TooMuchRead { bytes }) => {
-                self.read_bytes += bytes;
+            Reply::Refused(Refusal::TooMuchRead { bytes }) if details.is_none() => {
+                self.results.read_bytes += bytes;
                 self.count_votes(now)
             }
             Reply::Refused(refusal) => {
-                let reason = self.reason_for_refusal(shard, refusal);
+                let reason = self.reason_for_refusal(shard, refusal, details.as_ref());
                 self.record_no_vote(reason, now)
             }
             _ => self.record_no_vote(
@@ -333,19 +334,13 @@ impl Coordinator {
         }
     }
 
-    /// Records the results of a shard's reads and updates.
-    fn record_results(&mut self, shard: ShardId, results: Vec<Option<VersionedValue>>) {
-        let Some(part) = self.parts.get(&shard) else {
-            return;
-        };
-        let mut results = results.into_iter();
-        self.reads
-            .extend(part.reads.iter().cloned().zip(&mut results));
-        self.updates.extend(part.updated().cloned().zip(results));
-    }
-
     /// The reason to give up an attempt after a refusal.
-    fn reason_for_refusal(&mut self, shard: ShardId, refusal: Refusal) -> AbortReason {
+    fn reason_for_refusal(
+        &mut self,
+        shard: ShardId,
+        refusal: Refusal,
+        details: Option<&Details>,
+    ) -> AbortReason {
         match refusal {
             // The shard's clock is ahead: the next attempt expires correspondingly later.
             Refusal::Expired { clock } => {
@@ -355,7 +350,10 @@ impl Coordinator {
             // A resolver has already aborted the attempt.
             Refusal::AlreadyFinalized => AbortReason::Busy(None),
             Refusal::Overloaded => AbortReason::Unavailable(NotCommittedReason::Overloaded),
-            Refusal::TooMuchRead { bytes } => AbortReason::TooMuchRead(bytes),
+            Refusal::TooMuchRead { bytes } => match details {
+                Some(&Details::TooManyKeys(range)) => AbortReason::TooManyKeys(range),
+                _ => AbortReason::TooMuchRead(bytes),
+            },
             Refusal::Inapplicable { write, error } => {
                 let key = self
                     .parts
@@ -376,11 +374,13 @@ impl Coordinator {
     fn record_no_vote(&mut self, reason: AbortReason, now: LogTime) -> Vec<Effect> {
         if let State::Preparing { abort_reason, .. } = &mut self.state {
             *abort_reason = Some(match (abort_reason.take(), reason) {
-                (Some(AbortReason::Conflict(mut all)), AbortReason::Conflict(more)) => {
-                    all.extend(more);
-                    AbortReason::Conflict(all)
+                (
+                    Some(AbortReason::Conflict(failed, unmet)),
+                    AbortReason::Conflict(more, more_unmet),
+                ) => AbortReason::Conflict([failed, more].concat(), [unmet, more_unmet].concat()),
+                (Some(conflict @ (AbortReason::Conflict(..) | AbortReason::TooManyKeys(_))), _) => {
+                    conflict
                 }
-                (Some(conflict @ AbortReason::Conflict(_)), _) => conflict,
                 (Some(first @ AbortReason::Unavailable(_)), AbortReason::Busy(_)) => first,
                 (_, reason) => reason,
             });
@@ -401,8 +401,8 @@ impl Coordinator {
             return Vec::new();
         }
         match abort_reason.take() {
-            None if self.read_bytes > TRANSACTION_BYTES_MAX as u64 => {
-                self.send_resolve(AbortReason::TooMuchRead(self.read_bytes), now)
+            None if self.results.read_bytes > TRANSACTION_BYTES_MAX as u64 => {
+                self.send_resolve(AbortReason::TooMuchRead(self.results.read_bytes), now)
             }
             None => {
                 let mut votes = std::mem::take(votes);
@@ -416,8 +416,11 @@ impl Coordinator {
     /// Handles the home's reply to `Commit`.
     fn on_commit_reply(&mut self, reply: Reply, now: LogTime) -> Vec<Effect> {
         let is_single_shard = self.participants().next().is_none();
+        let (reply, details) = reply.split();
         match reply {
-            Reply::Decided(decided) => self.on_decision(*decided, AbortReason::Busy(None), now),
+            Reply::Decided(decided) => {
+                self.on_decision(*decided, details, AbortReason::Busy(None), now)
+            }
             // A single shard holds nothing of the attempt, so there is nothing to resolve.
             Reply::Busy { holder } if is_single_shard && !self.timed_out => {
                 self.state = State::BackingOff { keep_attempt: true };
@@ -438,7 +441,7 @@ impl Coordinator {
                 self.send_resolve(AbortReason::Busy(Some((self.home, holder))), now)
             }
             Reply::Refused(refusal) => {
-                let reason = self.reason_for_refusal(self.home, refusal);
+                let reason = self.reason_for_refusal(self.home, refusal, details.as_ref());
                 self.send_resolve(reason, now)
             }
             _ => self.send_resolve(
@@ -450,8 +453,9 @@ impl Coordinator {
 
     /// Handles the home's reply to `Resolve`.
     fn on_resolve_reply(&mut self, reason: AbortReason, reply: Reply, now: LogTime) -> Vec<Effect> {
+        let (reply, details) = reply.split();
         match reply {
-            Reply::Decided(decided) => self.on_decision(*decided, reason, now),
+            Reply::Decided(decided) => self.on_decision(*decided, details, reason, now),
             Reply::Refused(Refusal::IdReused) => {
                 let effects = self.send_finalize(Decision::Abort, now);
                 self.finish(TransactionOutcome::IdReused, effects)
@@ -490,6 +494,7 @@ impl Coordinator {
     fn on_decision(
         &mut self,
         decided: HomeDecision,
+        details: Option<Details>,
         reason: AbortReason,
         now: LogTime,
     ) -> Vec<Effect> {
@@ -499,7 +504,11 @@ impl Coordinator {
             HomeDecision::Committed {
                 versions, reads, ..
             } => {
-                effects.insert(0, Effect::Respond(self.committed_outcome(&versions, reads)));
+                let body = &self.transaction.body;
+                let results = std::mem::take(&mut self.results);
+                let results = results.complete(body, self.home, reads, details);
+                let outcome = committed_outcome(body, &self.parts, &versions, results);
+                effects.insert(0, Effect::Respond(outcome));
                 if decision == Decision::Abort {
                     self.state = State::Done;
                     effects.push(Effect::Done);
@@ -513,20 +522,24 @@ impl Coordinator {
                 effects
             }
             HomeDecision::AttemptAborted => self.retry_or_finish(reason, effects),
-            HomeDecision::Aborted { mut failed } => {
+            HomeDecision::Aborted { failed } => {
+                let unmet = unmet(details);
                 let outcome = match reason {
                     AbortReason::TooMuchRead(bytes) => TransactionOutcome::TooMuchRead { bytes },
+                    AbortReason::TooManyKeys(range) => TransactionOutcome::TooManyKeys { range },
                     AbortReason::Inapplicable(write, error) if failed.is_empty() => {
                         TransactionOutcome::Inapplicable { write, error }
                     }
-                    AbortReason::Conflict(mut found) => {
-                        found.append(&mut failed);
-                        TransactionOutcome::Conflict { failed: found }
-                    }
+                    AbortReason::Conflict(voted, voted_unmet) => TransactionOutcome::Conflict {
+                        failed: [voted, failed].concat(),
+                        unmet: [voted_unmet, unmet].concat(),
+                    },
                     AbortReason::Busy(_)
                     | AbortReason::Unavailable(_)
                     | AbortReason::Unrecorded
-                    | AbortReason::Inapplicable(..) => TransactionOutcome::Conflict { failed },
+                    | AbortReason::Inapplicable(..) => {
+                        TransactionOutcome::Conflict { failed, unmet }
+                    }
                 };
                 self.finish(outcome, effects)
             }
@@ -550,7 +563,8 @@ impl Coordinator {
             AbortReason::Unrecorded => {
                 TransactionOutcome::NotCommitted(NotCommittedReason::Overloaded)
             }
-            AbortReason::Conflict(failed) => TransactionOutcome::Conflict { failed },
+            AbortReason::Conflict(failed, unmet) => TransactionOutcome::Conflict { failed, unmet },
+            AbortReason::TooManyKeys(range) => TransactionOutcome::TooManyKeys { range },
             AbortReason::Inapplicable(write, error) => {
                 TransactionOutcome::Inapplicable { write, error }
             }
@@ -607,46 +621,6 @@ impl Coordinator {
         effects
     }
 
-    /// The outcome of a committed transaction.
-    fn committed_outcome(
-        &mut self,
-        parts: &[PartVersions],
-        home_reads: Option<Vec<Option<VersionedValue>>>,
-    ) -> TransactionOutcome {
-        let operations = Arc::clone(self.transaction.body.operations());
-        let has_results = !operations.reads.is_empty() || operations.updated().next().is_some();
-        let home_reads = home_reads.or((!has_results).then(Vec::new));
-        if let ([all], true) = (parts, self.is_within_one_shard()) {
-            let writes = operations.writes.iter().enumerate();
-            return TransactionOutcome::Committed {
-                versions: writes
-                    .map(|(index, write)| write.sets_value().then(|| all.version_of(index)))
-                    .collect(),
-                reads: home_reads,
-            };
-        }
-        let mut versions = BTreeMap::new();
-        for part in parts {
-            let writes = self.parts.get(&part.shard).into_iter();
-            for (index, write) in writes.flat_map(|part| &part.writes).enumerate() {
-                let version = write.sets_value().then(|| part.version_of(index));
-                versions.insert(write.key(), version);
-            }
-        }
-        let version = |key| versions.get(key).copied().flatten();
-        let versions = operations.changed().map(version).collect();
-        let reads = home_reads.map(|found| {
-            self.record_results(self.home, found);
-            let reads = operations.reads.iter().map(|key| self.reads.get(key));
-            let updates = operations.updated().map(|key| self.updates.get(key));
-            reads
-                .chain(updates)
-                .map(|found| found.cloned().flatten())
-                .collect()
-        });
-        TransactionOutcome::Committed { versions, reads }
-    }
-
     fn send(&self, step: Step, shard: ShardId, command: Command) -> Effect {
         let attempt = self.attempt;
         let call = Call {
@@ -666,7 +640,9 @@ impl Coordinator {
             now,
             part: self.parts.get(&shard).cloned().unwrap_or_default(),
         };
-        self.send(Step::Prepare, shard, Command::Prepare(Box::new(prepare)))
+        let extension = self.transaction.body.extension(shard, self.shards);
+        let prepare = Command::Prepare(Box::new(prepare)).extended(extension);
+        self.send(Step::Prepare, shard, prepare)
     }
 
     fn home_part(&self) -> Arc<TransactionOps> {
@@ -686,10 +662,24 @@ impl Coordinator {
             now,
             part: self.home_part(),
             participants,
-            read_bytes: self.read_bytes,
+            read_bytes: self.results.read_bytes,
         };
-        let commit = Command::Commit(Box::new(commit));
+        let commit = Command::Commit(Box::new(commit)).extended(self.home_extension());
         vec![self.send(Step::Commit, self.home, commit)]
+    }
+
+    /// The home's predicates, with all that it needs to know of the participants.
+    fn home_extension(&self) -> Option<Extension> {
+        let body = &self.transaction.body;
+        let retains = self.transaction.retain_outcome && body.retains_results();
+        let results = retains.then(|| self.results.to_retain()).flatten();
+        let for_results = || retains.then(|| Extension::new(Arc::default(), self.shards));
+        let extension = body.extension(self.home, self.shards);
+        Some(Extension {
+            sums: self.results.sums(),
+            results,
+            ..extension.or_else(for_results)?
+        })
     }
 
     /// Gives up the attempt. Only the home can abort it (I2).
@@ -759,5 +749,13 @@ impl Coordinator {
             now,
         });
         vec![self.send(Step::Forget, self.home, forget), Effect::Done]
+    }
+}
+
+/// The failed predicates among the details of a reply.
+fn unmet(details: Option<Details>) -> Vec<FailedPredicate> {
+    match details {
+        Some(Details::Failed(unmet)) => unmet,
+        _ => Vec::new(),
     }
 }

@@ -51,6 +51,8 @@
 //!   the abort of an attempt, which frees its locks.
 //! - **I16** A time to live and the retention of an outcome last at least as long as promised in real
 //!   time, however log time jumps.
+//! - **I17** Between a yes vote and its finalize, no key in a range of the attempt is created, changed or removed by
+//!   others. Every shard takes part in every range.
 //! - A plain write whose reply is not [`Reply::Written`], [`Reply::Updated`] or [`Reply::Deleted`] had no effect.
 //!
 //! [versions]: trandb_common::Version
@@ -65,6 +67,7 @@ mod coordinator;
 mod deadlines;
 mod encoded;
 mod entry;
+mod extension;
 mod key_map;
 mod lock_queue;
 mod locks;
@@ -74,6 +77,7 @@ mod optimistic_read;
 mod outcomes;
 mod protocol;
 mod query;
+mod range;
 mod resolver;
 mod route;
 mod shard;
@@ -92,15 +96,17 @@ pub use command::{
 };
 pub use condition::{Condition, Tags};
 pub use coordinator::Coordinator;
+pub use extension::{Details, Extension, FailedPredicate, PartResults};
 pub use lock_queue::{Blocker, LockMode, LockRequest, Ticket};
 pub use locks::{AttemptId, LockTable};
 pub use log_time::{LogTime, Stamp};
-pub use observation::{Observation, Unsettled};
+pub use observation::{Observation, RangeObservation, Unsettled};
 pub use optimistic_read::OptimisticRead;
 pub use protocol::{
     Call, Effect, Input, NotCommittedReason, SendFailure, Step, Transaction, TransactionOutcome,
 };
 pub use query::{ListQuery, ListedEntry, Query, QueryReply, Unresolved};
+pub use range::{Page, RangePart, RangeResults, RangeRow, RangeSum};
 pub use resolver::Resolver;
 pub use route::{ShardId, route};
 pub use shard::{BackupPage, InvalidSnapshot, Shard, SnapshotCursor, SnapshotRestorer};

@@ -1,6 +1,6 @@
 //! The lock queue: the requests that wait for keys of a shard, oldest first.
 //!
-//! A request reserves its keys. A `Prepare` that would lock a reserved key in a conflicting mode is
+//! A request reserves its keys and ranges. A `Prepare` that would lock a reserved key in a conflicting mode is
 //! refused as busy, unless its own transaction has an older request. The present holders thus finish, and no
 //! younger one follows them (I14).
 //!
@@ -12,11 +12,12 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    iter,
     sync::Arc,
 };
 
 use serde::{Deserialize, Serialize};
-use trandb_common::{Key, limits::LOCK_QUEUE_BYTES_MAX};
+use trandb_common::{Key, KeyRange, limits::LOCK_QUEUE_BYTES_MAX, predicate::Predicates};
 
 use crate::{AttemptId, LogTime, TransactionId};
 
@@ -77,12 +78,29 @@ pub enum Blocker {
     Waiter(Ticket),
 }
 
+/// A range that a request waits for.
+pub(crate) type ReservedRange = (KeyRange, LockMode);
+
+/// The ranges of `predicates` with the access that they need.
+fn ranges_of(predicates: &Predicates) -> impl Iterator<Item = (&KeyRange, LockMode)> {
+    let shared = predicates.range_checks.len() + predicates.range_reads.len();
+    let modes = iter::repeat_n(LockMode::Shared, shared).chain(iter::repeat(LockMode::Exclusive));
+    predicates.ranges().zip(modes)
+}
+
+fn ranges_bytes(ranges: &[ReservedRange]) -> u64 {
+    let bytes = |(range, _): &ReservedRange| RESERVATION_BYTES + range.bytes() as u64;
+    ranges.iter().map(bytes).sum()
+}
+
 /// The waiting requests of one shard.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(crate) struct LockQueue {
     /// The requests, each with the end of its lifetime.
     requests: BTreeMap<Ticket, (Arc<LockRequest>, LogTime)>,
     reservations: BTreeMap<(Key, LockMode), BTreeSet<Ticket>>,
+    /// The ranges of those requests that have some. A deleted range is reserved exclusively.
+    ranges: BTreeMap<Ticket, Vec<ReservedRange>>,
     bytes: u64,
 }
 
@@ -108,6 +126,30 @@ impl LockQueue {
         self.bytes += request.bytes();
         self.requests
             .insert(request.ticket, (Arc::clone(request), expires));
+        self.drop_excess();
+    }
+
+    /// Adds the ranges of `predicates` to the request with `ticket`, if that is in the queue.
+    pub(crate) fn reserve_ranges(&mut self, ticket: Ticket, predicates: &Predicates) {
+        let ranges = ranges_of(predicates).map(|(range, mode)| (range.clone(), mode));
+        self.insert_ranges(ticket, ranges.collect());
+    }
+
+    /// Like [`reserve_ranges`](Self::reserve_ranges), for a request that has none yet.
+    pub(crate) fn insert_ranges(&mut self, ticket: Ticket, ranges: Vec<ReservedRange>) {
+        if self.requests.contains_key(&ticket) && !ranges.is_empty() {
+            self.bytes += ranges_bytes(&ranges);
+            self.ranges.insert(ticket, ranges);
+            self.drop_excess();
+        }
+    }
+
+    /// The ranges of the requests that have some.
+    pub(crate) fn ranges(&self) -> &BTreeMap<Ticket, Vec<ReservedRange>> {
+        &self.ranges
+    }
+
+    fn drop_excess(&mut self) {
         while self.bytes > LOCK_QUEUE_BYTES_MAX
             && let Some((&youngest, _)) = self.requests.last_key_value()
         {
@@ -120,7 +162,8 @@ impl LockQueue {
         let Some((request, _)) = self.requests.remove(&ticket) else {
             return;
         };
-        self.bytes -= request.bytes();
+        let ranges = self.ranges.remove(&ticket).unwrap_or_default();
+        self.bytes -= request.bytes() + ranges_bytes(&ranges);
         for key in &request.keys {
             if let Some(tickets) = self.reservations.get_mut(key) {
                 tickets.remove(&ticket);
@@ -166,15 +209,52 @@ impl LockQueue {
         }
         let against_reads = shared.map(|key| (key, Exclusive));
         let against_writes = exclusive.flat_map(|key| [(key, Shared), (key, Exclusive)]);
-        against_reads
-            .chain(against_writes)
-            .filter_map(|(key, mode)| {
-                self.reservations
-                    .get(&(key.clone(), mode))?
-                    .first()
-                    .copied()
+        let is_older = |oldest: &Ticket| ticket.is_none_or(|own| *oldest < own);
+        against_reads.chain(against_writes).find_map(|(key, mode)| {
+            let of_key = self.reservations.get(&(key.clone(), mode));
+            let of_key = of_key.and_then(BTreeSet::first).copied().filter(is_older);
+            of_key.or_else(|| {
+                self.older_range(ticket, |range, reserved| {
+                    reserved == mode && range.contains(key)
+                })
             })
-            .find(|oldest| ticket.is_none_or(|own| *oldest < own))
+        })
+    }
+
+    /// Like [`older_conflict`](Self::older_conflict), for the conditions and ranges of a transaction.
+    pub(crate) fn older_predicate_conflict(
+        &self,
+        ticket: Option<Ticket>,
+        predicates: &Predicates,
+    ) -> Option<Ticket> {
+        let conflict_in = |(range, mode): (&KeyRange, LockMode)| {
+            let conflicts = |reserved| mode.max(reserved) == LockMode::Exclusive;
+            let of_keys = self.reservations.iter();
+            of_keys
+                .filter(|((key, reserved), _)| conflicts(*reserved) && range.contains(key))
+                .filter_map(|(_, tickets)| tickets.first().copied())
+                .find(|oldest| ticket.is_none_or(|own| *oldest < own))
+                .or_else(|| {
+                    self.older_range(ticket, |other, reserved| {
+                        conflicts(reserved) && range.may_overlap(other)
+                    })
+                })
+        };
+        self.older_conflict(ticket, predicates.keys(), iter::empty())
+            .or_else(|| ranges_of(predicates).find_map(conflict_in))
+    }
+
+    /// The oldest request before `ticket` that has reserved a conflicting range.
+    fn older_range(
+        &self,
+        ticket: Option<Ticket>,
+        conflicts: impl Fn(&KeyRange, LockMode) -> bool,
+    ) -> Option<Ticket> {
+        let requests = self.ranges.iter();
+        requests
+            .take_while(|(other, _)| ticket.is_none_or(|own| **other < own))
+            .find(|(_, ranges)| ranges.iter().any(|(range, mode)| conflicts(range, *mode)))
+            .map(|(older, _)| *older)
     }
 }
 

@@ -1,12 +1,13 @@
 //! The lock table: the keys that undecided transactions have locked.
 //!
-//! A key is locked exclusively by one attempt, or shared by several. The table never waits: callers
+//! A key is locked exclusively by one attempt, or shared by several. A range is always locked as shared,
+//! and keeps out writers of all its keys, present or not (I17). The table never waits: callers
 //! retry. It is almost always empty, and a lookup then costs one comparison.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use trandb_common::Key;
+use trandb_common::{Key, KeyRange};
 
 /// An attempt of a coordinator to commit a transaction. Every attempt has a unique id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -20,6 +21,19 @@ pub(crate) enum Lock {
     Shared(BTreeSet<AttemptId>),
 }
 
+impl Lock {
+    fn holders(&self) -> impl Iterator<Item = AttemptId> {
+        let (writer, readers) = match self {
+            Self::Exclusive(holder) => (Some(holder), None),
+            Self::Shared(holders) => (None, Some(holders)),
+        };
+        writer
+            .into_iter()
+            .chain(readers.into_iter().flatten())
+            .copied()
+    }
+}
+
 /// The locks of one shard.
 ///
 /// An attempt acquires all of its locks or none, and never waits while it holds some. Deadlocks are
@@ -28,12 +42,13 @@ pub(crate) enum Lock {
 pub struct LockTable {
     by_key: BTreeMap<Key, Lock>,
     by_attempt: BTreeMap<AttemptId, BTreeSet<Key>>,
+    ranges: BTreeMap<AttemptId, Vec<KeyRange>>,
 }
 
 impl LockTable {
     /// Whether there are no locks.
     pub fn is_empty(&self) -> bool {
-        self.by_key.is_empty()
+        self.by_key.is_empty() && self.ranges.is_empty()
     }
 
     /// The attempt whose locks prevent `attempt` from locking these keys, if any. Does not iterate
@@ -93,6 +108,7 @@ impl LockTable {
 
     /// Releases all locks of `attempt`, if it has any.
     pub fn release(&mut self, attempt: AttemptId) {
+        self.ranges.remove(&attempt);
         for key in self.by_attempt.remove(&attempt).unwrap_or_default() {
             let free = match self.by_key.get_mut(&key) {
                 Some(Lock::Shared(holders)) => {
@@ -118,13 +134,47 @@ impl LockTable {
 
     /// The attempt that blocks plain writes of `key`; of several, the one with the smallest id.
     pub fn holder(&self, key: &Key) -> Option<AttemptId> {
-        match self.by_key.get(key)? {
-            Lock::Exclusive(holder) => Some(*holder),
-            Lock::Shared(holders) => holders.first().copied(),
+        if self.is_empty() {
+            return None;
+        }
+        let of_key = self.by_key.get(key).and_then(|lock| lock.holders().next());
+        of_key.or_else(|| self.range_holders(key).next())
+    }
+
+    /// Locks `ranges` for `attempt`. They must have no [writer](Self::writer_in) other than the attempt.
+    pub(crate) fn acquire_ranges(&mut self, attempt: AttemptId, ranges: Vec<KeyRange>) {
+        if !ranges.is_empty() {
+            self.ranges.insert(attempt, ranges);
         }
     }
 
-    /// The lock of each key: the complete state.
+    /// An attempt that has locked a key of `range` exclusively. The key need not have a value yet.
+    pub(crate) fn writer_in(&self, range: &KeyRange) -> Option<AttemptId> {
+        self.locks_in(range).find_map(|lock| match lock {
+            Lock::Exclusive(holder) => Some(*holder),
+            Lock::Shared(_) => None,
+        })
+    }
+
+    fn locks_in<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = &'a Lock> {
+        let locks = self.by_key.iter();
+        locks.filter_map(|(key, lock)| range.contains(key).then_some(lock))
+    }
+
+    fn range_holders<'a>(&'a self, key: &'a Key) -> impl Iterator<Item = AttemptId> + 'a {
+        let holders = self.ranges.iter();
+        holders.filter_map(|(attempt, ranges)| {
+            let covers_key = ranges.iter().any(|range| range.contains(key));
+            covers_key.then_some(*attempt)
+        })
+    }
+
+    /// The locked ranges of each attempt.
+    pub(crate) fn ranges(&self) -> &BTreeMap<AttemptId, Vec<KeyRange>> {
+        &self.ranges
+    }
+
+    /// The lock of each key: with the [ranges](Self::ranges) the complete state.
     pub(crate) fn by_key(&self) -> &BTreeMap<Key, Lock> {
         &self.by_key
     }
@@ -142,14 +192,17 @@ impl LockTable {
                 by_attempt.entry(*holder).or_default().insert(key.clone());
             }
         }
-        Some(Self { by_key, by_attempt })
+        Some(Self {
+            by_key,
+            by_attempt,
+            ranges: BTreeMap::new(),
+        })
     }
 
     fn other_holder(&self, key: &Key, attempt: AttemptId) -> Option<AttemptId> {
-        match self.by_key.get(key)? {
-            Lock::Exclusive(holder) => Some(*holder).filter(|holder| *holder != attempt),
-            Lock::Shared(holders) => holders.iter().copied().find(|holder| *holder != attempt),
-        }
+        let of_key = self.by_key.get(key).into_iter().flat_map(Lock::holders);
+        let mut holders = of_key.chain(self.range_holders(key));
+        holders.find(|holder| *holder != attempt)
     }
 }
 

@@ -1,9 +1,9 @@
 //! The replies of a shard to an [optimistic read](crate::OptimisticRead).
 
 use serde::{Deserialize, Serialize};
-use trandb_common::{Key, Version};
+use trandb_common::{Key, KeyRange, Version};
 
-use crate::VersionedValue;
+use crate::{RangePart, VersionedValue};
 
 /// The state of one shard's keys at one moment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -15,6 +15,17 @@ pub struct Observation {
     pub(crate) reads: Vec<Option<VersionedValue>>,
     /// The total size of the results, in bytes.
     pub(crate) read_bytes: u64,
+    /// The latest version that the shard had assigned.
+    pub(crate) latest: Version,
+}
+
+/// The state of one shard's ranges at one moment.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RangeObservation {
+    /// The shard's part of each range.
+    pub(crate) parts: Vec<RangePart>,
+    /// The ranges on which the parts depend, each after the number of its keys.
+    pub(crate) covered: Vec<(u64, KeyRange)>,
     /// The latest version that the shard had assigned.
     pub(crate) latest: Version,
 }

@@ -13,16 +13,18 @@
 //! - A key that is due never counts as absent: both rounds refuse it until a command has removed it (I11).
 //!   A value that was seen expired thus never returns, whatever happens to the clocks.
 //!
+//! Ranges take the same two rounds, by [`Query::ObserveRanges`] and [`Query::ConfirmRanges`] to all shards.
+//!
 //! Writers can make every try fail. The driver then runs a [`Coordinator`](crate::Coordinator), whose locks
 //! guarantee progress. The tests are in `tests/transactions/optimistic_reads.rs`.
 
 use std::{collections::BTreeMap, num::NonZeroU16, sync::Arc};
 
-use trandb_common::limits::TRANSACTION_BYTES_MAX;
+use trandb_common::{limits::TRANSACTION_BYTES_MAX, predicate::Predicates};
 
 use crate::{
-    Check, LogTime, Observation, Query, ShardId, TransactionOps, TransactionOutcome,
-    ValidTransaction, command::failed_check,
+    Check, Extension, LogTime, Observation, Query, RangeObservation, ShardId, TransactionOps,
+    TransactionOutcome, ValidTransaction, command::failed_check, range,
 };
 
 /// A transaction without writes, split among its shards.
@@ -30,15 +32,60 @@ use crate::{
 pub struct OptimisticRead {
     operations: Arc<TransactionOps>,
     parts: BTreeMap<ShardId, Arc<TransactionOps>>,
+    /// The ranges, if there are any.
+    extension: Option<Arc<Extension>>,
 }
 
 impl OptimisticRead {
-    /// Returns `None` if `body` has writes.
+    /// Returns `None` if `body` has writes, or conditions on values.
     pub fn new(body: &ValidTransaction, shards: NonZeroU16) -> Option<Self> {
-        body.operations().writes.is_empty().then(|| Self {
+        let needs_locks =
+            |all: &Arc<Predicates>| !(all.conditions.is_empty() && all.range_deletes.is_empty());
+        if !body.operations().writes.is_empty() || body.predicates().is_some_and(needs_locks) {
+            return None;
+        }
+        let mut parts = body.parts(shards);
+        parts.retain(|_, part| !part.is_empty());
+        Some(Self {
             operations: Arc::clone(body.operations()),
-            parts: body.parts(shards),
+            parts,
+            extension: body.extension(ShardId(0), shards).map(Arc::new),
         })
+    }
+
+    /// The queries of the first round for the ranges, one for each shard.
+    pub fn observe_ranges(&self, now: LogTime) -> Vec<(ShardId, Query)> {
+        let Some(extension) = &self.extension else {
+            return Vec::new();
+        };
+        let query = |shard| {
+            let extension = Arc::clone(extension);
+            (ShardId(shard), Query::ObserveRanges { extension, now })
+        };
+        (0..extension.shards.get()).map(query).collect()
+    }
+
+    /// The queries of the second round for the ranges.
+    pub fn confirm_ranges(
+        &self,
+        observations: &[RangeObservation],
+        now: LogTime,
+    ) -> Vec<(ShardId, Query)> {
+        if observations.len() == 1 && self.parts.is_empty() {
+            return Vec::new();
+        }
+        let query = |(observation, shard): (&RangeObservation, u16)| {
+            let (covered, since) = (observation.covered.clone(), observation.latest);
+            (
+                ShardId(shard),
+                Query::ConfirmRanges {
+                    covered,
+                    since,
+                    now,
+                },
+            )
+        };
+        observations.iter().zip(0..).map(query).collect()
     }
 
     /// The queries of the first round. The other methods take their observations in this order.
@@ -52,7 +99,7 @@ impl OptimisticRead {
 
     /// The queries of the second round.
     pub fn confirm(&self, observations: &[Observation], now: LogTime) -> Vec<(ShardId, Query)> {
-        if self.parts.len() == 1 {
+        if self.parts.len() == 1 && self.extension.is_none() {
             return Vec::new();
         }
         let query =
@@ -66,7 +113,11 @@ impl OptimisticRead {
     }
 
     /// The outcome of the transaction, once all shards have confirmed their observations.
-    pub fn outcome(&self, observations: Vec<Observation>) -> TransactionOutcome {
+    pub fn outcome(
+        &self,
+        observations: Vec<Observation>,
+        of_ranges: Vec<RangeObservation>,
+    ) -> TransactionOutcome {
         let (mut failed, mut found, mut bytes) = (Vec::new(), BTreeMap::new(), 0);
         for (part, observation) in self.parts.values().zip(observations) {
             let checks = part.checks.iter().zip(observation.versions);
@@ -74,9 +125,22 @@ impl OptimisticRead {
             found.extend(part.reads.iter().zip(observation.reads));
             bytes += observation.read_bytes;
         }
-        if !failed.is_empty() {
-            return TransactionOutcome::Conflict { failed };
+        let no_ranges = Predicates::default();
+        let predicates = self.extension.as_ref();
+        let predicates = predicates.map_or(&no_ranges, |extension| &extension.predicates);
+        let mut sums = Vec::new();
+        for observation in &of_ranges {
+            range::add_parts(&mut sums, &observation.parts);
         }
+        let unmet = range::failed_checks(predicates, &sums);
+        if !(failed.is_empty() && unmet.is_empty()) {
+            return TransactionOutcome::Conflict { failed, unmet };
+        }
+        if let Some(range) = range::oversized(predicates, &sums) {
+            return TransactionOutcome::TooManyKeys { range };
+        }
+        bytes += range::read_bytes(predicates, &sums);
+        let parts = of_ranges.into_iter().map(|observation| observation.parts);
         if bytes > TRANSACTION_BYTES_MAX as u64 {
             return TransactionOutcome::TooMuchRead { bytes };
         }
@@ -84,6 +148,7 @@ impl OptimisticRead {
         TransactionOutcome::Committed {
             versions: Vec::new(),
             reads: Some(reads.map(|key| found.remove(key).flatten()).collect()),
+            ranges: range::merge(predicates, parts.collect()),
         }
     }
 }

@@ -18,14 +18,16 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::Bound::{Excluded, Unbounded},
+    sync::Arc,
 };
 
 use serde::{Deserialize, Serialize};
 use trandb_common::limits::{OUTCOME_KEPT, OUTCOME_RESERVE_BYTES};
 
 use crate::{
-    AttemptId, Digest, HomeDecision, LogTime, PartVersions, Refusal, ShardId, TransactionId,
-    TransactionStatus, UnfinalizedCommit, VersionedValue,
+    AttemptId, Digest, HomeDecision, LogTime, PartResults, PartVersions, Refusal, ShardId,
+    TransactionId, TransactionStatus, UnfinalizedCommit, VersionedValue,
+    extension::results_bytes,
     undo_log::{MemorySize, SnapshotHandle, UndoLog},
 };
 
@@ -94,6 +96,9 @@ pub(crate) struct Record {
     /// The result of an update. A snapshot has it beside the record.
     #[serde(skip)]
     pub(crate) result: Option<Box<VersionedValue>>,
+    /// The results of all shards, if they are retained. A snapshot has them beside the record.
+    #[serde(skip)]
+    pub(crate) results: Option<Arc<[PartResults]>>,
 }
 
 impl Record {
@@ -117,7 +122,7 @@ impl MemorySize for Record {
             } => versions.len() + unfinalized.len() + usize::from(self.result.is_some()),
             State::Aborted { .. } => 0,
         };
-        RECORD_BYTES + ITEM_BYTES * items as u64
+        RECORD_BYTES + ITEM_BYTES * items as u64 + self.results.as_deref().map_or(0, results_bytes)
     }
 }
 
@@ -285,6 +290,16 @@ impl Outcomes {
         }
     }
 
+    /// Adds the results of all shards to the record of a commit.
+    pub(crate) fn set_results(&mut self, transaction: TransactionId, results: Arc<[PartResults]>) {
+        self.update(transaction, |record| record.results = Some(results));
+    }
+
+    /// The retained results of a committed transaction.
+    pub(crate) fn results(&self, transaction: TransactionId) -> Option<&Arc<[PartResults]>> {
+        self.records.get(&transaction)?.results.as_ref()
+    }
+
     /// Records a permanent abort. The transaction must be undecided.
     pub(crate) fn record_abort(
         &mut self,
@@ -425,6 +440,7 @@ impl Outcomes {
             expires,
             retained_until: LogTime::default(),
             result: None,
+            results: None,
         };
         self.insert(transaction, record);
     }

@@ -4,8 +4,8 @@
 use trandb_common::Version;
 
 use crate::{
-    AttemptId, Command, Digest, FailedCheck, MutationError, Reply, ShardId, TransactionId,
-    ValidTransaction, VersionedValue,
+    AttemptId, Command, Digest, FailedCheck, FailedPredicate, MutationError, RangeResults, Reply,
+    ShardId, TransactionId, ValidTransaction, VersionedValue,
 };
 
 /// A transaction requested by a client.
@@ -133,14 +133,24 @@ pub enum TransactionOutcome {
         /// The versions of the writes, in the order of the body; `None` for one that sets no value.
         versions: Vec<Option<Version>>,
         /// The results of the reads, then those of the updates, in the order of the body. `None` if the
-        /// transaction was committed earlier or the reply was lost, because values that were read are not retained.
+        /// transaction was committed earlier or the reply was lost, and the home has not retained the results.
         reads: Option<Vec<Option<VersionedValue>>>,
+        /// The results of the ranges. Empty without `reads`.
+        ranges: RangeResults,
     },
     /// The transaction is aborted permanently: checks failed, or it was aborted by id.
     Conflict {
         /// The failed checks of every shard that could evaluate them. Empty if the decision was
         /// made earlier.
         failed: Vec<FailedCheck>,
+        /// The same for conditions and checks of ranges.
+        unmet: Vec<FailedPredicate>,
+    },
+    /// The transaction is aborted permanently: it reads or deletes a range with more than
+    /// [`RANGE_KEYS_MAX`](trandb_common::limits::RANGE_KEYS_MAX) keys.
+    TooManyKeys {
+        /// The index among the [ranges](trandb_common::predicate::Predicates::ranges).
+        range: usize,
     },
     /// The transaction is aborted permanently: its reads return more than
     /// [`TRANSACTION_BYTES_MAX`](trandb_common::limits::TRANSACTION_BYTES_MAX).

@@ -3,12 +3,12 @@
 use std::{cmp::Ordering, sync::Arc};
 
 use serde::{Deserialize, Serialize};
-use trandb_common::{Key, TransactionId, Version};
+use trandb_common::{Key, KeyRange, TransactionId, Version, predicate::Predicates};
 
 use crate::{
-    AttemptId, BackupPage, Blocker, ChangePage, ChangeRecord, Check, InDoubtAttempt, LockRequest,
-    LogTime, Observation, Stamp, TransactionOps, TransactionStatus, Ttl, UnfinalizedCommit,
-    Unsettled,
+    AttemptId, BackupPage, Blocker, ChangePage, ChangeRecord, Check, Extension, InDoubtAttempt,
+    LockRequest, LogTime, Observation, RangeObservation, Stamp, TransactionOps, TransactionStatus,
+    Ttl, UnfinalizedCommit, Unsettled,
 };
 
 /// Selects the keys that start with `prefix` and lie within all bounds.
@@ -175,6 +175,25 @@ pub enum Query {
         /// The last key of the previous page.
         after: Option<Key>,
     },
+    /// Like [`Observe`](Self::Observe), for ranges.
+    ObserveRanges {
+        /// The ranges.
+        extension: Arc<Extension>,
+        /// The reader's time.
+        now: LogTime,
+    },
+    /// Like [`Confirm`](Self::Confirm), for ranges. Its reply is [`QueryReply::Confirm`].
+    ConfirmRanges {
+        /// The observed ranges, each after the number of its keys.
+        covered: Vec<(u64, KeyRange)>,
+        /// The shard's latest version at the observation.
+        since: Version,
+        /// The reader's time.
+        now: LogTime,
+    },
+    /// Like [`Blocker`](Self::Blocker), for a request with conditions or ranges. Its reply is
+    /// [`QueryReply::Blocker`].
+    PredicateBlocker(Arc<LockRequest>, Arc<Predicates>),
 }
 
 /// The reply to a [`Query`].
@@ -210,4 +229,6 @@ pub enum QueryReply {
     Unresolved(Unresolved),
     /// `None` if the shard has no view for this backup.
     BackupPage(Option<BackupPage>),
+    /// The state of the ranges.
+    ObserveRanges(Result<RangeObservation, Unsettled>),
 }

@@ -8,7 +8,8 @@
 //! | list, count | never: the reader first waits for the range's [prepared writes](crate::Query::PreparedWriters) | | |
 //!
 //! `participant` handles transactions that another shard decides, `home` those that this shard
-//! decides. `mutations` has the other kinds of writes and expiry, `changes` the change log, `memory` the estimates
+//! decides. `predicates` evaluates conditions and ranges for both. `mutations` has the other
+//! kinds of writes and expiry, `changes` the change log, `memory` the estimates
 //! of memory, `time` log time and steady time.
 
 use std::{
@@ -19,8 +20,8 @@ use std::{
 use trandb_common::{Key, Value, Version, limits};
 
 use crate::{
-    AttemptId, Batch, Command, Condition, KeyChange, LockTable, LogTime, Mutation, ReadReply,
-    Reply, ShardId, Stamp, VersionedValue,
+    AttemptId, Batch, Command, Condition, Extension, KeyChange, LockTable, LogTime, Mutation,
+    ReadReply, Reply, ShardId, Stamp, VersionedValue,
     attempts::Attempts,
     change_log::{ChangeLog, RecordKind},
     entry::{Entry, entry_bytes},
@@ -37,6 +38,7 @@ mod memory;
 mod mutations;
 mod observations;
 mod participant;
+mod predicates;
 mod queries;
 mod snapshot;
 mod time;
@@ -262,11 +264,11 @@ impl Shard {
             Command::Delete { key, condition } => self.delete(key, condition),
             Command::Prepare(prepare) => {
                 self.advance_clock(prepare.now);
-                self.prepare(prepare)
+                self.prepare(prepare, None)
             }
             Command::Commit(commit) => {
                 self.advance_clock(commit.now);
-                self.commit(commit, RecordOutcome::Yes)
+                self.commit(commit, None, RecordOutcome::Yes)
             }
             Command::Resolve(resolve) => {
                 self.advance_clock(resolve.now);
@@ -325,6 +327,27 @@ impl Shard {
                 self.apply(command)
             }
             Command::Batch(batch) => self.apply_batch(batch),
+            Command::Extended(extension, command) => self.apply_extended(extension, command),
+        }
+    }
+
+    fn apply_extended(&mut self, extension: &Extension, command: &Command) -> Reply {
+        match command {
+            Command::Prepare(prepare) => {
+                self.advance_clock(prepare.now);
+                self.prepare(prepare, Some(extension))
+            }
+            Command::Commit(commit) => {
+                self.advance_clock(commit.now);
+                self.commit(commit, Some(extension), RecordOutcome::Yes)
+            }
+            Command::Enqueue { request, .. } => {
+                let reply = self.apply(command);
+                self.lock_queue
+                    .reserve_ranges(request.ticket, &extension.predicates);
+                reply
+            }
+            _ => self.apply(command),
         }
     }
 
@@ -345,8 +368,17 @@ impl Shard {
         match command {
             Command::Commit(commit) if !commit.retain_outcome && commit.participants.is_empty() => {
                 self.advance_clock(commit.now);
-                self.commit(commit, RecordOutcome::No)
+                self.commit(commit, None, RecordOutcome::No)
             }
+            Command::Extended(extension, inner) => match &**inner {
+                Command::Commit(commit)
+                    if !commit.retain_outcome && commit.participants.is_empty() =>
+                {
+                    self.advance_clock(commit.now);
+                    self.commit(commit, Some(extension), RecordOutcome::No)
+                }
+                _ => self.apply(command),
+            },
             Command::Stamped(stamp, command) => {
                 self.apply_stamped(*stamp, command, Self::apply_unlogged)
             }

@@ -32,6 +32,8 @@
 //! ttl   = seconds, 0 for none
 //! ```
 //!
+//! Conditions and ranges, if there are any, follow as [`Predicates`] in postcard's format.
+//!
 //! If the client sent no id, the server generates one and uses [`Digest::NONE`]: no client can send
 //! that id again.
 //!
@@ -44,9 +46,11 @@ use std::{collections::BTreeMap, fmt, num::NonZeroU16, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
-use trandb_common::{InvalidTransaction, Mutation, TransactionOps, Update, Version};
+use trandb_common::{
+    InvalidTransaction, Mutation, TransactionOps, Update, Version, predicate::Predicates,
+};
 
-use crate::{ShardId, route};
+use crate::{Extension, ShardId, route};
 
 /// The hash of a transaction's body; see [`ValidTransaction::digest`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -70,7 +74,12 @@ impl fmt::Debug for Digest {
 
 /// A valid transaction body that can be split among shards.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct ValidTransaction(Arc<TransactionOps>);
+pub struct ValidTransaction {
+    operations: Arc<TransactionOps>,
+    /// `None` if there are none.
+    predicates: Option<Arc<Predicates>>,
+    retains_results: bool,
+}
 
 impl ValidTransaction {
     /// Validates `operations`.
@@ -79,27 +88,89 @@ impl ValidTransaction {
     ///
     /// See [`TransactionOps::validate`].
     pub fn new(operations: TransactionOps) -> Result<Self, InvalidTransaction> {
-        operations.validate()?;
-        Ok(Self(Arc::new(operations)))
+        Self::with_predicates(operations, Predicates::default())
     }
 
-    /// The checks, reads and writes.
+    /// Validates a transaction with conditions and ranges.
+    ///
+    /// # Errors
+    ///
+    /// See [`Predicates::validate`].
+    pub fn with_predicates(
+        operations: TransactionOps,
+        predicates: Predicates,
+    ) -> Result<Self, InvalidTransaction> {
+        predicates.validate(&operations)?;
+        Ok(Self {
+            operations: Arc::new(operations),
+            predicates: (!predicates.is_empty()).then(|| Arc::new(predicates)),
+            retains_results: false,
+        })
+    }
+
+    /// Makes the home retain the results with a retained outcome. It needs shards that know
+    /// [`Command::Extended`](crate::Command::Extended), and does not change the digest.
+    #[must_use]
+    pub fn retaining_results(self) -> Self {
+        Self {
+            retains_results: self.has_results(),
+            ..self
+        }
+    }
+
+    pub(crate) fn retains_results(&self) -> bool {
+        self.retains_results
+    }
+
+    /// The checks of versions, the reads and the writes of single keys.
     pub fn operations(&self) -> &Arc<TransactionOps> {
-        &self.0
+        &self.operations
+    }
+
+    /// The conditions and ranges, if there are any.
+    pub fn predicates(&self) -> Option<&Arc<Predicates>> {
+        self.predicates.as_ref()
+    }
+
+    pub(crate) fn has_ranges(&self) -> bool {
+        self.predicates().is_some_and(|all| all.has_ranges())
+    }
+
+    /// Whether the transaction returns more than the versions of its writes.
+    pub fn has_results(&self) -> bool {
+        let returns_ranges =
+            |all: &Arc<Predicates>| !(all.range_reads.is_empty() && all.range_deletes.is_empty());
+        !self.operations.reads.is_empty()
+            || self.operations.updated().next().is_some()
+            || self.predicates().is_some_and(returns_ranges)
     }
 
     /// The shard that decides: that of the first write, else of the first check, else of the first
     /// read. Deterministic, so that a retry reaches the same home.
     pub fn home(&self, shards: NonZeroU16) -> ShardId {
-        route(self.0.home().expect("a body is not empty"), shards)
+        match &self.predicates {
+            Some(predicates) => route(&predicates.home(&self.operations), shards),
+            None => route(self.operations.home().expect("a body is not empty"), shards),
+        }
     }
 
-    /// The operations of each shard, home included, in the order of the body.
+    /// The ranges and the conditions on the keys of `shard`, if there are any.
+    pub(crate) fn extension(&self, shard: ShardId, shards: NonZeroU16) -> Option<Extension> {
+        let mut own = Arc::clone(self.predicates()?);
+        if own.keys().any(|key| route(key, shards) != shard) {
+            let conditions = &mut Arc::make_mut(&mut own).conditions;
+            conditions.retain(|condition| route(&condition.key, shards) == shard);
+        }
+        (!own.is_empty()).then(|| Extension::new(own, shards))
+    }
+
+    /// The operations of each shard, home included, in the order of the body. A shard with only conditions or ranges
+    /// has an empty part.
     pub fn parts(&self, shards: NonZeroU16) -> BTreeMap<ShardId, Arc<TransactionOps>> {
         let home = self.home(shards);
         let all = self.operations();
         let mut keys = all.looked_at().chain(all.changed());
-        if keys.all(|key| route(key, shards) == home) {
+        if self.predicates.is_none() && keys.all(|key| route(key, shards) == home) {
             return BTreeMap::from([(home, Arc::clone(all))]);
         }
         let mut parts: BTreeMap<ShardId, TransactionOps> = BTreeMap::new();
@@ -114,6 +185,13 @@ impl ValidTransaction {
         for write in &self.operations().writes {
             let part = parts.entry(route(write.key(), shards)).or_default();
             part.writes.push(write.clone());
+        }
+        let conditions = self.predicates.iter().flat_map(|all| all.keys());
+        let of_ranges = (0..shards.get())
+            .map(ShardId)
+            .take_while(|_| self.has_ranges());
+        for shard in conditions.map(|key| route(key, shards)).chain(of_ranges) {
+            parts.entry(shard).or_default();
         }
         let parts = parts.into_iter();
         parts.map(|(shard, part)| (shard, part.into())).collect()
@@ -142,6 +220,9 @@ impl ValidTransaction {
         hash_number(&mut hash, self.operations().writes.len());
         for write in &self.operations().writes {
             hash_write(&mut hash, write);
+        }
+        if let Some(predicates) = &self.predicates {
+            hash.update(postcard::to_stdvec(predicates).expect("writing to memory cannot fail"));
         }
         Digest(hash.finalize().into())
     }

@@ -21,13 +21,13 @@
 //!
 //! The tests are in `tests/transactions/fairness.rs`.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, num::NonZeroU16, sync::Arc, time::Duration};
 
 use trandb_common::{Key, limits::LOCK_WAIT_MAX};
 
 use crate::{
-    Blocker, Command, LockMode, LockRequest, LogTime, Query, ShardId, Ticket, TransactionId,
-    TransactionOps,
+    Blocker, Command, Extension, LockMode, LockRequest, LogTime, Query, ShardId, Ticket,
+    Transaction,
 };
 
 /// The lifetime of a place in a queue. A plain read or write ends before it, and needs no renewal.
@@ -44,6 +44,8 @@ const STALLED_AFTER: Duration = Duration::from_millis(500);
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Waiter {
     requests: BTreeMap<ShardId, Arc<LockRequest>>,
+    /// The predicates of each shard, if the request has ranges.
+    ranges: BTreeMap<ShardId, Extension>,
     /// The time of the latest `Enqueue`; `None` outside the queues.
     enqueued_at: Option<LogTime>,
     /// The latest blocker of each shard that has one, and the time at which it was first seen.
@@ -63,26 +65,34 @@ impl Waiter {
 
     pub(crate) fn for_transaction(
         ticket: Ticket,
-        transaction: TransactionId,
-        home: ShardId,
-        parts: &BTreeMap<ShardId, Arc<TransactionOps>>,
+        transaction: &Transaction,
+        shards: NonZeroU16,
     ) -> Self {
-        let request = |(&shard, part): (&ShardId, &Arc<TransactionOps>)| {
-            let shared = part.looked_at().map(|key| (key.clone(), LockMode::Shared));
+        let body = &transaction.body;
+        let home = body.home(shards);
+        let mut waiter = Self::new(BTreeMap::new());
+        for (shard, part) in body.parts(shards) {
+            let extension = body.extension(shard, shards);
+            let conditions = extension.iter().flat_map(|one| one.predicates.keys());
+            let shared = part.looked_at().chain(conditions);
+            let shared = shared.map(|key| (key.clone(), LockMode::Shared));
             let exclusive = part.changed().map(|key| (key.clone(), LockMode::Exclusive));
             let request = LockRequest {
                 ticket,
-                transaction: (shard != home).then_some(transaction),
+                transaction: (shard != home).then_some(transaction.id),
                 keys: shared.chain(exclusive).collect(),
             };
-            (shard, Arc::new(request))
-        };
-        Self::new(parts.iter().map(request).collect())
+            waiter.requests.insert(shard, Arc::new(request));
+            let with_ranges = extension.filter(|one| one.predicates.has_ranges());
+            waiter.ranges.extend(with_ranges.map(|one| (shard, one)));
+        }
+        waiter
     }
 
     fn new(requests: BTreeMap<ShardId, Arc<LockRequest>>) -> Self {
         Self {
             requests,
+            ranges: BTreeMap::new(),
             enqueued_at: None,
             blockers: BTreeMap::new(),
         }
@@ -104,10 +114,13 @@ impl Waiter {
         }
         self.enqueued_at = Some(now);
         let expires = now.after(LIFETIME);
-        self.for_each_shard(|request| Command::Enqueue {
-            request: Arc::clone(request),
-            expires,
-            now,
+        self.for_each_shard(|request, ranges| {
+            let enqueue = Command::Enqueue {
+                request: Arc::clone(request),
+                expires,
+                now,
+            };
+            enqueue.extended(ranges.cloned())
         })
     }
 
@@ -116,7 +129,7 @@ impl Waiter {
         if self.enqueued_at.take().is_none() {
             return Vec::new();
         }
-        self.for_each_shard(|request| Command::Dequeue {
+        self.for_each_shard(|request, _| Command::Dequeue {
             ticket: request.ticket,
             now,
         })
@@ -124,7 +137,10 @@ impl Waiter {
 
     /// The queries for the shards that were blocked, or for all shards if none was.
     pub fn queries(&self) -> Vec<(ShardId, Query)> {
-        let mut queries = self.for_each_shard(|request| Query::Blocker(Arc::clone(request)));
+        let mut queries = self.for_each_shard(|request, ranges| match ranges {
+            Some(one) => Query::PredicateBlocker(Arc::clone(request), Arc::clone(&one.predicates)),
+            None => Query::Blocker(Arc::clone(request)),
+        });
         queries.retain(|(shard, _)| self.blockers.is_empty() || self.blockers.contains_key(shard));
         queries
     }
@@ -143,10 +159,13 @@ impl Waiter {
         self.blockers.keys().next().copied()
     }
 
-    fn for_each_shard<T>(&self, make: impl Fn(&Arc<LockRequest>) -> T) -> Vec<(ShardId, T)> {
+    fn for_each_shard<T>(
+        &self,
+        make: impl Fn(&Arc<LockRequest>, Option<&Extension>) -> T,
+    ) -> Vec<(ShardId, T)> {
         let requests = self.requests.iter();
         requests
-            .map(|(shard, request)| (*shard, make(request)))
+            .map(|(shard, request)| (*shard, make(request, self.ranges.get(shard))))
             .collect()
     }
 }

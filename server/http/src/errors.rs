@@ -2,7 +2,8 @@
 
 use trandb_common::{
     ErrorCode, MutationError, Problem,
-    limits::{self, TRANSACTION_BYTES_MAX},
+    limits::{self, RANGE_KEYS_MAX, TRANSACTION_BYTES_MAX},
+    transaction::Place,
     wire::transaction::FailedCheck,
 };
 use trandb_database::{
@@ -80,10 +81,22 @@ pub fn conflict(detail: &str, failed: Vec<FailedCheck>) -> Rejection {
     problem.into()
 }
 
+/// The problem of a range, at `place` in its transaction, that has too many keys.
+pub(crate) fn too_many_keys(place: Option<Place>) -> Problem {
+    let detail = format!(
+        "A range that a transaction reads or deletes may have at most {RANGE_KEYS_MAX} keys. This request changed \
+         nothing. Read it in pages with `limit`, or delete it in steps with DELETE /keys."
+    );
+    Problem {
+        at: place.map(|place| place.to_string()),
+        ..Problem::new(ErrorCode::TransactionTooLarge, detail).with_limit(RANGE_KEYS_MAX, None)
+    }
+}
+
 impl From<transactions::Error> for Rejection {
     fn from(error: transactions::Error) -> Self {
         match error {
-            transactions::Error::Conflict(failed) => {
+            transactions::Error::Conflict(failed, _) => {
                 let detail = match failed.as_slice() {
                     [] => {
                         "The transaction with this id was aborted earlier, and the id cannot be used again. \
@@ -96,6 +109,12 @@ impl From<transactions::Error> for Rejection {
                 };
                 conflict(detail, failed)
             }
+            transactions::Error::TooManyKeys { .. } => too_many_keys(None).into(),
+            transactions::Error::NoPredicates => Self::new(
+                ErrorCode::NotReady,
+                "Conditions and ranges need protocol version 8. This request changed nothing. Upgrade all nodes, \
+                 and start them without --hold-version.",
+            ),
             transactions::Error::TooMuchRead { bytes } => {
                 let limit = TRANSACTION_BYTES_MAX as u64;
                 let detail = format!(

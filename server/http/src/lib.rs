@@ -5,6 +5,7 @@
 //! limits, and [`ResponseBody`] and [`rejection`] make its response.
 
 mod body;
+pub mod commit;
 pub mod connection;
 mod errors;
 mod etag;

@@ -4,8 +4,10 @@ use http::{
     HeaderValue, Response, StatusCode,
     header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, ETAG, RETRY_AFTER},
 };
+use serde::Serialize;
 use trandb_common::{
     ErrorCode, InvalidKey, Outcome, PROBLEM_CONTENT_TYPE, Problem, ValueTooLarge, Version, limits,
+    wire::transaction::CheckFailure,
 };
 use trandb_telemetry::metrics::ErrorCodeLabel;
 
@@ -17,6 +19,8 @@ pub struct Rejection {
     /// Boxed because it is large and rare.
     problem: Box<Problem>,
     allow: Option<Box<str>>,
+    /// The problem's `failed`, for checks that its type cannot describe.
+    failed: Box<[CheckFailure]>,
 }
 
 impl Rejection {
@@ -47,6 +51,16 @@ impl Rejection {
             .into()
     }
 
+    /// Status 409 for a transaction with conditions or ranges. `at` names the first of the `failed` checks.
+    pub fn conflict(detail: String, failed: Vec<CheckFailure>) -> Self {
+        let mut problem = Problem::new(ErrorCode::Conflict, detail);
+        problem.at = failed.first().and_then(|first| first.at.clone());
+        Self {
+            failed: failed.into(),
+            ..problem.into()
+        }
+    }
+
     /// Marks the outcome as unknown: the transaction in question may have been committed.
     #[must_use]
     pub fn with_outcome_unknown(mut self) -> Self {
@@ -64,9 +78,25 @@ impl Rejection {
 
     /// Converts the rejection into a response.
     pub fn into_response(self) -> Response<ResponseBody> {
-        let Self { problem, allow } = self;
+        #[derive(Serialize)]
+        struct Body<'a> {
+            #[serde(flatten)]
+            problem: &'a Problem,
+            #[serde(skip_serializing_if = "<[_]>::is_empty")]
+            failed: &'a [CheckFailure],
+        }
+
+        let Self {
+            problem,
+            allow,
+            failed,
+        } = self;
+        let body = Body {
+            problem: &problem,
+            failed: &failed,
+        };
         // A problem has only text and numbers: serialization cannot fail.
-        let json = serde_json::to_vec(&problem).unwrap_or_default();
+        let json = serde_json::to_vec(&body).unwrap_or_default();
         let mut response = Response::new(ResponseBody::from(json));
         *response.status_mut() =
             StatusCode::from_u16(problem.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
@@ -94,6 +124,7 @@ impl From<Problem> for Rejection {
         Self {
             problem: Box::new(problem),
             allow: None,
+            failed: Box::default(),
         }
     }
 }

@@ -358,6 +358,9 @@ impl Shards for LocalShards {
                 | Query::Blocker(_)
                 | Query::Observe { .. }
                 | Query::Confirm { .. }
+                | Query::PredicateBlocker(..)
+                | Query::ObserveRanges { .. }
+                | Query::ConfirmRanges { .. }
                 | Query::TransactionStatus(_)
                 | Query::Unresolved { .. }
                 | Query::BackupPage { .. }

@@ -9,7 +9,11 @@ use std::{
 use anyhow::Context as _;
 use foldhash::HashMap;
 use trandb_access::{TokenEntry, TokenHash, token_file};
-use trandb_common::{ErrorCode, Key, Problem};
+use trandb_common::{
+    ErrorCode, Key, KeyRange, Problem,
+    predicate::{KeyCondition, Predicates},
+    transaction::{List, Place},
+};
 use trandb_engine::{Mutation, TransactionOps};
 use trandb_telemetry::rate::RateLimit;
 
@@ -212,32 +216,67 @@ Right::Update => "An update returns the new value, so the token needs the rights
 
     /// Returns the error for the first operation to which the client lacks the right.
     pub fn transaction_refusal(&self, operations: &TransactionOps) -> Option<Problem> {
-        let refusal = |list: &str, keys: &mut dyn Iterator<Item = (Right, &Key)>| {
-            keys.enumerate().find_map(|(index, (right, key))| {
-                let problem = self.key_refusal(right, key)?;
-                Some(Problem {
-                    at: Some(format!("{list}[{index}]")),
-                    ..problem
-                })
-            })
+        self.body_refusal(operations, &Predicates::default())
+    }
+
+    /// Like [`transaction_refusal`](Self::transaction_refusal), for a transaction that may have conditions and
+    /// ranges. A range needs the right to its whole prefix: its version and count reveal all of its keys.
+    pub fn body_refusal(
+        &self,
+        operations: &TransactionOps,
+        predicates: &Predicates,
+    ) -> Option<Problem> {
+        let of_key = |list, (index, (right, key))| {
+            let problem = self.key_refusal(right, key)?;
+            Some((predicates.place_of_key_operation(list, index), problem))
         };
-        let TransactionOps {
-            checks,
-            reads,
-            writes,
-        } = operations;
-        refusal(
-            "checks",
-            &mut checks.iter().map(|check| (Right::Check, &check.key)),
-        )
-        .or_else(|| refusal("reads", &mut reads.iter().map(|key| (Right::Read, key))))
-        .or_else(|| {
-            refusal(
-                "writes",
-                &mut writes
-                    .iter()
-                    .map(|write| (Right::for_write(write), write.key())),
-            )
+        let of_range = |list, index, right, range: &KeyRange| {
+            Some((
+                Place { list, index },
+                self.prefix_refusal(right, &range.prefix)?,
+            ))
+        };
+        let of_condition = |condition: &KeyCondition| {
+            let right = if condition.test.reveals_value() {
+                Right::Read
+            } else {
+                Right::Check
+            };
+            let (list, index) = (List::Checks, condition.at);
+            Some((
+                Place { list, index },
+                self.key_refusal(right, &condition.key)?,
+            ))
+        };
+        let checks = operations
+            .checks
+            .iter()
+            .map(|check| (Right::Check, &check.key));
+        let reads = operations.reads.iter().map(|key| (Right::Read, key));
+        let writes = operations
+            .writes
+            .iter()
+            .map(|write| (Right::for_write(write), write.key()));
+        let mut range_checks = predicates.range_checks.iter();
+        let mut range_reads = predicates.range_reads.iter();
+        let mut range_deletes = predicates.range_deletes.iter();
+        let (place, problem) = (checks.enumerate().find_map(|one| of_key(List::Checks, one)))
+            .or_else(|| predicates.conditions.iter().find_map(of_condition))
+            .or_else(|| {
+                range_checks.find_map(|one| of_range(List::Checks, one.at, Right::Read, &one.range))
+            })
+            .or_else(|| reads.enumerate().find_map(|one| of_key(List::Reads, one)))
+            .or_else(|| {
+                range_reads.find_map(|one| of_range(List::Reads, one.at, Right::Read, &one.range))
+            })
+            .or_else(|| writes.enumerate().find_map(|one| of_key(List::Writes, one)))
+            .or_else(|| {
+                range_deletes
+                    .find_map(|one| of_range(List::Writes, one.at, Right::Update, &one.range))
+            })?;
+        Some(Problem {
+            at: Some(place.to_string()),
+            ..problem
         })
     }
 

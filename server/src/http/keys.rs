@@ -344,7 +344,7 @@ async fn write_once<S: Shards>(
         Err(transactions::Error::Inapplicable { error, .. }) => {
             return Err(database::Error::Inapplicable(error).into());
         }
-        Err(transactions::Error::Conflict(failed)) => failed,
+        Err(transactions::Error::Conflict(failed, _)) => failed,
         Err(error) => return Err(error.into()),
     };
     if let Some(failed) = failed.first() {

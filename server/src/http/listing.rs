@@ -246,15 +246,12 @@ pub(super) fn parse_prefix(prefix: Option<Cow<'_, str>>) -> Result<String, Rejec
 }
 
 pub(super) fn parse_limit(text: &str) -> Result<usize, Rejection> {
-    let limit = text
-        .parse()
-        .ok()
-        .filter(|limit| (1..=LIST_LIMIT_MAX).contains(limit));
-    limit.ok_or_else(|| {
-        query::invalid_query(format!(
-            "`limit` must be a number from 1 to {LIST_LIMIT_MAX}."
-        ))
-    })
+    parse_limit_up_to(text, LIST_LIMIT_MAX)
+}
+
+pub(super) fn parse_limit_up_to(text: &str, most: usize) -> Result<usize, Rejection> {
+    let limit = text.parse().ok().filter(|limit| (1..=most).contains(limit));
+    limit.ok_or_else(|| query::invalid_query(format!("`limit` must be a number from 1 to {most}.")))
 }
 
 #[cfg(test)]

@@ -4,31 +4,48 @@ use std::sync::Arc;
 
 use axum::{Extension, extract::State, response::Response};
 use http::request;
+use serde::Serialize;
 use trandb_common::{
-    ErrorCode, Key, Mutation, Problem, TransactionOps,
-    limits::{LIST_LIMIT_MAX, TRANSACTION_TIMEOUT_DEFAULT},
-    wire::keys::{DeletedKeys, KeyValues},
+    ErrorCode, Key, KeyRange, Mutation, Problem, TransactionOps,
+    limits::{LIST_LIMIT_MAX, RANGE_KEYS_MAX, RANGE_LIMIT_DEFAULT, TRANSACTION_TIMEOUT_DEFAULT},
+    predicate::{Predicates, RangeRead},
+    wire::{
+        keys::{DeletedKeys, KeyValues},
+        ranges::RangePage,
+    },
 };
 use trandb_database::{
     Shards,
-    transactions::{self, TransactionSpec},
+    transactions::{self, Committed, TransactionSpec},
 };
-use trandb_engine::ListQuery;
-use trandb_http::{ResponseBody, headers, query, rejection::Rejection};
+use trandb_engine::{ListQuery, ValidTransaction};
+use trandb_http::{
+    ResponseBody,
+    commit::{key_value, range_page},
+    headers, query,
+    rejection::Rejection,
+};
 use trandb_security::{Principal, Right};
+use utoipa::ToSchema;
 
 use super::{
     Inner,
-    listing::{RangeParameters, parse_limit, parse_range},
-    transactions::{Format, encode_response, key_value},
+    listing::{RangeParameters, parse_limit, parse_limit_up_to, parse_range},
+    transactions::{Format, encode_response, refusal},
 };
 
 #[utoipa::path(
     get, path = "/values", tag = "keys", operation_id = "get_many",
-    summary = "Read several keys at one moment",
-    description = "The head of a request has at most 64 KiB. The `reads` of a transaction take longer lists.",
-    params(("key" = Vec<String>, Query, min_items = 1, max_items = 1024, description = "Once for each key")),
-    responses((status = 200, description = "The values", body = KeyValues,
+    summary = "Read several keys or a range at one moment",
+    description = "Takes either keys or a range. The page of a range has `range`, which a transaction takes as a \
+        check. The head of a request has at most 64 KiB. The `reads` of a transaction take longer lists of keys.",
+    params(
+        ("key" = Option<Vec<String>>, Query, max_items = 1024, description = "Once for each key"),
+        RangeParameters,
+        ("limit" = Option<usize>, Query, minimum = 1, maximum = 10_000, description = "Keys per page of a range, 1,000 by default"),
+        ("reverse" = Option<bool>, Query, description = "Begins the range with its greatest key"),
+    ),
+    responses((status = 200, description = "The values", body = Values,
         headers(("Cache-Control" = String, description = "`no-store`"))),
         (status = 414, description = "The list of keys is too long. The response has no body")),
 )]
@@ -38,30 +55,68 @@ pub(super) async fn get<S: Shards>(
     head: request::Parts,
 ) -> Result<Response<ResponseBody>, Rejection> {
     headers::reject_conditions(&head.method, &head.headers)?;
-    let keys = query::pairs(head.uri.query().unwrap_or_default(), ["key"])?.into_iter();
-    let keys =
-        keys.map(|(_, text)| Key::new(&text).map_err(|error| query::invalid_value("key", error)));
-    let keys: Vec<_> = keys.collect::<Result<_, _>>()?;
-    if keys.is_empty() {
-        return Err(query::invalid_query(
-            "Name the keys, as in `?key=a&key=b`.".to_owned(),
-        ));
-    }
-    let operations = TransactionOps {
-        reads: keys.clone(),
-        ..TransactionOps::default()
-    };
-    if let Some(problem) = principal.transaction_refusal(&operations) {
+    let body = parse_read(head.uri.query().unwrap_or_default())?;
+    if let Some(problem) = refusal(&principal, &body) {
         return Err(problem.into());
     }
-    let found = match inner.database.transact(anonymous(operations)?).await {
-        Ok(committed) => committed.reads,
-        Err(transactions::Error::Unknown { .. }) => None,
-        Err(error) => return Err(error.into()),
+    let committed = match inner.database.transact(without_id(body.clone())).await {
+        Err(transactions::Error::Unknown { .. }) => Err(transactions::Error::ShardUnavailable),
+        other => other,
     };
-    let found = found.ok_or(transactions::Error::ShardUnavailable)?;
-    let values = keys.iter().zip(found).map(key_value).collect();
-    Ok(encode_response(&inner, Format::Json, &KeyValues { values }))
+    let Committed { reads, ranges, .. } = committed?;
+    let found = reads.ok_or(transactions::Error::ShardUnavailable)?;
+    let values = if let Some(page) = ranges.pages.into_iter().next() {
+        Values::Range(range_page(page))
+    } else {
+        let keys = body.operations().reads.iter();
+        let values = keys.zip(found).map(key_value).collect();
+        Values::Keys(KeyValues { values })
+    };
+    Ok(encode_response(&inner, Format::Json, &values))
+}
+
+/// The values of keys, or a page of a range.
+#[derive(Serialize, ToSchema)]
+#[serde(untagged)]
+enum Values {
+    Keys(KeyValues),
+    Range(RangePage),
+}
+
+/// Parses the query of `GET /values` into a transaction that only reads.
+fn parse_read(query: &str) -> Result<ValidTransaction, Rejection> {
+    let names = ["key", "prefix", "start", "end", "after", "limit", "reverse"];
+    let (keys, others): (Vec<_>, Vec<_>) = query::pairs(query, names)?
+        .into_iter()
+        .partition(|(name, _)| *name == 0);
+    let (mut operations, mut predicates) = (TransactionOps::default(), Predicates::default());
+    if keys.is_empty() == others.is_empty() {
+        return Err(query::invalid_query(
+            "Name either keys, as in `?key=a&key=b`, or a range, as in `?prefix=a`.".to_owned(),
+        ));
+    }
+    for (_, text) in keys {
+        let key = Key::new(&text).map_err(|error| query::invalid_value("key", error))?;
+        operations.reads.push(key);
+    }
+    if !others.is_empty() {
+        let [_, range @ .., limit, reverse] = query::values(query, names)?;
+        let (bounds, reverse) = (
+            parse_range(range)?,
+            query::flag("reverse", reverse.as_deref())?,
+        );
+        let mut range = KeyRange::prefix(bounds.prefix);
+        (range.start, range.end) = (bounds.start, bounds.before);
+        if let Some(after) = bounds.after {
+            range = range.following(after, reverse);
+        }
+        let limit = limit.map_or(Ok(RANGE_LIMIT_DEFAULT), |text| {
+            parse_limit_up_to(&text, RANGE_KEYS_MAX)
+        })?;
+        predicates.range_reads = vec![RangeRead::new(0, range, Some(limit), reverse)];
+    }
+    let body = ValidTransaction::with_predicates(operations, predicates);
+    Ok(body.map_err(|error| Problem::from(&error))?)
 }
 
 #[utoipa::path(
@@ -154,11 +209,14 @@ fn parse_deletion(query: &str) -> Result<(ListQuery, bool), Rejection> {
 
 /// Creates a transaction without an id.
 fn anonymous(operations: TransactionOps) -> Result<TransactionSpec, Rejection> {
-    let body =
-        trandb_engine::ValidTransaction::new(operations).map_err(|error| Problem::from(&error))?;
-    Ok(TransactionSpec {
+    let body = ValidTransaction::new(operations).map_err(|error| Problem::from(&error))?;
+    Ok(without_id(body))
+}
+
+fn without_id(body: ValidTransaction) -> TransactionSpec {
+    TransactionSpec {
         id: None,
         body,
         timeout: TRANSACTION_TIMEOUT_DEFAULT,
-    })
+    }
 }

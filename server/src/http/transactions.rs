@@ -18,22 +18,18 @@ use serde::Serialize;
 use trandb_common::{
     ErrorCode, Problem, TransactionId,
     limits::{TRANSACTION_TIMEOUT_DEFAULT, TRANSACTION_TIMEOUT_MAX},
-    wire::{
-        keys::KeyValue,
-        transaction::{
-            CBOR_CONTENT_TYPE, CommitRequest, CommitResponse, Decision, Found, JSON_CONTENT_TYPE,
-            Octets, Status,
-        },
+    wire::transaction::{
+        CBOR_CONTENT_TYPE, Decision, JSON_CONTENT_TYPE, Status, TransactionRequest,
+        TransactionResponse,
     },
 };
 use trandb_database::{
     Shards,
     transactions::{self, Error},
 };
-use trandb_engine::{TransactionOps, VersionedValue};
+use trandb_engine::ValidTransaction;
 use trandb_http::{
-    RequestBody, ResponseBody, conflict, headers, in_flight::Permit, json, rejection::Rejection,
-    upload,
+    RequestBody, ResponseBody, headers, in_flight::Permit, json, rejection::Rejection, upload,
 };
 use trandb_security::{Principal, Right};
 
@@ -87,16 +83,17 @@ pub(super) fn parse_commit_head(headers: &HeaderMap) -> Result<CommitHead, Rejec
 #[utoipa::path(
     post, path = "/transactions", tag = "transactions", operation_id = "commit",
     summary = "Change several keys atomically",
-    description = "Reads and checks see the state at the commit, before its writes. With an id, in the body \
+    description = "Reads and checks of keys and ranges see the state at the commit, before its writes. \
+        With an id, in the body \
         or as Idempotency-Key, the transaction may be repeated and takes effect once. The response has the \
         format of the request. In application/cbor values are byte strings.",
     request_body(content(
-        (CommitRequest = "application/json"),
-        (CommitRequest = "application/cbor"),
+        (TransactionRequest = "application/json"),
+        (TransactionRequest = "application/cbor"),
     )),
     responses(
         (status = 200, description = "The transaction was committed",
-            content((CommitResponse = "application/json"), (CommitResponse = "application/cbor")),
+            content((TransactionResponse = "application/json"), (TransactionResponse = "application/cbor")),
             headers(("Cache-Control" = String, description = "`no-store`"))),
     ),
 )]
@@ -110,8 +107,8 @@ pub(super) async fn commit<S: Shards>(
     let (bytes, permit) = read_body(&inner, &mut body).await?;
     let (transaction, mut acknowledged) = parse_body(head, &bytes)?;
     drop(bytes);
-    let keys = Arc::clone(transaction.body.operations());
-    if let Some(problem) = principal.transaction_refusal(&keys) {
+    let body = transaction.body.clone();
+    if let Some(problem) = refusal(&principal, &body) {
         return Err(problem.into());
     }
     // No refusal: a client also acknowledges its refused transactions.
@@ -121,15 +118,19 @@ pub(super) async fn commit<S: Shards>(
     let committed = inner.database.transact(transaction).await;
     drop(permit);
     match committed {
-        Ok(committed) => Ok(committed_response(&inner, head.format, &keys, committed)),
-        // Without an id a second copy of the request runs as well, and conflicts with the first.
-        Err(Error::Conflict(failed)) if !has_id && !failed.is_empty() => Err(conflict(
-            "The versions of some keys do not match the checks. This request changed nothing, but an earlier \
-             copy of it may have, if a proxy or client sent one. Read the keys again. With an `id` a \
-             transaction takes effect once, however often it is sent.",
-            failed,
-        )),
-        Err(error) => Err(error.into()),
+        Ok(committed) => {
+            let response = trandb_http::commit::response(&body, committed);
+            Ok(encode_response(&inner, head.format, &response))
+        }
+        Err(error) => Err(trandb_http::commit::rejection(&body, has_id, error)),
+    }
+}
+
+/// Returns the error for the first operation to which the client lacks the right.
+pub(super) fn refusal(principal: &Principal, body: &ValidTransaction) -> Option<Problem> {
+    match body.predicates() {
+        Some(predicates) => principal.body_refusal(body.operations(), predicates),
+        None => principal.transaction_refusal(body.operations()),
     }
 }
 
@@ -165,7 +166,7 @@ pub(super) fn parse_body(
             format!("The body is not a valid transaction: {error}. This request changed nothing."),
         )
     };
-    let request: CommitRequest = match head.format {
+    let request: TransactionRequest = match head.format {
         // One UTF-8 check of the whole body is faster than one per string.
         Format::Json => json::decode_utf8(bytes)
             .map_err(|reason| malformed(reason.to_owned()))
@@ -177,7 +178,7 @@ pub(super) fn parse_body(
     let invalid = |error| Rejection::from(Problem::from(&error));
     let body = request
         .check()
-        .and_then(trandb_engine::ValidTransaction::new)
+        .and_then(|(keys, predicates)| ValidTransaction::with_predicates(keys, predicates))
         .map_err(invalid)?;
     let acknowledged = request.check_acknowledged().map_err(invalid)?;
     let timeout = request
@@ -209,7 +210,7 @@ fn reconcile_ids(
 }
 
 /// Parses one CBOR item without trailing bytes.
-fn parse_cbor(bytes: &[u8]) -> Result<CommitRequest, String> {
+fn parse_cbor(bytes: &[u8]) -> Result<TransactionRequest, String> {
     let mut deserializer = minicbor_serde::Deserializer::new(bytes);
     let request = serde::Deserialize::deserialize(&mut deserializer)
         .map_err(|error: minicbor_serde::error::DecodeError| error.to_string())?;
@@ -217,40 +218,6 @@ fn parse_cbor(bytes: &[u8]) -> Result<CommitRequest, String> {
         return Err("it has trailing bytes".to_owned());
     }
     Ok(request)
-}
-
-fn committed_response<S: Shards>(
-    inner: &Inner<S>,
-    format: Format,
-    operations: &TransactionOps,
-    committed: transactions::Committed,
-) -> Response<ResponseBody> {
-    let versions = operations.writes.iter().zip(committed.versions);
-    let versions = versions.filter_map(|(write, version)| Some((write.key().clone(), version?)));
-    let mut found = committed.reads.map(Vec::into_iter);
-    let reads = found.as_mut().map(|found| {
-        let rows = operations.reads.iter().cloned().zip(found);
-        rows.map(|(key, found)| Found {
-            key,
-            version: found.as_ref().map(|found| found.version),
-            value: found.map(|found| Octets::from(found.value)),
-        })
-        .collect()
-    });
-    let results = operations.updated().zip(found.into_iter().flatten());
-    let body = CommitResponse {
-        results: results.map(key_value).collect(),
-        id: committed.id,
-        outcome: Decision::Committed,
-        versions: versions.collect(),
-        reads,
-    };
-    encode_response(inner, format, &body)
-}
-
-/// Converts the result of a read or an update.
-pub(super) fn key_value((key, found): (&trandb_common::Key, Option<VersionedValue>)) -> KeyValue {
-    KeyValue::new(key.clone(), found.map(|found| (found.version, found.value)))
 }
 
 /// Serializes a response. Its bytes count as in flight.

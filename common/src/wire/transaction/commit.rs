@@ -12,7 +12,8 @@ use super::{
     target::{Target, row_with_target},
 };
 use crate::{
-    InvalidTransaction, Key, KeyRange, Mutation, TransactionId, TransactionOps, Ttl, Update, Version,
+    InvalidTransaction, Key, KeyRange, Mutation, TransactionId, TransactionOps, Ttl, Update,
+    Version,
     limits::TRANSACTION_OPERATIONS_MAX,
     predicate::RangeDelete,
     transaction::{List, Place},
@@ -245,7 +246,11 @@ impl MutationRow {
     }
 }
 
-fn convert_mutation(at: Place, key: Key, row: &MutationRow) -> Result<Mutation, InvalidTransaction> {
+fn convert_mutation(
+    at: Place,
+    key: Key,
+    row: &MutationRow,
+) -> Result<Mutation, InvalidTransaction> {
     let malformed = |what| Err(InvalidTransaction::Malformed { at, what });
     let value = convert_value(at, row.value.as_ref(), row.text.as_deref())?;
     let update = |key, update| {

@@ -4,8 +4,9 @@ use compact_str::CompactString;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::{
-    Acknowledged, Bounded, MutationRow, Octets, commit::WriteOperation, convert_acknowledged,
-    convert_rows, convert_value, convert_version,
+    Acknowledged, Bounded, MutationRow, Octets,
+    commit::WriteOperation,
+    convert_acknowledged, convert_rows, convert_value, convert_version,
     target::{Target, row_with_target},
 };
 use crate::{
@@ -173,7 +174,13 @@ impl TransactionCheck {
         let value = convert_value(at, self.value.as_ref(), self.text.as_deref())?;
         let mut value_tests = self.value_tests(value);
         let (value_test, excess) = (value_tests.next(), value_tests.next());
-        match (target, &self.version, value_test, excess, self.count_at_most) {
+        match (
+            target,
+            &self.version,
+            value_test,
+            excess,
+            self.count_at_most,
+        ) {
             (Target::Key(key), Some(version), None, None, None) => {
                 let version = convert_version(at, version.as_deref())?;
                 Ok(AnyCheck::Version(Check { key, version }))

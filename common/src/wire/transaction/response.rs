@@ -103,6 +103,7 @@ impl<'de> Deserialize<'de> for ReadResult {
 /// An element of `failed` in a conflict, for any kind of check.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "openapi", schema(as = TransactionFailedCheck))]
 #[non_exhaustive]
 pub struct CheckFailure {
     /// The place of the check, such as `checks[1]`. Present if the transaction has a condition or a range.

@@ -1,7 +1,9 @@
 //! The key or the range that a row of a request names.
 
 use super::convert_key;
-use crate::{InvalidKey, InvalidTransaction, Key, KeyRange, limits::KEY_BYTES_MAX, transaction::Place};
+use crate::{
+    InvalidKey, InvalidTransaction, Key, KeyRange, limits::KEY_BYTES_MAX, transaction::Place,
+};
 
 /// Defines a row that names a `key`, or a range by its prefix and bounds. Serde cannot flatten into a struct that
 /// denies unknown fields. A first field that ends with `;` precedes the key.

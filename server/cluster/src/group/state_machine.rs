@@ -138,6 +138,10 @@ impl StateMachine for Shard {
             Command::Stamped(_, command) | Command::Steady(_, command) => {
                 return Self::command_bytes(command);
             }
+            Command::Extended(extension, command) => {
+                let bytes = usize::try_from(extension.bytes()).unwrap_or(usize::MAX / 2);
+                return bytes + Self::command_bytes(command);
+            }
             Command::Batch(batch) => batch.bytes(),
             Command::Finalize(_)
             | Command::Dequeue { .. }

@@ -116,7 +116,8 @@ pub(super) fn may_share_batch(request: &ShardRequest) -> bool {
     let ShardRequest::Execute(command) = request else {
         return matches!(request, ShardRequest::Read(_));
     };
-    let has_small_reply = match command {
+    let has_small_reply = match command.unstamped() {
+        _ if matches!(command, Command::Extended(one, _) if one.predicates.has_ranges()) => false,
         Command::Put { .. }
         | Command::Delete { .. }
         | Command::Finalize(_)

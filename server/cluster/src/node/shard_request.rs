@@ -195,6 +195,17 @@ impl ShardRequest {
             {
                 Some(protocol::OPTIMISTIC_READS)
             }
+            Self::Execute(Command::Extended(..)) => Some(protocol::PREDICATES),
+            Self::Query(query)
+                if matches!(
+                    **query,
+                    Query::ObserveRanges { .. }
+                        | Query::ConfirmRanges { .. }
+                        | Query::PredicateBlocker(..)
+                ) =>
+            {
+                Some(protocol::PREDICATES)
+            }
             Self::Execute(Command::Resolve(_)) => Some(protocol::BUDGETED_ABORTS),
             Self::Execute(Command::Enqueue { .. } | Command::Dequeue { .. }) => {
                 Some(protocol::LOCK_QUEUES)

@@ -36,9 +36,10 @@ use trandb_common::{
     limits::{ATTEMPT_GRACE, LOCK_WAIT_MAX, TRANSACTION_TIMEOUT_MAX},
 };
 use trandb_engine::{
-    Command, FailedCheck, Forget, HomeDecision, LockMode, MutationError, NotCommittedReason,
-    OptimisticRead, Refusal, Reply, Resolve, ResolveScope, ShardId, Ticket, Transaction,
-    TransactionOutcome, TransactionStatus, ValidTransaction, VersionedValue, Waiter, route,
+    Command, FailedCheck, FailedPredicate, Forget, HomeDecision, LockMode, MutationError,
+    NotCommittedReason, OptimisticRead, RangeResults, Refusal, Reply, Resolve, ResolveScope,
+    ShardId, Ticket, Transaction, TransactionOutcome, TransactionStatus, ValidTransaction,
+    VersionedValue, Waiter, route,
 };
 use trandb_trace::Instrument as _;
 
@@ -75,16 +76,26 @@ pub struct Committed {
     /// The versions of the writes in the order of the body; `None` for one that sets no value.
     pub versions: Vec<Option<Version>>,
     /// The results of the reads, then those of the updates, in the order of the body; `None` if the
-    /// transaction had already been committed.
+    /// transaction had already been committed, and its results were not retained.
     pub reads: Option<Vec<Option<VersionedValue>>>,
+    /// The results of the ranges. Empty without `reads`.
+    pub ranges: RangeResults,
 }
 
 /// The error of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Error {
-    /// Not committed: these checks failed. If there are none, the transaction had been aborted
-    /// before.
-    Conflict(Vec<FailedCheck>),
+    /// Not committed: these checks of versions and these predicates failed. If there are none, the transaction
+    /// had been aborted before.
+    Conflict(Vec<FailedCheck>, Vec<FailedPredicate>),
+    /// Not committed: a range that is read or deleted has more than
+    /// [`RANGE_KEYS_MAX`](trandb_common::limits::RANGE_KEYS_MAX) keys.
+    TooManyKeys {
+        /// The index among the [ranges](trandb_common::predicate::Predicates::ranges).
+        range: usize,
+    },
+    /// Not committed: the cluster's protocol has no conditions and ranges yet.
+    NoPredicates,
     /// Not committed: the reads would return more than
     /// [`TRANSACTION_BYTES_MAX`](trandb_common::limits::TRANSACTION_BYTES_MAX).
     TooMuchRead {
@@ -184,11 +195,19 @@ impl<S: Shards> Transactions<S> {
     }
 
     /// See [`Database::transact`](crate::Database::transact).
-    pub(crate) async fn run(&self, spec: TransactionSpec) -> Result<Committed, Error> {
+    pub(crate) async fn run(&self, mut spec: TransactionSpec) -> Result<Committed, Error> {
         if operations_added_in(spec.body.operations())
             .is_some_and(|version| !speaks(&*self.shards, version))
         {
             return Err(Error::ProtocolTooOld);
+        }
+        let has_predicates = spec.body.predicates().is_some();
+        if has_predicates || spec.id.is_some() {
+            match speaks(&*self.shards, protocol::PREDICATES) {
+                true => spec.body = spec.body.retaining_results(),
+                false if has_predicates => return Err(Error::NoPredicates),
+                false => {}
+            }
         }
         let transaction = Transaction {
             id: spec.id.unwrap_or_else(|| self.context.new_transaction_id()),
@@ -381,14 +400,20 @@ fn transaction_result(
     (outcome, last_error): Completion,
 ) -> Result<Committed, Error> {
     Err(match outcome {
-        TransactionOutcome::Committed { versions, reads } => {
+        TransactionOutcome::Committed {
+            versions,
+            reads,
+            ranges,
+        } => {
             return Ok(Committed {
                 id,
                 versions,
                 reads,
+                ranges,
             });
         }
-        TransactionOutcome::Conflict { failed } => Error::Conflict(failed),
+        TransactionOutcome::Conflict { failed, unmet } => Error::Conflict(failed, unmet),
+        TransactionOutcome::TooManyKeys { range } => Error::TooManyKeys { range },
         TransactionOutcome::TooMuchRead { bytes } => Error::TooMuchRead { bytes },
         TransactionOutcome::Inapplicable { write, error } => Error::Inapplicable { write, error },
         TransactionOutcome::IdReused => Error::IdReused,

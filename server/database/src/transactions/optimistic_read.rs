@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use futures_util::future::try_join_all;
+use futures_util::future::{try_join, try_join_all};
 use tokio::time::{Instant, timeout, timeout_at};
 use trandb_common::limits::LOCK_WAIT_MAX;
 use trandb_engine::{
@@ -53,19 +53,25 @@ impl<S: Shards> Transactions<S> {
     }
 
     async fn try_read(&self, read: &OptimisticRead) -> Result<TransactionOutcome, Failure> {
-        let queries = read.observe(self.context.now());
-        let observations = self.ask(queries, |reply| match reply {
+        let now = self.context.now();
+        let of_keys = self.ask(read.observe(now), |reply| match reply {
             QueryReply::Observe(observed) => Some(observed),
             _ => None,
         });
-        let observations = observations.await?;
-        let queries = read.confirm(&observations, self.context.now());
+        let of_ranges = self.ask(read.observe_ranges(now), |reply| match reply {
+            QueryReply::ObserveRanges(observed) => Some(observed),
+            _ => None,
+        });
+        let (of_keys, of_ranges) = try_join(of_keys, of_ranges).await?;
+        let now = self.context.now();
+        let mut queries = read.confirm(&of_keys, now);
+        queries.extend(read.confirm_ranges(&of_ranges, now));
         let confirmations = self.ask(queries, |reply| match reply {
             QueryReply::Confirm(confirmed) => Some(confirmed),
             _ => None,
         });
         confirmations.await?;
-        Ok(read.outcome(observations))
+        Ok(read.outcome(of_keys, of_ranges))
     }
 
     /// Sends the queries of one round. `unpack` returns `None` for a reply of another kind.

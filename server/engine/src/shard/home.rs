@@ -7,14 +7,19 @@
 //!
 //! All times in the records of outcomes are [steady](super::time).
 
-use trandb_common::mutation::INTEGER_BYTES_MAX;
+use std::sync::Arc;
+
+use trandb_common::{limits::RETAINED_RESULT_BYTES_MAX, mutation::INTEGER_BYTES_MAX};
 
 use crate::{
-    AttemptId, Commit, Digest, FinalizedPart, Forget, HomeDecision, LogTime, PartVersions, Refusal,
-    Reply, Resolve, ResolveScope, TransactionId, TransactionStatus, UnfinalizedCommit,
-    VersionedValue,
+    AttemptId, Commit, Details, Digest, Extension, FailedPredicate, FinalizedPart, Forget,
+    HomeDecision, LogTime, PartResults, PartVersions, Refusal, Reply, Resolve, ResolveScope,
+    TransactionId, TransactionStatus, UnfinalizedCommit, VersionedValue,
     change_log::RecordKind,
+    command::read_bytes,
+    extension::results_bytes,
     outcomes::{Lifetime, NewCommit, record_bytes},
+    range::{self, RangePart, RangeSum},
 };
 
 use super::{Shard, take_per_shard};
@@ -28,7 +33,12 @@ pub(super) enum RecordOutcome {
 }
 
 impl Shard {
-    pub(super) fn commit(&mut self, commit: &Commit, outcome: RecordOutcome) -> Reply {
+    pub(super) fn commit(
+        &mut self,
+        commit: &Commit,
+        extension: Option<&Extension>,
+        outcome: RecordOutcome,
+    ) -> Reply {
         if let Some(reply) = self.existing_decision(
             commit.transaction,
             Some(commit.attempt),
@@ -42,7 +52,8 @@ impl Shard {
         if self.clock > commit.expires {
             return self.expired();
         }
-        if let Some(holder) = self.claim_keys(commit.attempt, &commit.part) {
+        let predicates = extension.map(|extension| &*extension.predicates);
+        if let Some(holder) = self.claim_keys(commit.attempt, &commit.part, predicates) {
             return Reply::Busy { holder };
         }
         let bytes = record_bytes(commit.participants.len());
@@ -50,7 +61,7 @@ impl Shard {
         if outcome == RecordOutcome::Yes && !self.outcomes.has_room(bytes, lifetime) {
             return Reply::Refused(Refusal::Overloaded);
         }
-        self.decide(commit, outcome)
+        self.decide(commit, extension, outcome)
     }
 
     /// The reply for an earlier decision, if there is one.
@@ -74,7 +85,17 @@ impl Shard {
         })?;
         Some(match decided {
             Ok(HomeDecision::Aborted { .. }) if self.clock > expires => self.expired(),
-            Ok(decided) => Reply::Decided(Box::new(decided)),
+            Ok(decided) => {
+                let reply = Reply::Decided(Box::new(decided));
+                match self
+                    .outcomes
+                    .results(transaction)
+                    .filter(|_| digest.is_some())
+                {
+                    Some(results) => reply.with(Details::Retained(Arc::clone(results))),
+                    None => reply,
+                }
+            }
             Err(refusal) => Reply::Refused(refusal),
         })
     }
@@ -84,10 +105,18 @@ impl Shard {
     }
 
     /// Makes the first decision about the transaction, unless it reads too much or a write does not apply.
-    fn decide(&mut self, commit: &Commit, outcome: RecordOutcome) -> Reply {
-        let part = &commit.part;
+    fn decide(
+        &mut self,
+        commit: &Commit,
+        extension: Option<&Extension>,
+        outcome: RecordOutcome,
+    ) -> Reply {
+        let part = &*commit.part;
         let failed = self.failed_checks(&part.checks);
-        if !failed.is_empty() {
+        let (ranges, sums, unmet) = extension
+            .map(|one| self.evaluate_predicates(one))
+            .unwrap_or_default();
+        if !(failed.is_empty() && unmet.is_empty()) {
             // The abort is permanent: a client that was told "failed" must never see a retry
             // succeed (I7).
             if outcome == RecordOutcome::Yes {
@@ -99,13 +128,23 @@ impl Shard {
                     self.steady_time(),
                 );
             }
-            return Reply::Decided(Box::new(HomeDecision::Aborted { failed }));
+            let aborted = Reply::Decided(Box::new(HomeDecision::Aborted { failed }));
+            return aborted.with(Details::Failed(unmet));
         }
         let first_version = self.version(self.counter + 1);
         let reads = match self.results(part, first_version, commit.read_bytes) {
             Ok(reads) => reads,
             Err(refusal) => return Reply::Refused(refusal),
         };
+        let mut extended = None;
+        if let Some(Extension { predicates, .. }) = extension {
+            let bytes = commit.read_bytes + read_bytes(&reads);
+            if let Err(refusal) = Self::check_range_limits(predicates, &sums, bytes) {
+                return refusal;
+            }
+            extended = self.with_range_deletes(part, predicates);
+        }
+        let part = extended.as_ref().unwrap_or(part);
         self.log_writes(record_kind(commit), &part.writes, first_version);
         self.counter += part.writes.len() as u64;
         self.apply_writes(&part.writes, first_version, self.steady_time());
@@ -129,12 +168,49 @@ impl Shard {
                 },
                 self.steady_time(),
             );
+            if let Some(others) = extension.and_then(|one| one.results.as_deref()) {
+                self.retain_results(commit, others, &reads, &ranges);
+            }
         }
-        Reply::Decided(Box::new(HomeDecision::Committed {
+        let committed = Reply::Decided(Box::new(HomeDecision::Committed {
             attempt: commit.attempt,
             versions,
             reads: Some(reads),
-        }))
+        }));
+        committed.with(Details::Ranges(ranges))
+    }
+
+    /// Returns the home's parts of the ranges, the sums of all shards, and the predicates that fail.
+    fn evaluate_predicates(
+        &self,
+        extension: &Extension,
+    ) -> (Vec<RangePart>, Vec<RangeSum>, Vec<FailedPredicate>) {
+        let ranges = self.range_parts(extension, self.steady_time());
+        let mut sums = extension.sums.clone();
+        range::add_parts(&mut sums, &ranges);
+        let mut unmet = self.failed_conditions(&extension.predicates);
+        unmet.extend(range::failed_checks(&extension.predicates, &sums));
+        (ranges, sums, unmet)
+    }
+
+    /// Adds the results of all shards to the record of a commit, if they are small and the budget has room.
+    fn retain_results(
+        &mut self,
+        commit: &Commit,
+        others: &[PartResults],
+        reads: &[Option<VersionedValue>],
+        ranges: &[RangePart],
+    ) {
+        let own = PartResults {
+            shard: commit.home,
+            reads: reads.to_vec(),
+            ranges: ranges.to_vec(),
+        };
+        let all: Arc<[_]> = others.iter().cloned().chain([own]).collect();
+        let bytes = results_bytes(&all);
+        if bytes <= RETAINED_RESULT_BYTES_MAX && self.outcomes.has_room(bytes, Lifetime::Retained) {
+            self.outcomes.set_results(commit.transaction, all);
+        }
     }
 
     pub(super) fn resolve(&mut self, resolve: &Resolve) -> Reply {
@@ -275,7 +351,7 @@ fn record_kind(commit: &Commit) -> RecordKind {
 }
 
 /// The only result of a transaction within one shard, if it is as short as an integer. A retried addition thus
-/// gets its sum again.
+/// gets its sum again without an [`Extension`], and even if the budget has no room for results.
 fn retained_result(
     commit: &Commit,
     results: &[Option<VersionedValue>],

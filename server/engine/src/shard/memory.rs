@@ -4,7 +4,7 @@ use trandb_common::{Key, limits};
 
 use crate::{
     Command, Mutation, TransactionOps, Update,
-    attempts::prepared_bytes,
+    attempts::{predicate_lock_bytes, prepared_bytes},
     entry::{DEADLINE_BYTES, ENTRY_BYTES_MAX, entry_bytes, written_bytes},
     outcomes::record_bytes,
 };
@@ -39,6 +39,12 @@ impl Shard {
             Command::Put { key, value, .. } => entry_bytes(key, value.len()),
             Command::Write(write) if write.mutation.sets_value() => written_bytes(&write.mutation),
             Command::Stamped(_, command) | Command::Steady(_, command) => Self::growth_max(command),
+            Command::Extended(extension, command) => match &**command {
+                Command::Prepare(_) => {
+                    Self::growth_max(command) + predicate_lock_bytes(&extension.predicates)
+                }
+                _ => Self::growth_max(command),
+            },
             Command::Batch(batch) => batch.growth_max,
             Command::Prepare(prepare) => prepared_bytes(&prepare.part),
             Command::Commit(commit) if writes_values(&commit.part) => {
@@ -81,7 +87,8 @@ impl Shard {
     /// outcomes, [`OUTCOME_RESERVE_BYTES`](limits::OUTCOME_RESERVE_BYTES),
     /// [`PREPARED_RESERVE_BYTES`](limits::PREPARED_RESERVE_BYTES),
     /// [`LOCK_QUEUE_BYTES_MAX`](limits::LOCK_QUEUE_BYTES_MAX) and
-    /// [`ATTEMPTS_MAX`](limits::ATTEMPTS_MAX).
+    /// [`ATTEMPTS_MAX`](limits::ATTEMPTS_MAX). Retained results count against the budget for outcomes too. The
+    /// deletion of a range takes memory for the locks of the keys that it is about to free.
     pub fn growth(&self, command: &Command) -> u64 {
         match command.unstamped() {
             Command::Put { key, value, .. } => {

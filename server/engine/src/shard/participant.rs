@@ -11,34 +11,30 @@
 //! check stays true (I4). The vote assigns the versions of the writes, because the client is
 //! answered before they are applied. After an abort these versions are never reused (I10).
 
-use trandb_common::{Key, Version};
+use trandb_common::{Key, Version, predicate::Predicates};
 
 use crate::{
-    AttemptId, Blocker, Check, Decision, FailedCheck, Finalize, InDoubtAttempt, LockMode,
-    LockRequest, LogTime, Prepare, Refusal, Reply, TransactionOps,
-    attempts::{Prepared, prepared_bytes},
+    AttemptId, Blocker, Check, Decision, Details, Extension, FailedCheck, Finalize, InDoubtAttempt,
+    LockMode, LockRequest, LogTime, Prepare, Refusal, Reply, TransactionOps,
+    attempts::{Prepared, predicate_lock_bytes, prepared_bytes},
     change_log::RecordKind,
-    command::failed_check,
+    command::{failed_check, read_bytes},
 };
 
 use super::{Shard, take_per_shard};
 
 impl Shard {
-    pub(super) fn prepare(&mut self, prepare: &Prepare) -> Reply {
+    pub(super) fn prepare(&mut self, prepare: &Prepare, extension: Option<&Extension>) -> Reply {
         let attempt = prepare.attempt;
         let part = &prepare.part;
+        let predicates = extension.map(|extension| &*extension.predicates);
         // I5: a late copy of the `Prepare` must not lock anything.
         if self.attempts.is_finalized(attempt) {
             return Reply::Refused(Refusal::AlreadyFinalized);
         }
         if let Some(prepared) = self.attempts.prepared(attempt) {
-            let first_version = prepared.first_version;
-            return self
-                .results(part, first_version, 0)
-                .map_or_else(Reply::Refused, |reads| Reply::VoteYes {
-                    reads,
-                    first_version,
-                });
+            let vote = self.yes_vote(part, extension, prepared.first_version);
+            return vote.unwrap_or_else(|refusal| refusal);
         }
         if self.clock > prepare.expires {
             return Reply::Refused(Refusal::Expired { clock: self.clock });
@@ -48,45 +44,74 @@ impl Shard {
         }
         // Locks before checks: the version of an exclusively locked key may be about to change
         // (I3).
-        if let Some(holder) = self.claim_keys(attempt, part) {
+        if let Some(holder) = self.claim_keys(attempt, part, predicates) {
             return Reply::Busy { holder };
         }
         let failed = self.failed_checks(&part.checks);
-        if !failed.is_empty() {
-            return Reply::VoteNo { failed };
+        let unmet = predicates.map_or_else(Vec::new, |all| self.failed_conditions(all));
+        if !(failed.is_empty() && unmet.is_empty()) {
+            return Reply::VoteNo { failed }.with(Details::Failed(unmet));
         }
         // I14. After the checks: a transaction that fails them need not wait.
         let (queue, own) = (
             &self.lock_queue,
             self.lock_queue.ticket_of(prepare.transaction),
         );
-        if let Some(older) = queue.older_conflict(own, part.looked_at(), part.changed()) {
+        let older = queue.older_conflict(own, part.looked_at(), part.changed());
+        if let Some(older) = older.or_else(|| queue.older_predicate_conflict(own, predicates?)) {
             return Reply::Busy {
                 holder: older.attempt,
             };
         }
-        let reads = match self.results(part, self.version(self.counter + 1), 0) {
-            Ok(reads) => reads,
-            Err(refusal) => return Reply::Refused(refusal),
-        };
-        let first_version = self.vote_yes(prepare);
-        Reply::VoteYes {
-            reads,
-            first_version,
+        match self.yes_vote(part, extension, self.version(self.counter + 1)) {
+            Ok(vote) => {
+                self.hold(prepare, predicates);
+                vote
+            }
+            Err(refusal) => refusal,
         }
     }
 
-    /// Votes yes: locks the keys and returns the version of the first write. The keys must be free
-    /// and the checks must hold.
-    fn vote_yes(&mut self, prepare: &Prepare) -> Version {
-        let part = &prepare.part;
+    /// The yes vote with the results of a part, or the refusal of results that exceed a limit.
+    fn yes_vote(
+        &self,
+        part: &TransactionOps,
+        extension: Option<&Extension>,
+        first_version: Version,
+    ) -> Result<Reply, Reply> {
+        let reads = self
+            .results(part, first_version, 0)
+            .map_err(Reply::Refused)?;
+        let mut ranges = Vec::new();
+        if let Some(extension) = extension {
+            ranges = self.range_parts(extension, self.steady_time());
+            let sums: Vec<_> = ranges.iter().map(|range| range.sum).collect();
+            Self::check_range_limits(&extension.predicates, &sums, read_bytes(&reads))?;
+        }
+        let vote = Reply::VoteYes {
+            reads,
+            first_version,
+        };
+        Ok(vote.with(Details::Ranges(ranges)))
+    }
+
+    /// Locks the keys and ranges of a yes vote, and takes the versions of its writes. The keys must be free and the
+    /// checks must hold.
+    fn hold(&mut self, prepare: &Prepare, predicates: Option<&Predicates>) {
+        let extended = predicates.and_then(|all| self.with_range_deletes(&prepare.part, all));
+        let part = extended.as_ref().unwrap_or(&prepare.part);
         let keys = |keys: &mut dyn Iterator<Item = &Key>| keys.cloned().collect::<Vec<_>>();
+        let conditions = predicates.into_iter().flat_map(Predicates::keys);
         let acquired = self.locks.acquire(
             prepare.attempt,
-            &keys(&mut part.looked_at()),
+            &keys(&mut part.looked_at().chain(conditions)),
             &keys(&mut part.changed()),
         );
         debug_assert_eq!(acquired, Ok(()), "the keys are free");
+        if let Some(predicates) = predicates {
+            let ranges = predicates.ranges().cloned().collect();
+            self.locks.acquire_ranges(prepare.attempt, ranges);
+        }
         let first_version = self.version(self.counter + 1);
         self.counter += part.writes.len() as u64;
         self.log_writes(
@@ -104,9 +129,8 @@ impl Shard {
             voted_at: self.steady_time(),
             writes: part.writes.clone(),
             first_version,
-            bytes: prepared_bytes(part),
+            bytes: prepared_bytes(part) + predicates.map_or(0, predicate_lock_bytes),
         });
-        first_version
     }
 
     pub(super) fn finalize(&mut self, finalize: &Finalize) -> Reply {
@@ -153,26 +177,34 @@ impl Shard {
         &mut self,
         attempt: AttemptId,
         part: &TransactionOps,
+        predicates: Option<&Predicates>,
     ) -> Option<AttemptId> {
         self.locks
             .conflict(attempt, part.looked_at(), part.changed())
             .or_else(|| self.backup_lock().filter(|_| !part.writes.is_empty()))
             .or_else(|| self.expire(part.looked_at().chain(part.changed())))
+            .or_else(|| self.expire_for(attempt, predicates?))
+            .or_else(|| self.predicate_blocker(attempt, predicates?))
     }
 
     /// The reason why `request` has to wait, if there is one.
-    pub(super) fn blocker(&self, request: &LockRequest) -> Option<Blocker> {
+    pub(super) fn blocker(
+        &self,
+        request: &LockRequest,
+        predicates: Option<&Predicates>,
+    ) -> Option<Blocker> {
         let ticket = request.ticket;
         let shared = || request.keys_in(LockMode::Shared);
         let exclusive = || request.keys_in(LockMode::Exclusive);
         let holder = self.locks.conflict(ticket.attempt, shared(), exclusive());
         let holder = holder.or_else(|| exclusive().next().and(self.backup_lock()));
+        let holder = holder.or_else(|| self.predicate_blocker(ticket.attempt, predicates?));
         holder.map(Blocker::Holder).or_else(|| {
             // A request that takes no locks passes the queue.
             request.transaction?;
-            let older = self
-                .lock_queue
-                .older_conflict(Some(ticket), shared(), exclusive());
+            let (queue, own) = (&self.lock_queue, Some(ticket));
+            let older = queue.older_conflict(own, shared(), exclusive());
+            let older = older.or_else(|| queue.older_predicate_conflict(own, predicates?));
             older.map(Blocker::Waiter)
         })
     }

@@ -88,7 +88,18 @@ impl Shard {
             Query::BackupPage { attempt, after } => {
                 QueryReply::BackupPage(self.backup_page(*attempt, after.as_ref()))
             }
-            Query::Blocker(request) => QueryReply::Blocker(self.blocker(request)),
+            Query::Blocker(request) => QueryReply::Blocker(self.blocker(request, None)),
+            Query::PredicateBlocker(request, predicates) => {
+                QueryReply::Blocker(self.blocker(request, Some(predicates)))
+            }
+            Query::ObserveRanges { extension, now } => {
+                QueryReply::ObserveRanges(self.observe_ranges(extension, *now))
+            }
+            Query::ConfirmRanges {
+                covered,
+                since,
+                now,
+            } => QueryReply::Confirm(self.confirm_ranges(covered, *since, *now)),
             Query::LogEnd => QueryReply::LogEnd(log?.end(), self.attempts.writers().collect()),
             Query::Changes { after, bytes } => QueryReply::Changes(ChangePage {
                 records: fill_page(log?.after(*after)?.cloned(), *bytes, |record| {

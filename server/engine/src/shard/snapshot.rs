@@ -3,7 +3,8 @@
 //! ```text
 //! chunk      "trandb shard 2", items, checksum
 //! items      head, skipped time, locks, prepared attempts, finalized attempts, backup, change log,
-//!            lock queue, entries, outcomes, end: in this order, each kind sorted by key; a chunk has whole items, at least one
+//!            lock queue, locked ranges, reserved ranges, entries, outcomes, end: in this order, each kind
+//!            sorted by key; a chunk has whole items, at least one
 //! checksum   XXH3 (64 bits) of the items, 8 bytes, little-endian; its seed is the checksum of the
 //!            previous chunk, 0 for the first one
 //! ```
@@ -23,15 +24,17 @@
 use std::{collections::BTreeMap, hash::Hasher as _, io, iter, num::NonZeroU16, sync::Arc, vec};
 
 use serde::{Deserialize, Serialize};
-use trandb_common::{Key, TransactionId, Value};
+use trandb_common::{Key, KeyRange, TransactionId, Value};
 use twox_hash::XxHash3_64;
 
 use crate::{
-    AttemptId, ChangeRecord, LockRequest, LockTable, LogTime, Stamp, VersionedValue,
+    AttemptId, ChangeRecord, LockRequest, LockTable, LogTime, PartResults, Stamp, Ticket,
+    VersionedValue,
     attempts::Prepared,
     change_log::ChangeLog,
     entry::{Entry, entry_bytes},
     key_map::KeyMapBuilder,
+    lock_queue::ReservedRange,
     locks::Lock,
     outcomes::{Outcomes, Record},
     undo_log::SnapshotHandle,
@@ -80,6 +83,7 @@ pub struct SnapshotRestorer {
     /// Present once the head has arrived.
     shard: Option<Shard>,
     locks: BTreeMap<Key, Lock>,
+    range_locks: Vec<(AttemptId, Vec<KeyRange>)>,
     entries: KeyMapBuilder,
     /// The last entry that has arrived.
     last_key: Option<Key>,
@@ -113,6 +117,14 @@ enum Item {
     SkippedMs(u64),
     /// The change log records deadlines.
     LogsDeadlines,
+    RangeLocks(AttemptId, Vec<KeyRange>),
+    ReservedRanges(Ticket, Vec<ReservedRange>),
+    OutcomeWithResults(
+        TransactionId,
+        Box<Record>,
+        Option<Box<VersionedValue>>,
+        Arc<[PartResults]>,
+    ),
 }
 
 impl Item {
@@ -126,9 +138,10 @@ impl Item {
 
     fn outcome((transaction, record): (&TransactionId, &Record)) -> Self {
         let mut record = Box::new(record.clone());
-        match record.result.take() {
-            None => Self::Outcome(*transaction, record),
-            Some(result) => Self::OutcomeWithResult(*transaction, record, result),
+        match (record.result.take(), record.results.take()) {
+            (None, None) => Self::Outcome(*transaction, record),
+            (Some(result), None) => Self::OutcomeWithResult(*transaction, record, result),
+            (result, Some(all)) => Self::OutcomeWithResults(*transaction, record, result, all),
         }
     }
 }
@@ -195,7 +208,9 @@ impl Shard {
                 Item::Entry(key, ..) | Item::ExpiringEntry(key, ..) => {
                     snapshot.last_key = Some(key);
                 }
-                Item::Outcome(transaction, _) | Item::OutcomeWithResult(transaction, ..) => {
+                Item::Outcome(transaction, _)
+                | Item::OutcomeWithResult(transaction, ..)
+                | Item::OutcomeWithResults(transaction, ..) => {
                     snapshot.last_transaction = Some(transaction);
                 }
                 Item::End => snapshot.is_finished = true,
@@ -248,6 +263,10 @@ impl Shard {
         let queue = self.lock_queue.requests();
         let queue =
             queue.map(|(request, expires)| Item::LockRequest(Arc::clone(request), *expires));
+        let range_locks = self.locks.ranges().iter();
+        let range_locks = range_locks.map(|(attempt, all)| Item::RangeLocks(*attempt, all.clone()));
+        let reserved = self.lock_queue.ranges().iter();
+        let reserved = reserved.map(|(ticket, all)| Item::ReservedRanges(*ticket, all.clone()));
         iter::once(head)
             .chain(self.skipped_ms.map(Item::SkippedMs))
             .chain(locks)
@@ -256,6 +275,8 @@ impl Shard {
             .chain(self.backup.map(Item::Backup))
             .chain(changes)
             .chain(queue)
+            .chain(range_locks)
+            .chain(reserved)
     }
 }
 
@@ -336,6 +357,12 @@ impl SnapshotRestorer {
                 record.result = Some(result);
                 return self.apply_item(Item::Outcome(transaction, record));
             }
+            Item::OutcomeWithResults(transaction, mut record, result, results) => {
+                (record.result, record.results) = (result, Some(results));
+                return self.apply_item(Item::Outcome(transaction, record));
+            }
+            Item::RangeLocks(attempt, ranges) => self.range_locks.push((attempt, ranges)),
+            Item::ReservedRanges(ticket, ranges) => shard.lock_queue.insert_ranges(ticket, ranges),
             Item::ChangeLog { start, expires } => {
                 shard.change_log = Some(ChangeLog::new(start, expires));
             }
@@ -357,6 +384,9 @@ impl SnapshotRestorer {
             Item::End => {
                 let locks = std::mem::take(&mut self.locks);
                 shard.locks = LockTable::from_locks(locks).ok_or(malformed("locks"))?;
+                for (attempt, ranges) in self.range_locks.drain(..) {
+                    shard.locks.acquire_ranges(attempt, ranges);
+                }
                 shard.entries = std::mem::take(&mut self.entries).build(shard.epoch);
                 return Ok(self.shard.take());
             }

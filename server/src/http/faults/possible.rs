@@ -118,7 +118,7 @@ impl PossibleFaults {
     fn of_commit(head: CommitHead, body: &[u8], principal: &Principal) -> Option<Self> {
         let (transaction, _) = handlers::parse_body(head, body).ok()?;
         let operations = transaction.body.operations();
-        if principal.transaction_refusal(operations).is_some() {
+        if handlers::refusal(principal, &transaction.body).is_some() {
             return None;
         }
         let rival = Rival::of_transaction(operations, principal);

@@ -1,0 +1,217 @@
+//! Combines the parts of a range, of which each shard has one (I17).
+//!
+//! The version of a range is the sum of the 128-bit hashes of its keys with their versions. Versions are never
+//! reused (I10), so equal sums mean equal contents. That needs no history of deleted keys, and the shards add up
+//! their parts in any order. The hash resists accidents, not a client that may write the range anyway.
+//!
+//! A shard returns about twice its share of a page. The merged page ends at the first key after which any shard has
+//! withheld keys.
+
+use std::num::NonZeroU16;
+
+use serde::{Deserialize, Serialize};
+use trandb_common::{
+    Key, KeyRange, RangeVersion, Ttl, Version,
+    limits::{KEY_BYTES_MAX, RANGE_KEYS_MAX, VALUE_BYTES_MAX},
+    predicate::{Predicates, RangeRead, RangeTest},
+};
+use twox_hash::XxHash3_128;
+
+use crate::{FailedPredicate, VersionedValue};
+
+/// The size that a result has beside its key and value, in bytes.
+pub(crate) const ITEM_BYTES: u64 = 64;
+
+/// The size of the largest page, in bytes. Any one entry fits.
+const PAGE_BYTES_MAX: u64 = (VALUE_BYTES_MAX + KEY_BYTES_MAX) as u64 + ITEM_BYTES;
+
+/// The keys that a shard returns beyond twice its share of a page, so that small pages are full too.
+const PAGE_SLACK_KEYS: usize = 16;
+
+/// The figures of a range, in one shard or several.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct RangeSum {
+    /// The number of keys; for a page, of those that were returned.
+    pub count: u64,
+    /// The sum of the hashes. Only a check of the version computes it, up to [`RANGE_KEYS_MAX`] keys.
+    pub digest: u128,
+    /// The size of the entries that a read returns, in bytes.
+    pub bytes: u64,
+}
+
+impl RangeSum {
+    /// Adds the figures of another shard.
+    pub(crate) fn add(&mut self, other: Self) {
+        self.count += other.count;
+        self.digest = self.digest.wrapping_add(other.digest);
+        self.bytes += other.bytes;
+    }
+}
+
+/// A key that the read of a range returns.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct RangeRow {
+    /// The key.
+    pub key: Key,
+    /// Its value and version.
+    pub found: VersionedValue,
+    /// The time that it has left.
+    pub ttl: Option<Ttl>,
+}
+
+/// One shard's part of a range.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct RangePart {
+    /// The figures.
+    pub sum: RangeSum,
+    /// The entries of a read, in its order.
+    pub rows: Vec<RangeRow>,
+    /// Whether the shard has withheld further entries of a page.
+    pub has_more: bool,
+}
+
+/// The result of reading a range.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Page {
+    /// The entries, in the order of the read.
+    pub rows: Vec<RangeRow>,
+    /// Whether more keys may follow.
+    pub has_more: bool,
+    /// The range that has exactly these entries.
+    pub covered: KeyRange,
+    /// The version of that range.
+    pub version: Option<RangeVersion>,
+}
+
+/// The results of the ranges of a committed transaction.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub struct RangeResults {
+    /// The result of each read.
+    pub pages: Vec<Page>,
+    /// The number of keys that each deleted range had.
+    pub deleted: Vec<u64>,
+}
+
+pub(crate) fn entry_hash(key: &[u8], version: Version) -> u128 {
+    let mut bytes = [0; 32];
+    bytes[..16].copy_from_slice(&XxHash3_128::oneshot(key).to_le_bytes());
+    bytes[16..24].copy_from_slice(&version.epoch.to_le_bytes());
+    bytes[24..].copy_from_slice(&version.counter.to_le_bytes());
+    XxHash3_128::oneshot(&bytes)
+}
+
+pub(crate) fn row_bytes(key: &[u8], value: &[u8]) -> u64 {
+    ITEM_BYTES + (key.len() + value.len()) as u64
+}
+
+/// The most keys and bytes that one of `shards` returns for a page of `limit` keys.
+pub(crate) fn share_of_page(limit: usize, shards: NonZeroU16) -> (usize, u64) {
+    let keys = 2 * limit / usize::from(shards.get()) + PAGE_SLACK_KEYS;
+    let bytes = 2 * PAGE_BYTES_MAX / u64::from(shards.get());
+    (keys.min(limit), bytes.min(PAGE_BYTES_MAX))
+}
+
+/// Adds the parts of one shard to the `sums` of all ranges.
+pub(crate) fn add_parts(sums: &mut Vec<RangeSum>, parts: &[RangePart]) {
+    sums.resize(sums.len().max(parts.len()), RangeSum::default());
+    for (sum, part) in sums.iter_mut().zip(parts) {
+        sum.add(part.sum);
+    }
+}
+
+/// The checks of ranges that fail with these sums of all shards.
+pub(crate) fn failed_checks(predicates: &Predicates, sums: &[RangeSum]) -> Vec<FailedPredicate> {
+    let checks = predicates.range_checks.iter().zip(sums);
+    let failures = checks.filter_map(|(check, sum)| {
+        let has_digest =
+            needs_digest(check.test) && (1..=RANGE_KEYS_MAX as u64).contains(&sum.count);
+        let actual = has_digest.then(|| sum.digest.into());
+        (!check.test.holds(sum.count, actual)).then_some(FailedPredicate::Range {
+            at: check.at,
+            count: sum.count,
+            actual,
+        })
+    });
+    failures.collect()
+}
+
+pub(crate) fn needs_digest(test: RangeTest) -> bool {
+    matches!(test, RangeTest::Version(Some(_)))
+}
+
+/// The index of a range that is read or deleted whole, and has more than [`RANGE_KEYS_MAX`] keys.
+pub(crate) fn oversized(predicates: &Predicates, sums: &[RangeSum]) -> Option<usize> {
+    let checks = predicates.range_checks.iter().map(|_| false);
+    let reads = predicates
+        .range_reads
+        .iter()
+        .map(|read| read.limit.is_none());
+    let deletes = predicates.range_deletes.iter().map(|_| true);
+    let mut ranges = checks.chain(reads).chain(deletes).zip(sums);
+    ranges.position(|(is_whole, sum)| is_whole && sum.count > RANGE_KEYS_MAX as u64)
+}
+
+/// An upper bound of the size of all pages that result from these sums, in bytes.
+pub(crate) fn read_bytes(predicates: &Predicates, sums: &[RangeSum]) -> u64 {
+    let sums = sums.iter().skip(predicates.range_checks.len());
+    let bytes = |(read, sum): (&RangeRead, &RangeSum)| match read.limit {
+        Some(_) => sum.bytes.min(PAGE_BYTES_MAX),
+        None => sum.bytes,
+    };
+    predicates.range_reads.iter().zip(sums).map(bytes).sum()
+}
+
+/// Combines the parts of all shards.
+pub(crate) fn merge(predicates: &Predicates, shards: Vec<Vec<RangePart>>) -> RangeResults {
+    let checks = predicates.range_checks.len();
+    let mut shards: Vec<_> = shards
+        .into_iter()
+        .map(|parts| parts.into_iter().skip(checks))
+        .collect();
+    let mut next_range = || -> Vec<_> { shards.iter_mut().filter_map(Iterator::next).collect() };
+    let pages = predicates.range_reads.iter();
+    let pages = pages.map(|read| merge_page(read, next_range())).collect();
+    let count = |_| next_range().iter().map(|part| part.sum.count).sum();
+    let deleted = predicates.range_deletes.iter().map(count).collect();
+    RangeResults { pages, deleted }
+}
+
+fn merge_page(read: &RangeRead, parts: Vec<RangePart>) -> Page {
+    // Each row, and whether its shard has withheld keys after it.
+    let mut all = Vec::new();
+    for part in parts {
+        let last_of_more = part.has_more.then_some(part.rows.len());
+        let rows = part.rows.into_iter().zip(1..);
+        all.extend(rows.map(|(row, number)| (row, Some(number) == last_of_more)));
+    }
+    all.sort_by(|(one, _), (other, _)| match one.key.cmp(&other.key) {
+        order if read.reverse => order.reverse(),
+        order => order,
+    });
+    let (mut rows, mut bytes, mut has_more) = (Vec::with_capacity(all.len()), 0, false);
+    for (row, precedes_withheld) in all {
+        bytes += row_bytes(row.key.as_bytes(), row.found.value.as_bytes());
+        if read.limit.is_some() && bytes > PAGE_BYTES_MAX {
+            has_more = true;
+            break;
+        }
+        rows.push(row);
+        has_more = precedes_withheld || Some(rows.len()) == read.limit;
+        if has_more {
+            break;
+        }
+    }
+    let covered = match rows.last() {
+        Some(last) if has_more => read.range.up_to(&last.key, read.reverse),
+        _ => read.range.clone(),
+    };
+    let hashes = rows
+        .iter()
+        .map(|row| entry_hash(row.key.as_bytes(), row.found.version));
+    Page {
+        version: hashes.reduce(u128::wrapping_add).map(RangeVersion::from),
+        rows,
+        has_more,
+        covered,
+    }
+}

@@ -1,0 +1,276 @@
+//! A shard's part of the conditions and ranges of a transaction.
+//!
+//! A participant locks each range as shared, which keeps out inserts too (I17). The keys that a deletion finds
+//! become ordinary writes of the attempt, under exclusive locks. A key that is due is removed before the range is
+//! evaluated, so all replicas and all later readers agree that it is gone (I11).
+
+use std::collections::BTreeSet;
+
+use trandb_common::{
+    Key, KeyRange, Version,
+    limits::{RANGE_KEYS_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX},
+    predicate::{Predicates, RangeCheck, RangeRead},
+};
+
+use super::Shard;
+use crate::{
+    AttemptId, Details, Extension, FailedPredicate, LogTime, Mutation, RangeObservation, Refusal,
+    Reply, TransactionOps, Unsettled,
+    entry::Entry,
+    range::{self, RangePart, RangeRow, RangeSum, entry_hash, row_bytes},
+};
+
+impl Shard {
+    fn entries_in(&self, range: &KeyRange) -> impl DoubleEndedIterator<Item = Entry<'_>> {
+        self.entries.range(|key| range.locate(key))
+    }
+
+    fn count_in(&self, range: &KeyRange) -> usize {
+        self.entries.count(|key| range.locate(key))
+    }
+
+    /// The first keys of the ranges that are due at the steady time `now`, in byte order.
+    fn due_in<'a>(
+        &self,
+        ranges: &(impl Iterator<Item = &'a KeyRange> + Clone),
+        now: LogTime,
+    ) -> Vec<Key> {
+        if ranges.clone().next().is_none() {
+            return Vec::new();
+        }
+        let is_selected =
+            |entry: &Entry<'_>| ranges.clone().any(|range| range.locate(entry.key).is_eq());
+        let mut due: Vec<_> = self.entries.due(now).filter(is_selected).collect();
+        due.sort_unstable_by_key(|entry| entry.key);
+        let first = due.into_iter().take(TRANSACTION_OPERATIONS_MAX);
+        first.map(Entry::to_key).collect()
+    }
+
+    /// Removes the due keys of the conditions and ranges. Returns an attempt whose lock has kept one of them, or
+    /// `attempt` itself if there are too many for one command.
+    pub(super) fn expire_for(
+        &mut self,
+        attempt: AttemptId,
+        predicates: &Predicates,
+    ) -> Option<AttemptId> {
+        let due = self.due_in(&predicates.ranges(), self.steady_time());
+        let holder = self.expire(predicates.keys().chain(&due));
+        holder.or((due.len() == TRANSACTION_OPERATIONS_MAX).then_some(attempt))
+    }
+
+    /// The attempt whose locks keep `attempt` from evaluating `predicates`, or from deleting their keys.
+    pub(super) fn predicate_blocker(
+        &self,
+        attempt: AttemptId,
+        predicates: &Predicates,
+    ) -> Option<AttemptId> {
+        let deletion_blocker = |range: &KeyRange| {
+            let is_free = self.locks.is_empty() && self.backup_lock().is_none();
+            let keys = self
+                .entries_in(range)
+                .take(if is_free { 0 } else { RANGE_KEYS_MAX });
+            keys.map(Entry::to_key)
+                .find_map(|key| self.write_blocker(&key))
+        };
+        let mut deleted = predicates.range_deletes.iter();
+        (self.locks.conflict(attempt, predicates.keys(), []))
+            .or_else(|| {
+                predicates
+                    .ranges()
+                    .find_map(|range| self.locks.writer_in(range))
+            })
+            .or_else(|| deleted.find_map(|delete| deletion_blocker(&delete.range)))
+    }
+
+    pub(super) fn failed_conditions(&self, predicates: &Predicates) -> Vec<FailedPredicate> {
+        let failures = predicates.conditions.iter().filter_map(|condition| {
+            let entry = self.entries.get(&condition.key);
+            let holds = condition.test.holds(entry.map(|entry| entry.value));
+            (!holds).then(|| FailedPredicate::Condition {
+                at: condition.at,
+                actual: entry.map(|entry| self.version(entry.counter)),
+            })
+        });
+        failures.collect()
+    }
+
+    /// This shard's part of each range, whose keys must be neither due nor locked by a writer.
+    pub(super) fn range_parts(&self, extension: &Extension, now: LogTime) -> Vec<RangePart> {
+        let predicates = &extension.predicates;
+        let without_rows = |sum| RangePart {
+            sum,
+            ..RangePart::default()
+        };
+        let checks = predicates.range_checks.iter();
+        let checks = checks.map(|check| without_rows(self.sum_for_check(check)));
+        let mut room = TRANSACTION_BYTES_MAX as u64;
+        let reads = predicates.range_reads.iter().map(|read| {
+            let part = self.read_range(read, extension, now, room);
+            room = room.saturating_sub(part.sum.bytes);
+            part
+        });
+        let deletes = predicates.range_deletes.iter().map(|delete| {
+            without_rows(RangeSum {
+                count: self.count_in(&delete.range) as u64,
+                ..RangeSum::default()
+            })
+        });
+        checks.chain(reads).chain(deletes).collect()
+    }
+
+    fn sum_for_check(&self, check: &RangeCheck) -> RangeSum {
+        let count = self.count_in(&check.range);
+        let mut sum = RangeSum {
+            count: count as u64,
+            ..RangeSum::default()
+        };
+        if range::needs_digest(check.test) && count <= RANGE_KEYS_MAX {
+            let hash = |entry: Entry<'_>| entry_hash(entry.key, self.version(entry.counter));
+            let hashes = self.entries_in(&check.range).map(hash);
+            sum.digest = hashes.fold(0, u128::wrapping_add);
+        }
+        sum
+    }
+
+    /// Reads a range. A part that exceeds a limit of transactions, or `room` bytes, has only its figures.
+    fn read_range(
+        &self,
+        read: &RangeRead,
+        extension: &Extension,
+        now: LogTime,
+        room: u64,
+    ) -> RangePart {
+        let mut part = RangePart::default();
+        let (keys_max, bytes_max) = match read.limit {
+            Some(limit) => range::share_of_page(limit, extension.shards),
+            None => (RANGE_KEYS_MAX, u64::MAX),
+        };
+        let mut entries = self.entries_in(&read.range);
+        let mut taken = Vec::new();
+        while let Some(entry) = if read.reverse {
+            entries.next_back()
+        } else {
+            entries.next()
+        } {
+            let bytes = part.sum.bytes + row_bytes(entry.key, entry.value);
+            part.has_more = taken.len() == keys_max || (bytes > bytes_max && !taken.is_empty());
+            if part.has_more {
+                break;
+            }
+            part.sum.bytes = bytes;
+            taken.push(entry);
+        }
+        let is_oversized = part.has_more && read.limit.is_none();
+        part.sum.count = taken.len() as u64 + u64::from(is_oversized);
+        if !is_oversized && part.sum.bytes <= room {
+            let row = |entry: Entry<'_>| RangeRow {
+                key: entry.to_key(),
+                found: self.versioned(entry),
+                ttl: entry.deadline.and_then(|deadline| now.ttl_until(deadline)),
+            };
+            part.rows = taken.into_iter().map(row).collect();
+        }
+        part
+    }
+
+    /// Checks the limits on the ranges with these `sums`, beside `bytes` of other results.
+    pub(super) fn check_range_limits(
+        predicates: &Predicates,
+        sums: &[RangeSum],
+        bytes: u64,
+    ) -> Result<(), Reply> {
+        let bytes = bytes + range::read_bytes(predicates, sums);
+        let refusal = Reply::Refused(Refusal::TooMuchRead { bytes });
+        match range::oversized(predicates, sums) {
+            Some(index) => Err(refusal.with(Details::TooManyKeys(index))),
+            None if bytes > TRANSACTION_BYTES_MAX as u64 => Err(refusal),
+            None => Ok(()),
+        }
+    }
+
+    /// The writes of `part`, followed by a delete for each other key in a deleted range.
+    pub(super) fn with_range_deletes(
+        &self,
+        part: &TransactionOps,
+        predicates: &Predicates,
+    ) -> Option<TransactionOps> {
+        let deleted = predicates.range_deletes.iter();
+        let deleted = deleted.flat_map(|delete| self.entries_in(&delete.range));
+        let mut keys: BTreeSet<_> = deleted.map(Entry::to_key).collect();
+        keys.first()?;
+        for key in part.changed() {
+            keys.remove(key);
+        }
+        let mut extended = part.clone();
+        let deletes = keys.into_iter().map(|key| Mutation::Delete { key });
+        extended.writes.extend(deletes);
+        Some(extended)
+    }
+
+    /// The first round of an optimistic read, for its ranges.
+    pub(super) fn observe_ranges(
+        &self,
+        extension: &Extension,
+        now: LogTime,
+    ) -> Result<RangeObservation, Unsettled> {
+        let predicates = &extension.predicates;
+        let now = self.to_steady_time(now.max(self.clock));
+        let parts = self.range_parts(extension, now);
+        let mut covered: Vec<_> = predicates.ranges().cloned().collect();
+        let pages = covered.iter_mut().zip(&parts);
+        let pages = pages.skip(predicates.range_checks.len());
+        for (read, (range, part)) in predicates.range_reads.iter().zip(pages) {
+            if let Some(last) = part.rows.last().filter(|_| part.has_more) {
+                *range = range.up_to(&last.key, read.reverse);
+            }
+        }
+        self.check_ranges_settled(&covered.iter(), now)?;
+        let with_count = |range: KeyRange| (self.count_in(&range) as u64, range);
+        Ok(RangeObservation {
+            parts,
+            covered: covered.into_iter().map(with_count).collect(),
+            latest: self.version(self.counter),
+        })
+    }
+
+    /// Checks that the ranges have had their keys ever since the shard's latest version was `since`.
+    ///
+    /// A write shows in a newer version, and a delete in the count. A key that came and went shows in
+    /// `newest_removed`.
+    pub(super) fn confirm_ranges(
+        &self,
+        covered: &[(u64, KeyRange)],
+        since: Version,
+        now: LogTime,
+    ) -> Result<(), Unsettled> {
+        let now = self.to_steady_time(now.max(self.clock));
+        self.check_ranges_settled(&covered.iter().map(|(_, range)| range), now)?;
+        let is_unchanged = |(count, range): &(u64, KeyRange)| {
+            let mut entries = self.entries_in(range);
+            self.count_in(range) as u64 == *count
+                && *count <= RANGE_KEYS_MAX as u64
+                && entries.all(|entry| entry.counter <= since.counter)
+        };
+        let is_unchanged = since == self.version(self.counter)
+            || (since.epoch == self.epoch
+                && self.newest_removed <= since.counter
+                && covered.iter().all(is_unchanged));
+        is_unchanged.then_some(()).ok_or(Unsettled::Changed)
+    }
+
+    /// Checks that no key of the ranges is about to change, by a prepared write or by its expiry.
+    fn check_ranges_settled<'a>(
+        &self,
+        ranges: &(impl Iterator<Item = &'a KeyRange> + Clone),
+        now: LogTime,
+    ) -> Result<(), Unsettled> {
+        if ranges
+            .clone()
+            .any(|range| self.locks.writer_in(range).is_some())
+        {
+            return Err(Unsettled::Locked);
+        }
+        let due = self.due_in(ranges, now);
+        due.is_empty().then_some(()).ok_or(Unsettled::Due(due))
+    }
+}
