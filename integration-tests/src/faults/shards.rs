@@ -428,9 +428,9 @@ impl fmt::Display for CommandSummary<'_> {
             Command::LogChanges { .. } | Command::LogChangesAndDeadlines { .. } => {
                 f.write_str("log changes")
             }
-            Command::Stamped(_, command) | Command::Steady(_, command) => {
-                CommandSummary(command).fmt(f)
-            }
+            Command::Stamped(_, command)
+            | Command::Steady(_, command)
+            | Command::Extended(_, command) => CommandSummary(command).fmt(f),
             Command::Batch(batch) => write!(f, "batch of {} bytes", batch.bytes()),
             Command::Enqueue { request, .. } => write!(f, "enqueue {:?}", request.ticket),
             Command::Dequeue { ticket, .. } => write!(f, "dequeue {ticket:?}"),

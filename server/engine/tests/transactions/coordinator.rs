@@ -186,11 +186,15 @@ fn conflict_outranks_busy_and_lists_all_checks() {
     let failed = vec![failed_check("b@1"), failed_check("c@2")];
     assert_eq!(
         outcome(&effects),
-        Some(&TransactionOutcome::Conflict { failed })
+        Some(&TransactionOutcome::Conflict {
+            failed,
+            unmet: Vec::new()
+        })
     );
 
     let conflict = TransactionOutcome::Conflict {
         failed: vec![failed_check("b@1")],
+        unmet: Vec::new(),
     };
     for other in [Reply::Busy { holder: HOLDER }, yes()] {
         let mut running = start_on_three_shards();

@@ -5,8 +5,9 @@ use std::num::NonZeroU16;
 use proptest::prelude::*;
 use trandb_common::Key;
 use trandb_engine::{
-    Command, Condition, LogTime, Mutation, Observation, OptimisticRead, Query, QueryReply, Shard,
-    ShardId, SnapshotRestorer, TimedWrite, TransactionOutcome, Unsettled, route,
+    Command, Condition, LogTime, Mutation, Observation, OptimisticRead, Query, QueryReply,
+    RangeResults, Shard, ShardId, SnapshotRestorer, TimedWrite, TransactionOutcome, Unsettled,
+    route,
 };
 
 use super::{
@@ -52,7 +53,7 @@ impl Reader {
     }
 
     fn outcome(&self) -> Option<TransactionOutcome> {
-        let outcome = || self.read.outcome(self.observations.clone());
+        let outcome = || self.read.outcome(self.observations.clone(), Vec::new());
         self.queries.is_empty().then(outcome)
     }
 }
@@ -82,7 +83,7 @@ proptest! {
             }
             if let Some(outcome) = stepped.is_ok().then(|| reader.outcome()).flatten() {
                 let (versions, reads) = (Vec::new(), Some(expected.clone()));
-                prop_assert_eq!(outcome, TransactionOutcome::Committed { versions, reads });
+                prop_assert_eq!(outcome, TransactionOutcome::Committed { versions, reads, ranges: RangeResults::default() });
             }
             if stepped.is_err() || reader.queries.is_empty() {
                 reader = Reader::new(&text, config.shards);
@@ -196,7 +197,11 @@ fn due_key_is_neither_shown_nor_hidden() {
         now: deadline,
     });
     let (versions, reads) = (Vec::new(), Some(vec![None, None]));
-    let absent = TransactionOutcome::Committed { versions, reads };
+    let absent = TransactionOutcome::Committed {
+        versions,
+        reads,
+        ranges: RangeResults::default(),
+    };
     assert_eq!(
         read(&mut shards, NOW),
         Ok(absent),
@@ -215,5 +220,7 @@ fn failed_checks_of_all_shards_precede_the_limit_of_reads() {
     assert_eq!(read("a@0 b@0 c@0 d@0 y@1"), too_much(20_000_000));
     assert_eq!(read("a@0 b@0 c@0 d@0 e@0 y@1"), too_much(24_000_000));
     let conflict = read("a@0? b@0?2 y@1?7 a@0 b@0 c@0 d@0 e@0");
-    assert!(matches!(conflict, Ok(TransactionOutcome::Conflict { failed }) if failed.len() == 2));
+    assert!(
+        matches!(conflict, Ok(TransactionOutcome::Conflict { failed, .. }) if failed.len() == 2)
+    );
 }

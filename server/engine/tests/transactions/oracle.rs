@@ -394,7 +394,9 @@ impl Oracle {
             TransactionOutcome::Inapplicable { .. } => {
                 unreachable!("only puts and deletes are sent")
             }
-            TransactionOutcome::Committed { versions, reads } => {
+            TransactionOutcome::Committed {
+                versions, reads, ..
+            } => {
                 let operations = body.operations();
                 win.is_some_and(|win| {
                     let same_body =

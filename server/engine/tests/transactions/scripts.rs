@@ -392,7 +392,7 @@ impl ScriptRunner {
 
     fn reply(&self, reply: &Reply) -> String {
         match reply {
-            Reply::Updated(_) | Reply::Logging(_) | Reply::Batch(_) => {
+            Reply::Updated(_) | Reply::Logging(_) | Reply::Batch(_) | Reply::Detailed(..) => {
                 unreachable!("only puts and deletes are sent")
             }
             Reply::Written(version) => format!("written {version}"),
@@ -452,8 +452,12 @@ fn reads_text(reads: &[Option<VersionedValue>]) -> String {
 
 fn answer_text(answer: &TransactionOutcome) -> String {
     match answer {
-        TransactionOutcome::Inapplicable { .. } => unreachable!("only puts and deletes are sent"),
-        TransactionOutcome::Committed { versions, reads } => {
+        TransactionOutcome::Inapplicable { .. } | TransactionOutcome::TooManyKeys { .. } => {
+            unreachable!("only puts and deletes are sent")
+        }
+        TransactionOutcome::Committed {
+            versions, reads, ..
+        } => {
             let mut text = "committed".to_owned();
             for version in versions {
                 let _ = match version {
@@ -471,7 +475,7 @@ fn answer_text(answer: &TransactionOutcome) -> String {
             }
             text
         }
-        TransactionOutcome::Conflict { failed } => {
+        TransactionOutcome::Conflict { failed, .. } => {
             let mut text = "conflict".to_owned();
             for check in failed {
                 let version = |v: Option<_>| v.map_or("none".to_owned(), |v| format!("{v:?}"));

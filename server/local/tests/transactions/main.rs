@@ -280,6 +280,7 @@ async fn dropped_transaction_leaves_no_locks() {
             id: ID,
             versions: Vec::new(),
             reads: None,
+            ranges: trandb_engine::RangeResults::default(),
         });
         assert_matches_stored_state(&harness, &as_it_would_be, &about).await;
         harness.assert_all_resolved(&about).await;
@@ -448,7 +449,7 @@ async fn conflict_reports_every_failed_check() {
         .0
         .transact(transaction(checks, vec![], vec![put(&keys()[0], "new")]))
         .await;
-    let Err(Error::Conflict(failed)) = result else {
+    let Err(Error::Conflict(failed, _)) = result else {
         panic!("{result:?}");
     };
     let mut named: Vec<_> = failed.iter().map(|check| check.key.clone()).collect();
@@ -477,7 +478,7 @@ async fn abort_wins_over_a_delayed_commit() {
     let aborted = harness.0.abort_transaction(ID).await;
     assert_eq!(aborted, Ok(Status::NotCommitted));
     let result = running.await.expect("it ends");
-    assert_eq!(result, Err(Error::Conflict(Vec::new())));
+    assert_eq!(result, Err(Error::Conflict(Vec::new(), Vec::new())));
     harness.run_for_seconds(1).await;
     assert_matches_stored_state(&harness, &result, "aborted").await;
     harness.assert_all_resolved("aborted").await;

@@ -45,7 +45,7 @@ async fn undisturbed_read_sends_no_command() {
         ..transaction(keys().iter().map(absent).collect(), Vec::new(), Vec::new())
     };
     let conflict = harness.0.transact(check).await;
-    assert!(matches!(conflict, Err(Error::Conflict(failed)) if failed.len() == 1));
+    assert!(matches!(conflict, Err(Error::Conflict(failed, _)) if failed.len() == 1));
     assert_eq!(harness.faults().steps(), []);
 }
 
