@@ -11,6 +11,7 @@ mod conditions;
 mod keys;
 mod listing;
 mod many_keys;
+mod predicates;
 mod transactions;
 mod updates;
 mod values;
@@ -68,6 +69,7 @@ pub fn scripts() -> Vec<Script> {
     all.extend(transactions::scripts());
     all.extend(updates::scripts());
     all.extend(many_keys::scripts());
+    all.extend(predicates::scripts());
     all
 }
 

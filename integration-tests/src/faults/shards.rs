@@ -381,7 +381,7 @@ enum Loss {
 
 /// Returns the transaction attempt that a command belongs to.
 fn attempt_of(command: &Command) -> Option<AttemptId> {
-    match command {
+    match command.unstamped() {
         Command::Prepare(prepare) => Some(prepare.attempt),
         Command::Commit(commit) => Some(commit.attempt),
         Command::Finalize(finalize) => Some(finalize.attempt),

@@ -340,6 +340,38 @@ async fn updates_and_ranges_need_their_rights() {
     );
 }
 
+/// The token may read `users/`, write `inbox/`, and do both with `users/me/`.
+#[tokio::test]
+async fn conditions_and_ranges_reveal_only_readable_keys() {
+    let (_secrets, server) = start();
+    for (body, status) in [
+        (r#"{"checks":[{"key":"inbox/1","exists":false}]}"#, 200),
+        (r#"{"checks":[{"key":"inbox/1","at_most":5}]}"#, 403),
+        (r#"{"checks":[{"key":"inbox/1","text":""}]}"#, 403),
+        (r#"{"checks":[{"key":"users/1","at_most":5}]}"#, 200),
+        (r#"{"checks":[{"prefix":"users/","version":null}]}"#, 200),
+        (r#"{"checks":[{"prefix":"users","version":null}]}"#, 403),
+        (r#"{"checks":[{"prefix":"inbox/","count_at_most":1}]}"#, 403),
+        (r#"{"reads":[{"prefix":"users/"}]}"#, 200),
+        (r#"{"reads":[{"start":"users/"}]}"#, 403),
+        (r#"{"writes":[{"op":"delete","prefix":"users/"}]}"#, 403),
+        (r#"{"writes":[{"op":"delete","prefix":"inbox/"}]}"#, 403),
+        (r#"{"writes":[{"op":"delete","prefix":"users/me/"}]}"#, 200),
+    ] {
+        let request =
+            Request::post("/transactions", body).header("content-type", "application/json");
+        assert_eq!(send(&server, "app", request).await.status, status, "{body}");
+    }
+    for (prefix, status) in [("users/", 200), ("users", 403)] {
+        let request = Request::get(format!("/values?prefix={prefix}"));
+        assert_eq!(
+            send(&server, "app", request).await.status,
+            status,
+            "{prefix}"
+        );
+    }
+}
+
 #[tokio::test]
 async fn revoked_token_ends_its_watch() {
     let (secrets, server) = start();

@@ -8,6 +8,7 @@ mod error_codes;
 mod internal_state;
 mod metrics;
 mod openapi;
+mod predicates;
 mod ranges;
 mod schemathesis;
 mod versions;

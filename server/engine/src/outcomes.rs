@@ -223,6 +223,12 @@ impl Outcomes {
         self.bytes + bytes <= self.budget + reserve
     }
 
+    /// Whether `bytes` of results fit. They use only half of the budget, so that the outcomes themselves, which are
+    /// a promise, keep the other half.
+    pub(crate) fn has_room_for_results(&self, bytes: u64) -> bool {
+        self.bytes + bytes <= self.budget / 2
+    }
+
     /// The existing decision about `attempt`, if any (I1: the first decision stays). Keeps the
     /// record at least until `expires`.
     ///

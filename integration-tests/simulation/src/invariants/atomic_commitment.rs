@@ -32,10 +32,10 @@ impl AtomicCommitment {
         if let (Command::Finalize(finalize), Reply::Finalized) = (command, reply) {
             return self.check_finalized(finalize.attempt, finalize.decision);
         }
-        let Reply::Decided(decided) = reply else {
+        let Reply::Decided(decided) = reply.plain() else {
             return Ok(());
         };
-        let (transaction, attempt) = match command {
+        let (transaction, attempt) = match command.unstamped() {
             Command::Commit(commit) => (commit.transaction, Some(commit.attempt)),
             Command::Resolve(resolve) => match resolve.scope {
                 ResolveScope::Attempt { attempt, .. } => (resolve.transaction, Some(attempt)),

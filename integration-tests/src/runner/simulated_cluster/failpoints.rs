@@ -57,7 +57,7 @@ impl<S: Shards> Hook<S> for Failpoints {
         command: &Command,
         deadline: Instant,
     ) -> Result<Reply, ShardError> {
-        let (before, after) = match command {
+        let (before, after) = match command.unstamped() {
             Command::Prepare(_) => (None, Some(CommitStage::Prepared)),
             Command::Commit(commit) if !commit.participants.is_empty() => (
                 Some(CommitStage::BeforeCommit),

@@ -208,7 +208,7 @@ impl Shard {
         };
         let all: Arc<[_]> = others.iter().cloned().chain([own]).collect();
         let bytes = results_bytes(&all);
-        if bytes <= RETAINED_RESULT_BYTES_MAX && self.outcomes.has_room(bytes, Lifetime::Retained) {
+        if bytes <= RETAINED_RESULT_BYTES_MAX && self.outcomes.has_room_for_results(bytes) {
             self.outcomes.set_results(commit.transaction, all);
         }
     }
