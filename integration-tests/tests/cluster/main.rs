@@ -12,6 +12,7 @@ mod logs;
 mod memory;
 mod moves;
 mod placement;
+mod ranges;
 mod recovery;
 mod removed_nodes;
 mod restarts;

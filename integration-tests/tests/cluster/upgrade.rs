@@ -38,6 +38,9 @@ async fn release_holds(cluster: &mut ProcessCluster, writers: &BackgroundWriters
             let refusal = send_request(cluster.address(0), &request).await.problem();
             assert!(refusal.detail.contains("protocol version 4"), "{refusal:?}");
         }
+        let page = Request::get("/values?prefix=new");
+        let refusal = send_request(cluster.address(0), &page).await.problem();
+        assert!(refusal.detail.contains("protocol version 8"), "{refusal:?}");
         for request in [
             Request::get("/keys"),
             Request::put(format!("/keys/new{number}"), "").header("if-none-match", "\"other\""),

@@ -190,7 +190,16 @@ impl<N: Network> Router<N> {
         deadline: Instant,
     ) -> Result<ShardResponse, RequestError> {
         // A traced request travels alone, since its spans must be its own.
-        if request_batcher::may_share_batch(&operation) && !trandb_trace::is_recording() {
+        // A batch would hide a request that the cluster's protocol lacks.
+        let is_spoken = || {
+            operation
+                .added_in()
+                .is_none_or(|version| version <= self.protocol())
+        };
+        if request_batcher::may_share_batch(&operation)
+            && !trandb_trace::is_recording()
+            && is_spoken()
+        {
             return self.batcher.send(shard, operation, deadline).await;
         }
         // Boxed, so that a batched request does not reserve space for this future.
