@@ -2,7 +2,12 @@
 
 use std::num::NonZeroU16;
 
-use trandb_common::Version;
+use trandb_common::{
+    KeyRange, Version,
+    predicate::{
+        KeyCondition, Predicates, RangeCheck, RangeDelete, RangeRead, RangeTest, ValueTest,
+    },
+};
 use trandb_engine::{Check, Mutation, Transaction, TransactionOps, ValidTransaction};
 
 use super::{
@@ -11,15 +16,27 @@ use super::{
 };
 
 /// Parses a body: `x@0?1` checks for version 1, `x@0?` for absence, `x@0` reads, `x@0=v` puts,
-/// `x@0!` deletes.
+/// `x@0!` deletes, `x@0>1` checks for at least 1.
+///
+/// `x*` reads the range with the prefix `x`, `x*+9` its first 9 keys, and `x*-9` its last 9 keys. `x*?` checks that it
+/// is empty, `x*?2` that it has at most 2 keys, and `x*!` deletes it.
 pub(crate) fn body(text: &str, shards: NonZeroU16) -> ValidTransaction {
     let mut operations = TransactionOps::default();
+    let mut predicates = Predicates::default();
     for word in text.split_whitespace() {
         if let Some((name, text)) = word.split_once('=') {
             operations.writes.push(Mutation::Put {
                 key: key(name, shards),
                 value: value(text),
             });
+        } else if let Some((prefix, operation)) = word.split_once('*') {
+            add_range(&mut predicates, &operations, prefix, operation);
+        } else if let Some((name, least)) = word.split_once('>') {
+            let test = ValueTest::Between(least.parse().expect("a number"), i64::MAX);
+            let at = next_check(&predicates, &operations);
+            predicates
+                .conditions
+                .push(KeyCondition::new(at, key(name, shards), test));
         } else if let Some((name, counter)) = word.split_once('?') {
             let version = (!counter.is_empty()).then(|| Version {
                 epoch: EPOCH,
@@ -37,7 +54,41 @@ pub(crate) fn body(text: &str, shards: NonZeroU16) -> ValidTransaction {
             operations.reads.push(key(word, shards));
         }
     }
-    ValidTransaction::new(operations).expect("legal")
+    ValidTransaction::with_predicates(operations, predicates).expect("legal")
+}
+
+/// The index of the next check in the request.
+pub(crate) fn next_check(predicates: &Predicates, operations: &TransactionOps) -> usize {
+    operations.checks.len() + predicates.conditions.len() + predicates.range_checks.len()
+}
+
+fn add_range(
+    predicates: &mut Predicates,
+    operations: &TransactionOps,
+    prefix: &str,
+    operation: &str,
+) {
+    let range = KeyRange::prefix(prefix);
+    if operation == "!" {
+        let at = operations.writes.len() + predicates.range_deletes.len();
+        predicates.range_deletes.push(RangeDelete::new(at, range));
+    } else if let Some(most) = operation.strip_prefix('?') {
+        let test = most
+            .parse()
+            .map_or(RangeTest::Version(None), RangeTest::CountAtMost);
+        let at = next_check(predicates, operations);
+        predicates
+            .range_checks
+            .push(RangeCheck::new(at, range, test));
+    } else {
+        let limit = operation
+            .get(1..)
+            .map(|limit| limit.parse().expect("a number"));
+        let at = operations.reads.len() + predicates.range_reads.len();
+        predicates
+            .range_reads
+            .push(RangeRead::new(at, range, limit, operation.starts_with('-')));
+    }
 }
 
 /// Creates clients with these bodies. `initial` and `puts` contain words like `x@0=v`. The prefix

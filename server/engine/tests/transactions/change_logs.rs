@@ -15,6 +15,8 @@ use trandb_engine::{
     TransactionOutcome, Ttl, Update, ValidTransaction, route,
 };
 
+use super::{cases::body, keys::name};
+
 const SHARDS: NonZeroU16 = NonZeroU16::new(3).expect("not 0");
 
 /// A coordinator whose commands are applied one by one.
@@ -22,7 +24,10 @@ struct Running(Coordinator, VecDeque<Effect>);
 
 impl Running {
     fn start(id: usize, operations: TransactionOps) -> Self {
-        let body = ValidTransaction::new(operations).expect("legal");
+        Self::of_body(id, ValidTransaction::new(operations).expect("legal"))
+    }
+
+    fn of_body(id: usize, body: ValidTransaction) -> Self {
         let transaction = Transaction {
             id: TransactionId(id as u128),
             retain_outcome: true,
@@ -190,6 +195,38 @@ proptest! {
         committed.sort_unstable();
         prop_assert_eq!(sizes, committed);
     }
+}
+
+#[test]
+fn range_deletion_is_one_event() {
+    let mut shards = vec![Shard::new(1); 3];
+    let fill = body("a@0=1 b1@0=1 b2@1=1 b3@1=1 b4@2=1 c@2=1", SHARDS);
+    assert!(Running::of_body(1, fill).finish(&mut shards));
+    let ends = shards.iter_mut().map(|shard| {
+        let (expires, now) = (LogTime(1), LogTime(0));
+        let _ = shard.apply(&Command::LogChanges { expires, now });
+        shard.change_log_end().expect("a log")
+    });
+    let mut reader = Reader {
+        merger: ChangeMerger::new(Cursor(ends.collect())),
+        pages: Vec::new(),
+        events: Vec::new(),
+    };
+    for (id, text) in [(2, "b*! b3@1=2"), (3, "none*!"), (4, "b*!")] {
+        assert!(Running::of_body(id, body(text, SHARDS)).finish(&mut shards));
+    }
+    (0..100).for_each(|_| reader.step(&shards, 1_000));
+    let describe = |event: &Vec<KeyChange>| {
+        let word = |change: &KeyChange| match change {
+            KeyChange::Delete(key) => format!("{}!", name(key)),
+            change => format!("{}=", name(change.key())),
+        };
+        let mut words: Vec<_> = event.iter().map(word).collect();
+        words.sort();
+        words.join(" ")
+    };
+    let events: Vec<_> = reader.events.iter().map(describe).collect();
+    assert_eq!(events, ["b1@0! b2@1! b3@1= b4@2!", "b3@1!"]);
 }
 
 #[test]

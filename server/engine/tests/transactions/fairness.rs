@@ -106,7 +106,7 @@ impl World {
             Event::Begin => self.begin(client),
             Event::Deliver(shard, command, call) => {
                 let reply = self.shards[usize::from(shard.0)].apply(&command);
-                self.observe(shard, command, &reply);
+                self.observe(shard, command.unstamped().clone(), reply.plain());
                 if let Some(call) = call {
                     self.step(client, Input::Replied { call, reply });
                 }
@@ -228,7 +228,10 @@ impl World {
 
 /// Answers a waiter's query, and checks that it waits for no younger request: a cycle would need one.
 fn blocker(shard: &Shard, query: &Query) -> Option<Blocker> {
-    let (Query::Blocker(request), QueryReply::Blocker(blocker)) = (query, shard.query(query))
+    let (
+        Query::Blocker(request) | Query::PredicateBlocker(request, _),
+        QueryReply::Blocker(blocker),
+    ) = (query, shard.query(query))
     else {
         panic!("{query:?}");
     };
@@ -278,6 +281,27 @@ fn writer_passes_readers() {
     let readers = || (0..12).map(|n| words(n..n + 6, "")).collect();
     assert_none_starves(readers(), words(0..2, "=2"));
     assert_none_starves(readers(), words([3], "=2"));
+}
+
+#[test]
+fn range_passes_writers() {
+    for victim in ["k*", "k*!"] {
+        assert_none_starves(transfers(), victim.to_owned());
+    }
+}
+
+#[test]
+fn writer_passes_range_readers() {
+    let readers = || (0..12).map(|n| format!("home@{} k*", n % 6)).collect();
+    for victim in [words(0..2, "=2"), words([3], "=2")] {
+        assert_none_starves(readers(), victim);
+    }
+}
+
+#[test]
+fn range_deletion_passes_range_readers() {
+    let readers = (0..12).map(|n| format!("home@{} k*", n % 6)).collect();
+    assert_none_starves(readers, format!("k*! {}", words(0..2, "=2")));
 }
 
 /// Each one needs the keys of all others, in another order.

@@ -16,6 +16,7 @@ mod optimistic_reads;
 mod oracle;
 mod outcome_budget;
 mod random;
+mod ranges;
 mod resolver;
 mod scripts;
 mod simulation;

@@ -417,7 +417,9 @@ impl Oracle {
                             .is_none_or(|reads| found.as_ref() == Some(reads))
                 })
             }
-            TransactionOutcome::Conflict { .. } | TransactionOutcome::TooMuchRead { .. } => {
+            TransactionOutcome::Conflict { .. }
+            | TransactionOutcome::TooMuchRead { .. }
+            | TransactionOutcome::TooManyKeys { .. } => {
                 self.told_conflict.insert(transaction);
                 win.is_none()
             }
