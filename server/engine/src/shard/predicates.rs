@@ -4,10 +4,10 @@
 //! become ordinary writes of the attempt, under exclusive locks. A key that is due is removed before the range is
 //! evaluated, so all replicas and all later readers agree that it is gone (I11).
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use trandb_common::{
-    Key, KeyRange, Version,
+    Key, KeyRange, Ttl, Version,
     limits::{RANGE_KEYS_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX},
     predicate::{Predicates, RangeCheck, RangeRead},
 };
@@ -163,10 +163,15 @@ impl Shard {
         let is_oversized = part.has_more && read.limit.is_none();
         part.sum.count = taken.len() as u64 + u64::from(is_oversized);
         if !is_oversized && part.sum.bytes <= room {
+            // A repeated vote may find a key due that its lock has kept. Such a key still has an expiry.
+            let time_left = |deadline| {
+                now.ttl_until(deadline)
+                    .unwrap_or(Ttl::rounded_up(Duration::ZERO))
+            };
             let row = |entry: Entry<'_>| RangeRow {
                 key: entry.to_key(),
                 found: self.versioned(entry),
-                ttl: entry.deadline.and_then(|deadline| now.ttl_until(deadline)),
+                ttl: entry.deadline.map(time_left),
             };
             part.rows = taken.into_iter().map(row).collect();
         }

@@ -339,3 +339,16 @@ fn backup_lock_blocks_the_deletion_of_a_range() {
         assert_eq!(only_page(run(&mut world, "p*")).rows.len(), 2);
     }
 }
+
+#[test]
+fn repeated_vote_keeps_the_expiry_of_a_due_key() {
+    let mut world = World::new(2);
+    put(&mut world, "p@1", 1, Ttl::try_from(1).ok());
+    let vote = prepare(&mut world, "x@0=1 p*");
+    world.now.0 += 1_000;
+    put(&mut world, "q@1", 1, None);
+    world.run(vote);
+    world.settle();
+    let page = only_page(world.actors[0].outcome.clone().expect("an outcome"));
+    assert_eq!(page.rows[0].ttl.map(Ttl::seconds), Some(1));
+}
