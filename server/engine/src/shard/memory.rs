@@ -99,7 +99,7 @@ impl Shard {
             }
             Command::Prepare(prepare) if self.attempts.prepared(prepare.attempt).is_some() => 0,
             Command::Prepare(prepare) if !writes_values(&prepare.part) => {
-                let bytes = prepared_bytes(&prepare.part);
+                let bytes = Self::growth_max(command);
                 let has_room = self.attempts.bytes() + bytes <= limits::PREPARED_RESERVE_BYTES;
                 if has_room { 0 } else { bytes }
             }
@@ -111,7 +111,7 @@ impl Shard {
                     entries => entries + record_bytes(commit.participants.len()),
                 }
             }
-            command => Self::growth_max(command),
+            _ => Self::growth_max(command),
         }
     }
 

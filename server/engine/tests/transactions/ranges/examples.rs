@@ -352,3 +352,13 @@ fn repeated_vote_keeps_the_expiry_of_a_due_key() {
     let page = only_page(world.actors[0].outcome.clone().expect("an outcome"));
     assert_eq!(page.rows[0].ttl.map(Ttl::seconds), Some(1));
 }
+
+#[test]
+fn growth_includes_the_locks_of_conditions_and_ranges() {
+    let mut world = World::new(2);
+    world.start(world.parse("x@0=1 y@1=1 a@1>0 p*"));
+    let command = world.sent.values().next().expect("a prepare");
+    let growth = world.shards[1].growth(command);
+    let _ = world.shards[1].apply(command);
+    assert_eq!(growth, world.shards[1].bytes());
+}
