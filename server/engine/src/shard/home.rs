@@ -12,9 +12,9 @@ use std::sync::Arc;
 use trandb_common::{limits::RETAINED_RESULT_BYTES_MAX, mutation::INTEGER_BYTES_MAX};
 
 use crate::{
-    AttemptId, Commit, Details, Digest, Extension, FailedPredicate, FinalizedPart, Forget,
-    HomeDecision, LogTime, PartResults, PartVersions, Refusal, Reply, Resolve, ResolveScope,
-    TransactionId, TransactionStatus, UnfinalizedCommit, VersionedValue,
+    AttemptId, Commit, Details, Digest, Extension, FailedCheck, FailedPredicate, FinalizedPart,
+    Forget, HomeDecision, LogTime, PartResults, PartVersions, Refusal, Reply, Resolve,
+    ResolveScope, TransactionId, TransactionStatus, UnfinalizedCommit, VersionedValue,
     change_log::RecordKind,
     command::read_bytes,
     extension::results_bytes,
@@ -53,15 +53,47 @@ impl Shard {
             return self.expired();
         }
         let predicates = extension.map(|extension| &*extension.predicates);
+        let mut stale = Vec::new();
         if let Some(holder) = self.claim_keys(commit.attempt, &commit.part, predicates) {
-            return Reply::Busy { holder };
+            // Rivals for a range block each other's writes. Those that have lost need not wait to learn it.
+            stale = extension.map_or_else(Vec::new, |one| self.stale_ranges(one));
+            if stale.is_empty() {
+                return Reply::Busy { holder };
+            }
         }
         let bytes = record_bytes(commit.participants.len());
         let lifetime = Lifetime::of_outcome(commit.retain_outcome);
         if outcome == RecordOutcome::Yes && !self.outcomes.has_room(bytes, lifetime) {
             return Reply::Refused(Refusal::Overloaded);
         }
-        self.decide(commit, extension, outcome)
+        if stale.is_empty() {
+            self.decide(commit, extension, outcome)
+        } else {
+            self.conflict(commit, outcome, Vec::new(), stale)
+        }
+    }
+
+    /// Aborts the transaction because of failed checks.
+    ///
+    /// The abort is permanent: a client that was told "failed" must never see a retry succeed (I7).
+    fn conflict(
+        &mut self,
+        commit: &Commit,
+        outcome: RecordOutcome,
+        failed: Vec<FailedCheck>,
+        unmet: Vec<FailedPredicate>,
+    ) -> Reply {
+        if outcome == RecordOutcome::Yes {
+            self.outcomes.record_abort(
+                commit.transaction,
+                Some(commit.digest),
+                commit.retain_outcome,
+                self.to_steady_time(commit.expires),
+                self.steady_time(),
+            );
+        }
+        let aborted = Reply::Decided(Box::new(HomeDecision::Aborted { failed }));
+        aborted.with(Details::Failed(unmet))
     }
 
     /// The reply for an earlier decision, if there is one.
@@ -117,19 +149,7 @@ impl Shard {
             .map(|one| self.evaluate_predicates(one))
             .unwrap_or_default();
         if !(failed.is_empty() && unmet.is_empty()) {
-            // The abort is permanent: a client that was told "failed" must never see a retry
-            // succeed (I7).
-            if outcome == RecordOutcome::Yes {
-                self.outcomes.record_abort(
-                    commit.transaction,
-                    Some(commit.digest),
-                    commit.retain_outcome,
-                    self.to_steady_time(commit.expires),
-                    self.steady_time(),
-                );
-            }
-            let aborted = Reply::Decided(Box::new(HomeDecision::Aborted { failed }));
-            return aborted.with(Details::Failed(unmet));
+            return self.conflict(commit, outcome, failed, unmet);
         }
         let first_version = self.version(self.counter + 1);
         let reads = match self.results(part, first_version, commit.read_bytes) {

@@ -118,6 +118,24 @@ impl Shard {
         checks.chain(reads).chain(deletes).collect()
     }
 
+    /// The checks of ranges that fail in a `Commit`, whatever becomes of its other keys. There are none while a
+    /// checked range is about to change.
+    pub(super) fn stale_ranges(&self, extension: &Extension) -> Vec<FailedPredicate> {
+        let checks = extension.predicates.range_checks.iter();
+        let ranges = checks.clone().map(|check| &check.range);
+        if self
+            .check_ranges_settled(&ranges, self.steady_time())
+            .is_err()
+        {
+            return Vec::new();
+        }
+        let mut sums: Vec<_> = checks.map(|check| self.sum_for_check(check)).collect();
+        for (sum, others) in sums.iter_mut().zip(&extension.sums) {
+            sum.add(*others);
+        }
+        range::failed_checks(&extension.predicates, &sums)
+    }
+
     fn sum_for_check(&self, check: &RangeCheck) -> RangeSum {
         let count = self.count_in(&check.range);
         let mut sum = RangeSum {
