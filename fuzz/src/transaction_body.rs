@@ -1,9 +1,13 @@
 //! Arbitrary bodies of transactions: accepted ones mean the same in both formats.
 
+use serde::de::DeserializeOwned;
 use trandb_common::{
-    Key, TransactionOps, Value,
-    limits::{TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX},
-    wire::transaction::CommitRequest,
+    Key, Mutation, TransactionOps, Value,
+    limits::{
+        RANGE_KEYS_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX, TRANSACTION_RANGES_MAX,
+    },
+    predicate::Predicates,
+    wire::transaction::{CommitRequest, TransactionRequest},
 };
 
 /// The first byte selects the format. The rest is the body.
@@ -11,15 +15,18 @@ pub fn transaction_body(data: &[u8]) {
     let Some((format, body)) = data.split_first() else {
         return;
     };
-    let request = if format.is_multiple_of(2) {
-        serde_json::from_slice::<CommitRequest>(body).ok()
-    } else {
-        minicbor_serde::from_slice::<CommitRequest>(body).ok()
-    };
+    let is_json = format.is_multiple_of(2);
+    let request = parse::<TransactionRequest>(is_json, body);
+    // The type without conditions and ranges accepts a subset, with the same meaning.
+    if let Some(Ok(operations)) = parse::<CommitRequest>(is_json, body).map(|keys| keys.check()) {
+        let checked = request.as_ref().map(TransactionRequest::check);
+        assert_eq!(checked, Some(Ok((operations, Predicates::default()))));
+    }
     let Some(request) = request else { return };
-    let checked = request
-        .check()
-        .and_then(|body| body.validate().map(|()| body));
+    let checked = request.check().and_then(|(operations, predicates)| {
+        predicates.validate(&operations)?;
+        Ok((operations, predicates))
+    });
     let acknowledged = request.check_acknowledged();
     if let Ok(acknowledged) = &acknowledged {
         assert!(acknowledged.len() <= TRANSACTION_OPERATIONS_MAX);
@@ -33,9 +40,11 @@ pub fn transaction_body(data: &[u8]) {
         let place = error.place().map(|place| place.to_string());
         assert!(place.is_none_or(|place| error.to_string().starts_with(&place)));
     }
-    if let Ok(body) = &checked {
-        assert_is_legal(body);
-        assert_eq!(CommitRequest::new(None, body).check(), checked);
+    if let Ok((operations, predicates)) = &checked {
+        assert_is_legal(operations, predicates);
+        assert_ranges_are_legal(operations, predicates);
+        let again = TransactionRequest::new(None, operations, predicates);
+        assert_eq!(again.check(), checked);
     }
     // Excess elements are counted, but not stored.
     let lists = [
@@ -54,7 +63,7 @@ pub fn transaction_body(data: &[u8]) {
     let json = serde_json::to_vec(&request).expect("JSON");
     let cbor = minicbor_serde::to_vec(&request).expect("CBOR");
     for again in [
-        serde_json::from_slice::<CommitRequest>(&json).expect("its own JSON"),
+        serde_json::from_slice::<TransactionRequest>(&json).expect("its own JSON"),
         minicbor_serde::from_slice(&cbor).expect("its own CBOR"),
     ] {
         assert_eq!(again, request);
@@ -62,7 +71,33 @@ pub fn transaction_body(data: &[u8]) {
     }
 }
 
-fn assert_is_legal(operations: &TransactionOps) {
+fn parse<T: DeserializeOwned>(is_json: bool, body: &[u8]) -> Option<T> {
+    if is_json {
+        serde_json::from_slice(body).ok()
+    } else {
+        minicbor_serde::from_slice(body).ok()
+    }
+}
+
+fn assert_ranges_are_legal(operations: &TransactionOps, predicates: &Predicates) {
+    assert!(predicates.ranges().count() <= TRANSACTION_RANGES_MAX);
+    let mut limits = predicates.range_reads.iter().filter_map(|read| read.limit);
+    assert!(limits.all(|limit| (1..=RANGE_KEYS_MAX).contains(&limit)));
+    for (earlier_deletes, delete) in predicates.range_deletes.iter().enumerate() {
+        assert!(delete.range.bytes() > 0, "a deletion of all keys");
+        let (before, after) = operations.writes.split_at(delete.at - earlier_deletes);
+        let is_deleted = |write: &&Mutation| delete.range.contains(write.key());
+        assert_eq!(before.iter().find(is_deleted), None);
+        for write in after.iter().filter(is_deleted) {
+            assert!(matches!(
+                write,
+                Mutation::Put { .. } | Mutation::PutExpiring { .. }
+            ));
+        }
+    }
+}
+
+fn assert_is_legal(operations: &TransactionOps, predicates: &Predicates) {
     let keys = |keys: Vec<&str>| -> usize {
         let mut sorted = keys.clone();
         sorted.sort_unstable();
@@ -74,11 +109,11 @@ fn assert_is_legal(operations: &TransactionOps) {
         keys.iter().map(|key| key.len()).sum()
     };
     let count = operations.checks.len() + operations.reads.len() + operations.writes.len();
-    assert!((1..=TRANSACTION_OPERATIONS_MAX).contains(&count));
+    assert!((1..=TRANSACTION_OPERATIONS_MAX).contains(&(count + predicates.len())));
     let values = operations.writes.iter().filter_map(|write| write.value());
     let bytes = keys(operations.checks.iter().map(|c| c.key.as_str()).collect())
         + keys(operations.reads.iter().map(Key::as_str).collect())
         + keys(operations.writes.iter().map(|w| w.key().as_str()).collect())
         + values.map(Value::len).sum::<usize>();
-    assert!(bytes <= TRANSACTION_BYTES_MAX);
+    assert!(bytes + predicates.bytes() <= TRANSACTION_BYTES_MAX);
 }

@@ -460,9 +460,9 @@ impl Simulation {
 
     fn apply(&mut self, shard: ShardId, command: &Command) -> Reply {
         let reply = self.shards[usize::from(shard.0)].apply(command);
-        match &reply {
+        match reply.plain() {
             Reply::VoteNo { failed } => self.check_failed_checks(failed),
-            Reply::Decided(decided) => match (&**decided, command) {
+            Reply::Decided(decided) => match (&**decided, command.unstamped()) {
                 (HomeDecision::Aborted { failed }, _) => self.check_failed_checks(failed),
                 (
                     HomeDecision::Committed {
@@ -540,14 +540,18 @@ impl Simulation {
     }
 
     fn record_outcome(&mut self, client: usize, outcome: TransactionOutcome) {
-        if let TransactionOutcome::Committed { versions, reads } = &outcome {
+        if let TransactionOutcome::Committed {
+            versions, reads, ..
+        } = &outcome
+        {
             let asked = &self.clients[client].transaction;
             let mut commits = self.commits.iter();
             let commit = commits.find(|commit| self.clients[commit.client].transaction == *asked);
             let commit = commit.expect("it was committed");
             assert_eq!(*versions, commit.versions, "client {client}");
-            if let Some(reads) = reads {
-                assert_eq!(*reads, commit.reads, "client {client}");
+            // These results are small enough to be retained with every outcome.
+            if reads.is_some() || asked.retain_outcome {
+                assert_eq!(reads.as_ref(), Some(&commit.reads), "client {client}");
             }
         }
         let before = self.clients[client].outcome.replace(outcome);
@@ -580,8 +584,11 @@ impl Simulation {
                 .map(|commit| &self.clients[commit.client]);
             let transaction = &client.transaction;
             let won = match &client.outcome {
-                Some(TransactionOutcome::Inapplicable { .. }) => {
-                    unreachable!("only puts and deletes are sent")
+                Some(
+                    TransactionOutcome::Inapplicable { .. }
+                    | TransactionOutcome::TooManyKeys { .. },
+                ) => {
+                    unreachable!("only puts and deletes of keys are sent")
                 }
                 None | Some(TransactionOutcome::Unknown | TransactionOutcome::Committed { .. }) => {
                     continue;
