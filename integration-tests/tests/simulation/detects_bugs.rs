@@ -490,7 +490,11 @@ impl BugInjector {
         deadline: Instant,
     ) -> Result<Reply, ShardError> {
         let mut read = Vec::new();
-        match &mut command {
+        let plain_command = match &mut command {
+            Command::Extended(_, command) => &mut **command,
+            command => command,
+        };
+        match plain_command {
             Command::Prepare(prepare) => {
                 let part = Arc::make_mut(&mut prepare.part);
                 if !part.checks.is_empty() && self.triggers(Bug::CheckSkipped) {
@@ -521,7 +525,11 @@ impl BugInjector {
             _ => {}
         }
         let mut reply = self.local.execute(shard, &command, deadline).await?;
-        match &mut reply {
+        let plain_reply = match &mut reply {
+            Reply::Detailed(reply, _) => &mut **reply,
+            reply => reply,
+        };
+        match plain_reply {
             Reply::VoteYes { reads, .. } if !read.is_empty() => {
                 *reads = read
                     .iter()

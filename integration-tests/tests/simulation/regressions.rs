@@ -162,7 +162,7 @@ async fn aborted_transaction_releases_its_locks() {
     };
     let request = transaction_request(7, Duration::from_secs(1), operations);
     let response = database.transact(request).await;
-    assert!(matches!(response, Err(Error::Conflict(_))), "{response:?}");
+    assert!(matches!(response, Err(Error::Conflict(..))), "{response:?}");
     let written = database
         .put(other.clone(), Value::default(), Condition::default())
         .await;
