@@ -63,3 +63,7 @@ def test_crashed_host_is_deregistered(ecs: Stubber) -> None:
 def test_unregistered_host_ends_at_once(ecs: Stubber) -> None:
     ecs.add_response("list_container_instances", {"containerInstanceArns": []})
     hook.handle(EVENT, None)
+
+
+def test_crash_delays_the_repair_by_at_most_three_minutes() -> None:
+    assert hook.STOP_SECONDS <= 3 * 60

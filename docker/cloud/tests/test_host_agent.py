@@ -1,9 +1,10 @@
 """The host's agent when something fails. The rehearsal runs it against real nodes."""
 
 import json
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from pathlib import Path
-from unittest.mock import Mock
+from unittest.mock import Mock, call
 
 import pytest
 
@@ -125,3 +126,40 @@ def test_backup_is_taken_when_due_or_asked_for(flags: list[str], *, is_due: bool
     agent = Mock(is_backup_due=lambda: is_due)
     host_agent.main(agent, ["backup", *flags])
     assert agent.backup.call_count == backups
+
+
+@pytest.mark.parametrize(("hours", "is_due"), [(5, False), (6, True)])
+def test_backup_is_due_after_its_interval(host: Host, tmp_path: Path, hours: int, *, is_due: bool) -> None:
+    (tmp_path / (datetime.now(UTC) - timedelta(hours=hours)).strftime(host_agent.BACKUP_NAME)).touch()
+    assert host.is_backup_due() == is_due
+
+
+def test_new_host_gets_volume_and_secrets() -> None:
+    agent = Mock()
+    host_agent.main(agent, ["prepare"])
+    assert agent.mock_calls == [call.attach(), call.mount(), call.fetch_secrets()]
+
+
+def test_file_system_follows_its_volume(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+    run = Mock()
+    monkeypatch.setattr(host_agent, "run", run)
+    monkeypatch.setattr(Path, "is_mount", lambda path: path == Path(host.data_directory).parent)
+    host_agent.main(host, ["refresh"])
+    run.assert_called_once_with("resize2fs", host.device.resolve())
+
+
+def test_secrets_are_renewed_although_growth_fails() -> None:
+    agent = Mock(grow=Mock(side_effect=HostError))
+    with pytest.raises(HostError):
+        host_agent.main(agent, ["refresh"])
+    agent.fetch_secrets.assert_called_once_with()
+
+
+def test_command_runs_in_the_container(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+    execute = Mock()
+    monkeypatch.setattr(host_agent, "run", lambda *_: "container")
+    monkeypatch.setattr("os.execvp", execute)
+    host_agent.main(host, ["trandb", "restore", "-"])
+    # Without `--interactive` a restore would get no input.
+    options = ["--interactive", "--env=TRANDB_ENDPOINT=http://n1.trandb.internal:8080"]
+    execute.assert_called_once_with("docker", ["docker", "exec", *options, "container", "/trandb", "restore", "-"])

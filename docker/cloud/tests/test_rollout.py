@@ -1,14 +1,15 @@
 """The steps of a deployment. Botocore's stubs check each call against the model of its service."""
 
 import json
+import re
 from unittest.mock import Mock
 
 import boto3
 import pytest
-from botocore.stub import Stubber
+from botocore.stub import ANY, Stubber
 
 from runtime.rollout import steps
-from stack.rollout import STEP_MINUTES
+from stack.rollout import COMMANDS, STEP_MINUTES
 
 INSTANCE = "i-0123456789abcdef0"
 READY = {"Host": "n1", "WaitOn": ["Update"]}
@@ -128,3 +129,18 @@ def test_only_failed_creation_loses_protection(aws: dict[str, Stubber]) -> None:
     aws["cloudformation"].add_client_error("describe_stacks", "AccessDenied")
     for _ in range(3):
         assert send("Delete", "Fixed", {}, PhysicalResourceId="{}")["Status"] == "SUCCESS"
+
+
+@pytest.mark.parametrize(
+    ("kind", "arguments"), [("Ready", "status"), ("Members", "cluster shrink --wait 1m --keep n1,n2")]
+)
+def test_step_runs_its_command_on_its_host(aws: dict[str, Stubber], kind: str, arguments: str) -> None:
+    filters = [{"Name": "instance-state-name", "Values": ["running"]}, {"Name": "tag:tag", "Values": ["n1"]}]
+    found = {"Reservations": [{"Instances": [{"InstanceId": INSTANCE}]}]}
+    aws["ec2"].add_response("describe_instances", found, {"Filters": filters})
+    command = {"InstanceIds": [INSTANCE], "DocumentName": "document", "Parameters": {"arguments": [arguments]}}
+    aws["ssm"].add_response("send_command", {"Command": {"CommandId": "0" * 36}}, command | {"TimeoutSeconds": ANY})
+    aws["ssm"].add_response("get_command_invocation", {"Status": "Success"})
+    before = {"Names": ["n1", "n2", "n3"]}
+    assert send("Update", kind, READY | {"Names": ["n1", "n2"]}, OldResourceProperties=before)["Status"] == "SUCCESS"
+    assert re.match(COMMANDS, arguments)
