@@ -3,62 +3,62 @@ rule_files: [alerts.yaml]
 tests:
   - interval: 1m
     input_series:
-      - {series: 'up{job="trandb",instance="n1"}', values: '0x30'}
-      - {series: 'up{job="trandb",instance="n2"}', values: '1x30'}
+      - {series: 'up{job="trandb-eu",instance="n1"}', values: '0x30'}
+      - {series: 'up{job="trandb-eu",instance="n2"}', values: '1x30'}
       - {series: 'up{job="other"}', values: '0x30'}
     alert_rule_test:
       - {alertname: TranDBNodeDown, eval_time: 0m, exp_alerts: []}
       - alertname: TranDBNodeDown
         eval_time: 1m
         exp_alerts:
-          - exp_labels: {severity: warning, job: "trandb", instance: "n1"}
+          - exp_labels: {severity: warning, job: "trandb-eu", instance: "n1"}
             exp_annotations:
               summary: "n1 does not respond to Prometheus."
               description: "Start the node again, or check its address, token and certificate."
 
   - interval: 1m
     input_series:
-      - {series: 'up{namespace="gone",job="trandb",instance="n1"}', values: '1 stale'}
-      - {series: 'up{namespace="down",job="trandb",instance="n1"}', values: '1 0x29'}
-      - {series: 'up{namespace="well",job="trandb",instance="n1"}', values: '1 stale'}
-      - {series: 'up{namespace="well",job="trandb",instance="n2"}', values: '1x30'}
+      - {series: 'up{namespace="gone",job="trandb-eu",instance="n1"}', values: '1 stale'}
+      - {series: 'up{namespace="down",job="trandb-eu",instance="n1"}', values: '1 0x29'}
+      - {series: 'up{namespace="well",job="trandb-eu",instance="n1"}', values: '1 stale'}
+      - {series: 'up{namespace="well",job="trandb-eu",instance="n2"}', values: '1x30'}
       - {series: 'up{job="other"}', values: '1 stale'}
     alert_rule_test:
       - {alertname: TranDBAllNodesDown, eval_time: 2m, exp_alerts: []}
       - alertname: TranDBAllNodesDown
         eval_time: 3m
         exp_alerts:
-          - exp_labels: {severity: critical, namespace: "gone", job: "trandb"}
+          - exp_labels: {severity: critical, namespace: "gone", job: "trandb-eu"}
             exp_annotations: &all-nodes-down
-              summary: "No node of trandb responds to Prometheus."
+              summary: "No node of trandb-eu responds to Prometheus."
               description: "Start the nodes. If the job has no targets, this alert ends after a day."
-          - exp_labels: {severity: critical, namespace: "down", job: "trandb"}
+          - exp_labels: {severity: critical, namespace: "down", job: "trandb-eu"}
             exp_annotations: *all-nodes-down
 
   - interval: 1m
     input_series:
-      - {series: 'up{job="trandb",instance="n1"}', values: '1 stale'}
+      - {series: 'up{job="trandb-eu",instance="n1"}', values: '1 stale'}
     alert_rule_test:
       - alertname: TranDBAllNodesDown
         eval_time: 23h59m
         exp_alerts:
-          - exp_labels: {severity: critical, job: "trandb"}
+          - exp_labels: {severity: critical, job: "trandb-eu"}
             exp_annotations: *all-nodes-down
       - {alertname: TranDBAllNodesDown, eval_time: 24h1m, exp_alerts: []}
 
   - interval: 1m
     input_series:
-      - {series: 'trandb_cluster_members{job="trandb",instance="n1",state="silent"}', values: '1 0x29'}
-      - {series: 'trandb_cluster_members{job="trandb",instance="n2",state="silent"}', values: '0x30'}
-      - {series: 'trandb_cluster_members{job="trandb",instance="n1",state="dead"}', values: '0 1x29'}
-      - {series: 'trandb_cluster_members{job="trandb",instance="n2",state="dead"}', values: '0x30'}
+      - {series: 'trandb_cluster_members{namespace="a",job="trandb",instance="n1",state="silent"}', values: '1 0x29'}
+      - {series: 'trandb_cluster_members{namespace="a",job="trandb",instance="n2",state="silent"}', values: '0x30'}
+      - {series: 'trandb_cluster_members{namespace="a",job="trandb",instance="n1",state="dead"}', values: '0 1x29'}
+      - {series: 'trandb_cluster_members{namespace="a",job="trandb",instance="n2",state="dead"}', values: '0x30'}
       - {series: 'trandb_cluster_members{job="trandb2",state="up"}', values: '3x30'}
     alert_rule_test:
       - {alertname: TranDBMemberDown, eval_time: 1m, exp_alerts: []}
       - alertname: TranDBMemberDown
         eval_time: 2m
         exp_alerts:
-          - exp_labels: {severity: warning, job: "trandb"}
+          - exp_labels: {severity: warning, namespace: "a", job: "trandb"}
             exp_annotations:
               summary: "The cluster has no contact with a member."
               description: "Find it with `trandb doctor`. Start it again, or remove it."
@@ -96,97 +96,113 @@ tests:
 
   - interval: 1m
     input_series:
-      - {series: 'trandb_shard_reads_total{job="trandb",instance="n1",shard="0"}', values: '0x30'}
-      - {series: 'trandb_shard_reads_total{job="trandb",instance="n1",shard="1"}', values: '0x30'}
-      - {series: 'trandb_shard_keys{job="trandb",instance="n2",shard="1"}', values: '0x30'}
+      - {series: 'trandb_shard_reads_total{namespace="a",job="trandb",instance="n1",shard="0"}', values: '0x30'}
+      - {series: 'trandb_shard_reads_total{namespace="a",job="trandb",instance="n1",shard="1"}', values: '0x30'}
+      - {series: 'trandb_shard_keys{namespace="a",job="trandb",instance="n2",shard="1"}', values: '0x30'}
     alert_rule_test:
       - {alertname: TranDBShardMissing, eval_time: 0m, exp_alerts: []}
       - alertname: TranDBShardMissing
         eval_time: 1m
         exp_alerts:
-          - exp_labels: {severity: critical, job: "trandb", shard: "0"}
+          - exp_labels: {severity: critical, namespace: "a", job: "trandb", shard: "0"}
             exp_annotations:
               summary: "No responding node holds shard 0."
               description: "Start the missing nodes. If their data is lost, see docs/operating/recovery.md."
 
   - interval: 1m
     input_series:
-      - {series: 'trandb_group_diverged{job="trandb",instance="n1",group="0"}', values: '1x30'}
-      - {series: 'trandb_group_diverged{job="trandb",instance="n2",group="0"}', values: '0x30'}
-      - {series: 'trandb_group_diverged{job="trandb",instance="n1",group="1"}', values: '0x30'}
-      - {series: 'trandb_group_diverged{job="trandb",instance="n2",group="1"}', values: '0x30'}
+      - {series: 'trandb_group_diverged{namespace="a",job="trandb",instance="n1",group="0"}', values: '1x30'}
+      - {series: 'trandb_group_diverged{namespace="a",job="trandb",instance="n2",group="0"}', values: '0x30'}
+      - {series: 'trandb_group_diverged{namespace="a",job="trandb",instance="n1",group="1"}', values: '0x30'}
+      - {series: 'trandb_group_diverged{namespace="a",job="trandb",instance="n2",group="1"}', values: '0x30'}
     alert_rule_test:
       - {alertname: TranDBReplicasDiffer, eval_time: 0m, exp_alerts: []}
       - alertname: TranDBReplicasDiffer
         eval_time: 1m
         exp_alerts:
-          - exp_labels: {severity: critical, job: "trandb", group: "0"}
+          - exp_labels: {severity: critical, namespace: "a", job: "trandb", group: "0"}
             exp_annotations:
               summary: "The replicas of shard 0 differ."
               description: "This is a defect. Report it with `trandb doctor --bundle`."
 
   - interval: 1m
     input_series:
-      - {series: 'trandb_group_follower_lag_entries{job="trandb",instance="n1",group="0"}', values: '10001x30'}
-      - {series: 'trandb_group_follower_lag_entries{job="trandb",instance="n2",group="0"}', values: '0x30'}
-      - {series: 'trandb_group_lag_entries{job="trandb",instance="n1",group="1"}', values: '10000x30'}
-      - {series: 'trandb_group_lag_entries{job="trandb",instance="n2",group="1"}', values: '0x30'}
+      - {series: 'trandb_group_follower_lag_entries{namespace="a",job="trandb",instance="n1",group="0"}', values: '10001x30'}
+      - {series: 'trandb_group_follower_lag_entries{namespace="a",job="trandb",instance="n2",group="0"}', values: '0x30'}
+      - {series: 'trandb_group_lag_entries{namespace="a",job="trandb",instance="n1",group="1"}', values: '10000x30'}
+      - {series: 'trandb_group_lag_entries{namespace="a",job="trandb",instance="n2",group="1"}', values: '0x30'}
+      - {series: 'trandb_group_lag_entries{namespace="a",job="trandb",instance="n1",group="2"}', values: '10001x30'}
     alert_rule_test:
       - {alertname: TranDBReplicaLags, eval_time: 4m, exp_alerts: []}
       - alertname: TranDBReplicaLags
         eval_time: 5m
         exp_alerts:
-          - exp_labels: {severity: warning, job: "trandb", group: "0"}
+          - exp_labels: {severity: warning, namespace: "a", job: "trandb", group: "0"}
             exp_annotations:
               summary: "A replica of group 0 is far behind."
+              description: "Find its node with `trandb doctor`. Check its disk, CPU and network."
+          - exp_labels: {severity: warning, namespace: "a", job: "trandb", group: "2"}
+            exp_annotations:
+              summary: "A replica of group 2 is far behind."
               description: "Find its node with `trandb doctor`. Check its disk, CPU and network."
 
   - interval: 1m
     input_series:
-      - {series: 'trandb_group_epoch{job="trandb",instance="n1",group="0"}', values: '1 2x29'}
-      - {series: 'trandb_group_epoch{job="trandb",instance="n2",group="0"}', values: '1x30'}
-      - {series: 'trandb_group_epoch{job="trandb",instance="n1",group="1"}', values: '2x30'}
-      - {series: 'trandb_group_epoch{job="trandb",instance="n2",group="1"}', values: '1 2x29'}
+      - {series: 'trandb_group_epoch{namespace="a",job="trandb",instance="n1",group="0"}', values: '1 2x69'}
+      - {series: 'trandb_group_epoch{namespace="a",job="trandb",instance="n2",group="0"}', values: '1x70'}
+      - {series: 'trandb_group_epoch{namespace="a",job="trandb",instance="n1",group="1"}', values: '2x70'}
+      - {series: 'trandb_group_epoch{namespace="a",job="trandb",instance="n2",group="1"}', values: '1 2x69'}
     alert_rule_test:
       - {alertname: TranDBShardRecovered, eval_time: 0m, exp_alerts: []}
       - alertname: TranDBShardRecovered
         eval_time: 1m
         exp_alerts:
-          - exp_labels: {severity: warning, job: "trandb", group: "0"}
-            exp_annotations:
+          - exp_labels: {severity: warning, namespace: "a", job: "trandb", group: "0"}
+            exp_annotations: &recovered
               summary: "Group 0 was recovered and may have lost writes."
               description: "See docs/operating/recovery.md for the consequences."
+      - alertname: TranDBShardRecovered
+        eval_time: 59m
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: "a", job: "trandb", group: "0"}
+            exp_annotations: *recovered
+      - {alertname: TranDBShardRecovered, eval_time: 61m, exp_alerts: []}
 
   - interval: 1m
     input_series:
-      - {series: 'trandb_shard_transactions_in_doubt{job="trandb",instance="n1",shard="0"}', values: '1x30'}
-      - {series: 'trandb_shard_transactions_in_doubt{job="trandb",instance="n2",shard="0"}', values: '0x30'}
-      - {series: 'trandb_shard_transactions_in_doubt{job="trandb",instance="n1",shard="1"}', values: '1 0x29'}
-      - {series: 'trandb_shard_transactions_in_doubt{job="trandb",instance="n2",shard="1"}', values: '0x30'}
+      - {series: 'trandb_shard_transactions_in_doubt{namespace="a",job="trandb",instance="n1",shard="0"}', values: '1x30'}
+      - {series: 'trandb_shard_transactions_in_doubt{namespace="a",job="trandb",instance="n2",shard="0"}', values: '0x30'}
+      - {series: 'trandb_shard_transactions_in_doubt{namespace="a",job="trandb",instance="n1",shard="1"}', values: '1 0x29'}
+      - {series: 'trandb_shard_transactions_in_doubt{namespace="a",job="trandb",instance="n2",shard="1"}', values: '0x30'}
     alert_rule_test:
       - {alertname: TranDBTransactionsInDoubt, eval_time: 0m, exp_alerts: []}
       - alertname: TranDBTransactionsInDoubt
         eval_time: 1m
         exp_alerts:
-          - exp_labels: {severity: critical, job: "trandb", shard: "0"}
+          - exp_labels: {severity: critical, namespace: "a", job: "trandb", shard: "0"}
             exp_annotations:
               summary: "Undecided transactions lock keys of shard 0."
               description: "Restore the shard that they wait for. `trandb doctor` names it."
 
   - interval: 1m
     input_series:
-      - {series: 'trandb_requests_total{job="trandb",instance="n1",route="/keys/{key}",status="503",error="overloaded"}', values: '0+9x30'}
-      - {series: 'trandb_requests_total{job="trandb",instance="n1",route="/keys/{key}",status="404",error="key_not_found"}', values: '0+9x30'}
-      - {series: 'trandb_requests_total{job="trandb",instance="n1",route="/readyz",status="503",error="not_ready"}', values: '0+9x30'}
-      - {series: 'trandb_requests_total{job="trandb",instance="n1",route="/transactions",status="503",error="lock_timeout"}', values: '0 9x29'}
+      - {series: 'trandb_requests_total{namespace="a",job="trandb",instance="n1",route="/keys/{key}",status="503",error="overloaded"}', values: '0+9x30'}
+      - {series: 'trandb_requests_total{namespace="a",job="trandb",instance="n1",route="/keys/{key}",status="404",error="key_not_found"}', values: '0+9x30'}
+      - {series: 'trandb_requests_total{namespace="a",job="trandb",instance="n1",route="/readyz",status="503",error="not_ready"}', values: '0+9x30'}
+      - {series: 'trandb_requests_total{namespace="a",job="trandb",instance="n1",route="/transactions",status="503",error="lock_timeout"}', values: '0 9x29'}
+      - {series: 'trandb_requests_total{namespace="a",job="trandb",instance="n1",route="/transactions",status="507",error="memory_full"}', values: '0+9x30'}
     alert_rule_test:
       - {alertname: TranDBRequestsFail, eval_time: 5m, exp_alerts: []}
       - alertname: TranDBRequestsFail
         eval_time: 6m
         exp_alerts:
-          - exp_labels: {severity: critical, job: "trandb", error: "overloaded"}
+          - exp_labels: {severity: critical, namespace: "a", job: "trandb", error: "overloaded"}
             exp_annotations:
               summary: "Requests fail with overloaded."
+              description: "Run `trandb doctor`. docs/reference/api.md explains the error."
+          - exp_labels: {severity: critical, namespace: "a", job: "trandb", error: "memory_full"}
+            exp_annotations:
+              summary: "Requests fail with memory_full."
               description: "Run `trandb doctor`. docs/reference/api.md explains the error."
 
   - interval: 1m
@@ -251,11 +267,11 @@ tests:
 
   - interval: 1m
     input_series:
-      - {series: 'trandb_backup_last_success_timestamp_seconds{job="trandb",instance="n1"}', values: '600x60'}
-      - {series: 'trandb_backup_interval_seconds{job="trandb",instance="n1"}', values: '600x60'}
-      - {series: 'trandb_backup_last_success_timestamp_seconds{job="trandb",instance="n2"}', values: '0x60'}
-      - {series: 'trandb_backup_interval_seconds{job="trandb",instance="n2"}', values: '0x60'}
-      - {series: 'trandb_shard_keys{job="trandb",instance="n1"}', values: '1x60'}
+      - {series: 'trandb_backup_last_success_timestamp_seconds{namespace="a",job="trandb",instance="n1"}', values: '600x60'}
+      - {series: 'trandb_backup_interval_seconds{namespace="a",job="trandb",instance="n1"}', values: '600x60'}
+      - {series: 'trandb_backup_last_success_timestamp_seconds{namespace="a",job="trandb",instance="n2"}', values: '0x60'}
+      - {series: 'trandb_backup_interval_seconds{namespace="a",job="trandb",instance="n2"}', values: '0x60'}
+      - {series: 'trandb_shard_keys{namespace="a",job="trandb",instance="n1"}', values: '1x60'}
       - {series: 'trandb_backup_last_success_timestamp_seconds{job="trandb-other-node",instance="n1"}', values: '0x60'}
       - {series: 'trandb_backup_interval_seconds{job="trandb-other-node",instance="n1"}', values: '600x60'}
       - {series: 'trandb_backup_last_success_timestamp_seconds{job="trandb-other-node",instance="n2"}', values: '0+60x60'}
@@ -272,7 +288,7 @@ tests:
       - alertname: TranDBBackupOverdue
         eval_time: 41m
         exp_alerts:
-          - exp_labels: {severity: warning, job: "trandb"}
+          - exp_labels: {severity: warning, namespace: "a", job: "trandb"}
             exp_annotations:
               summary: "trandb has no backup of the last two intervals."
               description: "The log of the node with --backup-dir names the cause."
@@ -295,17 +311,24 @@ tests:
 
   - interval: 1m
     input_series:
-      - {series: 'process_start_time_seconds{job="trandb",instance="n1"}', values: '1 2 3 4x27'}
-      - {series: 'process_start_time_seconds{job="trandb",instance="n2"}', values: '1 2 3x28'}
+      - {series: 'process_start_time_seconds{job="trandb-eu",instance="n1"}', values: '1 2 3 4x27'}
+      - {series: 'process_start_time_seconds{job="trandb-eu",instance="n2"}', values: '1 2 3x28'}
+      - {series: 'process_start_time_seconds{job="other"}', values: '1 2 3 4x27'}
     alert_rule_test:
       - {alertname: TranDBNodeRestarts, eval_time: 2m, exp_alerts: []}
       - alertname: TranDBNodeRestarts
         eval_time: 3m
         exp_alerts:
-          - exp_labels: {severity: warning, job: "trandb", instance: "n1"}
-            exp_annotations:
+          - exp_labels: {severity: warning, job: "trandb-eu", instance: "n1"}
+            exp_annotations: &restarts
               summary: "n1 restarts repeatedly."
               description: "Read its log. Check with `trandb doctor` that its memory limit fits its container."
+      - alertname: TranDBNodeRestarts
+        eval_time: 29m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: "trandb-eu", instance: "n1"}
+            exp_annotations: *restarts
+      - {alertname: TranDBNodeRestarts, eval_time: 31m, exp_alerts: []}
 
   - interval: 1m
     input_series:

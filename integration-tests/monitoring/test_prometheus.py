@@ -16,7 +16,21 @@ def test_every_alert_passes_its_test():
     subprocess.run(["promtool", "check", "config", "prometheus.yaml"], cwd=OBSERVE, check=True)
     subprocess.run(["promtool", "test", "rules", "alerts.test.yaml"], cwd=OBSERVE, check=True)
     tested = re.findall(r"- alertname: (\w+)", (OBSERVE / "alerts.test.yaml").read_text())
-    assert tested == re.findall(r"- alert: (\w+)", RULES)
+    assert list(dict.fromkeys(tested)) == re.findall(r"- alert: (\w+)", RULES)
+
+
+def test_every_alert_has_a_severity_and_a_remedy():
+    for rule in RULES.split("- alert: ")[1:]:
+        assert re.search(r"severity: (warning|critical)}", rule) and re.search(r'description: "\w', rule), rule
+
+
+def test_dashboard_shows_only_the_chosen_database():
+    dashboard = json.loads((OBSERVE / "grafana" / "dashboard.json").read_text())
+    for panel in dashboard["panels"]:
+        for target in panel.get("targets", []):
+            assert panel["datasource"]["uid"] == "${datasource}", panel["title"]
+            series = re.findall(r"\b(?:up|trandb_\w+|process_\w+)\b(\{.*?\})?", target["expr"])
+            assert series and all('job="$job"' in labels for labels in series), target["expr"]
 
 
 def test_every_query_returns_real_data(servers, peer_tls):
