@@ -63,6 +63,21 @@ def test_large_value_is_downloaded(page, node):
     assert download.value.path().read_bytes() == value
 
 
+@pytest.mark.parametrize(("size", "is_editable"), [(256 * 1024, True), (256 * 1024 + 1, False)])
+def test_values_are_edited_up_to_256_kib(page, node, size, is_editable):
+    node.put("a", (b"a" * 63 + b"\n") * (size // 64) + b"a" * (size % 64))
+    open_only_key(page, node)
+    expect(page.get_by_label("Value")).to_be_editable(editable=is_editable)
+
+
+def test_large_value_is_deleted(page, node):
+    node.put("a", bytes(512 * 1024))
+    open_only_key(page, node)
+    page.on("dialog", lambda dialog: dialog.accept())
+    press(page, "Delete", "Deleted.")
+    assert node.get("a") is None
+
+
 def test_listing_pages_within_a_prefix(page, node):
     keys = [f"a+ &/{number:02}" for number in range(52)]
     for key in ["0", *keys, "z"]:
