@@ -131,7 +131,7 @@ fn syntax_error_sends_nothing() {
             &["line 2: 1 word after \"put\"", "put KEY VALUE"][..],
         ),
         ("", &["there is not an operation", "get KEY"]),
-        ("{\"writes\":[{\"op\":\"put\"}]}", &["missing field `key`"]),
+        ("{\"writes\":[{\"op\":\"put\"}]}", &["name either a `key`"]),
         (
             "{\"writes\":[{\"op\":\"delete\",\"key\":\"\"}]}",
             &["writes[0]", "at least 1 byte"],
