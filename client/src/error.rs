@@ -5,7 +5,8 @@ use std::{borrow::Cow, error::Error as StdError, fmt, time::Duration};
 use http::StatusCode;
 use trandb_common::{
     ErrorCode, InvalidKey, InvalidTransaction, Outcome, Problem, TransactionId, ValueTooLarge,
-    Version, limits::LIST_LIMIT_MAX, wire::transaction::FailedCheck,
+    Version,
+    wire::transaction::{CheckFailure, FailedCheck},
 };
 
 use crate::{
@@ -48,6 +49,7 @@ struct Inner {
     transaction: Option<TransactionId>,
     /// The server's latest error for any attempt. It only explains a missing response, and decides nothing.
     server_problem: Option<Box<Problem>>,
+    is_unmet_condition: bool,
 }
 
 /// The cause of the last attempt's failure.
@@ -62,6 +64,7 @@ pub(crate) enum Kind {
     ValueTooLarge(ValueTooLarge),
     InvalidLimit {
         actual: usize,
+        most: usize,
     },
     InvalidTransaction(InvalidTransaction),
     /// No response arrived, and the transaction was then aborted for good. Holds the original
@@ -76,8 +79,8 @@ pub(crate) enum Kind {
         endpoint: Endpoint,
         after: Duration,
     },
-    /// An error reported by TranDB.
-    Problem(Box<Problem>),
+    /// An error reported by TranDB, with the failed checks of a conflict.
+    Problem(Box<Problem>, Box<[CheckFailure]>),
     /// An error response from a proxy or another server.
     NotTrandb(StatusCode),
     /// A successful response that violates the API contract.
@@ -102,7 +105,7 @@ impl Kind {
             | Self::Aborted(_)
             | Self::InvalidLimit { .. } => Outcome::NotCommitted,
             Self::Transport { error, .. } if error.stage == Stage::NotSent => Outcome::NotCommitted,
-            Self::Problem(problem) => problem.outcome,
+            Self::Problem(problem, _) => problem.outcome,
             Self::Transport { .. }
             | Self::TimedOut { .. }
             | Self::NotTrandb(_)
@@ -132,7 +135,7 @@ pub(crate) fn may_retry(effect: Effect, failure: &Kind) -> bool {
             Stage::ResponseTooLarge => false,
         },
         Kind::TimedOut { .. } => repeatable,
-        Kind::Problem(problem) => {
+        Kind::Problem(problem, _) => {
             problem.retryable && (repeatable || problem.outcome == Outcome::NotCommitted)
         }
         Kind::NotTrandb(status) => repeatable && is_transient(*status),
@@ -151,7 +154,7 @@ pub(crate) fn is_endpoint_failure(failure: &Kind) -> bool {
         | Kind::InvalidResponse { .. } => false,
         Kind::Transport { error, .. } => error.stage != Stage::ResponseTooLarge,
         Kind::TimedOut { .. } => true,
-        Kind::Problem(problem) => {
+        Kind::Problem(problem, _) => {
             problem.code == ErrorCode::NotReady.as_str()
                 || problem.code == ErrorCode::ShardUnavailable.as_str()
         }
@@ -172,6 +175,7 @@ impl Error {
             attempts,
             transaction: None,
             server_problem: None,
+            is_unmet_condition: false,
         }))
     }
 
@@ -205,6 +209,12 @@ impl Error {
     /// Adds the id of the transaction.
     pub(crate) fn with_transaction(mut self, id: TransactionId) -> Self {
         self.0.transaction = Some(id);
+        self
+    }
+
+    /// Marks a conflict as [an unmet condition](Self::is_unmet_condition).
+    pub(crate) fn with_unmet_condition(mut self) -> Self {
+        self.0.is_unmet_condition = true;
         self
     }
 
@@ -250,6 +260,14 @@ impl Error {
             .is_some_and(|problem| matches!(problem.status, 409 | 412))
     }
 
+    /// Returns whether a [`Transaction`](crate::Transaction) failed by its
+    /// [conditions](crate::Transaction#conditions) alone, while all of its reads were current. Such a
+    /// [conflict](Self::is_conflict) is a refusal, not a lost race. If the refusal's response was lost, the
+    /// error is a plain conflict.
+    pub fn is_unmet_condition(&self) -> bool {
+        self.0.is_unmet_condition
+    }
+
     /// Returns whether one of the client's timeouts was the cause.
     pub fn is_timeout(&self) -> bool {
         match &self.0.kind {
@@ -270,7 +288,7 @@ impl Error {
     /// responses from other servers have none.
     pub fn code(&self) -> Option<&str> {
         let code = match &self.0.kind {
-            Kind::Problem(problem) => return Some(&problem.code),
+            Kind::Problem(problem, _) => return Some(&problem.code),
             Kind::InvalidKey(InvalidKey::TooLong { .. }) => ErrorCode::KeyTooLongInPath,
             Kind::InvalidKey(InvalidKey::NotUtf8) => ErrorCode::InvalidUtf8,
             Kind::InvalidKey(_) => ErrorCode::InvalidKey,
@@ -290,7 +308,7 @@ impl Error {
     /// Returns the HTTP status of the last response, or `None` if there was none.
     pub fn status(&self) -> Option<StatusCode> {
         match &self.0.kind {
-            Kind::Problem(problem) => StatusCode::from_u16(problem.status).ok(),
+            Kind::Problem(problem, _) => StatusCode::from_u16(problem.status).ok(),
             Kind::NotTrandb(status) | Kind::InvalidResponse { status, .. } => Some(*status),
             _ => None,
         }
@@ -299,7 +317,7 @@ impl Error {
     /// Returns the server's description of the error.
     pub fn problem(&self) -> Option<&Problem> {
         match &self.0.kind {
-            Kind::Problem(problem) => Some(problem),
+            Kind::Problem(problem, _) => Some(problem),
             _ => None,
         }
     }
@@ -310,7 +328,16 @@ impl Error {
         self.problem()?.current_version?
     }
 
-    /// Returns every failed check after a transaction's [conflict](Self::is_conflict).
+    /// Returns the checks that caused a transaction's [conflict](Self::is_conflict): versions, conditions and
+    /// ranges. The server may stop before it has evaluated all checks.
+    pub fn check_failures(&self) -> &[CheckFailure] {
+        match &self.0.kind {
+            Kind::Problem(_, failures) => failures,
+            _ => &[],
+        }
+    }
+
+    /// Returns the [`check_failures`](Self::check_failures) that name a key. A condition has no expected version.
     pub fn failed_checks(&self) -> &[FailedCheck] {
         let failed = self.problem().and_then(|problem| problem.failed.as_deref());
         failed.unwrap_or_default()
@@ -372,9 +399,9 @@ impl fmt::Display for Kind {
             Self::Configuration { reason: what, .. } => f.write_str(what),
             Self::InvalidKey(error) => write!(f, "nothing was sent: {error}"),
             Self::ValueTooLarge(error) => write!(f, "nothing was sent: {error}"),
-            Self::InvalidLimit { actual } => write!(
+            Self::InvalidLimit { actual, most } => write!(
                 f,
-                "nothing was sent: a page of a listing has 1 to {LIST_LIMIT_MAX} keys, not {actual}"
+                "nothing was sent: a page of a listing has 1 to {most} keys, not {actual}"
             ),
             Self::InvalidTransaction(error) => write!(f, "nothing was sent: {error}"),
             Self::Aborted(error) => {
@@ -384,7 +411,7 @@ impl fmt::Display for Kind {
             Self::TimedOut { endpoint, after } => {
                 write!(f, "{endpoint}: no response within {:?}", rounded(*after))
             }
-            Self::Problem(problem) => f.write_str(&describe(problem)),
+            Self::Problem(problem, _) => f.write_str(&describe(problem)),
             Self::NotTrandb(status) => write!(
                 f,
                 "the response {status} is not from TranDB, but perhaps from a proxy"
@@ -468,7 +495,7 @@ mod tests {
     }
 
     fn problem(code: ErrorCode) -> Kind {
-        Kind::Problem(Box::new(Problem::new(code, "d")))
+        Kind::Problem(Box::new(Problem::new(code, "d")), Box::default())
     }
 
     /// Whether a read, a write and an idempotent write may be retried.
@@ -517,7 +544,7 @@ mod tests {
                 reason: "x",
                 source: None,
             },
-            Kind::InvalidLimit { actual: 0 },
+            Kind::InvalidLimit { actual: 0, most: 1 },
         ];
         for failure in last {
             assert_eq!(allowed(&failure), [false; 3], "{failure}");

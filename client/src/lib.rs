@@ -50,6 +50,9 @@
 //! # }
 //! ```
 //!
+//! A transaction also [reads ranges](Transaction#ranges) without phantoms, and takes
+//! [conditions](Transaction#conditions) that need no read.
+//!
 //! Keys can [expire](Put::ttl), [count](Client::add), be [watched](Client::watch) and serve as [locks](Lock).
 //!
 //! The client has no cache, no session and no queue. Every call is one request and its response,
@@ -120,6 +123,8 @@ pub use error::Error;
 pub use list::List;
 pub use lock::Lock;
 pub use retry::RetryPolicy;
+/// The conditions and ranges that [`Client::commit_with`] takes.
+pub use trandb_common::predicate;
 /// The types returned by [`Client::cluster`].
 pub use trandb_common::wire::cluster;
 /// The types returned by [`Client::diagnostics`].
@@ -127,13 +132,15 @@ pub use trandb_common::wire::diagnostics;
 /// The types returned by [`Client::slow_requests`].
 pub use trandb_common::wire::slow;
 pub use trandb_common::{
-    InvalidKey, InvalidTransaction, InvalidVersion, Key, Mutation, Outcome, Problem,
-    TransactionBody, TransactionId, TransactionOps, Ttl, Update, Value, ValueTooLarge, Version,
+    InvalidKey, InvalidTransaction, InvalidVersion, Key, KeyRange, Mutation, Outcome, Problem,
+    RangeVersion, TransactionBody, TransactionId, TransactionOps, Ttl, Update, Value,
+    ValueTooLarge, Version,
     transaction::{Check, Operations, Write},
     wire::{
         Limits, ListPage, ListedKey,
         keys::{DeletedKeys, KeyCount, KeyInfo, KeyPage},
-        transaction::FailedCheck,
+        ranges::{RangeEntry, RangePage, VersionedRange},
+        transaction::{CheckFailure, FailedCheck},
         watch::{Change, ChangeOp},
     },
 };

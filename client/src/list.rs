@@ -1,4 +1,4 @@
-//! The keys of a prefix or a range: listed, counted or deleted.
+//! The keys of a prefix or a range: listed, read, counted or deleted.
 
 use std::pin::Pin;
 
@@ -6,22 +6,26 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use http::{Method, Response};
 use trandb_common::{
-    limits::{KEY_BYTES_MAX, LIST_LIMIT_MAX},
+    limits::{KEY_BYTES_MAX, LIST_LIMIT_MAX, RANGE_KEYS_MAX},
     path,
 };
 
 use crate::{
     Client, DeletedKeys, Error, InvalidKey, Key, KeyCount, KeyInfo, KeyPage, ListPage, ListedKey,
+    RangeEntry, RangePage,
     effect::Effect,
     error::Kind,
     request::{build_request, read_request},
     response,
 };
 
+const VALUES: &str = "/values";
+
 /// A request for a listing, made by [`Client::list`].
 ///
 /// Listings are not transactional. A key written or deleted while pages are fetched may or may not
-/// appear. A key that exists the whole time appears exactly once.
+/// appear. A key that exists the whole time appears exactly once. A decision that depends on all keys
+/// of a range needs [`Transaction::get_range`](crate::Transaction::get_range).
 #[derive(Debug, Clone)]
 #[must_use = "nothing is sent until it is awaited or streamed"]
 pub struct List {
@@ -38,6 +42,7 @@ pub struct List {
 impl Client {
     /// Lists the keys that start with `prefix`, in byte order. An empty prefix lists all keys.
     /// Awaiting the result returns one page; [`stream`](List::stream) returns all keys.
+    /// [`values`](List::values) and [`stream_values`](List::stream_values) return them with their values.
     ///
     /// ```
     /// # use trandb_client::Client;
@@ -106,7 +111,8 @@ impl List {
     }
 
     /// Limits the number of keys in a page, from 1 to 1,000. The default is 100. A stream uses it
-    /// as the page size and still returns all keys.
+    /// as the page size and still returns all keys. A page of [`values`](Self::values) has up to
+    /// 10,000 keys, and 1,000 by default.
     pub fn limit(mut self, keys: usize) -> Self {
         self.limit = Some(keys);
         self
@@ -153,8 +159,53 @@ impl List {
     pub async fn page(&self) -> Result<KeyPage, Error> {
         let request = read_request(Method::GET, &self.target(path::KEYS, false)?)?;
         let after = self.after.as_ref().and_then(|after| after.as_ref().ok());
-        let page = |response: &Response<Bytes>| response::parse_list(response, after, self.reverse);
+        let page = |response: &Response<Bytes>| {
+            response::parse_page(
+                response,
+                |page: &KeyPage| page.next.as_ref(),
+                after,
+                self.reverse,
+            )
+        };
         self.client.send(None, Effect::Read, request, page).await
+    }
+
+    /// Returns one page of keys with their values, at one moment. A page may be shorter than the limit: only
+    /// [`RangePage::next`] says whether it is the last.
+    pub async fn values(&self) -> Result<RangePage, Error> {
+        let request = read_request(Method::GET, &self.target(VALUES, false)?)?;
+        let after = self.after.as_ref().and_then(|after| after.as_ref().ok());
+        let page = |response: &Response<Bytes>| {
+            response::parse_page(
+                response,
+                |page: &RangePage| page.next.as_ref(),
+                after,
+                self.reverse,
+            )
+        };
+        self.client.send(None, Effect::Read, request, page).await
+    }
+
+    /// Like [`stream`](Self::stream), with the value of each key. Two [pages](Self::values) are two moments.
+    ///
+    /// ```no_run
+    /// use futures_util::TryStreamExt;
+    /// # async fn print(client: trandb_client::Client) -> Result<(), trandb_client::Error> {
+    /// let mut users = client.list("user/").stream_values();
+    /// while let Some(user) = users.try_next().await? {
+    ///     println!("{} is {:?}", user.key, user.value());
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn stream_values(self) -> impl Stream<Item = Result<RangeEntry, Error>> + Send + Unpin {
+        let pages = stream::try_unfold(Some(self), |rest| async move {
+            let Some(list) = rest else { return Ok(None) };
+            let page = list.values().await?;
+            let rest = page.next.map(|next| list.after(next));
+            Ok(Some((stream::iter(page.values).map(Ok), rest)))
+        });
+        Box::pin(pages.try_flatten())
     }
 
     /// Counts the selected keys, whatever the limit.
@@ -199,9 +250,11 @@ impl List {
         let refused = |kind| Error::not_sent(kind, Effect::Read);
         let invalid_key = |error| refused(Kind::InvalidKey(error));
         let mut query = Vec::new();
+        let has_values = path == VALUES;
         match self.prefix.len() {
-            0 => {}
-            1..=KEY_BYTES_MAX => query.push(format!("prefix={}", path::encode(&self.prefix))),
+            // `GET /values` needs a parameter that names a range.
+            0 if !has_values => {}
+            0..=KEY_BYTES_MAX => query.push(format!("prefix={}", path::encode(&self.prefix))),
             actual => return Err(invalid_key(InvalidKey::TooLong { actual })),
         }
         for (name, bound) in [
@@ -212,14 +265,19 @@ impl List {
             let key = bound.clone().transpose().map_err(invalid_key)?;
             query.extend(key.map(|key| format!("{name}={}", path::encode(key.as_str()))));
         }
+        let most = if has_values {
+            RANGE_KEYS_MAX
+        } else {
+            LIST_LIMIT_MAX
+        };
         match self.limit {
             None => {}
-            Some(keys @ 1..=LIST_LIMIT_MAX) => query.push(format!("limit={keys}")),
-            Some(actual) => return Err(refused(Kind::InvalidLimit { actual })),
+            Some(keys) if (1..=most).contains(&keys) => query.push(format!("limit={keys}")),
+            Some(actual) => return Err(refused(Kind::InvalidLimit { actual, most })),
         }
         for (name, is_set) in [
             ("reverse", self.reverse),
-            ("consistent", self.consistent),
+            ("consistent", self.consistent && !has_values),
             ("all", all),
         ] {
             query.extend(is_set.then(|| format!("{name}=true")));

@@ -7,17 +7,17 @@ use http::{
     HeaderMap, Response, StatusCode,
     header::{CONTENT_LENGTH, CONTENT_TYPE, ETAG, RETRY_AFTER},
 };
-use serde::de::DeserializeOwned;
+use serde::{Deserialize, de::DeserializeOwned};
 use trandb_common::{
     ErrorCode, PROBLEM_CONTENT_TYPE, Problem, Version,
     limits::VALUE_BYTES_MAX,
     wire::{
         cluster::{ClusterOverview, RecoveredGroup},
-        transaction::{self as wire, Decision},
+        transaction::{self as wire, CheckFailure, FailedCheck},
     },
 };
 
-use crate::{Entry, Key, KeyPage, Limits, Stat, TransactionStatus, error::Kind};
+use crate::{Entry, Key, Limits, Stat, TransactionStatus, error::Kind};
 
 /// A failed attempt.
 #[derive(Debug)]
@@ -89,15 +89,16 @@ pub(crate) fn parse_delete(response: &Response<Bytes>) -> Result<(), AttemptErro
     }
 }
 
-/// `GET /keys`. The page must contain keys after `after`.
-pub(crate) fn parse_list(
+/// `GET /keys` and `GET /values`. The page's `next` key must follow `after`.
+pub(crate) fn parse_page<P: DeserializeOwned>(
     response: &Response<Bytes>,
+    next: fn(&P) -> Option<&Key>,
     after: Option<&Key>,
     reverse: bool,
-) -> Result<KeyPage, AttemptError> {
-    let page: KeyPage = parse_json(response)?;
+) -> Result<P, AttemptError> {
+    let page = parse_json(response)?;
     // The pages of a listing must lead to its end.
-    if page.next.as_ref().zip(after).is_some_and(|(next, after)| {
+    if next(&page).zip(after).is_some_and(|(next, after)| {
         if reverse {
             next >= after
         } else {
@@ -161,30 +162,20 @@ pub(crate) fn parse_ready(response: &Response<Bytes>) -> Result<bool, AttemptErr
     }
 }
 
-/// `POST /transactions`. If `expected_reads` is given, the response must contain the reads of exactly these
-/// keys.
+/// `POST /transactions`.
 pub(crate) fn parse_commit(
     response: &Response<Bytes>,
-    expected_reads: Option<&[Key]>,
-) -> Result<wire::CommitResponse, AttemptError> {
+) -> Result<wire::TransactionResponse, AttemptError> {
     if response.status() != StatusCode::OK {
         return Err(to_attempt_error(response));
     }
-    let committed: wire::CommitResponse =
-        minicbor_serde::from_slice(response.body()).map_err(|error| {
-            AttemptError::from(Kind::InvalidResponse {
-                status: response.status(),
-                reason: "has a body that is not valid CBOR for this request",
-                source: Some(error.to_string().into()),
-            })
-        })?;
-    let read = committed.reads.iter().flatten().map(|found| &found.key);
-    if committed.outcome != Decision::Committed || expected_reads.is_some_and(|keys| !read.eq(keys))
-    {
-        let what = "does not belong to this transaction";
-        return Err(invalid_response(response.status(), what));
-    }
-    Ok(committed)
+    minicbor_serde::from_slice(response.body()).map_err(|error| {
+        AttemptError::from(Kind::InvalidResponse {
+            status: response.status(),
+            reason: "has a body that is not valid CBOR for this request",
+            source: Some(error.to_string().into()),
+        })
+    })
 }
 
 /// `GET /transactions/{id}`.
@@ -194,7 +185,9 @@ pub(crate) fn parse_transaction_status(
     if response.status() == StatusCode::NOT_FOUND {
         let failure = to_attempt_error(response);
         return match &failure.kind {
-            Kind::Problem(problem) if problem.code == ErrorCode::TransactionNotFound.as_str() => {
+            Kind::Problem(problem, _)
+                if problem.code == ErrorCode::TransactionNotFound.as_str() =>
+            {
                 Ok(None)
             }
             _ => Err(failure),
@@ -229,7 +222,7 @@ pub(crate) fn none_if_key_not_found<T>(
 ) -> Result<Option<T>, AttemptError> {
     let failure = to_attempt_error(response);
     match &failure.kind {
-        Kind::Problem(problem) if problem.code == ErrorCode::KeyNotFound.as_str() => Ok(None),
+        Kind::Problem(problem, _) if problem.code == ErrorCode::KeyNotFound.as_str() => Ok(None),
         _ => Err(failure),
     }
 }
@@ -242,24 +235,46 @@ pub(crate) fn to_attempt_error(response: &Response<Bytes>) -> AttemptError {
     let problem = parse_problem(response);
     let retry_after = problem
         .as_ref()
-        .and_then(|problem| problem.retry_after_ms.map(Duration::from_millis))
+        .and_then(|(problem, _)| problem.retry_after_ms.map(Duration::from_millis))
         .or_else(|| parse_retry_after(response.headers()));
     AttemptError {
-        kind: problem.map_or(Kind::NotTrandb(status), |problem| {
-            Kind::Problem(Box::new(problem))
+        kind: problem.map_or(Kind::NotTrandb(status), |(problem, failures)| {
+            Kind::Problem(Box::new(problem), failures)
         }),
         retry_after,
     }
 }
 
-/// Returns the server's error, or `None` if the response is truncated or not from TranDB.
-fn parse_problem(response: &Response<Bytes>) -> Option<Problem> {
+/// Returns the server's error and its failed checks, or `None` if the response is truncated or not from TranDB.
+fn parse_problem(response: &Response<Bytes>) -> Option<(Problem, Box<[CheckFailure]>)> {
+    /// A [`Problem`] cannot hold the failed check of a range.
+    #[derive(Deserialize)]
+    struct Body {
+        failed: Option<Box<[CheckFailure]>>,
+        #[serde(flatten)]
+        problem: Problem,
+    }
+
     if !is_problem(response.headers()) {
         return None;
     }
-    serde_json::from_slice(response.body())
-        .ok()
-        .filter(|problem: &Problem| problem.status == response.status().as_u16())
+    let Body {
+        failed,
+        mut problem,
+    } = serde_json::from_slice(response.body()).ok()?;
+    problem.failed = failed
+        .as_ref()
+        .map(|all| all.iter().filter_map(failure_of_key).collect());
+    (problem.status == response.status().as_u16()).then(|| (problem, failed.unwrap_or_default()))
+}
+
+fn failure_of_key(failure: &CheckFailure) -> Option<FailedCheck> {
+    let version = |text: Option<&str>| text.map(str::parse).transpose().ok();
+    Some(FailedCheck {
+        key: failure.key.clone()?,
+        expected: version(failure.expected.as_deref())?,
+        actual: version(failure.actual.as_deref())?,
+    })
 }
 
 fn is_problem(headers: &HeaderMap) -> bool {

@@ -136,7 +136,7 @@ impl Sender {
                 Ok(response) => return Ok(response),
                 Err(failure) => failure,
             };
-            if let Kind::Problem(problem) = &failure.kind {
+            if let Kind::Problem(problem, _) = &failure.kind {
                 server_problem = Some(problem.clone());
             }
             let elsewhere = is_endpoint_failure(&failure.kind);
@@ -162,7 +162,7 @@ impl Sender {
             // A slow rejection is likely to be as slow again. A write cut off by the deadline would
             // turn a known outcome into an unknown one.
             let needed = match (effect, &failure.kind) {
-                (Effect::Write, Kind::Problem(_)) => start.elapsed(),
+                (Effect::Write, Kind::Problem(..)) => start.elapsed(),
                 _ => Duration::ZERO,
             };
             match delay {

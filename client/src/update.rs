@@ -74,7 +74,7 @@ impl Client {
     }
 
     /// Appends `suffix` to the value of `key`, and returns the whole value. The result can be `None` only after
-    /// the retry of an [`idempotent`](KeyUpdate::idempotent) append, since the server does not retain it.
+    /// the retry of an [`idempotent`](KeyUpdate::idempotent) append: the server retains at most 64 KiB of a result.
     pub fn append(
         &self,
         key: impl TryInto<Key, Error: Into<InvalidKey>>,

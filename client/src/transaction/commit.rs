@@ -12,11 +12,12 @@ use tokio::time::Instant;
 use trandb_common::{
     Outcome, TransactionBody, TransactionId, TransactionOps, Version,
     mutation::parse_integer,
+    predicate::{Predicates, RangeRead},
     wire::transaction::{self as wire, CBOR_CONTENT_TYPE},
 };
 
 use crate::{
-    Client, Entry, Error, InvalidKey, Key, TransactionStatus,
+    Client, Entry, Error, InvalidKey, Key, RangePage, TransactionStatus,
     effect::Effect,
     error::Kind,
     request::{build_request, read_request},
@@ -35,6 +36,9 @@ pub struct Committed {
     versions: BTreeMap<Key, Version>,
     reads: Vec<(Key, Option<Entry>)>,
     results: BTreeMap<Key, Bytes>,
+    pages: Vec<RangePage>,
+    deleted: Vec<u64>,
+    results_omitted: bool,
 }
 
 impl Committed {
@@ -58,8 +62,8 @@ impl Committed {
         &self.versions
     }
 
-    /// Returns the new value of a key that was updated. It may be `None` if the commit had to be retried, since
-    /// the server does not retain all results.
+    /// Returns the new value of a key that was updated, unless the
+    /// [results were omitted](Self::results_omitted).
     pub fn result(&self, key: &Key) -> Option<&Bytes> {
         self.results.get(key)
     }
@@ -73,6 +77,22 @@ impl Committed {
     /// writes.
     pub fn reads(&self) -> &[(Key, Option<Entry>)] {
         &self.reads
+    }
+
+    /// Like [`reads`](Self::reads), for the ranges that [`Client::commit_with`] has read.
+    pub fn pages(&self) -> &[RangePage] {
+        &self.pages
+    }
+
+    /// Returns the number of keys that each deleted range had, in the order of the deletions.
+    pub fn deleted(&self) -> &[u64] {
+        &self.deleted
+    }
+
+    /// Returns whether reads, pages, results and numbers of deleted keys are missing. A commit that is sent again
+    /// returns them again, unless they exceed the 64 KiB that the server retains.
+    pub fn results_omitted(&self) -> bool {
+        self.results_omitted
     }
 }
 
@@ -114,17 +134,9 @@ impl Client {
             reads: keys,
             ..TransactionOps::default()
         };
-        operations
-            .validate()
-            .map_err(|error| Error::not_sent(Kind::InvalidTransaction(error), Effect::Read))?;
-        let request = wire::CommitRequest {
-            timeout_ms: Some(milliseconds(self.sender.timeout)),
-            ..wire::CommitRequest::new(None, &operations)
-        };
-        let request = post_request(&request, Effect::Read)?;
-        let keys = &operations.reads;
-        let read = |response: &Response<Bytes>| read_committed(response, Some(keys));
-        let committed = self.send(keys.first(), Effect::Read, request, read).await?;
+        let committed = self
+            .read_at_one_moment(&operations, &Predicates::default())
+            .await?;
         Ok(committed
             .reads
             .into_iter()
@@ -150,8 +162,8 @@ impl Client {
     }
 
     /// Like [`commit`](Self::commit), under an id chosen by the caller. The same body can be sent
-    /// again, even from another process, and runs once. Only the response to its first run contains
-    /// its reads.
+    /// again, even from another process, and runs once. Each response has the same reads, unless the
+    /// [results were omitted](Committed::results_omitted).
     ///
     /// # Errors
     ///
@@ -171,41 +183,81 @@ impl Client {
         id: TransactionId,
         operations: &TransactionOps,
     ) -> Result<Committed, Error> {
-        operations.validate().map_err(|error| {
-            Error::not_sent(Kind::InvalidTransaction(error), Effect::IdempotentWrite)
-        })?;
-        let request = wire::CommitRequest {
-            timeout_ms: Some(milliseconds(self.sender.timeout)),
-            acknowledged: self.sender.pending_acks.take().into_iter().collect(),
-            ..wire::CommitRequest::new(Some(id), operations)
-        };
-        let request = post_request(&request, Effect::IdempotentWrite)?;
-        let reads = &operations.reads;
+        self.commit_with(id, operations, &Predicates::default())
+            .await
+    }
+
+    /// Like [`commit_ops`](Self::commit_ops), with conditions and ranges.
+    /// [`check_failures`](Error::check_failures) lists those that do not hold.
+    pub async fn commit_with(
+        &self,
+        id: TransactionId,
+        operations: &TransactionOps,
+        predicates: &Predicates,
+    ) -> Result<Committed, Error> {
+        let effect = Effect::IdempotentWrite;
+        let mut request = self.transaction_request(Some(id), operations, predicates, effect)?;
+        request.acknowledged = self.sender.pending_acks.take().into_iter().collect();
+        let request = post_request(&request, effect)?;
+        let reads = (operations.reads.as_slice(), predicates.range_reads.len());
         let read = |response: &Response<Bytes>| {
             if response.extensions().get::<FollowsOpenAttempt>().is_some() {
                 self.sender.pending_acks.withhold(id);
             }
             read_committed(response, Some(reads))
         };
-        let home = operations.home();
-        let sent = self
-            .send(home, Effect::IdempotentWrite, request.clone(), read)
-            .await;
-        let committed = match sent {
-            // The server does not keep reads, so a repeated response lacks them.
+        let home = predicates.home(operations);
+        let committed = match self.send(Some(&home), effect, request.clone(), read).await {
             Err(error) => {
                 if error.outcome() == Outcome::Unknown {
                     self.sender.pending_acks.withhold(id);
                 }
+                // A repeated response lacks its reads if they were too large to be retained.
                 let again = |response: &Response<Bytes>| read_committed(response, None);
                 self.resolve_outcome(id, error, request, again).await
             }
             sent => sent,
         }?;
-        if let Some(home) = home {
-            self.sender.pending_acks.add(id, home.clone());
-        }
+        self.sender.pending_acks.add(id, home);
         Ok(committed)
+    }
+
+    /// Runs a transaction that only checks and reads, and so needs no id.
+    pub(super) async fn read_at_one_moment(
+        &self,
+        operations: &TransactionOps,
+        predicates: &Predicates,
+    ) -> Result<Committed, Error> {
+        let request = self.transaction_request(None, operations, predicates, Effect::Read)?;
+        let request = post_request(&request, Effect::Read)?;
+        let reads = (operations.reads.as_slice(), predicates.range_reads.len());
+        let read = |response: &Response<Bytes>| read_committed(response, Some(reads));
+        self.send(operations.reads.first(), Effect::Read, request, read)
+            .await
+    }
+
+    /// Reads a range or one page of it.
+    pub(super) async fn read_range(&self, read: RangeRead) -> Result<RangePage, Error> {
+        let (operations, mut predicates) = (TransactionOps::default(), Predicates::default());
+        predicates.range_reads.push(read);
+        let mut committed = self.read_at_one_moment(&operations, &predicates).await?;
+        // `read_committed` has counted the pages.
+        Ok(committed.pages.remove(0))
+    }
+
+    /// Validates a transaction, and builds its request.
+    fn transaction_request(
+        &self,
+        id: Option<TransactionId>,
+        operations: &TransactionOps,
+        predicates: &Predicates,
+        effect: Effect,
+    ) -> Result<wire::TransactionRequest, Error> {
+        let valid = predicates.validate(operations);
+        valid.map_err(|error| Error::not_sent(Kind::InvalidTransaction(error), effect))?;
+        let mut request = wire::TransactionRequest::new(id, operations, predicates);
+        request.timeout_ms = Some(milliseconds(self.sender.timeout));
+        Ok(request)
     }
 
     /// Returns the outcome of the transaction `id`, or `None` if the server does not know it.
@@ -276,7 +328,10 @@ impl Client {
     }
 }
 
-fn post_request(request: &wire::CommitRequest, effect: Effect) -> Result<Request<Bytes>, Error> {
+fn post_request(
+    request: &wire::TransactionRequest,
+    effect: Effect,
+) -> Result<Request<Bytes>, Error> {
     let body = minicbor_serde::to_vec(request).map_err(|error| {
         let what = "the transaction cannot be encoded as CBOR";
         Error::configuration(what, Some(error.to_string().into()))
@@ -289,33 +344,46 @@ fn post_request(request: &wire::CommitRequest, effect: Effect) -> Result<Request
 }
 
 /// `POST /transactions`. If `expected_reads` is given, the response must contain the reads of exactly these
-/// keys.
+/// keys, and this number of pages.
 fn read_committed(
     response: &Response<Bytes>,
-    expected_reads: Option<&[Key]>,
+    expected_reads: Option<(&[Key], usize)>,
 ) -> Result<Committed, AttemptError> {
-    let response = response::parse_commit(response, expected_reads)?;
-    let reads = response.reads.unwrap_or_default().into_iter();
-    let reads = reads.map(|found| {
-        let entry = found
-            .version
-            .zip(found.value)
-            .map(|(version, value)| Entry {
-                value: value.into_bytes(),
-                version,
-            });
-        (found.key, entry)
-    });
-    Ok(Committed {
-        id: Some(response.id),
-        reads: reads.collect(),
-        versions: response.versions,
-        results: response
-            .results
-            .iter()
-            .filter_map(|result| Some((result.key.clone(), result.value()?)))
-            .collect(),
-    })
+    let body = response::parse_commit(response)?;
+    let results = body.results.iter();
+    let results = results.filter_map(|result| Some((result.key.clone(), result.value()?)));
+    let mut committed = Committed {
+        id: Some(body.id),
+        versions: body.versions,
+        results: results.collect(),
+        deleted: body.deleted,
+        results_omitted: body.results_omitted,
+        ..Committed::default()
+    };
+    for read in body.reads.into_iter().flatten() {
+        match read {
+            wire::ReadResult::Key(found) => {
+                let entry = found
+                    .version
+                    .zip(found.value)
+                    .map(|(version, value)| Entry {
+                        value: value.into_bytes(),
+                        version,
+                    });
+                committed.reads.push((found.key, entry));
+            }
+            wire::ReadResult::Range(page) => committed.pages.push(page),
+            _ => {}
+        }
+    }
+    let has_reads = |(keys, pages): (&[Key], usize)| {
+        committed.reads.iter().map(|(key, _)| key).eq(keys) && committed.pages.len() == pages
+    };
+    if body.outcome != wire::Decision::Committed || !expected_reads.is_none_or(has_reads) {
+        let what = "does not belong to this transaction";
+        return Err(response::invalid_response(response.status(), what));
+    }
+    Ok(committed)
 }
 
 fn milliseconds(time: Duration) -> u64 {

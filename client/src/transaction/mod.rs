@@ -6,11 +6,14 @@
 //!
 //! - [`Transaction`] is one attempt, from [`Client::begin`] to its commit.
 //! - [`RunTransaction`] repeats attempts until one commits (`run`).
+//! - `ranges` reads and deletes ranges, and `conditions` adds checks that need no read.
 //! - `commit` sends the request and resolves its outcome if no response arrives.
 //!
 //! Dropping a transaction leaves nothing behind.
 
 mod commit;
+mod conditions;
+mod ranges;
 mod run;
 mod updates;
 
@@ -21,11 +24,17 @@ use std::{
 };
 
 use bytes::Bytes;
-use trandb_common::{Mutation, TransactionOps, transaction::Check};
+use trandb_common::{
+    Mutation, TransactionOps,
+    predicate::{KeyCondition, Predicates, RangeCheck, RangeDelete, RangeTest},
+    transaction::Check,
+};
 
 pub use self::{commit::Committed, run::RunTransaction};
+use self::{conditions::Condition, ranges::ReadPage};
 use crate::{
-    Client, Entry, Error, InvalidKey, Key, Value, ValueTooLarge, effect::Effect, error::Kind,
+    Client, Entry, Error, InvalidKey, Key, KeyRange, Value, ValueTooLarge, effect::Effect,
+    error::Kind,
 };
 
 /// One attempt of a transaction: its reads and buffered writes.
@@ -45,6 +54,11 @@ struct State {
     reads: BTreeMap<Key, Option<Entry>>,
     /// Buffered writes.
     writes: BTreeMap<Key, Mutation>,
+    /// Pages of ranges from the server, the earliest first.
+    pages: Vec<ReadPage>,
+    /// Buffered deletions of ranges. They precede all of `writes`.
+    deleted: Vec<KeyRange>,
+    conditions: Vec<Condition>,
     /// Whether a read comes from a lock instead of the server.
     requires_lock: bool,
     ended: bool,
@@ -73,8 +87,7 @@ impl Transaction {
         }
         let entry = self.client.get(&key).await?;
         let mut state = self.state()?;
-        // If two concurrent reads fetch the same key, the first to return wins.
-        state.reads.entry(key.clone()).or_insert(entry);
+        state.record_read(key.clone(), entry);
         Ok(state.local_value(&key).flatten())
     }
 
@@ -99,7 +112,7 @@ impl Transaction {
         let entries = self.client.get_many(&unknown).await?;
         let mut state = self.state()?;
         for (key, entry) in unknown.into_iter().zip(entries) {
-            state.reads.entry(key).or_insert(entry);
+            state.record_read(key, entry);
         }
         let value = |key: &Key| state.local_value(key).flatten();
         Ok(keys.iter().map(value).collect())
@@ -132,21 +145,35 @@ impl Transaction {
     /// Commits the transaction: all of its writes happen atomically, if everything that it read is
     /// unchanged.
     ///
-    /// A transaction without writes and with at most one read commits without a request.
+    /// A transaction without writes and conditions, and with at most one read, commits without a request.
     ///
     /// # Errors
     ///
-    /// The error [is a conflict](Error::is_conflict) if a value that was read has changed. Nothing
-    /// was written, unless the [outcome](Error::outcome) is unknown.
+    /// The error [is a conflict](Error::is_conflict) if a value that was read has changed, or a
+    /// [condition is unmet](Error::is_unmet_condition). Nothing was written, unless the
+    /// [outcome](Error::outcome) is unknown.
     pub async fn commit(self) -> Result<Committed, Error> {
-        let requires_lock = self.state()?.requires_lock;
-        let operations = self.state()?.end();
-        if !requires_lock && operations.writes.is_empty() && operations.checks.len() <= 1 {
+        let state = self.state()?.end();
+        let reads = state.reads.len() + state.pages.len();
+        let only_reads =
+            state.writes.is_empty() && state.deleted.is_empty() && state.conditions.is_empty();
+        if only_reads && reads <= 1 && !state.requires_lock {
             return Ok(Committed::empty());
         }
-        self.client
-            .commit_ops(self.client.new_id(), &operations)
-            .await
+        let (operations, predicates) = state.into_request();
+        let committed = self
+            .client
+            .commit_with(self.client.new_id(), &operations, &predicates);
+        match committed.await {
+            Err(error)
+                if self
+                    .is_unmet_condition(&error, reads, &operations, &predicates)
+                    .await =>
+            {
+                Err(error.with_unmet_condition())
+            }
+            result => result,
+        }
     }
 
     /// Ends the transaction without writing. Dropping all of its handles has the same effect.
@@ -174,12 +201,9 @@ impl State {
         reason = "whether it is known, and whether there is a value"
     )]
     fn local_value(&self, key: &Key) -> Option<Option<Bytes>> {
-        let read = || {
-            self.reads
-                .get(key)
-                .map(|entry| entry.as_ref().map(|entry| entry.value.clone()))
-        };
+        let read = || self.earlier_read(key);
         match self.writes.get(key) {
+            None if self.is_deleted(key) => Some(None),
             None | Some(Mutation::SetTtl { .. }) => read(),
             Some(Mutation::Update { update, .. }) => {
                 let old = read()?.and_then(|old| Value::try_from(old).ok());
@@ -196,19 +220,67 @@ impl State {
         }
     }
 
-    fn end(&mut self) -> TransactionOps {
+    /// Returns the value that the server had when the key was first read, alone or in a range.
+    #[expect(
+        clippy::option_option,
+        reason = "whether it was read, and whether there was a value"
+    )]
+    fn earlier_read(&self, key: &Key) -> Option<Option<Bytes>> {
+        if let Some(entry) = self.reads.get(key) {
+            return Some(entry.as_ref().map(|entry| entry.value.clone()));
+        }
+        let page = self.pages.iter().find(|page| page.range.contains(key))?;
+        Some(page.values.get(key).cloned())
+    }
+
+    /// If two concurrent reads fetch the same key, the first to return wins.
+    fn record_read(&mut self, key: Key, entry: Option<Entry>) {
+        if self.earlier_read(&key).is_none() {
+            self.reads.insert(key, entry);
+        }
+    }
+
+    fn is_deleted(&self, key: &Key) -> bool {
+        self.deleted.iter().any(|range| range.contains(key))
+    }
+
+    /// Ends the transaction, and returns its state.
+    fn end(&mut self) -> Self {
+        let state = std::mem::take(self);
         self.ended = true;
-        let checks = std::mem::take(&mut self.reads).into_iter();
-        let checks = checks.map(|(key, entry)| Check {
+        state
+    }
+
+    /// The checks are the keys that were read, then the pages, then the conditions.
+    fn into_request(self) -> (TransactionOps, Predicates) {
+        let mut predicates = Predicates::default();
+        let pages = self.pages.into_iter();
+        let pages =
+            pages.map(|page| Condition::Range(page.range, RangeTest::Version(page.version)));
+        for (at, check) in (self.reads.len()..).zip(pages.chain(self.conditions)) {
+            match check {
+                Condition::Key(key, test) => {
+                    predicates.conditions.push(KeyCondition::new(at, key, test))
+                }
+                Condition::Range(range, test) => predicates
+                    .range_checks
+                    .push(RangeCheck::new(at, range, test)),
+            }
+        }
+        let deleted = self.deleted.into_iter().enumerate();
+        predicates.range_deletes = deleted
+            .map(|(at, range)| RangeDelete::new(at, range))
+            .collect();
+        let checks = self.reads.into_iter().map(|(key, entry)| Check {
             key,
             version: entry.map(|entry| entry.version),
         });
-        let writes = std::mem::take(&mut self.writes).into_values();
-        TransactionOps {
+        let operations = TransactionOps {
             checks: checks.collect(),
             reads: Vec::new(),
-            writes: writes.collect(),
-        }
+            writes: self.writes.into_values().collect(),
+        };
+        (operations, predicates)
     }
 }
 

@@ -32,7 +32,7 @@ impl Client {
     /// If a value that was read has changed, nothing is written, and `run` is called again after a
     /// jittered delay until attempts or time run out. `run` must therefore have no side effects
     /// outside of its transaction. If it returns an error, nothing is written and the call returns
-    /// that error.
+    /// that error. An [unmet condition](Error::is_unmet_condition) is returned at once as well.
     ///
     /// ```
     /// use trandb_client::Client;
@@ -141,7 +141,8 @@ impl<F> RunTransaction<'_, F> {
             let Err(error) = transaction.commit().await else {
                 return Ok(value);
             };
-            let delay = error.is_conflict().then(|| delays.next(None)).flatten();
+            let is_lost_race = error.is_conflict() && !error.is_unmet_condition();
+            let delay = is_lost_race.then(|| delays.next(None)).flatten();
             match delay {
                 Some(delay) if start.elapsed() + delay < timeout => sleep(delay).await,
                 _ => return Err(error.into()),

@@ -96,6 +96,20 @@ impl Transaction {
 
     pub(super) fn buffer(&self, mut write: Mutation) -> Result<(), Error> {
         let mut state = self.state()?;
+        if state.is_deleted(write.key()) {
+            match &write {
+                Mutation::Put { .. } | Mutation::PutExpiring { .. } => {}
+                Mutation::Delete { key } => {
+                    state.writes.remove(key);
+                    return Ok(());
+                }
+                Mutation::Update { .. } | Mutation::SetTtl { .. } => {
+                    let what =
+                        "the transaction deletes the range of this key: only a put can follow";
+                    return Err(Error::configuration(what, None));
+                }
+            }
+        }
         match (state.writes.get(write.key()), &mut write) {
             (
                 Some(Mutation::Update {

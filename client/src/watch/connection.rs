@@ -120,7 +120,9 @@ impl Connection {
                 error,
             })?;
             let changes = match (event.event.as_deref(), event.data) {
-                (Some("lost"), Some(problem)) => return Err(Kind::Problem(parse_data(&problem)?)),
+                (Some("lost"), Some(problem)) => {
+                    return Err(Kind::Problem(parse_data(&problem)?, Box::default()));
+                }
                 (None, Some(changes)) => parse_data::<ChangeSet>(&changes)?.changes,
                 _ => Vec::new(),
             };

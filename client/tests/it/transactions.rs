@@ -451,3 +451,28 @@ fn second_write_never_drops_the_first_silently() {
         tx.delete(key).expect("it replaces the first");
     }
 }
+
+/// Older servers know this encoding alone.
+#[tokio::test(start_paused = true)]
+async fn commit_without_predicates_has_the_bytes_of_a_commit_request() {
+    let script = Script::new([found(), committed(TransactionId(0))]);
+    copy_a_to_b(&script.client()).await.expect("committed");
+    let sent = script.sent().remove(1).request.into_body();
+    let request: wire::CommitRequest = minicbor_serde::from_slice(&sent).expect("CBOR");
+    assert_eq!(sent, minicbor_serde::to_vec(&request).expect("CBOR"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn transaction_without_a_key_is_acknowledged_at_its_prefix() {
+    let script = Script::new([committed(TransactionId(0)), committed(TransactionId(0))]);
+    let client = script.client();
+    let (first, second) = (client.begin(), client.begin());
+    first
+        .delete_range(trandb_client::KeyRange::prefix("p/"))
+        .expect("legal");
+    first.commit().await.expect("committed");
+    second.delete("a").expect("legal");
+    second.commit().await.expect("committed");
+    let acknowledged = posted(&script.sent()[1]).check_acknowledged();
+    assert_eq!(acknowledged.expect("legal")[0].1, key("p/"));
+}

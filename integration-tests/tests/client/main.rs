@@ -5,6 +5,7 @@ mod expiry;
 mod failover;
 mod model;
 mod outages;
+mod ranges;
 mod single_keys;
 mod transactions;
 mod watches;
