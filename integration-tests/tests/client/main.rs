@@ -6,6 +6,7 @@ mod failover;
 mod model;
 mod outages;
 mod ranges;
+mod recipes;
 mod single_keys;
 mod transactions;
 mod watches;

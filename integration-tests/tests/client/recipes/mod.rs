@@ -1,0 +1,178 @@
+//! The programs of `docs/building/recipes.md`, with rival clients.
+
+#![allow(unreachable_pub, reason = "the page shows the files as they are")]
+
+mod booking;
+mod phantom;
+mod queue;
+mod transfer;
+mod unique_index;
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicUsize, Ordering},
+};
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use http::{Method, Request, Response};
+use tokio::sync::Barrier;
+use trandb_client::{Client, Endpoint, TowerTransport, Transport, TransportError};
+use trandb_common::wire::transaction::TransactionRequest;
+use trandb_integration_tests::in_process::InProcessServer;
+
+use crate::ranges::{contents, with_keys};
+
+const PAGE: &str = include_str!("../../../../docs/building/recipes.md");
+const RIVALS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
+
+/// Holds back the first commit of each rival until all rivals have read.
+struct Race<T> {
+    inner: T,
+    commits: Arc<AtomicUsize>,
+    all_have_read: Barrier,
+}
+
+impl<T: Transport> Transport for Race<T> {
+    async fn send(
+        &self,
+        endpoint: &Endpoint,
+        request: Request<Bytes>,
+    ) -> Result<Response<Bytes>, TransportError> {
+        let body = minicbor_serde::from_slice::<TransactionRequest>(request.body());
+        let is_commit =
+            request.method() == Method::POST && body.is_ok_and(|body| body.id.is_some());
+        if is_commit && self.commits.fetch_add(1, Ordering::Relaxed) < RIVALS.len() {
+            self.all_have_read.wait().await;
+        }
+        self.inner.send(endpoint, request).await
+    }
+}
+
+/// Returns the client of the rivals, and its number of commits.
+fn race(server: &InProcessServer) -> (Client, Arc<AtomicUsize>) {
+    let commits = Arc::default();
+    let transport = Race {
+        inner: TowerTransport::new(server.app.clone()),
+        commits: Arc::clone(&commits),
+        all_have_read: Barrier::new(RIVALS.len()),
+    };
+    let client = Client::builder().transport(transport).jitter_seed(1);
+    (client.build().expect("legal settings"), commits)
+}
+
+async fn successes(
+    rivals: impl IntoIterator<Item: Future<Output = Result<bool, trandb_client::Error>>>,
+) -> usize {
+    let results = join_all(rivals).await.into_iter();
+    results
+        .map(|result| usize::from(result.expect("a result")))
+        .sum()
+}
+
+fn blocks(language: &str) -> Vec<&'static str> {
+    let blocks = PAGE.split("```").skip(1).step_by(2);
+    blocks
+        .filter_map(|block| block.strip_prefix(language)?.strip_prefix('\n'))
+        .collect()
+}
+
+#[test]
+fn page_shows_the_tested_programs() {
+    let programs = [
+        include_str!("phantom.rs"),
+        include_str!("booking.rs"),
+        include_str!("transfer.rs"),
+        include_str!("unique_index.rs"),
+        include_str!("queue.rs"),
+    ];
+    assert_eq!(blocks("rust"), programs);
+}
+
+#[tokio::test(start_paused = true)]
+async fn listing_with_checks_of_its_keys_overbooks() {
+    let (server, client) = with_keys(&["booking/mon/x", "booking/mon/y"]).await;
+    let (rivals, _) = race(&server);
+    let booked = RIVALS.map(|guest| phantom::book(&rivals, "mon", guest));
+    assert_eq!(successes(booked).await, 6);
+    assert_eq!(contents(&client, "booking/").await.len(), 8);
+}
+
+#[tokio::test(start_paused = true)]
+async fn range_read_keeps_the_limit() {
+    let (server, client) = with_keys(&["booking/mon/x", "booking/tue/y"]).await;
+    let (rivals, _) = race(&server);
+    let booked = RIVALS.map(|guest| booking::book(&rivals, "mon", guest));
+    assert_eq!(successes(booked).await, 2);
+    assert_eq!(contents(&client, "booking/mon/").await.len(), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_transfer_is_one_request() {
+    let (server, client) = with_keys(&[]).await;
+    client.put("ada", "80").await.expect("written");
+    let (rivals, commits) = race(&server);
+    let moved = RIVALS.map(|_| transfer::transfer(&rivals, "ada", "bob", 20));
+    assert_eq!(successes(moved).await, 4);
+    assert_eq!(contents(&client, "").await, ["ada=0", "bob=80"]);
+    assert_eq!(commits.load(Ordering::Relaxed), RIVALS.len());
+}
+
+#[tokio::test(start_paused = true)]
+async fn json_bodies_commit_until_their_condition_fails() {
+    let (_server, client) = with_keys(&["booking/mon/x", "booking/mon/y"]).await;
+    client.put("ada", "39").await.expect("written");
+    for json in blocks("json") {
+        let request: TransactionRequest = serde_json::from_str(json).expect("a request");
+        let (operations, predicates) = request.check().expect("legal");
+        let commit = || client.commit_with(client.new_id(), &operations, &predicates);
+        commit().await.expect(json);
+        assert!(commit().await.expect_err(json).is_conflict());
+    }
+    let expected = [
+        "ada=19",
+        "bob=20",
+        "booking/mon/ada=",
+        "booking/mon/x=1",
+        "booking/mon/y=1",
+    ];
+    assert_eq!(contents(&client, "").await, expected);
+}
+
+#[tokio::test(start_paused = true)]
+async fn address_has_one_user() {
+    let (server, client) = with_keys(&[]).await;
+    let (rivals, _) = race(&server);
+    let set = RIVALS.map(|user| unique_index::set_email(&rivals, user, "old"));
+    assert_eq!(successes(set).await, 1);
+    let owner = client.get("email/old").await.expect("a response");
+    let owner = String::from_utf8(owner.expect("an owner").value.into()).expect("a name");
+    for (user, email) in [(&*owner, "old"), (&*owner, "new"), ("z", "old")] {
+        let set = unique_index::set_email(&client, user, email).await;
+        assert!(set.expect("a result"), "{user} {email}");
+    }
+    let expected = format!("email/new={owner} email/old=z user/{owner}=new user/z=old");
+    assert_eq!(contents(&client, "").await.join(" "), expected);
+}
+
+#[tokio::test(start_paused = true)]
+async fn jobs_are_claimed_once_and_in_order() {
+    let (server, client) = with_keys(&[]).await;
+    for job in 0..11 {
+        queue::append(&client, &job.to_string())
+            .await
+            .expect("appended");
+    }
+    let (rivals, _) = race(&server);
+    let claimed = join_all(RIVALS.map(|worker| queue::claim(&rivals, worker))).await;
+    let mut jobs: Vec<_> = claimed
+        .into_iter()
+        .filter_map(|job| job.expect("a result"))
+        .collect();
+    jobs.sort();
+    while let Some(job) = queue::claim(&client, "z").await.expect("a result") {
+        jobs.push(job);
+    }
+    assert_eq!(jobs, (0..11).map(|job| job.to_string()).collect::<Vec<_>>());
+    assert_eq!(contents(&client, "claimed/").await.len(), 11);
+}
