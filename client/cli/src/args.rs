@@ -89,7 +89,7 @@ fn without_empty_variables(command: clap::Command) -> clap::Command {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Print the value of a key
+    /// Print the value of a key, or the values of a prefix
     Get(keys::Get),
     /// Print the values of several keys at one moment
     ///

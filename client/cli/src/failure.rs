@@ -12,10 +12,10 @@ use std::{
 };
 
 use serde::Serialize;
-use trandb_client::{FailedCheck, Key, Problem, Version};
+use trandb_client::{CheckFailure, Key, Problem};
 use trandb_common::ErrorCode;
 
-use crate::{escape, json};
+use crate::{escape, json, progress::format_key_count};
 
 /// The exit code of a failure. Success is 0, and clap exits with 2. `--help` has the table for
 /// users.
@@ -99,11 +99,28 @@ pub struct Failure {
     message: String,
     cause: Option<String>,
     hint: Option<String>,
-    problem: Option<Box<Problem>>,
+    problem: Option<Box<ServerError>>,
     /// The outcome, if the exit code does not imply it.
     outcome: Option<Outcome>,
     /// The line of an import that failed.
     line: Option<u64>,
+}
+
+/// An error of the server, as it was sent.
+#[derive(Debug, Serialize)]
+struct ServerError {
+    #[serde(flatten)]
+    problem: Problem,
+    /// Replaces the field of the problem, which cannot hold a range.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    failed: Option<Vec<CheckFailure>>,
+}
+
+impl ServerError {
+    fn new(mut problem: Problem, failures: &[CheckFailure]) -> Box<Self> {
+        let failed = problem.failed.take().map(|_| failures.to_vec());
+        Box::new(Self { problem, failed })
+    }
 }
 
 impl Failure {
@@ -145,7 +162,7 @@ impl Failure {
         let message = format!("the key {key:?} has no value");
         let problem = Problem::new(ErrorCode::KeyNotFound, message.as_str());
         Self {
-            problem: Some(Box::new(problem)),
+            problem: Some(ServerError::new(problem, &[])),
             ..Self::new(Exit::KeyNotFound, message)
         }
     }
@@ -160,7 +177,7 @@ impl Failure {
         let failure = Self::new(exit, problem.detail.as_str());
         Self {
             hint: access_hint(&problem),
-            problem: Some(Box::new(problem)),
+            problem: Some(ServerError::new(problem, &[])),
             ..failure
         }
     }
@@ -286,7 +303,7 @@ struct JsonFailure<'a> {
 #[derive(Serialize)]
 #[serde(untagged)]
 enum What<'a> {
-    Problem(&'a Problem),
+    Problem(&'a ServerError),
     Own {
         code: &'a str,
         detail: &'a str,
@@ -315,7 +332,9 @@ impl From<trandb_client::Error> for Failure {
             code: error.code().unwrap_or(exit.name()).into(),
             cause: causes(&error),
             hint: hint(&error),
-            problem: error.problem().cloned().map(Box::new),
+            problem: error
+                .problem()
+                .map(|problem| ServerError::new(problem.clone(), error.check_failures())),
             ..Self::new(exit, error.to_string())
         }
     }
@@ -387,8 +406,8 @@ fn hint(error: &trandb_client::Error) -> Option<String> {
     if !error.is_conflict() {
         return access_hint(error.problem()?);
     }
-    if !error.failed_checks().is_empty() {
-        return Some(failed_checks(error.failed_checks()));
+    if !error.check_failures().is_empty() {
+        return Some(failed_checks(error.check_failures()));
     }
     Some(match error.problem()?.current_version? {
         Some(version) => format!("the key has the version {version} now"),
@@ -397,25 +416,31 @@ fn hint(error: &trandb_client::Error) -> Option<String> {
 }
 
 /// Describes the first few failed checks.
-fn failed_checks(failed: &[FailedCheck]) -> String {
+fn failed_checks(failed: &[CheckFailure]) -> String {
     const NAMED_MAX: usize = 5;
-    let text = |version: Option<Version>, absent: &str| match version {
-        Some(version) => version.to_string(),
-        None => absent.to_owned(),
-    };
-    let mut named: Vec<String> = failed
-        .iter()
-        .take(NAMED_MAX)
-        .map(|check| {
-            let expected = text(check.expected, "absent");
-            let actual = text(check.actual, "absent");
-            format!("{:?} is {actual}, the check says {expected}", check.key)
-        })
-        .collect();
+    let mut named: Vec<String> = failed.iter().take(NAMED_MAX).map(failed_check).collect();
     if failed.len() > NAMED_MAX {
         named.push(format!("and {} more", failed.len() - NAMED_MAX));
     }
     named.join("; ")
+}
+
+fn failed_check(check: &CheckFailure) -> String {
+    let [expected, actual] =
+        [&check.expected, &check.actual].map(|text| text.as_deref().unwrap_or("absent"));
+    match (&check.key, &check.at) {
+        // The row of a condition does not repeat its requirement.
+        (Some(key), Some(at)) if check.expected.is_none() => {
+            format!("{at} fails for {key:?}, which is {actual}")
+        }
+        (Some(key), _) => format!("{key:?} is {actual}, the check says {expected}"),
+        (None, at) => format!(
+            "{} fails for the prefix {:?}, which has {}",
+            at.as_deref().unwrap_or("a check"),
+            check.prefix.as_deref().unwrap_or_default(),
+            format_key_count(check.count.unwrap_or_default()),
+        ),
+    }
 }
 
 impl From<Exit> for ExitCode {

@@ -26,8 +26,14 @@ use crate::{
 };
 
 #[derive(Debug, Args)]
+#[command(group = ArgGroup::new("keys").required(true))]
 pub(crate) struct Get {
-    key: Key,
+    #[arg(group = "keys")]
+    key: Option<Key>,
+
+    /// Print all keys with this prefix and their values, like get-many; each page of up to 1,000 keys is of one moment
+    #[arg(long, group = "keys", conflicts_with_all = ["raw", "output"])]
+    prefix: Option<String>,
 
     /// Print the bytes unchanged, even on a terminal
     #[arg(long, conflicts_with_all = ["json", "output"])]
@@ -118,12 +124,15 @@ pub(crate) struct List {
 }
 
 pub(crate) async fn get(session: &Session, get: &Get) -> Result<(), Failure> {
-    let Some((entry, ttl)) = session.client.get_with_ttl(&get.key).await? else {
-        return Err(Failure::key_not_found(&get.key));
+    let Some(key) = &get.key else {
+        return ranges::get(session, get.prefix.as_deref().unwrap_or_default()).await;
+    };
+    let Some((entry, ttl)) = session.client.get_with_ttl(key).await? else {
+        return Err(Failure::key_not_found(key));
     };
     let mut output = Output::open(get.output.as_deref())?;
     if session.json {
-        output.write(&entry_as_json(&get.key, &entry, ttl)?)?;
+        output.write(&entry_as_json(key, &entry, ttl)?)?;
     } else if output.is_terminal() && !get.raw {
         show(&mut output, &entry.value)?;
     } else {

@@ -1,8 +1,9 @@
-//! Commands for many keys: get-many, count, and the deletion of a prefix.
+//! Commands for many keys: get-many, count, and the reading and deletion of a prefix.
 
 use clap::Args;
+use futures_util::TryStreamExt;
 use serde_json::json;
-use trandb_client::{Key, List};
+use trandb_client::{Entry, Key, List};
 
 use crate::{
     escape,
@@ -74,17 +75,36 @@ pub(crate) async fn get_many(session: &Session, GetMany { keys }: GetMany) -> Re
     let entries = session.client.get_many(&keys).await?;
     let mut output = Output::stdout();
     for (key, entry) in keys.iter().zip(entries) {
-        let shown = escape::line(key.as_bytes());
         output.write(&match (entry, session.json) {
             (Some(entry), true) => entry_as_json(key, &entry, None)?,
             (None, true) => as_json(&json!({ "key": key, "version": null }))?,
-            (Some(entry), false) => {
-                format!("{shown}\t{}\n", escape::line(&entry.value)).into_bytes()
-            }
-            (None, false) => format!("{shown}\n").into_bytes(),
+            (Some(entry), false) => row(key, &entry),
+            (None, false) => format!("{}\n", escape::line(key.as_bytes())).into_bytes(),
         })?;
     }
     output.finish()
+}
+
+pub(crate) async fn get(session: &Session, prefix: &str) -> Result<(), Failure> {
+    let mut values = session.client.list(prefix).stream_values();
+    let mut output = Output::stdout();
+    while let Some(found) = values.try_next().await? {
+        let entry = Entry {
+            value: found.value(),
+            version: found.version,
+        };
+        output.write(&if session.json {
+            entry_as_json(&found.key, &entry, found.ttl)?
+        } else {
+            row(&found.key, &entry)
+        })?;
+    }
+    output.finish()
+}
+
+fn row(key: &Key, entry: &Entry) -> Vec<u8> {
+    let (key, value) = (escape::line(key.as_bytes()), escape::line(&entry.value));
+    format!("{key}\t{value}\n").into_bytes()
 }
 
 pub(crate) async fn delete(

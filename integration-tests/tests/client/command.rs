@@ -216,3 +216,58 @@ fn watch_selects_its_keys_and_reports_a_gap() {
     assert_eq!(watch("a --limit 2"), "put\tab\t1\ndelete\ta");
     assert_eq!(shell.code("watch --after AQEBAA"), Some(4));
 }
+
+#[test]
+fn prefix_is_printed_with_its_values() {
+    let shell = Shell::with(["p", "p/1", "q"]);
+    shell.ok("put p/2 two --ttl 1h");
+    assert_eq!(shell.ok("get --prefix p/"), "p/1\t1\np/2\ttwo");
+    let json = shell.ok("get --prefix p/2 --json");
+    assert!(
+        json.contains(r#""ttl":"#) && json.contains(r#""text":"two""#),
+        "{json}"
+    );
+    for refused in ["get", "get p --prefix p", "get --prefix p --raw"] {
+        assert_eq!(shell.code(refused), Some(2), "{refused}");
+    }
+}
+
+#[test]
+fn script_checks_conditions_and_deletes_a_prefix() {
+    let shell = Shell::with(["n", "p/1", "p/2"]);
+    for (line, code, message) in [
+        (
+            "check none exists",
+            3,
+            "checks[0] fails for \"none\", which is absent",
+        ),
+        ("check n equals 2", 3, "checks[0] fails for \"n\""),
+        ("check n at-least 2", 3, "checks[0] fails for \"n\""),
+        ("check n at-most 0", 3, "checks[0] fails for \"n\""),
+        ("check-prefix p/ empty", 3, "\"p/\", which has 2 keys"),
+        ("check-prefix p/ at-most 1", 3, "\"p/\", which has 2 keys"),
+        ("check n at-least", 4, "check KEY at-least NUMBER"),
+        ("check-prefix p/ at-most -1", 4, "not a number of keys"),
+        ("delete-prefix \"\"", 4, "must not be empty"),
+        ("put p/1 2", 4, "line 1: "),
+    ] {
+        let ran = shell.feed("txn", &format!("{line}\ndelete-prefix p/"));
+        assert_eq!(ran.code, Some(code), "{line}: {ran:?}");
+        assert!(ran.stderr.contains(message), "{line}: {ran:?}");
+    }
+    let ran = shell.feed(
+        "txn --json",
+        r#"{"checks":[{"prefix":"p/","version":null}]}"#,
+    );
+    let error: serde_json::Value = serde_json::from_str(&ran.stderr).expect("JSON");
+    assert_eq!(error["failed"][0]["count"], 2, "{error}");
+
+    let script = "check n exists\ncheck n equals 1\ncheck n at-least 1\ncheck n at-most 1\n\
+                  check-prefix q empty\ncheck-prefix p/ at-most 2\nget-prefix p/\n\
+                  delete-prefix p/\nput p/3 3";
+    let ran = shell.feed("txn", script);
+    for part in ["p/1  1\n", "p/2  1\n", "p/  (prefix, 2 keys)\n"] {
+        assert!(ran.stdout.contains(part), "{part}: {ran:?}");
+    }
+    assert_eq!(shell.ok("list"), "n\np/3");
+}

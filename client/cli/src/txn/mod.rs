@@ -16,10 +16,10 @@ use std::{
 use clap::Args;
 use serde::Serialize;
 use trandb_client::{
-    Committed, Entry, Key, Mutation, TransactionId, TransactionOps, TransactionStatus, Update,
-    Version,
+    Committed, Entry, InvalidTransaction, Key, Mutation, RangePage, TransactionId, TransactionOps,
+    TransactionStatus, Update, Version, predicate::Predicates,
 };
-use trandb_common::{limits::TRANSACTION_BODY_BYTES_MAX, wire::transaction::CommitRequest};
+use trandb_common::{limits::TRANSACTION_BODY_BYTES_MAX, wire::transaction::TransactionRequest};
 
 use crate::{
     escape,
@@ -28,6 +28,7 @@ use crate::{
     interrupt::Interrupt,
     output::Output,
     print::as_json,
+    progress::format_key_count,
     session::Session,
     source::cannot_read,
     text::Text,
@@ -40,10 +41,20 @@ pub(crate) const AFTER_HELP: &str = "\
 A script has one operation a line:
     check KEY VERSION    nothing happens unless the key has this version
     check KEY absent     nothing happens unless the key has no value
+    check KEY exists     nothing happens unless the key has a value
+    check KEY equals VALUE
+    check KEY at-least NUMBER
+    check KEY at-most NUMBER
+                         nothing happens unless the value is so; no value counts as the number 0
+    check-prefix PREFIX empty
+    check-prefix PREFIX at-most COUNT
+                         nothing happens if more keys have the prefix before the writes
     get KEY              print the value that the key has just before the writes
+    get-prefix PREFIX    likewise, for all keys with the prefix, at most 10,000
     put KEY VALUE        write a value
     put KEY @FILE        write the bytes of a file
     delete KEY           delete a key; it need not have a value
+    delete-prefix PREFIX delete all keys with the prefix, at most 10,000; a put may follow
     add KEY NUMBER       add to a decimal integer
     max KEY NUMBER       keep the greater of two decimal integers
     append KEY VALUE     append a value, or the bytes of @FILE
@@ -57,9 +68,9 @@ A word with spaces, quotes or a leading # or @ needs double quotes, as a JSON st
 Text that begins with { is JSON instead, the body of POST /transactions:
     {\"checks\":[{\"key\":\"a\",\"version\":null}],\"writes\":[{\"op\":\"put\",\"key\":\"a\",\"text\":\"1\"}]}
 
-A key may occur once in the checks, once in the gets, and once in all other lines. Exit code 3
-means that a check failed, 6 that the outcome is unknown: send the same transaction again under the
-printed id. Ctrl-C aborts the transaction, unless it has committed.";
+A key may have one check of its version, one get, and one write. Exit code 3 means that a check
+failed, 6 that the outcome is unknown: send the same transaction again under the printed id. Ctrl-C
+aborts the transaction, unless it has committed.";
 
 #[derive(Debug, Args)]
 pub(crate) struct Txn {
@@ -70,6 +81,19 @@ pub(crate) struct Txn {
     /// The transaction's id, a UUID: a transaction sent again under its id runs once
     #[arg(long, value_name = "ID")]
     id: Option<TransactionId>,
+}
+
+/// The contents of a transaction.
+#[derive(Debug, Default)]
+struct Body {
+    operations: TransactionOps,
+    predicates: Predicates,
+}
+
+impl Body {
+    fn validate(&self) -> Result<(), InvalidTransaction> {
+        self.predicates.validate(&self.operations)
+    }
 }
 
 pub(crate) async fn txn(session: &Session, options: &Txn) -> Result<(), Failure> {
@@ -87,7 +111,7 @@ pub(crate) async fn txn(session: &Session, options: &Txn) -> Result<(), Failure>
     let committed = tokio::select! {
         biased;
         () = interrupt.pressed() => return Err(abort(session, id).await),
-        committed = session.client.commit_ops(id, &body) => committed,
+        committed = session.client.commit_with(id, &body.operations, &body.predicates) => committed,
     };
     let committed = committed.map_err(|error| {
         let failure = Failure::from(error);
@@ -145,12 +169,12 @@ fn read(path: Option<&Path>) -> Result<String, Failure> {
     String::from_utf8(bytes).map_err(|error| Failure::internal(&error))
 }
 
-fn understand(text: &str) -> Result<(Option<TransactionId>, TransactionOps), Failure> {
+fn understand(text: &str) -> Result<(Option<TransactionId>, Body), Failure> {
     if !text.trim_start().starts_with('{') {
         return script::parse(text).map(|body| (None, body));
     }
     let refused = |message: String| Failure::new(Exit::Refused, message);
-    let request: CommitRequest = serde_json::from_str(text)
+    let request: TransactionRequest = serde_json::from_str(text)
         .map_err(|error| refused(format!("the JSON is not a transaction: {error}")))?;
     if request.timeout_ms.is_some() {
         return Err(refused(
@@ -164,6 +188,10 @@ fn understand(text: &str) -> Result<(Option<TransactionId>, TransactionOps), Fai
     }
     let body = request
         .check()
+        .map(|(operations, predicates)| Body {
+            operations,
+            predicates,
+        })
         .and_then(|body| body.validate().map(|()| body));
     let body = body.map_err(|error| refused(error.to_string()))?;
     Ok((request.id, body))
@@ -172,14 +200,14 @@ fn understand(text: &str) -> Result<(Option<TransactionId>, TransactionOps), Fai
 fn show(
     session: &Session,
     id: TransactionId,
-    operations: &TransactionOps,
+    body: &Body,
     committed: &Committed,
 ) -> Result<(), Failure> {
     let mut output = Output::stdout();
     if session.json {
         output.write(&as_json(&Shown::of(id, committed))?)?;
     } else {
-        output.write(table(id, operations, committed).as_bytes())?;
+        output.write(table(id, body, committed).as_bytes())?;
     }
     output.finish()
 }
@@ -193,6 +221,12 @@ struct Shown<'a> {
     reads: Vec<ShownRead<'a>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     results: Vec<ShownRead<'a>>,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    pages: &'a [RangePage],
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    deleted: &'a [u64],
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    results_omitted: bool,
 }
 
 #[derive(Serialize)]
@@ -224,19 +258,35 @@ impl<'a> Shown<'a> {
             outcome: "committed",
             versions: committed.versions(),
             reads: committed.reads().iter().map(read).collect(),
+            pages: committed.pages(),
+            deleted: committed.deleted(),
+            results_omitted: committed.results_omitted(),
         }
     }
 }
 
 /// Formats a line for each read and write: operation, version, key, value.
-fn table(id: TransactionId, operations: &TransactionOps, committed: &Committed) -> String {
+fn table(id: TransactionId, body: &Body, committed: &Committed) -> String {
     let mut rows = Vec::new();
     for (key, entry) in committed.reads() {
         let version = entry.as_ref().map(|entry| entry.version);
         let value = entry.as_ref().map(|entry| beginning(&entry.value));
-        rows.push(("get", key, version, value));
+        rows.push(("get", key.as_str(), version, value));
     }
-    for write in &operations.writes {
+    for entry in committed.pages().iter().flat_map(|page| &page.values) {
+        let value = beginning(&entry.value());
+        rows.push(("get", entry.key.as_str(), Some(entry.version), Some(value)));
+    }
+    for (delete, count) in body
+        .predicates
+        .range_deletes
+        .iter()
+        .zip(committed.deleted())
+    {
+        let count = format!("(prefix, {})", format_key_count(*count));
+        rows.push(("delete", delete.range.prefix.as_str(), None, Some(count)));
+    }
+    for write in &body.operations.writes {
         let what = match write {
             Mutation::Put { .. } | Mutation::PutExpiring { .. } => "put",
             Mutation::SetTtl { .. } => "ttl",
@@ -248,7 +298,12 @@ fn table(id: TransactionId, operations: &TransactionOps, committed: &Committed) 
             Mutation::Delete { .. } => "delete",
         };
         let result = committed.result(write.key()).map(|value| beginning(value));
-        rows.push((what, write.key(), committed.version(write.key()), result));
+        rows.push((
+            what,
+            write.key().as_str(),
+            committed.version(write.key()),
+            result,
+        ));
     }
     let version = |version: Option<Version>| version.map_or("-".to_owned(), |v| v.to_string());
     let widest = rows.iter().map(|row| version(row.2).len()).max();
@@ -259,6 +314,11 @@ fn table(id: TransactionId, operations: &TransactionOps, committed: &Committed) 
         let value = value.map_or_else(String::new, |value| format!("  {value}"));
         // Writing to a String cannot fail.
         let _ = writeln!(table, "{what:<6}  {of_key:<width$}  {key}{value}");
+    }
+    if committed.results_omitted() {
+        table.push_str(
+            "the results are omitted: the transaction ran earlier, and they were not retained\n",
+        );
     }
     table
 }

@@ -18,12 +18,16 @@
 
 use std::path::Path;
 
-use trandb_client::{Check, InvalidTransaction, Key, Mutation, TransactionOps, Update, Value};
+use trandb_client::{
+    Check, InvalidTransaction, Key, KeyRange, Mutation, Update, Value,
+    predicate::{KeyCondition, RangeCheck, RangeDelete, RangeRead, RangeTest, ValueTest},
+};
 use trandb_common::{
     limits::{TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX},
     transaction::{List, Place},
 };
 
+use super::Body;
 use crate::{
     failure::{Exit, Failure},
     keys::read_value,
@@ -33,7 +37,13 @@ use crate::{
 
 const OPERATIONS: &str = "check KEY VERSION, check KEY absent, get KEY, put KEY VALUE, \
                           put KEY @FILE, delete KEY, add KEY NUMBER, max KEY NUMBER, \
-                          append KEY VALUE, ttl KEY TIME, persist KEY";
+                          append KEY VALUE, ttl KEY TIME, persist KEY, check KEY exists, \
+                          check KEY equals VALUE, check KEY at-least NUMBER, \
+                          check KEY at-most NUMBER, check-prefix PREFIX empty, \
+                          check-prefix PREFIX at-most COUNT, get-prefix PREFIX, \
+                          delete-prefix PREFIX";
+
+const VALUE_TESTS: [&str; 4] = ["exists", "equals", "at-least", "at-most"];
 
 /// A word of a line.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -78,23 +88,22 @@ impl Lines {
 /// Parses a script.
 ///
 /// Files are read only up to the largest size of a transaction.
-pub(crate) fn parse(text: &str) -> Result<TransactionOps, Failure> {
-    let mut operations = TransactionOps::default();
+pub(super) fn parse(text: &str) -> Result<Body, Failure> {
+    let mut body = Body::default();
     let mut lines = Lines::default();
     let mut bytes = 0;
     // A carriage return alone ends a line, too.
     let text = text.replace("\r\n", "\n");
     for (number, line) in (1..).zip(text.split(['\n', '\r'])) {
-        bytes += add(line, number, &mut operations, &mut lines)
-            .map_err(|failure| failure.at_line(number))?;
-        if operations.len() > TRANSACTION_OPERATIONS_MAX || bytes > TRANSACTION_BYTES_MAX {
+        bytes +=
+            add(line, number, &mut body, &mut lines).map_err(|failure| failure.at_line(number))?;
+        let count = body.operations.len() + body.predicates.len();
+        if count > TRANSACTION_OPERATIONS_MAX || bytes > TRANSACTION_BYTES_MAX {
             break;
         }
     }
-    operations
-        .validate()
-        .map_err(|error| illegal(&error, &lines))?;
-    Ok(operations)
+    body.validate().map_err(|error| illegal(&error, &lines))?;
+    Ok(body)
 }
 
 fn illegal(error: &InvalidTransaction, lines: &Lines) -> Failure {
@@ -122,7 +131,10 @@ fn refused(message: impl Into<String>) -> Failure {
 fn add(
     line: &str,
     number: u64,
-    operations: &mut TransactionOps,
+    Body {
+        operations,
+        predicates,
+    }: &mut Body,
     lines: &mut Lines,
 ) -> Result<usize, Failure> {
     let words = words(line)?;
@@ -134,6 +146,32 @@ fn add(
     };
     let mut bytes = 0;
     match (name.as_str(), arguments) {
+        ("check", [key, Word::Bare(test), operands @ ..])
+            if VALUE_TESTS.contains(&test.as_str()) =>
+        {
+            let test = value_test(test, operands)?;
+            if let ValueTest::Equals(value) = &test {
+                bytes = value.len();
+            }
+            let condition = KeyCondition::new(lines.checks.len(), self::key(key)?, test);
+            predicates.conditions.push(condition);
+            lines.checks.push(number);
+        }
+        ("check-prefix", [word, test @ ..]) => {
+            let check = RangeCheck::new(lines.checks.len(), prefix(word)?, range_test(test)?);
+            predicates.range_checks.push(check);
+            lines.checks.push(number);
+        }
+        ("get-prefix", [word]) => {
+            let read = RangeRead::new(lines.reads.len(), prefix(word)?, None, false);
+            predicates.range_reads.push(read);
+            lines.reads.push(number);
+        }
+        ("delete-prefix", [word]) => {
+            let delete = RangeDelete::new(lines.writes.len(), prefix(word)?);
+            predicates.range_deletes.push(delete);
+            lines.writes.push(number);
+        }
         ("check", [key, version]) => {
             let version = match version {
                 Word::Bare(absent) if absent == "absent" => None,
@@ -162,13 +200,48 @@ fn add(
     Ok(bytes)
 }
 
+fn value_test(name: &str, operands: &[Word]) -> Result<ValueTest, Failure> {
+    match (name, operands) {
+        ("exists", []) => Ok(ValueTest::Exists(true)),
+        ("equals", [operand]) => value(operand).map(ValueTest::Equals),
+        ("at-least", [least]) => Ok(ValueTest::Between(number(least)?, i64::MAX)),
+        ("at-most", [most]) => Ok(ValueTest::Between(i64::MIN, number(most)?)),
+        _ => Err(miscounted("check", 2 + operands.len())),
+    }
+}
+
+fn range_test(words: &[Word]) -> Result<RangeTest, Failure> {
+    match words {
+        [Word::Bare(test)] if test == "empty" => Ok(RangeTest::Version(None)),
+        [Word::Bare(test), most] if test == "at-most" => {
+            let count = most.text().parse().map(RangeTest::CountAtMost);
+            count.map_err(|_| refused(format!("{:?} is not a number of keys", most.text())))
+        }
+        _ => Err(refused(
+            "the check of a prefix is `empty` or `at-most COUNT`",
+        )),
+    }
+}
+
+/// An unset variable in a script must not select the whole database.
+fn prefix(word: &Word) -> Result<KeyRange, Failure> {
+    match word {
+        Word::File(_) => Err(refused(
+            "a prefix that begins with @ needs quotes: \"@name\"",
+        )),
+        _ if word.text().is_empty() => Err(refused("a prefix must not be empty")),
+        _ => Ok(KeyRange::prefix(word.text())),
+    }
+}
+
+fn number(word: &Word) -> Result<i64, Failure> {
+    word.text()
+        .parse()
+        .map_err(|_| refused(format!("{:?} is not an integer of 64 bits", word.text())))
+}
+
 fn write(name: &str, arguments: &[Word]) -> Result<Mutation, Failure> {
     let time = |word: &Word| parse_ttl(word.text()).map(Some).map_err(refused);
-    let number = |word: &Word| {
-        word.text()
-            .parse()
-            .map_err(|_| refused(format!("{:?} is not an integer of 64 bits", word.text())))
-    };
     let (arguments, ttl) = match arguments {
         [_, _, Word::Bare(option), word] if option == "ttl" && name != "ttl" => {
             (&arguments[..2], time(word)?)
@@ -295,11 +368,12 @@ fn string(text: &str) -> Result<(String, &str), Failure> {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use trandb_client::TransactionOps;
 
     use super::*;
 
     fn operations(text: &str) -> TransactionOps {
-        parse(text).expect("legal")
+        parse(text).expect("legal").operations
     }
 
     fn failure(text: &str) -> String {
