@@ -260,7 +260,7 @@ impl State {
         for (at, check) in (self.reads.len()..).zip(pages.chain(self.conditions)) {
             match check {
                 Condition::Key(key, test) => {
-                    predicates.conditions.push(KeyCondition::new(at, key, test))
+                    predicates.conditions.push(KeyCondition::new(at, key, test));
                 }
                 Condition::Range(range, test) => predicates
                     .range_checks

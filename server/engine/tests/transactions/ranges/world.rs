@@ -430,7 +430,7 @@ impl Reader {
                 );
             }
             TransactionOutcome::Conflict { unmet, .. } => {
-                between.assert_unmet(&self.body, unmet, &world.seen)
+                between.assert_unmet(&self.body, unmet, &world.seen);
             }
             _ => {}
         }
