@@ -124,6 +124,14 @@ async fn results_and_errors_keep_the_places_of_the_request() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn deletion_of_too_many_bytes_of_keys_is_refused() {
+    let server = server_with((0..1000).map(|number| format!("p{number:01000}"))).await;
+    let deletes = |count| json!({"writes": vec![json!({"op": "delete", "prefix": "p"}); count]});
+    assert_eq!(commit(&server, &deletes(16)).await.0, 413);
+    assert_eq!(commit(&server, &deletes(15)).await.1["deleted"][0], 1000);
+}
+
+#[tokio::test(start_paused = true)]
 async fn repeated_transaction_has_its_results_or_says_that_it_lacks_them() {
     let server = server_with(["job1", "job2", "a", "b", "c"]).await;
     let claim = json!({

@@ -11,7 +11,7 @@ use trandb_common::{RangeVersion, Version, predicate::Predicates};
 
 use crate::{
     ShardId, VersionedValue,
-    range::{ITEM_BYTES, RangePart, RangeSum},
+    range::{ITEM_BYTES, RangePart, RangeSum, row_bytes},
 };
 
 /// The addition to a `Prepare`, a `Commit` or an `Enqueue`.
@@ -60,8 +60,13 @@ pub(crate) fn results_bytes(results: &[PartResults]) -> u64 {
     let read_bytes = |found: &Option<VersionedValue>| {
         ITEM_BYTES + found.as_ref().map_or(0, |found| found.value.len() as u64)
     };
+    let range_bytes = |range: &RangePart| {
+        let rows = range.rows.iter();
+        let rows = rows.map(|row| row_bytes(row.key.as_bytes(), row.found.value.as_bytes()));
+        ITEM_BYTES + rows.sum::<u64>()
+    };
     let part_bytes = |part: &PartResults| {
-        let ranges = part.ranges.iter().map(|range| ITEM_BYTES + range.sum.bytes);
+        let ranges = part.ranges.iter().map(range_bytes);
         ITEM_BYTES + part.reads.iter().map(read_bytes).chain(ranges).sum::<u64>()
     };
     results.iter().map(part_bytes).sum()

@@ -35,7 +35,7 @@ pub struct RangeSum {
     pub count: u64,
     /// The sum of the hashes. Only a check of the version computes it, up to [`RANGE_KEYS_MAX`] keys.
     pub digest: u128,
-    /// The size of the entries that a read returns, in bytes.
+    /// The size of the entries that a read returns, or of the keys that are deleted, in bytes.
     pub bytes: u64,
 }
 
@@ -159,6 +159,12 @@ pub(crate) fn read_bytes(predicates: &Predicates, sums: &[RangeSum]) -> u64 {
         None => sum.bytes,
     };
     predicates.range_reads.iter().zip(sums).map(bytes).sum()
+}
+
+/// The size of the keys that are deleted with these sums, in bytes.
+pub(crate) fn deleted_bytes(predicates: &Predicates, sums: &[RangeSum]) -> u64 {
+    let others = predicates.range_checks.len() + predicates.range_reads.len();
+    sums.iter().skip(others).map(|sum| sum.bytes).sum()
 }
 
 /// Combines the parts of all shards.

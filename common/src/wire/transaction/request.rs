@@ -1,5 +1,7 @@
 //! The request of a commit with all kinds of checks, reads and writes.
 
+use std::iter;
+
 use compact_str::CompactString;
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -149,14 +151,29 @@ impl From<&RangeRead> for TransactionRead {
         let mut range = read.range.clone();
         // In a reverse read `after` is an upper bound, so the lower one becomes the key that follows it.
         if let Some(after) = range.after.take_if(|_| read.reverse) {
-            let following = Key::new(&format!("{after}\0")).unwrap_or(after);
-            range.start = range.start.max(Some(following));
+            if let Some(following) = successor(&after) {
+                range.start = range.start.max(Some(following));
+            } else {
+                (range.start, range.end) = (Some(after.clone()), Some(after));
+            }
         }
         Self {
             limit: read.limit.map(|limit| limit as u64),
             reverse: read.reverse.then_some(true),
             ..Self::default().with_range(&range)
         }
+    }
+}
+
+/// The least key that is greater than `key`, if there is one.
+fn successor(key: &Key) -> Option<Key> {
+    let mut text = key.to_string();
+    let mut next = '\0';
+    loop {
+        if let Ok(successor) = Key::new(&format!("{text}{next}")) {
+            return Some(successor);
+        }
+        next = iter::from_fn(|| text.pop()).find_map(|last| (last..=char::MAX).nth(1))?;
     }
 }
 
@@ -327,5 +344,19 @@ impl TransactionRequest {
     /// The acknowledged transactions, each with the key whose shard stores the outcome.
     pub fn check_acknowledged(&self) -> Result<Vec<(TransactionId, Key)>, InvalidTransaction> {
         convert_acknowledged(&self.acknowledged)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::limits::KEY_BYTES_MAX;
+
+    #[test]
+    fn successor_of_a_longest_key_is_no_longer() {
+        let key = |end: &str| Key::new(&format!("{}{end}", "a".repeat(KEY_BYTES_MAX - 2))).ok();
+        for (end, following) in [("b", "b\0"), ("bb", "bc"), ("b\x7f", "c")] {
+            assert_eq!(successor(&key(end).expect("legal")), key(following));
+        }
     }
 }

@@ -159,7 +159,7 @@ impl Shard {
         let mut extended = None;
         if let Some(Extension { predicates, .. }) = extension {
             let bytes = commit.read_bytes + read_bytes(&reads);
-            if let Err(refusal) = Self::check_range_limits(predicates, &sums, bytes) {
+            if let Err(refusal) = Self::check_range_limits(predicates, part, &sums, bytes) {
                 return refusal;
             }
             extended = self.with_range_deletes(part, predicates);

@@ -86,7 +86,7 @@ impl Shard {
         if let Some(extension) = extension {
             ranges = self.range_parts(extension, self.steady_time());
             let sums: Vec<_> = ranges.iter().map(|range| range.sum).collect();
-            Self::check_range_limits(&extension.predicates, &sums, read_bytes(&reads))?;
+            Self::check_range_limits(&extension.predicates, part, &sums, read_bytes(&reads))?;
         }
         let vote = Reply::VoteYes {
             reads,

@@ -110,8 +110,10 @@ impl Shard {
             part
         });
         let deletes = predicates.range_deletes.iter().map(|delete| {
+            let entries = self.entries_in(&delete.range).take(RANGE_KEYS_MAX);
             without_rows(RangeSum {
                 count: self.count_in(&delete.range) as u64,
+                bytes: entries.map(|entry| row_bytes(entry.key, &[])).sum(),
                 ..RangeSum::default()
             })
         });
@@ -196,13 +198,16 @@ impl Shard {
         part
     }
 
-    /// Checks the limits on the ranges with these `sums`, beside `bytes` of other results.
+    /// Checks the limits on the ranges with these `sums`, beside `bytes` of other results. The deleted keys join the
+    /// writes of `part`, and must fit into a message between nodes with them.
     pub(super) fn check_range_limits(
         predicates: &Predicates,
+        part: &TransactionOps,
         sums: &[RangeSum],
         bytes: u64,
     ) -> Result<(), Reply> {
-        let bytes = bytes + range::read_bytes(predicates, sums);
+        let written = part.bytes() as u64 + range::deleted_bytes(predicates, sums);
+        let bytes = written.max(bytes + range::read_bytes(predicates, sums));
         let refusal = Reply::Refused(Refusal::TooMuchRead { bytes });
         match range::oversized(predicates, sums) {
             Some(index) => Err(refusal.with(Details::TooManyKeys(index))),
