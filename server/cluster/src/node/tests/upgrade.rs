@@ -104,6 +104,8 @@ async fn version_waits_for_a_removed_voter() {
     assert_stays(&cluster, PREVIOUS).await;
 
     cluster.start(2);
+    within(15, "the node ends", || cluster.exit_reason(2).is_some()).await;
+    cluster.crash(&[2]);
     assert_rises(&cluster, SUPPORTED.newest).await;
 }
 
@@ -134,6 +136,15 @@ fn lock_request(now: LogTime) -> Arc<LockRequest> {
         },
         transaction: None,
         keys: Vec::new(),
+    })
+}
+
+fn no_predicates() -> Arc<trandb_engine::Extension> {
+    Arc::new(trandb_engine::Extension {
+        predicates: Arc::default(),
+        shards: std::num::NonZeroU16::MIN,
+        sums: Vec::new(),
+        results: None,
     })
 }
 
@@ -169,6 +180,10 @@ fn commands(now: LogTime) -> Vec<(u16, Command)> {
             },
         ),
         (7, Command::Dequeue { ticket, now }),
+        (
+            8,
+            Command::Extended(no_predicates(), Box::new(Command::Dequeue { ticket, now })),
+        ),
     ];
 
     let (key, value, ttl) = (
@@ -242,6 +257,25 @@ fn queries(now: LogTime) -> Vec<(u16, Query)> {
     };
     vec![
         (1, Query::List(all())),
+        (
+            8,
+            Query::ObserveRanges {
+                extension: no_predicates(),
+                now,
+            },
+        ),
+        (
+            8,
+            Query::ConfirmRanges {
+                covered: Vec::new(),
+                since,
+                now,
+            },
+        ),
+        (
+            8,
+            Query::PredicateBlocker(lock_request(now), Arc::default()),
+        ),
         (1, Query::TransactionStatus(TransactionId(9))),
         (
             1,
