@@ -130,7 +130,10 @@ impl Generator<'_> {
                 bail!("{in_flight} responses are missing {DRAIN_TIMEOUT:?} after the end");
             }
             let timeout = self.poll_timeout(now);
-            self.poll.poll(&mut events, Some(timeout))?;
+            match self.poll.poll(&mut events, Some(timeout)) {
+                Err(error) if error.kind() == std::io::ErrorKind::Interrupted => continue,
+                polled => polled?,
+            }
             for event in &events {
                 let index = event.token().0;
                 let connection = &mut self.connections[index];
