@@ -32,7 +32,7 @@ use crate::{
     scripted_client::ScriptedClient,
     seed::Seed,
     trace::Trace,
-    watched,
+    watched::{self, ranges},
     workloads::Delivery,
 };
 
@@ -314,9 +314,13 @@ pub(super) async fn run_clients<D: Backend>(
         });
     }
     others(&mut tasks);
-    if scenario.workload == watched::NAME
-        && let Err(anomaly) = Box::pin(watched::run(backend, endpoints, scenario.seed, tally)).await
-    {
+    let seed = scenario.seed;
+    let verdict = match scenario.workload.as_str() {
+        watched::NAME => Box::pin(watched::run(backend, endpoints, seed, tally)).await,
+        ranges::NAME => Box::pin(ranges::run(backend, endpoints, seed, tally)).await,
+        _ => Ok(()),
+    };
+    if let Err(anomaly) = verdict {
         watch.anomaly.get_or_init(|| anomaly);
     }
     while let Some(ended) = tasks.join_next().await {

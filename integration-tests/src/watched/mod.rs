@@ -2,11 +2,13 @@
 //!
 //! They run beside the scripted clients of a [scenario], in every runner and under its faults. A watcher's events
 //! claim a serial order, so no search is needed: `model` replays that order and compares every result.
-//! `batches` checks listings, counts and deletions by prefix on keys of its own.
+//! `batches` checks listings, counts and deletions by prefix on keys of its own. [`ranges`] is a second workload
+//! of this kind, for conditions and ranges in transactions.
 
 mod batches;
 mod calls;
 mod model;
+pub mod ranges;
 mod transport;
 
 use std::{
@@ -17,6 +19,7 @@ use std::{
     time::Duration,
 };
 
+use fastrand::Rng;
 use futures_util::{
     StreamExt as _,
     future::{join_all, join3},
@@ -71,6 +74,13 @@ struct Timeline {
 }
 
 impl Timeline {
+    fn start() -> Self {
+        Self {
+            started_at: Instant::now(),
+            ticks: AtomicU64::new(0),
+        }
+    }
+
     fn now(&self) -> Moment {
         Moment {
             tick: self.ticks.fetch_add(1, Ordering::Relaxed),
@@ -94,27 +104,9 @@ pub(crate) async fn run<D: Backend>(
     tally: &Tally,
 ) -> Result<(), String> {
     let client = |name: &str, loss_percent| {
-        let mut rng = seed.rng(name);
-        let mut endpoints = endpoints.to_vec();
-        rng.shuffle(&mut endpoints);
-        let builder = endpoints
-            .iter()
-            .fold(Client::builder(), ClientBuilder::endpoint)
-            .jitter_seed(rng.u64(..));
-        builder
-            .transport(LossyTransport::new(
-                Arc::clone(&backend),
-                rng,
-                loss_percent,
-                tally.clone(),
-            ))
-            .build()
-            .expect("legal settings")
+        lossy_client(&backend, endpoints, seed.rng(name), loss_percent, tally)
     };
-    let timeline = &Timeline {
-        started_at: Instant::now(),
-        ticks: AtomicU64::new(0),
-    };
+    let timeline = &Timeline::start();
     let watchers = WATCHER_LOSS_PERCENT.map(|loss| client(&format!("watcher {loss}"), loss));
     let streams = join_all(
         watchers
@@ -149,6 +141,27 @@ pub(crate) async fn run<D: Backend>(
     batches?;
     seen.into_iter()
         .try_for_each(|events| model::check(&history, &events?, endpoints.len() > 1, tally))
+}
+
+/// Creates a client that loses `loss_percent` of its requests, responses and chunks.
+fn lossy_client<D: Backend>(
+    backend: &Arc<D>,
+    endpoints: &[String],
+    mut rng: Rng,
+    loss_percent: u8,
+    tally: &Tally,
+) -> Client {
+    let mut endpoints = endpoints.to_vec();
+    rng.shuffle(&mut endpoints);
+    let builder = endpoints
+        .iter()
+        .fold(Client::builder(), ClientBuilder::endpoint)
+        .jitter_seed(rng.u64(..));
+    let transport = LossyTransport::new(Arc::clone(backend), rng, loss_percent, tally.clone());
+    builder
+        .transport(transport)
+        .build()
+        .expect("legal settings")
 }
 
 /// Collects events up to the last transaction.

@@ -63,22 +63,32 @@ fn every_workload_runs_on_clusters() {
 /// Expiry, updates, ranges and watches, with wall clocks that differ by hours.
 #[test]
 fn watched() {
-    run_watched("seeds::watched", None);
+    run_watched("seeds::watched", watched::scenario, None);
 }
 
 /// At this version shards cannot name the prepared writes of a range.
 #[test]
 fn watched_during_an_upgrade() {
-    run_watched("seeds::watched_during_an_upgrade", Some(ProtocolVersion(6)));
+    run_watched(
+        "seeds::watched_during_an_upgrade",
+        watched::scenario,
+        Some(ProtocolVersion(6)),
+    );
 }
 
-fn run_watched(test: &str, held_protocol: Option<ProtocolVersion>) {
+/// Conditions, ranges and repeats of transactions.
+#[test]
+fn ranges() {
+    run_watched("seeds::ranges", watched::ranges::scenario, None);
+}
+
+fn run_watched(test: &str, scenario: fn(Seed) -> Scenario, held_protocol: Option<ProtocolVersion>) {
     let draw = |seed| {
         let plan = ClusterPlan {
             held_protocol,
             ..ClusterPlan::from_seed(seed)
         };
-        adapt_scenario(watched::scenario(seed), plan)
+        adapt_scenario(scenario(seed), plan)
     };
     let counts = search_with_shrink_time(
         SHRINK_TIME,

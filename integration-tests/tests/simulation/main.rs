@@ -9,6 +9,7 @@ mod assumptions;
 mod detects_bugs;
 mod determinism;
 mod proptest;
+mod ranges;
 mod regressions;
 mod seeds;
 mod sockets;
