@@ -371,6 +371,35 @@ async fn no_reply_shows_undurable_state() {
 
 /// A read that waited for every write of its shard would wait all the time under load.
 #[tokio::test]
+async fn failed_condition_shows_no_undurable_delete() {
+    let disk = SimulatedDisk::new(1);
+    let server = Server::start(&disk, Fsync::Always);
+    let (key, here) = (key_at(0, 0), ShardId(0));
+    server.send(here, &put(&key, "old"));
+    server.sync();
+    let delete = Command::Delete {
+        key: key.clone(),
+        condition: Condition::default(),
+    };
+    server.send(here, &delete);
+
+    let replace = Command::Put {
+        key,
+        value: value("new"),
+        condition: Condition::version(Version {
+            epoch: EPOCH,
+            counter: 1,
+        }),
+    };
+    let mut refused = spawn(server.shards.execute(here, &replace, Instant::now()));
+    assert_pending!(refused.poll());
+    server.sync();
+    yield_now().await;
+    let refused = assert_ready!(refused.poll());
+    assert_eq!(refused, Ok(Reply::ConditionFailed(None)));
+}
+
+#[tokio::test]
 async fn reads_of_durable_values_never_wait() {
     let disk = SimulatedDisk::new(1);
     let server = Server::start(&disk, Fsync::Always);
