@@ -362,6 +362,19 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn earlier_progress_buys_no_time() {
+        let timeout = Duration::from_secs(30);
+        let mut progress = ProgressDeadline::new(timeout);
+        progress.record_bytes(PROGRESS_BYTES);
+        let deadline = progress.deadline;
+        tokio::time::sleep(timeout / 2).await;
+        progress.record_bytes(PROGRESS_BYTES - 1);
+        assert_eq!(progress.deadline, deadline);
+        progress.record_bytes(1);
+        assert_eq!(progress.deadline, deadline + timeout / 2);
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn each_timeout_needs_16_kib() {
         for (chunk, succeeds) in [(16_384, true), (16_383, false)] {
             let read = read_slowly(chunk, Duration::from_secs(29), 10 * chunk).await;
