@@ -471,6 +471,13 @@ mod tests {
     }
 
     #[test]
+    fn heads_get_75_seconds_and_bodies_30() {
+        let config = parse(&[]).expect("legal");
+        assert_eq!(config.header_timeout, Duration::from_secs(75));
+        assert_eq!(config.body_timeout, Duration::from_secs(30));
+    }
+
+    #[test]
     fn memory_limit_takes_percent_or_bytes() {
         let sizes = |arguments: &[&str]| limits_of(arguments).expect("large enough");
         assert_eq!(sizes(&["--memory-limit", "50%"]).memory_limit, 500 << 20);
