@@ -193,6 +193,15 @@ fn sets() {
 }
 
 #[test]
+fn acknowledged_retry_of_an_add_counts() {
+    let history =
+        "{:process 1 :type :invoke :f :add :value 1} {:process 1 :type :info :f :add :value 1}
+        {:process 2 :type :invoke :f :add :value 1} {:process 2 :type :ok :f :add :value 1}
+        {:process 0 :type :invoke :f :read} {:process 0 :type :ok :f :read :value []}";
+    assert_eq!(set_full(history), "lost-element");
+}
+
+#[test]
 fn independent_sets() {
     let history = |found: &str| {
         format!(
