@@ -117,19 +117,22 @@ async fn leadership_transfers_and_rejects_invalid_requests() {
         is_balanced(&member_counts(&cluster_status(&cluster, 0).await, "leads"))
     })
     .await;
-    let leader = |status: &Json, group: usize| status["groups"][group]["leader"].clone();
-    let before = cluster_status(&cluster, 0).await;
-    let to = if leader(&before, 1) == 1 { 2 } else { 1 };
-    for (number, query) in [(0, format!("to=n{to}&shard=0")), (2, format!("to=n{to}"))] {
-        let response = post(&cluster, number, &format!("/cluster/transfer?{query}")).await;
-        response.assert_status(200);
+    // The members group comes first in the status.
+    for (number, group, shard) in [(0, 1, "&shard=0"), (2, 0, "")] {
+        let leader = |status: &Json| status["groups"][group]["leader"].clone();
+        let before = cluster_status(&cluster, number).await;
+        let mut members = before["members"].as_array().expect("a list").iter();
+        let to = members.find(|member| member["node"] != leader(&before));
+        let to = to.expect("a follower");
+        let name = to["name"].as_str().expect("a name");
+        let path = format!("/cluster/transfer?to={name}{shard}");
+        // The rebalancer moves the leader back after some seconds, so each look has its own transfer.
+        eventually(&format!("{path} takes effect"), async || {
+            post(&cluster, number, &path).await.status == 200
+                && leader(&cluster_status(&cluster, number).await) == to["node"]
+        })
+        .await;
     }
-    // The rebalancer moves leaders again after some seconds.
-    eventually("the member leads", async || {
-        let status = cluster_status(&cluster, 1).await;
-        leader(&status, 1) == to || leader(&status, 0) == to
-    })
-    .await;
     for (path, status, code) in [
         ("/cluster/transfer?to=n9", 404, "member_not_found"),
         ("/cluster/transfer?to=n1&shard=99", 400, "invalid_query"),
