@@ -53,8 +53,12 @@ pub struct Problem {
         reason = "a missing field, null and a version have different meanings"
     )]
     pub current_version: Option<Option<Version>>,
-    /// After `conflict`: all failed checks.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// After `conflict`: the checks that were found to fail.
+    #[serde(
+        default,
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "deserialize_checks_of_keys"
+    )]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<Vec<crate::wire::transaction::CheckFailure>>))]
     pub failed: Option<Vec<FailedCheck>>,
     /// The invalid element of the body, such as `writes[3]`.
@@ -69,6 +73,28 @@ pub struct Problem {
 #[expect(clippy::option_option, reason = "see the field")]
 fn deserialize_some<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Option<Version>>, D::Error> {
     Option::deserialize(d).map(Some)
+}
+
+/// Leaves out the checks of ranges, which only a [`CheckFailure`](crate::wire::transaction::CheckFailure) can hold.
+fn deserialize_checks_of_keys<'de, D: Deserializer<'de>>(
+    d: D,
+) -> Result<Option<Vec<FailedCheck>>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged)]
+    enum Row {
+        Key(FailedCheck),
+        Range {
+            #[serde(rename = "prefix")]
+            _prefix: String,
+        },
+    }
+
+    let of_key = |row| match row {
+        Row::Key(check) => Some(check),
+        Row::Range { .. } => None,
+    };
+    let rows = Option::<Vec<Row>>::deserialize(d)?;
+    Ok(rows.map(|rows| rows.into_iter().filter_map(of_key).collect()))
 }
 
 impl Problem {

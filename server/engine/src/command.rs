@@ -7,7 +7,7 @@ use trandb_common::{Key, Value, Version};
 
 use crate::{
     AttemptId, Check, Condition, Details, Digest, Extension, FailedCheck, LockRequest, LogTime,
-    Mutation, MutationError, ShardId, Stamp, Ticket, TransactionId, TransactionOps,
+    Mutation, MutationError, ShardId, Stamp, Ticket, TransactionId, TransactionOps, VersionedValue,
     encoded::Encoded,
 };
 
@@ -397,15 +397,6 @@ impl PartVersions {
             counter: self.first_version.counter + index as u64,
         }
     }
-}
-
-/// A value with its version.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct VersionedValue {
-    /// The bytes, shared with the shard.
-    pub value: Value,
-    /// The version.
-    pub version: Version,
 }
 
 /// The reply to a read.

@@ -1,7 +1,8 @@
 //! The entries of a shard, and the memory that they take.
 
+use serde::{Deserialize, Serialize};
 use trandb_common::{
-    Key, Value,
+    Key, Value, Version,
     limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX},
     mutation::INTEGER_BYTES_MAX,
 };
@@ -44,6 +45,15 @@ pub(crate) fn written_bytes(write: &Mutation) -> u64 {
     };
     entry_bytes(write.key(), write.value().map_or(integer, Value::len))
         + write.ttl().map_or(0, |_| DEADLINE_BYTES)
+}
+
+/// A value with its version.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct VersionedValue {
+    /// The bytes, shared with the shard.
+    pub value: Value,
+    /// The version.
+    pub version: Version,
 }
 
 /// A view of an entry. Its version consists of the shard's epoch and the counter.

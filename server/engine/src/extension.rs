@@ -7,10 +7,10 @@
 use std::{num::NonZeroU16, sync::Arc};
 
 use serde::{Deserialize, Serialize};
-use trandb_common::{RangeVersion, Version, predicate::Predicates};
+use trandb_common::predicate::Predicates;
 
 use crate::{
-    ShardId, VersionedValue,
+    FailedPredicate, ShardId, VersionedValue,
     range::{ITEM_BYTES, RangePart, RangeSum, row_bytes},
 };
 
@@ -83,25 +83,4 @@ pub enum Details {
     Retained(Arc<[PartResults]>),
     /// The [range](Predicates::ranges) with this index has too many keys, with a refusal.
     TooManyKeys(usize),
-}
-
-/// A condition or a check of a range that has failed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum FailedPredicate {
-    /// A condition on a key.
-    Condition {
-        /// Its index in the checks of the request.
-        at: usize,
-        /// The key's version.
-        actual: Option<Version>,
-    },
-    /// A check of a range.
-    Range {
-        /// Its index in the checks of the request.
-        at: usize,
-        /// The number of keys.
-        count: u64,
-        /// The range's version, if the check needed it.
-        actual: Option<RangeVersion>,
-    },
 }

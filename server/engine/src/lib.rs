@@ -68,6 +68,7 @@ mod deadlines;
 mod encoded;
 mod entry;
 mod extension;
+mod failed_predicate;
 mod key_map;
 mod lock_queue;
 mod locks;
@@ -92,11 +93,13 @@ pub use change_merger::{ChangeMerger, Cursor, CursorExpired, LinkedRecords, Merg
 pub use command::{
     Backup, BackupStep, Batch, Command, Commit, Decision, Finalize, FinalizedPart, Forget,
     HomeDecision, InDoubtAttempt, PartVersions, Prepare, ReadReply, Refusal, Reply, Resolve,
-    ResolveScope, TimedWrite, TransactionStatus, UnfinalizedCommit, VersionedValue,
+    ResolveScope, TimedWrite, TransactionStatus, UnfinalizedCommit,
 };
 pub use condition::{Condition, Tags};
 pub use coordinator::Coordinator;
-pub use extension::{Details, Extension, FailedPredicate, PartResults};
+pub use entry::VersionedValue;
+pub use extension::{Details, Extension, PartResults};
+pub use failed_predicate::FailedPredicate;
 pub use lock_queue::{Blocker, LockMode, LockRequest, Ticket};
 pub use locks::{AttemptId, LockTable};
 pub use log_time::{LogTime, Stamp};

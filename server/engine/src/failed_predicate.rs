@@ -1,0 +1,25 @@
+//! The failures of conditions and ranges, as shards report them.
+
+use serde::{Deserialize, Serialize};
+use trandb_common::{RangeVersion, Version};
+
+/// A condition or a check of a range that has failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum FailedPredicate {
+    /// A condition on a key.
+    Condition {
+        /// Its index in the checks of the request.
+        at: usize,
+        /// The key's version.
+        actual: Option<Version>,
+    },
+    /// A check of a range.
+    Range {
+        /// Its index in the checks of the request.
+        at: usize,
+        /// The number of keys.
+        count: u64,
+        /// The range's version, if the check needed it.
+        actual: Option<RangeVersion>,
+    },
+}
