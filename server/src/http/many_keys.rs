@@ -10,8 +10,8 @@ use trandb_common::{
     limits::{LIST_LIMIT_MAX, RANGE_KEYS_MAX, RANGE_LIMIT_DEFAULT, TRANSACTION_TIMEOUT_DEFAULT},
     predicate::{Predicates, RangeRead},
     wire::{
-        keys::{DeletedKeys, KeyValues},
-        ranges::RangePage,
+        keys::{DeletedKeys, KeyValue, KeyValues},
+        ranges::{RangePage, VersionedRange},
     },
 };
 use trandb_database::{
@@ -45,7 +45,7 @@ use super::{
         ("limit" = Option<usize>, Query, minimum = 1, maximum = 10_000, description = "Keys per page of a range, 1,000 by default"),
         ("reverse" = Option<bool>, Query, description = "Begins the range with its greatest key"),
     ),
-    responses((status = 200, description = "The values", body = Values,
+    responses((status = 200, description = "The values", body = ValuesSchema,
         headers(("Cache-Control" = String, description = "`no-store`"))),
         (status = 414, description = "The list of keys is too long. The response has no body")),
 )]
@@ -76,11 +76,25 @@ pub(super) async fn get<S: Shards>(
 }
 
 /// The values of keys, or a page of a range.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
 #[serde(untagged)]
 enum Values {
     Keys(KeyValues),
     Range(RangePage),
+}
+
+/// The response of `GET /values`.
+#[derive(ToSchema)]
+#[schema(as = KeyValues)]
+#[expect(dead_code, reason = "it only describes the interface")]
+struct ValuesSchema {
+    /// The keys in the order of the request or of the range. In a range, a key that expires also has `ttl`.
+    values: Vec<KeyValue>,
+    /// For a range: the last key of this page if there may be more. Pass it as `after` to get the next page.
+    next: Option<String>,
+    /// For a range: the keys that the page covers, and their version.
+    #[schema(nullable = false)]
+    range: Option<VersionedRange>,
 }
 
 /// Parses the query of `GET /values` into a transaction that only reads.
