@@ -22,18 +22,22 @@ pub mod whole_number;
 pub mod wire;
 
 mod error_code;
+mod id;
 mod key;
 mod problem;
 mod range;
+mod reason;
 mod ttl;
 mod value;
 mod version;
 
 pub use error_code::{ErrorCode, Outcome};
+pub use id::{InvalidId, SessionId, SessionOwner, SnapshotId};
 pub use key::{InvalidKey, Key};
 pub use mutation::{Mutation, MutationError, TransactionOps, Update};
 pub use problem::{PROBLEM_CONTENT_TYPE, Problem};
 pub use range::{InvalidRangeVersion, KeyRange, RangeVersion};
+pub use reason::Reason;
 pub use transaction::{InvalidTransaction, TransactionBody, TransactionId};
 pub use ttl::{InvalidTtl, Ttl};
 pub use value::{Value, ValueTooLarge};

@@ -102,6 +102,27 @@ pub const WATCH_HEARTBEAT: Duration = Duration::from_secs(5);
 /// Time for which shards log their changes after the last watcher has left.
 pub const WATCH_RETENTION: Duration = Duration::from_mins(10);
 
+/// Most snapshots that are open at once.
+pub const SNAPSHOTS_MAX: usize = 1024;
+
+/// Default time to live of a snapshot.
+pub const SNAPSHOT_TTL_DEFAULT: Duration = Duration::from_mins(1);
+
+/// Longest time to live of a snapshot.
+pub const SNAPSHOT_TTL_MAX: Duration = Duration::from_hours(24);
+
+/// Time for which shards log their changes after a snapshot has ended, so that its watch can still begin.
+pub const SNAPSHOT_WATCH_GRACE: Duration = Duration::from_mins(1);
+
+/// Default time to live of a session.
+pub const SESSION_TTL_DEFAULT: Duration = Duration::from_secs(30);
+
+/// Longest time to live of a session.
+pub const SESSION_TTL_MAX: Duration = Duration::from_hours(24);
+
+/// Most keys of one session in one shard. One transaction deletes them all.
+pub const SESSION_KEYS_MAX: usize = 1024;
+
 /// Largest body of a request or response between two nodes, in bytes (20 MiB): all keys and values
 /// of the largest transaction, with generous room for the other fields.
 pub const PEER_BODY_BYTES_MAX: usize = 20 * 1024 * 1024;

@@ -1,17 +1,23 @@
-//! The operations of a transaction that go beyond the versions of single keys: conditions on values, and ranges.
+//! The operations of a transaction that go beyond the versions of single keys: conditions on values, ranges,
+//! and sessions.
 //!
 //! A request mixes them with [`TransactionOps`] in its three lists. Each has its index in that list as `at`.
+//!
+//! A write under a session adds [implied](KeyCondition::is_implied) conditions, which have no place among the checks.
 
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    InvalidTransaction, Key, KeyRange, RangeVersion, TransactionOps, Value,
+    InvalidTransaction, Key, KeyRange, RangeVersion, SessionId, TransactionOps, Value,
     limits::{
         RANGE_KEYS_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX, TRANSACTION_RANGES_MAX,
     },
     mutation::parse_integer,
     transaction::{List, Place},
 };
+
+/// The `at` of a condition that the first write implies. It follows the index of every check.
+const FIRST_IMPLIED: usize = 1 << 20;
 
 /// The conditions and ranges of a transaction. Each list ascends by `at`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -31,7 +37,7 @@ pub struct Predicates {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct KeyCondition {
-    /// The index in `checks`.
+    /// The index in `checks`, unless the condition is [implied](Self::is_implied).
     pub at: usize,
     /// The key.
     pub key: Key,
@@ -49,6 +55,10 @@ pub enum ValueTest {
     Equals(Value),
     /// The value is a decimal integer within these inclusive bounds. A key without a value counts as 0.
     Between(i64, i64),
+    /// The session is alive. The key is [that of the session](SessionId::key).
+    SessionAlive(SessionId),
+    /// The session has room for the key, whose new value will belong to it.
+    JoinsSession(SessionId),
 }
 
 /// A check of a range.
@@ -102,10 +112,29 @@ impl KeyCondition {
     pub fn new(at: usize, key: Key, test: ValueTest) -> Self {
         Self { at, key, test }
     }
+
+    /// Creates the check at the index `at` that `session` is alive.
+    pub fn session_alive(at: usize, session: SessionId) -> Self {
+        Self::new(at, session.key(), ValueTest::SessionAlive(session))
+    }
+
+    /// Whether a write under a session has added the condition.
+    pub fn is_implied(&self) -> bool {
+        self.at >= FIRST_IMPLIED
+    }
+
+    /// The check, or the write that implies the condition.
+    pub fn place(&self) -> Place {
+        let (list, index) = match self.at.checked_sub(FIRST_IMPLIED) {
+            Some(write) => (List::Writes, write / 2),
+            None => (List::Checks, self.at),
+        };
+        Place { list, index }
+    }
 }
 
 impl ValueTest {
-    /// Whether a key with `value` meets the requirement.
+    /// Whether a key with `value` meets the requirement. No value meets a requirement on a session.
     pub fn holds(&self, value: Option<&[u8]>) -> bool {
         match self {
             Self::Exists(exists) => value.is_some() == *exists,
@@ -113,12 +142,21 @@ impl ValueTest {
             Self::Between(least, most) => value
                 .map_or(Some(0), parse_integer)
                 .is_some_and(|number| (*least..=*most).contains(&number)),
+            Self::SessionAlive(_) | Self::JoinsSession(_) => false,
         }
     }
 
     /// Whether the result of the test tells something about the value.
     pub fn reveals_value(&self) -> bool {
-        !matches!(self, Self::Exists(_))
+        matches!(self, Self::Equals(_) | Self::Between(..))
+    }
+
+    /// The session that the requirement concerns.
+    pub fn session(&self) -> Option<SessionId> {
+        match self {
+            Self::SessionAlive(session) | Self::JoinsSession(session) => Some(*session),
+            _ => None,
+        }
     }
 }
 
@@ -181,6 +219,33 @@ impl Predicates {
     /// Whether there is a range. The transaction then needs all shards.
     pub fn has_ranges(&self) -> bool {
         self.ranges().next().is_some()
+    }
+
+    /// Puts the write of `key`, which has the index `write` in the request, under `session`. The write must set a
+    /// value. Call it after all checks are added, in the order of the writes.
+    pub fn join_session(&mut self, write: usize, key: Key, session: SessionId) {
+        let (at, alive) = (FIRST_IMPLIED + 2 * write, ValueTest::SessionAlive(session));
+        if !self.conditions.iter().any(|one| one.test == alive) {
+            self.conditions
+                .push(KeyCondition::session_alive(at, session));
+        }
+        let joins = ValueTest::JoinsSession(session);
+        self.conditions.push(KeyCondition::new(at + 1, key, joins));
+    }
+
+    /// The keys that are written under a session.
+    pub fn joins(&self) -> impl Iterator<Item = (&Key, SessionId)> + Clone {
+        self.conditions.iter().filter_map(|one| match one.test {
+            ValueTest::JoinsSession(session) => Some((&one.key, session)),
+            _ => None,
+        })
+    }
+
+    /// Whether a check or a write names a session.
+    pub fn has_sessions(&self) -> bool {
+        self.conditions
+            .iter()
+            .any(|one| one.test.session().is_some())
     }
 
     /// The keys of the conditions.
@@ -251,7 +316,8 @@ impl Predicates {
         if self.is_empty() {
             return Ok(());
         }
-        let actual = self.len() + operations.len();
+        let implied = self.conditions.iter().filter(|one| one.is_implied());
+        let actual = self.len() - implied.count() + operations.len();
         if actual > TRANSACTION_OPERATIONS_MAX {
             return Err(InvalidTransaction::TooManyOperations { actual });
         }

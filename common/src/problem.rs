@@ -75,13 +75,18 @@ fn deserialize_some<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Option<Ver
     Option::deserialize(d).map(Some)
 }
 
-/// Leaves out the checks of ranges, which only a [`CheckFailure`](crate::wire::transaction::CheckFailure) can hold.
+/// Leaves out the checks of ranges and sessions, which only a
+/// [`CheckFailure`](crate::wire::transaction::CheckFailure) can hold.
 fn deserialize_checks_of_keys<'de, D: Deserializer<'de>>(
     d: D,
 ) -> Result<Option<Vec<FailedCheck>>, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged)]
     enum Row {
+        Session {
+            #[serde(rename = "session")]
+            _session: String,
+        },
         Key(FailedCheck),
         Range {
             #[serde(rename = "prefix")]
@@ -91,7 +96,7 @@ fn deserialize_checks_of_keys<'de, D: Deserializer<'de>>(
 
     let of_key = |row| match row {
         Row::Key(check) => Some(check),
-        Row::Range { .. } => None,
+        Row::Range { .. } | Row::Session { .. } => None,
     };
     let rows = Option::<Vec<Row>>::deserialize(d)?;
     Ok(rows.map(|rows| rows.into_iter().filter_map(of_key).collect()))

@@ -28,6 +28,12 @@ impl Version {
     /// Longest text of a version, in bytes.
     pub const TEXT_BYTES_MAX: usize = "e-".len() + 2 * 16;
 
+    /// The epoch times 2^64 plus the counter: a number that is greater than that of every earlier version of the key.
+    /// Across a loss of all data this relies on the server's wall clock.
+    pub fn fencing_token(self) -> u128 {
+        u128::from(self.epoch) << u64::BITS | u128::from(self.counter)
+    }
+
     /// Writes the text to the end of `room` and returns its start. `room` must have at least
     /// [`Self::TEXT_BYTES_MAX`] bytes.
     ///

@@ -4,7 +4,9 @@ pub mod cluster;
 pub mod diagnostics;
 pub mod keys;
 pub mod ranges;
+pub mod sessions;
 pub mod slow;
+pub mod snapshots;
 pub mod transaction;
 pub mod watch;
 

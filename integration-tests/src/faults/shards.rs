@@ -350,13 +350,12 @@ impl<S: Shards> Hook<S> for FaultInjector {
         deadline: Instant,
     ) -> Result<QueryReply, ShardError> {
         // The periodic queries among these would use up the faults of a run.
-        if matches!(
-            query,
-            Query::DueKeys { .. }
-                | Query::Unresolved { .. }
-                | Query::TransactionStatus(_)
-                | Query::BackupPage { .. }
-        ) {
+        if query.is_hint()
+            || matches!(
+                query,
+                Query::Unresolved { .. } | Query::TransactionStatus(_) | Query::BackupPage { .. }
+            )
+        {
             return inner.query(shard, query, deadline).await;
         }
         self.maybe_pause().await;
@@ -423,6 +422,8 @@ impl fmt::Display for CommandSummary<'_> {
                 )
             }
             Command::Backup(backup) => write!(f, "backup {:?}", backup.step),
+            Command::View(view) => write!(f, "view {:?}: {:?}", view.view, view.step),
+            Command::Session(step) => write!(f, "session {}: {:?}", step.session, step.step),
             Command::Write(write) => write!(f, "{:?}", write.mutation),
             Command::Expire { keys, .. } => write!(f, "expire {keys:?}"),
             Command::LogChanges { .. } | Command::LogChangesAndDeadlines { .. } => {

@@ -151,7 +151,7 @@ async fn result_is_consistent_unless_it_covers_a_locked_key() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn read_is_repeated_after_any_change_up_to_ten_times() {
+async fn read_is_repeated_from_a_snapshot_after_any_change() {
     let keys = ["a", "b", "c", "d", "e"];
     let everywhere = keys.map(|key| json!({"op": "add", "key": key, "number": 1}));
     let changes = |key: &str| {
@@ -167,7 +167,7 @@ async fn read_is_repeated_after_any_change_up_to_ten_times() {
         .flat_map(|key| changes(key).map(|change| (key, change)))
     {
         let (server, reads) = (server_with(keys).await, Cell::new(0));
-        let read = || async {
+        let read = |_| async {
             if reads.replace(reads.get() + 1) == 0 {
                 server.send_request(&change).await;
             }
@@ -179,12 +179,11 @@ async fn read_is_repeated_after_any_change_up_to_ten_times() {
     }
 
     let (server, range) = (server_with(keys).await, ListQuery::new("a", 10));
-    let read = || async {
-        Ok(server
-            .send_request(&Request::post("/keys/a/add", ""))
-            .await
-            .text())
+    let server = &server;
+    let read = |snapshot: Option<_>| async move {
+        server.send_request(&Request::post("/keys/a/add", "")).await;
+        Ok(snapshot.is_some())
     };
     let result = server.app.database().at_one_moment(&range, read, |_| None);
-    assert_eq!(result.await, Ok(("11".to_owned(), false)));
+    assert_eq!(result.await, Ok((true, true)));
 }

@@ -143,7 +143,7 @@ impl<N: Network> Shards for ReplicatedShards<N> {
         query: &Query,
         deadline: Instant,
     ) -> Result<QueryReply, ShardError> {
-        if matches!(query, Query::DueKeys { .. }) {
+        if query.is_hint() {
             // Without a read barrier, so that an idle cluster sends nothing.
             return self.peek(shard, query).ok_or(ShardError::Unavailable);
         }

@@ -1,10 +1,11 @@
-//! The database of TranDB: keys, transactions, watches and backups over any [`Shards`].
+//! The database of TranDB: keys, transactions, snapshots, sessions, watches and backups over any [`Shards`].
 //!
 //! It knows neither HTTP nor where the commands of a shard are ordered.
 //!
 //! ```text
-//! Database            routing keys to shards, waiting for locked keys, expiry, listings
+//! Database            routing keys to shards, waiting for locked keys, expiry, listings, sessions
 //!   transactions        two-phase commit over several shards
+//!   snapshots           one moment of a prefix, for any number of reads
 //!   backup              one moment of all shards, as a stream
 //!   watch               the committed changes, as streams
 //!     Shards              the interface of the shards
@@ -21,12 +22,14 @@ pub mod clock;
 pub mod cluster_admin;
 mod commit_barrier;
 mod database;
+mod error;
 pub mod hook;
 pub mod log_space;
 pub mod protocol;
 mod read_counts;
 pub mod regular_backups;
 pub mod shards;
+pub mod snapshots;
 pub mod sync;
 pub mod task;
 pub mod transactions;
@@ -34,6 +37,7 @@ pub mod watch;
 
 pub use self::{
     cluster_admin::ClusterAdmin,
-    database::{Database, Error, ValueWithTtl, Written},
+    database::{Database, PresentKeys, ValueWithTtl, Written},
+    error::Error,
     shards::Shards,
 };

@@ -4,12 +4,12 @@
 //! |---|---|---|
 //! | writes of values | while the disk is [full](Journal::is_disk_full) | space is freed, or keys are deleted |
 //! | deletes and other requests of clients | in the last 16th of a segment | a snapshot frees an older segment |
-//! | upkeep: ends of transactions, expiry, backups, change logs | in the last 32nd | the same |
+//! | upkeep: ends of transactions, expiry, renewals, backups, change logs | in the last 32nd | the same |
 //!
 //! The rest is for the entries of other leaders, and for elections. The journal holds the space for
 //! those snapshots ([`Journal::hold_reserve`]), so only values are ever refused for long.
 
-use trandb_engine::{Command, Shard};
+use trandb_engine::{Command, SessionStep, Shard, ViewStep};
 use trandb_storage::{DiskFull, Journal};
 
 /// The part of a segment that writes of values leave, even before the disk is known to be full.
@@ -35,11 +35,14 @@ pub fn reserve_divisor(journal: &Journal, command: &Command) -> Result<u64, Disk
         };
     }
     // The commands of a refused batch are sent again one by one.
-    let is_request = command.key().is_some()
-        || matches!(
-            command.unstamped(),
-            Command::Prepare(_) | Command::Commit(_) | Command::Enqueue { .. } | Command::Batch(_)
-        );
+    let is_request = match command.unstamped() {
+        Command::Prepare(_) | Command::Commit(_) | Command::Enqueue { .. } | Command::Batch(_) => {
+            true
+        }
+        Command::View(view) => matches!(view.step, ViewStep::Lock { .. }),
+        Command::Session(session) => matches!(session.step, SessionStep::Open(_)),
+        command => command.key().is_some(),
+    };
     Ok(if is_request {
         REQUEST_RESERVE_DIVISOR
     } else {

@@ -16,6 +16,7 @@
 //! | 6 | no message: a restarted voter respects its leader's lease |
 //! | 7 | health reports, departing nodes, reserved memory, steady time, optimistic reads, lock queues, aborts within the budget for outcomes, the prepared writes of a range, deadlines in change logs |
 //! | 8 | conditions and ranges in transactions, retained results |
+//! | 9 | the snapshots and sessions of clients |
 
 use std::fmt;
 
@@ -82,10 +83,16 @@ pub const CURRENT_RANGES: ProtocolVersion = ProtocolVersion(7);
 /// The first version with conditions and ranges in transactions, and with retained results.
 pub const PREDICATES: ProtocolVersion = ProtocolVersion(8);
 
+/// The first version in which clients can open snapshots.
+pub const SNAPSHOTS: ProtocolVersion = ProtocolVersion(9);
+
+/// The first version with sessions.
+pub const SESSIONS: ProtocolVersion = ProtocolVersion(9);
+
 /// The versions that this release speaks.
 pub const SUPPORTED: VersionRange = VersionRange {
     oldest: ProtocolVersion(1),
-    newest: PREDICATES,
+    newest: SESSIONS,
 };
 
 impl VersionRange {

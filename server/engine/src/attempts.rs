@@ -23,7 +23,7 @@ const PREPARED_BYTES: u64 = 256;
 /// Memory of one locked key in the lock table, in bytes, beside the heap memory of a long key.
 const LOCK_BYTES: u64 = 160;
 /// Memory of a finalized attempt, in bytes.
-const FINALIZED_BYTES: u64 = 112;
+pub(crate) const FINALIZED_BYTES: u64 = 112;
 
 /// An attempt that has voted yes.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]

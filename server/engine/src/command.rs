@@ -7,8 +7,8 @@ use trandb_common::{Key, Value, Version};
 
 use crate::{
     AttemptId, Check, Condition, Details, Digest, Extension, FailedCheck, LockRequest, LogTime,
-    Mutation, MutationError, ShardId, Stamp, Ticket, TransactionId, TransactionOps, VersionedValue,
-    encoded::Encoded,
+    Mutation, MutationError, SessionCommand, SessionState, ShardId, Stamp, Ticket, TransactionId,
+    TransactionOps, VersionedValue, ViewCommand, encoded::Encoded,
 };
 
 /// A command that changes a shard.
@@ -95,6 +95,10 @@ pub enum Command {
     /// A `Prepare`, `Commit` or `Enqueue` with conditions, ranges or results to retain. Its reply may be
     /// [`Detailed`](Reply::Detailed).
     Extended(Arc<Extension>, Box<Command>),
+    /// A step of a view.
+    View(Box<ViewCommand>),
+    /// A step of a session.
+    Session(SessionCommand),
 }
 
 /// A sequence of commands, with the properties that a leader needs to admit and log it.
@@ -183,6 +187,8 @@ impl Command {
             Self::Prepare(prepare) => Some(prepare.now),
             Self::Commit(commit) => Some(commit.now),
             Self::Write(write) => Some(write.now),
+            Self::View(view) => Some(view.now),
+            Self::Session(session) => Some(session.now),
             Self::Resolve(Resolve { now, .. })
             | Self::LegacyResolve(Resolve { now, .. })
             | Self::Enqueue { now, .. }
@@ -199,8 +205,8 @@ impl Command {
         }
     }
 
-    /// Whether other shards may rely on the command: it is a step of two-phase commit or of a backup, or it
-    /// lets the next transaction begin.
+    /// Whether other shards may rely on the command: it is a step of two-phase commit, of a backup, of a view
+    /// or of a session, or it lets the next transaction begin.
     pub fn spans_shards(&self) -> bool {
         match self {
             Self::Put { .. }
@@ -217,6 +223,8 @@ impl Command {
             | Self::LegacyResolve(_)
             | Self::Dequeue { .. }
             | Self::Finalize(_)
+            | Self::View(_)
+            | Self::Session(_)
             | Self::Backup(_) => true,
             Self::Stamped(_, command) | Self::Steady(_, command) | Self::Extended(_, command) => {
                 command.spans_shards()
@@ -230,6 +238,15 @@ impl Command {
         match extension {
             Some(extension) => Self::Extended(Arc::new(extension), Box::new(self)),
             None => self,
+        }
+    }
+
+    /// The extension, if the command has one.
+    pub fn extension(&self) -> Option<&Extension> {
+        match self {
+            Self::Extended(extension, _) => Some(extension),
+            Self::Stamped(_, command) | Self::Steady(_, command) => command.extension(),
+            _ => None,
         }
     }
 
@@ -459,6 +476,8 @@ pub enum Reply {
     Batch(Vec<Reply>),
     /// Another reply, about a transaction with an [extension](Command::Extended).
     Detailed(Box<Reply>, Box<Details>),
+    /// The state of a session after its step.
+    Session(SessionState),
 }
 
 impl Reply {

@@ -16,6 +16,7 @@ use crate::{
     LogTime,
     deadlines::Deadlines,
     entry::{BeforeImage, Entry, SlotNumber},
+    generations::Generations,
     slots::Slots,
     sorted_keys::SortedKeys,
     undo_log::{SnapshotHandle, UndoLog},
@@ -32,6 +33,7 @@ pub(crate) struct KeyMap {
     undo_log: UndoLog<Key, BeforeImage>,
     /// A second undo log, so that snapshots go on during a backup.
     backup: Option<(SnapshotHandle, UndoLog<Key, BeforeImage>)>,
+    generations: Generations,
 }
 
 impl KeyMap {
@@ -46,6 +48,7 @@ impl KeyMap {
             hasher: FixedState::with_seed(seed),
             undo_log: UndoLog::default(),
             backup: None,
+            generations: Generations::default(),
         }
     }
 
@@ -199,14 +202,36 @@ impl KeyMap {
             Some(
                 self.slots
                     .get(slot)
-                    .with_deadline(self.deadlines.get(slot.index()))
-                    .into(),
+                    .with_deadline(self.deadlines.get(slot.index())),
             )
         };
-        self.undo_log.record(key, before);
+        self.undo_log
+            .record(key, || before().map(BeforeImage::from));
         if let Some((_, log)) = &mut self.backup {
-            log.record(key, before);
+            log.record(key, || before().map(BeforeImage::from));
         }
+        if !self.generations.is_empty() {
+            self.generations.record(key, before());
+        }
+    }
+
+    /// Records the before-image of `key` for backups and views ahead of its change, with another deadline.
+    pub(crate) fn record_for_readers(&mut self, key: &Key, deadline: Option<LogTime>) {
+        let found = self.find_hashed(self.hash(key.as_bytes()), key);
+        let before = found.map(|slot| self.slots.get(slot).with_deadline(deadline));
+        if let Some((_, log)) = &mut self.backup {
+            log.record(key, || before.map(BeforeImage::from));
+        }
+        self.generations.record(key, before);
+    }
+
+    /// The before-images of views.
+    pub(crate) fn generations(&self) -> &Generations {
+        &self.generations
+    }
+
+    pub(crate) fn generations_mut(&mut self) -> &mut Generations {
+        &mut self.generations
     }
 
     /// Releases memory after many deletes. Shrinks only below a quarter of the capacity, so that

@@ -13,6 +13,8 @@
 //!
 //! A [`ChangeMerger`] turns the change logs of all shards into the one stream that watchers get.
 //!
+//! A [`ViewCommand`] is a step of a client's snapshot, and a [`SessionCommand`] one of a session.
+//!
 //! The crate has no IO, tasks, clocks, randomness or waiting. The driver supplies time and ids, and
 //! delivers commands: by a function call in one process, as entries of a replicated log in a
 //! cluster. The same commands in the same order give the same replies and the same state, byte for
@@ -53,6 +55,10 @@
 //!   time, however log time jumps.
 //! - **I17** Between a yes vote and its finalize, no key in a range of the attempt is created, changed or removed by
 //!   others. Every shard takes part in every range.
+//! - **I18** The views with one id show their prefix at one moment of the strict serial order, within their lock round.
+//!   A view that cannot show that moment fails.
+//! - **I19** The keys of a session are deleted by one transaction, after the session has ended. No transaction that
+//!   requires the session commits once anybody has seen its end.
 //! - A plain write whose reply is not [`Reply::Written`], [`Reply::Updated`] or [`Reply::Deleted`] had no effect.
 //!
 //! [versions]: trandb_common::Version
@@ -69,6 +75,7 @@ mod encoded;
 mod entry;
 mod extension;
 mod failed_predicate;
+mod generations;
 mod key_map;
 mod lock_queue;
 mod locks;
@@ -81,11 +88,14 @@ mod query;
 mod range;
 mod resolver;
 mod route;
+mod session;
+mod session_tables;
 mod shard;
 mod slots;
 mod sorted_keys;
 mod transaction;
 mod undo_log;
+mod view;
 mod waiter;
 
 pub use change_log::{ChangePage, ChangeRecord, KeyChange};
@@ -112,12 +122,14 @@ pub use query::{ListQuery, ListedEntry, Query, QueryReply, Unresolved};
 pub use range::{Page, RangePart, RangeResults, RangeRow, RangeSum};
 pub use resolver::Resolver;
 pub use route::{ShardId, route};
+pub use session::{SessionCommand, SessionQuery, SessionReply, SessionState, SessionStep};
 pub use shard::{BackupPage, InvalidSnapshot, Shard, SnapshotCursor, SnapshotRestorer};
 pub use trandb_common::{
     InvalidTransaction, Mutation, MutationError, TransactionId, TransactionOps, Ttl, Update,
     transaction::Check, wire::transaction::FailedCheck,
 };
 pub use transaction::{Digest, ValidTransaction};
+pub use view::{ViewCommand, ViewError, ViewRead, ViewReply, ViewStep};
 pub use waiter::Waiter;
 
 /// Another name of [`ValidTransaction`].

@@ -227,21 +227,33 @@ impl LockQueue {
         ticket: Option<Ticket>,
         predicates: &Predicates,
     ) -> Option<Ticket> {
-        let conflict_in = |(range, mode): (&KeyRange, LockMode)| {
-            let conflicts = |reserved| mode.max(reserved) == LockMode::Exclusive;
-            let of_keys = self.reservations.iter();
-            of_keys
-                .filter(|((key, reserved), _)| conflicts(*reserved) && range.contains(key))
-                .filter_map(|(_, tickets)| tickets.first().copied())
-                .find(|oldest| ticket.is_none_or(|own| *oldest < own))
-                .or_else(|| {
-                    self.older_range(ticket, |other, reserved| {
-                        conflicts(reserved) && range.may_overlap(other)
-                    })
-                })
-        };
+        let conflict_in = |(range, mode)| self.older_conflict_in(ticket, range, mode);
         self.older_conflict(ticket, predicates.keys(), iter::empty())
             .or_else(|| ranges_of(predicates).find_map(conflict_in))
+    }
+
+    /// A request that is older than `ticket` and waits to write in `range`.
+    pub(crate) fn older_writer_in(&self, ticket: Ticket, range: &KeyRange) -> Option<Ticket> {
+        self.older_conflict_in(Some(ticket), range, LockMode::Shared)
+    }
+
+    fn older_conflict_in(
+        &self,
+        ticket: Option<Ticket>,
+        range: &KeyRange,
+        mode: LockMode,
+    ) -> Option<Ticket> {
+        let conflicts = |reserved| mode.max(reserved) == LockMode::Exclusive;
+        let of_keys = self.reservations.iter();
+        of_keys
+            .filter(|((key, reserved), _)| conflicts(*reserved) && range.contains(key))
+            .filter_map(|(_, tickets)| tickets.first().copied())
+            .find(|oldest| ticket.is_none_or(|own| *oldest < own))
+            .or_else(|| {
+                self.older_range(ticket, |other, reserved| {
+                    conflicts(reserved) && range.may_overlap(other)
+                })
+            })
     }
 
     /// The oldest request before `ticket` that has reserved a conflicting range.

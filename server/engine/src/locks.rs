@@ -137,11 +137,21 @@ impl LockTable {
         if self.is_empty() {
             return None;
         }
-        let of_key = self.by_key.get(key).and_then(|lock| lock.holders().next());
-        of_key.or_else(|| self.range_holders(key).next())
+        self.key_holder(key)
+            .or_else(|| self.range_holders(key).next())
     }
 
-    /// Locks `ranges` for `attempt`. They must have no [writer](Self::writer_in) other than the attempt.
+    /// Like [`holder`](Self::holder), without the locks of ranges.
+    pub(crate) fn key_holder(&self, key: &Key) -> Option<AttemptId> {
+        self.by_key.get(key).and_then(|lock| lock.holders().next())
+    }
+
+    /// Unlocks the ranges of `attempt`, and returns them.
+    pub(crate) fn take_ranges(&mut self, attempt: AttemptId) -> Vec<KeyRange> {
+        self.ranges.remove(&attempt).unwrap_or_default()
+    }
+
+    /// Locks `ranges` for `attempt`. They stand still once they have no other [writer](Self::writer_in).
     pub(crate) fn acquire_ranges(&mut self, attempt: AttemptId, ranges: Vec<KeyRange>) {
         if !ranges.is_empty() {
             self.ranges.insert(attempt, ranges);

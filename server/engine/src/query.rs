@@ -3,12 +3,16 @@
 use std::{cmp::Ordering, sync::Arc};
 
 use serde::{Deserialize, Serialize};
-use trandb_common::{Key, KeyRange, TransactionId, Version, predicate::Predicates};
+use trandb_common::{
+    Key, KeyRange, TransactionId, Version,
+    predicate::{Predicates, RangeRead},
+};
 
 use crate::{
     AttemptId, BackupPage, Blocker, ChangePage, ChangeRecord, Check, Extension, InDoubtAttempt,
-    LockRequest, LogTime, Observation, RangeObservation, Stamp, TransactionOps, TransactionStatus,
-    Ttl, UnfinalizedCommit, Unsettled,
+    LockRequest, LogTime, Observation, RangeObservation, SessionQuery, SessionReply, Stamp,
+    TransactionOps, TransactionStatus, Ttl, UnfinalizedCommit, Unsettled, ViewError, ViewRead,
+    ViewReply,
 };
 
 /// Selects the keys that start with `prefix` and lie within all bounds.
@@ -72,6 +76,16 @@ impl ListQuery {
         } else {
             one.cmp(other)
         }
+    }
+}
+
+impl From<&ListQuery> for RangeRead {
+    fn from(listing: &ListQuery) -> Self {
+        let mut range = KeyRange::prefix(&listing.prefix);
+        range.start.clone_from(&listing.start);
+        range.after.clone_from(&listing.after);
+        range.end.clone_from(&listing.before);
+        Self::new(0, range, Some(listing.limit), listing.reverse)
     }
 }
 
@@ -194,6 +208,21 @@ pub enum Query {
     /// Like [`Blocker`](Self::Blocker), for a request with conditions or ranges. Its reply is
     /// [`QueryReply::Blocker`].
     PredicateBlocker(Arc<LockRequest>, Arc<Predicates>),
+    /// Reads a view.
+    View(AttemptId, Box<ViewRead>),
+    /// Asks about sessions.
+    Sessions(SessionQuery),
+}
+
+impl Query {
+    /// Whether a copy of the shard that is out of date may answer. Background tasks repeat these queries.
+    pub fn is_hint(&self) -> bool {
+        match self {
+            Self::DueKeys { .. } => true,
+            Self::Sessions(query) => query.is_hint(),
+            _ => false,
+        }
+    }
 }
 
 /// The reply to a [`Query`].
@@ -231,4 +260,8 @@ pub enum QueryReply {
     BackupPage(Option<BackupPage>),
     /// The state of the ranges.
     ObserveRanges(Result<RangeObservation, Unsettled>),
+    /// The result of the read.
+    View(Result<ViewReply, ViewError>),
+    /// The sessions or their keys.
+    Sessions(SessionReply),
 }

@@ -176,48 +176,51 @@ pub(crate) fn merge(predicates: &Predicates, shards: Vec<Vec<RangePart>>) -> Ran
         .collect();
     let mut next_range = || -> Vec<_> { shards.iter_mut().filter_map(Iterator::next).collect() };
     let pages = predicates.range_reads.iter();
-    let pages = pages.map(|read| merge_page(read, next_range())).collect();
+    let pages = pages.map(|read| Page::merge(read, next_range())).collect();
     let count = |_| next_range().iter().map(|part| part.sum.count).sum();
     let deleted = predicates.range_deletes.iter().map(count).collect();
     RangeResults { pages, deleted }
 }
 
-fn merge_page(read: &RangeRead, parts: Vec<RangePart>) -> Page {
-    // Each row, and whether its shard has withheld keys after it.
-    let mut all = Vec::new();
-    for part in parts {
-        let last_of_more = part.has_more.then_some(part.rows.len());
-        let rows = part.rows.into_iter().zip(1..);
-        all.extend(rows.map(|(row, number)| (row, Some(number) == last_of_more)));
-    }
-    all.sort_by(|(one, _), (other, _)| match one.key.cmp(&other.key) {
-        order if read.reverse => order.reverse(),
-        order => order,
-    });
-    let (mut rows, mut bytes, mut has_more) = (Vec::with_capacity(all.len()), 0, false);
-    for (row, precedes_withheld) in all {
-        bytes += row_bytes(row.key.as_bytes(), row.found.value.as_bytes());
-        if read.limit.is_some() && bytes > PAGE_BYTES_MAX {
-            has_more = true;
-            break;
+impl Page {
+    /// Combines the parts that all shards have returned for `read`.
+    pub fn merge(read: &RangeRead, parts: Vec<RangePart>) -> Self {
+        // Each row, and whether its shard has withheld keys after it.
+        let mut all = Vec::new();
+        for part in parts {
+            let last_of_more = part.has_more.then_some(part.rows.len());
+            let rows = part.rows.into_iter().zip(1..);
+            all.extend(rows.map(|(row, number)| (row, Some(number) == last_of_more)));
         }
-        rows.push(row);
-        has_more = precedes_withheld || Some(rows.len()) == read.limit;
-        if has_more {
-            break;
+        all.sort_by(|(one, _), (other, _)| match one.key.cmp(&other.key) {
+            order if read.reverse => order.reverse(),
+            order => order,
+        });
+        let (mut rows, mut bytes, mut has_more) = (Vec::with_capacity(all.len()), 0, false);
+        for (row, precedes_withheld) in all {
+            bytes += row_bytes(row.key.as_bytes(), row.found.value.as_bytes());
+            if read.limit.is_some() && bytes > PAGE_BYTES_MAX {
+                has_more = true;
+                break;
+            }
+            rows.push(row);
+            has_more = precedes_withheld || Some(rows.len()) == read.limit;
+            if has_more {
+                break;
+            }
         }
-    }
-    let covered = match rows.last() {
-        Some(last) if has_more => read.range.up_to(&last.key, read.reverse),
-        _ => read.range.clone(),
-    };
-    let hashes = rows
-        .iter()
-        .map(|row| entry_hash(row.key.as_bytes(), row.found.version));
-    Page {
-        version: hashes.reduce(u128::wrapping_add).map(RangeVersion::from),
-        rows,
-        has_more,
-        covered,
+        let covered = match rows.last() {
+            Some(last) if has_more => read.range.up_to(&last.key, read.reverse),
+            _ => read.range.clone(),
+        };
+        let hashes = rows
+            .iter()
+            .map(|row| entry_hash(row.key.as_bytes(), row.found.version));
+        Self {
+            version: hashes.reduce(u128::wrapping_add).map(RangeVersion::from),
+            rows,
+            has_more,
+            covered,
+        }
     }
 }

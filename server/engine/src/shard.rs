@@ -10,7 +10,7 @@
 //! `participant` handles transactions that another shard decides, `home` those that this shard
 //! decides. `predicates` evaluates conditions and ranges for both. `mutations` has the other
 //! kinds of writes and expiry, `changes` the change log, `memory` the estimates
-//! of memory, `time` log time and steady time.
+//! of memory, `time` log time and steady time. `views` and `sessions` serve the snapshots and sessions of clients.
 
 use std::{
     collections::BTreeMap,
@@ -28,6 +28,7 @@ use crate::{
     key_map::KeyMap,
     lock_queue::LockQueue,
     outcomes::Outcomes,
+    session_tables::{SessionDeadlines, SessionMembers},
 };
 
 mod backup;
@@ -40,12 +41,14 @@ mod observations;
 mod participant;
 mod predicates;
 mod queries;
+mod sessions;
 mod snapshot;
 mod time;
+mod views;
 
 pub use self::backup::BackupPage;
 pub use self::snapshot::{InvalidSnapshot, SnapshotCursor, SnapshotRestorer};
-use self::{backup::RunningBackup, fingerprint::Fingerprint, home::RecordOutcome};
+use self::{backup::RunningBackup, fingerprint::Fingerprint, home::RecordOutcome, views::Views};
 
 /// The state of one shard.
 ///
@@ -63,6 +66,9 @@ pub struct Shard {
     attempts: Attempts,
     outcomes: Outcomes,
     backup: Option<RunningBackup>,
+    views: Views,
+    sessions: SessionDeadlines,
+    members: SessionMembers,
     change_log: Option<ChangeLog>,
     /// The stamp of the command that is being applied.
     command_stamp: Stamp,
@@ -123,6 +129,9 @@ impl Shard {
             attempts: Attempts::default(),
             outcomes: Outcomes::new(budget),
             backup: None,
+            views: Views::new(),
+            sessions: SessionDeadlines::default(),
+            members: SessionMembers::default(),
             change_log: None,
             command_stamp: Stamp::default(),
             newest_removed: 0,
@@ -136,6 +145,7 @@ impl Shard {
     /// keys may have used `epoch` before.
     pub fn begin_epoch(&mut self, epoch: u64) {
         self.epoch = epoch;
+        self.remove_all_views();
         self.change_log = None;
     }
 
@@ -328,6 +338,14 @@ impl Shard {
             }
             Command::Batch(batch) => self.apply_batch(batch),
             Command::Extended(extension, command) => self.apply_extended(extension, command),
+            Command::View(view) => {
+                self.advance_clock(view.now);
+                self.view_step(view)
+            }
+            Command::Session(session) => {
+                self.advance_clock(session.now);
+                self.session_step(*session)
+            }
         }
     }
 
@@ -408,6 +426,9 @@ impl Shard {
     }
 
     fn set(&mut self, key: &Key, value: &Value, counter: u64, deadline: Option<LogTime>) {
+        if !self.members.is_empty() {
+            self.before_change_of_member(key, Some(counter));
+        }
         self.bytes += entry_bytes(key, value.len());
         if let Some(fingerprint) = &mut self.fingerprint {
             fingerprint.add(key.as_bytes(), value.as_bytes());
@@ -419,6 +440,9 @@ impl Shard {
 
     /// Removes the value of a key. Returns whether there was one.
     fn unset(&mut self, key: &Key) -> bool {
+        if !self.members.is_empty() {
+            self.before_change_of_member(key, None);
+        }
         self.entries.remove(key, |old| {
             self.newest_removed = self.newest_removed.max(old.counter);
             uncount(&mut self.bytes, &mut self.fingerprint, key, old.value);
@@ -481,6 +505,8 @@ impl PartialEq for Shard {
             && self.lock_queue == other.lock_queue
             && self.attempts == other.attempts
             && self.backup == other.backup
+            && self.views == other.views
+            && (&self.sessions, &self.members) == (&other.sessions, &other.members)
             && self.outcomes == other.outcomes
             && self.change_log == other.change_log
             && self
@@ -500,6 +526,7 @@ impl Hash for Shard {
         self.attempts.hash(state);
         self.outcomes.hash(state);
         self.backup.hash(state);
+        (&self.views, &self.sessions, &self.members).hash(state);
         self.change_log.hash(state);
         for entry in self.entries.iter_from("", true) {
             entry.hash(state);

@@ -50,7 +50,7 @@ use trandb_common::{
     InvalidTransaction, Mutation, TransactionOps, Update, Version, predicate::Predicates,
 };
 
-use crate::{Extension, ShardId, route};
+use crate::{Check, Extension, ShardId, route};
 
 /// The hash of a transaction's body; see [`ValidTransaction::digest`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -104,6 +104,25 @@ impl ValidTransaction {
         Ok(Self {
             operations: Arc::new(operations),
             predicates: (!predicates.is_empty()).then(|| Arc::new(predicates)),
+            retains_results: false,
+        })
+    }
+
+    /// Creates the transaction that deletes the keys of `checks`, if they have these versions. Returns `None` without
+    /// any. It may exceed the limits of a client's transaction, as long as the part of each shard fits into a message.
+    pub fn deleting(checks: Vec<Check>) -> Option<Self> {
+        checks.first()?;
+        let delete = |check: &Check| Mutation::Delete {
+            key: check.key.clone(),
+        };
+        let operations = TransactionOps {
+            writes: checks.iter().map(delete).collect(),
+            reads: Vec::new(),
+            checks,
+        };
+        Some(Self {
+            operations: Arc::new(operations),
+            predicates: None,
             retains_results: false,
         })
     }

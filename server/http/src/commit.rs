@@ -1,8 +1,9 @@
 //! The responses to a transaction, with results and failures at their places in the request.
 
 use trandb_common::{
-    Key, Version,
-    predicate::{Predicates, RangeTest},
+    Key, Reason, Version,
+    limits::SESSION_KEYS_MAX,
+    predicate::{Predicates, RangeTest, ValueTest},
     transaction::{List, Place},
     wire::{
         keys::KeyValue,
@@ -90,6 +91,7 @@ pub fn rejection(body: &ValidTransaction, has_id: bool, error: Error) -> Rejecti
             };
             let detail =
                 format!("The checks in `failed` do not hold. This request changed nothing{copy}.");
+            let of_session = session_failure(predicates, &unmet);
             let failed = failed
                 .into_iter()
                 .map(|one| version_failure(body, predicates, one));
@@ -98,7 +100,12 @@ pub fn rejection(body: &ValidTransaction, has_id: bool, error: Error) -> Rejecti
                 .filter_map(|one| predicate_failure(predicates, one));
             let mut all: Vec<_> = failed.chain(unmet).collect();
             all.sort_by_key(|(at, _)| *at);
-            Rejection::conflict(detail, all.into_iter().map(|(_, row)| row).collect())
+            let conflict =
+                Rejection::conflict(detail, all.into_iter().map(|(_, row)| row).collect());
+            match of_session {
+                Some((reason, advice)) => conflict.with_reason(reason).with_detail(&advice),
+                None => conflict,
+            }
         }
         (Error::TooManyKeys { range }, Some(all)) => {
             let checks = all.range_checks.iter().map(|one| (List::Checks, one.at));
@@ -113,6 +120,35 @@ pub fn rejection(body: &ValidTransaction, has_id: bool, error: Error) -> Rejecti
         }
         (error, _) => error.into(),
     }
+}
+
+/// The reason and the advice for a conflict, if a session has caused it.
+pub fn session_failure(
+    predicates: &Predicates,
+    unmet: &[FailedPredicate],
+) -> Option<(Reason, String)> {
+    let has_failed = |at| {
+        unmet.iter().any(
+            |one| matches!(one, FailedPredicate::Condition { at: failed, .. } if *failed == at),
+        )
+    };
+    let mut failed = predicates
+        .conditions
+        .iter()
+        .filter(|one| has_failed(one.at));
+    if failed
+        .clone()
+        .any(|one| matches!(one.test, ValueTest::SessionAlive(_)))
+    {
+        let advice =
+            "The session has ended, and its keys are deleted or about to be. Open a new one.";
+        return Some((Reason::SessionEnded, advice.to_owned()));
+    }
+    let advice =
+        format!("A session may have {SESSION_KEYS_MAX} keys in each shard. Use several sessions.");
+    failed
+        .any(|one| matches!(one.test, ValueTest::JoinsSession(_)))
+        .then_some((Reason::SessionFull, advice))
 }
 
 /// The index and the row of a failed check of a key's version.
@@ -140,6 +176,12 @@ fn predicate_failure(
     Some(match failed {
         FailedPredicate::Condition { at, actual } => {
             let condition = predicates.conditions.iter().find(|one| one.at == at)?;
+            if let Some(session) = condition.test.session() {
+                let mut row = CheckFailure::of_session(condition.place(), session);
+                row.key = matches!(condition.test, ValueTest::JoinsSession(_))
+                    .then(|| condition.key.clone());
+                return Some((at, row));
+            }
             let mut row = CheckFailure::of_key(at, condition.key.clone());
             row.actual = actual.as_ref().map(Version::to_string);
             (at, row)

@@ -1,8 +1,8 @@
 //! The errors of the database as problems. Each says what became of the write, and what to do.
 
 use trandb_common::{
-    ErrorCode, MutationError, Problem,
-    limits::{self, RANGE_KEYS_MAX, TRANSACTION_BYTES_MAX},
+    ErrorCode, MutationError, Problem, Reason,
+    limits::{self, RANGE_KEYS_MAX, SNAPSHOTS_MAX, TRANSACTION_BYTES_MAX},
     transaction::Place,
     wire::transaction::FailedCheck,
 };
@@ -10,6 +10,7 @@ use trandb_database::{
     self as database, backup::BackupError, cluster_admin::AdminError, shards::ShardError,
     transactions, watch::WatchError,
 };
+use trandb_engine::ViewError;
 
 use crate::rejection::{Rejection, to_sentence};
 
@@ -54,10 +55,26 @@ impl From<database::Error> for Rejection {
                  changed nothing. Try again.",
             ),
             database::Error::Inapplicable(error) => inapplicable(error).into(),
-            database::Error::ProtocolTooOld => Self::new(
-                ErrorCode::NotReady,
-                "This request needs protocol version 4, and changed nothing. Upgrade all nodes, and start them \
-                 without --hold-version.",
+            database::Error::ProtocolTooOld => protocol_too_old("This request needs protocol version 4, and changed nothing."),
+            database::Error::NoSnapshotsOrSessions => protocol_too_old("Snapshots and sessions need protocol version 9. This request changed nothing."),
+            database::Error::Snapshot(error) => error.into(),
+            database::Error::TooManySnapshots => Self::new(
+                ErrorCode::Overloaded,
+                format!(
+                    "{SNAPSHOTS_MAX} snapshots are open, or too many wait to be opened. Delete those that are no \
+                     longer read, and try again."
+                ),
+            )
+            .with_reason(Reason::TooManySnapshots),
+            database::Error::SessionEnded => Self::new(
+                ErrorCode::Conflict,
+                "The session has ended, and its keys are deleted or about to be. This request changed nothing. Open \
+                 a new session, and write the keys again.",
+            )
+            .with_reason(Reason::SessionEnded),
+            database::Error::Overloaded => Self::new(
+                ErrorCode::Overloaded,
+                "A shard has too many transactions in progress. This request changed nothing. Try again later.",
             ),
             database::Error::Unknown => Self::new(
                 ErrorCode::OutcomeUnknown,
@@ -70,6 +87,39 @@ impl From<database::Error> for Rejection {
                     "This request changed nothing, but an earlier copy of it may have, if a proxy or client \
                      sent one. Read the key again.",
                 ),
+        }
+    }
+}
+
+fn protocol_too_old(need: &str) -> Rejection {
+    Rejection::new(ErrorCode::NotReady, need)
+        .with_detail("Upgrade all nodes, and start them without --hold-version.")
+        .with_reason(Reason::ProtocolTooOld)
+}
+
+impl From<ViewError> for Rejection {
+    fn from(error: ViewError) -> Self {
+        match error {
+            ViewError::Ended => Self::new(
+                ErrorCode::CursorExpired,
+                "The snapshot was deleted, or its time to live has ended. Open a new one, and read again from the \
+                 start.",
+            )
+            .with_reason(Reason::SnapshotEnded),
+            ViewError::Lost => Self::new(
+                ErrorCode::CursorExpired,
+                "A shard no longer has the old values of the snapshot: too many of its keys have changed, or a \
+                 server has restarted or moved the shard. Open a new snapshot, and read again from the start. One \
+                 with a longer prefix retains less.",
+            )
+            .with_reason(Reason::SnapshotLost),
+            ViewError::Outside => Self::new(
+                ErrorCode::InvalidQuery,
+                "The snapshot has only the keys of the prefix that it was opened with. Name such keys, or a `prefix` \
+                 that starts with it.",
+            )
+            .with_reason(Reason::OutsideSnapshot),
+            ViewError::TooMuchRead(bytes) => transactions::Error::TooMuchRead { bytes }.into(),
         }
     }
 }
@@ -110,11 +160,10 @@ impl From<transactions::Error> for Rejection {
                 conflict(detail, failed)
             }
             transactions::Error::TooManyKeys { .. } => too_many_keys(None).into(),
-            transactions::Error::NoPredicates => Self::new(
-                ErrorCode::NotReady,
-                "Conditions and ranges need protocol version 8. This request changed nothing. Upgrade all nodes, \
-                 and start them without --hold-version.",
+            transactions::Error::NoPredicates => protocol_too_old(
+                "Conditions and ranges need protocol version 8. This request changed nothing.",
             ),
+            transactions::Error::NoSessions => database::Error::NoSnapshotsOrSessions.into(),
             transactions::Error::TooMuchRead { bytes } => {
                 let limit = TRANSACTION_BYTES_MAX as u64;
                 let detail = format!(
@@ -218,7 +267,7 @@ pub fn watch_problem(error: WatchError) -> Problem {
         WatchError::CursorExpired => Problem::new(
             ErrorCode::CursorExpired,
             "The changes after this id are no longer retained. To go on without a gap, begin a watch without \
-             an id, read the keys once it is ready, and then apply its events.",
+             an id and with `initial=true`.",
         ),
         WatchError::Unavailable => Problem::new(
             ErrorCode::ShardUnavailable,

@@ -7,7 +7,10 @@
 use std::str;
 
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
-use trandb_common::{ErrorCode, InvalidTtl, TransactionId, Ttl, Version};
+use trandb_common::{
+    ErrorCode, InvalidTtl, SessionId, TransactionId, Ttl, Version,
+    wire::sessions::{FENCING_TOKEN_HEADER, SESSION_HEADER},
+};
 use trandb_engine::{Condition, Tags};
 
 use super::rejection::Rejection;
@@ -170,7 +173,35 @@ pub fn ttl(headers: &HeaderMap) -> Result<Option<Ttl>, Rejection> {
     }
 }
 
-/// Converts the precondition of a write with an id into a check of one version.
+const SESSION: HeaderName = HeaderName::from_static(SESSION_HEADER);
+
+/// Header with the number by which other systems refuse an earlier holder of a lock.
+pub const FENCING_TOKEN: HeaderName = HeaderName::from_static(FENCING_TOKEN_HEADER);
+
+/// Parses the session of a write.
+pub fn session(headers: &HeaderMap) -> Result<Option<SessionId>, Rejection> {
+    let mut values = header_values(headers, SESSION);
+    let Some(value) = values.next() else {
+        return Ok(None);
+    };
+    match (value.to_str().unwrap_or_default().parse(), values.next()) {
+        (Ok(session), None) => Ok(Some(session)),
+        _ => Err(invalid_header(
+            &SESSION,
+            "must be one id that POST /sessions has returned",
+        )),
+    }
+}
+
+/// The error for a session in a request that writes no value.
+pub fn session_unsupported() -> Rejection {
+    invalid_header(
+        &SESSION,
+        "is only for a write of a value. This request changed nothing",
+    )
+}
+
+/// Converts the precondition of a write with an id or a session into a check of one version.
 ///
 /// # Errors
 ///
@@ -179,7 +210,10 @@ pub fn ttl(headers: &HeaderMap) -> Result<Option<Ttl>, Rejection> {
     clippy::option_option,
     reason = "no condition, an absent key and a version are three cases"
 )]
-pub fn single_version(preconditions: Preconditions) -> Result<Option<Option<Version>>, Rejection> {
+pub fn single_version(
+    preconditions: Preconditions,
+    has_id: bool,
+) -> Result<Option<Option<Version>>, Rejection> {
     let condition = preconditions.condition;
     match (condition.if_match, condition.if_none_match) {
         (None, None) => Ok(None),
@@ -187,7 +221,7 @@ pub fn single_version(preconditions: Preconditions) -> Result<Option<Option<Vers
         (Some(Tags::OneOf(versions)), None) if versions.len() == 1 => Ok(Some(Some(versions[0]))),
         _ => {
             let rejection = invalid_header(
-                &IDEMPOTENCY_KEY,
+                &if has_id { IDEMPOTENCY_KEY } else { SESSION },
                 "can only be combined with If-Match of one version or with If-None-Match: *",
             );
             Err(match preconditions.unmatchable {
@@ -249,6 +283,12 @@ pub fn reject_unsupported_in_transaction(headers: &HeaderMap) -> Result<(), Reje
             return Err(Rejection::new(
                 ErrorCode::InvalidHeader,
                 "TTL is not supported here: give each write its own `ttl`.",
+            ));
+        }
+        if name == SESSION {
+            return Err(invalid_header(
+                name,
+                "is not supported here: give each write its own `session`",
             ));
         }
         if conditions.contains(name) {

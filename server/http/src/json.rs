@@ -1,6 +1,46 @@
 //! JSON request bodies. JSON between systems is UTF-8 (RFC 8259, section 8.1).
 
-use std::str;
+use std::{str, time::Duration};
+
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value};
+use trandb_common::{ErrorCode, Ttl};
+
+use crate::rejection::Rejection;
+
+/// Parses the options of a request. An empty body leaves them at their defaults. `example` shows a valid one.
+pub fn options<T: Default + DeserializeOwned>(body: &[u8], example: &str) -> Result<T, Rejection> {
+    if body.trim_ascii().is_empty() {
+        return Ok(T::default());
+    }
+    let parse = |text| {
+        // A struct would also accept the list of its fields.
+        let object: Map<String, Value> =
+            serde_json::from_str(text).map_err(|error| error.to_string())?;
+        serde_json::from_value(object.into()).map_err(|error| error.to_string())
+    };
+    decode_utf8(body)
+        .map_err(str::to_owned)
+        .and_then(parse)
+        .map_err(|error| {
+            let detail =
+                format!("The body must be like {example}: {error}. This request changed nothing.");
+            Rejection::new(ErrorCode::MalformedBody, detail)
+        })
+}
+
+/// Checks the `ttl` among the options of a request.
+pub fn ttl_option(ttl: Option<Ttl>, default: Duration, most: Duration) -> Result<Ttl, Rejection> {
+    let ttl = ttl.unwrap_or(Ttl::rounded_up(default));
+    if Duration::from(ttl) <= most {
+        return Ok(ttl);
+    }
+    let detail = format!(
+        "`ttl` must be from 1 to {} seconds. This request changed nothing.",
+        most.as_secs()
+    );
+    Err(Rejection::new(ErrorCode::MalformedBody, detail))
+}
 
 /// Decodes a JSON body as UTF-8, without the byte-order mark that some editors add.
 ///

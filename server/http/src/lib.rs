@@ -6,22 +6,28 @@
 
 mod body;
 pub mod commit;
+pub mod commit_request;
 pub mod connection;
 mod errors;
 mod etag;
 pub mod headers;
+mod id_path;
 pub mod in_flight;
 pub mod json;
 mod key_path;
+pub mod moment;
 pub mod query;
 pub mod rejection;
+pub mod rival;
 mod service;
+pub mod single_write;
 pub mod upload;
 
 pub use self::{
     body::{BoxError, RequestBody, ResponseBody, ResponseLost},
     errors::{conflict, watch_problem},
     etag::etag,
+    id_path::id_in_path,
     key_path::{key_action, key_segment},
     service::{Arrival, HandlerFuture, Phase, ResponseFuture, Service, rejected},
 };

@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 
-use trandb_common::{ErrorCode, path};
+use trandb_common::{ErrorCode, SnapshotId, path};
 
 use super::rejection::Rejection;
 
@@ -41,8 +41,16 @@ pub fn values<'a, const N: usize>(
     query: &'a str,
     names: [&str; N],
 ) -> Result<[Option<Cow<'a, str>>; N], Rejection> {
+    once_each(pairs(query, names)?, names)
+}
+
+/// Like [`values`], for some of the [`pairs`] of a query.
+pub fn once_each<'a, const N: usize>(
+    pairs: Vec<(usize, Cow<'a, str>)>,
+    names: [&str; N],
+) -> Result<[Option<Cow<'a, str>>; N], Rejection> {
     let mut values = [const { None }; N];
-    for (at, value) in pairs(query, names)? {
+    for (at, value) in pairs {
         if values[at].replace(value).is_some() {
             let name = names[at];
             return Err(invalid_query(format!("`{name}` must occur only once.")));
@@ -56,6 +64,12 @@ pub fn flag(name: &str, value: Option<&str>) -> Result<bool, Rejection> {
     value
         .map_or(Ok(false), str::parse)
         .map_err(|_| invalid_query(format!("`{name}` must be `true` or `false`.")))
+}
+
+/// Parses the parameter `snapshot`.
+pub fn snapshot(value: Option<&str>) -> Result<Option<SnapshotId>, Rejection> {
+    let snapshot = value.map(str::parse).transpose();
+    snapshot.map_err(|error| invalid_value("snapshot", error))
 }
 
 /// The error for an invalid value of the parameter `name`.

@@ -6,8 +6,8 @@ use http::{
 };
 use serde::Serialize;
 use trandb_common::{
-    ErrorCode, InvalidKey, Outcome, PROBLEM_CONTENT_TYPE, Problem, ValueTooLarge, Version, limits,
-    wire::transaction::CheckFailure,
+    ErrorCode, InvalidKey, Outcome, PROBLEM_CONTENT_TYPE, Problem, Reason, ValueTooLarge, Version,
+    limits, wire::transaction::CheckFailure,
 };
 use trandb_telemetry::metrics::ErrorCodeLabel;
 
@@ -21,6 +21,8 @@ pub struct Rejection {
     allow: Option<Box<str>>,
     /// The problem's `failed`, for checks that its type cannot describe.
     failed: Box<[CheckFailure]>,
+    /// A field that the problem's type lacks.
+    reason: Option<Reason>,
 }
 
 impl Rejection {
@@ -61,6 +63,15 @@ impl Rejection {
         }
     }
 
+    /// Names the finer cause.
+    #[must_use]
+    pub fn with_reason(self, reason: Reason) -> Self {
+        Self {
+            reason: Some(reason),
+            ..self
+        }
+    }
+
     /// Marks the outcome as unknown: the transaction in question may have been committed.
     #[must_use]
     pub fn with_outcome_unknown(mut self) -> Self {
@@ -84,16 +95,20 @@ impl Rejection {
             problem: &'a Problem,
             #[serde(skip_serializing_if = "<[_]>::is_empty")]
             failed: &'a [CheckFailure],
+            #[serde(skip_serializing_if = "Option::is_none")]
+            reason: Option<&'static str>,
         }
 
         let Self {
             problem,
             allow,
             failed,
+            reason,
         } = self;
         let body = Body {
             problem: &problem,
             failed: &failed,
+            reason: reason.map(Reason::as_str),
         };
         // A problem has only text and numbers: serialization cannot fail.
         let json = serde_json::to_vec(&body).unwrap_or_default();
@@ -125,6 +140,7 @@ impl From<Problem> for Rejection {
             problem: Box::new(problem),
             allow: None,
             failed: Box::default(),
+            reason: None,
         }
     }
 }

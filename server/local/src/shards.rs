@@ -352,19 +352,20 @@ impl Shards for LocalShards {
             let state = self.read_lock(shard, deadline).await?;
             (state.shard.query(query), state.log_tail.end())
         };
-        let may_come_early = matches!(
-            query,
-            Query::DueKeys { .. }
-                | Query::Blocker(_)
-                | Query::Observe { .. }
-                | Query::Confirm { .. }
-                | Query::PredicateBlocker(..)
-                | Query::ObserveRanges { .. }
-                | Query::ConfirmRanges { .. }
-                | Query::TransactionStatus(_)
-                | Query::Unresolved { .. }
-                | Query::BackupPage { .. }
-        );
+        let may_come_early = query.is_hint()
+            || matches!(
+                query,
+                Query::View(..)
+                    | Query::Blocker(_)
+                    | Query::Observe { .. }
+                    | Query::Confirm { .. }
+                    | Query::PredicateBlocker(..)
+                    | Query::ObserveRanges { .. }
+                    | Query::ConfirmRanges { .. }
+                    | Query::TransactionStatus(_)
+                    | Query::Unresolved { .. }
+                    | Query::BackupPage { .. }
+            );
         if !may_come_early {
             self.wait_for_log(position).await?;
         }

@@ -10,8 +10,8 @@ use anyhow::Context as _;
 use foldhash::HashMap;
 use trandb_access::{TokenEntry, TokenHash, token_file};
 use trandb_common::{
-    ErrorCode, Key, KeyRange, Problem,
-    predicate::{KeyCondition, Predicates},
+    ErrorCode, Key, KeyRange, Problem, SessionId, SessionOwner,
+    predicate::{KeyCondition, Predicates, ValueTest},
     transaction::{List, Place},
 };
 use trandb_engine::{Mutation, TransactionOps};
@@ -237,16 +237,13 @@ Right::Update => "An update returns the new value, so the token needs the rights
             ))
         };
         let of_condition = |condition: &KeyCondition| {
-            let right = if condition.test.reveals_value() {
-                Right::Read
-            } else {
-                Right::Check
+            let problem = match &condition.test {
+                ValueTest::SessionAlive(_) => None,
+                ValueTest::JoinsSession(session) => self.session_refusal(*session),
+                test if test.reveals_value() => self.key_refusal(Right::Read, &condition.key),
+                _ => self.key_refusal(Right::Check, &condition.key),
             };
-            let (list, index) = (List::Checks, condition.at);
-            Some((
-                Place { list, index },
-                self.key_refusal(right, &condition.key)?,
-            ))
+            Some((condition.place(), problem?))
         };
         let checks = operations
             .checks
@@ -278,6 +275,21 @@ Right::Update => "An update returns the new value, so the token needs the rights
             at: Some(place.to_string()),
             ..problem
         })
+    }
+
+    /// The owner of the sessions that this client opens.
+    pub fn session_owner(&self) -> SessionOwner {
+        self.name().map(SessionOwner::named).unwrap_or_default()
+    }
+
+    /// Returns the error for a session that this client may not renew, close or write under.
+    pub fn session_refusal(&self, session: SessionId) -> Option<Problem> {
+        let is_allowed = match self {
+            Self::Unrestricted => true,
+            Self::Anonymous => false,
+            Self::Token(token) => token.entry.admin || session.owner() == self.session_owner(),
+        };
+        (!is_allowed).then(|| forbidden("The session was opened with a token of another name."))
     }
 
     /// Returns the error for a prefix with keys to which the client lacks the right.

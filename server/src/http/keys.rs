@@ -3,18 +3,19 @@
 use std::sync::{Arc, LazyLock};
 
 use http::{
-    HeaderMap, HeaderValue, Method, Response, StatusCode, Uri,
+    HeaderMap, HeaderValue, Method, Response, StatusCode,
     header::{CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE, ETAG, X_CONTENT_TYPE_OPTIONS},
     request,
 };
-use trandb_common::{ErrorCode, Key, Problem, TransactionId, Version, path};
-use trandb_database::{self as database, Shards, transactions};
-use trandb_engine::{Check, Mutation, Reply, TransactionOps, Ttl, VersionedValue};
+use trandb_common::{ErrorCode, Key, SnapshotId, Version, path};
+use trandb_database::{self as database, Shards};
+use trandb_engine::{Mutation, Reply, Tags, Ttl, VersionedValue};
 use trandb_http::{
     HandlerFuture, RequestBody, ResponseBody, etag,
-    headers::{self, Preconditions, Unmatchable},
-    rejected,
+    headers::{self, Preconditions},
+    query, rejected,
     rejection::Rejection,
+    single_write::{self, WriteOptions},
     upload::{self, IncomingBody},
 };
 use trandb_security::{Principal, Right};
@@ -45,23 +46,41 @@ fn dispatch<S: Shards, B: RequestBody>(
     let headers = &head.headers;
     let target = |right| authorized_target(segment, head, principal, right);
     Ok(match head.method {
-        Method::GET => Box::pin(get(inner, target(Right::Read)?, false)),
-        Method::HEAD => Box::pin(get(inner, target(Right::Read)?, true)),
+        Method::GET | Method::HEAD => {
+            let head_only = head.method == Method::HEAD;
+            match head
+                .uri
+                .query()
+                .filter(|query| query.starts_with("snapshot="))
+            {
+                None => Box::pin(get(inner, target(Right::Read)?, head_only)),
+                Some(query) => {
+                    let [snapshot] = query::values(query, ["snapshot"])?;
+                    let snapshot = snapshot.unwrap_or_default().parse();
+                    let snapshot =
+                        snapshot.map_err(|error| query::invalid_value("snapshot", error))?;
+                    let target = authorize(
+                        parse_target(segment, None, headers)?,
+                        principal,
+                        Right::Read,
+                    )?;
+                    Box::pin(get_from_snapshot(inner, snapshot, target, head_only))
+                }
+            }
+        }
         Method::PUT => {
-            headers::reject_unsupported(headers)?;
-            let id = headers::idempotency_key(headers)?;
+            let options = WriteOptions::parse(headers, principal)?;
             Box::pin(put(
                 inner,
                 target(Right::Write)?,
-                id,
+                options,
                 headers::ttl(headers)?,
                 body,
             ))
         }
         Method::DELETE => {
-            headers::reject_unsupported(headers)?;
-            let id = headers::idempotency_key(headers)?;
-            Box::pin(delete(inner, target(Right::Write)?, id))
+            let options = WriteOptions::parse(headers, principal)?;
+            Box::pin(delete(inner, target(Right::Write)?, options))
         }
         _ => return Err(Rejection::method_not_allowed(METHODS)),
     })
@@ -80,19 +99,30 @@ pub(super) fn authorized_target(
     principal: &Principal,
     right: Right,
 ) -> Result<Target, Rejection> {
-    let target = parse_target(segment, &head.uri, &head.headers)?;
+    authorize(
+        parse_target(segment, head.uri.query(), &head.headers)?,
+        principal,
+        right,
+    )
+}
+
+fn authorize(target: Target, principal: &Principal, right: Right) -> Result<Target, Rejection> {
     match principal.key_refusal(right, &target.key) {
         Some(problem) => Err(Rejection::from(problem)),
         None => Ok(target),
     }
 }
 
-fn parse_target(segment: &str, uri: &Uri, headers: &HeaderMap) -> Result<Target, Rejection> {
+fn parse_target(
+    segment: &str,
+    query: Option<&str>,
+    headers: &HeaderMap,
+) -> Result<Target, Rejection> {
     let key = path::decode_key(segment)?;
-    if uri.query().is_some() {
+    if query.is_some() {
         return Err(Rejection::new(
             ErrorCode::InvalidQuery,
-            "A key has no query parameters. Write a `?` in a key as %3F.",
+            "A key has no query parameters, except `snapshot` in a read. Write a `?` in a key as %3F.",
         ));
     }
     Ok(Target {
@@ -108,6 +138,7 @@ fn parse_target(segment: &str, uri: &Uri, headers: &HeaderMap) -> Result<Target,
         ("key" = String, Path, min_length = 1, max_length = 1024,
             pattern = r"^([^.]|\.[^.]|\.\.[\s\S])",
             description = "1 to 1,024 bytes of UTF-8, percent-encoded; not `.`, not `..`"),
+        ("snapshot" = Option<String>, Query, pattern = "^[0-9a-f]{32}$", description = "Reads from this snapshot"),
         ("If-None-Match" = Option<String>, Header, description = "Versions that the client already has"),
         ("If-Match" = Option<String>, Header, description = "Versions that the client accepts"),
     ),
@@ -134,6 +165,25 @@ async fn get<S: Shards>(
     head_only: bool,
 ) -> Result<Response<ResponseBody>, Rejection> {
     let found = inner.database.get_with_ttl(&key).await?;
+    read_response(&inner, &key, found, &preconditions, head_only)
+}
+
+async fn get_from_snapshot<S: Shards>(
+    inner: Arc<Inner<S>>,
+    snapshot: SnapshotId,
+    Target { key, preconditions }: Target,
+    head_only: bool,
+) -> Result<Response<ResponseBody>, Rejection> {
+    let rows = inner
+        .database
+        .snapshots()
+        .get(snapshot, std::slice::from_ref(&key))
+        .await?;
+    let found = rows
+        .into_iter()
+        .flatten()
+        .next()
+        .map(|row| (row.found, row.ttl));
     read_response(&inner, &key, found, &preconditions, head_only)
 }
 
@@ -220,10 +270,14 @@ fn value_response<S>(
         ("If-Match" = Option<String>, Header, description = "Replace only one of these versions"),
         ("If-None-Match" = Option<String>, Header, description = "`*`: write only if the key has no value"),
         ("TTL" = Option<u64>, Header, description = "The seconds until the key expires. Without it the key stays"),
+        ("Trandb-Session" = Option<String>, Header, pattern = "^[0-9a-f]{32}$",
+            description = "The session whose end deletes the key"),
     ),
     responses(
         (status = 200, description = "The value was written",
             headers(
+                ("Trandb-Fencing-Token" = String, description = "After `If-None-Match: *` or under a session: a \
+                    decimal number that is greater than that of every earlier value of the key"),
                 ("ETag" = String, description = "The value's version"),
                 ("Cache-Control" = String, description = "`no-store`"),
             )),
@@ -232,14 +286,14 @@ fn value_response<S>(
 async fn put<S: Shards, B: RequestBody>(
     inner: Arc<Inner<S>>,
     Target { key, preconditions }: Target,
-    id: Option<TransactionId>,
+    options: Option<Box<WriteOptions>>,
     ttl: Option<Ttl>,
     mut body: IncomingBody<B>,
 ) -> Result<Response<ResponseBody>, Rejection> {
     let upload = inner.read_value(&mut body).await?;
     write(
         &inner,
-        id,
+        options,
         preconditions,
         Mutation::put(key, upload.value, ttl),
     )
@@ -265,28 +319,24 @@ async fn put<S: Shards, B: RequestBody>(
 async fn delete<S: Shards>(
     inner: Arc<Inner<S>>,
     Target { key, preconditions }: Target,
-    id: Option<TransactionId>,
+    options: Option<Box<WriteOptions>>,
 ) -> Result<Response<ResponseBody>, Rejection> {
-    write(&inner, id, preconditions, Mutation::Delete { key }).await
+    write(&inner, options, preconditions, Mutation::Delete { key }).await
 }
 
 /// Carries out any write of one key. The response has the new version, and the result of an update.
 pub(super) async fn write<S: Shards>(
     inner: &Inner<S>,
-    id: Option<TransactionId>,
+    options: Option<Box<WriteOptions>>,
     preconditions: Preconditions,
     mutation: Mutation,
 ) -> Result<Response<ResponseBody>, Rejection> {
     let (sets_value, is_update) = (mutation.sets_value(), mutation.is_update());
-    let reply = match id {
-        None => inner
-            .database
-            .write(mutation, preconditions.condition)
-            .await
-            .map_err(|error| write_rejection(error, preconditions.unmatchable))?,
-        // Boxed, so that a write without an id does not reserve space for this future.
-        Some(id) => Box::pin(write_once(inner, id, preconditions, mutation)).await?,
-    };
+    let may_take_lock = preconditions.condition.if_none_match == Some(Tags::Any)
+        || options
+            .as_ref()
+            .is_some_and(|options| options.session.is_some());
+    let reply = single_write::write(&inner.database, options, preconditions, mutation).await?;
     Ok(match reply {
         Reply::Updated(VersionedValue { value, version }) => {
             // The write has happened, so its response counts even above the limit.
@@ -298,83 +348,17 @@ pub(super) async fn write<S: Shards>(
             versioned_response(StatusCode::NO_CONTENT, version, ResponseBody::empty())
         }
         Reply::Written(version) if sets_value => {
-            versioned_response(StatusCode::OK, version, ResponseBody::empty())
+            let mut response = versioned_response(StatusCode::OK, version, ResponseBody::empty());
+            if may_take_lock && let Ok(token) = version.fencing_token().to_string().try_into() {
+                response.headers_mut().insert(headers::FENCING_TOKEN, token);
+            }
+            response
         }
         _ => {
             let mut response = Response::new(ResponseBody::empty());
             *response.status_mut() = StatusCode::NO_CONTENT;
             response
         }
-    })
-}
-
-/// Converts the error of a write without an id. `unmatchable` describes its `If-Match`.
-fn write_rejection(error: database::Error, unmatchable: Option<Unmatchable>) -> Rejection {
-    match (error, unmatchable) {
-        (database::Error::PreconditionFailed(current), Some(why)) => {
-            Rejection::precondition_failed(current)
-                .with_detail("This request changed nothing.")
-                .with_detail(why.advice())
-        }
-        _ => error.into(),
-    }
-}
-
-/// Carries out a write at most once per id.
-async fn write_once<S: Shards>(
-    inner: &Inner<S>,
-    id: TransactionId,
-    preconditions: Preconditions,
-    write: Mutation,
-) -> Result<Reply, Rejection> {
-    let key = write.key().clone();
-    let check = headers::single_version(preconditions)?.map(|version| Check {
-        key: key.clone(),
-        version,
-    });
-    let transaction = single_write(id, check, write)?;
-    let failed = match inner.database.transact(transaction).await {
-        Ok(transactions::Committed {
-            versions, reads, ..
-        }) => {
-            let result = reads.into_iter().flatten().flatten().map(Reply::Updated);
-            let version = versions.into_iter().flatten().map(Reply::Written);
-            return Ok(result.chain(version).next().unwrap_or(Reply::Ack));
-        }
-        Err(transactions::Error::Inapplicable { error, .. }) => {
-            return Err(database::Error::Inapplicable(error).into());
-        }
-        Err(transactions::Error::Conflict(failed, _)) => failed,
-        Err(error) => return Err(error.into()),
-    };
-    if let Some(failed) = failed.first() {
-        return Err(Rejection::precondition_failed(failed.actual)
-            .with_detail("This request changed nothing. Read the key again."));
-    }
-    let found = inner.database.get(&key).await?;
-    let detail = "An earlier request with this Idempotency-Key failed, and the key cannot be used again. \
-        Send this request with a new one.";
-    Err(Problem::new(ErrorCode::PreconditionFailed, detail)
-        .with_current_version(found.map(|found| found.version))
-        .into())
-}
-
-/// Converts a write with an id into a transaction of that write and its condition.
-fn single_write(
-    id: TransactionId,
-    check: Option<Check>,
-    write: Mutation,
-) -> Result<transactions::TransactionSpec, Rejection> {
-    let operations = TransactionOps {
-        checks: check.into_iter().collect(),
-        reads: Vec::new(),
-        writes: vec![write],
-    };
-    let body = trandb_engine::ValidTransaction::new(operations);
-    Ok(transactions::TransactionSpec {
-        id: Some(id),
-        body: body.map_err(|error| Rejection::from(Problem::from(&error)))?,
-        timeout: trandb_common::limits::LOCK_WAIT_MAX,
     })
 }
 

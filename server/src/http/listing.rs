@@ -13,13 +13,13 @@ use http::{
 };
 use serde::Serialize;
 use trandb_common::{
-    InvalidKey, Key,
+    InvalidKey, Key, SnapshotId,
     limits::{KEY_BYTES_MAX, LIST_LIMIT_DEFAULT, LIST_LIMIT_MAX},
     wire::keys::{KeyCount, KeyPage},
 };
 use trandb_database::{self as database, Database, Shards};
 use trandb_engine::ListQuery;
-use trandb_http::{ResponseBody, headers, query, rejection::Rejection, upload};
+use trandb_http::{ResponseBody, headers, moment::Moment, query, rejection::Rejection, upload};
 use trandb_security::{Principal, forbidden};
 use utoipa::IntoParams;
 
@@ -65,7 +65,8 @@ pub(super) struct RangeParameters {
         RangeParameters,
         ("limit" = Option<usize>, Query, minimum = 1, maximum = 1000, description = "Keys per page, 100 by default"),
         ("reverse" = Option<bool>, Query, description = "Begins with the greatest key"),
-        ("consistent" = Option<bool>, Query, description = "Tries to read at one moment, and says whether that succeeded"),
+        ("consistent" = Option<bool>, Query, description = "Reads at one moment, and says whether that succeeded"),
+        ("snapshot" = Option<String>, Query, pattern = "^[0-9a-f]{32}$", description = "Reads from this snapshot"),
     ),
     responses((status = 200, description = "A page", body = KeyPage,
         headers(("Cache-Control" = String, description = "`no-store`")))),
@@ -76,17 +77,14 @@ pub(super) async fn list<S: Shards>(
     head: request::Parts,
 ) -> Result<Response, Rejection> {
     headers::reject_conditions(&head.method, &head.headers)?;
-    let (listing, is_consistent) = parse_listing(head.uri.query().unwrap_or_default())?;
+    let (mut listing, moment) = parse_listing(head.uri.query().unwrap_or_default())?;
+    default_prefix(&inner, moment.snapshot, &mut listing.prefix).await?;
     let ranges = readable_ranges(&principal, &listing)?;
-    let read = || list_ranges(&inner.database, &ranges, listing.limit);
-    if !is_consistent {
-        return json_response(&inner, &read().await?);
-    }
-    let (mut page, consistent) = inner
-        .database
-        .at_one_moment(&listing, read, |page| page.next.clone())
+    let read = |snapshot| list_ranges(&inner.database, snapshot, &ranges, listing.limit);
+    let (mut page, consistent) = moment
+        .read(&inner.database, &listing, read, |page| page.next.clone())
         .await?;
-    page.consistent = Some(consistent);
+    page.consistent = consistent;
     json_response(&inner, &page)
 }
 
@@ -96,7 +94,8 @@ pub(super) async fn list<S: Shards>(
     description = "A key that is created or deleted meanwhile may be counted or not.",
     params(
         RangeParameters,
-        ("consistent" = Option<bool>, Query, description = "Tries to read at one moment, and says whether that succeeded"),
+        ("consistent" = Option<bool>, Query, description = "Reads at one moment, and says whether that succeeded"),
+        ("snapshot" = Option<String>, Query, pattern = "^[0-9a-f]{32}$", description = "Reads from this snapshot"),
     ),
     responses((status = 200, description = "The number", body = KeyCount,
         headers(("Cache-Control" = String, description = "`no-store`")))),
@@ -107,24 +106,36 @@ pub(super) async fn count<S: Shards>(
     head: request::Parts,
 ) -> Result<Response, Rejection> {
     headers::reject_conditions(&head.method, &head.headers)?;
-    let names = ["prefix", "start", "end", "after", "consistent"];
-    let [range @ .., consistent] = query::values(head.uri.query().unwrap_or_default(), names)?;
-    let range = parse_range(range)?;
-    let ranges = readable_ranges(&principal, &range)?;
-    let read = || async {
+    let names = ["prefix", "start", "end", "after", "consistent", "snapshot"];
+    let [range @ .., consistent, snapshot] =
+        query::values(head.uri.query().unwrap_or_default(), names)?;
+    let (mut range, moment) = (
+        parse_range(range)?,
+        Moment::parse(consistent.as_deref(), snapshot.as_deref())?,
+    );
+    default_prefix(&inner, moment.snapshot, &mut range.prefix).await?;
+    let (database, ranges) = (&inner.database, &readable_ranges(&principal, &range)?);
+    let read = |snapshot| async move {
         let mut count = 0;
-        for range in &ranges {
-            count += inner.database.count(range.clone()).await?;
+        for range in ranges {
+            count += database.count_in(snapshot, range.clone()).await?;
         }
         Ok(count)
     };
-    let (count, consistent) = if query::flag("consistent", consistent.as_deref())? {
-        let (count, consistent) = inner.database.at_one_moment(&range, read, |_| None).await?;
-        (count, Some(consistent))
-    } else {
-        (read().await?, None)
-    };
+    let (count, consistent) = moment.read(database, &range, read, |_| None).await?;
     json_response(&inner, &KeyCount { count, consistent })
+}
+
+/// Gives a read of a snapshot that has no prefix the prefix of the snapshot.
+pub(super) async fn default_prefix<S: Shards>(
+    inner: &Inner<S>,
+    snapshot: Option<SnapshotId>,
+    prefix: &mut String,
+) -> Result<(), database::Error> {
+    if let Some(snapshot) = snapshot.filter(|_| prefix.is_empty()) {
+        *prefix = inner.database.snapshots().prefix(snapshot).await?;
+    }
+    Ok(())
 }
 
 /// Serializes the response to a read.
@@ -174,6 +185,7 @@ fn readable_ranges(
 /// Fills a page from each range in turn.
 async fn list_ranges<S: Shards>(
     database: &Database<S>,
+    snapshot: Option<SnapshotId>,
     ranges: &[ListQuery],
     limit: usize,
 ) -> Result<KeyPage, database::Error> {
@@ -183,7 +195,7 @@ async fn list_ranges<S: Shards>(
             limit: limit - keys.len(),
             ..range.clone()
         };
-        keys.extend(database.list(rest).await?.keys);
+        keys.extend(database.list_in(snapshot, rest).await?.keys);
         if keys.len() == limit {
             break;
         }
@@ -191,8 +203,7 @@ async fn list_ranges<S: Shards>(
     Ok(KeyPage::new(keys, limit, None))
 }
 
-/// Returns the listing, and whether it should be of one moment.
-fn parse_listing(query: &str) -> Result<(ListQuery, bool), Rejection> {
+fn parse_listing(query: &str) -> Result<(ListQuery, Moment), Rejection> {
     let names = [
         "prefix",
         "start",
@@ -201,8 +212,9 @@ fn parse_listing(query: &str) -> Result<(ListQuery, bool), Rejection> {
         "limit",
         "reverse",
         "consistent",
+        "snapshot",
     ];
-    let [range @ .., limit, reverse, consistent] = query::values(query, names)?;
+    let [range @ .., limit, reverse, consistent, snapshot] = query::values(query, names)?;
     let mut listing = ListQuery {
         limit: limit
             .as_deref()
@@ -214,7 +226,10 @@ fn parse_listing(query: &str) -> Result<(ListQuery, bool), Rejection> {
         // The keys that follow `after` are the lesser ones.
         listing.before = listing.before.into_iter().chain(listing.after.take()).min();
     }
-    Ok((listing, query::flag("consistent", consistent.as_deref())?))
+    Ok((
+        listing,
+        Moment::parse(consistent.as_deref(), snapshot.as_deref())?,
+    ))
 }
 
 /// Parses the [`RangeParameters`].
@@ -294,6 +309,7 @@ mod tests {
             "reverse=1",
             "start=",
             "consistent=yes",
+            "snapshot=7",
         ] {
             assert!(parse(query).is_err(), "{query}");
         }

@@ -6,7 +6,7 @@ use axum::{Extension, extract::State, response::Response};
 use http::request;
 use serde::Serialize;
 use trandb_common::{
-    ErrorCode, Key, KeyRange, Mutation, Problem, TransactionOps,
+    ErrorCode, Key, KeyRange, Mutation, Problem, SnapshotId, TransactionOps,
     limits::{LIST_LIMIT_MAX, RANGE_KEYS_MAX, RANGE_LIMIT_DEFAULT, TRANSACTION_TIMEOUT_DEFAULT},
     predicate::{Predicates, RangeRead},
     wire::{
@@ -15,13 +15,14 @@ use trandb_common::{
     },
 };
 use trandb_database::{
-    Shards,
+    Database, Shards,
     transactions::{self, Committed, TransactionSpec},
 };
-use trandb_engine::{ListQuery, ValidTransaction};
+use trandb_engine::{ListQuery, Page, ValidTransaction, VersionedValue};
 use trandb_http::{
     ResponseBody,
     commit::{key_value, range_page},
+    commit_request::Format,
     headers, query,
     rejection::Rejection,
 };
@@ -30,8 +31,8 @@ use utoipa::ToSchema;
 
 use super::{
     Inner,
-    listing::{RangeParameters, parse_limit, parse_limit_up_to, parse_range},
-    transactions::{Format, encode_response, refusal},
+    listing::{RangeParameters, default_prefix, parse_limit, parse_limit_up_to, parse_range},
+    transactions::{encode_response, refusal},
 };
 
 #[utoipa::path(
@@ -44,6 +45,7 @@ use super::{
         RangeParameters,
         ("limit" = Option<usize>, Query, minimum = 1, maximum = 10_000, description = "Keys per page of a range, 1,000 by default"),
         ("reverse" = Option<bool>, Query, description = "Begins the range with its greatest key"),
+        ("snapshot" = Option<String>, Query, pattern = "^[0-9a-f]{32}$", description = "Reads from this snapshot"),
     ),
     responses((status = 200, description = "The values", body = ValuesSchema,
         headers(("Cache-Control" = String, description = "`no-store`"))),
@@ -55,17 +57,34 @@ pub(super) async fn get<S: Shards>(
     head: request::Parts,
 ) -> Result<Response<ResponseBody>, Rejection> {
     headers::reject_conditions(&head.method, &head.headers)?;
-    let body = parse_read(head.uri.query().unwrap_or_default())?;
+    let (operations, mut predicates, snapshot) = parse_read(head.uri.query().unwrap_or_default())?;
+    if let Some(read) = predicates.range_reads.first_mut() {
+        default_prefix(&inner, snapshot, &mut read.range.prefix).await?;
+    }
+    let body = ValidTransaction::with_predicates(operations, predicates)
+        .map_err(|error| Problem::from(&error))?;
     if let Some(problem) = refusal(&principal, &body) {
         return Err(problem.into());
     }
-    let committed = match inner.database.transact(without_id(body.clone())).await {
-        Err(transactions::Error::Unknown { .. }) => Err(transactions::Error::ShardUnavailable),
-        other => other,
+    let (found, page) = match (
+        snapshot,
+        body.predicates().and_then(|all| all.range_reads.first()),
+    ) {
+        (None, _) => read_now(&inner.database, &body).await?,
+        (Some(id), Some(read)) => (
+            Vec::new(),
+            Some(inner.database.snapshots().page(id, read).await?),
+        ),
+        (Some(id), None) => {
+            let rows = inner
+                .database
+                .snapshots()
+                .get(id, &body.operations().reads)
+                .await?;
+            (rows.into_iter().map(|row| Some(row?.found)).collect(), None)
+        }
     };
-    let Committed { reads, ranges, .. } = committed?;
-    let found = reads.ok_or(transactions::Error::ShardUnavailable)?;
-    let values = if let Some(page) = ranges.pages.into_iter().next() {
+    let values = if let Some(page) = page {
         Values::Range(range_page(page))
     } else {
         let keys = body.operations().reads.iter();
@@ -73,6 +92,24 @@ pub(super) async fn get<S: Shards>(
         Values::Keys(KeyValues { values })
     };
     Ok(encode_response(&inner, Format::Json, &values))
+}
+
+/// Runs a transaction that only reads, and returns the values of its keys or the page of its range.
+async fn read_now<S: Shards>(
+    database: &Database<S>,
+    body: &ValidTransaction,
+) -> Result<(Vec<Option<VersionedValue>>, Option<Page>), transactions::Error> {
+    match database.transact(without_id(body.clone())).await {
+        Ok(Committed {
+            reads: Some(found),
+            mut ranges,
+            ..
+        }) => Ok((found, ranges.pages.pop())),
+        Ok(_) | Err(transactions::Error::Unknown { .. }) => {
+            Err(transactions::Error::ShardUnavailable)
+        }
+        Err(error) => Err(error),
+    }
 }
 
 /// The values of keys, or a page of a range.
@@ -97,14 +134,20 @@ struct ValuesSchema {
     range: Option<VersionedRange>,
 }
 
-/// Parses the query of `GET /values` into a transaction that only reads.
-fn parse_read(query: &str) -> Result<ValidTransaction, Rejection> {
-    let names = ["key", "prefix", "start", "end", "after", "limit", "reverse"];
+/// Parses the query of `GET /values` into a transaction that only reads, and its snapshot.
+fn parse_read(query: &str) -> Result<(TransactionOps, Predicates, Option<SnapshotId>), Rejection> {
+    let names = [
+        "key", "snapshot", "prefix", "start", "end", "after", "limit", "reverse",
+    ];
     let (keys, others): (Vec<_>, Vec<_>) = query::pairs(query, names)?
         .into_iter()
         .partition(|(name, _)| *name == 0);
+    let [_, snapshot, range @ .., limit, reverse] = query::once_each(others, names)?;
     let (mut operations, mut predicates) = (TransactionOps::default(), Predicates::default());
-    if keys.is_empty() == others.is_empty() {
+    let names_range = range.iter().chain([&limit, &reverse]).any(Option::is_some);
+    // A snapshot alone stands for its range.
+    let is_range = names_range || (keys.is_empty() && snapshot.is_some());
+    if keys.is_empty() != is_range {
         return Err(query::invalid_query(
             "Name either keys, as in `?key=a&key=b`, or a range, as in `?prefix=a`.".to_owned(),
         ));
@@ -113,8 +156,7 @@ fn parse_read(query: &str) -> Result<ValidTransaction, Rejection> {
         let key = Key::new(&text).map_err(|error| query::invalid_value("key", error))?;
         operations.reads.push(key);
     }
-    if !others.is_empty() {
-        let [_, range @ .., limit, reverse] = query::values(query, names)?;
+    if is_range {
         let (bounds, reverse) = (
             parse_range(range)?,
             query::flag("reverse", reverse.as_deref())?,
@@ -129,8 +171,11 @@ fn parse_read(query: &str) -> Result<ValidTransaction, Rejection> {
         })?;
         predicates.range_reads = vec![RangeRead::new(0, range, Some(limit), reverse)];
     }
-    let body = ValidTransaction::with_predicates(operations, predicates);
-    Ok(body.map_err(|error| Problem::from(&error))?)
+    Ok((
+        operations,
+        predicates,
+        query::snapshot(snapshot.as_deref())?,
+    ))
 }
 
 #[utoipa::path(

@@ -22,7 +22,9 @@ mod page;
 mod readiness;
 mod reset;
 mod routes;
+mod sessions;
 mod slow;
+mod snapshots;
 mod transactions;
 mod updates;
 mod watch;
@@ -41,12 +43,13 @@ use std::{
 };
 
 use http::{Method, Request, Response, header::CONTENT_LENGTH, request};
+use serde::de::DeserializeOwned;
 use trandb_common::{ErrorCode, Key, Problem, wire::Limits};
 use trandb_database::{Database, Shards, ValueWithTtl};
 use trandb_http::{
     Arrival, HandlerFuture, Service, headers,
     in_flight::InFlightBytes,
-    key_segment, rejected,
+    json, key_segment, rejected,
     rejection::Rejection,
     upload::{self, IncomingBody, ReceivedValue},
 };
@@ -259,6 +262,21 @@ impl<S> Inner<S> {
         body: &mut impl RequestBody,
     ) -> impl Future<Output = Result<ReceivedValue, Rejection>> {
         upload::read_value(body, &self.in_flight, self.settings.body_timeout)
+    }
+
+    /// Reads the options of a request from its body, which is JSON whatever its media type. `example` shows some.
+    async fn read_options<T: Default + DeserializeOwned>(
+        &self,
+        request: axum::extract::Request,
+        example: &str,
+    ) -> Result<T, Rejection> {
+        let (head, mut body) = request.into_parts();
+        headers::reject_conditions(&head.method, &head.headers)?;
+        if head.uri.query().is_some() || head.headers.contains_key(headers::TTL) {
+            let detail = format!("This request takes its options in the body, such as {example}.");
+            return Err(Rejection::new(ErrorCode::InvalidQuery, detail));
+        }
+        json::options(self.read_value(&mut body).await?.value.as_bytes(), example)
     }
 
     fn has_reached(&self, phase: Phase) -> bool {

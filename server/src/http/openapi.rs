@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
-use trandb_common::{ErrorCode, Outcome, PROBLEM_CONTENT_TYPE, limits::VALUE_BYTES_MAX};
+use trandb_common::{ErrorCode, Outcome, PROBLEM_CONTENT_TYPE, Reason, limits::VALUE_BYTES_MAX};
 use trandb_security::Audience;
 use utoipa::OpenApi;
 
@@ -28,6 +28,8 @@ use utoipa::OpenApi;
     tags(
         (name = "keys", description = "Keys and their values"),
         (name = "transactions", description = "Atomic changes of several keys"),
+        (name = "snapshots", description = "One moment for many reads"),
+        (name = "sessions", description = "Keys that last as long as their client"),
         (name = "operation", description = "Health, limits and cluster administration"),
     ),
 )]
@@ -98,6 +100,14 @@ pub(super) fn document(
             path["head"] = head_operation(get);
         }
     }
+    let reasons: Vec<_> = Reason::ALL
+        .iter()
+        .map(|reason| format!("`{reason}`"))
+        .collect();
+    document["components"]["schemas"]["Problem"]["properties"]["reason"] = json!({
+        "type": "string",
+        "description": format!("A finer cause than `code`: {}. Later releases may add more.", reasons.join(", ")),
+    });
     document["components"]["securitySchemes"] = json!({
         "bearer": { "type": "http", "scheme": "bearer", "description": "A token of `--tokens`" },
         "basic": { "type": "http", "scheme": "basic", "description": "Any user, and a token as the password" },
@@ -117,13 +127,17 @@ fn complete_operation(operation: &mut Value, errors: &[ErrorCode]) {
     operation["parameters"] = given.into_iter().chain([request_id_parameter()]).collect();
     if let Some(body) = operation.get_mut("requestBody") {
         complete_content(body);
-        // An empty body is an empty value, or adds 1.
-        body["required"] = (!matches!(id.as_str(), "put" | "append" | "add")).into();
+        // An empty body is an empty value, adds 1, or leaves all options at their defaults.
+        body["required"] = (!matches!(
+            id.as_str(),
+            "put" | "append" | "add" | "open_snapshot" | "open_session"
+        ))
+        .into();
     }
     for response in members(operation, "responses") {
         complete_content(response);
         for (name, header) in named_members(response, "headers") {
-            header["required"] = (name != "TTL").into();
+            header["required"] = (!matches!(name.as_str(), "TTL" | "Trandb-Fencing-Token")).into();
             match name.as_str() {
                 "ETag" => header["schema"]["pattern"] = ETAG.into(),
                 "Cache-Control" => header["schema"] = json!({ "const": "no-store" }),

@@ -21,7 +21,7 @@ use utoipa::OpenApi;
 
 use super::{
     Inner, admin, backup, diagnostics, keys, listing, many_keys, metrics, openapi, ops, page,
-    readiness, reset, slow, transactions, updates, watch, watch_tickets,
+    readiness, reset, sessions, slow, snapshots, transactions, updates, watch, watch_tickets,
 };
 
 /// Generates everything from rows of the form `path { method module::handler [error codes] }`.
@@ -79,12 +79,13 @@ routes! {
         "/keys/{key}" {
             get keys::get [
                 InvalidKey InvalidUtf8 InvalidHeader InvalidQuery KeyNotFound PreconditionFailed
-                KeyTooLongInPath LockTimeout Overloaded NotReady ShardUnavailable
+                KeyTooLongInPath LockTimeout Overloaded NotReady ShardUnavailable CursorExpired
             ]
             put keys::put [
                 InvalidKey InvalidUtf8 InvalidHeader InvalidQuery MalformedBody RequestTimeout
                 PreconditionFailed ValueTooLarge KeyTooLongInPath UnsupportedMediaType IdReused
                 LockTimeout Overloaded NotReady ShardUnavailable OutcomeUnknown MemoryFull DiskFull
+                Conflict
             ]
             delete keys::delete [
                 InvalidKey InvalidUtf8 InvalidHeader InvalidQuery PreconditionFailed
@@ -99,20 +100,21 @@ routes! {
                 InvalidKey InvalidUtf8 InvalidQuery MalformedBody RequestTimeout PreconditionFailed
                 ValueTooLarge KeyTooLongInPath UnsupportedMediaType IdReused LockTimeout Overloaded
                 NotReady ShardUnavailable OutcomeUnknown DiskFull MemoryFull NotAnInteger IntegerOverflow
+                Conflict
             ]
         }
         "/keys/{key}/append" {
             post updates::append [
                 InvalidKey InvalidUtf8 InvalidQuery MalformedBody RequestTimeout PreconditionFailed
                 ValueTooLarge KeyTooLongInPath UnsupportedMediaType IdReused LockTimeout Overloaded
-                NotReady ShardUnavailable OutcomeUnknown DiskFull MemoryFull
+                NotReady ShardUnavailable OutcomeUnknown DiskFull MemoryFull Conflict
             ]
         }
         "/keys/{key}/max" {
             post updates::max [
                 InvalidKey InvalidUtf8 InvalidQuery MalformedBody RequestTimeout PreconditionFailed
                 ValueTooLarge KeyTooLongInPath UnsupportedMediaType IdReused LockTimeout Overloaded
-                NotReady ShardUnavailable OutcomeUnknown DiskFull MemoryFull NotAnInteger
+                NotReady ShardUnavailable OutcomeUnknown DiskFull MemoryFull NotAnInteger Conflict
             ]
         }
         "/keys/{key}/ttl" {
@@ -147,22 +149,43 @@ routes! {
             ]
         }
         "/keys" {
-            get listing::list [InvalidQuery LockTimeout Overloaded NotReady ShardUnavailable]
+            get listing::list [InvalidQuery CursorExpired LockTimeout Overloaded NotReady ShardUnavailable]
             delete many_keys::delete [
                 InvalidQuery LockTimeout Overloaded NotReady ShardUnavailable OutcomeUnknown MemoryFull DiskFull
             ]
         }
         "/count" {
-            get listing::count [InvalidQuery LockTimeout Overloaded NotReady ShardUnavailable]
+            get listing::count [InvalidQuery CursorExpired LockTimeout Overloaded NotReady ShardUnavailable]
         }
         "/values" {
             get many_keys::get [
                 InvalidQuery DuplicateKey TransactionTooLarge LockTimeout Overloaded NotReady
-                ShardUnavailable MemoryFull DiskFull
+                ShardUnavailable MemoryFull DiskFull CursorExpired
             ]
         }
         "/watch" {
-            get watch::watch [InvalidQuery CursorExpired Overloaded NotReady ShardUnavailable]
+            get watch::watch [InvalidQuery CursorExpired LockTimeout Overloaded NotReady ShardUnavailable DiskFull]
+        }
+        "/snapshots" {
+            post snapshots::open [
+                InvalidQuery MalformedBody RequestTimeout ValueTooLarge LockTimeout Overloaded NotReady
+                ShardUnavailable DiskFull
+            ]
+        }
+        "/snapshots/{id}" {
+            delete snapshots::end [InvalidQuery LockTimeout Overloaded NotReady ShardUnavailable DiskFull]
+        }
+        "/sessions" {
+            post sessions::open [
+                InvalidQuery MalformedBody RequestTimeout ValueTooLarge LockTimeout Overloaded NotReady
+                ShardUnavailable MemoryFull DiskFull
+            ]
+        }
+        "/sessions/{id}" {
+            delete sessions::close [InvalidQuery Overloaded NotReady ShardUnavailable OutcomeUnknown DiskFull]
+        }
+        "/sessions/{id}/renew" {
+            post sessions::renew [InvalidQuery Conflict LockTimeout Overloaded NotReady ShardUnavailable DiskFull]
         }
         "/watch/tickets" { post watch_tickets::create [InvalidQuery Overloaded NotReady] }
         "/cluster/remove" {
@@ -299,6 +322,11 @@ pub(super) fn audience(template: &str) -> Audience {
         | "/values"
         | "/watch"
         | "/watch/tickets"
+        | "/snapshots"
+        | "/snapshots/{id}"
+        | "/sessions"
+        | "/sessions/{id}"
+        | "/sessions/{id}/renew"
         | "/transactions"
         | "/transactions/{id}"
         | "/transactions/{id}/abort" => Audience::KeyUsers,

@@ -1,9 +1,6 @@
 //! `POST /transactions`, `GET /transactions/{id}`, `POST /transactions/{id}/abort`.
 
-use std::{
-    sync::{Arc, LazyLock},
-    time::Duration,
-};
+use std::sync::{Arc, LazyLock};
 
 use axum::{
     Extension,
@@ -17,7 +14,6 @@ use http::{
 use serde::Serialize;
 use trandb_common::{
     ErrorCode, Problem, TransactionId,
-    limits::{TRANSACTION_TIMEOUT_DEFAULT, TRANSACTION_TIMEOUT_MAX},
     wire::transaction::{
         CBOR_CONTENT_TYPE, Decision, JSON_CONTENT_TYPE, Status, TransactionRequest,
         TransactionResponse,
@@ -29,26 +25,16 @@ use trandb_database::{
 };
 use trandb_engine::ValidTransaction;
 use trandb_http::{
-    RequestBody, ResponseBody, headers, in_flight::Permit, json, rejection::Rejection, upload,
+    RequestBody, ResponseBody,
+    commit_request::{Format, parse_body, parse_commit_head},
+    headers,
+    in_flight::Permit,
+    rejection::Rejection,
+    upload,
 };
 use trandb_security::{Principal, Right};
 
 use super::Inner;
-
-/// The format of a request body and of its response.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Format {
-    Json,
-    Cbor,
-}
-
-/// Parsed headers of a commit request.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct CommitHead {
-    format: Format,
-    /// The `Idempotency-Key`.
-    id: Option<TransactionId>,
-}
 
 /// Parses the id in the path of a request for one transaction, which has no conditions.
 pub(super) fn parse_id(head: &request::Parts) -> Result<TransactionId, Rejection> {
@@ -61,23 +47,6 @@ pub(super) fn parse_id(head: &request::Parts) -> Result<TransactionId, Rejection
     })?;
     headers::reject_conditions(&head.method, &head.headers)?;
     Ok(id)
-}
-
-pub(super) fn parse_commit_head(headers: &HeaderMap) -> Result<CommitHead, Rejection> {
-    let format = match headers::media_type(headers) {
-        Some(sent) if sent.eq_ignore_ascii_case(JSON_CONTENT_TYPE) => Format::Json,
-        Some(sent) if sent.eq_ignore_ascii_case(CBOR_CONTENT_TYPE) => Format::Cbor,
-        _ => {
-            return Err(Rejection::new(
-                ErrorCode::UnsupportedMediaType,
-                "A transaction needs Content-Type: application/json or application/cbor. This request \
-                 changed nothing.",
-            ));
-        }
-    };
-    headers::reject_unsupported_in_transaction(headers)?;
-    let id = headers::idempotency_key(headers)?;
-    Ok(CommitHead { format, id })
 }
 
 #[utoipa::path(
@@ -152,72 +121,6 @@ fn body_too_large(limit: u64, actual: Option<u64>) -> Rejection {
     let mut problem = Problem::new(ErrorCode::TransactionTooLarge, detail);
     (problem.limit, problem.actual) = (Some(limit), actual);
     problem.into()
-}
-
-type Acknowledged = Vec<(TransactionId, trandb_common::Key)>;
-
-pub(super) fn parse_body(
-    head: CommitHead,
-    bytes: &[u8],
-) -> Result<(transactions::TransactionSpec, Acknowledged), Rejection> {
-    let malformed = |error: String| {
-        Rejection::new(
-            ErrorCode::MalformedBody,
-            format!("The body is not a valid transaction: {error}. This request changed nothing."),
-        )
-    };
-    let request: TransactionRequest = match head.format {
-        // One UTF-8 check of the whole body is faster than one per string.
-        Format::Json => json::decode_utf8(bytes)
-            .map_err(|reason| malformed(reason.to_owned()))
-            .and_then(|text| {
-                serde_json::from_str(text).map_err(|error| malformed(error.to_string()))
-            })?,
-        Format::Cbor => parse_cbor(bytes).map_err(malformed)?,
-    };
-    let invalid = |error| Rejection::from(Problem::from(&error));
-    let body = request
-        .check()
-        .and_then(|(keys, predicates)| ValidTransaction::with_predicates(keys, predicates))
-        .map_err(invalid)?;
-    let acknowledged = request.check_acknowledged().map_err(invalid)?;
-    let timeout = request
-        .timeout_ms
-        .map_or(TRANSACTION_TIMEOUT_DEFAULT, Duration::from_millis);
-    let transaction = transactions::TransactionSpec {
-        id: reconcile_ids(head.id, request.id)?,
-        body,
-        timeout: timeout.min(TRANSACTION_TIMEOUT_MAX),
-    };
-    Ok((transaction, acknowledged))
-}
-
-/// The id of a transaction, which may be in the head, in the body or in both.
-fn reconcile_ids(
-    of_head: Option<TransactionId>,
-    of_body: Option<TransactionId>,
-) -> Result<Option<TransactionId>, Rejection> {
-    match (of_head, of_body) {
-        (Some(head), Some(body)) if head != body => Err(Rejection::new(
-            ErrorCode::InvalidHeader,
-            format!(
-                "The Idempotency-Key {head} differs from the `id` {body} in the body. Send only one of them, \
-                 or the same id twice. This request changed nothing."
-            ),
-        )),
-        _ => Ok(of_head.or(of_body)),
-    }
-}
-
-/// Parses one CBOR item without trailing bytes.
-fn parse_cbor(bytes: &[u8]) -> Result<TransactionRequest, String> {
-    let mut deserializer = minicbor_serde::Deserializer::new(bytes);
-    let request = serde::Deserialize::deserialize(&mut deserializer)
-        .map_err(|error: minicbor_serde::error::DecodeError| error.to_string())?;
-    if deserializer.decoder().position() != bytes.len() {
-        return Err("it has trailing bytes".to_owned());
-    }
-    Ok(request)
 }
 
 /// Serializes a response. Its bytes count as in flight.
@@ -334,27 +237,5 @@ fn decision(status: transactions::Status) -> Decision {
         transactions::Status::Committed => Decision::Committed,
         transactions::Status::NotCommitted => Decision::NotCommitted,
         transactions::Status::InProgress => Decision::InProgress,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn idempotency_key_and_body_id_must_agree() {
-        let [one, two] = [1, 2].map(|n| Some(TransactionId(n)));
-        assert_eq!(reconcile_ids(None, None).ok(), Some(None));
-        for (head, body) in [(one, None), (None, one), (one, one)] {
-            assert_eq!(reconcile_ids(head, body).ok(), Some(one));
-        }
-        assert!(reconcile_ids(one, two).is_err());
-    }
-
-    #[test]
-    fn trailing_bytes_after_cbor_are_rejected() {
-        assert!(parse_cbor(b"\xa0").is_ok());
-        assert!(parse_cbor(b"\xa0\x00").is_err());
-        assert!(parse_cbor(b"").is_err());
     }
 }

@@ -9,7 +9,9 @@ use axum::{
 use http::Response;
 use trandb_common::{ErrorCode, Key, Mutation, Ttl, Update, Value, mutation::parse_integer};
 use trandb_database::Shards;
-use trandb_http::{ResponseBody, headers, key_action, rejection::Rejection};
+use trandb_http::{
+    ResponseBody, headers, key_action, rejection::Rejection, single_write::WriteOptions,
+};
 use trandb_security::{Principal, Right};
 use utoipa::{IntoParams, IntoResponses};
 
@@ -54,8 +56,7 @@ async fn write<S: Shards>(
     to_mutation: fn(Operands) -> Result<Mutation, Rejection>,
 ) -> Result<Response<ResponseBody>, Rejection> {
     let (head, mut body) = request.into_parts();
-    headers::reject_unsupported(&head.headers)?;
-    let id = headers::idempotency_key(&head.headers)?;
+    let options = WriteOptions::parse(&head.headers, principal)?;
     let ttl = headers::ttl(&head.headers)?;
     let (segment, _) = key_action(head.uri.path()).unwrap_or_default();
     let Target { key, preconditions } = keys::authorized_target(segment, &head, principal, right)?;
@@ -64,7 +65,7 @@ async fn write<S: Shards>(
     let upload = inner.read_value(&mut body).await?;
     let body = upload.value;
     let mutation = to_mutation(Operands { key, body, ttl })?;
-    keys::write(inner, id, preconditions, mutation).await
+    keys::write(inner, options, preconditions, mutation).await
 }
 
 #[derive(IntoParams)]
@@ -109,7 +110,8 @@ struct NewValue(Vec<u8>);
         request may be repeated, takes effect once, and returns the same sum.",
     request_body(content = i64, content_type = "text/plain"),
     params(KeyParameters, Conditions,
-        ("TTL" = Option<u64>, Header, description = "The seconds until the key expires, unless it has an expiry")),
+        ("TTL" = Option<u64>, Header, description = "The seconds until the key expires, unless it has an expiry"),
+        ("Trandb-Session" = Option<String>, Header, pattern = "^[0-9a-f]{32}$", description = "The session whose end deletes the key")),
     responses(NewValue),
 )]
 pub(super) async fn add<S: Shards>(
@@ -134,7 +136,8 @@ pub(super) async fn add<S: Shards>(
     description = "A key without a value counts as empty.",
     request_body(content = Vec<u8>, content_type = "application/octet-stream"),
     params(KeyParameters, Conditions,
-        ("TTL" = Option<u64>, Header, description = "The seconds until the key expires, unless it has an expiry")),
+        ("TTL" = Option<u64>, Header, description = "The seconds until the key expires, unless it has an expiry"),
+        ("Trandb-Session" = Option<String>, Header, pattern = "^[0-9a-f]{32}$", description = "The session whose end deletes the key")),
     responses(NewValue, (status = 204, description = "An earlier request with this Idempotency-Key has appended the bytes",
         headers(("ETag" = String, description = "The version of that write"), ("Cache-Control" = String, description = "`no-store`")))),
 )]
@@ -156,7 +159,8 @@ pub(super) async fn append<S: Shards>(
     description = "A key without a value gets the integer of the body.",
     request_body(content = i64, content_type = "text/plain"),
     params(KeyParameters, Conditions,
-        ("TTL" = Option<u64>, Header, description = "The seconds until the key expires, unless it has an expiry")),
+        ("TTL" = Option<u64>, Header, description = "The seconds until the key expires, unless it has an expiry"),
+        ("Trandb-Session" = Option<String>, Header, pattern = "^[0-9a-f]{32}$", description = "The session whose end deletes the key")),
     responses(NewValue),
 )]
 pub(super) async fn max<S: Shards>(

@@ -16,7 +16,7 @@ use http::{
 };
 use trandb_common::ErrorCode;
 use trandb_database::{
-    Shards,
+    PresentKeys, Shards,
     watch::{Selection, WatchError, Watcher, parse_cursor},
 };
 use trandb_engine::Cursor;
@@ -55,6 +55,8 @@ pub(super) const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event
         ("key" = Option<String>, Query, min_length = 1, max_length = 1024, description = "Watches only this \
             key, instead of a prefix"),
         ("after" = Option<String>, Query, description = "The id of an event: resumes after it"),
+        ("initial" = Option<bool>, Query, description = "Unless the watch resumes, the present keys come first, \
+            as unnamed events of puts. The event `synced` follows them, and has the first id"),
         ("ticket" = Option<String>, Query, description = "A ticket of `POST /watch/tickets`, instead of a token"),
         ("errors" = Option<String>, Query, pattern = "^(status|events)$", description = "With `events` a 503 \
             comes as the event `unavailable` and a 410 as the event `lost`, with status 200. That is the \
@@ -72,23 +74,34 @@ pub(super) async fn watch<S: Shards>(
     headers: HeaderMap,
 ) -> Result<Response, Rejection> {
     let WatchQuery {
-        selection, after, ..
+        selection,
+        after,
+        initial,
+        ..
     } = WatchQuery::parse(&uri)?;
     let cursor = requested_cursor(&headers, after.as_deref())?;
     check_right(&principal, &selection)?;
     inner.database.check_key_features()?;
     check_capacity(&inner)?;
-    let watcher = inner
-        .database
-        .watches()
-        .begin(&selection, cursor)
-        .await
-        .map_err(watch_problem)?;
-    let ready = stream::iter([Bytes::from(watcher.ready_event())]);
+    let (present, watcher, ready) = if initial && cursor.is_none() {
+        let (present, watcher) = inner.database.watch_with_present_keys(&selection).await?;
+        (
+            Some(Box::new(present)),
+            watcher,
+            Watcher::<S>::READY_FOR_PRESENT_KEYS.into(),
+        )
+    } else {
+        let watcher = inner.database.watches().begin(&selection, cursor).await;
+        let watcher = watcher.map_err(watch_problem)?;
+        let ready = Bytes::from(watcher.ready_event());
+        (None, watcher, ready)
+    };
+    let ready = stream::iter([ready]);
     let authorization = headers.get(AUTHORIZATION).cloned();
     let events = stream::unfold(
         Some(EventStream {
             inner,
+            present,
             watcher,
             selection,
             authorization,
@@ -132,8 +145,10 @@ fn check_capacity<S: Shards>(inner: &Inner<S>) -> Result<(), Rejection> {
     Err(Rejection::new(ErrorCode::Overloaded, detail))
 }
 
-struct EventStream<S> {
+struct EventStream<S: Shards> {
     inner: Arc<Inner<S>>,
+    /// The keys that come before the changes.
+    present: Option<Box<PresentKeys<S>>>,
     watcher: Watcher<S>,
     selection: Selection,
     authorization: Option<HeaderValue>,
@@ -147,7 +162,7 @@ impl<S: Shards> EventStream<S> {
         if self.inner.refuses_data() {
             return None;
         }
-        let text = match self.watcher.next().await {
+        let text = match self.next_text().await {
             Ok(text) => text,
             Err(WatchError::Unavailable) => return None,
             Err(error @ WatchError::CursorExpired) => {
@@ -169,6 +184,17 @@ impl<S: Shards> EventStream<S> {
         }
         principal.charge(0, text.len() as u64);
         Some((self.count_in_flight(text)?, Some(self)))
+    }
+
+    async fn next_text(&mut self) -> Result<Vec<u8>, WatchError> {
+        let Some(present) = &mut self.present else {
+            return self.watcher.next().await;
+        };
+        // Boxed, so that idle watchers stay small.
+        Ok(Box::pin(present.next()).await?.unwrap_or_else(|| {
+            self.present = None;
+            self.watcher.synced_event()
+        }))
     }
 
     /// Watchers get half of the limit, so that stalled ones cannot make writes fail.

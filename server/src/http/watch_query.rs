@@ -16,6 +16,8 @@ pub(super) struct WatchQuery<'a> {
     pub(super) after: Option<Cow<'a, str>>,
     pub(super) ticket: Option<Cow<'a, str>>,
     pub(super) errors: Option<ErrorForm>,
+    /// Whether the present keys come first.
+    pub(super) initial: bool,
 }
 
 /// The form in which a client gets a 503 or a 410.
@@ -27,8 +29,8 @@ pub(super) enum ErrorForm {
 
 impl<'a> WatchQuery<'a> {
     pub(super) fn parse(uri: &'a Uri) -> Result<Self, Rejection> {
-        let names = ["prefix", "key", "after", "ticket", "errors"];
-        let [prefix, key, after, ticket, errors] =
+        let names = ["prefix", "key", "after", "ticket", "errors", "initial"];
+        let [prefix, key, after, ticket, errors, initial] =
             query::values(uri.query().unwrap_or_default(), names)?;
         let errors = errors.map(|form| match &*form {
             "status" => Ok(ErrorForm::Status),
@@ -42,6 +44,7 @@ impl<'a> WatchQuery<'a> {
             after,
             ticket,
             errors: errors.transpose()?,
+            initial: query::flag("initial", initial.as_deref())?,
         })
     }
 }

@@ -12,8 +12,8 @@ use super::{
     target::{Target, row_with_target},
 };
 use crate::{
-    InvalidTransaction, Key, KeyRange, Mutation, TransactionId, TransactionOps, Ttl, Update,
-    Version,
+    InvalidTransaction, Key, KeyRange, Mutation, SessionId, TransactionId, TransactionOps, Ttl,
+    Update, Version,
     limits::TRANSACTION_OPERATIONS_MAX,
     predicate::RangeDelete,
     transaction::{List, Place},
@@ -80,6 +80,10 @@ row_with_target! {
         #[cfg_attr(feature = "openapi", schema(value_type = Option<u64>, minimum = 1, maximum = 4_294_967_295_u64))]
         #[serde(deserialize_with = "crate::whole_number::optional")]
         ttl: Option<Ttl>,
+        /// The session whose end deletes the key. The transaction commits only while that session is alive.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, pattern = "^[0-9a-f]{32}$"))]
+        session: Option<SessionId>,
     }
 }
 
@@ -162,8 +166,8 @@ impl CommitRequest {
                 convert_key(at, &row.key)
             })?,
             writes: convert_rows(List::Writes, &self.writes, |at, row| {
-                let WriteOperation::Key(mutation) = row.convert(at)? else {
-                    let what = "this kind of request takes no range";
+                let WriteOperation::Key(mutation, None) = row.convert(at)? else {
+                    let what = "this kind of request takes no range and no session";
                     return Err(InvalidTransaction::Malformed { at, what });
                 };
                 Ok(mutation)
@@ -207,7 +211,7 @@ impl From<&RangeDelete> for MutationRow {
 
 /// A valid write.
 pub(super) enum WriteOperation {
-    Key(Mutation),
+    Key(Mutation, Option<SessionId>),
     Range(RangeDelete),
 }
 
@@ -225,12 +229,28 @@ impl MutationRow {
             text: None,
             number: None,
             ttl: None,
+            session: None,
         }
     }
 
+    pub(super) fn under(self, session: Option<SessionId>) -> Self {
+        Self { session, ..self }
+    }
+
     pub(super) fn convert(&self, at: Place) -> Result<WriteOperation, InvalidTransaction> {
+        let sets_no_value = matches!(
+            self.op,
+            MutationOp::Delete | MutationOp::Ttl | MutationOp::Persist
+        );
+        if sets_no_value && self.session.is_some() {
+            let what = "only `put`, `add`, `append` and `max` take a `session`";
+            return Err(InvalidTransaction::Malformed { at, what });
+        }
         let range = match self.target(at)? {
-            Target::Key(key) => return convert_mutation(at, key, self).map(WriteOperation::Key),
+            Target::Key(key) => {
+                let mutation = convert_mutation(at, key, self)?;
+                return Ok(WriteOperation::Key(mutation, self.session));
+            }
             Target::Range(range) => range,
         };
         let has_operand = self.value.is_some() || self.text.is_some() || self.number.is_some();

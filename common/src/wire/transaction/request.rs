@@ -1,6 +1,6 @@
 //! The request of a commit with all kinds of checks, reads and writes.
 
-use std::iter;
+use std::{collections::BTreeMap, iter};
 
 use compact_str::CompactString;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -12,7 +12,7 @@ use super::{
     target::{Target, row_with_target},
 };
 use crate::{
-    InvalidTransaction, Key, KeyRange, TransactionId, TransactionOps, Value,
+    InvalidTransaction, Key, KeyRange, Mutation, SessionId, TransactionId, TransactionOps, Value,
     limits::TRANSACTION_OPERATIONS_MAX,
     predicate::{KeyCondition, Predicates, RangeCheck, RangeRead, RangeTest, ValueTest},
     transaction::{Check, List, Place},
@@ -53,7 +53,7 @@ pub struct TransactionRequest {
 }
 
 row_with_target! {
-    /// A condition of a transaction: a key or a range, and one requirement.
+    /// A condition of a transaction: a key or a range with one requirement, or a session.
     #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
     #[serde(deny_unknown_fields, remote = "Self")]
     #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
@@ -85,6 +85,10 @@ row_with_target! {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         #[serde(deserialize_with = "crate::whole_number::optional")]
         count_at_most: Option<u64>,
+        /// A session that must be alive. The check has no other field.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, pattern = "^[0-9a-f]{32}$"))]
+        session: Option<SessionId>,
     }
 }
 
@@ -127,6 +131,9 @@ impl From<&KeyCondition> for TransactionCheck {
             ValueTest::Equals(value) => row.value = Some(value.clone().into()),
             ValueTest::Between(least, most) => {
                 (row.at_least, row.at_most) = (Some(*least), Some(*most));
+            }
+            ValueTest::SessionAlive(session) | ValueTest::JoinsSession(session) => {
+                (row.key, row.session) = (None, Some(*session));
             }
         }
         row
@@ -187,6 +194,13 @@ enum AnyCheck {
 impl TransactionCheck {
     fn convert(&self, at: Place) -> Result<AnyCheck, InvalidTransaction> {
         let malformed = |what| Err(InvalidTransaction::Malformed { at, what });
+        if let Some(session) = self.session {
+            let check = KeyCondition::session_alive(at.index, session);
+            if *self != Self::from(&check) {
+                return malformed("the check of a `session` has no other field");
+            }
+            return Ok(AnyCheck::Value(check));
+        }
         let target = self.target(at)?;
         let value = convert_value(at, self.value.as_ref(), self.text.as_deref())?;
         let mut value_tests = self.value_tests(value);
@@ -289,7 +303,11 @@ impl TransactionRequest {
         operations: &TransactionOps,
         predicates: &Predicates,
     ) -> Self {
-        let conditions = predicates.conditions.iter().map(|one| (one.at, one.into()));
+        let conditions = predicates.conditions.iter().filter(|one| !one.is_implied());
+        let conditions = conditions.map(|one| (one.at, one.into()));
+        let sessions: BTreeMap<_, _> = predicates.joins().collect();
+        let write_row =
+            |write: &Mutation| MutationRow::from(write).under(sessions.get(write.key()).copied());
         let range_checks = predicates.range_checks.iter();
         let range_reads = predicates.range_reads.iter();
         let range_deletes = predicates.range_deletes.iter();
@@ -305,7 +323,7 @@ impl TransactionRequest {
                 range_reads.map(|read| (read.at, read.into())),
             ),
             writes: interleave(
-                operations.writes.iter().map(MutationRow::from),
+                operations.writes.iter().map(write_row),
                 range_deletes.map(|delete| (delete.at, delete.into())),
             ),
             ..Self::default()
@@ -332,9 +350,15 @@ impl TransactionRequest {
                 AnyRead::Range(read) => predicates.range_reads.push(read),
             }
         }
-        for write in convert_rows(List::Writes, &self.writes, |at, row| row.convert(at))? {
+        let writes = convert_rows(List::Writes, &self.writes, |at, row| row.convert(at))?;
+        for (index, write) in writes.into_iter().enumerate() {
             match write {
-                WriteOperation::Key(mutation) => operations.writes.push(mutation),
+                WriteOperation::Key(mutation, session) => {
+                    if let Some(session) = session {
+                        predicates.join_session(index, mutation.key().clone(), session);
+                    }
+                    operations.writes.push(mutation);
+                }
                 WriteOperation::Range(delete) => predicates.range_deletes.push(delete),
             }
         }

@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Decision, Found, Octets};
 use crate::{
-    Key, KeyRange, TransactionId, Version,
+    Key, KeyRange, SessionId, TransactionId, Version,
+    transaction::Place,
     wire::{
         keys::KeyValue,
         ranges::{RangeEntry, RangePage, VersionedRange},
@@ -106,7 +107,8 @@ impl<'de> Deserialize<'de> for ReadResult {
 #[cfg_attr(feature = "openapi", schema(as = TransactionFailedCheck))]
 #[non_exhaustive]
 pub struct CheckFailure {
-    /// The place of the check, such as `checks[1]`. Present if the transaction has a condition or a range.
+    /// The place of the check, such as `checks[1]`, or of a write under a session. Present if the transaction has a
+    /// condition, a range or a session.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at: Option<String>,
     /// The key.
@@ -125,6 +127,10 @@ pub struct CheckFailure {
     /// The number of keys in the range.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub count: Option<u64>,
+    /// The session that has ended, or that has no room for `key`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>))]
+    pub session: Option<SessionId>,
 }
 
 impl CheckFailure {
@@ -133,6 +139,15 @@ impl CheckFailure {
         Self {
             at: Some(format!("checks[{at}]")),
             key: Some(key),
+            ..Self::default()
+        }
+    }
+
+    /// Creates the failure of the check or the write at `place`, which names `session`.
+    pub fn of_session(place: Place, session: SessionId) -> Self {
+        Self {
+            at: Some(place.to_string()),
+            session: Some(session),
             ..Self::default()
         }
     }

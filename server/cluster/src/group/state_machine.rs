@@ -5,7 +5,7 @@ use std::fmt;
 use serde::{Serialize, de::DeserializeOwned};
 use trandb_engine::{
     Command, InvalidSnapshot, Reply, ResolveScope, Shard, SnapshotCursor, SnapshotRestorer,
-    TransactionOps,
+    TransactionOps, ViewStep,
 };
 
 use crate::ids::{Epoch, NodeId};
@@ -143,7 +143,12 @@ impl StateMachine for Shard {
                 return bytes + Self::command_bytes(command);
             }
             Command::Batch(batch) => batch.bytes(),
+            Command::View(view) => match &view.step {
+                ViewStep::Lock { prefix, .. } => prefix.len(),
+                ViewStep::Open(_) | ViewStep::End => 0,
+            },
             Command::Finalize(_)
+            | Command::Session(_)
             | Command::Dequeue { .. }
             | Command::Backup(_)
             | Command::LogChanges { .. }

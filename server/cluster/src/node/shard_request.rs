@@ -195,6 +195,18 @@ impl ShardRequest {
             {
                 Some(protocol::OPTIMISTIC_READS)
             }
+            Self::Execute(Command::View(_)) => Some(protocol::SNAPSHOTS),
+            Self::Query(query) if matches!(**query, Query::View(..)) => Some(protocol::SNAPSHOTS),
+            Self::Execute(Command::Session(_)) => Some(protocol::SESSIONS),
+            Self::Query(query) if matches!(**query, Query::Sessions(_)) => Some(protocol::SESSIONS),
+            Self::Execute(Command::Extended(extension, _))
+                if extension.predicates.has_sessions() =>
+            {
+                Some(protocol::SESSIONS)
+            }
+            Self::Query(query) if matches!(&**query, Query::PredicateBlocker(_, all) if all.has_sessions()) => {
+                Some(protocol::SESSIONS)
+            }
             Self::Execute(Command::Extended(..)) => Some(protocol::PREDICATES),
             Self::Query(query)
                 if matches!(

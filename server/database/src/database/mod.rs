@@ -5,7 +5,9 @@
 
 mod expiry;
 mod key_wait;
+mod present_keys;
 mod ranges;
+mod sessions;
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,60 +17,25 @@ use trandb_common::{
     wire::cluster::{ClusterOverview, ClusterReport, ClusterStatus},
 };
 use trandb_engine::{
-    Command, Condition, LockMode, LogTime, Mutation, MutationError, ReadReply, Refusal, Reply,
-    ShardId, TimedWrite, Ttl, VersionedValue, route,
+    Command, Condition, LockMode, LogTime, Mutation, ReadReply, Refusal, Reply, ShardId,
+    TimedWrite, Ttl, VersionedValue, route,
 };
 use trandb_trace::{Instrument as _, Stage};
 
 use self::key_wait::KeyWait;
+pub use self::present_keys::PresentKeys;
 use crate::{
     backup::{BackupError, BackupReader},
     cluster_admin::ClusterAdmin,
+    error::Error,
     protocol,
     read_counts::ReadCounts,
-    shards::{ShardError, ShardStats, Shards, shard_ids, speaks},
+    shards::{ShardStats, Shards, shard_ids, speaks},
+    snapshots::Snapshots,
     sync::Instant,
     transactions::{self, Committed, Status, TransactionContext, TransactionSpec, Transactions},
     watch::Watches,
 };
-
-/// The error of a request. Only after [`Unknown`](Self::Unknown) may the database have changed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Error {
-    /// The key or its shard stayed locked for [`LOCK_WAIT_MAX`].
-    LockTimeout,
-    /// The write exceeds the memory limit.
-    MemoryFull {
-        /// In bytes.
-        limit: u64,
-        /// In bytes.
-        used: u64,
-    },
-    /// The disk has no room for the write.
-    DiskFull,
-    /// The condition failed. Holds the key's current version.
-    PreconditionFailed(Option<Version>),
-    /// The write does not apply to the key's value.
-    Inapplicable(MutationError),
-    /// The cluster's protocol lacks the operation.
-    ProtocolTooOld,
-    /// No replica of the key's shard could serve the request in time.
-    ShardUnavailable,
-    /// The write may have happened, or may still happen.
-    Unknown,
-}
-
-impl From<ShardError> for Error {
-    fn from(error: ShardError) -> Self {
-        match error {
-            ShardError::LockTimeout => Self::LockTimeout,
-            ShardError::MemoryFull { limit, used } => Self::MemoryFull { limit, used },
-            ShardError::DiskFull => Self::DiskFull,
-            ShardError::Unavailable => Self::ShardUnavailable,
-            ShardError::Unknown => Self::Unknown,
-        }
-    }
-}
 
 /// A write that has succeeded without waiting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -89,6 +56,7 @@ pub struct Database<S> {
     transactions: Transactions<S>,
     reads: ReadCounts,
     watches: Watches<S>,
+    snapshots: Snapshots<S>,
 }
 
 impl<S: Shards> Database<S> {
@@ -98,6 +66,7 @@ impl<S: Shards> Database<S> {
         let transactions = Transactions::new(Arc::clone(&shards), context);
         Self {
             watches: Watches::new(Arc::clone(&shards), Arc::clone(transactions.context())),
+            snapshots: Snapshots::new(Arc::clone(&shards), Arc::clone(transactions.context())),
             transactions,
             reads: ReadCounts::new(shards.count()),
             shards,
@@ -112,6 +81,11 @@ impl<S: Shards> Database<S> {
     /// Returns the streams of changes.
     pub fn watches(&self) -> &Watches<S> {
         &self.watches
+    }
+
+    /// Returns the snapshots of clients.
+    pub fn snapshots(&self) -> &Snapshots<S> {
+        &self.snapshots
     }
 
     fn now(&self) -> LogTime {
@@ -362,9 +336,14 @@ impl<S: Shards> Database<S> {
         self.transactions.acknowledge(transactions);
     }
 
-    /// Resolves abandoned transactions and removes expired keys, until the future is dropped.
+    /// Resolves abandoned transactions, and removes expired keys and sessions, until the future is dropped.
     pub async fn run_maintenance(&self) {
-        futures_util::future::join(self.transactions.run_resolver(), self.run_expiry()).await;
+        futures_util::future::join3(
+            self.transactions.run_resolver(),
+            self.run_expiry(),
+            self.run_session_expiry(),
+        )
+        .await;
     }
 
     /// Runs one round over all shards. It delivers acknowledgements, and resolves abandoned

@@ -3,17 +3,17 @@
 //! Each read sees all writes that were answered before it began: it passes the
 //! [commit barrier](crate::commit_barrier) first. Deletions by prefix and exports consist of these reads.
 //!
-//! The shards are read one after another, so a result is not of one moment. [`Database::at_one_moment`] makes it
-//! so, optimistically: it reads, and then asks the change logs whether the range has stood still. Writers never
-//! wait for it.
+//! The shards are read one after another, so a result is not of one moment, unless it is read from a snapshot.
+//! [`Database::at_one_moment`] first tries without one: it reads, and then asks the change logs whether the range has
+//! stood still. That costs writers nothing.
 
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use tokio::time::sleep;
 use trandb_common::{
-    Key,
-    limits::LOCK_WAIT_MAX,
+    Key, SnapshotId, Ttl,
+    limits::{LOCK_WAIT_MAX, SNAPSHOT_TTL_DEFAULT},
     wire::keys::{KeyInfo, KeyPage},
 };
 use trandb_engine::{Command, ListQuery, ListedEntry, Query, QueryReply};
@@ -27,7 +27,8 @@ use crate::{
     watch,
 };
 
-/// The attempts to read a range at one moment. No further one begins after [`LOCK_WAIT_MAX`].
+/// The attempts to read a range at one moment in a cluster without snapshots. No further one begins after
+/// [`LOCK_WAIT_MAX`].
 const CONSISTENT_ATTEMPTS_MAX: u32 = 10;
 
 /// The pause after the first attempt. It grows linearly.
@@ -62,17 +63,34 @@ impl<S: Shards> Database<S> {
                 *bound = keys.last().map(|last| last.key.clone());
             }
         }
-        let row = |ListedEntry {
-                       key,
-                       version,
-                       size,
-                       ttl,
-                   }| KeyInfo::new(key, version, size, ttl);
-        Ok(KeyPage::new(
-            keys.into_iter().map(row).collect(),
-            listing.limit,
-            None,
-        ))
+        Ok(key_page(keys, listing.limit))
+    }
+
+    /// Like [`list`](Self::list), from a snapshot if there is one.
+    pub async fn list_in(
+        &self,
+        snapshot: Option<SnapshotId>,
+        listing: ListQuery,
+    ) -> Result<KeyPage, Error> {
+        match snapshot {
+            Some(snapshot) => Ok(key_page(
+                self.snapshots.list(snapshot, &listing).await?,
+                listing.limit,
+            )),
+            None => self.list(listing).await,
+        }
+    }
+
+    /// Like [`count`](Self::count), from a snapshot if there is one.
+    pub async fn count_in(
+        &self,
+        snapshot: Option<SnapshotId>,
+        range: ListQuery,
+    ) -> Result<u64, Error> {
+        match snapshot {
+            Some(snapshot) => self.snapshots.count(snapshot, &range).await,
+            None => self.count(range).await,
+        }
     }
 
     /// Returns the number of keys in a range.
@@ -93,12 +111,12 @@ impl<S: Shards> Database<S> {
         try_join_all(counts).await?.into_iter().map(count).sum()
     }
 
-    /// Repeats `read` until no key of `range` has changed meanwhile. Returns its last result, and whether that
-    /// is of one moment. `last_key` tells where a result ends within the range.
+    /// Runs `read`, and again from a snapshot if a key of `range` has changed meanwhile. Returns its last result, and
+    /// whether that is of one moment. `last_key` tells where a result ends within the range.
     pub async fn at_one_moment<T, F: Future<Output = Result<T, Error>>>(
         &self,
         range: &ListQuery,
-        read: impl Fn() -> F,
+        read: impl Fn(Option<SnapshotId>) -> F,
         last_key: impl Fn(&T) -> Option<Key>,
     ) -> Result<(T, bool), Error> {
         self.check_key_features()?;
@@ -107,7 +125,7 @@ impl<S: Shards> Database<S> {
         loop {
             let before = watch::keep_change_logs(self.shards(), &self.logging_command()).await;
             let before = before.map_err(|_| Error::ShardUnavailable)?;
-            let result = read().await?;
+            let result = read(None).await?;
             let checks = shard_ids(self.shards.count()).map(|shard| {
                 let query = Query::Unchanged {
                     after: before.at(shard),
@@ -124,6 +142,16 @@ impl<S: Shards> Database<S> {
                 .await?
                 .iter()
                 .all(|reply| *reply == QueryReply::Unchanged(true));
+            if !is_unchanged && self.snapshots.check_protocol().is_ok() {
+                let from_snapshot = async {
+                    let ttl = Ttl::rounded_up(SNAPSHOT_TTL_DEFAULT);
+                    let snapshot = self.snapshots.open(range.prefix.clone(), ttl).await?;
+                    read(Some(snapshot.id())).await
+                };
+                return Ok(from_snapshot
+                    .await
+                    .map_or((result, false), |exact| (exact, true)));
+            }
             attempts += 1;
             if is_unchanged
                 || attempts == CONSISTENT_ATTEMPTS_MAX
@@ -145,4 +173,10 @@ impl<S: Shards> Database<S> {
             Command::LogChanges { expires, now }
         }
     }
+}
+
+fn key_page(keys: Vec<ListedEntry>, limit: usize) -> KeyPage {
+    let row =
+        |listed: ListedEntry| KeyInfo::new(listed.key, listed.version, listed.size, listed.ttl);
+    KeyPage::new(keys.into_iter().map(row).collect(), limit, None)
 }

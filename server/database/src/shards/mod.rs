@@ -59,7 +59,7 @@ pub fn outcome_bytes(memory_limit: u64, count: NonZeroU16) -> u64 {
 }
 
 /// Returns the ids of `count` shards.
-pub fn shard_ids(count: NonZeroU16) -> impl Iterator<Item = ShardId> {
+pub fn shard_ids(count: NonZeroU16) -> impl Iterator<Item = ShardId> + Clone {
     (0..count.get()).map(ShardId)
 }
 
@@ -77,7 +77,7 @@ pub(crate) fn speaks(shards: &impl Shards, version: ProtocolVersion) -> bool {
 /// not at all.
 ///
 /// A crash undoes nothing that a reply has shown, with one exception. Replies to the commands and queries of
-/// transactions and backups come early: their caller awaits [`wait_durable`](Self::wait_durable) before it answers a client.
+/// transactions, backups, snapshots and sessions come early: their caller awaits [`wait_durable`](Self::wait_durable) before it answers a client.
 pub trait Shards: Send + Sync + 'static {
     /// Whether [`try_read`](Self::try_read) and [`try_execute`](Self::try_execute) are implemented.
     const HAS_TRY_OPS: bool = false;
@@ -125,7 +125,7 @@ pub trait Shards: Send + Sync + 'static {
         None
     }
 
-    /// Answers a query from the current state of `shard`. The reply to [`Query::DueKeys`] may be out of date.
+    /// Answers a query from the current state of `shard`. The reply to a [hint](Query::is_hint) may be out of date.
     fn query(
         &self,
         shard: ShardId,

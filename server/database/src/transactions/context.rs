@@ -56,8 +56,8 @@ impl TransactionContext {
         u128::from(self.id_prefix) << 64 | u128::from(count)
     }
 
-    /// Returns a pseudorandom number for jitter.
-    pub(super) fn random(&self) -> u64 {
+    /// Returns a pseudorandom number, for jitter or the id of a session.
+    pub(crate) fn random(&self) -> u64 {
         let count = self.counter.fetch_add(1, Ordering::Relaxed);
         twox_hash::XxHash3_64::oneshot_with_seed(self.id_prefix, &count.to_le_bytes())
     }

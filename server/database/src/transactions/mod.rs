@@ -96,6 +96,8 @@ pub enum Error {
     },
     /// Not committed: the cluster's protocol has no conditions and ranges yet.
     NoPredicates,
+    /// Not committed: the cluster's protocol has no sessions yet.
+    NoSessions,
     /// Not committed: the reads would return more than
     /// [`TRANSACTION_BYTES_MAX`](trandb_common::limits::TRANSACTION_BYTES_MAX).
     TooMuchRead {
@@ -200,6 +202,10 @@ impl<S: Shards> Transactions<S> {
             .is_some_and(|version| !speaks(&*self.shards, version))
         {
             return Err(Error::ProtocolTooOld);
+        }
+        let has_sessions = spec.body.predicates().is_some_and(|all| all.has_sessions());
+        if has_sessions && !speaks(&*self.shards, protocol::SESSIONS) {
+            return Err(Error::NoSessions);
         }
         let has_predicates = spec.body.predicates().is_some();
         if has_predicates || spec.id.is_some() {

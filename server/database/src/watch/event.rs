@@ -5,8 +5,11 @@ use std::io;
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD as BASE64};
 use serde::Serialize as _;
 use serde_json::{Serializer, ser::Formatter};
-use trandb_common::wire::watch::{Change, ChangeSet};
-use trandb_engine::{Cursor, KeyChange, MergedRecord, Stamp};
+use trandb_common::{
+    limits::WATCH_VALUE_BYTES_MAX,
+    wire::watch::{Change, ChangeSet},
+};
+use trandb_engine::{Cursor, KeyChange, MergedRecord, RangeRow, Stamp};
 
 use super::selection::selects;
 
@@ -23,11 +26,29 @@ pub(super) fn write_changes(output: &mut Vec<u8>, record: &MergedRecord, prefix:
         return false;
     }
     changes.sort_unstable_by(|a, b| a.key.cmp(&b.key));
+    write_data(output, changes);
+    true
+}
+
+/// The event with some of the keys that a watch finds at its beginning. It has no id: a client that is cut off before
+/// the last of them has to begin again.
+pub(crate) fn present_keys_event(rows: Vec<RangeRow>) -> Vec<u8> {
+    let put = |RangeRow { key, found, .. }| {
+        let size = found.value.len();
+        let value = (size <= WATCH_VALUE_BYTES_MAX).then_some(found.value);
+        Change::put(key, found.version, size as u64, value)
+    };
+    let mut output = Vec::new();
+    write_data(&mut output, rows.into_iter().map(put).collect());
+    output.push(b'\n');
+    output
+}
+
+fn write_data(output: &mut Vec<u8>, changes: Vec<Change>) {
     output.extend_from_slice(b"data: ");
     // Writing to memory cannot fail.
     let _ = ChangeSet { changes }.serialize(&mut Serializer::with_formatter(&mut *output, OneLine));
     output.push(b'\n');
-    true
 }
 
 /// Compact JSON that also escapes the line separators of Unicode, at which Python's clients split events.
@@ -65,18 +86,22 @@ fn to_wire(change: KeyChange) -> Change {
     }
 }
 
-/// Appends the `id` line, and ends the event. The id has the earliest stamp and each stamp's distance from it.
+/// Appends the `id` line, and ends the event.
 pub(super) fn write_id(output: &mut Vec<u8>, cursor: &Cursor) {
+    output.extend_from_slice(b"id: ");
+    output.extend_from_slice(cursor_text(cursor).as_bytes());
+    output.extend_from_slice(b"\n\n");
+}
+
+/// The id of an event. It has the earliest stamp and each stamp's distance from it.
+pub fn cursor_text(cursor: &Cursor) -> String {
     let earliest = cursor.0.iter().min().map_or(0, |stamp| stamp.0);
     let distances: Vec<u64> = cursor.0.iter().map(|stamp| stamp.0 - earliest).collect();
     let bytes = postcard::to_extend(
         &(CURSOR_FORMAT, earliest, distances),
         Vec::with_capacity(128),
-    )
-    .unwrap_or_default();
-    output.extend_from_slice(b"id: ");
-    output.extend_from_slice(BASE64.encode(bytes).as_bytes());
-    output.extend_from_slice(b"\n\n");
+    );
+    BASE64.encode(bytes.unwrap_or_default())
 }
 
 /// Parses the id of an event.

@@ -30,7 +30,7 @@ pub(crate) async fn keep_change_logs(
 }
 
 /// Returns the ends of the logs. They are not of one moment, and may split a transaction.
-pub(super) async fn ends(shards: &impl Shards) -> Result<Cursor, WatchError> {
+pub(crate) async fn ends(shards: &impl Shards) -> Result<Cursor, WatchError> {
     let ends = try_join_all(shard_ids(shards.count()).map(|shard| log_end(shards, shard))).await?;
     Ok(Cursor(ends))
 }

@@ -28,8 +28,15 @@ use tokio::time::timeout;
 use trandb_engine::{Cursor, CursorExpired, ListQuery};
 
 use self::feed::FeedHandle;
-pub(crate) use self::logs::keep_change_logs;
-pub use self::{event::parse_cursor, selection::Selection, watcher::Watcher};
+pub(crate) use self::{
+    event::present_keys_event,
+    logs::{ends as log_ends, keep_change_logs},
+};
+pub use self::{
+    event::{cursor_text, parse_cursor},
+    selection::Selection,
+    watcher::Watcher,
+};
 use crate::{
     Shards,
     commit_barrier::await_commits,

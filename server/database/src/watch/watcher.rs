@@ -59,6 +59,14 @@ impl<S: Shards> Watcher<S> {
         self.with_id(b"retry: 1000\nevent: ready\ndata: {}\n")
     }
 
+    /// The text of the first event if the present keys follow. It gives the client no cursor.
+    pub const READY_FOR_PRESENT_KEYS: &str = "retry: 1000\nevent: ready\ndata: {}\n\n";
+
+    /// The text of the event after the present keys, which gives the client a cursor.
+    pub fn synced_event(&self) -> Vec<u8> {
+        self.with_id(b"event: synced\ndata: {}\n")
+    }
+
     /// Returns the text of the next events, or of a heartbeat.
     pub async fn next(&mut self) -> Result<Vec<u8>, WatchError> {
         if let Ok(events) = timeout_at(Instant::now() + WATCH_HEARTBEAT, self.next_events()).await {

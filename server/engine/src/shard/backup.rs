@@ -122,6 +122,7 @@ impl Shard {
                 deadline.0.saturating_sub(self.steady_time().0),
             ))
         };
+        let slots = slots.map(|slot| self.with_session_deadline(slot, self.steady_time()));
         let entries = slots.map(|slot| (slot.to_key(), slot.to_value(), slot.deadline.map(ttl)));
         Some(BackupPage {
             entries: entries.collect(),

@@ -3,25 +3,28 @@
 use trandb_common::{Key, limits};
 
 use crate::{
-    Command, Mutation, TransactionOps, Update,
-    attempts::{predicate_lock_bytes, prepared_bytes},
+    Command, Extension, Mutation, SessionStep, TransactionOps, Update,
+    attempts::{FINALIZED_BYTES, predicate_lock_bytes, prepared_bytes},
     entry::{DEADLINE_BYTES, ENTRY_BYTES_MAX, entry_bytes, written_bytes},
     outcomes::record_bytes,
+    session_tables::{SESSION_BYTES, member_bytes},
 };
 
 use super::Shard;
 
 impl Shard {
-    /// The estimated memory of the entries, the prepared attempts with their locks, the lock queue and the
-    /// outcomes, in bytes. A pure function of the state. During a [snapshot](Self::begin_snapshot)
-    /// it includes the old versions of everything that has changed since. The change log has its own
-    /// budget and is not included.
+    /// The estimated memory of the entries, the prepared attempts with their locks, the lock queue, the
+    /// sessions and the outcomes, in bytes. A pure function of the state. During a [snapshot](Self::begin_snapshot)
+    /// it includes the old versions of everything that has changed since. The change log and the
+    /// before-images of views have their own budgets and are not included.
     pub fn bytes(&self) -> u64 {
         self.bytes
             + self.entries.expiring_count() as u64 * DEADLINE_BYTES
             + self.attempts.bytes()
             + self.lock_queue.bytes()
             + self.outcomes.bytes()
+            + self.sessions.bytes()
+            + self.members.bytes()
             + self.snapshot_bytes()
     }
 
@@ -41,9 +44,15 @@ impl Shard {
             Command::Stamped(_, command) | Command::Steady(_, command) => Self::growth_max(command),
             Command::Extended(extension, command) => match &**command {
                 Command::Prepare(_) => {
-                    Self::growth_max(command) + predicate_lock_bytes(&extension.predicates)
+                    Self::growth_max(command)
+                        + predicate_lock_bytes(&extension.predicates)
+                        + joined_bytes(extension)
                 }
-                _ => Self::growth_max(command),
+                _ => Self::growth_max(command) + joined_bytes(extension),
+            },
+            Command::Session(session) => match session.step {
+                SessionStep::Open(_) => SESSION_BYTES + FINALIZED_BYTES,
+                _ => 0,
             },
             Command::Batch(batch) => batch.growth_max,
             Command::Prepare(prepare) => prepared_bytes(&prepare.part),
@@ -57,6 +66,7 @@ impl Shard {
             | Command::Finalize(_)
             | Command::Forget(_)
             | Command::Backup(_)
+            | Command::View(_)
             | Command::LegacyResolve(_)
             | Command::Enqueue { .. }
             | Command::Dequeue { .. }
@@ -106,7 +116,8 @@ impl Shard {
             Command::Commit(commit) if self.outcomes.is_decided(commit.transaction) => 0,
             Command::Commit(commit) if writes_values(&commit.part) => {
                 let writes = puts(&commit.part.writes);
-                match writes.map(|write| self.write_growth(write)).sum::<u64>() {
+                let joined = command.extension().map_or(0, joined_bytes);
+                match joined + writes.map(|write| self.write_growth(write)).sum::<u64>() {
                     0 => 0,
                     entries => entries + record_bytes(commit.participants.len()),
                 }
@@ -131,6 +142,15 @@ impl Shard {
         let freed = old.filter(|_| !self.entries.would_record(key));
         freed.map_or(0, |entry| entry_bytes(key, entry.value.len()))
     }
+}
+
+/// The memory of the memberships that a transaction adds to sessions.
+fn joined_bytes(extension: &Extension) -> u64 {
+    extension
+        .predicates
+        .joins()
+        .map(|(key, _)| member_bytes(key))
+        .sum()
 }
 
 fn puts(writes: &[Mutation]) -> impl Iterator<Item = &Mutation> {

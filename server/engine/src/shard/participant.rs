@@ -111,6 +111,7 @@ impl Shard {
         if let Some(predicates) = predicates {
             let ranges = predicates.ranges().cloned().collect();
             self.locks.acquire_ranges(prepare.attempt, ranges);
+            self.join_sessions(predicates, &part.writes, self.counter + 1);
         }
         let first_version = self.version(self.counter + 1);
         self.counter += part.writes.len() as u64;
@@ -154,6 +155,10 @@ impl Shard {
                     RecordKind::Finalized(attempt, prepared.in_doubt.home),
                     |_| Vec::new(),
                 );
+            } else {
+                for (counter, _) in (prepared.first_version.counter..).zip(&prepared.writes) {
+                    self.members.remove(counter);
+                }
             }
             self.locks.release(attempt);
         }

@@ -4,12 +4,12 @@
 //! become ordinary writes of the attempt, under exclusive locks. A key that is due is removed before the range is
 //! evaluated, so all replicas and all later readers agree that it is gone (I11).
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, num::NonZeroU16};
 
 use trandb_common::{
-    Key, KeyRange, Ttl, Version,
+    Key, KeyRange, Version,
     limits::{RANGE_KEYS_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX},
-    predicate::{Predicates, RangeCheck, RangeRead},
+    predicate::{Predicates, RangeCheck, ValueTest},
 };
 
 use super::Shard;
@@ -17,20 +17,24 @@ use crate::{
     AttemptId, Details, Extension, FailedPredicate, LogTime, Mutation, RangeObservation, Refusal,
     Reply, TransactionOps, Unsettled,
     entry::Entry,
-    range::{self, RangePart, RangeRow, RangeSum, entry_hash, row_bytes},
+    generations::in_order,
+    range::{self, RangePart, RangeSum, entry_hash, row_bytes},
 };
 
 impl Shard {
-    fn entries_in(&self, range: &KeyRange) -> impl DoubleEndedIterator<Item = Entry<'_>> {
+    pub(super) fn entries_in(
+        &self,
+        range: &KeyRange,
+    ) -> impl DoubleEndedIterator<Item = Entry<'_>> {
         self.entries.range(|key| range.locate(key))
     }
 
-    fn count_in(&self, range: &KeyRange) -> usize {
+    pub(super) fn count_in(&self, range: &KeyRange) -> usize {
         self.entries.count(|key| range.locate(key))
     }
 
     /// The first keys of the ranges that are due at the steady time `now`, in byte order.
-    fn due_in<'a>(
+    pub(super) fn due_in<'a>(
         &self,
         ranges: &(impl Iterator<Item = &'a KeyRange> + Clone),
         now: LogTime,
@@ -74,6 +78,7 @@ impl Shard {
         };
         let mut deleted = predicates.range_deletes.iter();
         (self.locks.conflict(attempt, predicates.keys(), []))
+            .or_else(|| self.session_blocker(predicates))
             .or_else(|| {
                 predicates
                     .ranges()
@@ -83,9 +88,14 @@ impl Shard {
     }
 
     pub(super) fn failed_conditions(&self, predicates: &Predicates) -> Vec<FailedPredicate> {
+        let mut has_room = self.room_in_sessions();
         let failures = predicates.conditions.iter().filter_map(|condition| {
             let entry = self.entries.get(&condition.key);
-            let holds = condition.test.holds(entry.map(|entry| entry.value));
+            let holds = match &condition.test {
+                ValueTest::SessionAlive(session) => self.is_alive(*session),
+                ValueTest::JoinsSession(session) => has_room(&condition.key, *session),
+                test => test.holds(entry.map(|entry| entry.value)),
+            };
             (!holds).then(|| FailedPredicate::Condition {
                 at: condition.at,
                 actual: entry.map(|entry| self.version(entry.counter)),
@@ -105,7 +115,8 @@ impl Shard {
         let checks = checks.map(|check| without_rows(self.sum_for_check(check)));
         let mut room = TRANSACTION_BYTES_MAX as u64;
         let reads = predicates.range_reads.iter().map(|read| {
-            let part = self.read_range(read, extension, now, room);
+            let entries = in_order(self.entries_in(&read.range), read.reverse);
+            let part = self.take_part(entries, read.limit, extension.shards, now, room);
             room = room.saturating_sub(part.sum.bytes);
             part
         });
@@ -152,26 +163,23 @@ impl Shard {
         sum
     }
 
-    /// Reads a range. A part that exceeds a limit of transactions, or `room` bytes, has only its figures.
-    fn read_range(
+    /// Takes this shard's part of a page of `limit` keys from `entries`, or all of them. A part that exceeds a limit
+    /// of transactions, or `room` bytes, has only its figures.
+    pub(super) fn take_part<'a>(
         &self,
-        read: &RangeRead,
-        extension: &Extension,
+        entries: impl Iterator<Item = Entry<'a>>,
+        limit: Option<usize>,
+        shards: NonZeroU16,
         now: LogTime,
         room: u64,
     ) -> RangePart {
         let mut part = RangePart::default();
-        let (keys_max, bytes_max) = match read.limit {
-            Some(limit) => range::share_of_page(limit, extension.shards),
+        let (keys_max, bytes_max) = match limit {
+            Some(limit) => range::share_of_page(limit, shards),
             None => (RANGE_KEYS_MAX, u64::MAX),
         };
-        let mut entries = self.entries_in(&read.range);
         let mut taken = Vec::new();
-        while let Some(entry) = if read.reverse {
-            entries.next_back()
-        } else {
-            entries.next()
-        } {
+        for entry in entries {
             let bytes = part.sum.bytes + row_bytes(entry.key, entry.value);
             part.has_more = taken.len() == keys_max || (bytes > bytes_max && !taken.is_empty());
             if part.has_more {
@@ -180,20 +188,13 @@ impl Shard {
             part.sum.bytes = bytes;
             taken.push(entry);
         }
-        let is_oversized = part.has_more && read.limit.is_none();
+        let is_oversized = part.has_more && limit.is_none();
         part.sum.count = taken.len() as u64 + u64::from(is_oversized);
         if !is_oversized && part.sum.bytes <= room {
-            // A repeated vote may find a key due that its lock has kept. Such a key still has an expiry.
-            let time_left = |deadline| {
-                now.ttl_until(deadline)
-                    .unwrap_or(Ttl::rounded_up(Duration::ZERO))
-            };
-            let row = |entry: Entry<'_>| RangeRow {
-                key: entry.to_key(),
-                found: self.versioned(entry),
-                ttl: entry.deadline.map(time_left),
-            };
-            part.rows = taken.into_iter().map(row).collect();
+            part.rows = taken
+                .into_iter()
+                .map(|entry| self.row(entry, now))
+                .collect();
         }
         part
     }

@@ -100,6 +100,8 @@ impl Shard {
                 since,
                 now,
             } => QueryReply::Confirm(self.confirm_ranges(covered, *since, *now)),
+            Query::View(view, read) => QueryReply::View(self.read_view(*view, read)),
+            Query::Sessions(query) => QueryReply::Sessions(self.query_sessions(query)),
             Query::LogEnd => QueryReply::LogEnd(log?.end(), self.attempts.writers().collect()),
             Query::Changes { after, bytes } => QueryReply::Changes(ChangePage {
                 records: fill_page(log?.after(*after)?.cloned(), *bytes, |record| {

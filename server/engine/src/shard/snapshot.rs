@@ -3,8 +3,8 @@
 //! ```text
 //! chunk      "trandb shard 2", items, checksum
 //! items      head, skipped time, locks, prepared attempts, finalized attempts, backup, change log,
-//!            lock queue, locked ranges, reserved ranges, entries, outcomes, end: in this order, each kind
-//!            sorted by key; a chunk has whole items, at least one
+//!            lock queue, locked ranges, reserved ranges, views, sessions, members of sessions, entries,
+//!            outcomes, end: in this order, each kind sorted by key; a chunk has whole items, at least one
 //! checksum   XXH3 (64 bits) of the items, 8 bytes, little-endian; its seed is the checksum of the
 //!            previous chunk, 0 for the first one
 //! ```
@@ -24,7 +24,7 @@
 use std::{collections::BTreeMap, hash::Hasher as _, io, iter, num::NonZeroU16, sync::Arc, vec};
 
 use serde::{Deserialize, Serialize};
-use trandb_common::{Key, KeyRange, TransactionId, Value};
+use trandb_common::{Key, KeyRange, SessionId, TransactionId, Value};
 use twox_hash::XxHash3_64;
 
 use crate::{
@@ -40,7 +40,7 @@ use crate::{
     undo_log::SnapshotHandle,
 };
 
-use super::{Shard, backup::RunningBackup};
+use super::{Shard, backup::RunningBackup, views::View};
 
 const MAGIC: &[u8] = b"trandb shard 2";
 const CHECKSUM_BYTES: usize = 8;
@@ -125,6 +125,9 @@ enum Item {
         Option<Box<VersionedValue>>,
         Arc<[PartResults]>,
     ),
+    View(AttemptId, View),
+    Session(SessionId, LogTime),
+    SessionMember(u64, SessionId, Key),
 }
 
 impl Item {
@@ -154,7 +157,7 @@ impl Shard {
     /// Begins a snapshot of the current state, and cancels the previous one.
     /// [`next_chunk`](Self::next_chunk) returns its data.
     ///
-    /// Takes time for locks, attempts and the change log, but not for entries and outcomes.
+    /// Takes time for locks, attempts, sessions and the change log, but not for entries and outcomes.
     pub fn begin_snapshot(&mut self) -> SnapshotCursor {
         self.begin_snapshot_with(u64::MAX)
     }
@@ -267,6 +270,15 @@ impl Shard {
         let range_locks = range_locks.map(|(attempt, all)| Item::RangeLocks(*attempt, all.clone()));
         let reserved = self.lock_queue.ranges().iter();
         let reserved = reserved.map(|(ticket, all)| Item::ReservedRanges(*ticket, all.clone()));
+        let views = self
+            .views
+            .iter()
+            .map(|(id, view)| Item::View(*id, view.clone()));
+        let sessions = self.sessions.all().iter();
+        let sessions = sessions.map(|(session, deadline)| Item::Session(*session, *deadline));
+        let members = self.members.all().iter();
+        let members = members
+            .map(|(counter, (session, key))| Item::SessionMember(*counter, *session, key.clone()));
         iter::once(head)
             .chain(self.skipped_ms.map(Item::SkippedMs))
             .chain(locks)
@@ -277,6 +289,9 @@ impl Shard {
             .chain(queue)
             .chain(range_locks)
             .chain(reserved)
+            .chain(views)
+            .chain(sessions)
+            .chain(members)
     }
 }
 
@@ -381,6 +396,11 @@ impl SnapshotRestorer {
                 log.has_deadlines = true;
             }
             Item::Backup(running) => shard.backup = Some(running),
+            Item::View(id, view) => drop(shard.views.insert(id, view)),
+            Item::Session(session, deadline) => shard.sessions.set(session, deadline),
+            Item::SessionMember(counter, session, key) => {
+                shard.members.insert(counter, session, key);
+            }
             Item::End => {
                 let locks = std::mem::take(&mut self.locks);
                 shard.locks = LockTable::from_locks(locks).ok_or(malformed("locks"))?;

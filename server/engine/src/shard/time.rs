@@ -70,7 +70,10 @@ impl Shard {
             .remove_expired(self.steady_time(), EXPIRED_PER_COMMAND_MAX);
         self.lock_queue.remove_expired(self.clock);
         self.end_expired_backup();
-        self.change_log.take_if(|log| self.clock > log.expires);
+        self.remove_expired_views();
+        // The watch of a view begins in the change log.
+        self.change_log
+            .take_if(|log| self.clock > log.expires && self.views.is_empty());
     }
 }
 

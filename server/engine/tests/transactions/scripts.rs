@@ -392,7 +392,11 @@ impl ScriptRunner {
 
     fn reply(&self, reply: &Reply) -> String {
         match reply {
-            Reply::Updated(_) | Reply::Logging(_) | Reply::Batch(_) | Reply::Detailed(..) => {
+            Reply::Updated(_)
+            | Reply::Logging(_)
+            | Reply::Batch(_)
+            | Reply::Detailed(..)
+            | Reply::Session(_) => {
                 unreachable!("only puts and deletes are sent")
             }
             Reply::Written(version) => format!("written {version}"),

@@ -244,6 +244,8 @@ impl Before {
         }
         // These commands add nothing. If they removed nothing either, no size has changed.
         let only_removes = match (command, reply) {
+            // A view holds its lock even before that is granted.
+            (Command::View(_), _) => return Change::State,
             (_, Reply::Busy { .. })
             | (Command::Write(_) | Command::Expire { .. }, _)
             | (Command::Prepare(_), Reply::VoteNo { .. } | Reply::Refused(_)) => true,

@@ -129,7 +129,7 @@ async fn consistent_read_notices_a_change_of_expiry() {
             harness.put(&key, "").await;
         }
         let (range, has_changed) = (ListQuery::new(prefix, 10), &AtomicBool::new(false));
-        let read = || async {
+        let read = |_| async {
             let is_repeated = has_changed.swap(true, Ordering::Relaxed);
             match &writes[..] {
                 _ if is_repeated => {}

@@ -2,15 +2,18 @@
 
 use bytes::Bytes;
 use http::{Method, request};
-use trandb_common::{Key, Mutation, TransactionId, TransactionOps, Ttl, Update, Value, path};
+use trandb_common::{TransactionId, Value, path};
 use trandb_config::faults::Failure;
-use trandb_database::{self as database, Database, Shards, transactions};
-use trandb_engine::{Condition, Tags};
+use trandb_database::{self as database, Shards, transactions};
+use trandb_engine::Tags;
 use trandb_http::{
-    RequestBody, headers,
+    RequestBody,
+    commit_request::{CommitHead, parse_body, parse_commit_head},
+    headers,
     in_flight::Permit,
     key_action, key_segment,
     rejection::Rejection,
+    rival::Rival,
     upload::{IncomingBody, ReceivedValue},
 };
 use trandb_security::{Principal, Right};
@@ -20,7 +23,8 @@ use crate::http::{
     keys::{Target, authorized_target},
     many_keys::deletion_unknown,
     routes,
-    transactions::{self as handlers, CommitHead},
+    sessions::closing_unknown,
+    transactions as handlers,
 };
 
 /// The body of a request. Its bytes count as in flight.
@@ -32,11 +36,13 @@ pub(super) async fn read_body<S: Shards, B: RequestBody>(
     head: &request::Parts,
     body: &mut IncomingBody<B>,
 ) -> Result<ReceivedBody, Rejection> {
-    if is_commit(head) && handlers::parse_commit_head(&head.headers).is_ok() {
+    if is_commit(head) && parse_commit_head(&head.headers).is_ok() {
         let (bytes, permit) = handlers::read_body(inner, body).await?;
         return Ok((bytes.into(), Some(permit)));
     }
-    if written_key(head).is_none() {
+    let has_options =
+        head.method == Method::POST && matches!(head.uri.path(), "/snapshots" | "/sessions");
+    if written_key(head).is_none() && !has_options {
         return Ok((Bytes::new(), None));
     }
     let ReceivedValue { value, permit } = inner.read_value(body).await?;
@@ -76,7 +82,7 @@ impl PossibleFaults {
             return Self::of_key_write(head, target, body);
         }
         if is_commit(head) {
-            let head = handlers::parse_commit_head(&head.headers).ok()?;
+            let head = parse_commit_head(&head.headers).ok()?;
             return Self::of_commit(head, body, principal);
         }
         let unavailable = match (routes::path_template(head.uri.path()), &head.method) {
@@ -88,10 +94,14 @@ impl PossibleFaults {
             (route, _) if route.starts_with("/transactions") => return None,
             _ => database::Error::ShardUnavailable.into(),
         };
-        let deletes_range = head.method == Method::DELETE && head.uri.path() == path::KEYS;
+        let unknown = match (routes::path_template(head.uri.path()), &head.method) {
+            (path::KEYS, &Method::DELETE) => Some(deletion_unknown()),
+            ("/sessions/{id}", &Method::DELETE) => Some(closing_unknown()),
+            _ => None,
+        };
         Some(Self {
             unavailable,
-            unknown: deletes_range.then(deletion_unknown),
+            unknown,
             rival: None,
         })
     }
@@ -116,12 +126,11 @@ impl PossibleFaults {
     }
 
     fn of_commit(head: CommitHead, body: &[u8], principal: &Principal) -> Option<Self> {
-        let (transaction, _) = handlers::parse_body(head, body).ok()?;
-        let operations = transaction.body.operations();
+        let (transaction, _) = parse_body(head, body).ok()?;
         if handlers::refusal(principal, &transaction.body).is_some() {
             return None;
         }
-        let rival = Rival::of_transaction(operations, principal);
+        let rival = Rival::of_transaction(&transaction.body, principal);
         Some(Self::of_transaction(transaction.id, rival))
     }
 
@@ -146,7 +155,7 @@ impl PossibleFaults {
             }
             Failure::Conflict if self.rival.is_none() => Some(
                 "only a write with a version in If-Match or with If-None-Match: *, and a transaction that \
-                 checks a key which its client may write, can conflict",
+                 checks the version of a key or range which its client may write, can conflict",
             ),
             _ => None,
         }
@@ -157,55 +166,5 @@ impl PossibleFaults {
         let creates_key =
             failure == Failure::Conflict && matches!(self.rival, Some(Rival::Create(..)));
         self.obstacle(failure).is_none() && !creates_key
-    }
-}
-
-/// The write of another client, which makes a condition fail.
-pub(super) enum Rival {
-    /// Gives the key a new version, if it has one of these. Value and expiry stay.
-    Rewrite(Key, Tags),
-    /// Creates the key with the request's own value.
-    Create(Key, Value, Option<Ttl>),
-}
-
-impl Rival {
-    /// Prefers a key that exists, and then one that is written: a key that is only checked may be a lock.
-    fn of_transaction(operations: &TransactionOps, principal: &Principal) -> Option<Self> {
-        let write_of = |key: &Key| operations.writes.iter().find(|write| write.key() == key);
-        let checks = operations.checks.iter();
-        let check = checks
-            .filter(|check| principal.has_right(Right::Write, &check.key))
-            .min_by_key(|check| (check.version.is_none(), write_of(&check.key).is_none()))?;
-        let (key, write) = (check.key.clone(), write_of(&check.key));
-        if let Some(version) = check.version {
-            return Some(Self::Rewrite(key, Tags::OneOf([version].into())));
-        }
-        let value = write.and_then(Mutation::value).cloned().unwrap_or_default();
-        Some(Self::Create(key, value, write.and_then(Mutation::ttl)))
-    }
-
-    /// Carries the write out, unless the request's condition fails without it.
-    pub(super) async fn write<S: Shards>(self, database: &Database<S>) -> Result<(), Rejection> {
-        let mut condition = Condition::default();
-        let mutation = match self {
-            Self::Rewrite(key, versions) => {
-                condition.if_match = Some(versions);
-                Mutation::Update {
-                    key,
-                    update: Update::Append(Value::default()),
-                    ttl: None,
-                }
-            }
-            Self::Create(key, value, ttl) => {
-                condition.if_none_match = Some(Tags::Any);
-                Mutation::put(key, value, ttl)
-            }
-        };
-        match database.write(mutation, condition).await {
-            Ok(_) | Err(database::Error::PreconditionFailed(_)) => Ok(()),
-            // The request itself has changed nothing.
-            Err(database::Error::Unknown) => Err(database::Error::ShardUnavailable.into()),
-            Err(error) => Err(error.into()),
-        }
     }
 }

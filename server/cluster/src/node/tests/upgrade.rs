@@ -8,8 +8,9 @@ use trandb_common::Version;
 use trandb_database::protocol::{ProtocolVersion, SUPPORTED};
 use trandb_engine::{
     AttemptId, Backup, BackupStep, Command, Commit, Condition, Digest, ListQuery, LockRequest,
-    LogTime, Mutation, Prepare, Query, Resolve, ResolveScope, Ticket, TimedWrite, TransactionId,
-    TransactionOps, Ttl,
+    LogTime, Mutation, Prepare, Query, Resolve, ResolveScope, SessionCommand, SessionQuery,
+    SessionStep, Ticket, TimedWrite, TransactionId, TransactionOps, Ttl, ViewCommand, ViewRead,
+    ViewStep,
 };
 use trandb_storage::Fsync;
 use trandb_trace::Recorder;
@@ -148,6 +149,29 @@ fn no_predicates() -> Arc<trandb_engine::Extension> {
     })
 }
 
+fn steps_of_views_and_sessions(now: LogTime) -> [(u16, Command); 2] {
+    let (attempt, expires) = (AttemptId(9), now);
+    [
+        (
+            9,
+            Command::View(Box::new(ViewCommand {
+                view: attempt,
+                step: ViewStep::End,
+                expires,
+                now,
+            })),
+        ),
+        (
+            9,
+            Command::Session(SessionCommand {
+                session: 9.into(),
+                step: SessionStep::Renew,
+                now,
+            }),
+        ),
+    ]
+}
+
 /// The commands that clients cause, each with the first version that has it.
 fn commands(now: LogTime) -> Vec<(u16, Command)> {
     let (attempt, expires) = (AttemptId(9), now.after(Duration::from_secs(5)));
@@ -185,6 +209,7 @@ fn commands(now: LogTime) -> Vec<(u16, Command)> {
             Command::Extended(no_predicates(), Box::new(Command::Dequeue { ticket, now })),
         ),
     ];
+    commands.extend(steps_of_views_and_sessions(now));
 
     let (key, value, ttl) = (
         key("tx"),
@@ -306,6 +331,8 @@ fn queries(now: LogTime) -> Vec<(u16, Query)> {
             }),
         ),
         (4, Query::Count(all())),
+        (9, Query::View(AttemptId(9), Box::new(ViewRead::Prefix))),
+        (9, Query::Sessions(SessionQuery::Keys(9.into()))),
         (4, Query::LogEnd),
         (7, Query::PreparedWriters(all())),
         (

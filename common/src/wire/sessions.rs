@@ -1,0 +1,53 @@
+//! The bodies and headers of sessions.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{SessionId, Ttl};
+
+/// The header of a write whose key is to be deleted when the session ends.
+pub const SESSION_HEADER: &str = "trandb-session";
+
+/// The header with the [fencing token](crate::Version::fencing_token) of a write, as a decimal number.
+pub const FENCING_TOKEN_HEADER: &str = "trandb-fencing-token";
+
+/// The body of `POST /sessions`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct SessionRequest {
+    /// The seconds after its last renewal at which the session ends; 30 by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "crate::whole_number::optional")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<u64>, minimum = 1, maximum = 86_400))]
+    pub ttl: Option<Ttl>,
+}
+
+impl SessionRequest {
+    /// Creates the request.
+    pub fn new(ttl: Option<Ttl>) -> Self {
+        Self { ttl }
+    }
+}
+
+/// A session that was just opened or renewed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct LiveSession {
+    /// The id.
+    #[cfg_attr(feature = "openapi", schema(value_type = String, pattern = "^[0-9a-f]{32}$"))]
+    pub session: SessionId,
+    /// The seconds until the session ends, unless it is renewed.
+    #[cfg_attr(feature = "openapi", schema(value_type = u64))]
+    pub ttl: Ttl,
+}
+
+impl From<SessionId> for LiveSession {
+    fn from(session: SessionId) -> Self {
+        Self {
+            session,
+            ttl: session.ttl(),
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! The beginning of a watch with `initial=true`: the keys of a snapshot as events, before the changes after it.
+
+use std::time::Duration;
+
+use trandb_common::{KeyRange, Ttl, predicate::RangeRead};
+use trandb_engine::ViewError;
+
+use crate::{
+    Database, Error, Shards,
+    snapshots::{OwnedSnapshot, Snapshots},
+    watch::{self, Selection, WatchError, Watcher},
+};
+
+/// The time in which a client has to take all present keys.
+const SNAPSHOT_TTL: Duration = Duration::from_mins(10);
+
+/// The most keys of one event.
+const PAGE_KEYS: usize = 256;
+
+/// The events with the keys that a watch finds at its beginning.
+#[derive(Debug)]
+pub struct PresentKeys<S: Shards> {
+    snapshots: Snapshots<S>,
+    snapshot: OwnedSnapshot<S>,
+    /// The keys that are still to come.
+    rest: Option<KeyRange>,
+}
+
+impl<S: Shards> Database<S> {
+    /// Begins a watch, and returns the keys that `selection` has at that moment.
+    pub async fn watch_with_present_keys(
+        &self,
+        selection: &Selection,
+    ) -> Result<(PresentKeys<S>, Watcher<S>), Error> {
+        let mut range = KeyRange::prefix(selection.text());
+        if let Selection::Key(key) = selection {
+            range.last = Some(key.clone());
+        }
+        let ttl = Ttl::rounded_up(SNAPSHOT_TTL);
+        let snapshot = self.snapshots.open(range.prefix.clone(), ttl).await?;
+        let watcher = self
+            .watches
+            .begin(selection, Some(snapshot.cursor().clone()))
+            .await;
+        let present = PresentKeys {
+            snapshots: self.snapshots.clone(),
+            snapshot,
+            rest: Some(range),
+        };
+        Ok((present, watcher.map_err(|_| Error::ShardUnavailable)?))
+    }
+}
+
+impl<S: Shards> PresentKeys<S> {
+    /// Returns the text of the next event, or `None` after the last key.
+    pub async fn next(&mut self) -> Result<Option<Vec<u8>>, WatchError> {
+        let Some(range) = self.rest.take() else {
+            return Ok(None);
+        };
+        let read = RangeRead::new(0, range, Some(PAGE_KEYS), false);
+        let page = self.snapshots.page(self.snapshot.id(), &read).await;
+        let page = page.map_err(|error| match error {
+            Error::Snapshot(ViewError::Ended | ViewError::Lost) => WatchError::CursorExpired,
+            _ => WatchError::Unavailable,
+        })?;
+        let last = page.rows.last().filter(|_| page.has_more);
+        self.rest = last.map(|last| read.range.following(last.key.clone(), false));
+        Ok((!page.rows.is_empty()).then(|| watch::present_keys_event(page.rows)))
+    }
+}

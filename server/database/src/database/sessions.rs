@@ -1,0 +1,277 @@
+//! Sessions: opening, renewing, and the deletion of their keys at their end.
+//!
+//! The leader of a session's shard ends it when it is due, by the [steps](trandb_engine::SessionCommand) that a
+//! client's `close` takes as well. A session stays in its shard until its keys are gone, so a lost attempt is repeated.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    pin::pin,
+    time::Duration,
+};
+
+use futures_util::{
+    StreamExt as _,
+    future::{join, try_join_all},
+    stream::FuturesUnordered,
+};
+use tokio::time::{Instant, sleep, timeout};
+use trandb_common::{
+    SessionId, SessionOwner, Ttl,
+    limits::{ATTEMPT_GRACE, LOCK_WAIT_MAX, TRANSACTION_TIMEOUT_DEFAULT},
+};
+use trandb_engine::{
+    Check, Command, Query, QueryReply, Refusal, Reply, SessionCommand, SessionQuery, SessionReply,
+    SessionState, SessionStep, ShardId, ValidTransaction,
+};
+
+use crate::{
+    Database, Error, Shards, protocol,
+    shards::{shard_ids, speaks},
+    sync,
+    transactions::{self, TransactionSpec},
+};
+
+/// Time between two searches for due sessions.
+const EXPIRY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Pause after a failed attempt to end a session.
+const RETRY_DELAY: Duration = Duration::from_millis(250);
+
+/// The sessions that one process ends at the same time.
+const ENDINGS_MAX: usize = 64;
+
+/// Longest wait for a release before a shard is asked again.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Time between two searches for keys whose session is unknown.
+const ORPHAN_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The sessions that one request of that search names.
+const ORPHAN_BATCH: usize = 1024;
+
+impl<S: Shards> Database<S> {
+    /// Opens a session that ends `ttl` after its last renewal.
+    pub async fn open_session(&self, owner: SessionOwner, ttl: Ttl) -> Result<SessionId, Error> {
+        let session = SessionId::new(self.transactions.context().random(), owner, ttl);
+        let open = SessionStep::Open(self.now().after(ATTEMPT_GRACE));
+        match self.session_step(session, open).await? {
+            SessionState::Alive => Ok(session),
+            SessionState::Ended => Err(Error::ShardUnavailable),
+        }
+    }
+
+    /// Begins the time to live of a session again.
+    pub async fn renew_session(&self, session: SessionId) -> Result<(), Error> {
+        match self.session_step(session, SessionStep::Renew).await? {
+            SessionState::Alive => Ok(()),
+            SessionState::Ended => Err(Error::SessionEnded),
+        }
+    }
+
+    /// Ends a session, and deletes its keys. After [`Error::Unknown`] the session may have ended, and its keys will
+    /// then go later.
+    pub async fn close_session(&self, session: SessionId) -> Result<(), Error> {
+        match self.session_step(session, SessionStep::Close).await {
+            Ok(_) => self.delete_session(session).await.or(Err(Error::Unknown)),
+            // The session has ended, but a transaction under it is undecided.
+            Err(Error::LockTimeout) => Err(Error::Unknown),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Runs a step at the session's shard, and waits for the transactions that delay its end.
+    async fn session_step(
+        &self,
+        session: SessionId,
+        step: SessionStep,
+    ) -> Result<SessionState, Error> {
+        if !speaks(self.shards(), protocol::SESSIONS) {
+            return Err(Error::NoSnapshotsOrSessions);
+        }
+        let shard = self.shard_of(&session.key());
+        let deadline = sync::Instant::now() + LOCK_WAIT_MAX;
+        loop {
+            let released = self.shards.lock_released(shard);
+            let command = Command::Session(SessionCommand {
+                session,
+                step,
+                now: self.now(),
+            });
+            match self.shards.execute(shard, &command, deadline).await? {
+                Reply::Session(state) => {
+                    self.shards.wait_durable().await.or(Err(Error::Unknown))?;
+                    return Ok(state);
+                }
+                Reply::Locked(_) => sync::timeout_at(deadline, released)
+                    .await
+                    .or(Err(Error::LockTimeout))?,
+                Reply::Refused(Refusal::Overloaded) => return Err(Error::Overloaded),
+                _ => return Err(Error::ShardUnavailable),
+            }
+        }
+    }
+
+    /// Deletes the keys of a session that has ended, and then the session.
+    async fn delete_session(&self, session: SessionId) -> Result<(), Error> {
+        let deadline = Instant::now() + TRANSACTION_TIMEOUT_DEFAULT;
+        loop {
+            let keys =
+                shard_ids(self.shards.count()).map(|shard| self.keys_of(session, shard, deadline));
+            let Some(body) = ValidTransaction::deleting(try_join_all(keys).await?.concat()) else {
+                break;
+            };
+            let timeout = deadline.saturating_duration_since(Instant::now());
+            match self
+                .transact(TransactionSpec {
+                    id: None,
+                    body,
+                    timeout,
+                })
+                .await
+            {
+                Ok(_) => break,
+                // A key has left the session meanwhile.
+                Err(transactions::Error::Conflict(..)) if !timeout.is_zero() => {}
+                Err(_) => return Err(Error::Unknown),
+            }
+        }
+        // The keys are gone. If the session stays, it is due and found again.
+        let _ = self.session_step(session, SessionStep::Remove).await;
+        Ok(())
+    }
+
+    /// Returns the keys of a session in one shard, once its prepared writes are finalized.
+    async fn keys_of(
+        &self,
+        session: SessionId,
+        shard: ShardId,
+        deadline: Instant,
+    ) -> Result<Vec<Check>, Error> {
+        while Instant::now() < deadline {
+            let released = self.shards.lock_released(shard);
+            match self
+                .ask_about_sessions(shard, SessionQuery::Keys(session))
+                .await?
+            {
+                SessionReply::Keys(keys) => return Ok(keys),
+                _ => drop(timeout(POLL_INTERVAL, released).await),
+            }
+        }
+        Err(Error::LockTimeout)
+    }
+
+    async fn ask_about_sessions(
+        &self,
+        shard: ShardId,
+        query: SessionQuery,
+    ) -> Result<SessionReply, Error> {
+        let deadline = sync::Instant::now() + LOCK_WAIT_MAX;
+        match self
+            .shards
+            .query(shard, &Query::Sessions(query), deadline)
+            .await?
+        {
+            QueryReply::Sessions(reply) => Ok(reply),
+            _ => Err(Error::ShardUnavailable),
+        }
+    }
+
+    /// Returns the sessions that `query` finds. A shard that does not answer has none this time.
+    async fn find_sessions(&self, shard: ShardId, query: SessionQuery) -> Vec<SessionId> {
+        match self.ask_about_sessions(shard, query).await {
+            Ok(SessionReply::Sessions(sessions)) => sessions,
+            _ => Vec::new(),
+        }
+    }
+
+    /// The shards whose sessions this process looks after.
+    fn own_shards(&self) -> Vec<ShardId> {
+        let all = shard_ids(self.shards.count());
+        let has_sessions = speaks(self.shards(), protocol::SESSIONS);
+        all.filter(|shard| has_sessions && self.shards.is_responsible_for(*shard))
+            .collect()
+    }
+
+    pub(super) async fn run_session_expiry(&self) {
+        join(self.end_due_sessions(), self.delete_orphans()).await;
+    }
+
+    /// Ends the sessions that are due. One whose keys are locked does not delay the others.
+    async fn end_due_sessions(&self) {
+        let (mut ending, mut endings) = (BTreeSet::new(), FuturesUnordered::new());
+        loop {
+            let mut has_more = false;
+            for shard in self.own_shards() {
+                let due = SessionQuery::Due {
+                    now: self.now(),
+                    limit: ENDINGS_MAX,
+                };
+                for session in self.find_sessions(shard, due).await {
+                    has_more |= ending.len() == ENDINGS_MAX;
+                    if ending.len() < ENDINGS_MAX && ending.insert(session) {
+                        endings.push(self.end_if_due(session));
+                    }
+                }
+            }
+            let mut pause = pin!(self.shards.sleep_between_rounds(EXPIRY_INTERVAL));
+            while !(has_more && ending.is_empty()) {
+                tokio::select! {
+                    biased;
+                    Some(session) = endings.next() => drop(ending.remove(&session)),
+                    () = &mut pause => break,
+                }
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Ends a session, unless it was renewed in time. Returns it when the next attempt may begin.
+    async fn end_if_due(&self, session: SessionId) -> SessionId {
+        let is_deleted = self.session_step(session, SessionStep::Expire).await
+            == Ok(SessionState::Ended)
+            && self.delete_session(session).await.is_ok();
+        if !is_deleted {
+            sleep(RETRY_DELAY).await;
+        }
+        session
+    }
+
+    /// Deletes the keys of sessions that their own shard has lost, in a recovery without its data.
+    async fn delete_orphans(&self) {
+        loop {
+            self.shards.sleep_between_rounds(ORPHAN_INTERVAL).await;
+            for shard in self.own_shards() {
+                let mut after = None;
+                loop {
+                    let with_keys = SessionQuery::WithKeys {
+                        after,
+                        limit: ORPHAN_BATCH,
+                    };
+                    let sessions = self.find_sessions(shard, with_keys).await;
+                    after = sessions.get(ORPHAN_BATCH - 1).copied();
+                    for orphan in self.unknown_among(&sessions).await {
+                        self.end_if_due(orphan).await;
+                    }
+                    if after.is_none() {
+                        break;
+                    }
+                }
+            }
+        }
+    }
+
+    async fn unknown_among(&self, sessions: &[SessionId]) -> Vec<SessionId> {
+        let mut by_shard = BTreeMap::<_, Vec<_>>::new();
+        for session in sessions {
+            by_shard
+                .entry(self.shard_of(&session.key()))
+                .or_default()
+                .push(*session);
+        }
+        let mut unknown = Vec::new();
+        for (shard, own) in by_shard {
+            unknown.extend(self.find_sessions(shard, SessionQuery::Unknown(own)).await);
+        }
+        unknown
+    }
+}

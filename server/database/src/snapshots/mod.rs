@@ -1,0 +1,177 @@
+//! The snapshots of clients: one moment of a prefix, for any number of reads at any node.
+//!
+//! A snapshot is a [view](trandb_engine::ViewCommand) in every shard, all with one id. This process keeps nothing of
+//! it. `round` opens the views, and `reads` combines their replies.
+
+mod reads;
+mod round;
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::{
+    sync::{Mutex, oneshot},
+    time::Instant,
+};
+use trandb_common::{SnapshotId, Ttl};
+use trandb_engine::{AttemptId, Cursor};
+use trandb_trace::Instrument as _;
+
+use self::round::Round;
+use crate::{
+    Shards, error::Error, protocol, shards::speaks, task, transactions::TransactionContext,
+};
+
+/// Time in which further lock rounds begin. It outlasts the resolution of an abandoned transaction.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// A lock round is followed by a pause of this many times its length, in which writers have their keys.
+const PAUSE_FACTOR: u32 = 2;
+
+/// The least pause after a lock round that has failed.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+
+/// The snapshots over some shards. Clones share the pace of their lock rounds.
+#[derive(Debug)]
+pub struct Snapshots<S> {
+    shards: Arc<S>,
+    context: Arc<TransactionContext>,
+    /// The earliest start of the next lock round. A running round holds the lock.
+    next_round: Arc<Mutex<Option<Instant>>>,
+}
+
+/// A snapshot that was just opened. Dropping it ends the snapshot, unless it is [kept](Self::keep).
+#[derive(Debug)]
+pub struct OwnedSnapshot<S: Shards> {
+    /// `None` once it is kept.
+    owner: Option<Snapshots<S>>,
+    id: SnapshotId,
+    cursor: Cursor,
+}
+
+impl<S> Clone for Snapshots<S> {
+    fn clone(&self) -> Self {
+        Self {
+            shards: Arc::clone(&self.shards),
+            context: Arc::clone(&self.context),
+            next_round: Arc::clone(&self.next_round),
+        }
+    }
+}
+
+impl<S: Shards> Snapshots<S> {
+    pub(crate) fn new(shards: Arc<S>, context: Arc<TransactionContext>) -> Self {
+        Self {
+            shards,
+            context,
+            next_round: Arc::default(),
+        }
+    }
+
+    /// Fails if the cluster has no snapshots yet.
+    pub(crate) fn check_protocol(&self) -> Result<(), Error> {
+        let has_snapshots = speaks(&*self.shards, protocol::SNAPSHOTS);
+        has_snapshots
+            .then_some(())
+            .ok_or(Error::NoSnapshotsOrSessions)
+    }
+
+    /// Opens a snapshot of the keys with `prefix`, at a moment within the call.
+    pub async fn open(&self, prefix: String, ttl: Ttl) -> Result<OwnedSnapshot<S>, Error> {
+        self.check_protocol()?;
+        let (snapshots, (sender, receiver)) = (self.clone(), oneshot::channel());
+        // A round has its own task, so that it releases its locks even if the client disconnects.
+        let rounds = async move {
+            let opened = snapshots
+                .run_rounds(&prefix, ttl, || sender.is_closed())
+                .await;
+            let _ = sender.send(opened);
+        };
+        task::spawn(rounds.in_current_span());
+        let snapshot = receiver.await.map_err(|_| Error::ShardUnavailable)??;
+        self.shards
+            .wait_durable()
+            .await
+            .map_err(|_| Error::ShardUnavailable)?;
+        Ok(snapshot)
+    }
+
+    async fn run_rounds(
+        &self,
+        prefix: &str,
+        ttl: Ttl,
+        is_abandoned: impl Fn() -> bool,
+    ) -> Result<OwnedSnapshot<S>, Error> {
+        let deadline = Instant::now() + OPEN_TIMEOUT;
+        let mut error = Error::TooManySnapshots;
+        while let Ok(mut next_round) =
+            tokio::time::timeout_at(deadline, self.next_round.lock()).await
+        {
+            if is_abandoned() || next_round.is_some_and(|at| at > deadline) {
+                break;
+            }
+            if let Some(at) = next_round.filter(|at| *at > Instant::now()) {
+                tokio::time::sleep_until(at).await;
+            }
+            let (round, began) = (Round::new(&*self.shards, &self.context), Instant::now());
+            let opened = round.run(prefix, ttl).await;
+            let pause = began.elapsed() * PAUSE_FACTOR;
+            *next_round =
+                Some(Instant::now() + opened.as_ref().map_or(pause.max(RETRY_DELAY), |_| pause));
+            // Dropping it ends the views of a failed round, and releases its locks.
+            let mut snapshot = OwnedSnapshot {
+                owner: Some(self.clone()),
+                id: round.view.0.into(),
+                cursor: Cursor(Vec::new()),
+            };
+            match opened {
+                Ok(cursor) => {
+                    snapshot.cursor = cursor;
+                    return Ok(snapshot);
+                }
+                Err(again @ (Error::LockTimeout | Error::ShardUnavailable)) => error = again,
+                Err(lasting) => return Err(lasting),
+            }
+        }
+        Err(error)
+    }
+
+    /// Ends a snapshot. One that has ended stays so.
+    pub async fn end(&self, snapshot: SnapshotId) -> Result<(), Error> {
+        self.check_protocol()?;
+        let view = AttemptId(snapshot.into());
+        Round::of(&*self.shards, &self.context, view).end().await
+    }
+}
+
+impl<S: Shards> OwnedSnapshot<S> {
+    /// The id for reads.
+    pub fn id(&self) -> SnapshotId {
+        self.id
+    }
+
+    /// The position of the snapshot's moment among the changes of its prefix.
+    pub fn cursor(&self) -> &Cursor {
+        &self.cursor
+    }
+
+    /// Leaves the snapshot open until it is [ended](Snapshots::end), or its time to live has passed.
+    pub fn keep(mut self) {
+        self.owner = None;
+    }
+}
+
+impl<S: Shards> Drop for OwnedSnapshot<S> {
+    fn drop(&mut self) {
+        let id = self.id;
+        if let Some(snapshots) = self.owner.take()
+            && tokio::runtime::Handle::try_current().is_ok()
+        {
+            task::spawn(async move {
+                // After two failures it ends with its lifetime.
+                if snapshots.end(id).await.is_err() {
+                    let _ = snapshots.end(id).await;
+                }
+            });
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! The reads of a snapshot. They take no lock, and meet none.
+
+use std::collections::BTreeMap;
+
+use futures_util::future::try_join_all;
+use trandb_common::{
+    Key, SnapshotId,
+    limits::{LOCK_WAIT_MAX, TRANSACTION_BYTES_MAX},
+    predicate::RangeRead,
+};
+use trandb_engine::{
+    AttemptId, ListQuery, ListedEntry, Page, Query, QueryReply, RangeRow, ShardId, ViewError,
+    ViewRead, ViewReply, route,
+};
+
+use super::Snapshots;
+use crate::{Shards, error::Error, shards::shard_ids, sync::Instant};
+
+/// Unpacks the reply of the kind `$name`.
+macro_rules! expect_reply {
+    ($name:ident) => {
+        |reply| match reply {
+            ViewReply::$name(content) => Ok(content),
+            _ => Err(Error::ShardUnavailable),
+        }
+    };
+}
+
+impl<S: Shards> Snapshots<S> {
+    /// Returns the prefix of an open snapshot.
+    pub async fn prefix(&self, snapshot: SnapshotId) -> Result<String, Error> {
+        let reply = self.ask(snapshot, ShardId(0), ViewRead::Prefix).await;
+        reply.and_then(expect_reply!(Prefix))
+    }
+
+    /// Returns the rows of `keys` in their order; `None` for a key without a value.
+    pub async fn get(
+        &self,
+        snapshot: SnapshotId,
+        keys: &[Key],
+    ) -> Result<Vec<Option<RangeRow>>, Error> {
+        let mut parts = BTreeMap::<_, Vec<_>>::new();
+        for key in keys {
+            parts
+                .entry(route(key, self.shards.count()))
+                .or_default()
+                .push(key.clone());
+        }
+        let (mut rows, mut bytes) = (BTreeMap::new(), 0);
+        // One after another, so that a read beyond the limit takes little memory.
+        for (shard, keys) in parts {
+            let reply = self.ask(snapshot, shard, ViewRead::Keys(keys)).await;
+            for row in reply.and_then(expect_reply!(Keys))? {
+                bytes += row.found.value.len();
+                rows.insert(row.key.clone(), row);
+            }
+            if bytes > TRANSACTION_BYTES_MAX {
+                return Err(Error::Snapshot(ViewError::TooMuchRead(bytes as u64)));
+            }
+        }
+        Ok(keys.iter().map(|key| rows.get(key).cloned()).collect())
+    }
+
+    /// Returns a page of keys with their values. `read` must have a limit.
+    pub async fn page(&self, snapshot: SnapshotId, read: &RangeRead) -> Result<Page, Error> {
+        let page = ViewRead::Page(read.clone(), self.shards.count());
+        let parts = self.ask_all(snapshot, &page, expect_reply!(Page)).await?;
+        Ok(Page::merge(read, parts))
+    }
+
+    /// Returns the first keys of a listing.
+    pub(crate) async fn list(
+        &self,
+        snapshot: SnapshotId,
+        listing: &ListQuery,
+    ) -> Result<Vec<ListedEntry>, Error> {
+        let list = ViewRead::List(listing.into());
+        let mut keys = self
+            .ask_all(snapshot, &list, expect_reply!(List))
+            .await?
+            .concat();
+        keys.sort_by(|one, other| listing.order(&one.key, &other.key));
+        keys.truncate(listing.limit);
+        Ok(keys)
+    }
+
+    /// Returns the number of keys in a range.
+    pub(crate) async fn count(
+        &self,
+        snapshot: SnapshotId,
+        range: &ListQuery,
+    ) -> Result<u64, Error> {
+        let count = ViewRead::Count(RangeRead::from(range).range);
+        Ok(self
+            .ask_all(snapshot, &count, expect_reply!(Count))
+            .await?
+            .iter()
+            .sum())
+    }
+
+    async fn ask_all<T>(
+        &self,
+        snapshot: SnapshotId,
+        read: &ViewRead,
+        unpack: fn(ViewReply) -> Result<T, Error>,
+    ) -> Result<Vec<T>, Error> {
+        let replies =
+            shard_ids(self.shards.count()).map(|shard| self.ask(snapshot, shard, read.clone()));
+        try_join_all(replies)
+            .await?
+            .into_iter()
+            .map(unpack)
+            .collect()
+    }
+
+    async fn ask(
+        &self,
+        snapshot: SnapshotId,
+        shard: ShardId,
+        read: ViewRead,
+    ) -> Result<ViewReply, Error> {
+        self.check_protocol()?;
+        let query = Query::View(AttemptId(snapshot.into()), Box::new(read));
+        let reply = match self
+            .shards
+            .query(shard, &query, Instant::now() + LOCK_WAIT_MAX)
+            .await?
+        {
+            // A view never changes, so any replica that has it may answer.
+            lost @ QueryReply::View(Err(ViewError::Lost)) => {
+                match self.shards.peek(shard, &query) {
+                    Some(own @ QueryReply::View(Ok(_))) => own,
+                    _ => lost,
+                }
+            }
+            reply => reply,
+        };
+        match reply {
+            QueryReply::View(reply) => reply.map_err(Error::Snapshot),
+            _ => Err(Error::ShardUnavailable),
+        }
+    }
+}

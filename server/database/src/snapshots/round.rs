@@ -1,0 +1,129 @@
+//! The driver of one [lock round](trandb_engine::ViewCommand).
+
+use std::time::Duration;
+
+use futures_util::future::{join_all, try_join_all};
+use tokio::time::timeout;
+use trandb_common::{Ttl, limits::LOCK_WAIT_MAX};
+use trandb_engine::{
+    AttemptId, Command, Cursor, LogTime, Refusal, Reply, ShardId, ViewCommand, ViewStep,
+};
+use trandb_trace::{Instrument as _, Stage};
+
+use crate::{
+    Shards,
+    error::Error,
+    shards::{ShardError, shard_ids},
+    sync,
+    transactions::TransactionContext,
+    watch,
+};
+
+/// Time to get all locks. Writes wait meanwhile, so it is shorter than their own limit.
+const LOCK_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Longest wait for a release before a lock is requested again.
+const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Time after which the shards unlock by themselves, in case this process dies.
+const LOCK_LIFETIME: Duration = Duration::from_secs(2);
+
+/// One attempt to open the views of a snapshot.
+pub(super) struct Round<'a, S> {
+    shards: &'a S,
+    context: &'a TransactionContext,
+    pub(super) view: AttemptId,
+    since: LogTime,
+}
+
+impl<'a, S: Shards> Round<'a, S> {
+    pub(super) fn new(shards: &'a S, context: &'a TransactionContext) -> Self {
+        Self::of(shards, context, context.new_attempt_id())
+    }
+
+    pub(super) fn of(shards: &'a S, context: &'a TransactionContext, view: AttemptId) -> Self {
+        let since = context.now();
+        Self {
+            shards,
+            context,
+            view,
+            since,
+        }
+    }
+
+    /// Opens the views, and returns the position of their moment in the change logs. After an error the caller has
+    /// to [end](Self::end) them.
+    pub(super) async fn run(&self, prefix: &str, ttl: Ttl) -> Result<Cursor, Error> {
+        let locks = try_join_all(self.all_shards().map(|shard| self.lock(shard, prefix)));
+        let standstill = async {
+            locks.await?;
+            // Only now does every log have the commits that precede the moment.
+            let ends = watch::log_ends(self.shards).await;
+            ends.map_err(|_| Error::ShardUnavailable)
+        };
+        let cursor = timeout(LOCK_TIMEOUT, standstill).await;
+        let cursor = cursor.map_err(|_| Error::LockTimeout)??;
+        // A lock that still holds at its `Open` has held all the time.
+        self.send_to_all(ViewStep::Open(ttl)).await?;
+        Ok(cursor)
+    }
+
+    /// Drops the locks or the views.
+    pub(super) async fn end(&self) -> Result<(), Error> {
+        self.send_to_all(ViewStep::End).await
+    }
+
+    async fn lock(&self, shard: ShardId, prefix: &str) -> Result<(), Error> {
+        loop {
+            // Subscribed before the attempt, so that no release is missed.
+            let released = self.shards.lock_released(shard);
+            let lock = ViewStep::Lock {
+                prefix: prefix.to_owned(),
+                since: self.since,
+            };
+            match self.send(shard, lock).await? {
+                Reply::Ack => return Ok(()),
+                // Due keys remain, and each command removes some.
+                Reply::Busy { holder } if holder == self.view => tokio::task::yield_now().await,
+                Reply::Busy { .. } => drop(
+                    timeout(LOCK_POLL_INTERVAL, released)
+                        .in_span(Stage::Lock)
+                        .await,
+                ),
+                Reply::Refused(Refusal::Overloaded) => return Err(Error::TooManySnapshots),
+                _ => return Err(Error::ShardUnavailable),
+            }
+        }
+    }
+
+    async fn send_to_all(&self, step: ViewStep) -> Result<(), Error> {
+        let replies = self
+            .all_shards()
+            .map(|shard| self.send(shard, step.clone()));
+        let check = |reply: Result<Reply, Error>| match reply? {
+            Reply::Finalized => Ok(()),
+            _ => Err(Error::ShardUnavailable),
+        };
+        join_all(replies).await.into_iter().try_for_each(check)
+    }
+
+    async fn send(&self, shard: ShardId, step: ViewStep) -> Result<Reply, Error> {
+        let command = Command::View(Box::new(ViewCommand {
+            view: self.view,
+            step,
+            expires: self.since.after(LOCK_LIFETIME),
+            now: self.context.now(),
+        }));
+        let deadline = sync::Instant::now() + LOCK_WAIT_MAX;
+        let reply = self.shards.execute(shard, &command, deadline).await;
+        reply.map_err(|error| match error {
+            // No step changes a key, and each may be repeated.
+            ShardError::Unknown => Error::ShardUnavailable,
+            error => error.into(),
+        })
+    }
+
+    fn all_shards(&self) -> impl Iterator<Item = ShardId> + use<S> {
+        shard_ids(self.shards.count())
+    }
+}

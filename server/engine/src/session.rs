@@ -1,0 +1,93 @@
+//! The commands and queries of sessions.
+//!
+//! The shard of a [session's key](SessionId::key) has its deadline. Every shard knows which of its own keys belong
+//! to the session. A session has *ended* once its deadline has passed, and nothing revives it. Its keys then go in
+//! four steps, which any node may run and repeat (I19):
+//!
+//! 1. [`Expire`](SessionStep::Expire) or [`Close`](SessionStep::Close) waits until all transactions that have found
+//!    the session alive are decided. No key joins it afterwards.
+//! 2. [`Keys`](SessionQuery::Keys) collects its keys from all shards.
+//! 3. [One transaction](crate::ValidTransaction::deleting) deletes them, if they still have these versions.
+//! 4. [`Remove`](SessionStep::Remove) forgets the session.
+
+use serde::{Deserialize, Serialize};
+use trandb_common::SessionId;
+
+use crate::{Check, LogTime};
+
+/// A step of a session. Each may be repeated.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct SessionCommand {
+    /// The session.
+    pub session: SessionId,
+    /// The step.
+    pub step: SessionStep,
+    /// The proposer's time.
+    pub now: LogTime,
+}
+
+/// The steps of a session. The reply is [`Session`](crate::Reply::Session), or [`Locked`](crate::Reply::Locked) while
+/// the session has ended and a transaction that has found it alive is undecided.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum SessionStep {
+    /// Starts the session. It is [`Refused`](crate::Reply::Refused) once the shard's log time is later than this.
+    Open(LogTime),
+    /// Begins the time to live again, unless the session has ended.
+    Renew,
+    /// Ends the session.
+    Close,
+    /// Only advances time, which may end the session.
+    Expire,
+    /// Forgets a session that has ended.
+    Remove,
+}
+
+/// The state of a session.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum SessionState {
+    /// Keys may join it.
+    Alive,
+    /// No key will join it. The shard may not know it.
+    Ended,
+}
+
+/// A query about sessions.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SessionQuery {
+    /// Finds the sessions whose deadline has passed, earliest first. Reply: [`SessionReply::Sessions`].
+    Due {
+        /// The reader's time.
+        now: LogTime,
+        /// Maximum number of sessions.
+        limit: usize,
+    },
+    /// Lists the sessions that have keys in this shard, ascending. Reply: [`SessionReply::Sessions`].
+    WithKeys {
+        /// The last session of the previous reply.
+        after: Option<SessionId>,
+        /// Maximum number of sessions.
+        limit: usize,
+    },
+    /// Finds those of the sessions that this shard does not have. Reply: [`SessionReply::Sessions`].
+    Unknown(Vec<SessionId>),
+    /// Lists a session's keys in this shard. Replies: [`SessionReply::Keys`] or [`SessionReply::Joining`].
+    Keys(SessionId),
+}
+
+impl SessionQuery {
+    /// Whether a copy that is out of date may answer: a command or another query confirms the reply.
+    pub fn is_hint(&self) -> bool {
+        matches!(self, Self::Due { .. } | Self::WithKeys { .. })
+    }
+}
+
+/// The reply to a [`SessionQuery`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SessionReply {
+    /// The sessions.
+    Sessions(Vec<SessionId>),
+    /// The keys with their versions.
+    Keys(Vec<Check>),
+    /// A write under the session is prepared. Ask again after its finalize.
+    Joining,
+}

@@ -1,0 +1,165 @@
+//! A shard's part of [sessions](crate::session): the steps of its own ones, and the keys that join and leave any.
+//!
+//! A transaction that requires a session holds a shared lock on the session's key until it is decided. Nobody learns of
+//! the session's end while such a lock exists. So no transaction commits under a session that was seen to have ended.
+
+use std::collections::BTreeMap;
+
+use trandb_common::{
+    Key, SessionId,
+    limits::SESSION_KEYS_MAX,
+    predicate::{Predicates, ValueTest},
+};
+
+use super::Shard;
+use crate::{
+    AttemptId, Check, LogTime, Mutation, Refusal, Reply, SessionCommand, SessionQuery,
+    SessionReply, SessionState, SessionStep, entry::Entry,
+};
+
+impl Shard {
+    /// The number of sessions whose deadline this shard keeps.
+    pub fn session_count(&self) -> usize {
+        self.sessions.all().len()
+    }
+
+    pub(super) fn session_step(
+        &mut self,
+        SessionCommand { session, step, .. }: SessionCommand,
+    ) -> Reply {
+        let renewed = self.steady_time().after(session.ttl().into());
+        // The record of the `Open`, which keeps a late copy from reviving the session (I5).
+        let opening = AttemptId(session.into());
+        match step {
+            SessionStep::Open(_) if self.attempts.is_finalized(opening) => {}
+            SessionStep::Open(expires) if self.clock > expires => {
+                return Reply::Refused(Refusal::Expired { clock: self.clock });
+            }
+            SessionStep::Open(_) if self.attempts.is_full() => {
+                return Reply::Refused(Refusal::Overloaded);
+            }
+            SessionStep::Open(expires) => {
+                self.attempts.insert_finalized(opening, expires);
+                self.sessions.set(session, renewed);
+            }
+            SessionStep::Renew if self.is_alive(session) => self.sessions.set(session, renewed),
+            SessionStep::Close if self.is_alive(session) => self.sessions.set(session, LogTime(0)),
+            SessionStep::Remove if !self.is_alive(session) => self.sessions.remove(session),
+            SessionStep::Renew | SessionStep::Close | SessionStep::Expire | SessionStep::Remove => {
+            }
+        }
+        match self.holder_of_ended(session) {
+            Some(holder) => Reply::Locked(holder),
+            None if self.is_alive(session) => Reply::Session(SessionState::Alive),
+            None => Reply::Session(SessionState::Ended),
+        }
+    }
+
+    pub(super) fn is_alive(&self, session: SessionId) -> bool {
+        let deadline = self.sessions.all().get(&session);
+        deadline.is_some_and(|deadline| *deadline > self.steady_time())
+    }
+
+    /// An undecided attempt that has found `session` alive, if that has ended since.
+    fn holder_of_ended(&self, session: SessionId) -> Option<AttemptId> {
+        let holder = self.locks.key_holder(&session.key());
+        holder.filter(|_| !self.is_alive(session))
+    }
+
+    /// The attempt for which the conditions on sessions have to wait.
+    pub(super) fn session_blocker(&self, predicates: &Predicates) -> Option<AttemptId> {
+        predicates.conditions.iter().find_map(|one| match one.test {
+            ValueTest::SessionAlive(session) => self.holder_of_ended(session),
+            _ => None,
+        })
+    }
+
+    /// Returns a function that tells, for each key of a transaction in turn, whether its session has room for it.
+    pub(super) fn room_in_sessions(&self) -> impl FnMut(&Key, SessionId) -> bool {
+        let mut added = BTreeMap::<SessionId, usize>::new();
+        move |key, session| {
+            let present = self
+                .entries
+                .get(key)
+                .and_then(|entry| self.members.session_of(entry.counter));
+            present == Some(session) || {
+                let added = added.entry(session).or_default();
+                *added += 1;
+                self.members.count(session) + *added <= SESSION_KEYS_MAX
+            }
+        }
+    }
+
+    /// Makes members of those `writes` that are under a session. They take the counters from `first` on.
+    pub(super) fn join_sessions(
+        &mut self,
+        predicates: &Predicates,
+        writes: &[Mutation],
+        first: u64,
+    ) {
+        let sessions: BTreeMap<_, _> = predicates.joins().collect();
+        for (counter, write) in (first..)
+            .zip(writes)
+            .filter(|(_, write)| write.sets_value())
+        {
+            if let Some(session) = sessions.get(write.key()) {
+                self.members.insert(counter, *session, write.key().clone());
+            }
+        }
+    }
+
+    /// Prepares a change of `key`, which will have the version `counter` or no value. A replaced value leaves its
+    /// session.
+    #[cold]
+    pub(super) fn before_change_of_member(&mut self, key: &Key, counter: Option<u64>) {
+        let Some(old) = self.entries.get(key) else {
+            return;
+        };
+        let replaced = Some(old.counter).filter(|old| Some(*old) != counter);
+        if self.members.session_of(old.counter).is_some() {
+            let deadline = self.with_session_deadline(old, self.steady_time()).deadline;
+            self.entries.record_for_readers(key, deadline);
+        }
+        if let Some(replaced) = replaced {
+            self.members.remove(replaced);
+        }
+    }
+
+    /// Limits the life of a session's key to the session's time to live, from the steady time `now` on. Backups and
+    /// exports have no sessions, and a copy of such a key must not stay forever.
+    pub(super) fn with_session_deadline<'a>(&self, entry: Entry<'a>, now: LogTime) -> Entry<'a> {
+        let session = self.members.session_of(entry.counter);
+        let of_session = session.map(|session| now.after(session.ttl().into()));
+        entry.with_deadline(entry.deadline.into_iter().chain(of_session).min())
+    }
+
+    pub(super) fn query_sessions(&self, query: &SessionQuery) -> SessionReply {
+        SessionReply::Sessions(match query {
+            SessionQuery::Due { now, limit } => self
+                .sessions
+                .due(self.to_steady_time(*now))
+                .take(*limit)
+                .collect(),
+            SessionQuery::WithKeys { after, limit } => {
+                self.members.sessions(*after).take(*limit).collect()
+            }
+            SessionQuery::Unknown(sessions) => {
+                let sessions = sessions.iter().copied();
+                sessions
+                    .filter(|one| !self.sessions.all().contains_key(one))
+                    .collect()
+            }
+            SessionQuery::Keys(session) => {
+                let if_applied = |(key, counter): (&Key, u64)| {
+                    let version = Some(self.version(counter));
+                    (self.current_version(key) == version).then(|| Check {
+                        key: key.clone(),
+                        version,
+                    })
+                };
+                let keys: Option<_> = self.members.of(*session).map(if_applied).collect();
+                return keys.map_or(SessionReply::Joining, SessionReply::Keys);
+            }
+        })
+    }
+}

@@ -1,0 +1,307 @@
+//! A shard's part of a lock round, and the reads of its [views](crate::view).
+//!
+//! The locks and the list of open views are replicated state. The [before-images](crate::generations) are not.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use serde::{Deserialize, Serialize};
+use trandb_common::{
+    Key, KeyRange, Ttl,
+    limits::{LIST_LIMIT_MAX, SNAPSHOT_WATCH_GRACE, SNAPSHOTS_MAX, TRANSACTION_BYTES_MAX},
+};
+
+use super::Shard;
+use crate::{
+    AttemptId, ListedEntry, LogTime, RangeRow, Refusal, Reply, Ticket, ViewCommand, ViewError,
+    ViewRead, ViewReply, ViewStep, entry::Entry, generations::Changes,
+};
+
+/// The before-images may take this fraction of the budget for outcomes, in addition to it.
+const BUDGET_DIVISOR: u64 = 2;
+
+/// A view, or the lock that precedes it.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(super) struct View {
+    prefix: String,
+    state: State,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+enum State {
+    /// The prefix is locked until the log time `expires`. Its keys stand still once the lock is granted.
+    Locked { expires: LogTime, is_granted: bool },
+    /// The view lasts between these steady times.
+    Open { opened: LogTime, ends: LogTime },
+}
+
+/// The views of a shard.
+pub(super) type Views = BTreeMap<AttemptId, View>;
+
+impl Shard {
+    /// The number of open views.
+    pub fn view_count(&self) -> usize {
+        let is_open = |view: &&View| matches!(view.state, State::Open { .. });
+        self.views.values().filter(is_open).count()
+    }
+
+    /// The memory of the before-images of views, in bytes. It has its own budget, and is no part of
+    /// [`bytes`](Self::bytes).
+    pub fn view_bytes(&self) -> u64 {
+        self.entries.generations().bytes()
+    }
+
+    pub(super) fn view_step(&mut self, command: &ViewCommand) -> Reply {
+        let ViewCommand { view, expires, .. } = *command;
+        let state = self.views.get(&view).map(|own| own.state);
+        let expired = Reply::Refused(Refusal::Expired { clock: self.clock });
+        match (&command.step, state) {
+            // A late copy must not take the lock again.
+            (ViewStep::Lock { .. }, Some(State::Open { .. })) => expired,
+            (ViewStep::Lock { .. }, None)
+                if self.clock > expires || self.attempts.is_finalized(view) =>
+            {
+                expired
+            }
+            (ViewStep::Lock { .. }, None) if self.views.len() >= SNAPSHOTS_MAX => {
+                Reply::Refused(Refusal::Overloaded)
+            }
+            (
+                ViewStep::Lock { .. },
+                Some(State::Locked {
+                    is_granted: true, ..
+                }),
+            ) => Reply::Ack,
+            (ViewStep::Lock { prefix, since }, _) => {
+                let ticket = Ticket {
+                    since: *since,
+                    attempt: view,
+                };
+                let holder = self.lock_prefix(ticket, prefix, expires);
+                holder.map_or(Reply::Ack, |holder| Reply::Busy { holder })
+            }
+            (
+                ViewStep::Open(ttl),
+                Some(State::Locked {
+                    is_granted: true, ..
+                }),
+            ) => {
+                self.open_view(view, *ttl);
+                self.end_lock_round(view, expires)
+            }
+            (ViewStep::Open(_), Some(State::Open { .. })) => Reply::Finalized,
+            (ViewStep::Open(_), _) => expired,
+            (ViewStep::End, _) => {
+                self.remove_view(view, self.clock);
+                self.end_lock_round(view, expires)
+            }
+        }
+    }
+
+    /// Takes or keeps the lock of a view. Returns an attempt for which the grant has to wait.
+    fn lock_prefix(&mut self, ticket: Ticket, prefix: &str, expires: LogTime) -> Option<AttemptId> {
+        let (view, range) = (ticket.attempt, KeyRange::prefix(prefix));
+        if !self.views.contains_key(&view) {
+            // Lock rounds that follow each other must not starve a writer (I14).
+            if let Some(older) = self.lock_queue.older_writer_in(ticket, &range) {
+                return Some(older.attempt);
+            }
+            let _ = self.keep_change_log(expires);
+            self.locks.acquire_ranges(view, vec![range.clone()]);
+        }
+        let holder = self.locks.writer_in(&range);
+        let holder = holder.or_else(|| self.expire_for_view(ticket, &range));
+        let state = State::Locked {
+            expires,
+            is_granted: holder.is_none(),
+        };
+        self.views.insert(
+            view,
+            View {
+                prefix: prefix.to_owned(),
+                state,
+            },
+        );
+        holder
+    }
+
+    /// Removes the keys of `range` that were due when the lock round began. Returns an attempt that has kept one.
+    ///
+    /// The removal passes the locks that are not granted yet. Otherwise two rounds would wait for each other.
+    fn expire_for_view(&mut self, ticket: Ticket, range: &KeyRange) -> Option<AttemptId> {
+        let since = self.to_steady_time(ticket.since).min(self.steady_time());
+        let due_keys = |shard: &Self| shard.due_in(&[range].into_iter(), since);
+        let due = due_keys(self);
+        due.first()?;
+        let is_waiting = |view: &View| {
+            matches!(
+                view.state,
+                State::Locked {
+                    is_granted: false,
+                    ..
+                }
+            )
+        };
+        let waiting = self.views.iter().filter(|(_, view)| is_waiting(view));
+        let waiting = waiting.map(|(id, _)| *id).chain([ticket.attempt]);
+        let passed: Vec<_> = waiting.map(|id| (id, self.locks.take_ranges(id))).collect();
+        let holder = self.expire(&due);
+        for (id, ranges) in passed {
+            self.locks.acquire_ranges(id, ranges);
+        }
+        holder.or_else(|| (!due_keys(self).is_empty()).then_some(ticket.attempt))
+    }
+
+    fn open_view(&mut self, id: AttemptId, ttl: Ttl) {
+        let (opened, budget) = (self.steady_time(), self.outcomes.budget() / BUDGET_DIVISOR);
+        if let Some(view) = self.views.get_mut(&id) {
+            view.state = State::Open {
+                opened,
+                ends: opened.after(ttl.into()),
+            };
+            self.entries
+                .generations_mut()
+                .begin(id, view.prefix.clone(), self.counter, budget);
+        }
+    }
+
+    /// Releases the lock of a view, and keeps late copies of its `Lock` out (I5).
+    fn end_lock_round(&mut self, view: AttemptId, expires: LogTime) -> Reply {
+        // The id of a snapshot comes from a client, and may be that of a prepared attempt.
+        if self.attempts.prepared(view).is_none() {
+            self.locks.release(view);
+            if !self.attempts.is_full() {
+                self.attempts.finalize(view, expires, self.clock);
+            }
+        }
+        Reply::Finalized
+    }
+
+    /// Drops a view or its lock, which has ended at the log time `ended`.
+    fn remove_view(&mut self, id: AttemptId, ended: LogTime) {
+        match self.views.remove(&id).map(|view| view.state) {
+            None => {}
+            Some(State::Locked { .. }) => self.locks.release(id),
+            Some(State::Open { .. }) => {
+                self.entries.generations_mut().end(id);
+                if let Some(log) = &mut self.change_log {
+                    log.expires = log.expires.max(ended.after(SNAPSHOT_WATCH_GRACE));
+                }
+            }
+        }
+    }
+
+    pub(super) fn remove_expired_views(&mut self) {
+        if self.views.is_empty() {
+            return;
+        }
+        let ends = self.views.iter().map(|(id, view)| match view.state {
+            State::Locked { expires, .. } => (*id, expires),
+            State::Open { ends, .. } => (*id, self.to_log_time(ends)),
+        });
+        for (id, ended) in ends
+            .filter(|(_, end)| *end < self.clock)
+            .collect::<Vec<_>>()
+        {
+            self.remove_view(id, ended);
+        }
+    }
+
+    /// Ends all views, whose versions a new epoch has changed.
+    pub(super) fn remove_all_views(&mut self) {
+        while let Some((&id, _)) = self.views.first_key_value() {
+            self.remove_view(id, self.clock);
+        }
+    }
+
+    pub(super) fn read_view(&self, id: AttemptId, read: &ViewRead) -> Result<ViewReply, ViewError> {
+        let Some(View {
+            prefix,
+            state: State::Open { opened, .. },
+        }) = self.views.get(&id)
+        else {
+            return Err(ViewError::Ended);
+        };
+        let changes = |is_inside: bool| match self.entries.generations().since(id) {
+            _ if !is_inside => Err(ViewError::Outside),
+            changes => changes.ok_or(ViewError::Lost),
+        };
+        let changes_in = |range: &KeyRange| changes(range.prefix.starts_with(prefix));
+        let entries = |range, reverse| {
+            let entries = changes_in(range)?.undo_range(range, reverse, self.entries_in(range));
+            Ok(entries.map(|entry| self.with_session_deadline(entry, *opened)))
+        };
+        Ok(match read {
+            ViewRead::Prefix => ViewReply::Prefix(prefix.clone()),
+            ViewRead::Keys(keys) => {
+                let changes = changes(keys.iter().all(|key| key.as_str().starts_with(prefix)))?;
+                ViewReply::Keys(self.rows_in_view(changes, keys, *opened)?)
+            }
+            ViewRead::Page(read, shards) => {
+                let entries = entries(&read.range, read.reverse)?;
+                let room = TRANSACTION_BYTES_MAX as u64;
+                ViewReply::Page(self.take_part(entries, read.limit, *shards, *opened, room))
+            }
+            ViewRead::List(read) => {
+                let row = |entry: Entry<'_>| ListedEntry {
+                    key: entry.to_key(),
+                    version: self.version(entry.counter),
+                    size: entry.value.len() as u64,
+                    ttl: entry.deadline.map(|deadline| time_left(*opened, deadline)),
+                };
+                let limit = read.limit.unwrap_or(usize::MAX).min(LIST_LIMIT_MAX);
+                ViewReply::List(
+                    entries(&read.range, read.reverse)?
+                        .take(limit)
+                        .map(row)
+                        .collect(),
+                )
+            }
+            ViewRead::Count(range) => {
+                let mut count = self.count_in(range) as u64;
+                for (key, image) in changes_in(range)?.images(range, false) {
+                    count = count + u64::from(image.is_some())
+                        - u64::from(self.entries.get(key).is_some());
+                }
+                ViewReply::Count(count)
+            }
+        })
+    }
+
+    /// The rows of `keys`, or the size of their values if a transaction may not read that much.
+    fn rows_in_view(
+        &self,
+        changes: Changes<'_>,
+        keys: &[Key],
+        opened: LogTime,
+    ) -> Result<Vec<RangeRow>, ViewError> {
+        let entries = keys
+            .iter()
+            .filter_map(|key| changes.undo_key(key, self.entries.get(key)));
+        let entries: Vec<_> = entries
+            .map(|entry| self.with_session_deadline(entry, opened))
+            .collect();
+        let bytes = entries.iter().map(|entry| entry.value.len() as u64).sum();
+        if bytes > TRANSACTION_BYTES_MAX as u64 {
+            return Err(ViewError::TooMuchRead(bytes));
+        }
+        Ok(entries
+            .into_iter()
+            .map(|entry| self.row(entry, opened))
+            .collect())
+    }
+
+    /// The row of an entry at the steady time `now`.
+    pub(super) fn row(&self, entry: Entry<'_>, now: LogTime) -> RangeRow {
+        RangeRow {
+            key: entry.to_key(),
+            found: self.versioned(entry),
+            ttl: entry.deadline.map(|deadline| time_left(now, deadline)),
+        }
+    }
+}
+
+/// The time to live of a key that is part of a result. A lock may have kept it beyond its deadline.
+fn time_left(now: LogTime, deadline: LogTime) -> Ttl {
+    now.ttl_until(deadline)
+        .unwrap_or(Ttl::rounded_up(Duration::ZERO))
+}

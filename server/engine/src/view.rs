@@ -1,0 +1,89 @@
+//! The commands and queries of views. A *view* is one shard's part of a snapshot that a client has opened: the keys of
+//! a prefix, as they were at one moment of all shards.
+//!
+//! A *lock round* fixes that moment (I18). It is a read-only transaction under two-phase locking:
+//!
+//! 1. [`Lock`](ViewStep::Lock) bars new writers of the prefix. It is granted once the prepared ones are finalized.
+//! 2. When all shards have granted it, no key of the prefix changes anywhere, and no transaction is half applied.
+//! 3. [`Open`](ViewStep::Open) starts to keep before-images, and releases the lock. It fails if the lock was lost.
+
+use std::num::NonZeroU16;
+
+use serde::{Deserialize, Serialize};
+use trandb_common::{Key, KeyRange, Ttl, predicate::RangeRead};
+
+use crate::{AttemptId, ListedEntry, LogTime, RangePart, RangeRow};
+
+/// A step of a view. Each may be repeated.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct ViewCommand {
+    /// The lock round. Its view has the same id.
+    pub view: AttemptId,
+    /// The step.
+    pub step: ViewStep,
+    /// The end of the lock round. The shard unlocks by itself once its log time is later.
+    pub expires: LogTime,
+    /// The proposer's time.
+    pub now: LogTime,
+}
+
+/// The steps of a view, in their order.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum ViewStep {
+    /// Locks the prefix, and starts the change log. Replies: [`Ack`](crate::Reply::Ack) if the keys stand still,
+    /// [`Busy`](crate::Reply::Busy) or [`Refused`](crate::Reply::Refused).
+    Lock {
+        /// The prefix.
+        prefix: String,
+        /// The start of the lock round. The view has no key that was due by then.
+        since: LogTime,
+    },
+    /// Trades the lock for a view with this time to live. Replies: [`Finalized`](crate::Reply::Finalized), or
+    /// [`Refused`](crate::Reply::Refused) without a granted lock.
+    Open(Ttl),
+    /// Drops the lock or the view. Reply: [`Finalized`](crate::Reply::Finalized).
+    End,
+}
+
+/// A read of a view. Its reply has the same name.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ViewRead {
+    /// Returns the view's prefix.
+    Prefix,
+    /// Reads keys.
+    Keys(Vec<Key>),
+    /// Reads the shard's share of a page, among this many shards.
+    Page(RangeRead, NonZeroU16),
+    /// Lists keys without their values.
+    List(RangeRead),
+    /// Counts keys.
+    Count(KeyRange),
+}
+
+/// The reply to a [`ViewRead`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ViewReply {
+    /// The prefix.
+    Prefix(String),
+    /// Those of the keys that have a value.
+    Keys(Vec<RangeRow>),
+    /// The share of the page.
+    Page(RangePart),
+    /// The keys.
+    List(Vec<ListedEntry>),
+    /// The number of keys.
+    Count(u64),
+}
+
+/// The reason why a view cannot be read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ViewError {
+    /// The view is not open.
+    Ended,
+    /// This replica lacks the before-images: they have exceeded their budget, or the replica was copied since.
+    Lost,
+    /// The read names keys outside the view's prefix.
+    Outside,
+    /// The values have this many bytes, more than a transaction may read.
+    TooMuchRead(u64),
+}

@@ -1,0 +1,115 @@
+//! `POST /sessions`, `POST /sessions/{id}/renew` and `DELETE /sessions/{id}`.
+
+use std::sync::Arc;
+
+use axum::{
+    Extension,
+    extract::{Request, State},
+};
+use http::{Response, StatusCode, request};
+use trandb_common::{
+    ErrorCode, SessionId,
+    limits::{SESSION_TTL_DEFAULT, SESSION_TTL_MAX},
+    wire::sessions::{LiveSession, SessionRequest},
+};
+use trandb_database::{Error, Shards};
+use trandb_http::{ResponseBody, commit_request::Format, id_in_path, json, rejection::Rejection};
+use trandb_security::Principal;
+
+use super::{Inner, transactions::encode_response};
+
+#[utoipa::path(
+    post, path = "/sessions", tag = "sessions", operation_id = "open_session",
+    summary = "Open a session",
+    description = "One transaction deletes all keys that were written under the session when it ends.",
+    request_body(content = SessionRequest, content_type = "application/json"),
+    responses((status = 200, description = "The session is alive", body = LiveSession,
+        headers(("Cache-Control" = String, description = "`no-store`")))),
+)]
+pub(super) async fn open<S: Shards>(
+    State(inner): State<Arc<Inner<S>>>,
+    Extension(principal): Extension<Principal>,
+    request: Request,
+) -> Result<Response<ResponseBody>, Rejection> {
+    let options: SessionRequest = inner.read_options(request, r#"{"ttl":30}"#).await?;
+    let ttl = json::ttl_option(options.ttl, SESSION_TTL_DEFAULT, SESSION_TTL_MAX)?;
+    let session = inner
+        .database
+        .open_session(principal.session_owner(), ttl)
+        .await;
+    Ok(encode_response(
+        &inner,
+        Format::Json,
+        &LiveSession::from(session.map_err(as_repeatable)?),
+    ))
+}
+
+#[utoipa::path(
+    post, path = "/sessions/{id}/renew", tag = "sessions", operation_id = "renew_session",
+    summary = "Begin the time to live of a session again",
+    params(("id" = String, Path, pattern = "^[0-9a-f]{32}$", description = "Id of the session")),
+    responses((status = 200, description = "The session is alive", body = LiveSession,
+        headers(("Cache-Control" = String, description = "`no-store`")))),
+)]
+pub(super) async fn renew<S: Shards>(
+    State(inner): State<Arc<Inner<S>>>,
+    Extension(principal): Extension<Principal>,
+    head: request::Parts,
+) -> Result<Response<ResponseBody>, Rejection> {
+    let session = own_session(&head, &principal)?;
+    inner
+        .database
+        .renew_session(session)
+        .await
+        .map_err(as_repeatable)?;
+    Ok(encode_response(
+        &inner,
+        Format::Json,
+        &LiveSession::from(session),
+    ))
+}
+
+#[utoipa::path(
+    delete, path = "/sessions/{id}", tag = "sessions", operation_id = "close_session",
+    summary = "End a session and delete its keys",
+    params(("id" = String, Path, pattern = "^[0-9a-f]{32}$", description = "Id of the session")),
+    responses((status = 204, description = "The session has ended, now or earlier, and its keys are deleted")),
+)]
+pub(super) async fn close<S: Shards>(
+    State(inner): State<Arc<Inner<S>>>,
+    Extension(principal): Extension<Principal>,
+    head: request::Parts,
+) -> Result<StatusCode, Rejection> {
+    match inner
+        .database
+        .close_session(own_session(&head, &principal)?)
+        .await
+    {
+        Ok(()) => Ok(StatusCode::NO_CONTENT),
+        Err(Error::Unknown) => Err(closing_unknown()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+pub(super) fn closing_unknown() -> Rejection {
+    Rejection::new(
+        ErrorCode::OutcomeUnknown,
+        "The session may have ended. Its keys are then deleted once all shards respond. Send the request again.",
+    )
+}
+
+fn own_session(head: &request::Parts, principal: &Principal) -> Result<SessionId, Rejection> {
+    let session = id_in_path(head)?;
+    principal
+        .session_refusal(session)
+        .map_or(Ok(session), |problem| Err(problem.into()))
+}
+
+/// An opening or a renewal changes no key, so a client whose reply was lost simply sends it again.
+fn as_repeatable(error: Error) -> Error {
+    if error == Error::Unknown {
+        Error::ShardUnavailable
+    } else {
+        error
+    }
+}
