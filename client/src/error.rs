@@ -4,8 +4,8 @@ use std::{borrow::Cow, error::Error as StdError, fmt, time::Duration};
 
 use http::StatusCode;
 use trandb_common::{
-    ErrorCode, InvalidKey, InvalidTransaction, Outcome, Problem, TransactionId, ValueTooLarge,
-    Version,
+    ErrorCode, InvalidKey, InvalidTransaction, Outcome, Problem, Reason, TransactionId,
+    ValueTooLarge, Version,
     wire::transaction::{CheckFailure, FailedCheck},
 };
 
@@ -79,8 +79,8 @@ pub(crate) enum Kind {
         endpoint: Endpoint,
         after: Duration,
     },
-    /// An error reported by TranDB, with the failed checks of a conflict.
-    Problem(Box<Problem>, Box<[CheckFailure]>),
+    /// An error reported by TranDB.
+    Problem(Box<Problem>, Box<ProblemDetails>),
     /// An error response from a proxy or another server.
     NotTrandb(StatusCode),
     /// A successful response that violates the API contract.
@@ -89,6 +89,13 @@ pub(crate) enum Kind {
         reason: &'static str,
         source: Option<BoxError>,
     },
+}
+
+/// The fields of an error response that a [`Problem`] cannot hold.
+#[derive(Debug, Default)]
+pub(crate) struct ProblemDetails {
+    pub(crate) failures: Vec<CheckFailure>,
+    pub(crate) reason: Option<Reason>,
 }
 
 impl Kind {
@@ -305,6 +312,15 @@ impl Error {
         Some(code.as_str())
     }
 
+    /// Returns the finer cause of an error whose [code](Self::code) has several, such as the end of a snapshot or a
+    /// session. A reason of a later release is `None`.
+    pub fn reason(&self) -> Option<Reason> {
+        match &self.0.kind {
+            Kind::Problem(_, details) => details.reason,
+            _ => None,
+        }
+    }
+
     /// Returns the HTTP status of the last response, or `None` if there was none.
     pub fn status(&self) -> Option<StatusCode> {
         match &self.0.kind {
@@ -328,11 +344,11 @@ impl Error {
         self.problem()?.current_version?
     }
 
-    /// Returns the checks that caused a transaction's [conflict](Self::is_conflict): versions, conditions and
-    /// ranges. The server may stop before it has evaluated all checks.
+    /// Returns the checks that caused a transaction's [conflict](Self::is_conflict): versions, conditions,
+    /// ranges and sessions. The server may stop before it has evaluated all checks.
     pub fn check_failures(&self) -> &[CheckFailure] {
         match &self.0.kind {
-            Kind::Problem(_, failures) => failures,
+            Kind::Problem(_, details) => &details.failures,
             _ => &[],
         }
     }

@@ -54,8 +54,11 @@
 //! [conditions](Transaction#conditions) that need no read.
 //!
 //! Keys can [expire](Put::ttl), [count](Client::add), be [watched](Client::watch) and serve as [locks](Lock).
+//! A [`Snapshot`] serves many reads at one moment. A [`Session`] deletes its keys when their owner is gone, and an
+//! [`Election`] chooses one leader among sessions.
 //!
-//! The client has no cache, no session and no queue. Every call is one request and its response,
+//! The client has no cache and no queue, and renews nothing in the background.
+//! Every call is one request and its response,
 //! and dropping its future leaves nothing behind. Any node of a cluster serves any key;
 //! [`ClientBuilder::prefer_leaders`] saves a hop between nodes.
 //!
@@ -93,10 +96,13 @@
 mod builder;
 mod client;
 mod effect;
+mod election;
 mod endpoint;
 mod entry;
 mod error;
+mod key_waiter;
 mod leader_cache;
+mod lease;
 mod list;
 mod lock;
 mod monitoring;
@@ -106,6 +112,8 @@ mod request;
 mod response;
 mod retry;
 mod sender;
+mod session;
+mod snapshot;
 mod testing;
 mod transaction;
 mod transaction_ids;
@@ -117,12 +125,15 @@ mod write;
 
 pub use builder::ClientBuilder;
 pub use client::Client;
+pub use election::{Election, Leader, Leadership};
 pub use endpoint::{Endpoint, InvalidEndpoint};
 pub use entry::{Entry, Stat};
 pub use error::Error;
 pub use list::List;
 pub use lock::Lock;
 pub use retry::RetryPolicy;
+pub use session::Session;
+pub use snapshot::Snapshot;
 /// The conditions and ranges that [`Client::commit_with`] takes.
 pub use trandb_common::predicate;
 /// The types returned by [`Client::cluster`].
@@ -132,9 +143,9 @@ pub use trandb_common::wire::diagnostics;
 /// The types returned by [`Client::slow_requests`].
 pub use trandb_common::wire::slow;
 pub use trandb_common::{
-    InvalidKey, InvalidTransaction, InvalidVersion, Key, KeyRange, Mutation, Outcome, Problem,
-    RangeVersion, TransactionBody, TransactionId, TransactionOps, Ttl, Update, Value,
-    ValueTooLarge, Version,
+    InvalidId, InvalidKey, InvalidTransaction, InvalidVersion, Key, KeyRange, Mutation, Outcome,
+    Problem, RangeVersion, Reason, SessionId, SnapshotId, TransactionBody, TransactionId,
+    TransactionOps, Ttl, Update, Value, ValueTooLarge, Version,
     transaction::{Check, Operations, Write},
     wire::{
         Limits, ListPage, ListedKey,
@@ -148,7 +159,7 @@ pub use transaction::{Committed, RunTransaction, Transaction};
 pub use transaction_status::TransactionStatus;
 pub use transport::{BodyStream, HttpTransport, TowerTransport, Transport, TransportError};
 pub use update::{KeyUpdate, SetTtl};
-pub use watch::{Watch, WatchEvent, WatchStream};
+pub use watch::{Watch, WatchEvent, WatchEventKind, WatchStream};
 pub use write::{Delete, Put};
 
 /// Compiles the README's example.

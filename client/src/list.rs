@@ -6,6 +6,7 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use http::{Method, Response};
 use trandb_common::{
+    SnapshotId,
     limits::{KEY_BYTES_MAX, LIST_LIMIT_MAX, RANGE_KEYS_MAX},
     path,
 };
@@ -25,7 +26,8 @@ const VALUES: &str = "/values";
 ///
 /// Listings are not transactional. A key written or deleted while pages are fetched may or may not
 /// appear. A key that exists the whole time appears exactly once. A decision that depends on all keys
-/// of a range needs [`Transaction::get_range`](crate::Transaction::get_range).
+/// of a range needs [`Transaction::get_range`](crate::Transaction::get_range). All pages of a
+/// [snapshot's listing](crate::Snapshot::list) show one moment.
 #[derive(Debug, Clone)]
 #[must_use = "nothing is sent until it is awaited or streamed"]
 pub struct List {
@@ -37,6 +39,7 @@ pub struct List {
     end: Option<Result<Key, InvalidKey>>,
     reverse: bool,
     consistent: bool,
+    snapshot: Option<SnapshotId>,
 }
 
 impl Client {
@@ -75,7 +78,13 @@ impl List {
             end: None,
             reverse: false,
             consistent: false,
+            snapshot: None,
         }
+    }
+
+    pub(crate) fn in_snapshot(mut self, snapshot: SnapshotId) -> Self {
+        self.snapshot = Some(snapshot);
+        self
     }
 
     /// Starts after this key, which need not have a value. Usually the [`ListPage::next`] of the
@@ -103,8 +112,8 @@ impl List {
         self
     }
 
-    /// Tries to read a [`page`](Self::page) or a [`count`](Self::count) at one moment. The result says whether that
-    /// succeeded: it does not while the selected keys keep changing.
+    /// Reads a [`page`](Self::page) or a [`count`](Self::count) at one moment. The result says whether that
+    /// succeeded: in a cluster without snapshots it does not while the selected keys keep changing.
     pub fn consistent(mut self) -> Self {
         self.consistent = true;
         self
@@ -186,7 +195,8 @@ impl List {
         self.client.send(None, Effect::Read, request, page).await
     }
 
-    /// Like [`stream`](Self::stream), with the value of each key. Two [pages](Self::values) are two moments.
+    /// Like [`stream`](Self::stream), with the value of each key. Outside a snapshot, two [pages](Self::values) are
+    /// two moments.
     ///
     /// ```no_run
     /// use futures_util::TryStreamExt;
@@ -224,6 +234,10 @@ impl List {
     /// Deletes the first page of the selected keys in one transaction: 1,000 keys, unless a limit is set. An empty
     /// prefix selects all keys.
     pub async fn delete_page(&self) -> Result<DeletedKeys, Error> {
+        if self.snapshot.is_some() {
+            let what = "a snapshot is read-only: delete by a listing of the client";
+            return Err(Error::configuration(what, None));
+        }
         let request = http::Request::delete(self.target(path::KEYS, true)?);
         let request = build_request(request, Bytes::new(), Effect::Write)?;
         self.client
@@ -282,6 +296,7 @@ impl List {
         ] {
             query.extend(is_set.then(|| format!("{name}=true")));
         }
+        query.extend(self.snapshot.map(|id| format!("snapshot={id}")));
         let question_mark = if query.is_empty() { "" } else { "?" };
         Ok(format!("{path}{question_mark}{}", query.join("&")))
     }

@@ -1,21 +1,19 @@
-//! A distributed lock: a key with a time to live.
+//! A distributed lock: a key with a time to live, or a key of a session.
 
-use std::{pin::pin, time::Duration};
+use std::{
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
+};
 
-use futures_util::future::{Either, select};
-use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
-use crate::{Client, Error, InvalidKey, Key, RetryPolicy, Ttl, Version, transaction::parse_key};
-
-/// Delay between two attempts to renew a lock. It is also the longest delay between two attempts to acquire one,
-/// before jitter.
-const RETRY_DELAY: Duration = Duration::from_millis(100);
-
-/// The holder gives up this fraction of the time to live early, since the server's clock may run faster.
-const CLOCK_MARGIN_DIVISOR: u32 = 50;
+use crate::{
+    ChangeOp, Client, Entry, Error, InvalidKey, Key, Session, Ttl, Value, key_waiter::KeyWaiter,
+    lease::Lease, request::parse_key,
+};
 
 /// A lock on a key. It ends by [`release`](Self::release), or when its time passes without a renewal. Dropping
-/// it sends nothing.
+/// it sends nothing. A [lock under a session](Session::lock) has the time of that session.
 ///
 /// # When the lock expires before the work ends
 ///
@@ -46,10 +44,19 @@ const CLOCK_MARGIN_DIVISOR: u32 = 50;
 pub struct Lock {
     client: Client,
     pub(crate) key: Key,
-    pub(crate) version: Version,
-    ttl: Duration,
-    /// The start of the last successful request. The server counts the time to live from a later moment.
-    renewed_at: Instant,
+    pub(crate) entry: Entry,
+    lease: Lease,
+    /// The session that the key belongs to. It shares the lease.
+    session: Option<Session>,
+    /// Whether a renewal has found the key gone or replaced. The lease of a session outlasts that.
+    is_lost: AtomicBool,
+}
+
+/// The lifetime of a lock's key.
+#[derive(Clone, Copy)]
+pub(crate) enum Lifetime<'a> {
+    Ttl(Duration),
+    Session(&'a Session),
 }
 
 impl Client {
@@ -59,65 +66,176 @@ impl Client {
         key: impl TryInto<Key, Error: Into<InvalidKey>>,
         ttl: Duration,
     ) -> Result<Option<Lock>, Error> {
-        let (key, ttl) = (parse_key(key)?, Ttl::rounded_up(ttl).into());
-        // Unlike a failed write, a read leaves no outcome at the server.
-        if self.stat(&key).await?.is_some() {
-            return Ok(None);
-        }
-        let renewed_at = Instant::now();
-        match self.put(&key, "").if_absent().ttl(ttl).idempotent().await {
-            Ok(version) => Ok(Some(Lock {
-                client: self.clone(),
-                key,
-                version,
-                ttl,
-                renewed_at,
-            })),
-            Err(error) if error.is_conflict() => Ok(None),
-            Err(error) => Err(error),
-        }
+        Lock::try_acquire(
+            self,
+            &parse_key(key)?,
+            &Value::default(),
+            Lifetime::Ttl(ttl),
+        )
+        .await
     }
 
-    /// Like [`try_lock`](Self::try_lock), but waits for as long as others hold the lock. Waiters poll, and succeed in
-    /// no particular order. If the future is dropped, the key may stay locked until it expires.
+    /// Like [`try_lock`](Self::try_lock), but waits for as long as others hold the lock. Waiters succeed in no
+    /// particular order. If the future is dropped, the key may stay locked until it expires.
+    ///
+    /// A waiter [watches](Self::watch_key) the key, which takes a connection, and also reads it every five seconds.
+    /// It polls if the server, the token or the transport allows no watch.
     pub async fn lock(
         &self,
         key: impl TryInto<Key, Error: Into<InvalidKey>>,
         ttl: Duration,
     ) -> Result<Lock, Error> {
-        let key = parse_key(key)?;
-        let policy = RetryPolicy::default()
-            .max_retries(u32::MAX)
-            .min_delay(RETRY_DELAY / 16)
-            .max_delay(RETRY_DELAY);
-        let mut delays = policy.delays(self.sender.jitter_seeds.next());
-        loop {
-            if let Some(lock) = self.try_lock(&key, ttl).await? {
-                return Ok(lock);
-            }
-            sleep(delays.next(None).unwrap_or(RETRY_DELAY)).await;
-        }
+        Lock::acquire(
+            self,
+            &parse_key(key)?,
+            &Value::default(),
+            Lifetime::Ttl(ttl),
+        )
+        .await
+    }
+}
+
+impl Session {
+    /// Like [`Client::try_lock`]. The lock lasts until its release or the end of the session, so one renewal keeps
+    /// any number of locks. It fails with the [reason](Error::reason) `session_ended` if the session has ended.
+    ///
+    /// After an [unknown outcome](Error::outcome) or a dropped future the key may stay locked for as long as the
+    /// session lives. Close the session then.
+    pub async fn try_lock(
+        &self,
+        key: impl TryInto<Key, Error: Into<InvalidKey>>,
+    ) -> Result<Option<Lock>, Error> {
+        Lock::try_acquire(
+            &self.client,
+            &parse_key(key)?,
+            &Value::default(),
+            Lifetime::Session(self),
+        )
+        .await
+    }
+
+    /// Like [`try_lock`](Self::try_lock), but waits like [`Client::lock`], and renews the session meanwhile. A lock is
+    /// not reentrant: the call also waits for a lock of this session.
+    pub async fn lock(
+        &self,
+        key: impl TryInto<Key, Error: Into<InvalidKey>>,
+    ) -> Result<Lock, Error> {
+        Lock::acquire(
+            &self.client,
+            &parse_key(key)?,
+            &Value::default(),
+            Lifetime::Session(self),
+        )
+        .await
     }
 }
 
 impl Lock {
-    /// A number that is greater than that of every earlier holder of this lock. Across a loss of all data this
-    /// relies on the server's wall clock.
-    pub fn fencing_token(&self) -> u128 {
-        u128::from(self.version.epoch) << u64::BITS | u128::from(self.version.counter)
+    /// Creates `key` with `value`, unless it has a value.
+    pub(crate) async fn try_acquire(
+        client: &Client,
+        key: &Key,
+        value: &Value,
+        lifetime: Lifetime<'_>,
+    ) -> Result<Option<Self>, Error> {
+        if let Lifetime::Session(session) = lifetime
+            && session.lease.due() <= Instant::now()
+        {
+            session.send_renewal().await?;
+        }
+        // Unlike a failed write, a read leaves no outcome at the server.
+        if client.stat(key).await?.is_some() {
+            return Ok(None);
+        }
+        let put = client.put(key, value.clone()).if_absent().idempotent();
+        let (put, lease, session) = match lifetime {
+            Lifetime::Ttl(ttl) => (put.ttl(ttl), Lease::new(Ttl::rounded_up(ttl).into()), None),
+            Lifetime::Session(session) => (
+                put.session(session.id()),
+                session.lease.clone(),
+                Some(session.share()),
+            ),
+        };
+        let sent_at = Instant::now();
+        let version = match put.await {
+            Ok(version) => version,
+            // A conflict with a reason concerns the session.
+            Err(error) if error.is_conflict() && error.reason().is_none() => return Ok(None),
+            Err(error) => return Err(error),
+        };
+        // A write does not renew its session.
+        if session.is_none() {
+            lease.extend(sent_at);
+        }
+        Ok(Some(Self {
+            client: client.clone(),
+            key: key.clone(),
+            entry: Entry {
+                value: value.clone().into_bytes(),
+                version,
+            },
+            lease,
+            session,
+            is_lost: AtomicBool::new(false),
+        }))
     }
 
-    /// Begins the time to live again. Returns `false` if the lock had expired.
+    /// Repeats [`try_acquire`](Self::try_acquire) whenever the key may have lost its value.
+    pub(crate) async fn acquire(
+        client: &Client,
+        key: &Key,
+        value: &Value,
+        lifetime: Lifetime<'_>,
+    ) -> Result<Self, Error> {
+        let mut waiter = KeyWaiter::new(client, key, |change| change.op != ChangeOp::Put);
+        loop {
+            if let Some(lock) = Self::try_acquire(client, key, value, lifetime).await? {
+                return Ok(lock);
+            }
+            match lifetime {
+                Lifetime::Ttl(_) => waiter.wait().await,
+                // The next attempt renews the session.
+                Lifetime::Session(session) => {
+                    drop(timeout_at(session.lease.due(), waiter.wait()).await);
+                }
+            }
+        }
+    }
+
+    /// A number that is greater than that of every earlier holder of this lock. Across a loss of all data this
+    /// relies on the server's wall clock. Other clients get the same number in the header `Trandb-Fencing-Token`.
+    pub fn fencing_token(&self) -> u128 {
+        self.entry.version.fencing_token()
+    }
+
+    /// Begins the time to live again, which under a session is that of the session. Returns `false` if the lock had
+    /// expired.
     pub async fn renew(&mut self) -> Result<bool, Error> {
+        self.send_renewal().await
+    }
+
+    async fn send_renewal(&self) -> Result<bool, Error> {
+        let version = self.entry.version;
+        if let Some(session) = &self.session {
+            // Another client may have deleted the key while the session lives.
+            let is_held = session.renew().await?
+                && self
+                    .client
+                    .stat(&self.key)
+                    .await?
+                    .is_some_and(|stat| stat.version == version);
+            self.is_lost.store(!is_held, Ordering::Relaxed);
+            return Ok(is_held);
+        }
         let sent_at = Instant::now();
         match self
             .client
-            .set_ttl(&self.key, self.ttl)
-            .if_version(self.version)
+            .set_ttl(&self.key, self.lease.ttl())
+            .if_version(version)
             .await
         {
             Ok(true) => {
-                self.renewed_at = sent_at;
+                self.lease.extend(sent_at);
                 Ok(true)
             }
             Err(error) if error.is_conflict() => Ok(false),
@@ -127,26 +245,11 @@ impl Lock {
 
     /// Runs `work` and renews the lock meanwhile. Drops `work` and returns `None` as soon as the lock may have expired.
     pub async fn hold<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
-        match select(pin!(self.renew_until_lost()), pin!(work)).await {
-            Either::Left(_) => None,
-            Either::Right((result, _)) => Some(result),
+        if *self.is_lost.get_mut() {
+            return None;
         }
-    }
-
-    async fn renew_until_lost(&mut self) {
-        let mut due = self.renewed_at + self.ttl / 3;
-        loop {
-            let end = self.renewed_at + self.ttl - self.ttl / CLOCK_MARGIN_DIVISOR;
-            if Instant::now() >= end {
-                return;
-            }
-            sleep_until(due.min(end)).await;
-            due = match timeout_at(end, self.renew()).await {
-                Ok(Ok(true)) => self.renewed_at + self.ttl / 3,
-                Ok(Err(_)) => Instant::now() + RETRY_DELAY,
-                Ok(Ok(false)) | Err(_) => return,
-            };
-        }
+        let lock = &*self;
+        lock.lease.hold(|| lock.send_renewal(), work).await
     }
 
     /// Frees the lock. Returns `false` if it had expired. A later holder keeps its lock.
@@ -154,7 +257,7 @@ impl Lock {
         match self
             .client
             .delete(&self.key)
-            .if_version(self.version)
+            .if_version(self.entry.version)
             .idempotent()
             .await
         {

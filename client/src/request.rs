@@ -1,10 +1,11 @@
-//! Builds HTTP requests, without I/O.
+//! Checks arguments and builds HTTP requests, without I/O.
 
 use bytes::Bytes;
 use http::{HeaderName, Method, Request, header::CONTENT_TYPE, request};
+use serde::Serialize;
 use trandb_common::wire::transaction::JSON_CONTENT_TYPE;
 
-use crate::{Error, effect::Effect, error::Kind};
+use crate::{Error, InvalidKey, Key, Value, ValueTooLarge, effect::Effect, error::Kind};
 
 /// The header with a key's time to live, in requests and responses.
 pub(crate) const TTL: HeaderName = HeaderName::from_static("ttl");
@@ -15,12 +16,21 @@ pub(crate) fn read_request(method: Method, path_and_query: &str) -> Result<Reque
     build_request(request, Bytes::new(), Effect::Read)
 }
 
-/// Builds a request that changes the cluster. The body is empty, but its content type is JSON:
+/// Builds a request that changes the cluster or renews a session. The body is empty, but its content type is JSON:
 /// servers reject requests that a web page could send without a preflight.
 pub(crate) fn admin_request(path_and_query: &str, effect: Effect) -> Result<Request<Bytes>, Error> {
     let request = Request::builder().method(Method::POST).uri(path_and_query);
     let request = request.header(CONTENT_TYPE, JSON_CONTENT_TYPE);
     build_request(request, Bytes::new(), effect)
+}
+
+/// Builds the request that opens a snapshot or a session. It changes no key, so it is retried like a read.
+pub(crate) fn open_request(path: &str, options: &impl Serialize) -> Result<Request<Bytes>, Error> {
+    let body = serde_json::to_vec(options).map_err(|error| {
+        Error::configuration("the request cannot be encoded as JSON", Some(error.into()))
+    })?;
+    let request = Request::post(path).header(CONTENT_TYPE, JSON_CONTENT_TYPE);
+    build_request(request, body.into(), Effect::Read)
 }
 
 /// Finishes a request. Keys and versions are valid at this point, so this does not fail in
@@ -37,4 +47,17 @@ pub(crate) fn build_request(
         };
         Error::not_sent(kind, effect)
     })
+}
+
+pub(crate) fn parse_value(
+    value: impl TryInto<Value, Error: Into<ValueTooLarge>>,
+) -> Result<Value, Error> {
+    value.try_into().map_err(|error| {
+        Error::not_sent(Kind::ValueTooLarge(error.into()), Effect::IdempotentWrite)
+    })
+}
+
+pub(crate) fn parse_key(key: impl TryInto<Key, Error: Into<InvalidKey>>) -> Result<Key, Error> {
+    key.try_into()
+        .map_err(|error| Error::not_sent(Kind::InvalidKey(error.into()), Effect::Read))
 }

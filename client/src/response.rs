@@ -9,7 +9,7 @@ use http::{
 };
 use serde::{Deserialize, de::DeserializeOwned};
 use trandb_common::{
-    ErrorCode, PROBLEM_CONTENT_TYPE, Problem, Version,
+    ErrorCode, PROBLEM_CONTENT_TYPE, Problem, Reason, Version,
     limits::VALUE_BYTES_MAX,
     wire::{
         cluster::{ClusterOverview, RecoveredGroup},
@@ -17,7 +17,10 @@ use trandb_common::{
     },
 };
 
-use crate::{Entry, Key, Limits, Stat, TransactionStatus, error::Kind};
+use crate::{
+    Entry, Key, Limits, Stat, TransactionStatus,
+    error::{Kind, ProblemDetails},
+};
 
 /// A failed attempt.
 #[derive(Debug)]
@@ -80,7 +83,7 @@ pub(crate) fn parse_put(response: &Response<Bytes>) -> Result<Version, AttemptEr
     }
 }
 
-/// `DELETE /keys/{key}`.
+/// `DELETE` of a key, a snapshot or a session.
 pub(crate) fn parse_delete(response: &Response<Bytes>) -> Result<(), AttemptError> {
     if response.status() == StatusCode::NO_CONTENT {
         Ok(())
@@ -238,19 +241,20 @@ pub(crate) fn to_attempt_error(response: &Response<Bytes>) -> AttemptError {
         .and_then(|(problem, _)| problem.retry_after_ms.map(Duration::from_millis))
         .or_else(|| parse_retry_after(response.headers()));
     AttemptError {
-        kind: problem.map_or(Kind::NotTrandb(status), |(problem, failures)| {
-            Kind::Problem(Box::new(problem), failures)
+        kind: problem.map_or(Kind::NotTrandb(status), |(problem, details)| {
+            Kind::Problem(Box::new(problem), Box::new(details))
         }),
         retry_after,
     }
 }
 
-/// Returns the server's error and its failed checks, or `None` if the response is truncated or not from TranDB.
-fn parse_problem(response: &Response<Bytes>) -> Option<(Problem, Box<[CheckFailure]>)> {
+/// Returns the server's error and its details, or `None` if the response is truncated or not from TranDB.
+fn parse_problem(response: &Response<Bytes>) -> Option<(Problem, ProblemDetails)> {
     /// A [`Problem`] cannot hold the failed check of a range.
     #[derive(Deserialize)]
     struct Body {
-        failed: Option<Box<[CheckFailure]>>,
+        failed: Option<Vec<CheckFailure>>,
+        reason: Option<String>,
         #[serde(flatten)]
         problem: Problem,
     }
@@ -260,18 +264,23 @@ fn parse_problem(response: &Response<Bytes>) -> Option<(Problem, Box<[CheckFailu
     }
     let Body {
         failed,
+        reason,
         mut problem,
     } = serde_json::from_slice(response.body()).ok()?;
     problem.failed = failed
         .as_ref()
         .map(|all| all.iter().filter_map(failure_of_key).collect());
-    (problem.status == response.status().as_u16()).then(|| (problem, failed.unwrap_or_default()))
+    let details = ProblemDetails {
+        failures: failed.unwrap_or_default(),
+        reason: reason.as_deref().and_then(Reason::from_name),
+    };
+    (problem.status == response.status().as_u16()).then_some((problem, details))
 }
 
 fn failure_of_key(failure: &CheckFailure) -> Option<FailedCheck> {
     let version = |text: Option<&str>| text.map(str::parse).transpose().ok();
     Some(FailedCheck {
-        key: failure.key.clone()?,
+        key: failure.key.clone().filter(|_| failure.session.is_none())?,
         expected: version(failure.expected.as_deref())?,
         actual: version(failure.actual.as_deref())?,
     })

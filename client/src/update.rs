@@ -8,7 +8,7 @@ use http::{Method, Response, StatusCode};
 use trandb_common::{mutation::parse_integer, path};
 
 use crate::{
-    Client, Error, InvalidKey, Key, TransactionId, Ttl, Value, ValueTooLarge, Version,
+    Client, Error, InvalidKey, Key, SessionId, TransactionId, Ttl, Value, ValueTooLarge, Version,
     effect::Effect,
     error::Kind,
     response::{self, AttemptError},
@@ -27,6 +27,7 @@ pub struct KeyUpdate<T> {
     operand: Result<Value, ValueTooLarge>,
     parse: Parser<T>,
     ttl: Option<Ttl>,
+    session: Option<SessionId>,
     is_idempotent: bool,
     /// The id that the caller has chosen.
     id: Option<TransactionId>,
@@ -97,6 +98,7 @@ impl Client {
             operand: operand.try_into().map_err(Into::into),
             parse,
             ttl: None,
+            session: None,
             is_idempotent: false,
             id: None,
         }
@@ -129,6 +131,12 @@ impl<T> KeyUpdate<T> {
     /// Lets the key expire after `time`, rounded up to whole seconds, unless it has an expiry already.
     pub fn ttl(mut self, time: Duration) -> Self {
         self.ttl = Some(Ttl::rounded_up(time));
+        self
+    }
+
+    /// Lets the end of a session delete the key, like [`Put::session`](crate::Put::session).
+    pub fn session(mut self, session: SessionId) -> Self {
+        self.session = Some(session);
         self
     }
 
@@ -175,7 +183,7 @@ impl<T: Send + 'static> IntoFuture for KeyUpdate<T> {
                 &self.client,
                 &key,
                 self.is_idempotent.then(id),
-                request,
+                write::under_session(request, self.session),
                 operand.into_bytes(),
                 self.parse,
             )

@@ -8,10 +8,10 @@ use http::{
     header::{CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH},
     request,
 };
-use trandb_common::path;
+use trandb_common::{path, wire::sessions::SESSION_HEADER};
 
 use crate::{
-    Client, Error, InvalidKey, Key, TransactionId, Ttl, Value, ValueTooLarge, Version,
+    Client, Error, InvalidKey, Key, SessionId, TransactionId, Ttl, Value, ValueTooLarge, Version,
     effect::Effect,
     error::Kind,
     request::{TTL, build_request},
@@ -28,6 +28,7 @@ pub struct Put {
     key: Result<Key, InvalidKey>,
     value: Result<Value, ValueTooLarge>,
     ttl: Option<Ttl>,
+    session: Option<SessionId>,
     condition: Option<Condition>,
     is_idempotent: bool,
 }
@@ -97,6 +98,7 @@ impl Put {
             key,
             value,
             ttl: None,
+            session: None,
             condition: None,
             is_idempotent: false,
         }
@@ -137,6 +139,14 @@ impl Put {
         self
     }
 
+    /// Lets the end of a [`Session`](crate::Session) delete the key. A later write without the session takes the key
+    /// out of it. The error [is a conflict](Error::is_conflict) with the [reason](Error::reason) `session_ended` or
+    /// `session_full` if the session cannot take the key. It excludes [`ttl`](Self::ttl).
+    pub fn session(mut self, session: SessionId) -> Self {
+        self.session = Some(session);
+        self
+    }
+
     /// Makes the write safe to retry: it carries an id, and the server runs it once. The client
     /// retries it after failures that leave its outcome unknown, and aborts it if no response
     /// arrives at all. The server keeps its outcome in memory for ten minutes.
@@ -157,7 +167,7 @@ impl Put {
             &self.client,
             &key,
             self.is_idempotent.then(|| self.client.new_id()),
-            request,
+            under_session(request, self.session),
             value.into_bytes(),
             response::parse_put,
         )
@@ -221,6 +231,16 @@ pub(crate) fn request(
         None => request,
         Some(Condition::Version(version)) => request.header(IF_MATCH, format!("\"{version}\"")),
         Some(Condition::Absent) => request.header(IF_NONE_MATCH, "*"),
+    }
+}
+
+pub(crate) fn under_session(
+    request: request::Builder,
+    session: Option<SessionId>,
+) -> request::Builder {
+    match session {
+        Some(session) => request.header(SESSION_HEADER, session.to_string()),
+        None => request,
     }
 }
 

@@ -20,10 +20,9 @@ use crate::{
     Client, Entry, Error, InvalidKey, Key, RangePage, TransactionStatus,
     effect::Effect,
     error::Kind,
-    request::{build_request, read_request},
+    request::{build_request, parse_key, read_request},
     response::{self, AttemptError},
     sender::FollowsOpenAttempt,
-    transaction::parse_key,
 };
 
 /// The time to resolve an unknown outcome, after the timeout of the call.
@@ -153,7 +152,9 @@ impl Client {
     /// [`failed_checks`](Error::failed_checks) lists them. The outcome is unknown only if no server
     /// could be reached, not even to abort the transaction.
     pub async fn commit(&self, body: TransactionBody) -> Result<Committed, Error> {
-        self.commit_as(self.new_id(), body).await
+        let operations = TransactionOps::from(&**body.operations());
+        self.commit_under_new_id(&operations, &Predicates::default())
+            .await
     }
 
     /// Returns a new unique id for [`commit_as`](Self::commit_as).
@@ -162,8 +163,11 @@ impl Client {
     }
 
     /// Like [`commit`](Self::commit), under an id chosen by the caller. The same body can be sent
-    /// again, even from another process, and runs once. Each response has the same reads, unless the
+    /// again for ten minutes, even from another process, and runs once. Each response has the same reads, unless the
     /// [results were omitted](Committed::results_omitted).
+    ///
+    /// The server keeps the outcome for that whole time. It frees the outcomes of [`commit`](Self::commit) and of a
+    /// [`Transaction`](crate::Transaction) early, so prefer those unless the id is needed.
     ///
     /// # Errors
     ///
@@ -195,6 +199,31 @@ impl Client {
         operations: &TransactionOps,
         predicates: &Predicates,
     ) -> Result<Committed, Error> {
+        // Never acknowledged: the server would forget the outcome, and run the caller's next copy again.
+        self.send_commit(id, operations, predicates).await
+    }
+
+    /// Like [`commit_with`](Self::commit_with), under a new id that is used only by this call. A later commit of this
+    /// client lets the server forget the outcome.
+    pub async fn commit_under_new_id(
+        &self,
+        operations: &TransactionOps,
+        predicates: &Predicates,
+    ) -> Result<Committed, Error> {
+        let id = self.new_id();
+        let committed = self.send_commit(id, operations, predicates).await?;
+        self.sender
+            .pending_acks
+            .add(id, predicates.home(operations));
+        Ok(committed)
+    }
+
+    async fn send_commit(
+        &self,
+        id: TransactionId,
+        operations: &TransactionOps,
+        predicates: &Predicates,
+    ) -> Result<Committed, Error> {
         let effect = Effect::IdempotentWrite;
         let mut request = self.transaction_request(Some(id), operations, predicates, effect)?;
         request.acknowledged = self.sender.pending_acks.take().into_iter().collect();
@@ -207,7 +236,7 @@ impl Client {
             read_committed(response, Some(reads))
         };
         let home = predicates.home(operations);
-        let committed = match self.send(Some(&home), effect, request.clone(), read).await {
+        match self.send(Some(&home), effect, request.clone(), read).await {
             Err(error) => {
                 if error.outcome() == Outcome::Unknown {
                     self.sender.pending_acks.withhold(id);
@@ -217,9 +246,7 @@ impl Client {
                 self.resolve_outcome(id, error, request, again).await
             }
             sent => sent,
-        }?;
-        self.sender.pending_acks.add(id, home);
-        Ok(committed)
+        }
     }
 
     /// Runs a transaction that only checks and reads, and so needs no id.

@@ -6,7 +6,7 @@ use trandb_common::{
 };
 
 use super::{Transaction, parse_key, parse_value};
-use crate::{CheckFailure, Error, InvalidKey, Key, KeyRange, Value, ValueTooLarge};
+use crate::{CheckFailure, Error, InvalidKey, Key, KeyRange, SessionId, Value, ValueTooLarge};
 
 /// A check that the server evaluates at the commit.
 #[derive(Debug)]
@@ -93,6 +93,15 @@ impl Transaction {
         self.add_condition(Condition::Range(range, RangeTest::CountAtMost(most)))
     }
 
+    /// Commits only while `session` is alive. Any client may require a session. The error has the
+    /// [reason](Error::reason) `session_ended`, unless another check fails as well.
+    pub fn require_session(&self, session: SessionId) -> Result<(), Error> {
+        self.add_condition(Condition::Key(
+            session.key(),
+            ValueTest::SessionAlive(session),
+        ))
+    }
+
     fn add_condition(&self, condition: Condition) -> Result<(), Error> {
         self.state()?.conditions.push(condition);
         Ok(())
@@ -106,7 +115,9 @@ impl Transaction {
         operations: &TransactionOps,
         predicates: &Predicates,
     ) -> bool {
-        let is_condition = |failure| index_of(failure).is_some_and(|index| index >= reads);
+        let is_condition = |failure: &CheckFailure| {
+            failure.session.is_some() || index_of(failure).is_some_and(|index| index >= reads)
+        };
         let failures = error.check_failures();
         if failures.is_empty() || !failures.iter().all(is_condition) {
             return false;

@@ -33,8 +33,8 @@ use trandb_common::{
 pub use self::{commit::Committed, run::RunTransaction};
 use self::{conditions::Condition, ranges::ReadPage};
 use crate::{
-    Client, Entry, Error, InvalidKey, Key, KeyRange, Value, ValueTooLarge, effect::Effect,
-    error::Kind,
+    Client, Entry, Error, InvalidKey, Key, KeyRange, SessionId, Value, ValueTooLarge,
+    request::{parse_key, parse_value},
 };
 
 /// One attempt of a transaction: its reads and buffered writes.
@@ -54,6 +54,8 @@ struct State {
     reads: BTreeMap<Key, Option<Entry>>,
     /// Buffered writes.
     writes: BTreeMap<Key, Mutation>,
+    /// The sessions of the buffered writes that have one.
+    sessions: BTreeMap<Key, SessionId>,
     /// Pages of ranges from the server, the earliest first.
     pages: Vec<ReadPage>,
     /// Buffered deletions of ranges. They precede all of `writes`.
@@ -161,10 +163,11 @@ impl Transaction {
             return Ok(Committed::empty());
         }
         let (operations, predicates) = state.into_request();
-        let committed = self
+        match self
             .client
-            .commit_with(self.client.new_id(), &operations, &predicates);
-        match committed.await {
+            .commit_under_new_id(&operations, &predicates)
+            .await
+        {
             Err(error)
                 if self
                     .is_unmet_condition(&error, reads, &operations, &predicates)
@@ -267,6 +270,11 @@ impl State {
                     .push(RangeCheck::new(at, range, test)),
             }
         }
+        for (at, key) in (self.deleted.len()..).zip(self.writes.keys()) {
+            if let Some(session) = self.sessions.get(key) {
+                predicates.join_session(at, key.clone(), *session);
+            }
+        }
         let deleted = self.deleted.into_iter().enumerate();
         predicates.range_deletes = deleted
             .map(|(at, range)| RangeDelete::new(at, range))
@@ -288,15 +296,4 @@ impl fmt::Debug for Transaction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Transaction").finish_non_exhaustive()
     }
-}
-
-fn parse_value(value: impl TryInto<Value, Error: Into<ValueTooLarge>>) -> Result<Value, Error> {
-    value.try_into().map_err(|error| {
-        Error::not_sent(Kind::ValueTooLarge(error.into()), Effect::IdempotentWrite)
-    })
-}
-
-pub(crate) fn parse_key(key: impl TryInto<Key, Error: Into<InvalidKey>>) -> Result<Key, Error> {
-    key.try_into()
-        .map_err(|error| Error::not_sent(Kind::InvalidKey(error.into()), Effect::Read))
 }

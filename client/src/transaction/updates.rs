@@ -1,11 +1,12 @@
-//! A transaction's updates, expiries and locks.
+//! A transaction's updates, expiries, sessions and locks.
 
 use std::time::Duration;
 
-use bytes::Bytes;
-
 use super::{Transaction, parse_key, parse_value};
-use crate::{Entry, Error, InvalidKey, Key, Lock, Mutation, Ttl, Update, Value, ValueTooLarge};
+use crate::{
+    Error, InvalidKey, Key, Leadership, Lock, Mutation, SessionId, Ttl, Update, Value,
+    ValueTooLarge,
+};
 
 /// A transaction sends one write per key. A put or a delete replaces an earlier write of its key, and additions
 /// add up. Any other second write is an error.
@@ -22,6 +23,18 @@ impl Transaction {
             parse_value(value)?,
             Some(Ttl::rounded_up(time)),
         ))
+    }
+
+    /// Like [`put`](Self::put). The end of `session` deletes the key, as with [`Put::session`](crate::Put::session).
+    /// It implies [`require_session`](Self::require_session).
+    pub fn put_in_session(
+        &self,
+        key: impl TryInto<Key, Error: Into<InvalidKey>>,
+        value: impl TryInto<Value, Error: Into<ValueTooLarge>>,
+        session: SessionId,
+    ) -> Result<(), Error> {
+        let put = Mutation::put(parse_key(key)?, parse_value(value)?, None);
+        self.buffer_under(put, Some(session))
     }
 
     /// Lets `key` expire `time` after the commit. The commit fails with `key_not_found` if it has no value.
@@ -76,14 +89,15 @@ impl Transaction {
     pub fn require(&self, lock: &Lock) -> Result<(), Error> {
         let mut state = self.state()?;
         state.requires_lock = true;
-        state.reads.insert(
-            lock.key.clone(),
-            Some(Entry {
-                value: Bytes::new(),
-                version: lock.version,
-            }),
-        );
+        state
+            .reads
+            .insert(lock.key.clone(), Some(lock.entry.clone()));
         Ok(())
+    }
+
+    /// Commits only while `leadership` lasts. Otherwise the error [is a conflict](Error::is_conflict).
+    pub fn require_leadership(&self, leadership: &Leadership) -> Result<(), Error> {
+        self.require(&leadership.lock)
     }
 
     fn update(&self, key: Key, update: Update) -> Result<(), Error> {
@@ -94,7 +108,11 @@ impl Transaction {
         })
     }
 
-    pub(super) fn buffer(&self, mut write: Mutation) -> Result<(), Error> {
+    pub(super) fn buffer(&self, write: Mutation) -> Result<(), Error> {
+        self.buffer_under(write, None)
+    }
+
+    fn buffer_under(&self, mut write: Mutation, session: Option<SessionId>) -> Result<(), Error> {
         let mut state = self.state()?;
         if state.is_deleted(write.key()) {
             match &write {
@@ -134,6 +152,10 @@ impl Transaction {
             }
             _ => {}
         }
+        match session {
+            Some(session) => state.sessions.insert(write.key().clone(), session),
+            None => state.sessions.remove(write.key()),
+        };
         state.writes.insert(write.key().clone(), write);
         Ok(())
     }

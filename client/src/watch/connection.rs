@@ -15,14 +15,14 @@ use http::{
     header::{AUTHORIZATION, CONTENT_TYPE},
 };
 use serde::de::DeserializeOwned;
-use sse_stream::SseByteStream;
+use sse_stream::{Sse, SseByteStream};
 use tokio::time::{Instant, timeout};
 use trandb_common::{
     limits::{ANSWER_BYTES_MAX, WATCH_HEARTBEAT},
     wire::watch::{ChangeSet, EVENT_STREAM_CONTENT_TYPE},
 };
 
-use super::WatchEvent;
+use super::{WatchEvent, WatchEventKind};
 use crate::{
     BodyStream, Endpoint, TransportError,
     error::Kind,
@@ -41,14 +41,18 @@ pub(super) struct Connection {
     events: SseByteStream<BodyStream>,
     /// The bytes that have arrived since the last event.
     pending_bytes: Arc<AtomicUsize>,
+    /// The kind of the next event, except that `Synced` ends `Present`.
+    phase: WatchEventKind,
 }
 
 impl Connection {
-    /// Sends `request`, and returns the connection with the cursor of its first event.
+    /// Sends `request`, and returns the connection with the cursor of its first event. That is empty if the
+    /// request `is_initial`.
     pub(super) async fn open(
         sender: &Sender,
         endpoint: &Endpoint,
         mut request: Request<Bytes>,
+        is_initial: bool,
         deadline: Instant,
     ) -> Result<(Self, String), AttemptError> {
         if let Some(authorization) = &sender.authorization {
@@ -90,7 +94,12 @@ impl Connection {
                 endpoint: endpoint.clone(),
                 events: SseByteStream::new(body),
                 pending_bytes,
+                phase: WatchEventKind::Changes,
             };
+            if is_initial {
+                connection.await_present_keys().await?;
+                return Ok((connection, String::new()));
+            }
             let ready = connection.next().await?;
             Ok((connection, ready.cursor))
         };
@@ -103,42 +112,79 @@ impl Connection {
         })?
     }
 
-    /// Returns the next event with an id. Only one without a name has changes.
+    /// Reads the first event of an initial watch, which has no id.
+    async fn await_present_keys(&mut self) -> Result<(), Kind> {
+        let ready = self.next_raw().await?;
+        if ready.event.as_deref() != Some("ready") || ready.id.is_some() {
+            return Err(invalid_event("does not begin with the present keys"));
+        }
+        self.phase = WatchEventKind::Reset;
+        Ok(())
+    }
+
+    /// Returns the next event. A heartbeat is one of the kind `Changes` without any.
     pub(super) async fn next(&mut self) -> Result<WatchEvent, Kind> {
+        use WatchEventKind::{Changes, Present, Reset, Synced};
+
+        if self.phase == Reset {
+            self.phase = Present;
+            return Ok(WatchEvent {
+                changes: Vec::new(),
+                cursor: String::new(),
+                kind: Reset,
+            });
+        }
         loop {
-            let next = self.events.next().await;
-            let is_too_large = self.pending_bytes.swap(0, Ordering::Relaxed) > EVENT_BYTES_MAX;
-            let event = match next {
-                _ if is_too_large => Err(TransportError::answer_too_large()),
-                Some(event) => event.map_err(TransportError::maybe_sent),
-                None => Err(TransportError::maybe_sent(
-                    "the server has ended the stream",
-                )),
-            };
-            let event = event.map_err(|error| Kind::Transport {
-                endpoint: self.endpoint.clone(),
-                error,
-            })?;
-            let changes = match (event.event.as_deref(), event.data) {
-                (Some("lost"), Some(problem)) => {
-                    return Err(Kind::Problem(parse_data(&problem)?, Box::default()));
-                }
+            let event = self.next_raw().await?;
+            let changes = match (&event.event, event.data) {
                 (None, Some(changes)) => parse_data::<ChangeSet>(&changes)?.changes,
                 _ => Vec::new(),
             };
-            match event.id {
-                Some(cursor) => return Ok(WatchEvent { changes, cursor }),
-                None if changes.is_empty() => {}
-                None => {
-                    return Err(response::invalid_response(
-                        StatusCode::OK,
-                        "has an event without an id",
-                    )
-                    .kind);
+            let (kind, cursor) = match (self.phase, event.id) {
+                (_, None) if changes.is_empty() => continue,
+                (Present, None) => (Present, String::new()),
+                (Present, Some(cursor)) if event.event.as_deref() == Some("synced") => {
+                    self.phase = Changes;
+                    (Synced, cursor)
                 }
-            }
+                (Present, Some(_)) => {
+                    return Err(invalid_event("has an id among the present keys"));
+                }
+                (_, Some(cursor)) => (Changes, cursor),
+                (_, None) => return Err(invalid_event("has an event without an id")),
+            };
+            return Ok(WatchEvent {
+                changes,
+                cursor,
+                kind,
+            });
         }
     }
+
+    /// Returns the next event as it was sent. The event `lost` and the end of the stream are errors.
+    async fn next_raw(&mut self) -> Result<Sse, Kind> {
+        let next = self.events.next().await;
+        let is_too_large = self.pending_bytes.swap(0, Ordering::Relaxed) > EVENT_BYTES_MAX;
+        let event = match next {
+            _ if is_too_large => Err(TransportError::answer_too_large()),
+            Some(event) => event.map_err(TransportError::maybe_sent),
+            None => Err(TransportError::maybe_sent(
+                "the server has ended the stream",
+            )),
+        };
+        let event = event.map_err(|error| Kind::Transport {
+            endpoint: self.endpoint.clone(),
+            error,
+        })?;
+        if let (Some("lost"), Some(problem)) = (event.event.as_deref(), &event.data) {
+            return Err(Kind::Problem(parse_data(problem)?, Box::default()));
+        }
+        Ok(event)
+    }
+}
+
+fn invalid_event(what: &'static str) -> Kind {
+    response::invalid_response(StatusCode::OK, what).kind
 }
 
 /// Fails the body if it is silent, or if `pending_bytes` grows beyond any event.

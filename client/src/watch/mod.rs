@@ -23,6 +23,9 @@ use crate::{Change, Client, Error, effect::Effect, error::may_retry, request::re
 /// Delay before a broken watch connects again.
 const RECONNECT_DELAY: Duration = Duration::from_millis(50);
 
+/// The delay doubles at most this often while the present keys are cut off. Each beginning pauses their writers.
+const RESTART_DOUBLINGS_MAX: u32 = 6;
+
 /// A request for a watch, made by [`Client::watch`] or [`Client::watch_key`].
 #[derive(Debug, Clone)]
 #[must_use = "nothing is sent until it is awaited"]
@@ -33,16 +36,40 @@ pub struct Watch {
     cursor: Option<String>,
     /// The index of the endpoint in use.
     endpoint: usize,
+    /// Whether the present keys come first if there is no cursor.
+    is_initial: bool,
+    /// The number of times that the present keys have begun, until they are complete.
+    beginnings: u32,
+    /// The reason why the watch cannot begin.
+    refusal: Option<&'static str>,
 }
 
-/// The changes of one transaction or write.
+/// The changes of one transaction or write, or a step in the beginning of an [`initial`](Watch::initial) watch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct WatchEvent {
     /// The changes under the prefix, in byte order of their keys.
     pub changes: Vec<Change>,
-    /// The position after this event, for [`Watch::after`].
+    /// The position after this event, for [`Watch::after`]. It is empty before [`WatchEventKind::Synced`].
     pub cursor: String,
+    /// Always [`WatchEventKind::Changes`], unless the watch is [`initial`](Watch::initial).
+    pub kind: WatchEventKind,
+}
+
+/// The meaning of a [`WatchEvent`]. An [`initial`](Watch::initial) watch has these in the order `Reset`, any number of
+/// `Present`, `Synced`, and then only `Changes`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum WatchEventKind {
+    /// The present keys begin. It comes again if the connection breaks before `Synced`: **discard the keys that have
+    /// arrived**, since some of them may be deleted by now. It has no changes.
+    Reset,
+    /// Some of the present keys, as puts.
+    Present,
+    /// All present keys have arrived. It has no changes.
+    Synced,
+    /// The changes of one transaction or write.
+    Changes,
 }
 
 /// The events of a watch: each committed change once, in the order of the transactions.
@@ -60,8 +87,8 @@ pub struct WatchStream {
 impl Client {
     /// Watches the keys that start with `prefix`. Awaiting the result returns once the watch has begun.
     ///
-    /// To follow the keys without a gap, watch first, then read them, then apply the events. The first events
-    /// may repeat changes that the reads have shown.
+    /// To follow the keys without a gap, use [`initial`](Watch::initial). Or watch first, then read them, then apply
+    /// the events: the first events may then repeat changes that the reads have shown.
     ///
     /// ```no_run
     /// # use std::time::Duration;
@@ -94,6 +121,9 @@ impl Client {
             selection,
             cursor: None,
             endpoint: self.sender.endpoints.current(),
+            is_initial: false,
+            beginnings: 0,
+            refusal: None,
         }
     }
 }
@@ -105,14 +135,36 @@ impl Watch {
         self
     }
 
+    /// Begins with the present keys, and goes on with the changes after their moment, without a gap or a repetition.
+    /// [`WatchEvent::kind`] tells them apart. A watch that resumes [`after`](Self::after) a cursor has only changes,
+    /// unless that cursor is empty.
+    ///
+    /// The server opens a [snapshot](Client::snapshot) for it, with the same cost.
+    pub fn initial(mut self) -> Self {
+        self.is_initial = true;
+        self
+    }
+
+    /// Makes the watch fail when it is awaited.
+    pub(crate) fn refused(mut self, reason: &'static str) -> Self {
+        self.refusal = Some(reason);
+        self
+    }
+
+    fn needs_present_keys(&self) -> bool {
+        self.is_initial && self.cursor.as_deref().is_none_or(str::is_empty)
+    }
+
     /// Tries the endpoints in turn until one has sent its first event.
     async fn connect(&mut self) -> Result<Connection, Error> {
         let sender = &self.client.sender;
-        let after = self
-            .cursor
-            .as_deref()
-            .map(|cursor| format!("&after={}", path::encode(cursor)));
-        let target = format!("/watch?{}{}", self.selection, after.unwrap_or_default());
+        let is_initial = self.needs_present_keys();
+        let start = match &self.cursor {
+            _ if is_initial => "&initial=true".to_owned(),
+            Some(cursor) => format!("&after={}", path::encode(cursor)),
+            None => String::new(),
+        };
+        let target = format!("/watch?{}{start}", self.selection);
         let request = read_request(http::Method::GET, &target)?;
         let deadline = Instant::now() + sender.timeout;
         let mut delays = sender.retry.delays(sender.jitter_seeds.next());
@@ -122,8 +174,8 @@ impl Watch {
             // The next connection follows a failure in any case.
             self.endpoint = (self.endpoint + 1) % sender.endpoints.len();
             attempts += 1;
-            let failure = match Connection::open(sender, endpoint, request.clone(), deadline).await
-            {
+            let opened = Connection::open(sender, endpoint, request.clone(), is_initial, deadline);
+            let failure = match opened.await {
                 Ok((connection, cursor)) => {
                     self.cursor = Some(cursor);
                     return Ok(connection);
@@ -151,12 +203,20 @@ impl Watch {
     async fn next(&mut self, connection: &mut Option<Connection>) -> Result<WatchEvent, Error> {
         loop {
             let Some(open) = connection else {
-                sleep(RECONNECT_DELAY).await;
+                let doublings = self.beginnings.min(RESTART_DOUBLINGS_MAX);
+                sleep(RECONNECT_DELAY * (1 << doublings)).await;
                 *connection = Some(self.connect().await?);
                 continue;
             };
             match open.next().await {
                 Ok(event) => {
+                    match event.kind {
+                        WatchEventKind::Reset => {
+                            self.beginnings = self.beginnings.saturating_add(1);
+                        }
+                        WatchEventKind::Synced => self.beginnings = 0,
+                        WatchEventKind::Present | WatchEventKind::Changes => {}
+                    }
                     self.cursor = Some(event.cursor.clone());
                     return Ok(event);
                 }
@@ -173,6 +233,9 @@ impl IntoFuture for Watch {
 
     fn into_future(mut self) -> Self::IntoFuture {
         Box::pin(async move {
+            if let Some(reason) = self.refusal {
+                return Err(Error::configuration(reason, None));
+            }
             let connection = Some(self.connect().await?);
             let cursor = self.cursor.clone().unwrap_or_default();
             let events = stream::unfold(Some((self, connection)), |state| async move {
@@ -191,7 +254,8 @@ impl IntoFuture for Watch {
 
 impl WatchStream {
     /// The position after all events that were returned, for [`Watch::after`]. It also advances while the watched
-    /// keys are quiet, so it expires later than the cursor of the last event.
+    /// keys are quiet, so it expires later than the cursor of the last event. It is empty before
+    /// [`WatchEventKind::Synced`].
     pub fn cursor(&self) -> &str {
         &self.cursor
     }
@@ -205,7 +269,7 @@ impl Stream for WatchStream {
             let next = ready!(self.events.poll_next_unpin(cx));
             if let Some(Ok(event)) = &next {
                 self.cursor.clone_from(&event.cursor);
-                if event.changes.is_empty() {
+                if event.kind == WatchEventKind::Changes && event.changes.is_empty() {
                     continue;
                 }
             }

@@ -1,0 +1,144 @@
+//! Sessions: keys that last as long as their owner.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::Request;
+use tokio::time::Instant;
+use trandb_common::wire::sessions::{LiveSession, SessionRequest};
+
+use crate::{
+    Client, Error, Reason, SessionId, Ttl,
+    effect::Effect,
+    lease::Lease,
+    request::{admin_request, build_request, open_request},
+    response,
+};
+
+/// A session. One transaction deletes all keys that were [written under it](crate::Put::session) when it ends.
+///
+/// It ends by [`close`](Self::close), or when its time to live passes without a renewal. Nothing renews it in the
+/// background, and dropping it sends nothing.
+///
+/// ```no_run
+/// # use std::time::Duration;
+/// # async fn serve() {}
+/// # async fn example(client: trandb_client::Client) -> Result<(), trandb_client::Error> {
+/// let session = client.open_session(Duration::from_secs(10)).await?;
+/// client.put("service/web/1", "10.0.0.1:80").session(session.id()).await?;
+/// session.hold(serve()).await;
+/// session.close().await?;
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Debug)]
+#[must_use = "the session ends unless it is renewed"]
+pub struct Session {
+    pub(crate) client: Client,
+    id: SessionId,
+    pub(crate) lease: Lease,
+}
+
+impl Client {
+    /// Opens a [`Session`] that ends `ttl` after its last renewal. `ttl` is rounded up to whole seconds, and is at
+    /// most a day. The request is retried like a read: a session whose response was lost has no keys, and expires.
+    pub async fn open_session(&self, ttl: Duration) -> Result<Session, Error> {
+        let request = open_request(
+            "/sessions",
+            &SessionRequest::new(Some(Ttl::rounded_up(ttl))),
+        )?;
+        let sent_at = Instant::now();
+        let opened: LiveSession = self
+            .send(None, Effect::Read, request, response::parse_json)
+            .await?;
+        let session = self.session_by_id(opened.session);
+        session.lease.extend(sent_at);
+        Ok(session)
+    }
+
+    /// Returns the session that has this [id](Session::id), for example in another process. It sends nothing. Only
+    /// tokens with the opener's name, and admins, may renew it, close it or write under it.
+    pub fn session_by_id(&self, id: SessionId) -> Session {
+        Session {
+            client: self.clone(),
+            id,
+            lease: Lease::new(id.ttl().into()),
+        }
+    }
+}
+
+impl Session {
+    /// The id, for writes under the session and for [`Client::session_by_id`].
+    pub fn id(&self) -> SessionId {
+        self.id
+    }
+
+    /// The time after its last renewal at which the session ends.
+    pub fn ttl(&self) -> Duration {
+        self.lease.ttl()
+    }
+
+    /// Begins the time to live again. Returns `false` if the session has ended.
+    pub async fn renew(&self) -> Result<bool, Error> {
+        match self.send_renewal().await {
+            Err(error) if error.reason() == Some(Reason::SessionEnded) => Ok(false),
+            renewed => renewed.map(|()| true),
+        }
+    }
+
+    /// Like [`renew`](Self::renew), but the end of the session is an error.
+    pub(crate) async fn send_renewal(&self) -> Result<(), Error> {
+        let effect = Effect::IdempotentWrite;
+        let request = admin_request(&format!("/sessions/{}/renew", self.id), effect)?;
+        let (key, sent_at) = (self.id.key(), Instant::now());
+        let renewed = self
+            .client
+            .send(
+                Some(&key),
+                effect,
+                request,
+                response::parse_json::<LiveSession>,
+            )
+            .await;
+        match &renewed {
+            Ok(_) => self.lease.extend(sent_at),
+            Err(error) if error.reason() == Some(Reason::SessionEnded) => self.lease.end(),
+            Err(_) => {}
+        }
+        renewed.map(drop)
+    }
+
+    /// Runs `work` and renews the session meanwhile. Drops `work` and returns `None` as soon as the session may have
+    /// expired. If another process closes the session, the next renewal notices that.
+    ///
+    /// After [`Client::session_by_id`], `work` begins only once a renewal has succeeded.
+    pub async fn hold<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        self.lease.hold(|| self.renew(), work).await
+    }
+
+    /// Ends the session, and returns once its keys are deleted. It also succeeds if the session had ended. Work that
+    /// [holds](crate::Lock::hold) one of its locks is dropped.
+    ///
+    /// After an error the session ends with its time to live at the latest.
+    pub async fn close(self) -> Result<(), Error> {
+        self.lease.end();
+        let effect = Effect::IdempotentWrite;
+        let request = build_request(
+            Request::delete(format!("/sessions/{}", self.id)),
+            Bytes::new(),
+            effect,
+        )?;
+        self.client
+            .send(None, effect, request, response::parse_delete)
+            .await
+    }
+
+    /// Returns another handle that shares the lease. It is not public, so that `work` cannot close its own session.
+    pub(crate) fn share(&self) -> Self {
+        Self {
+            client: self.client.clone(),
+            id: self.id,
+            lease: self.lease.clone(),
+        }
+    }
+}
