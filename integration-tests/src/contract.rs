@@ -12,6 +12,7 @@ mod keys;
 mod listing;
 mod many_keys;
 mod predicates;
+mod snapshots_and_sessions;
 mod transactions;
 mod updates;
 mod values;
@@ -70,6 +71,7 @@ pub fn scripts() -> Vec<Script> {
     all.extend(updates::scripts());
     all.extend(many_keys::scripts());
     all.extend(predicates::scripts());
+    all.extend(snapshots_and_sessions::scripts());
     all
 }
 

@@ -172,6 +172,17 @@ fn unknown_outcome_commands_print_what_it_says() {
     check(&examples, &server.address().to_string(), folder.path());
 }
 
+#[test]
+fn snapshot_and_session_commands_print_what_they_say() {
+    for page in ["docs/building/snapshots.md", "docs/building/sessions.md"] {
+        let examples = examples(&read_page(page));
+        assert!(examples.len() > 3, "{examples:?}");
+        let server = ServerProcess::start(&[]);
+        let folder = tempfile::tempdir().expect("a folder");
+        check(&examples, &server.address().to_string(), folder.path());
+    }
+}
+
 /// The tutorial starts and ends its own servers.
 #[test]
 fn tutorial_commands_print_what_it_says() {

@@ -113,9 +113,17 @@ async fn every_other_route_needs_admin() {
             path => [
                 false,
                 false,
-                ["/keys", "/transactions", "/count", "/values", "/watch"]
-                    .iter()
-                    .any(|data| path.starts_with(data)),
+                [
+                    "/keys",
+                    "/transactions",
+                    "/count",
+                    "/values",
+                    "/watch",
+                    "/sessions",
+                    "/snapshots/",
+                ]
+                .iter()
+                .any(|data| path.starts_with(data)),
             ],
         };
         let method = if methods.get("get").is_some() {
@@ -133,6 +141,98 @@ async fn every_other_route_needs_admin() {
                 .await
                 .status;
             assert_eq!(!matches!(status, 401 | 403), passes, "{name}: {path}");
+        }
+    }
+}
+
+/// Returns the field `name` of the response to a POST.
+async fn opened(server: &ServerProcess, by: &str, name: &str, options: Value) -> String {
+    let response = send(
+        server,
+        by,
+        Request::post(format!("/{name}s"), options.to_string()),
+    )
+    .await;
+    response.assert_status(200);
+    let opened: Value = serde_json::from_slice(&response.body).expect("JSON");
+    opened[name].as_str().expect("an id").to_owned()
+}
+
+#[tokio::test]
+async fn snapshot_shows_a_token_only_its_readable_keys() {
+    let (_secrets, server) = start();
+    for key in ["users%2F1", "secret"] {
+        send(&server, "admin", Request::put(format!("/keys/{key}"), ""))
+            .await
+            .assert_status(200);
+    }
+    let own = opened(&server, "app", "snapshot", json!({"prefix": "users/"})).await;
+    let all = opened(&server, "admin", "snapshot", json!({})).await;
+    for (request, status) in [
+        (Request::post("/snapshots", r#"{"prefix":"users"}"#), 403),
+        (Request::get(format!("/values?snapshot={own}")), 200),
+        (Request::get(format!("/values?snapshot={all}")), 403),
+        (
+            Request::get(format!("/values?key=secret&snapshot={all}")),
+            403,
+        ),
+        (Request::get(format!("/keys/secret?snapshot={all}")), 403),
+        (Request::get("/watch?initial=true"), 403),
+        (Request::delete(format!("/snapshots/{all}")), 403),
+        (Request::delete(format!("/snapshots/{own}")), 204),
+    ] {
+        assert_eq!(
+            send(&server, "app", request.clone()).await.status,
+            status,
+            "{request:?}"
+        );
+    }
+    let count = send(
+        &server,
+        "app",
+        Request::get(format!("/count?snapshot={all}")),
+    )
+    .await;
+    assert_eq!(count.text(), r#"{"count":1}"#);
+}
+
+#[tokio::test]
+async fn session_belongs_to_the_name_of_its_token() {
+    let (_secrets, server) = start();
+    let own = opened(&server, "app", "session", json!({})).await;
+    let foreign = opened(&server, "admin", "session", json!({})).await;
+    let commit = |body: Value| {
+        Request::post("/transactions", body.to_string()).header("content-type", "application/json")
+    };
+    for (name, session, is_allowed) in [
+        ("app", &foreign, false),
+        ("app", &own, true),
+        ("admin", &foreign, true),
+    ] {
+        send(
+            &server,
+            name,
+            commit(json!({"checks": [{"session": session}]})),
+        )
+        .await
+        .assert_status(200);
+        for request in [
+            Request::post(format!("/sessions/{session}/renew"), ""),
+            Request::put("/keys/inbox%2F1", "").header("trandb-session", session),
+            commit(
+                json!({"writes": [{"op": "put", "key": "inbox/2", "text": "", "session": session}]}),
+            ),
+            Request::delete(format!("/sessions/{session}")),
+        ] {
+            let status = send(&server, name, request.clone()).await.status;
+            assert!(
+                if is_allowed {
+                    status < 300
+                } else {
+                    status == 403
+                },
+                "{name}: {status} for {request:?}"
+            );
         }
     }
 }

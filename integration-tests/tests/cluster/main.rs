@@ -16,6 +16,7 @@ mod ranges;
 mod recovery;
 mod removed_nodes;
 mod restarts;
+mod snapshots_and_sessions;
 mod upgrade;
 mod watches;
 mod writers;

@@ -11,6 +11,8 @@ mod openapi;
 mod predicates;
 mod ranges;
 mod schemathesis;
+mod sessions;
+mod snapshots;
 mod versions;
 mod watches;
 mod writes;

@@ -18,14 +18,14 @@ use crate::ranges::{json_of, server_with, transaction};
 const EXPIRED_ID: &str = "AQEBAA";
 
 #[derive(Debug, Clone, Default, PartialEq)]
-struct Event {
+pub(crate) struct Event {
     /// Empty for changes.
-    name: String,
-    data: Json,
-    id: String,
+    pub(crate) name: String,
+    pub(crate) data: Json,
+    pub(crate) id: String,
 }
 
-struct Watch {
+pub(crate) struct Watch {
     headers: HeaderMap,
     body: ResponseBody,
     unread: String,
@@ -58,13 +58,13 @@ impl Watch {
     }
 
     /// Opens a watch, and reads its first event.
-    async fn begin(server: &InProcessServer, query: &str) -> Self {
+    pub(crate) async fn begin(server: &InProcessServer, query: &str) -> Self {
         let mut watch = Self::open(server, query, &[]).await.expect(query);
         assert_eq!(watch.next().await.expect("an event").name, "ready");
         watch
     }
 
-    async fn next(&mut self) -> Option<Event> {
+    pub(crate) async fn next(&mut self) -> Option<Event> {
         while !self.unread.contains("\n\n") {
             let frame = self.body.frame().await?.expect("no error");
             self.unread += str::from_utf8(frame.data_ref().expect("data")).expect("text");
@@ -88,7 +88,7 @@ impl Watch {
     }
 
     /// Returns the events before the next heartbeat.
-    async fn until_quiet(&mut self) -> Vec<Event> {
+    pub(crate) async fn until_quiet(&mut self) -> Vec<Event> {
         let mut events = Vec::new();
         loop {
             match self.next().await.expect("an open stream") {
@@ -99,12 +99,12 @@ impl Watch {
     }
 }
 
-async fn put(server: &InProcessServer, key: &str, value: impl AsRef<[u8]>) -> String {
+pub(crate) async fn put(server: &InProcessServer, key: &str, value: impl AsRef<[u8]>) -> String {
     let put = Request::put(format!("/keys/{key}"), value);
     server.send_request(&put).await.version()
 }
 
-fn run_maintenance(server: &InProcessServer) {
+pub(crate) fn run_maintenance(server: &InProcessServer) {
     let app = server.app.clone();
     tokio::spawn(async move { app.database().run_maintenance().await });
 }

@@ -7,4 +7,5 @@ mod damage;
 mod expiry_and_watches;
 mod paths;
 mod server;
+mod snapshots_and_sessions;
 mod startup;

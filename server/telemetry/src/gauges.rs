@@ -182,7 +182,7 @@ fn register_backups(backups: &BackupStatus, registry: &mut Registry) {
 /// A gauge of each shard that this node holds: name, help text and value.
 type ShardMetric = (&'static str, &'static str, fn(&ShardStats) -> u64);
 
-const SHARD_METRICS: [ShardMetric; 3] = [
+const SHARD_METRICS: [ShardMetric; 6] = [
     (
         "shard_keys",
         "Keys in this node's copy of the shard",
@@ -197,6 +197,21 @@ const SHARD_METRICS: [ShardMetric; 3] = [
         "shard_transactions_in_doubt",
         "Transactions that have held locks in this node's copy of the shard for three seconds",
         |shard| shard.in_doubt.len() as u64,
+    ),
+    (
+        "shard_open_snapshots",
+        "Snapshots that clients have open; every shard has all of them",
+        |shard| shard.snapshots,
+    ),
+    (
+        "shard_retained_bytes",
+        "Bytes of old values that the shard retains for open snapshots",
+        |shard| shard.retained_bytes,
+    ),
+    (
+        "shard_sessions",
+        "Sessions whose deadline the shard keeps",
+        |shard| shard.sessions,
     ),
 ];
 

@@ -16,6 +16,12 @@ pub struct ShardStats {
     pub writes: u64,
     /// The overdue undecided attempts.
     pub in_doubt: Vec<InDoubtAttempt>,
+    /// The open snapshots of clients. Every shard has all of them.
+    pub snapshots: u64,
+    /// The memory of the old values that they retain, in bytes.
+    pub retained_bytes: u64,
+    /// The sessions whose deadline the shard keeps.
+    pub sessions: u64,
 }
 
 impl ShardStats {
@@ -26,6 +32,9 @@ impl ShardStats {
             bytes: shard.bytes(),
             writes,
             in_doubt: shard.in_doubt(overdue, IN_DOUBT_PER_HOME_MAX),
+            snapshots: shard.view_count() as u64,
+            retained_bytes: shard.view_bytes(),
+            sessions: shard.session_count() as u64,
         }
     }
 }

@@ -15,7 +15,7 @@ use trandb_engine::{
 use super::world::{Event, Progress, Reader, World};
 use crate::{cases::body, keys::key, simulation::transaction};
 
-fn put(world: &mut World, name: &str, bytes: usize, ttl: Option<Ttl>) {
+pub(super) fn put(world: &mut World, name: &str, bytes: usize, ttl: Option<Ttl>) {
     let key = if name.contains('@') {
         key(name, world.count)
     } else {

@@ -6,34 +6,64 @@ use std::{
     hash::{DefaultHasher, Hash as _, Hasher as _},
 };
 
-use trandb_engine::TransactionOutcome;
+use trandb_engine::{SessionStep, TransactionOutcome};
 
-use super::world::{Event, World};
+use super::{
+    drivers::{Driver, Ending, Round, session, session_step, under},
+    world::{Event, World},
+};
+
+/// The most actors of a run. A session's end starts one for each try of its deletion.
+const ACTORS_MAX: usize = 5;
 
 /// Returns the sets of clients that commit in the complete runs.
 fn explore(shards: u16, initial: &str, bodies: [&str; 2]) -> Vec<[bool; 2]> {
     let mut world = World::new(shards);
     world.transact(world.parse(initial)).expect("no lock");
     let clients = bodies.map(|text| world.start(world.parse(text)));
-    let (mut open, mut visited, mut ends) = (vec![world], HashSet::new(), BTreeSet::new());
-    while let Some(world) = open.pop() {
+    explore_with(world, (), |world, ()| {
+        Some(clients.map(|client| has_committed(world, client)))
+    })
+}
+
+fn has_committed(world: &World, client: usize) -> bool {
+    matches!(
+        world.actors[client].outcome,
+        Some(TransactionOutcome::Committed { .. })
+    )
+}
+
+/// Explores the transactions of `world` beside a driver. Returns the results of `describe` for the states in which no
+/// command of a transaction is pending.
+fn explore_with<D: Driver, T: Ord>(
+    world: World,
+    driver: D,
+    describe: impl Fn(&World, &D) -> Option<T>,
+) -> Vec<T> {
+    let (mut open, mut visited, mut ends) =
+        (vec![(world, driver)], HashSet::new(), BTreeSet::new());
+    while let Some((mut world, driver)) = open.pop() {
         let is_allowed = |event: &&Event| !matches!(event, Event::Retry(actor) if world.actors[*actor].retries > 0);
         let events: Vec<_> = world.pending.iter().filter(is_allowed).copied().collect();
         if events.is_empty() {
-            let outcomes = clients.map(|client| &world.actors[client].outcome);
-            ends.insert(
-                outcomes
-                    .map(|outcome| matches!(outcome, Some(TransactionOutcome::Committed { .. }))),
-            );
+            ends.extend(describe(&world, &driver));
         }
-        for event in events {
-            let next = successor(&world, event);
+        let after_events = events
+            .into_iter()
+            .map(|event| (successor(&world, event), driver.clone()));
+        let after_steps = driver.next_shards().into_iter().map(|shard| {
+            let (mut world, mut driver) = (world.clone(), driver.clone());
+            driver.step(&mut world, shard);
+            (world, driver)
+        });
+        for next in after_events.chain(after_steps) {
             let mut hasher = DefaultHasher::new();
             next.hash(&mut hasher);
-            if visited.insert(hasher.finish()) {
+            if next.0.actors.len() <= ACTORS_MAX && visited.insert(hasher.finish()) {
                 open.push(next);
             }
         }
+        driver.abandon(&mut world);
         world.assert_recovers();
     }
     println!("{} states", visited.len());
@@ -74,4 +104,73 @@ fn write_is_ordered_with_a_condition() {
 fn range_deletion_is_ordered_with_a_range_read() {
     let ends = explore(2, "p1@0=1 p2@1=1", ["p*! p3@0=1", "x@1=1 p*"]);
     assert!(ends.contains(&[true, true]));
+}
+
+#[test]
+fn snapshot_has_all_of_a_transaction_or_nothing() {
+    let mut world = World::new(2);
+    world
+        .transact(world.parse("p1@0=1 p2@1=1"))
+        .expect("no lock");
+    world.start(world.parse("p1@0=2 p2@1=2 p3@1=2"));
+    let round = Round::new(0, "p", &world);
+    let sizes = explore_with(world, round, |_, round| {
+        Some(round.moment.as_ref().filter(|_| round.is_open())?.0.len())
+    });
+    assert_eq!(sizes, [2, 3]);
+}
+
+#[test]
+fn snapshot_keeps_the_order_of_writes_in_different_shards() {
+    let mut world = World::new(2);
+    for text in ["p1@0=1", "p2@1=1"] {
+        world.start(world.parse(text));
+    }
+    let round = Round::new(0, "p", &world);
+    let sizes = explore_with(world, round, |_, round| {
+        Some(round.moment.as_ref().filter(|_| round.is_open())?.0.len())
+    });
+    assert_eq!(sizes, [0, 1, 2]);
+}
+
+/// Explores the end of a session that has two keys, beside one transaction. Returns whether that has committed, and
+/// the number of keys after the end.
+fn explore_ending(text: &str, is_under_session: bool) -> Vec<(bool, usize)> {
+    let (mut world, session) = (World::new(2), session(1, 60));
+    let open = SessionStep::Open(world.now);
+    let _ = session_step(&mut world, session, open);
+    world
+        .transact(under(session, world.parse("a@0=1 b@1=1")))
+        .expect("no lock");
+    let transaction = world.parse(text);
+    let client = world.start(if is_under_session {
+        under(session, transaction)
+    } else {
+        transaction
+    });
+    explore_with(
+        world,
+        Ending::new(session, SessionStep::Close),
+        |world, ending| {
+            ending
+                .is_done()
+                .then(|| (has_committed(world, client), world.contents.0.len()))
+        },
+    )
+}
+
+#[test]
+fn key_that_joins_an_ending_session_goes_with_it() {
+    for text in ["c@0=1 d@1=1", "d@1=1 c@0=1"] {
+        assert_eq!(explore_ending(text, true), [(false, 0), (true, 0)]);
+    }
+}
+
+#[test]
+fn key_that_is_overwritten_outlasts_its_session() {
+    let ends = explore_ending("c@0=1 b@1=2", false);
+    assert!(
+        ends.contains(&(true, 2)) && !ends.contains(&(true, 1)),
+        "{ends:?}"
+    );
 }

@@ -1,9 +1,12 @@
 //! The serial model: a sorted map that changes at each commit point.
 
-use std::{collections::BTreeMap, num::NonZeroU16};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    num::NonZeroU16,
+};
 
 use trandb_common::{
-    Key, KeyRange, RangeVersion, Version,
+    Key, KeyRange, RangeVersion, SessionId, Version,
     predicate::{Predicates, RangeRead, RangeTest, ValueTest},
 };
 use trandb_engine::{
@@ -75,7 +78,10 @@ impl Contents {
     /// The indexes of the conditions and checks of ranges that fail.
     pub(super) fn unmet(&self, body: &ValidTransaction, seen: &SeenPages) -> Vec<usize> {
         let all = predicates(body);
-        let conditions = all.conditions.iter();
+        let conditions = all
+            .conditions
+            .iter()
+            .filter(|one| one.test.session().is_none());
         let conditions = conditions.filter(|one| !self.meets(&one.key, &one.test));
         let checks = all.range_checks.iter().filter(|check| {
             let actual = self.versions_in(&check.range);
@@ -118,6 +124,13 @@ impl Contents {
         for failure in reported {
             let (FailedPredicate::Condition { at, .. } | FailedPredicate::Range { at, .. }) =
                 *failure;
+            if all
+                .conditions
+                .iter()
+                .any(|one| one.at == at && one.test.session().is_some())
+            {
+                continue;
+            }
             assert!(unmet.contains(&at), "{failure:?} holds: {body:?}");
             match *failure {
                 FailedPredicate::Condition { actual, .. } => {
@@ -156,7 +169,7 @@ impl Contents {
     }
 
     /// A page is the beginning of its range, and exactly the content of the range that it covers.
-    fn assert_page(&self, read: &RangeRead, page: &Page) {
+    pub(super) fn assert_page(&self, read: &RangeRead, page: &Page) {
         let in_order = |range: &KeyRange| {
             let entries = self.0.iter().filter(|(key, _)| range.contains(key));
             let mut rows: Vec<_> = entries
@@ -195,6 +208,56 @@ impl SeenPages {
             assert_eq!(*version == page.version, *other == keys, "{page:?}");
         }
         self.0.push((page.covered.clone(), page.version, keys));
+    }
+}
+
+/// The sessions that were seen to have ended, and the values that were committed under any session.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub(super) struct SessionModel {
+    pub(super) ended: BTreeSet<SessionId>,
+    written: BTreeSet<(SessionId, Key, Version)>,
+}
+
+impl SessionModel {
+    pub(super) fn record_failures(
+        &mut self,
+        body: &ValidTransaction,
+        reported: &[FailedPredicate],
+    ) {
+        for condition in predicates(body).conditions {
+            let is_reported = |one: &_| matches!(one, FailedPredicate::Condition { at, .. } if *at == condition.at);
+            if let ValueTest::SessionAlive(session) = condition.test
+                && reported.iter().any(is_reported)
+            {
+                self.ended.insert(session);
+            }
+        }
+    }
+
+    /// Judges a commit (I19), which has left `contents`.
+    pub(super) fn commit(&mut self, body: &ValidTransaction, contents: &Contents) {
+        let all = predicates(body);
+        for session in all.conditions.iter().filter_map(|one| one.test.session()) {
+            assert!(
+                !self.ended.contains(&session),
+                "committed under an ended session: {body:?}"
+            );
+        }
+        for (key, session) in all.joins() {
+            self.written
+                .insert((session, key.clone(), contents.0[key].0.version));
+        }
+    }
+
+    /// The keys that belong to `session`.
+    pub(super) fn keys_of(&self, session: SessionId, contents: &Contents) -> Vec<Key> {
+        let written = self.written.iter().filter(|(own, key, version)| {
+            *own == session
+                && contents
+                    .found(key)
+                    .is_some_and(|found| found.version == *version)
+        });
+        written.map(|(_, key, _)| key.clone()).collect()
     }
 }
 

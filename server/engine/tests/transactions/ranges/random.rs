@@ -9,12 +9,15 @@ use trandb_common::{
     },
 };
 use trandb_engine::{
-    Command, Input, Mutation, SendFailure, ShardId, Transaction, TransactionId, TransactionOps,
-    TransactionOutcome, Ttl, Update, ValidTransaction, route,
+    Command, Input, Mutation, SendFailure, SessionStep, ShardId, Transaction, TransactionId,
+    TransactionOps, TransactionOutcome, Ttl, Update, ValidTransaction, route,
 };
 
-use super::world::{Event, Progress, Reader, World};
-use crate::cases::next_check;
+use super::{
+    drivers::{Driver as _, Ending, Round, session, session_step, under},
+    world::{Event, Progress, Reader, World},
+};
+use crate::{cases::next_check, simulation::transaction};
 
 const SEEDS: u64 = 300;
 const STEPS: usize = 500;
@@ -258,13 +261,7 @@ impl Run<'_> {
 fn results_match_a_sorted_map() {
     let mut tally = Tally::new();
     for seed in 0..SEEDS {
-        println!("seed {seed}");
-        let mut run = Run {
-            random: Random(seed),
-            world: World::new(1 + u16::try_from(seed % 4).expect("small")),
-            reader: None,
-            tally: &mut tally,
-        };
+        let mut run = new_run(seed, &mut tally);
         (0..STEPS).for_each(|_| run.step());
         run.judge_repeats();
         run.world.assert_recovers();
@@ -274,4 +271,123 @@ fn results_match_a_sorted_map() {
         tally.len() == 6 && tally.values().all(|times| *times > 100),
         "{tally:?}"
     );
+}
+
+fn new_run(seed: u64, tally: &mut Tally) -> Run<'_> {
+    println!("seed {seed}");
+    Run {
+        random: Random(seed),
+        world: World::new(1 + u16::try_from(seed % 4).expect("small")),
+        reader: None,
+        tally,
+    }
+}
+
+#[test]
+fn snapshots_keep_their_moment() {
+    let mut tally = Tally::new();
+    for seed in 0..SEEDS / 2 {
+        let (mut run, mut rounds) = (new_run(seed, &mut tally), Vec::<Round>::new());
+        for number in 0..STEPS as u128 {
+            run.step();
+            let Run {
+                random,
+                world,
+                tally,
+                ..
+            } = &mut run;
+            let (index, shard) = (
+                random.below(rounds.len().max(1)),
+                ShardId(random.pick(0..world.count.get()).expect("a shard")),
+            );
+            match (random.below(24), rounds.len()) {
+                (0, ..5) | (_, 0) => rounds.push(Round::new(
+                    number,
+                    ["", "a", "b", "a1"][random.below(4)],
+                    world,
+                )),
+                (1, _) => rounds.remove(index).end(world),
+                // A late copy.
+                (2, _) => drop(rounds[index].lock(world, shard)),
+                _ if rounds[index].is_open() => {
+                    let mut range = random.range();
+                    range.prefix.clone_from(&rounds[index].prefix);
+                    let read =
+                        RangeRead::new(0, range, Some(1 + random.below(6)), random.one_in(2));
+                    assert_eq!(rounds[index].assert_shows_moment(world, &read), Ok(()));
+                    let then = rounds[index]
+                        .moment
+                        .as_ref()
+                        .expect("open")
+                        .versions_in(&read.range);
+                    let is_old = then != world.contents.versions_in(&read.range);
+                    *tally.entry("read of old values").or_default() += usize::from(is_old);
+                }
+                _ => {
+                    if let Some(shard) = random.pick(rounds[index].next_shards().into_iter()) {
+                        rounds[index].step(world, shard);
+                    }
+                }
+            }
+        }
+        for round in rounds {
+            round.abandon(&mut run.world);
+        }
+        assert!(run.world.shards.iter().all(|shard| shard.view_bytes() == 0));
+        run.world.assert_recovers();
+    }
+    assert!(tally["read of old values"] > 1000, "{tally:?}");
+}
+
+#[test]
+fn sessions_end_whole() {
+    let mut tally = Tally::new();
+    for seed in 0..SEEDS / 2 {
+        let (mut run, mut endings, mut opened) =
+            (new_run(seed, &mut tally), Vec::<Ending>::new(), 0);
+        for _ in 0..STEPS {
+            run.step();
+            let Run {
+                random,
+                world,
+                tally,
+                ..
+            } = &mut run;
+            let recent = session(opened - opened.min(random.below(2) as u64), 2);
+            match random.below(40) {
+                0 => {
+                    opened += 1;
+                    let _ = session_step(world, session(opened, 2), SessionStep::Open(world.now));
+                }
+                1 => drop(session_step(world, recent, SessionStep::Renew)),
+                2 if opened > 0 => endings.push(Ending::new(
+                    recent,
+                    [SessionStep::Close, SessionStep::Expire][random.below(2)],
+                )),
+                3..8 if opened > 0 && world.pending.len() < 8 => {
+                    let writes = [(); 2].map(|()| random.mutation()).into();
+                    if let Ok(body) = ValidTransaction::new(TransactionOps {
+                        writes,
+                        ..TransactionOps::default()
+                    }) {
+                        world.start(under(recent, transaction(world.actors.len() as u128, body)));
+                    }
+                }
+                _ => {
+                    let index = random.below(endings.len().max(1));
+                    if let Some(ending) = endings.get_mut(index)
+                        && let Some(shard) = random.pick(ending.next_shards().into_iter())
+                    {
+                        ending.step(world, shard);
+                        *tally.entry("end").or_default() += usize::from(ending.is_done());
+                    }
+                }
+            }
+        }
+        for ending in endings {
+            ending.abandon(&mut run.world);
+        }
+        run.world.assert_recovers();
+    }
+    assert!(tally["end"] > 300, "{tally:?}");
 }

@@ -15,7 +15,7 @@ use trandb_engine::{
     TransactionId, TransactionOutcome, ValidTransaction, route,
 };
 
-use super::judge::{Contents, SeenPages, predicates};
+use super::judge::{Contents, SeenPages, SessionModel, predicates};
 use crate::{
     cases::body,
     simulation::{EPOCH, NOW, transaction},
@@ -62,8 +62,9 @@ pub(super) struct World {
     replies: BTreeMap<(usize, Call), Reply>,
     pub(super) contents: Contents,
     /// The contents just before each commit.
-    commits: BTreeMap<TransactionId, Contents>,
+    pub(super) commits: BTreeMap<TransactionId, Contents>,
     pub(super) seen: SeenPages,
+    pub(super) sessions: SessionModel,
 }
 
 impl World {
@@ -84,6 +85,7 @@ impl World {
             contents: Contents::default(),
             commits: BTreeMap::new(),
             seen: SeenPages::default(),
+            sessions: SessionModel::default(),
         }
     }
 
@@ -266,6 +268,7 @@ impl World {
             && let Details::Failed(unmet) = &**details
         {
             self.contents.assert_unmet(body, unmet, &self.seen);
+            self.sessions.record_failures(body, unmet);
         }
         if let Reply::Decided(decided) = reply.plain()
             && let HomeDecision::Committed { versions, .. } = &**decided
@@ -278,6 +281,7 @@ impl World {
             );
             self.commits.insert(*id, self.contents.clone());
             self.contents.commit(body, versions, self.count);
+            self.sessions.commit(body, &self.contents);
             self.assert_none_is_due(body, shard);
         }
     }

@@ -1,0 +1,202 @@
+//! Single cases of views: their lifetimes, their budget, and their meetings with expiry, queues and copies.
+
+use std::time::Duration;
+
+use trandb_common::{
+    KeyRange,
+    limits::{SNAPSHOT_WATCH_GRACE, SNAPSHOTS_MAX},
+};
+use trandb_engine::{
+    Command, Mutation, Refusal, Reply, ShardId, SnapshotRestorer, ViewError, ViewRead, ViewReply,
+    ViewStep,
+};
+
+use super::{
+    drivers::{Driver as _, LOCK_LIFETIME, Round, seconds},
+    examples::put,
+    world::World,
+};
+use crate::keys::key;
+
+const SHARD: ShardId = ShardId(0);
+
+fn pass(world: &mut World, time: Duration) {
+    world.now = world.now.after(time);
+    let _ = world.apply(
+        SHARD,
+        &Command::Expire {
+            keys: Vec::new(),
+            now: world.now,
+        },
+    );
+}
+
+fn can_write(world: &mut World, name: &str) -> bool {
+    world.write(&Mutation::Delete {
+        key: key(name, world.count),
+    })
+}
+
+#[test]
+fn lock_bars_only_its_prefix_and_ends_by_itself() {
+    let mut world = World::new(1);
+    let round = Round::new(0, "p", &world);
+    assert_eq!(round.lock(&mut world, SHARD), Reply::Ack);
+    assert!(!can_write(&mut world, "p1@0") && can_write(&mut world, "q@0"));
+    pass(&mut world, LOCK_LIFETIME + Duration::from_millis(1));
+    assert!(can_write(&mut world, "p1@0"));
+    let opened = round.send(&mut world, SHARD, ViewStep::Open(seconds(9)));
+    assert!(matches!(opened, Reply::Refused(_)), "{opened:?}");
+}
+
+#[test]
+fn late_lock_takes_nothing() {
+    let mut world = World::new(1);
+    let (open, ended) = (
+        Round::opened(0, "p", &mut world),
+        Round::new(1, "p", &world),
+    );
+    ended.end(&mut world);
+    for round in [open, ended] {
+        assert!(matches!(round.lock(&mut world, SHARD), Reply::Refused(_)));
+    }
+    assert!(world.shards[0].is_unlocked());
+}
+
+#[test]
+fn change_log_outlasts_the_view() {
+    let mut world = World::new(1);
+    let round = Round::opened(0, "p", &mut world);
+    pass(&mut world, Duration::from_mins(1));
+    assert_eq!(round.assert_shows_prefix(&world), Ok(()));
+    pass(&mut world, SNAPSHOT_WATCH_GRACE);
+    assert_eq!(round.assert_shows_prefix(&world), Err(ViewError::Ended));
+    assert!(world.shards[0].change_log_end().is_some());
+    pass(&mut world, Duration::from_millis(1));
+    assert!(world.shards[0].change_log_end().is_none());
+}
+
+#[test]
+fn oldest_view_is_lost_beyond_the_budget() {
+    let mut world = World::with_outcome_budget(1, 2 * 25_000);
+    for name in ["p1", "p2", "p3"] {
+        put(&mut world, name, 10_000, None);
+    }
+    let older = Round::opened(0, "p", &mut world);
+    put(&mut world, "p1", 1, None);
+    let newer = Round::opened(1, "p", &mut world);
+    put(&mut world, "p2", 1, None);
+    assert_eq!(
+        older.assert_shows_prefix(&world),
+        Ok(()),
+        "each image is stored once"
+    );
+    put(&mut world, "p3", 1, None);
+    assert_eq!(older.assert_shows_prefix(&world), Err(ViewError::Lost));
+    assert_eq!(newer.assert_shows_prefix(&world), Ok(()));
+}
+
+#[test]
+fn copied_replica_has_lost_the_view() {
+    let mut world = World::new(1);
+    let older = Round::opened(0, "p", &mut world);
+    put(&mut world, "p1", 1, None);
+    let mut cursor = world.shards[0].begin_snapshot();
+    let chunk = world.shards[0]
+        .next_chunk(&mut cursor, usize::MAX)
+        .expect("a chunk");
+    world.shards[0] = SnapshotRestorer::default()
+        .add(&chunk)
+        .expect("valid")
+        .expect("whole");
+    let newer = Round::opened(1, "p", &mut world);
+    put(&mut world, "p2", 1, None);
+    assert_eq!(older.assert_shows_prefix(&world), Err(ViewError::Lost));
+    assert_eq!(newer.assert_shows_prefix(&world), Ok(()));
+}
+
+#[test]
+fn new_epoch_ends_all_views() {
+    let mut world = World::new(1);
+    let open = Round::opened(0, "p", &mut world);
+    assert_eq!(
+        Round::new(1, "p", &world).lock(&mut world, SHARD),
+        Reply::Ack
+    );
+    world.shards[0].begin_epoch(u64::MAX);
+    assert_eq!(open.assert_shows_prefix(&world), Err(ViewError::Ended));
+    assert!(world.shards[0].is_unlocked());
+}
+
+#[test]
+fn view_has_only_its_prefix() {
+    let mut world = World::new(1);
+    let round = Round::opened(0, "p/", &mut world);
+    for read in [
+        ViewRead::Count(KeyRange::prefix("p")),
+        ViewRead::Keys(vec![key("q@0", world.count)]),
+    ] {
+        assert_eq!(round.read(&world, &read), Err(ViewError::Outside));
+    }
+}
+
+#[test]
+fn view_lacks_keys_that_were_due_and_keeps_later_ones() {
+    let mut world = World::new(1);
+    put(&mut world, "p1", 1, Some(seconds(1)));
+    put(&mut world, "p2", 1, Some(seconds(5)));
+    world.now = world.now.after(Duration::from_secs(1));
+    let round = Round::opened(0, "p", &mut world);
+    pass(&mut world, Duration::from_secs(10));
+    let count = round.read(&world, &ViewRead::Count(KeyRange::prefix("p")));
+    assert_eq!(count, Ok(vec![ViewReply::Count(1)]));
+}
+
+#[test]
+fn waiting_rounds_do_not_keep_each_other_from_a_due_key() {
+    let mut world = World::new(2);
+    put(&mut world, "p1@0", 1, Some(seconds(1)));
+    world.start(world.parse("x@1=1 p2@0=1"));
+    let prepare = *world.pending.first().expect("a prepare");
+    world.run(prepare);
+    world.now = world.now.after(Duration::from_secs(1));
+    let rounds = [0, 1].map(|number| Round::new(number, "p", &world));
+    for round in &rounds {
+        assert!(matches!(round.lock(&mut world, SHARD), Reply::Busy { .. }));
+    }
+    world.settle();
+    for round in &rounds {
+        assert_eq!(round.lock(&mut world, SHARD), Reply::Ack);
+    }
+    assert_eq!(world.shards[0].len(), 1);
+}
+
+#[test]
+fn lock_gives_way_to_an_older_writer() {
+    let mut world = World::new(1);
+    let mut first = Round::new(0, "p", &world);
+    first.step(&mut world, SHARD);
+    let writer = world.start(world.parse("p1@0=1"));
+    world.settle();
+    world.enqueue(writer);
+    first.step(&mut world, SHARD);
+    world.now.0 += 1;
+    let second = Round::new(1, "p", &world);
+    assert!(matches!(second.lock(&mut world, SHARD), Reply::Busy { .. }));
+    assert!(world.shards[0].is_unlocked());
+}
+
+#[test]
+fn views_are_limited() {
+    let mut world = World::new(1);
+    let rounds: Vec<_> = (0..SNAPSHOTS_MAX as u128)
+        .map(|number| Round::opened(number, "", &mut world))
+        .collect();
+    let excess = Round::new(SNAPSHOTS_MAX as u128, "", &world);
+    assert_eq!(
+        excess.lock(&mut world, SHARD),
+        Reply::Refused(Refusal::Overloaded)
+    );
+    rounds[7].end(&mut world);
+    assert_eq!(excess.lock(&mut world, SHARD), Reply::Ack);
+}
