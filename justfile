@@ -219,7 +219,7 @@ planted *ARGUMENTS:
     cargo build --workspace --bin trandb-planted --test whole_numbers
     {{ target_dir }}/debug/trandb-planted "$@"
 
-# Measure against the goals that need nothing installed; `just bench transactions`, `checker`, `cluster`, `disk`, `access`, `keys`
+# Measure against the goals that need nothing installed; `just bench transactions`, `checker`, `cluster`, `disk`, `access`, `keys`, `ranges`
 bench *FLAGS: _bench-build
     {{ target_dir }}/release/trandb-bench "$@"
 
@@ -230,6 +230,7 @@ bench-peers *FLAGS: _bench-build
 # Each by itself: together the server would be built with the features that only the bench needs.
 _bench-build:
     cargo build --release -p trandb-server
+    cargo build --release -p trandb-cli
     cargo build --release -p trandb-bench
 
 # Build the image `trandb` from static binaries made on this machine (needs Docker)

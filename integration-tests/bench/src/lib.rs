@@ -6,8 +6,8 @@
 //! - [`workload`], [`protocol`] and [`load`] define, encode and send requests.
 //! - [`process`], [`servers`] and [`baseline`] start the measured servers.
 //! - [`compare`], [`stats`] and [`report`] turn measurements into ratios and verdicts.
-//! - [`goals`], [`transactions`], [`cluster`], [`disk`], [`access`], [`keys`], [`shards`], [`instructions`] and
-//!   [`checker`] are the benchmarks.
+//! - [`goals`], [`transactions`], [`cluster`], [`disk`], [`access`], [`keys`], [`ranges`], [`shards`],
+//!   [`instructions`] and [`checker`] are the benchmarks.
 
 #![expect(
     clippy::cast_precision_loss,
@@ -26,6 +26,7 @@ pub mod keys;
 pub mod load;
 pub mod process;
 pub mod protocol;
+pub mod ranges;
 pub mod report;
 pub mod servers;
 pub mod shards;

@@ -16,6 +16,7 @@ use trandb_bench::{
     load::{self, Load, LoopMode},
     process,
     protocol::Protocol,
+    ranges,
     report::{LoadReport, Report},
     servers::ServerLauncher,
     shards, transactions,
@@ -72,6 +73,18 @@ enum Command {
     Access(MeasureArguments),
     /// Measure expiry, additions to a hot key, and watchers
     Keys(MeasureArguments),
+    /// Measure reads of a prefix, the cost of a snapshot to writers, and export and import
+    ///
+    /// Export and import need the command `trandb` in the directory of the server.
+    ///
+    /// Debian package: etcd-server
+    Ranges {
+        /// Number of keys that are exported and imported
+        #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..))]
+        export_keys: u64,
+        #[command(flatten)]
+        measure: MeasureArguments,
+    },
     /// Compare 1, 4, 16, 64 and 256 shards, in process and over HTTP
     ///
     /// The server's default number of shards is based on these measurements.
@@ -247,6 +260,12 @@ fn run(command: Command) -> anyhow::Result<bool> {
         }),
         Command::Access(arguments) => measure(arguments, access::measure),
         Command::Keys(arguments) => measure(arguments, keys::measure),
+        Command::Ranges {
+            export_keys,
+            measure: arguments,
+        } => measure(arguments, |launcher, settings| {
+            ranges::measure(launcher, settings, export_keys)
+        }),
         Command::Shards(arguments) => measure(arguments, shards::measure),
         Command::Transactions(arguments) => measure(arguments, transactions::measure),
     }

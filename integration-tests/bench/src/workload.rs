@@ -38,6 +38,26 @@ pub fn key_text(key: u64) -> [u8; KEY_BYTES] {
     text
 }
 
+/// The keys that differ only in their last three digits. The number has the other digits.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct KeyPrefix(pub(crate) u64);
+
+impl KeyPrefix {
+    /// Number of keys with one prefix.
+    pub(crate) const KEYS: u64 = 1000;
+
+    /// Returns the numbers of the keys.
+    pub(crate) fn keys(self) -> std::ops::Range<u64> {
+        self.0 * Self::KEYS..(self.0 + 1) * Self::KEYS
+    }
+
+    /// Returns the text of the prefix.
+    pub(crate) fn text(self) -> [u8; KEY_BYTES - 3] {
+        let [text @ .., _, _, _] = key_text(self.keys().start);
+        text
+    }
+}
+
 /// The value of each key: the text of the key, truncated or padded to a fixed size. A response with
 /// the value of another key is therefore detected.
 #[derive(Clone, Debug)]

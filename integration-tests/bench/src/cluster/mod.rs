@@ -18,6 +18,7 @@ use std::{num::NonZeroU16, path::Path, time::Duration};
 use anyhow::Context;
 
 use self::nodes::Nodes;
+pub(crate) use self::nodes::{http_get, http_post};
 use crate::{
     compare::{Comparison, Ratio, Row, Settings, Side},
     goals::compare,
@@ -81,10 +82,30 @@ pub fn measure(launcher: &ServerLauncher, settings: &Settings) -> anyhow::Result
     Ok(report)
 }
 
-/// Compares reads and writes with etcd: those of the cluster, and those of a single node as their upper bound.
+/// Starts three nodes.
+pub(crate) fn start(launcher: &ServerLauncher) -> anyhow::Result<Server> {
+    Nodes::start(launcher, &[])?.into_server()
+}
+
+/// Starts three nodes of etcd that have all keys.
 ///
 /// After many writes, etcd 3.4 reads at a quarter of its normal speed. So it is restarted after the
-/// keys are written, and writes are measured last.
+/// keys are written.
+pub(crate) fn start_filled_etcd(
+    launcher: &ServerLauncher,
+    settings: &Settings,
+    program: &Path,
+) -> anyhow::Result<Server> {
+    let cluster = etcd::EtcdCluster::new(launcher.scratch_path());
+    let filled = cluster.start(program)?;
+    settings.fill(&filled)?;
+    filled.stop()?;
+    cluster.start(program)
+}
+
+/// Compares reads and writes with etcd: those of the cluster, and those of a single node as their upper bound.
+///
+/// Writes are measured last, since they slow down etcd's reads.
 fn compare_with_etcd(
     launcher: &ServerLauncher,
     settings: &Settings,
@@ -110,11 +131,7 @@ fn compare_with_etcd(
     let Some(program) = report.find_or_skip(Peer::Etcd) else {
         return Ok(());
     };
-    let etcd_cluster = etcd::EtcdCluster::new(launcher.scratch_path());
-    let filled = etcd_cluster.start(&program)?;
-    settings.fill(&filled)?;
-    filled.stop()?;
-    let etcd = etcd_cluster.start(&program)?;
+    let etcd = start_filled_etcd(launcher, settings, &program)?;
     if !skips_leased {
         let mut leased = Nodes::start(launcher, &["--read-lease"])?.into_server()?;
         settings.fill(&leased)?;

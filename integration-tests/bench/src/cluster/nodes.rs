@@ -218,10 +218,28 @@ fn status(address: SocketAddr) -> anyhow::Result<ClusterStatus> {
 }
 
 /// Sends a GET over a new connection. Returns the status and the body.
-pub(super) fn http_get(address: SocketAddr, path: &str) -> anyhow::Result<(u16, Vec<u8>)> {
+pub(crate) fn http_get(address: SocketAddr, path: &str) -> anyhow::Result<(u16, Vec<u8>)> {
+    let request = format!("GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n");
+    exchange(address, path, &request)
+}
+
+/// Like [`http_get`], for a POST of JSON.
+pub(crate) fn http_post(
+    address: SocketAddr,
+    path: &str,
+    json: &str,
+) -> anyhow::Result<(u16, Vec<u8>)> {
+    let request = format!(
+        "POST {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\
+         content-type: application/json\r\ncontent-length: {}\r\n\r\n{json}",
+        json.len()
+    );
+    exchange(address, path, &request)
+}
+
+fn exchange(address: SocketAddr, path: &str, request: &str) -> anyhow::Result<(u16, Vec<u8>)> {
     let mut stream = TcpStream::connect_timeout(&address, RESPONSE_TIMEOUT)?;
     stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
-    let request = format!("GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n");
     stream.write_all(request.as_bytes())?;
     let mut response = Vec::new();
     stream.read_to_end(&mut response)?;

@@ -6,8 +6,8 @@
 
 use anyhow::bail;
 
-use super::{Codec, Response, ResponseError, find};
-use crate::workload::{Operation, Request, Values, key_text};
+use super::{Codec, Response, ResponseError, find, holds_prefix};
+use crate::workload::{KeyPrefix, Operation, Request, Values, key_text};
 
 const FRAME_HEADER_BYTES: usize = 9;
 
@@ -33,8 +33,10 @@ const INITIAL_WINDOW_SIZE: u16 = 4;
 /// Size of the prefix of a gRPC message: a compression flag and the length.
 const MESSAGE_PREFIX_BYTES: usize = 5;
 
-pub(super) struct EtcdGrpcCodec {
+pub(crate) struct EtcdGrpcCodec {
     values: Values,
+    /// Whether the key of a request is the number of a [`KeyPrefix`].
+    reads_prefixes: bool,
     preface: Vec<u8>,
     range_headers: Vec<u8>,
     put_headers: Vec<u8>,
@@ -44,9 +46,18 @@ impl EtcdGrpcCodec {
     pub(super) fn new(values: Values) -> Self {
         Self {
             values,
+            reads_prefixes: false,
             preface: encode_preface(),
             range_headers: encode_headers("/etcdserverpb.KV/Range"),
             put_headers: encode_headers("/etcdserverpb.KV/Put"),
+        }
+    }
+
+    /// Creates the codec that reads a [`KeyPrefix`] with its values.
+    pub(crate) fn for_prefixes(values: Values) -> Self {
+        Self {
+            reads_prefixes: true,
+            ..Self::new(values)
         }
     }
 
@@ -171,9 +182,18 @@ impl Codec for EtcdGrpcCodec {
         out.extend_from_slice(headers);
 
         let mut message = vec![0; MESSAGE_PREFIX_BYTES];
-        let key = key_text(request.key);
-        write_field_prefix(1, key.len(), &mut message);
-        message.extend_from_slice(&key);
+        let mut write_key = |field, key| {
+            let key = key_text(key);
+            write_field_prefix(field, key.len(), &mut message);
+            message.extend_from_slice(&key);
+        };
+        if self.reads_prefixes {
+            let keys = KeyPrefix(request.key).keys();
+            write_key(1, keys.start);
+            write_key(2, keys.end);
+        } else {
+            write_key(1, request.key);
+        }
         if request.operation == Operation::Put {
             write_field_prefix(2, self.values.size(), &mut message);
             self.values.write(request.key, &mut message);
@@ -197,14 +217,15 @@ impl Codec for EtcdGrpcCodec {
 
     fn decode(&self, request: Request, input: &[u8]) -> anyhow::Result<Option<Response>> {
         let mut length = 0;
-        let mut message = Vec::new();
+        // Joined only when the response is complete: a large one arrives in many reads.
+        let mut parts = Vec::new();
         loop {
             let Some(frame) = Frame::parse(&input[length..]) else {
                 return Ok(None);
             };
             length += frame.length();
             match frame.kind {
-                DATA => message.extend_from_slice(frame.payload),
+                DATA => parts.push(frame.payload),
                 GOAWAY => bail!("the server closes the connection (GOAWAY)"),
                 _ => {}
             }
@@ -212,7 +233,11 @@ impl Codec for EtcdGrpcCodec {
                 break;
             }
         }
+        let message = parts.concat();
         let is_correct = |message: &[u8]| match request.operation {
+            Operation::Get if self.reads_prefixes => {
+                holds_prefix(message, KeyPrefix(request.key), &self.values)
+            }
             Operation::Get => find(message, &self.encode_value_field(request.key)).is_some(),
             // Every response starts with field 1, its header.
             Operation::Put => message.first() == Some(&(1 << 3 | 2)),

@@ -22,9 +22,12 @@ use clap::ValueEnum;
 use rustls::ClientConfig;
 
 pub use self::http::CONSTANT_BODY;
-pub(crate) use self::http::{AdditionCodec, KeyValueCodec, parse_response};
+pub(crate) use self::{
+    etcd_grpc::EtcdGrpcCodec,
+    http::{AdditionCodec, KeyValueCodec, PrefixCodec, parse_response},
+};
 
-use crate::workload::{Request, Values};
+use crate::workload::{KEY_BYTES, KeyPrefix, Request, Values, key_text};
 
 /// A complete response at the front of a receive buffer.
 #[derive(Debug, PartialEq, Eq)]
@@ -158,6 +161,51 @@ pub(crate) fn find(bytes: &[u8], needle: &[u8]) -> Option<usize> {
     bytes
         .windows(needle.len())
         .position(|window| window == needle)
+}
+
+/// Returns whether `body` holds the keys of `prefix` with their values.
+///
+/// Only the size and both ends are checked: parsing 1,000 values would make the generator the bottleneck.
+fn holds_prefix(body: &[u8], prefix: KeyPrefix, values: &Values) -> bool {
+    let is_in = |key, from_end: bool| {
+        let mut value = Vec::new();
+        values.write(key, &mut value);
+        [&key_text(key)[..], &value].into_iter().all(|part| {
+            let mut windows = body.windows(part.len().max(1));
+            let is_part = |window: &[u8]| window.starts_with(part);
+            if from_end {
+                windows.rev().any(is_part)
+            } else {
+                windows.any(is_part)
+            }
+        })
+    };
+    let keys = prefix.keys();
+    body.len() as u64 >= KeyPrefix::KEYS * (KEY_BYTES + values.size()) as u64
+        && is_in(keys.start, false)
+        && is_in(keys.end - 1, true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn prefix_needs_its_size_and_both_ends() {
+        let values = Values::new(20);
+        let holds = |keys: &mut dyn Iterator<Item = u64>| {
+            let mut body = Vec::new();
+            for key in keys {
+                body.extend(key_text(key));
+                values.write(key, &mut body);
+            }
+            holds_prefix(&body, KeyPrefix(2), &values)
+        };
+        assert!(holds(&mut (2000..3000)));
+        assert!(!holds(&mut (1999..2999)));
+        assert!(!holds(&mut (2001..3001)));
+        assert!(!holds(&mut (2000..3000).filter(|key| *key != 2500)));
+    }
 }
 
 #[cfg(test)]
