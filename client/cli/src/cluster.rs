@@ -11,11 +11,11 @@ use trandb_client::cluster::{
 };
 
 use crate::{
+    context::Context,
     escape,
     failure::{Exit, Failure},
     output::Output,
     print::as_json,
-    session::Session,
 };
 
 #[derive(Debug, Args)]
@@ -56,10 +56,10 @@ pub(crate) struct Recover {
 
 /// Prints members, groups and problems. The exit code is 5 unless the responding node is ready, all
 /// members are up, and no node has a problem.
-pub(crate) async fn status(session: &Session) -> Result<(), Failure> {
-    let overview = session.client.cluster_overview().await?;
+pub(crate) async fn status(context: &Context) -> Result<(), Failure> {
+    let overview = context.client.cluster_overview().await?;
     let status = &overview.report.status;
-    show(session, &overview, |overview| {
+    show(context, &overview, |overview| {
         format!(
             "{}\n\n{}\n{}{}",
             summary(overview),
@@ -105,17 +105,17 @@ pub(crate) fn is_up(member: &MemberStatus) -> bool {
 }
 
 /// Prints the members.
-pub(crate) async fn members(session: &Session) -> Result<(), Failure> {
-    let overview = session.client.cluster_overview().await?;
+pub(crate) async fn members(context: &Context) -> Result<(), Failure> {
+    let overview = context.client.cluster_overview().await?;
     let status = &overview.report.status;
-    if session.json {
+    if context.json {
         let mut output = Output::stdout();
         for member in &status.members {
             output.write(&as_json(member)?)?;
         }
         return output.finish();
     }
-    show(session, &overview, |overview| {
+    show(context, &overview, |overview| {
         if status.members.is_empty() {
             summary(overview) + "\n"
         } else {
@@ -125,9 +125,9 @@ pub(crate) async fn members(session: &Session) -> Result<(), Failure> {
 }
 
 /// Removes a member. Requires `--yes` if fewer copies of the data would remain.
-pub(crate) async fn remove(session: &Session, remove: &Remove) -> Result<(), Failure> {
+pub(crate) async fn remove(context: &Context, remove: &Remove) -> Result<(), Failure> {
     let Remove { name, yes } = remove;
-    let status = session.client.cluster().await?;
+    let status = context.client.cluster().await?;
     let copies = copies(&status);
     let others = status.members.iter().filter(|member| member.name != *name);
     let left = others.filter(|member| is_up(member)).count();
@@ -140,33 +140,33 @@ pub(crate) async fn remove(session: &Session, remove: &Remove) -> Result<(), Fai
         );
         return Err(Failure::new(Exit::Refused, what));
     }
-    session.client.remove_member(name).await?;
+    context.client.remove_member(name).await?;
     let name = escape::message(name);
     done(
-        session,
+        context,
         &format!("{name} is removed: `trandb cluster status` shows how its shards move"),
     )
 }
 
 /// Transfers a leadership.
-pub(crate) async fn transfer(session: &Session, transfer: &Transfer) -> Result<(), Failure> {
+pub(crate) async fn transfer(context: &Context, transfer: &Transfer) -> Result<(), Failure> {
     let Transfer { to, shard } = transfer;
-    session.client.transfer(*shard, to).await?;
+    context.client.transfer(*shard, to).await?;
     let group = shard.map_or_else(
         || "the members".to_owned(),
         |shard| format!("shard {shard}"),
     );
-    done(session, &format!("{} leads {group}", escape::message(to)))
+    done(context, &format!("{} leads {group}", escape::message(to)))
 }
 
 /// Recovers groups without a majority. Requires `--yes`, since data may be lost.
-pub(crate) async fn recover(session: &Session, recover: &Recover) -> Result<(), Failure> {
+pub(crate) async fn recover(context: &Context, recover: &Recover) -> Result<(), Failure> {
     let Recover {
         dead,
         yes,
         allow_empty,
     } = recover;
-    let runs_alone = !session.client.cluster().await?.clustered;
+    let runs_alone = !context.client.cluster().await?.clustered;
     if !yes && !runs_alone {
         let dead: Vec<_> = dead.iter().map(|name| escape::message(name)).collect();
         let what = if dead.is_empty() {
@@ -182,13 +182,13 @@ pub(crate) async fn recover(session: &Session, recover: &Recover) -> Result<(), 
         };
         return Err(Failure::new(Exit::Refused, what));
     }
-    let groups = session
+    let groups = context
         .client
         .recover_allowing_empty(dead, allow_empty)
         .await?;
-    let overview = session.client.cluster_overview().await?;
+    let overview = context.client.cluster_overview().await?;
     let mut output = Output::stdout();
-    if session.json {
+    if context.json {
         output.write(&as_json(&groups)?)?;
         return output.finish();
     }
@@ -213,9 +213,9 @@ pub(crate) async fn recover(session: &Session, recover: &Recover) -> Result<(), 
     output.finish()
 }
 
-pub(crate) fn done(session: &Session, text: &str) -> Result<(), Failure> {
+pub(crate) fn done(context: &Context, text: &str) -> Result<(), Failure> {
     let mut output = Output::stdout();
-    if session.json {
+    if context.json {
         output.write(&as_json(&serde_json::json!({ "done": true }))?)?;
     } else {
         output.write(format!("{text}\n").as_bytes())?;
@@ -224,12 +224,12 @@ pub(crate) fn done(session: &Session, text: &str) -> Result<(), Failure> {
 }
 
 fn show(
-    session: &Session,
+    context: &Context,
     overview: &ClusterOverview,
     text: impl Fn(&ClusterOverview) -> String,
 ) -> Result<(), Failure> {
     let mut output = Output::stdout();
-    if session.json {
+    if context.json {
         output.write(&as_json(overview)?)?;
     } else if overview.report.status.clustered {
         output.write(text(overview).as_bytes())?;

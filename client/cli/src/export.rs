@@ -24,13 +24,13 @@ use trandb_common::limits::LIST_LIMIT_MAX;
 
 use crate::{
     concurrency::Concurrency,
+    context::Context,
     export_format,
     failure::{Exit, Failure},
     interrupt::Interrupt,
     output::Output,
     print,
     progress::{self, KeyProgress, Totals},
-    session::Session,
 };
 
 /// The largest total size of values requested ahead of the next line, by the sizes in the listing.
@@ -51,15 +51,15 @@ pub(crate) struct Export {
     concurrency: Concurrency,
 }
 
-pub(crate) async fn export(session: &Session, options: &Export) -> Result<(), Failure> {
-    let mut run = Run::new(session.client.clone(), options)?;
+pub(crate) async fn export(context: &Context, options: &Export) -> Result<(), Failure> {
+    let mut run = Run::new(context.client.clone(), options)?;
     let result = run.all_lines(options).await;
     run.progress.clear();
     let summary = run.summary();
     match result {
         Ok(()) => {
             run.output.finish()?;
-            summary.say(session.json)
+            summary.say(context.json)
         }
         Err(failure) => {
             let hint = match &options.output {

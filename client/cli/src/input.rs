@@ -16,7 +16,10 @@ use std::{
 
 use tokio::sync::mpsc;
 pub use trandb_common::export::NumberedRecord;
-use trandb_common::export::{self, ReadError};
+use trandb_common::{
+    export::{self, ReadError},
+    limits::TRANSACTION_OPERATIONS_MAX,
+};
 
 use crate::{
     failure::{Exit, Failure},
@@ -25,7 +28,8 @@ use crate::{
 };
 
 const BATCHES_AHEAD: usize = 2;
-const BATCH_RECORDS_MAX: usize = 256;
+/// An import writes each batch in one transaction, if it can.
+const BATCH_RECORDS_MAX: usize = TRANSACTION_OPERATIONS_MAX;
 const BATCH_BYTES_MAX: u64 = 1024 * 1024;
 
 /// Records in their order. An error is the last.

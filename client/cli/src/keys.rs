@@ -15,12 +15,12 @@ use trandb_client::{Key, KeyInfo, Ttl, Value, Version};
 use trandb_common::limits::{LIST_LIMIT_MAX, VALUE_BYTES_MAX};
 
 use crate::{
+    context::Context,
     escape,
     failure::{Exit, Failure, Outcome},
     output::Output,
     print::{as_json, entry_as_json, show},
     ranges,
-    session::Session,
     source::{Source, cannot_read},
     times::parse_ttl,
 };
@@ -123,15 +123,15 @@ pub(crate) struct List {
     raw: bool,
 }
 
-pub(crate) async fn get(session: &Session, get: &Get) -> Result<(), Failure> {
+pub(crate) async fn get(context: &Context, get: &Get) -> Result<(), Failure> {
     let Some(key) = &get.key else {
-        return ranges::get(session, get.prefix.as_deref().unwrap_or_default()).await;
+        return ranges::get(context, get.prefix.as_deref().unwrap_or_default()).await;
     };
-    let Some((entry, ttl)) = session.client.get_with_ttl(key).await? else {
+    let Some((entry, ttl)) = context.client.get_with_ttl(key).await? else {
         return Err(Failure::key_not_found(key));
     };
     let mut output = Output::open(get.output.as_deref())?;
-    if session.json {
+    if context.json {
         output.write(&entry_as_json(key, &entry, ttl)?)?;
     } else if output.is_terminal() && !get.raw {
         show(&mut output, &entry.value)?;
@@ -141,10 +141,10 @@ pub(crate) async fn get(session: &Session, get: &Get) -> Result<(), Failure> {
     output.finish()
 }
 
-pub(crate) async fn put(session: &Session, put: Put) -> Result<(), Failure> {
+pub(crate) async fn put(context: &Context, put: Put) -> Result<(), Failure> {
     let value = value_of(put.value, put.file.as_deref())
         .map_err(|failure| failure.with_outcome(Outcome::NotCommitted))?;
-    let mut write = session.client.put(&put.key, value);
+    let mut write = context.client.put(&put.key, value);
     if let Some(ttl) = put.ttl {
         write = write.ttl(ttl.into());
     }
@@ -157,7 +157,7 @@ pub(crate) async fn put(session: &Session, put: Put) -> Result<(), Failure> {
         return Ok(());
     }
     // The write has happened even if its output fails.
-    say_version(&put.key, version, session.json).map_err(|failure| {
+    say_version(&put.key, version, context.json).map_err(|failure| {
         let hint = format!("the value is written, as {version}");
         failure.with_outcome(Outcome::Committed).with_hint(hint)
     })
@@ -204,16 +204,16 @@ pub(crate) fn read_value(source: impl Read, name: &str) -> Result<Vec<u8>, Failu
     Ok(bytes)
 }
 
-pub(crate) async fn delete(session: &Session, delete: &Delete) -> Result<(), Failure> {
+pub(crate) async fn delete(context: &Context, delete: &Delete) -> Result<(), Failure> {
     let Some(key) = &delete.key else {
         return ranges::delete(
-            session,
+            context,
             delete.prefix.as_deref().unwrap_or_default(),
             delete.dry_run,
         )
         .await;
     };
-    let write = session.client.delete(key);
+    let write = context.client.delete(key);
     match delete.if_version {
         Some(version) => write.if_version(version).await?,
         None => write.await?,
@@ -221,10 +221,10 @@ pub(crate) async fn delete(session: &Session, delete: &Delete) -> Result<(), Fai
     Ok(())
 }
 
-pub(crate) async fn list(session: &Session, list: &List) -> Result<(), Failure> {
+pub(crate) async fn list(context: &Context, list: &List) -> Result<(), Failure> {
     let limit = list.limit.and_then(|limit| usize::try_from(limit).ok());
     let limit = limit.unwrap_or(usize::MAX);
-    let pages = list.range.select(session);
+    let pages = list.range.select(context);
     let pages = if list.reverse { pages.reverse() } else { pages };
     let keys = pages.limit(limit.min(LIST_LIMIT_MAX)).stream_with_ttl();
     let mut keys = keys.take(limit);
@@ -233,7 +233,7 @@ pub(crate) async fn list(session: &Session, list: &List) -> Result<(), Failure> 
     let escaped = output.is_terminal() && !list.raw;
     while let Some(listed) = keys.next().await {
         let listed = listed?;
-        let row = if session.json {
+        let row = if context.json {
             as_json(&listed)?
         } else {
             row(&listed, list.long, escaped).into_bytes()

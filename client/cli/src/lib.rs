@@ -21,6 +21,7 @@ mod bank;
 mod certs;
 mod cluster;
 mod concurrency;
+mod context;
 mod credentials;
 mod doctor;
 mod escape;
@@ -38,7 +39,6 @@ mod print;
 mod progress;
 mod ranges;
 mod server;
-mod session;
 mod shrink;
 mod slow;
 mod source;
@@ -55,8 +55,8 @@ use std::process::ExitCode;
 pub use crate::failure::Failure;
 use crate::{
     args::{Arguments, Cluster, Command},
+    context::Context,
     global::Global,
-    session::Session,
 };
 
 /// Runs the command with the arguments of the process, and reports a failure on standard error.
@@ -78,40 +78,40 @@ fn run(global: &Global, command: Command) -> Result<(), Failure> {
         .map_err(|error| Failure::local("cannot start", &error))?;
     let result = runtime.block_on(async {
         // Lazy, since some commands create the files that the credentials name.
-        let session = || Session::new(global);
+        let context = || Context::new(global);
         match command {
-            Command::Get(get) => keys::get(&session()?, &get).await,
-            Command::Put(put) => keys::put(&session()?, put).await,
-            Command::Delete(delete) => keys::delete(&session()?, &delete).await,
-            Command::List(list) => keys::list(&session()?, &list).await,
-            Command::GetMany(options) => ranges::get_many(&session()?, options).await,
-            Command::Count(options) => ranges::count(&session()?, options).await,
-            Command::Add(options) => updates::add(&session()?, options).await,
-            Command::Append(options) => updates::append(&session()?, options).await,
-            Command::Max(options) => updates::max(&session()?, options).await,
-            Command::Ttl(options) => updates::ttl(&session()?, options).await,
-            Command::Watch(options) => watch::watch(&session()?, options).await,
-            Command::Export(options) => export::export(&session()?, &options).await,
-            Command::Import(options) => import::import(&session()?, &options).await,
+            Command::Get(get) => keys::get(&context()?, &get).await,
+            Command::Put(put) => keys::put(&context()?, put).await,
+            Command::Delete(delete) => keys::delete(&context()?, &delete).await,
+            Command::List(list) => keys::list(&context()?, &list).await,
+            Command::GetMany(options) => ranges::get_many(&context()?, options).await,
+            Command::Count(options) => ranges::count(&context()?, options).await,
+            Command::Add(options) => updates::add(&context()?, options).await,
+            Command::Append(options) => updates::append(&context()?, options).await,
+            Command::Max(options) => updates::max(&context()?, options).await,
+            Command::Ttl(options) => updates::ttl(&context()?, options).await,
+            Command::Watch(options) => watch::watch(&context()?, options).await,
+            Command::Export(options) => export::export(&context()?, &options).await,
+            Command::Import(options) => import::import(&context()?, &options).await,
             Command::Backup(options) => backup::run(global, &options).await,
-            Command::Restore(options) => backup::restore(&session()?, &options).await,
-            Command::Txn(options) => txn::txn(&session()?, &options).await,
-            Command::Bank(options) => bank::bank(&session()?, &options).await,
-            Command::Cluster(Cluster::Status) => cluster::status(&session()?).await,
-            Command::Cluster(Cluster::Members) => cluster::members(&session()?).await,
+            Command::Restore(options) => backup::restore(&context()?, &options).await,
+            Command::Txn(options) => txn::txn(&context()?, &options).await,
+            Command::Bank(options) => bank::bank(&context()?, &options).await,
+            Command::Cluster(Cluster::Status) => cluster::status(&context()?).await,
+            Command::Cluster(Cluster::Members) => cluster::members(&context()?).await,
             Command::Cluster(Cluster::Remove(remove)) => {
-                cluster::remove(&session()?, &remove).await
+                cluster::remove(&context()?, &remove).await
             }
-            Command::Cluster(Cluster::Shrink(to)) => shrink::shrink(&session()?, global, &to).await,
-            Command::Cluster(Cluster::Recover(dead)) => cluster::recover(&session()?, &dead).await,
-            Command::Cluster(Cluster::Transfer(to)) => cluster::transfer(&session()?, &to).await,
+            Command::Cluster(Cluster::Shrink(to)) => shrink::shrink(&context()?, global, &to).await,
+            Command::Cluster(Cluster::Recover(dead)) => cluster::recover(&context()?, &dead).await,
+            Command::Cluster(Cluster::Transfer(to)) => cluster::transfer(&context()?, &to).await,
             Command::Doctor(options) => doctor::doctor(global, &options).await,
             Command::Verify(options) => verify::verify(global, &options).await,
-            Command::Slow(options) => slow::run(&session()?, &options).await,
+            Command::Slow(options) => slow::run(&context()?, &options).await,
             Command::Token(command) => token::run(command, global.json),
             Command::Certs(options) => certs::run(&options, global.json),
-            Command::Limits => server::limits(&session()?).await,
-            Command::Status => server::status(&session()?).await,
+            Command::Limits => server::limits(&context()?).await,
+            Command::Status => server::status(&context()?).await,
         }
     });
     // A DNS lookup may still run in a thread.

@@ -4,18 +4,18 @@ use serde::Serialize;
 use trandb_client::{Entry, Key, Ttl, Version};
 
 use crate::{
-    escape, export_format::Payload, failure::Failure, json, output::Output, progress,
-    session::Session,
+    context::Context, escape, export_format::Payload, failure::Failure, json, output::Output,
+    progress,
 };
 
 /// Prints a result as a line of text, or as JSON.
 pub(crate) fn print(
-    session: &Session,
+    context: &Context,
     text: impl std::fmt::Display,
     json: &impl Serialize,
 ) -> Result<(), Failure> {
     let mut output = Output::stdout();
-    output.write(&if session.json {
+    output.write(&if context.json {
         as_json(json)?
     } else {
         format!("{text}\n").into_bytes()

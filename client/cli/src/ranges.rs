@@ -6,13 +6,13 @@ use serde_json::json;
 use trandb_client::{Entry, Key, List};
 
 use crate::{
+    context::Context,
     escape,
     failure::{Exit, Failure},
     interrupt::Interrupt,
     output::Output,
     print::{as_json, entry_as_json, print},
     progress::format_key_count,
-    session::Session,
 };
 
 #[derive(Debug, Args)]
@@ -31,8 +31,8 @@ pub(crate) struct Range {
 }
 
 impl Range {
-    pub(crate) fn select(&self, session: &Session) -> List {
-        let list = session.client.list(self.prefix.as_str());
+    pub(crate) fn select(&self, context: &Context) -> List {
+        let list = context.client.list(self.prefix.as_str());
         let list = self.start.iter().fold(list, List::start);
         self.end.iter().fold(list, List::end)
     }
@@ -55,8 +55,8 @@ pub(crate) struct GetMany {
     keys: Vec<Key>,
 }
 
-pub(crate) async fn count(session: &Session, options: Count) -> Result<(), Failure> {
-    let list = options.range.select(session);
+pub(crate) async fn count(context: &Context, options: Count) -> Result<(), Failure> {
+    let list = options.range.select(context);
     let counted = if options.consistent {
         list.consistent()
     } else {
@@ -68,14 +68,14 @@ pub(crate) async fn count(session: &Session, options: Count) -> Result<(), Failu
         let message = format!("the keys kept changing; there are about {}", counted.count);
         return Err(Failure::new(Exit::RetryLater, message));
     }
-    print(session, counted.count, &counted)
+    print(context, counted.count, &counted)
 }
 
-pub(crate) async fn get_many(session: &Session, GetMany { keys }: GetMany) -> Result<(), Failure> {
-    let entries = session.client.get_many(&keys).await?;
+pub(crate) async fn get_many(context: &Context, GetMany { keys }: GetMany) -> Result<(), Failure> {
+    let entries = context.client.get_many(&keys).await?;
     let mut output = Output::stdout();
     for (key, entry) in keys.iter().zip(entries) {
-        output.write(&match (entry, session.json) {
+        output.write(&match (entry, context.json) {
             (Some(entry), true) => entry_as_json(key, &entry, None)?,
             (None, true) => as_json(&json!({ "key": key, "version": null }))?,
             (Some(entry), false) => row(key, &entry),
@@ -85,15 +85,15 @@ pub(crate) async fn get_many(session: &Session, GetMany { keys }: GetMany) -> Re
     output.finish()
 }
 
-pub(crate) async fn get(session: &Session, prefix: &str) -> Result<(), Failure> {
-    let mut values = session.client.list(prefix).stream_values();
+pub(crate) async fn get(context: &Context, prefix: &str) -> Result<(), Failure> {
+    let mut values = context.client.list(prefix).stream_values();
     let mut output = Output::stdout();
     while let Some(found) = values.try_next().await? {
         let entry = Entry {
             value: found.value(),
             version: found.version,
         };
-        output.write(&if session.json {
+        output.write(&if context.json {
             entry_as_json(&found.key, &entry, found.ttl)?
         } else {
             row(&found.key, &entry)
@@ -108,15 +108,15 @@ fn row(key: &Key, entry: &Entry) -> Vec<u8> {
 }
 
 pub(crate) async fn delete(
-    session: &Session,
+    context: &Context,
     prefix: &str,
     is_dry_run: bool,
 ) -> Result<(), Failure> {
-    let mut list = session.client.list(prefix);
+    let mut list = context.client.list(prefix);
     if is_dry_run {
         let remaining = list.count().await?.count;
         return print(
-            session,
+            context,
             format!("would delete {}", format_key_count(remaining)),
             &json!({ "deleted": 0, "remaining": remaining }),
         );
@@ -137,7 +137,7 @@ pub(crate) async fn delete(
         deleted += page.deleted;
         let Some(next) = page.next else {
             return print(
-                session,
+                context,
                 format!("deleted {}", format_key_count(deleted)),
                 &json!({ "deleted": deleted, "remaining": page.remaining }),
             );

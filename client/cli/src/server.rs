@@ -5,16 +5,16 @@
 use serde_json::json;
 
 use crate::{
+    context::Context,
     failure::{Exit, Failure},
     output::Output,
     print::as_json,
-    session::Session,
 };
 
-pub(crate) async fn limits(session: &Session) -> Result<(), Failure> {
-    let limits = session.client.limits().await?;
+pub(crate) async fn limits(context: &Context) -> Result<(), Failure> {
+    let limits = context.client.limits().await?;
     let mut output = Output::stdout();
-    if session.json {
+    if context.json {
         output.write(&as_json(&limits)?)?;
     } else {
         let rows = [
@@ -58,10 +58,10 @@ pub(crate) async fn limits(session: &Session) -> Result<(), Failure> {
     output.finish()
 }
 
-pub(crate) async fn status(session: &Session) -> Result<(), Failure> {
-    let ready = session.client.is_ready().await?;
+pub(crate) async fn status(context: &Context) -> Result<(), Failure> {
+    let ready = context.client.is_ready().await?;
     let mut output = Output::stdout();
-    if session.json {
+    if context.json {
         output.write(&as_json(&json!({ "ready": ready }))?)?;
     } else if ready {
         output.write(b"ready\n")?;

@@ -14,10 +14,10 @@ use trandb_client::cluster::{ClusterStatus, GroupStatus, MemberStatus, ReplicaRo
 
 use crate::{
     cluster::{copies, done, is_up},
+    context::Context,
     escape,
     failure::{Exit, Failure},
     global::Global,
-    session::Session,
     times::time_limit,
 };
 
@@ -36,13 +36,13 @@ pub(crate) struct Shrink {
 
 /// Removes all members except the kept ones, and waits until only those vote.
 pub(crate) async fn shrink(
-    session: &Session,
+    context: &Context,
     global: &Global,
     options: &Shrink,
 ) -> Result<(), Failure> {
     let Shrink { keep, wait } = options;
     let began = Instant::now();
-    let status = ready_status(session, *wait).await?;
+    let status = ready_status(context, *wait).await?;
     let members = status.members.iter();
     let (kept, surplus): (Vec<_>, Vec<_>) = members.partition(|member| keep.contains(&member.name));
     if !surplus.is_empty() {
@@ -76,11 +76,11 @@ pub(crate) async fn shrink(
     } else {
         format!("{removed} removed: {left} members hold all data")
     };
-    done(session, &text)
+    done(context, &text)
 }
 
 /// Whether any shard is in a later epoch than `before`.
-async fn was_recovered(members: &[Session], before: &ClusterStatus) -> bool {
+async fn was_recovered(members: &[Context], before: &ClusterStatus) -> bool {
     let views = join_all(members.iter().map(|member| member.client.cluster())).await;
     let mut views = views.iter().flatten();
     views.any(|view| {
@@ -90,10 +90,10 @@ async fn was_recovered(members: &[Session], before: &ClusterStatus) -> bool {
 }
 
 /// Returns the view of a ready node. Nodes are briefly unready while voters change.
-async fn ready_status(session: &Session, wait: Duration) -> Result<ClusterStatus, Failure> {
+async fn ready_status(context: &Context, wait: Duration) -> Result<ClusterStatus, Failure> {
     let began = Instant::now();
     loop {
-        let status = session.client.cluster().await?;
+        let status = context.client.cluster().await?;
         if !status.clustered {
             let what = "the server runs alone: name a node of a cluster with --endpoint";
             return Err(Failure::new(Exit::Refused, what));
@@ -129,8 +129,8 @@ fn check_kept(names: &[String], kept: &[&MemberStatus], copies: usize) -> Result
     Ok(())
 }
 
-/// Creates a session with one member, at its advertised address.
-fn connect(global: &Global, member: &MemberStatus) -> Result<Session, Failure> {
+/// Creates a context with one member, at its advertised address.
+fn connect(global: &Global, member: &MemberStatus) -> Result<Context, Failure> {
     let given = global.endpoint[0].to_string();
     let (scheme, _) = given.split_once("://").expect("an endpoint is a URL");
     let Ok(endpoint) = format!("{scheme}://{}", member.address).parse() else {
@@ -138,7 +138,7 @@ fn connect(global: &Global, member: &MemberStatus) -> Result<Session, Failure> {
         let what = format!("{name} has no valid address for clients: correct its --advertise");
         return Err(Failure::new(Exit::Refused, what));
     };
-    Session::new(&Global {
+    Context::new(&Global {
         endpoint: vec![endpoint],
         ..global.clone()
     })
@@ -146,7 +146,7 @@ fn connect(global: &Global, member: &MemberStatus) -> Result<Session, Failure> {
 
 /// Whether the leader of each group reports only kept voters. Other nodes may report the planned
 /// voters instead of the actual ones.
-async fn has_settled(members: &[Session], keep: &[String]) -> bool {
+async fn has_settled(members: &[Context], keep: &[String]) -> bool {
     let views = join_all(members.iter().map(|member| member.client.cluster())).await;
     let views: Vec<ClusterStatus> = views.into_iter().flatten().collect();
     let groups = || {

@@ -7,11 +7,11 @@ use trandb_client::slow::SlowRequest;
 
 use crate::{
     cluster::table,
+    context::Context,
     escape,
     failure::{Exit, Failure},
     output::Output,
     print::as_json,
-    session::Session,
 };
 
 #[derive(Debug, Args)]
@@ -21,15 +21,15 @@ pub(crate) struct Slow {
     limit: u16,
 }
 
-pub(crate) async fn run(session: &Session, options: &Slow) -> Result<(), Failure> {
-    let report = session.client.slow_requests().await?;
+pub(crate) async fn run(context: &Context, options: &Slow) -> Result<(), Failure> {
+    let report = context.client.slow_requests().await?;
     let Some(threshold) = report.threshold_us.map(Duration::from_micros) else {
         return Err(Failure::new(Exit::Refused, "the slow log is off")
             .with_hint("start the server with --slow-log 50ms"));
     };
     let latest = &report.requests[report.requests.len().saturating_sub(options.limit.into())..];
     let mut output = Output::stdout();
-    if session.json {
+    if context.json {
         for request in latest {
             output.write(&as_json(request)?)?;
         }

@@ -7,12 +7,12 @@ use serde_json::json;
 use trandb_client::{Key, KeyUpdate, Ttl};
 
 use crate::{
+    context::Context,
     export_format::Payload,
     failure::{Failure, Outcome},
     keys::value_of,
     output::Output,
     print::{self, as_json, print},
-    session::Session,
     times::parse_ttl,
 };
 
@@ -100,10 +100,10 @@ impl Target {
         })
     }
 
-    async fn send_integer(&self, session: &Session, update: KeyUpdate<i64>) -> Result<(), Failure> {
+    async fn send_integer(&self, context: &Context, update: KeyUpdate<i64>) -> Result<(), Failure> {
         self.send(update.idempotent(), |number| {
             print(
-                session,
+                context,
                 number,
                 &json!({ "key": self.key, "number": number }),
             )
@@ -112,20 +112,20 @@ impl Target {
     }
 }
 
-pub(crate) async fn add(session: &Session, Add { target, amount }: Add) -> Result<(), Failure> {
+pub(crate) async fn add(context: &Context, Add { target, amount }: Add) -> Result<(), Failure> {
     target
-        .send_integer(session, session.client.add(&target.key, amount))
+        .send_integer(context, context.client.add(&target.key, amount))
         .await
 }
 
-pub(crate) async fn max(session: &Session, Max { target, number }: Max) -> Result<(), Failure> {
+pub(crate) async fn max(context: &Context, Max { target, number }: Max) -> Result<(), Failure> {
     target
-        .send_integer(session, session.client.set_if_greater(&target.key, number))
+        .send_integer(context, context.client.set_if_greater(&target.key, number))
         .await
 }
 
 pub(crate) async fn append(
-    session: &Session,
+    context: &Context,
     Append {
         target,
         value,
@@ -134,15 +134,15 @@ pub(crate) async fn append(
 ) -> Result<(), Failure> {
     let suffix = value_of(value, file.as_deref())
         .map_err(|failure| failure.with_outcome(Outcome::NotCommitted))?;
-    let update = session.client.append(&target.key, suffix);
+    let update = context.client.append(&target.key, suffix);
     target
         .send(update, |value| {
-            show_value(session, &target.key, &value.unwrap_or_default())
+            show_value(context, &target.key, &value.unwrap_or_default())
         })
         .await
 }
 
-fn show_value(session: &Session, key: &Key, value: &[u8]) -> Result<(), Failure> {
+fn show_value(context: &Context, key: &Key, value: &[u8]) -> Result<(), Failure> {
     #[derive(serde::Serialize)]
     struct Shown<'a> {
         key: &'a Key,
@@ -150,7 +150,7 @@ fn show_value(session: &Session, key: &Key, value: &[u8]) -> Result<(), Failure>
         payload: Payload<'a>,
     }
     let mut output = Output::stdout();
-    if session.json {
+    if context.json {
         output.write(&as_json(&Shown {
             key,
             payload: Payload::of(value),
@@ -164,21 +164,21 @@ fn show_value(session: &Session, key: &Key, value: &[u8]) -> Result<(), Failure>
 }
 
 pub(crate) async fn ttl(
-    session: &Session,
+    context: &Context,
     TtlOptions { key, time, remove }: TtlOptions,
 ) -> Result<(), Failure> {
     let not_found = || Failure::key_not_found(&key);
     let change = match time {
-        Some(ttl) => session.client.set_ttl(&key, ttl.into()),
-        None if remove => session.client.persist(&key),
+        Some(ttl) => context.client.set_ttl(&key, ttl.into()),
+        None if remove => context.client.persist(&key),
         None => {
-            let (_, ttl) = session
+            let (_, ttl) = context
                 .client
                 .get_with_ttl(&key)
                 .await?
                 .ok_or_else(not_found)?;
             let text = ttl.map_or_else(|| "none".to_owned(), |ttl| ttl.to_string());
-            return print(session, text, &json!({ "key": key, "ttl": ttl }));
+            return print(context, text, &json!({ "key": key, "ttl": ttl }));
         }
     };
     change.await?.then_some(()).ok_or_else(not_found)

@@ -6,11 +6,11 @@ use serde::Serialize;
 use trandb_client::{Change, ChangeOp, Watch, WatchEvent};
 
 use crate::{
+    context::Context,
     escape,
     failure::{Exit, Failure},
     interrupt::Interrupt,
     print::print,
-    session::Session,
 };
 
 #[derive(Debug, Args)]
@@ -42,15 +42,15 @@ struct Shown<'a> {
     id: &'a str,
 }
 
-pub(crate) async fn watch(session: &Session, options: Options) -> Result<(), Failure> {
+pub(crate) async fn watch(context: &Context, options: Options) -> Result<(), Failure> {
     let watch = match options.key {
-        Some(key) => session.client.watch_key(key),
-        None => session.client.watch(options.prefix),
+        Some(key) => context.client.watch_key(key),
+        None => context.client.watch(options.prefix),
     };
     let mut events = options.after.into_iter().fold(watch, Watch::after).await?;
     if options.print_id {
         return print(
-            session,
+            context,
             events.cursor(),
             &Shown {
                 changes: &[],
@@ -71,7 +71,7 @@ pub(crate) async fn watch(session: &Session, options: Options) -> Result<(), Fai
             })) => {
                 let lines: Vec<_> = changes.iter().map(line).collect();
                 print(
-                    session,
+                    context,
                     lines.join("\n"),
                     &Shown {
                         changes: &changes,
@@ -82,7 +82,7 @@ pub(crate) async fn watch(session: &Session, options: Options) -> Result<(), Fai
             }
             Some(Err(error)) if error.is_retryable() => Failure::from(error)
                 .with_hint("the watch keeps trying")
-                .report(session.json),
+                .report(context.json),
             Some(Err(error)) => return Err(error.into()),
             None => {
                 return Err(Failure::new(Exit::Interrupted, "interrupted")

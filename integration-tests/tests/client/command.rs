@@ -79,7 +79,8 @@ fn failure_of_a_later_request_fails_the_command() {
     assert_eq!(shell.code("list --retries=0"), Some(5));
 
     fail_second("unknown");
-    let records = "{\"key\":\"a\",\"text\":\"\"}\n{\"key\":\"b\",\"text\":\"\"}\n";
+    // Two objects of one key need two requests.
+    let records = "{\"key\":\"a\",\"text\":\"\"}\n{\"key\":\"a\",\"text\":\"\"}\n";
     assert_eq!(shell.feed("import --if-absent", records).code, Some(6));
 
     fail_second("unknown,committed=no");

@@ -10,12 +10,12 @@ use trandb_client::Endpoint;
 
 use super::summary::{Summary, count_block};
 use crate::{
+    context::Context,
     failure::{Exit, Failure},
     global::Global,
     interrupt::Interrupt,
     output::Output,
     progress::KeyProgress,
-    session::Session,
 };
 
 /// The shortest wait for the next bytes. The server waits for elections and for undecided transactions.
@@ -45,7 +45,7 @@ pub(super) async fn download(global: &Global, path: Option<&Path>) -> Result<Sum
 
 /// Asks one endpoint after another.
 async fn request_any(global: &Global) -> Result<Response, Failure> {
-    let client = Session::new(global)?
+    let client = Context::new(global)?
         .credentials
         .http_client(global.endpoint.iter().any(Endpoint::is_https))
         .connect_timeout(global.timeout)

@@ -12,9 +12,9 @@ use trandb_client::{Client, Mutation, TransactionOps};
 
 use super::file::{BackupFile, verify};
 use crate::{
+    context::Context,
     failure::{Exit, Failure},
     interrupt::Interrupt,
-    session::Session,
 };
 
 /// The number of transactions in flight. Each has at most about 5 MiB.
@@ -29,8 +29,8 @@ pub(crate) struct Restore {
     resume: bool,
 }
 
-pub(crate) async fn restore(session: &Session, options: &Restore) -> Result<(), Failure> {
-    let client = &session.client;
+pub(crate) async fn restore(context: &Context, options: &Restore) -> Result<(), Failure> {
+    let client = &context.client;
     let mut file = BackupFile::open(&options.file)?;
     if !options.resume
         && let Some(listed) = client.list("").limit(1).await?.keys.first()
@@ -55,7 +55,7 @@ pub(crate) async fn restore(session: &Session, options: &Restore) -> Result<(), 
             Exit::Conflict => failure,
             _ => failure.with_hint("the restore is incomplete: --resume continues it"),
         })?;
-    summary.say("restored", session.json)
+    summary.say("restored", context.json)
 }
 
 async fn send_blocks(

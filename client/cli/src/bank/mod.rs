@@ -24,9 +24,9 @@ use self::{
     transfers::{End, Load},
 };
 use crate::{
+    context::Context,
     failure::{Exit, Failure},
     interrupt::Interrupt,
-    session::Session,
     times::time_limit,
 };
 
@@ -73,12 +73,12 @@ pub(crate) struct Bank {
     keep: bool,
 }
 
-pub(crate) async fn bank(session: &Session, options: &Bank) -> Result<(), Failure> {
-    let accounts = Accounts::new(&session.client, options)?;
+pub(crate) async fn bank(context: &Context, options: &Bank) -> Result<(), Failure> {
+    let accounts = Accounts::new(&context.client, options)?;
     let interrupt = Interrupt::listen()?;
     accounts.make_room(options.replace).await?;
     accounts.open(options.balance).await?;
-    let result = run(session, options, &accounts, interrupt).await;
+    let result = run(context, options, &accounts, interrupt).await;
     if options.keep {
         return result.map_err(|failure| failure.with_hint(accounts.stay()));
     }
@@ -90,7 +90,7 @@ pub(crate) async fn bank(session: &Session, options: &Bank) -> Result<(), Failur
 }
 
 async fn run(
-    session: &Session,
+    context: &Context,
     options: &Bank,
     accounts: &Accounts,
     interrupt: Interrupt,
@@ -109,7 +109,7 @@ async fn run(
     // The final audit, after the last transfer.
     let total = accounts.sum().await;
     let found = total.as_ref().ok().copied();
-    Report::new(&done, &load, found).print(session.json)?;
+    Report::new(&done, &load, found).print(context.json)?;
     let wrong = done.wrong_total.or(found).filter(|sum| *sum != load.total);
     if let Some(wrong) = wrong {
         let message = format!(

@@ -22,6 +22,7 @@ use trandb_client::{
 use trandb_common::{limits::TRANSACTION_BODY_BYTES_MAX, wire::transaction::TransactionRequest};
 
 use crate::{
+    context::Context,
     escape,
     export_format::Payload,
     failure::{Exit, Failure, Outcome},
@@ -29,7 +30,6 @@ use crate::{
     output::Output,
     print::as_json,
     progress::format_key_count,
-    session::Session,
     source::cannot_read,
     text::Text,
 };
@@ -96,7 +96,7 @@ impl Body {
     }
 }
 
-pub(crate) async fn txn(session: &Session, options: &Txn) -> Result<(), Failure> {
+pub(crate) async fn txn(context: &Context, options: &Txn) -> Result<(), Failure> {
     let text = read(options.input.as_deref())
         .map_err(|failure| failure.with_outcome(Outcome::NotCommitted))?;
     let (id, body) = understand(&text)?;
@@ -105,13 +105,13 @@ pub(crate) async fn txn(session: &Session, options: &Txn) -> Result<(), Failure>
             let message = "the transaction already has an id: omit --id";
             return Err(Failure::new(Exit::Refused, message));
         }
-        (id, other) => id.or(other).unwrap_or_else(|| session.client.new_id()),
+        (id, other) => id.or(other).unwrap_or_else(|| context.client.new_id()),
     };
     let mut interrupt = Interrupt::listen()?;
     let committed = tokio::select! {
         biased;
-        () = interrupt.pressed() => return Err(abort(session, id).await),
-        committed = session.client.commit_with(id, &body.operations, &body.predicates) => committed,
+        () = interrupt.pressed() => return Err(abort(context, id).await),
+        committed = context.client.commit_with(id, &body.operations, &body.predicates) => committed,
     };
     let committed = committed.map_err(|error| {
         let failure = Failure::from(error);
@@ -121,7 +121,7 @@ pub(crate) async fn txn(session: &Session, options: &Txn) -> Result<(), Failure>
         }
     })?;
     // The transaction has committed even if its output fails.
-    show(session, id, &body, &committed).map_err(|failure| {
+    show(context, id, &body, &committed).map_err(|failure| {
         let hint = format!("the transaction {id} is committed");
         failure.with_outcome(Outcome::Committed).with_hint(hint)
     })
@@ -132,10 +132,10 @@ fn again(id: TransactionId) -> String {
 }
 
 /// Aborts the transaction after Ctrl-C, so that it is decided.
-async fn abort(session: &Session, id: TransactionId) -> Failure {
+async fn abort(context: &Context, id: TransactionId) -> Failure {
     let interrupted =
         |outcome, message| Failure::new(Exit::Interrupted, message).with_outcome(outcome);
-    match session.client.abort_transaction(id).await {
+    match context.client.abort_transaction(id).await {
         Ok(TransactionStatus::NotCommitted) => {
             interrupted(Outcome::NotCommitted, "interrupted: nothing was written")
         }
@@ -198,13 +198,13 @@ fn understand(text: &str) -> Result<(Option<TransactionId>, Body), Failure> {
 }
 
 fn show(
-    session: &Session,
+    context: &Context,
     id: TransactionId,
     body: &Body,
     committed: &Committed,
 ) -> Result<(), Failure> {
     let mut output = Output::stdout();
-    if session.json {
+    if context.json {
         output.write(&as_json(&Shown::of(id, committed))?)?;
     } else {
         output.write(table(id, body, committed).as_bytes())?;

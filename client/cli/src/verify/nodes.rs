@@ -12,10 +12,10 @@ use trandb_verify::{
 
 use super::System;
 use crate::{
+    context::Context,
     credentials::Credentials,
     failure::{Exit, Failure},
     global::Global,
-    session::Session,
 };
 
 /// The size of the largest cluster.
@@ -42,8 +42,8 @@ pub(super) async fn connect(
 }
 
 fn etcd(global: &Global) -> Result<Vec<Node>, Failure> {
-    // The session checks the certificates, and sets up TLS for the process.
-    let credentials = Session::new(global)?.credentials.without_token();
+    // The context checks the certificates, and sets up TLS for the process.
+    let credentials = Context::new(global)?.credentials.without_token();
     let http = credentials
         .http_client(global.endpoint.iter().any(Endpoint::is_https))
         .build()

@@ -106,7 +106,12 @@ impl Fake {
         self.state().requests.clone()
     }
 
-    /// Responds to `method` on `key` with this error from now on.
+    /// The number of values that were written.
+    pub(crate) fn writes(&self) -> u64 {
+        self.state().counter
+    }
+
+    /// Responds to `method` on `key` with this error from now on. A transaction that writes the key is like a PUT.
     pub(crate) fn fail(&self, method: &str, key: &str, problem: &Problem) {
         self.answer(method, key, answer_with(problem));
     }
@@ -221,6 +226,13 @@ impl State {
             reads,
             writes,
         } = &**body.operations();
+        let keys = || writes.iter().map(|write| write.key().as_str());
+        let delay = keys().filter_map(|key| self.delays.get(key)).max();
+        let delay = delay.copied().unwrap_or_default();
+        let instead = keys().find_map(|key| self.instead.get(&("PUT".to_owned(), key.to_owned())));
+        if let Some(instead) = instead {
+            return instead.clone().set_delay(delay);
+        }
         let version =
             |state: &Self, key: &Key| state.entries.get(key.as_str()).map(|(version, _)| *version);
         let failed: Vec<_> = checks
@@ -281,7 +293,9 @@ impl State {
             reads: Some(reads),
         };
         let body = minicbor_serde::to_vec(&committed).expect("CBOR");
-        ResponseTemplate::new(200).set_body_raw(body, wire::transaction::CBOR_CONTENT_TYPE)
+        ResponseTemplate::new(200)
+            .set_body_raw(body, wire::transaction::CBOR_CONTENT_TYPE)
+            .set_delay(delay)
     }
 
     fn on_key(&mut self, method: &str, key: &Key, request: &Request) -> ResponseTemplate {

@@ -11,7 +11,7 @@ use trandb_common::{ErrorCode, Problem};
 
 use crate::{
     export::interrupt,
-    fake::{Fake, no_server, server_that_hangs_up},
+    fake::{Fake, answer_with, no_server, server_that_hangs_up},
     run::{Ran, command_at, trandb_at, trandb_fed},
 };
 
@@ -40,7 +40,7 @@ fn every_line_is_written_once() {
     );
     assert_eq!(ran.ok(), "");
     assert_eq!(fake.entries().len(), 2000);
-    assert_eq!(fake.requests().len(), 2000);
+    assert_eq!((fake.writes(), fake.requests().len()), (2000, 2));
     assert_eq!(fake.value("k/1234").as_deref(), Some(&b"1234"[..]));
 }
 
@@ -103,7 +103,7 @@ fn malformed_line_reports_resume_point() {
         ran.stderr
     );
     assert_eq!(fake.entries().len(), 5);
-    assert_eq!(fake.requests().len(), 5, "nothing is written twice");
+    assert_eq!(fake.writes(), 5, "nothing is written twice");
 }
 
 #[test]
@@ -199,7 +199,7 @@ fn refusal_reports_line_and_reason() {
         "{stderr}"
     );
     let written = fake.entries();
-    assert!((99..1000).contains(&written.len()), "{}", written.len());
+    assert_eq!(written.len(), 99);
     assert!((1..100).all(|i| written.contains_key(&format!("k/{i:04}"))));
     let imported = format!("imported {} keys: ", written.len());
     assert!(stderr.starts_with(&imported), "{imported}: {stderr}");
@@ -225,17 +225,19 @@ fn an_unknown_outcome_is_reported_before_a_refusal() {
     );
     fake.fail(
         "PUT",
-        "k/0002",
+        "k/1025",
         &Problem::new(ErrorCode::OutcomeUnknown, "as told"),
     );
-    fake.delay("k/0002", Duration::from_millis(300));
-    let ran = trandb_fed(&fake.url(), &["import", "--json"], lines(2).as_bytes());
+    // The first transaction must not fail before the last line is sent.
+    fake.delay("k/1024", Duration::from_secs(1));
+    fake.delay("k/1025", Duration::from_secs(2));
+    let ran = trandb_fed(&fake.url(), &["import", "--json"], lines(1025).as_bytes());
     let stderr = ran.fails_with(6);
     let error = stderr.lines().last().expect("an error");
     let error: serde_json::Value = serde_json::from_str(error).expect("JSON");
     assert_eq!(
         (&error["line"], &error["outcome"]),
-        (&2.into(), &"unknown".into())
+        (&1025.into(), &"unknown".into())
     );
     let hint = error["hint"].as_str().expect("a hint");
     assert_eq!(hint, "start over from the first line");
@@ -259,6 +261,35 @@ fn if_absent_keeps_existing_values() {
         (&summary["imported"], &summary["kept"]),
         (&0.into(), &3.into())
     );
+}
+
+#[test]
+fn duplicates_among_other_keys_keep_their_order() {
+    let text: String = (0..3000)
+        .map(|i| line(&format!("k/{}", i % 1100), &i.to_string()))
+        .collect();
+    for (import, summary, winner) in [
+        (&["import"][..], "imported 3,000 keys: ", "2207"),
+        (
+            &["import", "--if-absent"],
+            "imported 1,100 keys, 1,900 kept",
+            "7",
+        ),
+    ] {
+        let fake = Fake::start();
+        let ran = trandb_fed(&fake.url(), import, text.as_bytes());
+        assert!(ran.stderr.starts_with(summary), "{}", ran.stderr);
+        assert_eq!(fake.value("k/7").as_deref(), Some(winner.as_bytes()));
+        assert!(fake.requests().len() < 20, "{:?}", fake.requests());
+    }
+}
+
+#[test]
+fn refused_transactions_give_way_to_single_writes() {
+    let fake = Fake::start();
+    fake.answer_transactions(answer_with(&Problem::new(ErrorCode::MemoryFull, "as told")));
+    trandb_fed(&fake.url(), &["import"], lines(20).as_bytes()).ok();
+    assert_eq!((fake.entries().len(), fake.writes()), (20, 20));
 }
 
 #[test]

@@ -99,11 +99,11 @@ fn control_characters_never_reach_the_terminal() {
 #[test]
 fn import_draws_and_clears_progress_bar() {
     let fake = Fake::start();
-    // Long enough to draw the bar on a busy machine.
-    fake.delay("b", Duration::from_secs(2));
+    // Long enough to draw the bar on a busy machine. Two objects of one key need two requests.
+    fake.delay("a", Duration::from_secs(1));
     let folder = tempfile::tempdir().expect("a folder");
     let file = folder.path().join("lines");
-    let lines = "{\"key\":\"a\",\"text\":\"1\"}\n{\"key\":\"b\",\"text\":\"2\"}\n";
+    let lines = "{\"key\":\"a\",\"text\":\"1\"}\n{\"key\":\"a\",\"text\":\"2\"}\n";
     std::fs::write(&file, lines).expect("written");
     let file = file.to_str().expect("UTF-8");
     let shown = on_terminal(&fake, &["import", "--input", file]);

@@ -4,15 +4,15 @@ use trandb_client::{Client, RetryPolicy};
 
 use crate::{credentials::Credentials, failure::Failure, global::Global};
 
-pub(crate) struct Session {
+pub(crate) struct Context {
     pub(crate) client: Client,
     pub(crate) credentials: Credentials,
     /// Whether results and errors are printed as JSON.
     pub(crate) json: bool,
 }
 
-impl Session {
-    /// Creates a session without connecting. Must be called within the runtime.
+impl Context {
+    /// Creates the context without connecting. Must be called within the runtime.
     pub(crate) fn new(global: &Global) -> Result<Self, Failure> {
         let retries = RetryPolicy::default().max_retries(global.retries);
         let mut builder = Client::builder().timeout(global.timeout).retries(retries);

@@ -1,4 +1,4 @@
-//! Import: puts the key of every record, with concurrent requests.
+//! Import: puts the key of every record, in concurrent transactions of many keys.
 //!
 //! An import is not atomic. Records written before a failure stay, and the report names the line to
 //! resume from.
@@ -6,10 +6,12 @@
 //! Invariants: two records of one key are never in flight together, so the later one wins; every
 //! record before the line to resume from is written.
 //!
-//! At most `--concurrency` values, and about [`BYTES_IN_FLIGHT_MAX`] bytes of them, are in flight.
-//! `input.rs` bounds what is read ahead.
+//! At most `--concurrency` requests, about [`KEYS_IN_FLIGHT_MAX`] keys and about [`BYTES_IN_FLIGHT_MAX`] bytes are in
+//! flight. `input.rs` bounds what is read ahead.
 //!
 //! Tests: `tests/it/import.rs`.
+
+mod write;
 
 use std::{
     collections::{BTreeMap, HashSet, VecDeque},
@@ -20,30 +22,35 @@ use clap::Args;
 use indicatif::HumanCount;
 use serde::Serialize;
 use tokio::{sync::mpsc, task::JoinSet};
-use trandb_client::{Client, Error, Key, Version};
+use trandb_client::{Client, Key};
+use trandb_common::limits::TRANSACTION_OPERATIONS_MAX;
 
+use self::write::{Effect, Writer, Written};
 use crate::{
     concurrency::Concurrency,
-    export_format::Record,
+    context::Context,
     failure::{Exit, Failure},
     input::{self, Batch, NumberedRecord},
     interrupt::Interrupt,
     print,
     progress::{self, KeyProgress, Totals},
-    session::Session,
     text::Text,
 };
 
 /// The largest total size of values in flight. A larger value is sent alone.
 const BYTES_IN_FLIGHT_MAX: usize = 64 * 1024 * 1024;
 
+/// The number of keys in flight at which no further request is sent: four full transactions.
+const KEYS_IN_FLIGHT_MAX: usize = 4 * TRANSACTION_OPERATIONS_MAX;
+
 pub(crate) const AFTER_HELP: &str = "\
 Each key is an object: {\"key\":\"...\",\"text\":\"...\"} with a value that is text, or
 {\"key\":\"...\",\"value\":\"...\"} with any value in base64. White space between and within objects is
 free. The input is UTF-8, or UTF-16 with a byte-order mark, and may be compressed by gzip.
 
-Objects of the same key are written in their order. Import stops at the first object that is invalid
-or cannot be written, waits for requests in flight, and names the line to resume from.";
+Up to 1,024 keys are written in one transaction. Objects of the same key are written in their order.
+Import stops at the first object that is invalid or cannot be written, waits for requests in flight,
+and names the line to resume from.";
 
 #[derive(Debug, Args)]
 pub(crate) struct Import {
@@ -64,14 +71,14 @@ pub(crate) struct Import {
     concurrency: Concurrency,
 }
 
-pub(crate) async fn import(session: &Session, options: &Import) -> Result<(), Failure> {
+pub(crate) async fn import(context: &Context, options: &Import) -> Result<(), Failure> {
     let text = Text::open(options.input.as_deref())?;
     let progress = KeyProgress::new(text.size, false);
     let records = input::read(text, options.from_line)?;
-    let mut run = Run::new(session.client.clone(), options, progress);
+    let mut run = Run::new(context.client.clone(), options, progress);
     let result = run.all_records(records).await;
     run.progress.clear();
-    run.summary().say(session.json)?;
+    run.summary().say(context.json)?;
     result.map_err(|failure| {
         let nothing_done = run.next_line == options.from_line;
         if nothing_done {
@@ -83,18 +90,17 @@ pub(crate) async fn import(session: &Session, options: &Import) -> Result<(), Fa
 }
 
 struct Run {
-    client: Client,
+    writer: Writer,
     concurrency: usize,
-    if_absent: bool,
     progress: KeyProgress,
     /// Records that were read but not sent. An error is the last.
     ready: VecDeque<Result<NumberedRecord, Failure>>,
-    in_flight: JoinSet<Answer>,
+    in_flight: JoinSet<(u64, Written)>,
     keys_in_flight: HashSet<Key>,
     bytes_in_flight: usize,
-    /// The number of records sent, which numbers them.
+    /// The number of groups of records sent, which numbers them.
     sent: u64,
-    /// Records that were sent but not acknowledged, by number, with the line to resume from.
+    /// Groups that were sent but are not completely written, by number, with the line to resume from.
     unwritten: BTreeMap<u64, u64>,
     /// Line to resume from once all of them are written.
     next_line: u64,
@@ -102,22 +108,14 @@ struct Run {
     kept: u64,
 }
 
-/// The result of a record.
-struct Answer {
-    number: u64,
-    line: u64,
-    key: Key,
-    text_bytes: u64,
-    value_bytes: usize,
-    result: Result<Version, Error>,
-}
-
 impl Run {
     fn new(client: Client, options: &Import, progress: KeyProgress) -> Self {
         Self {
-            client,
+            writer: Writer {
+                client,
+                if_absent: options.if_absent,
+            },
             concurrency: options.concurrency.requests.into(),
-            if_absent: options.if_absent,
             progress,
             ready: VecDeque::new(),
             in_flight: JoinSet::new(),
@@ -169,42 +167,66 @@ impl Run {
 
     /// Sends the records that the limits allow. Fails at the first record that cannot be read.
     fn send_what_may_go(&mut self) -> Result<(), Failure> {
-        while self.in_flight.len() < self.concurrency && self.bytes_in_flight < BYTES_IN_FLIGHT_MAX
+        while self.in_flight.len() < self.concurrency
+            && self.bytes_in_flight < BYTES_IN_FLIGHT_MAX
+            && self.keys_in_flight.len() < KEYS_IN_FLIGHT_MAX
         {
+            let group = self.next_group()?;
+            let (Some(first), Some(last)) = (group.first(), group.last()) else {
+                break;
+            };
+            self.sent += 1;
+            self.unwritten.insert(self.sent, first.resume_line);
+            self.next_line = last.next_line;
+            let (number, writer) = (self.sent, self.writer.clone());
+            self.in_flight
+                .spawn(async move { (number, writer.write(group).await) });
+        }
+        Ok(())
+    }
+
+    /// Takes the records of one transaction, and counts them as in flight. The group ends before a key that is in
+    /// flight. A batch of the input is far smaller than the bytes that a transaction may have.
+    fn next_group(&mut self) -> Result<Vec<NumberedRecord>, Failure> {
+        let mut group = Vec::new();
+        while group.len() < self.writer.keys_max() {
             match self.ready.pop_front() {
-                None => return Ok(()),
-                Some(Err(failure)) => return Err(failure),
-                Some(Ok(next)) if self.keys_in_flight.contains(&next.record.key) => {
-                    self.ready.push_front(Ok(next));
-                    return Ok(());
+                None => break,
+                Some(Err(failure)) if group.is_empty() => return Err(failure),
+                Some(Ok(next)) if self.keys_in_flight.insert(next.record.key.clone()) => {
+                    self.bytes_in_flight += next.record.value.len();
+                    group.push(next);
                 }
-                Some(Ok(next)) => self.send(next),
+                Some(later) => {
+                    self.ready.push_front(later);
+                    break;
+                }
             }
         }
-        Ok(())
+        Ok(group)
     }
 
-    fn send(&mut self, next: NumberedRecord) {
-        self.keys_in_flight.insert(next.record.key.clone());
-        self.bytes_in_flight += next.record.value.len();
-        self.sent += 1;
-        self.unwritten.insert(self.sent, next.resume_line);
-        self.next_line = next.next_line;
-        self.in_flight
-            .spawn(put(self.client.clone(), self.sent, next, self.if_absent));
-    }
-
-    fn finish(&mut self, answer: Answer) -> Result<(), Failure> {
-        self.keys_in_flight.remove(&answer.key);
-        self.bytes_in_flight -= answer.value_bytes;
-        match answer.result {
-            Ok(_version) => self.progress.count_key(answer.value_bytes as u64),
-            Err(error) if self.if_absent && error.is_conflict() => self.kept += 1,
-            Err(error) => return Err(Failure::from(error).at_line(answer.line)),
+    fn finish(&mut self, (number, written): (u64, Written)) -> Result<(), Failure> {
+        let (mut text_bytes, mut resume_line) = (0, None);
+        for (sent, effect) in written.records {
+            self.keys_in_flight.remove(&sent.record.key);
+            self.bytes_in_flight -= sent.record.value.len();
+            match effect {
+                Some(Effect::Put) => self.progress.count_key(sent.record.value.len() as u64),
+                Some(Effect::Kept) => self.kept += 1,
+                None => {
+                    resume_line.get_or_insert(sent.resume_line);
+                    continue;
+                }
+            }
+            text_bytes += sent.bytes;
         }
-        self.progress.advance_bar(answer.text_bytes);
-        self.unwritten.remove(&answer.number);
-        Ok(())
+        self.progress.advance_bar(text_bytes);
+        match resume_line {
+            Some(line) => self.unwritten.insert(number, line),
+            None => self.unwritten.remove(&number),
+        };
+        written.result
     }
 
     fn how_to_go_on(&self) -> String {
@@ -222,28 +244,6 @@ impl Run {
             kept: self.kept,
             totals: self.progress.totals(),
         }
-    }
-}
-
-async fn put(client: Client, number: u64, sent: NumberedRecord, if_absent: bool) -> Answer {
-    let Record { key, value, ttl } = sent.record;
-    let value_bytes = value.len();
-    let mut write = client.put(&key, value);
-    if let Some(ttl) = ttl {
-        write = write.ttl(ttl.into());
-    }
-    let result = if if_absent {
-        write.if_absent().await
-    } else {
-        write.await
-    };
-    Answer {
-        number,
-        line: sent.line,
-        key,
-        text_bytes: sent.bytes,
-        value_bytes,
-        result,
     }
 }
 
