@@ -77,6 +77,7 @@ mod extension;
 mod failed_predicate;
 mod generations;
 mod key_map;
+mod listing;
 mod lock_queue;
 mod locks;
 mod log_time;
@@ -110,6 +111,7 @@ pub use coordinator::Coordinator;
 pub use entry::VersionedValue;
 pub use extension::{Details, Extension, PartResults};
 pub use failed_predicate::FailedPredicate;
+pub use listing::{ListQuery, ListedEntry};
 pub use lock_queue::{Blocker, LockMode, LockRequest, Ticket};
 pub use locks::{AttemptId, LockTable};
 pub use log_time::{LogTime, Stamp};
@@ -118,7 +120,7 @@ pub use optimistic_read::OptimisticRead;
 pub use protocol::{
     Call, Effect, Input, NotCommittedReason, SendFailure, Step, Transaction, TransactionOutcome,
 };
-pub use query::{ListQuery, ListedEntry, Query, QueryReply, Unresolved};
+pub use query::{Query, QueryReply, Unresolved};
 pub use range::{Page, RangePart, RangeResults, RangeRow, RangeSum};
 pub use resolver::Resolver;
 pub use route::{ShardId, route};
