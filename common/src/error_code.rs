@@ -98,7 +98,7 @@ pub enum ErrorCode {
     NotAnInteger,
     /// 422: the sum of an addition does not fit into 64 bits.
     IntegerOverflow,
-    /// 410: the changes after a watcher's cursor are no longer retained.
+    /// 410: the changes after a watcher's cursor, or the values of a snapshot, are no longer retained.
     CursorExpired,
 }
 
@@ -213,7 +213,7 @@ impl ErrorCode {
             Self::IdReused => "The id was used for another request",
             Self::NotAnInteger => "The value is not an integer",
             Self::IntegerOverflow => "The sum is out of range",
-            Self::CursorExpired => "The watch cannot be resumed",
+            Self::CursorExpired => "The watch or snapshot cannot go on",
             Self::UnsupportedTransferCoding => "The transfer coding is not supported",
             Self::LockTimeout => "The key stayed locked for too long",
             Self::Overloaded => "The server is overloaded",

@@ -263,7 +263,15 @@ impl Transcript {
         let _ = writeln!(lines, "< {status}");
         let mut headers = response.headers.clone();
         headers.sort();
-        for (name, value) in headers {
+        for (name, mut value) in headers {
+            let tagged = response
+                .header("etag")
+                .and_then(|tag| tag.trim_matches('"').parse().ok());
+            if let Some(version) =
+                tagged.filter(|version: &Version| version.fencing_token().to_string() == value)
+            {
+                value = format!("[the token of {version}]");
+            }
             let _ = writeln!(lines, "< {name}: {value}");
         }
         if !response.body.is_empty() {

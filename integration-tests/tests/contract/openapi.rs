@@ -257,8 +257,8 @@ fn path_of(target: &str) -> String {
     let segments: Vec<&str> = path.split('/').collect();
     match segments.as_slice() {
         ["", "keys", _, action] => format!("/keys/{{key}}/{action}"),
-        ["", "transactions", _] => "/transactions/{id}".to_owned(),
-        ["", "transactions", _, "abort"] => "/transactions/{id}/abort".to_owned(),
+        ["", kind @ ("transactions" | "snapshots" | "sessions"), _] => format!("/{kind}/{{id}}"),
+        ["", kind, _, action @ ("abort" | "renew")] => format!("/{kind}/{{id}}/{action}"),
         _ => path.to_owned(),
     }
 }
