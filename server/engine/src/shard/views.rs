@@ -44,6 +44,11 @@ impl Shard {
         self.views.values().filter(is_open).count()
     }
 
+    /// The number of lock rounds that have a lock in this shard.
+    pub fn lock_round_count(&self) -> usize {
+        self.views.len() - self.view_count()
+    }
+
     /// The memory of the before-images of views, in bytes. It has its own budget, and is no part of
     /// [`bytes`](Self::bytes).
     pub fn view_bytes(&self) -> u64 {
