@@ -138,8 +138,11 @@ impl<S: Shards> Snapshots<S> {
     /// Ends a snapshot. One that has ended stays so.
     pub async fn end(&self, snapshot: SnapshotId) -> Result<(), Error> {
         self.check_protocol()?;
-        let view = AttemptId(snapshot.into());
-        Round::of(&*self.shards, &self.context, view).end().await
+        self.round_of(snapshot).end_in_order().await
+    }
+
+    fn round_of(&self, snapshot: SnapshotId) -> Round<'_, S> {
+        Round::of(&*self.shards, &self.context, AttemptId(snapshot.into()))
     }
 }
 
@@ -168,8 +171,8 @@ impl<S: Shards> Drop for OwnedSnapshot<S> {
         {
             task::spawn(async move {
                 // After two failures it ends with its lifetime.
-                if snapshots.end(id).await.is_err() {
-                    let _ = snapshots.end(id).await;
+                if snapshots.round_of(id).end().await.is_err() {
+                    let _ = snapshots.round_of(id).end().await;
                 }
             });
         }

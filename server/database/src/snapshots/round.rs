@@ -64,13 +64,20 @@ impl<'a, S: Shards> Round<'a, S> {
         let cursor = timeout(LOCK_TIMEOUT, standstill).await;
         let cursor = cursor.map_err(|_| Error::LockTimeout)??;
         // A lock that still holds at its `Open` has held all the time.
-        self.send_to_all(ViewStep::Open(ttl)).await?;
+        self.send_to(self.all_shards(), ViewStep::Open(ttl)).await?;
         Ok(cursor)
     }
 
     /// Drops the locks or the views.
     pub(super) async fn end(&self) -> Result<(), Error> {
-        self.send_to_all(ViewStep::End).await
+        self.send_to(self.all_shards(), ViewStep::End).await
+    }
+
+    /// Drops the views, that of the first shard last. A snapshot that this shard lacks has thus ended everywhere.
+    pub(super) async fn end_in_order(&self) -> Result<(), Error> {
+        self.send_to(self.all_shards().skip(1), ViewStep::End)
+            .await?;
+        self.send_to(self.all_shards().take(1), ViewStep::End).await
     }
 
     async fn lock(&self, shard: ShardId, prefix: &str) -> Result<(), Error> {
@@ -96,10 +103,12 @@ impl<'a, S: Shards> Round<'a, S> {
         }
     }
 
-    async fn send_to_all(&self, step: ViewStep) -> Result<(), Error> {
-        let replies = self
-            .all_shards()
-            .map(|shard| self.send(shard, step.clone()));
+    async fn send_to(
+        &self,
+        shards: impl Iterator<Item = ShardId>,
+        step: ViewStep,
+    ) -> Result<(), Error> {
+        let replies = shards.map(|shard| self.send(shard, step.clone()));
         let check = |reply: Result<Reply, Error>| match reply? {
             Reply::Finalized => Ok(()),
             _ => Err(Error::ShardUnavailable),
