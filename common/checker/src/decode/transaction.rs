@@ -28,6 +28,17 @@ pub(crate) struct MicroOperation<'a> {
 pub(crate) fn micro_operations(
     completed: &Completed,
 ) -> Result<Vec<MicroOperation<'_>>, BadHistory> {
+    with_results(completed, parse_transaction, without_result, matches_call)
+}
+
+/// Parses the return of a transaction that happened, and the call of any other. The return must have
+/// the micro-operations of the call.
+pub(super) fn with_results<'a, M>(
+    completed: &'a Completed,
+    parse_transaction: impl Fn(&'a Event) -> Result<Vec<M>, BadHistory>,
+    without_result: impl Fn(M) -> M,
+    matches_call: impl Fn(&M, &M) -> bool,
+) -> Result<Vec<M>, BadHistory> {
     let call = &completed.call;
     let known = ["", "txn", "transaction", "read", "write", "append"];
     if !known.contains(&call.f.as_str()) {

@@ -44,23 +44,19 @@ pub(super) fn finding(
     }
 }
 
+/// Says that the order of a cycle is impossible, and why.
+pub(super) fn cycle_sentence(explain: &impl Explain, cycle: &Cycle, cause: &str) -> String {
+    let steps = cycle.steps.iter().chain(&cycle.steps[..1]);
+    let chain: Vec<String> = steps
+        .map(|step| explain.id(step.from).to_string())
+        .collect();
+    let chain = chain.join(" before ");
+    format!("no serial order is possible: {chain}, because {cause}")
+}
+
 /// Creates evidence from a cycle.
 pub(super) fn cycle(explain: &impl Explain, cycle: &Cycle) -> Evidence {
-    let ids: Vec<OperationId> = cycle
-        .steps
-        .iter()
-        .map(|step| explain.id(step.from))
-        .collect();
-    let chain: Vec<String> = ids
-        .iter()
-        .chain(&ids[..1])
-        .map(OperationId::to_string)
-        .collect();
-    let sentence = format!(
-        "no serial order is possible: {}, because {}",
-        chain.join(" before "),
-        meaning(&cycle.name),
-    );
+    let sentence = cycle_sentence(explain, cycle, meaning(&cycle.name));
     let edges = cycle.steps.iter().map(|step| edge(explain, step)).collect();
     let operations = cycle
         .steps
@@ -105,6 +101,12 @@ fn meaning(name: &str) -> &'static str {
         (_, "realtime") => "a value was read after it was overwritten",
         _ => "an overwritten value was read",
     }
+}
+
+/// Formats the micro-operations of a transaction.
+pub(super) fn describe_ops(ops: &[impl ToString]) -> String {
+    let texts: Vec<String> = ops.iter().map(ToString::to_string).collect();
+    texts.join("; ")
 }
 
 /// Formats ids as `#1, #2 and #3`.

@@ -10,6 +10,7 @@
 //! - `registers`: versions reveal the order of writes. If some are missing, `polygraph` searches
 //!   for an order (Papadimitriou 1979; Tan et al., Cobra, OSDI 2020). At a limit the verdict is
 //!   [`Verdict::Unknown`].
+//! - `ranges`: a range stands for all keys in it that the history writes, as registers.
 //!
 //! Assumptions:
 //!
@@ -28,6 +29,8 @@ mod lists;
 mod lookup;
 mod order;
 mod polygraph;
+mod range_op;
+mod ranges;
 mod registers;
 mod replay;
 mod slots;
@@ -36,6 +39,7 @@ mod transaction;
 use std::fmt;
 use std::time::Duration;
 
+pub use range_op::{KeyRange, RangeOp};
 pub use transaction::{ListOp, RegisterOp, Transaction, Version};
 
 use crate::evidence::Verdict;
@@ -136,5 +140,22 @@ pub fn check_registers(
     transactions: &[Transaction<RegisterOp>],
     options: &Options,
 ) -> Result<Verdict, Unusable> {
-    registers::check(transactions, options)
+    registers::check(transactions, None, options)
+}
+
+/// Checks transactions that read and delete ranges of registers.
+///
+/// A cycle is named `phantom` if it needs an anti-dependency from a range read to an insertion or a
+/// deletion in that range. The check searches for an order of writes as [`check_registers`] does,
+/// with the same limits. A range costs as much as all keys in it that the history ever writes.
+///
+/// # Errors
+///
+/// Fails if a value other than [`Value::Nil`](crate::history::Value::Nil) is written twice to a key,
+/// by transactions that did not fail.
+pub fn check_ranges(
+    transactions: &[Transaction<RangeOp>],
+    options: &Options,
+) -> Result<Verdict, Unusable> {
+    ranges::check(transactions, options)
 }

@@ -4,7 +4,8 @@ use std::fmt;
 
 use crate::history::{Interval, OperationId, Outcome, Value};
 
-/// A recorded transaction with micro-operations `M`: [`ListOp`] or [`RegisterOp`].
+/// A recorded transaction with micro-operations `M`: [`ListOp`], [`RegisterOp`] or
+/// [`RangeOp`](super::RangeOp).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Transaction<M> {
     /// Position among the calls.

@@ -150,6 +150,7 @@ fn history_without_effects_is_not_legal() {
         ("mutex", ":acquire"),
         ("list-append", ":txn"),
         ("rw-register", ":txn"),
+        ("range-register", ":txn"),
         ("bank", ":read"),
         ("counter", ":read"),
         ("set-full", ":read"),
@@ -487,4 +488,16 @@ fn only_foreign_formats_reuse_processes() {
 {\"process\":0,\"type\":\"ok\",\"f\":\"read\",\"value\":1}
 ";
     assert_eq!(code(folder.path(), &["--model", "register"], ours), Some(2));
+}
+
+#[test]
+fn a_phantom_is_named_and_explained() {
+    let history = r#"{"process":0,"type":"invoke","f":"txn","value":[["scan","day/",null],["w","day/ann",1]]}
+{"process":1,"type":"invoke","f":"txn","value":[["scan","day/",null],["w","day/bob",2]]}
+{"process":0,"type":"ok","f":"txn","value":[["scan","day/",{}],["w","day/ann",1]]}
+{"process":1,"type":"ok","f":"txn","value":[["scan","day/",{}],["w","day/bob",2]]}
+"#;
+    let folder = folder(&[]);
+    let arguments = ["-m", "range-register", "--consistency", "serializable"];
+    insta::assert_snapshot!(transcript(folder.path(), &arguments, history));
 }

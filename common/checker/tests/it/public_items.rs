@@ -170,3 +170,7 @@ fn public_methods_exist() {
     let _ = <trandb_checker::serializability::Options>::new;
     let _ = <trandb_checker::serializability::Version>::new;
 }
+const _: () = {
+    use trandb_checker::decode::RangeRegister;
+    use trandb_checker::serializability::{KeyRange, RangeOp, check_ranges};
+};

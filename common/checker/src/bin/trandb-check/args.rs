@@ -35,7 +35,8 @@ pub(crate) struct Arguments {
     /// Format of the history [default: detected from its beginning]
     #[arg(long, value_enum)]
     pub(crate) format: Option<FormatName>,
-    /// Consistency level for transactions (list-append, rw-register) [default: strict-serializable]
+    /// Consistency level for transactions (list-append, rw-register, range-register) [default:
+    /// strict-serializable]
     #[arg(long, value_enum)]
     pub(crate) consistency: Option<ConsistencyName>,
     /// Initial value of registers, as EDN: `nil`, `0`, `"a"`. If it is nil, a nil read means that
@@ -134,6 +135,8 @@ pub(crate) enum Model {
     ListAppend,
     /// Transactions of reads and writes on registers, with versions or unique values
     RwRegister,
+    /// Transactions on registers with unique values that also read and delete ranges
+    RangeRegister,
     /// Transfers between accounts: the total is constant
     Bank,
     /// A counter: reads stay within the bounds of the additions
@@ -170,7 +173,10 @@ impl Model {
     }
 
     fn is_transactional(self) -> bool {
-        matches!(self, Self::ListAppend | Self::RwRegister)
+        matches!(
+            self,
+            Self::ListAppend | Self::RwRegister | Self::RangeRegister
+        )
     }
 
     pub(crate) fn has_initial(self) -> bool {

@@ -164,6 +164,12 @@ impl CheckRun<'_> {
                     self.check_serializability(&decode::RwRegister, check, completed)
                 })
             }
+            Model::RangeRegister => {
+                let check = serializability::check_ranges;
+                self.check_each_object(events, |completed| {
+                    self.check_serializability(&decode::RangeRegister, check, completed)
+                })
+            }
             Model::Bank | Model::Counter | Model::SetFull | Model::LongFork => {
                 self.check_each_object(events, |completed| self.check_workload(completed))
             }

@@ -186,7 +186,7 @@ impl Solver<'_> {
                 }
                 Propagation::Conflict(constraint) if branches.is_empty() => {
                     let mut inferred = std::mem::take(&mut self.inferred);
-                    inferred.extend(self.edges(constraint, 0));
+                    inferred.extend(self.edges(constraint, self.most_plausible(constraint)));
                     return Solution::Cycle(inferred);
                 }
                 Propagation::Conflict(_) => {}
@@ -241,6 +241,28 @@ impl Solver<'_> {
             }
             Constraint::ReadSource(_) => alternative,
         }
+    }
+
+    /// Returns the alternative whose cycle explains a conflict best. For a read that is the latest
+    /// source that can precede it: the cycle then shows the write that the read has missed.
+    fn most_plausible(&self, constraint: usize) -> usize {
+        let Constraint::ReadSource(read) = self.constraints[constraint] else {
+            return 0;
+        };
+        let read = &self.problem.uncertain_reads[read as usize];
+        let writers = read
+            .slots
+            .iter()
+            .map(|&slot| self.problem.slots.writer(slot));
+        let earlier = writers.enumerate().filter(|(_, writer)| {
+            writer.is_none_or(|writer| !self.closure.reaches(read.transaction, writer))
+        });
+        let latest = earlier.reduce(|best, next| match (best.1, next.1) {
+            (None, _) => next,
+            (Some(one), Some(two)) if self.closure.reaches(one, two) => next,
+            _ => best,
+        });
+        latest.map_or(0, |(alternative, _)| alternative)
     }
 
     fn first_undecided(&self) -> usize {

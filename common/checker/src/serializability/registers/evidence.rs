@@ -87,8 +87,8 @@ impl<'a> RegisterHistory<'a> {
         let limit = options.evidence_max.max(1);
         let mut evidence = std::mem::take(&mut self.evidence);
         evidence.truncate(limit);
-        for cycle in cycles::find(graph, &self.covered, limit - evidence.len()) {
-            let mut found = explain::cycle(self, &cycle);
+        for mut cycle in cycles::find(graph, &self.covered, limit - evidence.len()) {
+            let mut found = self.explain_cycle(graph, &mut cycle);
             if cycle.steps.iter().any(|step| step.label.is_inferred()) {
                 found.sentence.push_str(addition);
             }
@@ -148,6 +148,9 @@ impl Explain for RegisterHistory<'_> {
     }
 
     fn text(&self, transaction: u32) -> String {
+        if let Some(recorded) = self.ranges {
+            return explain::describe_ops(&recorded[transaction as usize].ops);
+        }
         let ops = self.transactions[transaction as usize].ops.iter();
         let texts: Vec<String> = ops
             .map(|op| match op {
@@ -174,6 +177,9 @@ impl Explain for RegisterHistory<'_> {
     }
 
     fn reason(&self, step: &GraphEdge) -> String {
+        if let Some(reason) = self.phantom_reason(step) {
+            return reason;
+        }
         let (from, to) = (self.id(step.from), self.id(step.to));
         let kind = step.label.kind();
         let key = step.label.key();

@@ -10,6 +10,7 @@
 //! registers.
 
 mod evidence;
+mod phantoms;
 
 use foldhash::{HashMap, HashMapExt};
 
@@ -18,7 +19,7 @@ use super::graph::{Builder, EdgeKind, Graph, index};
 use super::lookup::{HashIndex, KeyNumbers, hash};
 use super::polygraph::{self, Solution};
 use super::slots::{NONE, Read, Slots, UncertainRead};
-use super::{Options, RegisterOp, Transaction, Unusable, Version, order, replay};
+use super::{Options, RangeOp, RegisterOp, Transaction, Unusable, Version, order, replay};
 use evidence::with_version;
 
 use crate::evidence::{Evidence, Verdict};
@@ -51,11 +52,13 @@ struct ExternalRead<'a> {
 /// The source of a read: a write, or `None` for the initial state.
 type ReadSource = Option<u32>;
 
+/// `ranges` has the same transactions before their reduction to registers, if they had ranges.
 pub(super) fn check(
     transactions: &[Transaction<RegisterOp>],
+    ranges: Option<&[Transaction<RangeOp>]>,
     options: &Options,
 ) -> Result<Verdict, Unusable> {
-    let mut history = RegisterHistory::new(transactions)?;
+    let mut history = RegisterHistory::new(transactions, ranges)?;
     history.assign_slots();
     history.check_updates();
     let mut builder = Builder::new(transactions.len());
@@ -111,6 +114,8 @@ pub(super) fn check(
 /// An indexed history of transactions on registers.
 struct RegisterHistory<'a> {
     transactions: &'a [Transaction<RegisterOp>],
+    /// The transactions as they were recorded, if they had ranges.
+    ranges: Option<&'a [Transaction<RangeOp>]>,
     keys: KeyNumbers<'a>,
     /// The key of each micro-operation, and the index of each transaction's first one.
     op_keys: Vec<u32>,
@@ -140,9 +145,13 @@ struct RegisterHistory<'a> {
 }
 
 impl<'a> RegisterHistory<'a> {
-    fn new(transactions: &'a [Transaction<RegisterOp>]) -> Result<Self, Unusable> {
+    fn new(
+        transactions: &'a [Transaction<RegisterOp>],
+        ranges: Option<&'a [Transaction<RangeOp>]>,
+    ) -> Result<Self, Unusable> {
         let mut history = Self {
             transactions,
+            ranges,
             keys: KeyNumbers::new(),
             op_keys: Vec::new(),
             op_starts: vec![0],

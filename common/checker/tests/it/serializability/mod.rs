@@ -7,4 +7,6 @@ mod mutations;
 mod oracle;
 mod oracle_agrees;
 mod random_histories;
+mod ranges;
+mod ranges_agree;
 mod recorded;

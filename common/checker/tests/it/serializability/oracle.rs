@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use trandb_checker::history::{Outcome, Value};
-use trandb_checker::serializability::{Consistency, ListOp, RegisterOp, Transaction, Version};
+use trandb_checker::serializability::{
+    Consistency, KeyRange, ListOp, RangeOp, RegisterOp, Transaction, Version,
+};
 
 /// A serial database that checks whether a transaction can run next.
 trait Database: Clone + Default {
@@ -96,6 +98,57 @@ impl Database for Registers {
     }
 }
 
+/// An ordered map. It shares no code with the check, not even the test of a key against a range.
+#[derive(Clone, Default)]
+pub(super) struct Ordered(BTreeMap<Value, Value>);
+
+impl Ordered {
+    /// Runs an operation, and replaces its result with the true one.
+    pub(super) fn execute(&mut self, op: &mut RangeOp) {
+        match op {
+            RangeOp::Read { key, value } => {
+                *value = Some(self.0.get(key).cloned().unwrap_or_default());
+            }
+            RangeOp::Write { key, value } if value.is_nil() => drop(self.0.remove(key)),
+            RangeOp::Write { key, value } => drop(self.0.insert(key.clone(), value.clone())),
+            RangeOp::ReadRange { range, entries } => {
+                let all = self.0.clone().into_iter();
+                *entries = Some(all.filter(|(key, _)| covers(range, key)).collect());
+            }
+            RangeOp::DeleteRange { range } => self.0.retain(|key, _| !covers(range, key)),
+            _ => panic!("{op:?}"),
+        }
+    }
+}
+
+fn covers(range: &KeyRange, key: &Value) -> bool {
+    let key = key.to_string();
+    match range {
+        KeyRange::Prefix(prefix) => key.starts_with(prefix),
+        KeyRange::Between { start, end } => {
+            let text = |bound: &Option<Value>| bound.as_ref().map(Value::to_string);
+            (text(start).unwrap_or_default()..text(end).unwrap_or("~".to_owned())).contains(&key)
+        }
+        _ => panic!("{range:?}"),
+    }
+}
+
+impl Database for Ordered {
+    type Op = RangeOp;
+
+    fn run(&mut self, ops: &[RangeOp]) -> bool {
+        ops.iter().all(|op| {
+            let mut executed = op.clone();
+            self.execute(&mut executed);
+            executed == *op
+                || matches!(
+                    op,
+                    RangeOp::Read { value: None, .. } | RangeOp::ReadRange { entries: None, .. }
+                )
+        })
+    }
+}
+
 fn must_precede<M>(one: &Transaction<M>, two: &Transaction<M>, consistency: Consistency) -> bool {
     let session = consistency >= Consistency::StrongSessionSerializable
         && one.process == two.process
@@ -149,4 +202,11 @@ pub(crate) fn registers_are_legal(
     consistency: Consistency,
 ) -> bool {
     is_legal::<Registers>(transactions, consistency)
+}
+
+pub(crate) fn ranges_are_legal(
+    transactions: &[Transaction<RangeOp>],
+    consistency: Consistency,
+) -> bool {
+    is_legal::<Ordered>(transactions, consistency)
 }
