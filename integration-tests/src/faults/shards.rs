@@ -30,7 +30,7 @@ use trandb_database::{
     shards::ShardError,
 };
 use trandb_engine::{
-    AttemptId, Command, Query, QueryReply, ReadReply, Reply, ResolveScope, ShardId,
+    AttemptId, Command, Query, QueryReply, ReadReply, Reply, ResolveScope, ShardId, ViewStep,
 };
 use trandb_local::LocalShards;
 
@@ -228,6 +228,27 @@ impl FaultInjector {
         }
     }
 
+    /// Whether the driver of the command's lock round has crashed, now or earlier. Its commands fail instead of
+    /// hanging, because the process runs one round at a time and lives on.
+    fn has_lock_round_crashed(&self, command: &Command) -> bool {
+        let Command::View(view) = command else {
+            return false;
+        };
+        let mut crashed = self.crashed.lock().unwrap_or_else(PoisonError::into_inner);
+        // Any node may send the `End` of an open snapshot.
+        let may_crash = matches!(view.step, ViewStep::Lock { .. } | ViewStep::Open(_));
+        if may_crash
+            && self.occurs(self.faults.coordinator_crash_percent)
+            && crashed.insert(view.view)
+        {
+            self.tally.count("lock round crashed");
+            let command = CommandSummary(command);
+            self.trace
+                .log("fault", format_args!("lock round crashes before {command}"));
+        }
+        crashed.contains(&view.view)
+    }
+
     fn draw_unavailable(&self) -> bool {
         let is_unavailable = self.occurs(self.faults.unavailable_percent);
         if is_unavailable {
@@ -301,7 +322,7 @@ impl<S: Shards> Hook<S> for FaultInjector {
             return inner.execute(shard, command, deadline).await;
         }
         let execute = inner.execute(shard, command, deadline);
-        let reply = if self.draw_unavailable() {
+        let reply = if self.has_lock_round_crashed(command) || self.draw_unavailable() {
             Err(ShardError::Unavailable)
         } else {
             match self.draw_loss(command) {

@@ -32,7 +32,7 @@ use crate::{
     scripted_client::ScriptedClient,
     seed::Seed,
     trace::Trace,
-    watched::{self, ranges},
+    watched::{self, ranges, ranges::snapshots, sessions},
     workloads::Delivery,
 };
 
@@ -318,6 +318,8 @@ pub(super) async fn run_clients<D: Backend>(
     let verdict = match scenario.workload.as_str() {
         watched::NAME => Box::pin(watched::run(backend, endpoints, seed, tally)).await,
         ranges::NAME => Box::pin(ranges::run(backend, endpoints, seed, tally)).await,
+        snapshots::NAME => Box::pin(snapshots::run(backend, endpoints, seed, tally)).await,
+        sessions::NAME => Box::pin(sessions::run(backend, endpoints, seed, tally)).await,
         _ => Ok(()),
     };
     if let Err(anomaly) = verdict {

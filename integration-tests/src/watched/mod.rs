@@ -2,13 +2,15 @@
 //!
 //! They run beside the scripted clients of a [scenario], in every runner and under its faults. A watcher's events
 //! claim a serial order, so no search is needed: `model` replays that order and compares every result.
-//! `batches` checks listings, counts and deletions by prefix on keys of its own. [`ranges`] is a second workload
-//! of this kind, for conditions and ranges in transactions.
+//! `batches` checks listings, counts and deletions by prefix on keys of its own. [`ranges`], [`ranges::snapshots`]
+//! and [`sessions`] are further workloads of this kind.
 
 mod batches;
 mod calls;
+mod exchange;
 mod model;
 pub mod ranges;
+pub mod sessions;
 mod transport;
 
 use std::{

@@ -19,7 +19,7 @@ use crate::counts::Tally;
 
 /// The greatest difference between the clients' clock and that of a single server, or of a node.
 pub(super) const CLOCK_ERROR: Duration = Duration::from_millis(3);
-const CLUSTER_CLOCK_ERROR: Duration = Duration::from_millis(500);
+pub(super) const CLUSTER_CLOCK_ERROR: Duration = Duration::from_millis(500);
 
 /// How late a cluster may expire a key. Faults last for at most six seconds, in which no time may count. The last
 /// change of the leader costs two more.

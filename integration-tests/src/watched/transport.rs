@@ -30,7 +30,7 @@ impl<D> LossyTransport<D> {
         }
     }
 
-    fn fork_rng(&self) -> Rng {
+    pub(super) fn fork_rng(&self) -> Rng {
         self.rng
             .lock()
             .unwrap_or_else(PoisonError::into_inner)

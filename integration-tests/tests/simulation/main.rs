@@ -12,4 +12,6 @@ mod proptest;
 mod ranges;
 mod regressions;
 mod seeds;
+mod sessions;
+mod snapshots;
 mod sockets;

@@ -12,8 +12,8 @@ use super::{
 use crate::faults::network::Backend;
 
 /// The prefix and the number of the keys that have no invariant.
-const ITEMS: &str = "w/item/";
-const ITEM_COUNT: u8 = 8;
+pub(super) const ITEMS: &str = "w/item/";
+pub(super) const ITEM_COUNT: u8 = 8;
 
 const ACCOUNT_COUNT: i64 = 3;
 

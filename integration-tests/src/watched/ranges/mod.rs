@@ -6,6 +6,7 @@
 mod calls;
 mod connection;
 mod model;
+pub mod snapshots;
 mod state;
 
 use std::{sync::Arc, time::Duration};
@@ -16,8 +17,9 @@ use tokio::time::sleep;
 
 use self::{calls::Caller, connection::Connection};
 use super::{
-    Moment, Timeline,
+    Event, Moment, Timeline,
     calls::{END_KEY, PREFIX},
+    exchange::{rows, text},
     follow, lossy_client, persistently,
     transport::LossyTransport,
 };
@@ -94,11 +96,6 @@ impl Record {
     }
 }
 
-/// The elements of a list, which may be missing.
-fn rows(list: &Json) -> &[Json] {
-    list.as_array().map_or(&[], Vec::as_slice)
-}
-
 /// Runs the clients, removes their keys, and judges the history.
 ///
 /// # Errors
@@ -110,15 +107,28 @@ pub(crate) async fn run<D: Backend>(
     seed: Seed,
     tally: &Tally,
 ) -> Result<(), String> {
-    let client =
-        |name: &str| lossy_client(&backend, endpoints, seed.rng(name), LOSS_PERCENT, tally);
     let timeline = &Timeline::start();
+    let (history, events, ()) =
+        record(&backend, endpoints, seed, tally, timeline, async {}).await?;
+    model::check(&history, &events, endpoints.len() > 1, tally)
+}
+
+/// Runs the clients, and removes their keys. `beside` runs between the first transaction and the last.
+async fn record<D: Backend, T>(
+    backend: &Arc<D>,
+    endpoints: &[String],
+    seed: Seed,
+    tally: &Tally,
+    timeline: &Timeline,
+    beside: impl Future<Output = T>,
+) -> Result<(Vec<Record>, Vec<Event>, T), String> {
+    let client = |name: &str| lossy_client(backend, endpoints, seed.rng(name), LOSS_PERCENT, tally);
     let caller = |number| {
         let mut rng = seed.rng(&format!("calls {number}"));
         let connection = Connection {
             client: client(&format!("caller {number}")),
             transport: LossyTransport::new(
-                Arc::clone(&backend),
+                Arc::clone(backend),
                 rng.fork(),
                 LOSS_PERCENT,
                 tally.clone(),
@@ -136,13 +146,14 @@ pub(crate) async fn run<D: Backend>(
         let mut owner = caller(CALLERS);
         owner.create_keys().await;
         let callers = (0..CALLERS).map(|number| caller(number).run(CALLS_PER_CALLER));
-        let mut history = join_all(callers).await.concat();
+        let (history, result) = join(join_all(callers), beside).await;
+        let mut history = history.concat();
         // A write with an unknown outcome must not outlive the run.
         sleep(TRANSACTION_TIMEOUT).await;
         history.extend(owner.finish().await);
-        history
+        (history, result)
     };
-    let (history, events) = join(call, follow(stream, timeline)).await;
+    let ((history, result), events) = join(call, follow(stream, timeline)).await;
     persistently(|| watcher.delete(END_KEY).into_future()).await;
-    model::check(&history, &events?, endpoints.len() > 1, tally)
+    Ok((history, events?, result))
 }

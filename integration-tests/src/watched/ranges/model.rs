@@ -16,7 +16,8 @@ use trandb_client::{Change, ChangeOp};
 
 use super::{
     ACCOUNTS, BALANCES_SUM, BOOKINGS_MAX, DAYS, LARGE, Record, rows,
-    state::{Content, Effect, Entry, RangeVersions, State, content_of, covers, includes, text},
+    state::{Content, Effect, Entry, RangeVersions, State, content_of, covers, includes},
+    text,
 };
 use crate::{
     counts::Tally,
@@ -26,22 +27,24 @@ use crate::{
     },
 };
 
-struct Model<'a> {
+pub(super) struct Model<'a> {
     history: &'a [Record],
     versions: RangeVersions<'a>,
-    states: Vec<State>,
+    /// The empty state, and the state after each event.
+    pub(super) states: Vec<State>,
     /// For each record with an event, the index of the state after it.
-    places: Vec<Option<usize>>,
+    pub(super) places: Vec<Option<usize>>,
     /// How late a key may expire.
     lateness: Duration,
 }
 
-pub(super) fn check(
-    history: &[Record],
+/// Checks the writes in the order of `events`.
+pub(super) fn replay<'a>(
+    history: &'a [Record],
     events: &[Event],
     is_cluster: bool,
     tally: &Tally,
-) -> Result<(), String> {
+) -> Result<Model<'a>, String> {
     let mut model = Model {
         history,
         versions: range_versions(history)?,
@@ -56,6 +59,16 @@ pub(super) fn check(
     for event in events {
         model.replay(event, tally)?;
     }
+    Ok(model)
+}
+
+pub(super) fn check(
+    history: &[Record],
+    events: &[Event],
+    is_cluster: bool,
+    tally: &Tally,
+) -> Result<(), String> {
+    let model = replay(history, events, is_cluster, tally)?;
     let keys = model.states.iter().flat_map(|state| state.0.keys());
     let keys: BTreeSet<_> = keys.map(String::as_str).collect();
     for (record, place) in history.iter().zip(&model.places) {
@@ -222,7 +235,7 @@ fn check_page(read: &Json, page: &Json, keys: &BTreeSet<&str>) -> Result<(), Str
         "the `range` of a page is not the range that it covers"
     } else if DAYS.contains(&text(&read["prefix"])) && values.len() > BOOKINGS_MAX {
         "a phantom: a day is overbooked"
-    } else if read["prefix"] == ACCOUNTS
+    } else if *read == json!({"prefix": ACCOUNTS})
         && (balances.clone().any(i64::is_negative) || balances.sum::<i64>() != BALANCES_SUM)
     {
         "the accounts have a negative balance or a wrong sum"

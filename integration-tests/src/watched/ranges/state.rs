@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use serde_json::Value as Json;
 
-use super::rows;
+use super::{rows, text};
 
 #[derive(Debug, Clone)]
 pub(super) struct Entry {
@@ -25,10 +25,6 @@ pub(super) type RangeVersions<'a> = BTreeMap<&'a str, Content<'a>>;
 
 /// The new text of each key that changes; `None` if it is deleted.
 pub(super) type Effect = BTreeMap<String, Option<String>>;
-
-pub(super) fn text(field: &Json) -> &str {
-    field.as_str().unwrap_or_default()
-}
 
 /// Whether the key or the range that `row` names includes `key`.
 pub(super) fn includes(row: &Json, key: &str) -> bool {
