@@ -6,7 +6,7 @@
 //!
 //! The four workloads of [`Workload`] run in *rounds*. Each round has fresh keys and a history of
 //! its own, which `trandb-checker` judges while the clients are in later rounds. The other workloads
-//! are *scenarios*: their keys outlive rounds, and each response is judged at once.
+//! are *scenarios*: their keys outlive rounds, and their clients judge the responses themselves.
 //!
 //! Invariants:
 //!
@@ -37,6 +37,7 @@ mod statistics;
 mod store;
 pub mod stores;
 mod suite;
+mod transaction;
 mod watchers;
 mod workload;
 mod workloads;
@@ -52,8 +53,9 @@ pub use crate::{
     options::Options,
     report::{Counts, NodeReport, Phase, PhaseReport, Report, Verdict},
     run::{Control, run, run_suite},
-    store::{Check, Entry, Error, Store, Watch, WatchEvent, Write},
-    suite::Suite,
+    store::{Check, Entry, Error, Snapshot, Store, Watch, WatchEvent, Write},
+    suite::{Skipped, Suite},
+    transaction::{Condition, Mutation, Page, Results, Transaction},
     workload::{Workload, WorkloadKind},
 };
 

@@ -8,7 +8,8 @@ use crate::{Check, Entry, Error, Store, Watch, Write};
 #[derive(Clone)]
 pub struct Node {
     pub(crate) name: String,
-    store: Arc<dyn Store>,
+    /// The client. Its requests have no time limit, unless they pass [`limit`](Self::limit).
+    pub(crate) store: Arc<dyn Store>,
     timeout: Duration,
 }
 
@@ -33,6 +34,20 @@ impl Node {
 
     pub(crate) fn can_add_once(&self) -> bool {
         self.store.can_add_once()
+    }
+
+    pub(crate) fn can_transact(&self) -> bool {
+        self.store.can_transact()
+    }
+
+    /// Whether the node has snapshots, and the watches that continue from them.
+    pub(crate) fn can_snapshot(&self) -> bool {
+        self.store.can_snapshot() && self.can_watch()
+    }
+
+    /// Whether the node has sessions, and the transactions and watches that test them.
+    pub(crate) fn can_open_sessions(&self) -> bool {
+        self.store.can_open_sessions() && self.can_transact() && self.can_watch()
     }
 
     /// Returns the same node with a timeout of at most `limit`.
@@ -101,7 +116,10 @@ impl Node {
         self.limit(self.store.watch(prefix, after)).await
     }
 
-    async fn limit<T>(&self, request: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    pub(crate) async fn limit<T>(
+        &self,
+        request: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
         let response = tokio::time::timeout(self.timeout, request).await;
         response.map_err(|_| Error::Unknown(format!("no response within {:?}", self.timeout)))?
     }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use crate::Anomaly;
+use crate::{Anomaly, Skipped};
 
 /// The result of a run.
 #[derive(Debug, Clone)]
@@ -18,6 +18,8 @@ pub struct Report {
     pub nodes: Vec<NodeReport>,
     /// The operations of each workload of the run, by its [name](crate::WorkloadKind::name).
     pub operations: BTreeMap<&'static str, Counts>,
+    /// The workloads that the store does not support. They have no part in the verdict.
+    pub skipped: Vec<Skipped>,
     /// Watch events that were judged, over all watchers.
     pub watch_events: u64,
     /// Watches that could not resume from their cursor, and started over.

@@ -49,15 +49,20 @@ pub async fn run_suite(
     suite: &Suite,
     control: Control<'_>,
 ) -> Result<Report, SetupError> {
-    let kinds = suite.workloads(nodes)?;
+    let mut kinds = suite.workloads(nodes)?;
     validate(options, &kinds)?;
     let id = fastrand::Rng::with_seed(options.seed).u32(..);
     let keyspace = Keyspace::new(&options.prefix, id);
     let (writer, other_run) = keyspace.inspect(nodes).await?;
-    let report = match keyspace.probe(writer, nodes).await {
-        Ok(()) => load_and_audit(nodes, options, &kinds, &keyspace, control).await,
-        Err(error) => Err(error),
+    let report = async {
+        keyspace.probe(writer, nodes).await?;
+        let skipped = suite.skipped(nodes, writer, &keyspace.prefix).await?;
+        kinds.retain(|&kind| skipped.iter().all(|one| one.kind != kind));
+        validate(options, &kinds)?;
+        let report = load_and_audit(nodes, options, &kinds, &keyspace, control).await?;
+        Ok(Report { skipped, ..report })
     };
+    let report: Result<_, SetupError> = report.await;
     let is_cleaned_up = timeout(options.patience, keyspace.remove(nodes)).await == Ok(true);
     Ok(Report {
         other_run,
@@ -149,6 +154,7 @@ async fn load_and_audit(
         phases,
         nodes,
         operations,
+        skipped: Vec::new(),
         watch_restarts,
         other_run: None,
         is_cleaned_up: false,

@@ -5,6 +5,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures_util::stream::BoxStream;
 
+use crate::{Page, Results, Transaction, WorkloadKind};
+
 /// Keys that the defaults of [`Store::count`] and [`Store::delete_prefix`] handle.
 const PREFIX_KEYS_MAX: usize = 100;
 
@@ -93,6 +95,108 @@ pub trait Store: Send + Sync {
     /// Returns when the watch has begun. An expired cursor is [`Error::Refused`].
     async fn watch(&self, _prefix: &str, _after: Option<&str>) -> Result<Watch, Error> {
         Err(Error::Refused("this system has no watches".to_owned()))
+    }
+
+    /// Whether [`read_range`](Self::read_range) and [`transact`](Self::transact) are implemented.
+    fn can_transact(&self) -> bool {
+        false
+    }
+
+    /// Returns all keys that start with `prefix` at one moment. A run reads fewer than 100.
+    async fn read_range(&self, _prefix: &str) -> Result<Page, Error> {
+        Err(Error::Refused("this system has no ranges".to_owned()))
+    }
+
+    /// Commits a transaction. [`Error::Conflict`] means that a condition was false, and nothing
+    /// else. For a transaction with an id an error concerns only its own call.
+    async fn transact(&self, _transaction: &Transaction) -> Result<Results, Error> {
+        Err(Error::Refused("this system has no conditions".to_owned()))
+    }
+
+    /// Whether the three methods for snapshots are implemented.
+    fn can_snapshot(&self) -> bool {
+        false
+    }
+
+    /// Opens a snapshot of the keys that start with `prefix`, for `ttl`.
+    async fn open_snapshot(&self, _prefix: &str, _ttl: Duration) -> Result<Snapshot, Error> {
+        Err(no_snapshots())
+    }
+
+    /// Returns up to `limit` keys of a snapshot of any node that follow the key `after`. `prefix` is
+    /// that of the snapshot. Returns `None` if the store no longer has the snapshot.
+    async fn read_snapshot(
+        &self,
+        _id: &str,
+        _prefix: &str,
+        _after: Option<&str>,
+        _limit: usize,
+    ) -> Result<Option<Page>, Error> {
+        Err(no_snapshots())
+    }
+
+    /// Ends a snapshot.
+    async fn close_snapshot(&self, _id: &str) -> Result<(), Error> {
+        Err(no_snapshots())
+    }
+
+    /// Whether the four methods for sessions are implemented, and sessions in
+    /// [`transact`](Self::transact).
+    fn can_open_sessions(&self) -> bool {
+        false
+    }
+
+    /// Opens a session that ends `ttl` after its last renewal. Returns an id that all nodes take.
+    async fn open_session(&self, _ttl: Duration) -> Result<String, Error> {
+        Err(no_sessions())
+    }
+
+    /// Renews a session. Returns [`Error::Conflict`] if it has ended.
+    async fn renew_session(&self, _id: &str) -> Result<(), Error> {
+        Err(no_sessions())
+    }
+
+    /// Ends a session, also one that has ended before. Returns when its keys are deleted.
+    async fn close_session(&self, _id: &str) -> Result<(), Error> {
+        Err(no_sessions())
+    }
+
+    /// Puts a key under a session, and returns the fencing token. Returns [`Error::Conflict`] if the
+    /// key has a value or the session has ended.
+    async fn acquire(&self, _session: &str, _key: &str, _value: &str) -> Result<u128, Error> {
+        Err(no_sessions())
+    }
+
+    /// Asks the running store whether its version lacks the operations of a workload. The run asks
+    /// before its load, and only about workloads whose methods are implemented. The requests may
+    /// touch keys that start with `prefix`.
+    async fn is_too_old_for(&self, _kind: WorkloadKind, _prefix: &str) -> Result<bool, Error> {
+        Ok(false)
+    }
+}
+
+fn no_snapshots() -> Error {
+    Error::Refused("this system has no snapshots".to_owned())
+}
+
+fn no_sessions() -> Error {
+    Error::Refused("this system has no sessions".to_owned())
+}
+
+/// A snapshot that was opened.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Snapshot {
+    /// An id that all nodes take.
+    pub id: String,
+    /// The cursor from which a [watch](Store::watch) delivers the changes after the snapshot.
+    pub cursor: String,
+}
+
+impl Snapshot {
+    /// Creates the description.
+    pub fn new(id: String, cursor: String) -> Self {
+        Self { id, cursor }
     }
 }
 

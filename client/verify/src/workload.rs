@@ -27,6 +27,16 @@ pub enum WorkloadKind {
     Mirror,
     /// Writes and deletes from the whole run are intact at its end.
     Audit,
+    /// Reads, checks and deletions of ranges are strictly serializable: there are no phantoms.
+    Ranges,
+    /// A condition holds at the moment of its commit, so a transfer never overdraws.
+    Conditions,
+    /// The pages of a snapshot show one moment, and its watch continues from there.
+    Snapshots,
+    /// The keys of a session vanish together at its end, and nothing commits under it afterwards.
+    Sessions,
+    /// A transaction returns the same results, however often it is sent under its id.
+    Repetitions,
 }
 
 impl WorkloadKind {
@@ -42,6 +52,11 @@ impl WorkloadKind {
         Self::Idempotency,
         Self::Mirror,
         Self::Audit,
+        Self::Ranges,
+        Self::Conditions,
+        Self::Snapshots,
+        Self::Sessions,
+        Self::Repetitions,
     ];
 
     /// Returns the name on the command line.
@@ -57,6 +72,11 @@ impl WorkloadKind {
             Self::Idempotency => "idempotency",
             Self::Mirror => "mirror",
             Self::Audit => "audit",
+            Self::Ranges => "ranges",
+            Self::Conditions => "conditions",
+            Self::Snapshots => "snapshots",
+            Self::Sessions => "sessions",
+            Self::Repetitions => "repetitions",
         }
     }
 
@@ -67,7 +87,10 @@ impl WorkloadKind {
 
     /// Returns the `--model` of `trandb-check` for the workload's histories, if there is one.
     pub fn model(self) -> Option<&'static str> {
-        self.in_rounds().map(Workload::model)
+        match self {
+            Self::Ranges => Some("range-register"),
+            _ => self.in_rounds().map(Workload::model),
+        }
     }
 
     /// Returns the workload if it runs in rounds. All others are scenarios.
@@ -80,9 +103,15 @@ impl WorkloadKind {
     /// Returns the value for [`Anomaly::workload`](crate::Anomaly::workload).
     pub(crate) fn closest(self) -> Workload {
         match self {
-            Self::Registers | Self::Locks | Self::Expiry | Self::Audit => Workload::Registers,
-            Self::Transactions | Self::Listings => Workload::Transactions,
-            Self::Counters | Self::Idempotency => Workload::Counters,
+            Self::Registers | Self::Locks | Self::Expiry | Self::Audit | Self::Sessions => {
+                Workload::Registers
+            }
+            Self::Transactions
+            | Self::Listings
+            | Self::Ranges
+            | Self::Conditions
+            | Self::Snapshots => Workload::Transactions,
+            Self::Counters | Self::Idempotency | Self::Repetitions => Workload::Counters,
             Self::Watch | Self::Mirror => Workload::Watch,
         }
     }
@@ -90,8 +119,14 @@ impl WorkloadKind {
     /// Returns the workload's shares of the rate.
     pub(crate) fn shares(self) -> u32 {
         match self {
-            Self::Expiry | Self::Idempotency | Self::Mirror | Self::Audit => 1,
-            _ => 2,
+            Self::Registers
+            | Self::Transactions
+            | Self::Counters
+            | Self::Watch
+            | Self::Locks
+            | Self::Listings
+            | Self::Ranges => 2,
+            _ => 1,
         }
     }
 }

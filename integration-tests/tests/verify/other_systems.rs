@@ -83,6 +83,7 @@ async fn etcd_passes_despite_a_crash() {
         ended.active_workloads()[4..],
         ["listings", "mirror", "audit"]
     );
+    assert_eq!(ended.report["skipped"][3]["workload"], "ranges");
     assert_no_keys(&stores[1]).await;
 }
 

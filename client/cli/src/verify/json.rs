@@ -28,11 +28,14 @@ pub(super) fn summary(summary: &Summary) -> Json {
         .operations
         .iter()
         .map(|(&name, &operations)| (name, counts(operations)));
+    let skipped = report.skipped.iter();
+    let skipped = skipped.map(|one| json!({"workload": one.kind.name(), "reason": one.reason}));
     json!({
         "verdict": verdict,
         "reason": reason,
         "interrupted": summary.is_interrupted,
         "workloads": summary.workloads.iter().map(|workload| workload.name()).collect::<Json>(),
+        "skipped": skipped.collect::<Json>(),
         "prefix": report.prefix,
         "operations": counts(report.counts()),
         "operations_by_workload": by_workload.collect::<Json>(),

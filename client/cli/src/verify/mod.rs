@@ -156,7 +156,7 @@ async fn run(global: &Global, options: &Options) -> Result<Summary, Failure> {
     files::prepare(&options.output)?;
     let (nodes, mut warnings) = nodes::connect(global, options.system).await?;
     let suite = options.suite();
-    let workloads = suite
+    let mut workloads = suite
         .workloads(&nodes)
         .map_err(|error| setup_failure(&error))?;
     let settings = trandb_verify::Options {
@@ -188,6 +188,7 @@ async fn run(global: &Global, options: &Options) -> Result<Summary, Failure> {
     bar.clear();
     let report = report.map_err(|error| setup_failure(&error))?;
 
+    workloads.retain(|kind| report.operations.contains_key(kind.name()));
     warnings.extend(text::warnings(&report, options.system));
     let mut saved = Vec::new();
     if let Verdict::Anomalies(anomalies) = &report.verdict {

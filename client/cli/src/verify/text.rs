@@ -4,7 +4,9 @@ use std::{fmt, time::Duration};
 
 use comfy_table::{CellAlignment, Table, presets::NOTHING};
 use indicatif::HumanCount;
-use trandb_verify::{Anomaly, Counts, Options, Phase, Report, Step, Verdict, WorkloadKind};
+use trandb_verify::{
+    Anomaly, Counts, Options, Phase, Report, Skipped, Step, Verdict, WorkloadKind,
+};
 
 use super::{Summary, System, files::Saved};
 use crate::escape::message as escaped;
@@ -91,6 +93,7 @@ impl fmt::Display for Summary {
         }
         writeln!(f, "longest stall: {}", format_time(report.longest_stall()))?;
         writeln!(f, "\n{}", workload_table(report, &self.workloads))?;
+        write_skipped(f, &report.skipped)?;
         if report.phases.len() > 1 {
             writeln!(f, "\n{}", phase_table(report))?;
         }
@@ -144,6 +147,22 @@ impl Summary {
         }
         Ok(())
     }
+}
+
+/// Writes one line for the workloads of each reason.
+fn write_skipped(f: &mut fmt::Formatter<'_>, skipped: &[Skipped]) -> fmt::Result {
+    for (index, Skipped { reason, .. }) in skipped.iter().enumerate() {
+        let has_reason = |other: &&Skipped| other.reason == *reason;
+        if skipped[..index].iter().find(has_reason).is_none() {
+            let names = skipped.iter().filter(has_reason).map(|one| one.kind.name());
+            writeln!(
+                f,
+                "skipped {}: {reason}",
+                names.collect::<Vec<_>>().join(", ")
+            )?;
+        }
+    }
+    Ok(())
 }
 
 fn write_steps(f: &mut fmt::Formatter<'_>, anomaly: &Anomaly) -> fmt::Result {

@@ -2,15 +2,22 @@
 //!
 //! A scenario is a few tasks. Each task owns its keys and waits for its responses, so it knows the
 //! legal results of its next request, and judges each response at once.
+//! Only `ranges` records a short history, and leaves its judgement to the checker.
 
 mod audit_set;
+mod conditions;
+mod ephemeral_keys;
 mod expiry;
 mod idempotency;
 mod listings;
 mod locks;
 mod mirror;
+mod ranges;
+mod repetitions;
+mod requests;
 mod router;
 mod session;
+mod snapshots;
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -68,6 +75,13 @@ fn tasks(kind: WorkloadKind) -> Option<(usize, Task)> {
         Kind::Idempotency => (idempotency::TASKS, |s, n| idempotency::run(s, n).boxed()),
         Kind::Mirror => (1, |s, _| mirror::run(s).boxed()),
         Kind::Audit => (audit_set::TASKS, |s, n| audit_set::run(s, n).boxed()),
+        Kind::Ranges => (1, |s, _| ranges::run(s).boxed()),
+        Kind::Conditions => (1, |s, _| conditions::run(s).boxed()),
+        Kind::Snapshots => (1, |s, _| snapshots::run(s).boxed()),
+        Kind::Sessions => (ephemeral_keys::TASKS, |s, n| {
+            ephemeral_keys::run(s, n).boxed()
+        }),
+        Kind::Repetitions => (1, |s, _| repetitions::run(s).boxed()),
     })
 }
 

@@ -18,7 +18,7 @@ use trandb_checker::{
 
 use super::router::Router;
 use crate::{
-    Anomaly, Check, Entry, Error, Node, WorkloadKind, Write,
+    Anomaly, Check, Entry, Error, Node, Store, WorkloadKind, Write,
     context::Context,
     history::{Actor, History, Moment, Operation, Record},
     lock,
@@ -46,6 +46,18 @@ pub(super) const LISTED_MAX: usize = 1000;
 pub(super) struct Reply<T> {
     pub(super) record: Record,
     pub(super) result: Result<T, Error>,
+}
+
+impl<T> Reply<T> {
+    /// Whether the request may still take effect.
+    pub(super) fn is_unknown(&self) -> bool {
+        matches!(self.result, Err(Error::Unknown(_)))
+    }
+
+    /// Returns the record and the value of a request that succeeded.
+    pub(super) fn ok(self) -> Option<(Record, T)> {
+        Some((self.record, self.result.ok()?))
+    }
 }
 
 /// A client with one request in flight.
@@ -123,6 +135,15 @@ impl<'a> Session<'a> {
         }
     }
 
+    /// Returns several [partners](Self::partner), for a scenario that has only one task.
+    pub(super) fn rivals(&mut self, count: usize) -> Vec<Self> {
+        let rival = |offset| Self {
+            number: self.number + offset,
+            ..self.partner()
+        };
+        (1..=count).map(rival).collect()
+    }
+
     /// Returns the key in the store for a name.
     pub(super) fn key(&self, name: &str) -> String {
         format!("{}{name}", self.prefix)
@@ -191,8 +212,26 @@ impl<'a> Session<'a> {
             edges: Vec::new(),
         };
         let history = History::new(records.into_values().collect());
+        self.anomaly_in(&history, &evidence)
+    }
+
+    /// Returns the anomaly that `evidence` shows in `history`.
+    pub(super) fn anomaly_in(&self, history: &History, evidence: &Evidence) -> Box<Anomaly> {
         let (prefix, nodes) = (self.prefix.clone(), self.context.nodes);
-        Box::new(Anomaly::new(self.kind, prefix, &evidence, &history, nodes))
+        Box::new(Anomaly::new(self.kind, prefix, evidence, history, nodes))
+    }
+
+    /// Sends any request. `show` describes its result.
+    pub(super) async fn send<T, F: Future<Output = Result<T, Error>>>(
+        &mut self,
+        (function, argument): (&'static str, String),
+        is_write: bool,
+        request: impl FnOnce(Arc<dyn Store>) -> F,
+        show: impl FnOnce(&T) -> String,
+    ) -> Reply<T> {
+        let call = self.begin(function, argument, is_write);
+        let result = call.node.limit(request(Arc::clone(&call.node.store))).await;
+        self.finish(call, result, show)
     }
 
     /// Reads at most [`READ_KEYS_MAX`] keys.
@@ -305,7 +344,7 @@ impl<'a> Session<'a> {
         sleep(self.period.clamp(RETRY_DELAY, 5 * RETRY_DELAY)).await;
     }
 
-    fn is_exercised(&self) -> bool {
+    pub(super) fn is_exercised(&self) -> bool {
         lock(&self.context.findings).exercised.contains(&self.kind)
     }
 

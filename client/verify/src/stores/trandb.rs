@@ -1,16 +1,24 @@
 //! TranDB, through its Rust client.
 
+mod transactions;
+
 use std::{fmt, time::Duration};
 
 use async_trait::async_trait;
 use futures_util::StreamExt as _;
 use trandb_client::{
-    Change, ChangeOp, Client, ClientBuilder, Key, Mutation, Outcome, Put, RetryPolicy,
-    TransactionId, TransactionOps, Value, Version,
+    Change, ChangeOp, Client, ClientBuilder, Key, KeyRange, Mutation, Outcome, Put, Reason,
+    RetryPolicy, TransactionId, TransactionOps, Value, Version, predicate::Predicates,
 };
 
 use super::{describe, text};
-use crate::{Check, Entry, Error, Store, Watch, WatchEvent, Write};
+use crate::{
+    Check, Entry, Error, Page, Results, Snapshot, Store, Transaction, Watch, WatchEvent,
+    WorkloadKind, Write,
+};
+
+/// The time to live of a snapshot or a session that only shows whether the server has them.
+const PROBE_TTL: Duration = Duration::from_secs(1);
 
 /// One node of TranDB.
 #[derive(Debug, Clone)]
@@ -79,7 +87,8 @@ impl Store for Trandb {
                     reads: Vec::new(),
                     writes: writes.iter().map(convert_write).collect::<Result<_, _>>()?,
                 };
-                self.0.commit_ops(self.0.new_id(), &operations).await?;
+                let predicates = Predicates::default();
+                self.0.commit_under_new_id(&operations, &predicates).await?;
                 Ok(())
             }
         }
@@ -155,6 +164,117 @@ impl Store for Trandb {
             events: events.boxed(),
         })
     }
+
+    fn can_transact(&self) -> bool {
+        true
+    }
+
+    async fn read_range(&self, prefix: &str) -> Result<Page, Error> {
+        let page = transactions::convert_page(&self.0.list(prefix).values().await?);
+        if page.next.is_some() {
+            return Err(Error::Failed(
+                "a page has only a part of its range".to_owned(),
+            ));
+        }
+        Ok(page)
+    }
+
+    async fn transact(&self, transaction: &Transaction) -> Result<Results, Error> {
+        let (operations, predicates) = transactions::convert(transaction)?;
+        let committed = match transaction.id.map(|id| TransactionId(id.into())) {
+            Some(id) => self.0.commit_with(id, &operations, &predicates).await,
+            None => self.0.commit_under_new_id(&operations, &predicates).await,
+        };
+        match committed {
+            Ok(committed) => Ok(transactions::convert_results(&operations, &committed)),
+            // An id that was aborted is a conflict too, but names no check.
+            Err(error) if error.is_conflict() && error.check_failures().is_empty() => {
+                Err(Error::Failed(describe(&error)))
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    fn can_snapshot(&self) -> bool {
+        true
+    }
+
+    async fn open_snapshot(&self, prefix: &str, ttl: Duration) -> Result<Snapshot, Error> {
+        let snapshot = self.0.snapshot(prefix, ttl).await?;
+        let cursor = snapshot.cursor().unwrap_or_default().to_owned();
+        Ok(Snapshot::new(snapshot.id().to_string(), cursor))
+    }
+
+    async fn read_snapshot(
+        &self,
+        id: &str,
+        prefix: &str,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<Option<Page>, Error> {
+        let snapshot = self.0.snapshot_by_id(id.parse().map_err(refused)?);
+        let mut list = snapshot.list(prefix).limit(limit);
+        if let Some(after) = after {
+            list = list.after(after);
+        }
+        match list.values().await {
+            Ok(page) => Ok(Some(transactions::convert_page(&page))),
+            Err(error) if error.code() == Some("cursor_expired") => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    async fn close_snapshot(&self, id: &str) -> Result<(), Error> {
+        let snapshot = self.0.snapshot_by_id(id.parse().map_err(refused)?);
+        Ok(snapshot.close().await?)
+    }
+
+    fn can_open_sessions(&self) -> bool {
+        true
+    }
+
+    async fn open_session(&self, ttl: Duration) -> Result<String, Error> {
+        Ok(self.0.open_session(ttl).await?.id().to_string())
+    }
+
+    async fn renew_session(&self, id: &str) -> Result<(), Error> {
+        let session = self.0.session_by_id(id.parse().map_err(refused)?);
+        session.renew().await?.then_some(()).ok_or(Error::Conflict)
+    }
+
+    async fn close_session(&self, id: &str) -> Result<(), Error> {
+        let session = self.0.session_by_id(id.parse().map_err(refused)?);
+        Ok(session.close().await?)
+    }
+
+    async fn acquire(&self, session: &str, key: &str, value: &str) -> Result<u128, Error> {
+        let session = session.parse().map_err(refused)?;
+        let put = self.0.put(key, value.to_owned()).if_absent();
+        Ok(put.session(session).await?.fencing_token())
+    }
+
+    async fn is_too_old_for(&self, kind: WorkloadKind, prefix: &str) -> Result<bool, Error> {
+        let probed = match kind {
+            WorkloadKind::Ranges | WorkloadKind::Conditions | WorkloadKind::Repetitions => {
+                let range = KeyRange::prefix(prefix);
+                self.0.begin().get_range(range).await.map(drop)
+            }
+            WorkloadKind::Snapshots => self.0.snapshot(prefix, PROBE_TTL).await.map(drop),
+            WorkloadKind::Sessions => self.0.open_session(PROBE_TTL).await.map(drop),
+            _ => Ok(()),
+        };
+        match probed {
+            Ok(()) => Ok(false),
+            Err(error) if is_unknown_request(&error) => Ok(true),
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+/// Whether an error comes from a server or a cluster protocol that predates the request.
+fn is_unknown_request(error: &trandb_client::Error) -> bool {
+    error.reason() == Some(Reason::ProtocolTooOld)
+        || matches!(error.code(), Some("route_not_found" | "malformed_body"))
 }
 
 impl From<trandb_client::Error> for Error {

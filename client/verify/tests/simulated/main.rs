@@ -1,6 +1,7 @@
 //! Runs against a store in memory, in simulated time and with fixed seeds.
 
 mod anomalies;
+mod features;
 mod runs;
 mod scenarios;
 mod store;

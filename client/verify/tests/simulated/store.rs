@@ -1,5 +1,7 @@
 //! A store in memory, with random latencies and a defect on request.
 
+mod features;
+
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard},
@@ -13,7 +15,12 @@ use tokio::{
     sync::Notify,
     time::{Instant, sleep, timeout},
 };
-use trandb_verify::{Check, Entry, Error, Node, Store, Watch, WatchEvent, Write};
+use trandb_verify::{
+    Check, Entry, Error, Node, Page, Results, Snapshot, Store, Transaction, Watch, WatchEvent,
+    WorkloadKind, Write,
+};
+
+use self::features::Features;
 
 pub(crate) const TIMEOUT: Duration = Duration::from_millis(200);
 
@@ -79,6 +86,43 @@ pub(crate) enum Behavior {
     DeniedAdditions,
     /// Applies puts, and reports a failure.
     DeniedPuts,
+    /// Correct, but predates snapshots and sessions.
+    OldVersion,
+    /// Correct, but loses some snapshots and omits the results of repeated transactions.
+    SmallBudgets,
+    /// The check of a range covers only the keys that were read.
+    Phantoms,
+    /// Some reads of ranges miss a key.
+    ShortRanges,
+    /// Tests counts and bounds some time before the commit.
+    RacingConditions,
+    /// An upper bound excludes itself.
+    ExclusiveBounds,
+    /// Some transfers fail without a cause.
+    FalseConflicts,
+    /// Some transactions lose their last mutation.
+    HalfTransactions,
+    /// A snapshot shows the present.
+    LiveSnapshots,
+    /// A snapshot is cut at its first read.
+    LateSnapshots,
+    /// A snapshot lacks the latest commits of its keys.
+    StaleSnapshots,
+    /// The watch of a snapshot begins so many commits after it.
+    ShiftedCursors(isize),
+    /// The end of a session deletes its keys in two commits, without a pause.
+    SplitEnds,
+    /// The end of a session misses a key.
+    ShortEnds,
+    /// A close returns before it has deleted the keys.
+    LazyCloses,
+    /// A transaction takes an ended session for alive.
+    ZombieSessions,
+    ConstantTokens,
+    /// A repeated transaction has no results, and does not say so.
+    SilentOmissions,
+    /// Tests the conditions of a repeated transaction again.
+    RetestedConditions,
 }
 
 pub(crate) struct State {
@@ -94,6 +138,7 @@ pub(crate) struct State {
     pub(crate) log: Vec<Vec<Write>>,
     appended: Arc<Notify>,
     rng: Rng,
+    features: Features,
 }
 
 #[derive(Clone)]
@@ -112,6 +157,7 @@ impl Memory {
             log: Vec::new(),
             appended: Arc::default(),
             rng: Rng::with_seed(seed),
+            features: Features::default(),
         })))
     }
 
@@ -187,6 +233,13 @@ impl Memory {
             return Err(Error::Failed("nothing was written".to_owned()));
         }
         self.travel().await.map(|()| result)
+    }
+
+    /// Sends a request that changes no key to the state, with the faults of its way.
+    async fn query<T>(&self, answer: impl FnOnce(&mut State) -> T) -> Result<T, Error> {
+        self.travel().await?;
+        let answer = answer(&mut self.state());
+        self.travel().await.map(|()| answer)
     }
 
     /// Returns `true` for one call in twenty, if the store has this behavior.
@@ -295,6 +348,7 @@ impl State {
     }
 
     fn expire(&mut self) {
+        self.end_sessions();
         let now = Instant::now();
         let due = self
             .deadlines
@@ -531,5 +585,88 @@ impl Store for Memory {
             cursor: start.to_string(),
             events: commits.flat_map(stream::iter).boxed(),
         })
+    }
+
+    fn can_transact(&self) -> bool {
+        true
+    }
+
+    async fn read_range(&self, prefix: &str) -> Result<Page, Error> {
+        let is_short = self.sometimes(Behavior::ShortRanges);
+        let mut page = self.query(|state| state.page(prefix)).await?;
+        page.entries
+            .drain(..page.entries.len().min(is_short.into()));
+        Ok(page)
+    }
+
+    async fn transact(&self, transaction: &Transaction) -> Result<Results, Error> {
+        let transaction = self.state().test_early(transaction.clone())?;
+        // It names the keys, for a store that refuses some.
+        let text = format!("{:?}", transaction.mutations);
+        self.write(&[&text], move |state| state.transact(&transaction))
+            .await
+    }
+
+    fn can_snapshot(&self) -> bool {
+        true
+    }
+
+    async fn open_snapshot(&self, prefix: &str, _: Duration) -> Result<Snapshot, Error> {
+        self.query(|state| state.open_snapshot(prefix)).await
+    }
+
+    async fn read_snapshot(
+        &self,
+        id: &str,
+        prefix: &str,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<Option<Page>, Error> {
+        let is_lost = self.sometimes(Behavior::SmallBudgets);
+        let read = self.query(|state| state.read_snapshot(id, prefix, after, limit));
+        Ok(read.await?.filter(|_| !is_lost))
+    }
+
+    async fn close_snapshot(&self, id: &str) -> Result<(), Error> {
+        self.query(|state| state.close_snapshot(id)).await
+    }
+
+    fn can_open_sessions(&self) -> bool {
+        true
+    }
+
+    async fn open_session(&self, ttl: Duration) -> Result<String, Error> {
+        self.write(&["session"], move |state| Ok(state.open_session(ttl)))
+            .await
+    }
+
+    async fn renew_session(&self, id: &str) -> Result<(), Error> {
+        let id = id.to_owned();
+        self.write(&["session"], move |state| state.renew_session(&id))
+            .await
+    }
+
+    async fn close_session(&self, id: &str) -> Result<(), Error> {
+        let id = id.to_owned();
+        let close = move |state: &mut State| {
+            state.close_session(&id);
+            Ok(())
+        };
+        self.write(&["session"], close).await
+    }
+
+    async fn acquire(&self, session: &str, key: &str, value: &str) -> Result<u128, Error> {
+        let [session, name, value] = [session, key, value].map(str::to_owned);
+        self.write(&[key], move |state| state.acquire(&session, name, value))
+            .await
+    }
+
+    async fn is_too_old_for(&self, kind: WorkloadKind, _: &str) -> Result<bool, Error> {
+        let is_recent = matches!(kind, WorkloadKind::Snapshots | WorkloadKind::Sessions);
+        if !is_recent {
+            return Ok(false);
+        }
+        self.query(|state| state.behavior == Behavior::OldVersion)
+            .await
     }
 }

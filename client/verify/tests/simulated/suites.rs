@@ -6,8 +6,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use fastrand::Rng;
 use trandb_verify::{
-    Check, Control, Entry, Error, Node, Options, SetupError, Store, Suite, Workload, WorkloadKind,
-    Write,
+    Check, Control, Entry, Error, Node, Options, SetupError, Skipped, Store, Suite, Workload,
+    WorkloadKind, Write,
 };
 
 use crate::{
@@ -31,7 +31,7 @@ async fn a_correct_store_passes_at_the_rate() {
     assert!((3400..4400).contains(&total), "{:?}", report.operations);
     assert_eq!(report.operations.len(), WorkloadKind::ALL.len());
     assert!(
-        report.operations.values().all(|counts| counts.ok > 200),
+        report.operations.values().all(|counts| counts.ok > 140),
         "{:?}",
         report.operations
     );
@@ -207,8 +207,12 @@ async fn unsupported_workloads_are_left_out_or_refused() {
             .keys()
             .eq(&["audit", "listings", "registers", "transactions"])
     );
-    for name in ["watch", "locks", "expiry", "idempotency", "mirror"] {
-        let result = run(Suite::of(WorkloadKind::from_name(name))).await;
-        assert!(matches!(result, Err(SetupError::Options(_))), "{name}");
+    assert_eq!(report.skipped.len(), WorkloadKind::ALL.len() - 5);
+    for Skipped { kind, reason, .. } in report.skipped {
+        let result = run(Suite::of([kind])).await;
+        assert!(
+            matches!(result, Err(SetupError::Options(refusal)) if refusal.starts_with(reason)),
+            "{kind}"
+        );
     }
 }
