@@ -156,12 +156,19 @@ pub async fn run_to_exit(arguments: &[&str], variables: &[(&str, &str)]) -> Proc
     }
 }
 
+/// Returns the command `trandb` for `endpoint`, without a subcommand.
+pub fn cli_command(endpoint: SocketAddr) -> std::process::Command {
+    let binary = binary_of_same_profile().with_file_name("trandb");
+    let mut command = command_without_trandb_variables(&binary);
+    command
+        .env("TRANDB_ENDPOINT", format!("http://{endpoint}"))
+        .args(["--timeout=1m", "--retries=20"]);
+    command
+}
+
 /// Runs the command `trandb` against `endpoint`, with `input` on its standard input.
 pub fn run_cli(endpoint: SocketAddr, arguments: &[&str], input: impl Into<Stdio>) -> ProcessOutput {
-    let binary = binary_of_same_profile().with_file_name("trandb");
-    let output = command_without_trandb_variables(&binary)
-        .env("TRANDB_ENDPOINT", format!("http://{endpoint}"))
-        .args(["--timeout=1m", "--retries=20"])
+    let output = cli_command(endpoint)
         .args(arguments)
         .stdin(input)
         .output()

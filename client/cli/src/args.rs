@@ -12,7 +12,7 @@ use clap::{
 
 use crate::{
     backup, bank, certs::Certs, cluster, doctor, export, global::Global, import, keys, ranges,
-    shrink, slow::Slow, token::TokenCommand, txn, updates, verify, watch,
+    session, shrink, slow::Slow, snapshot, token::TokenCommand, txn, updates, verify, watch,
 };
 
 const AFTER_HELP: &str = "\
@@ -20,7 +20,7 @@ Exit codes:
     0  done
     1  the key has no value; verify: an anomaly
     2  the command line is not understood; verify: no verdict
-    3  a condition failed (--if-version, --if-absent, check): nothing is written
+    3  a condition failed (--if-version, --if-absent, --session, check): nothing is written
     4  the request is illegal or not permitted: nothing is written
     5  the server is unreachable or busy, retry later: nothing is written
     6  the outcome is unknown: read the key before you write it again
@@ -117,10 +117,19 @@ pub(crate) enum Command {
     /// has all changes of one transaction, and the id for --after. The watch resumes by itself after a failure. Exit
     /// code 4 means that it was refused, or has missed changes.
     Watch(watch::Options),
-    /// Write keys and values as lines of JSON, in byte order
+    /// Open or close a snapshot: many reads of one moment, while writes go on
+    #[command(subcommand, after_help = snapshot::AFTER_HELP)]
+    Snapshot(snapshot::SnapshotCommand),
+    /// Open, renew or close a session, whose keys are deleted together when it ends
+    #[command(subcommand, after_help = session::AFTER_HELP)]
+    Session(session::SessionCommand),
+    /// Write keys and values of one moment as lines of JSON, in byte order
     ///
-    /// The export is not a snapshot: a key written meanwhile is exported with its old or its new
-    /// value. A key deleted meanwhile is skipped and counted. A key that expires has its remaining seconds as `ttl`.
+    /// The export reads a snapshot while writes go on. A key that expires has its remaining seconds as `ttl`.
+    ///
+    /// If the server has no snapshots, or the token may read only a part of the prefix, the export reads key by key and
+    /// says so. A key written meanwhile then has its old or its new value. A key deleted meanwhile is skipped and
+    /// counted.
     Export(export::Export),
     /// Put keys and values from JSON, as export writes it
     #[command(after_help = import::AFTER_HELP)]

@@ -34,6 +34,11 @@ impl<'a> Payload<'a> {
 
 /// Length of `text` inside its quotes when it is written as JSON, in bytes.
 fn json_length(text: &str) -> usize {
+    // The fast path for most values. Without an early exit it is vectorized.
+    let is_plain = |byte| matches!(byte, b' '..=b'~') && !matches!(byte, b'"' | b'\\');
+    if text.bytes().fold(true, |all, byte| all & is_plain(byte)) {
+        return text.len();
+    }
     text.chars().map(json_length_of).sum()
 }
 

@@ -12,7 +12,7 @@ use std::{
 };
 
 use serde::Serialize;
-use trandb_client::{CheckFailure, Key, Problem};
+use trandb_client::{CheckFailure, Key, Problem, Reason, SessionId};
 use trandb_common::ErrorCode;
 
 use crate::{escape, json, progress::format_key_count};
@@ -100,6 +100,8 @@ pub struct Failure {
     cause: Option<String>,
     hint: Option<String>,
     problem: Option<Box<ServerError>>,
+    /// The finer cause of the server's error.
+    reason: Option<Reason>,
     /// The outcome, if the exit code does not imply it.
     outcome: Option<Outcome>,
     /// The line of an import that failed.
@@ -132,6 +134,7 @@ impl Failure {
             cause: None,
             hint: None,
             problem: None,
+            reason: None,
             outcome: match exit {
                 Exit::KeyNotFound | Exit::Conflict | Exit::Refused | Exit::RetryLater => {
                     Some(Outcome::NotCommitted)
@@ -164,6 +167,17 @@ impl Failure {
         Self {
             problem: Some(ServerError::new(problem, &[])),
             ..Self::new(Exit::KeyNotFound, message)
+        }
+    }
+
+    pub(crate) fn session_ended(id: SessionId) -> Self {
+        let message = format!("the session {id} has ended");
+        let problem = Problem::new(ErrorCode::Conflict, message.as_str());
+        Self {
+            problem: Some(ServerError::new(problem, &[])),
+            reason: Some(Reason::SessionEnded),
+            hint: reason_hint(Reason::SessionEnded).map(str::to_owned),
+            ..Self::new(Exit::Conflict, message)
         }
     }
 
@@ -215,6 +229,10 @@ impl Failure {
             None => hint,
         });
         self
+    }
+
+    pub(crate) fn reason(&self) -> Option<Reason> {
+        self.reason
     }
 
     /// The line of an import that failed, if any; the first is 1.
@@ -281,6 +299,7 @@ impl Failure {
         };
         JsonFailure {
             what,
+            reason: self.reason.map(Reason::as_str),
             exit_code: self.exit.code(),
             line: self.line,
             hint: self.hint.as_deref(),
@@ -293,6 +312,8 @@ impl Failure {
 struct JsonFailure<'a> {
     #[serde(flatten)]
     what: What<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<&'static str>,
     exit_code: u8,
     #[serde(skip_serializing_if = "Option::is_none")]
     line: Option<u64>,
@@ -332,6 +353,7 @@ impl From<trandb_client::Error> for Failure {
             code: error.code().unwrap_or(exit.name()).into(),
             cause: causes(&error),
             hint: hint(&error),
+            reason: error.reason(),
             problem: error
                 .problem()
                 .map(|problem| ServerError::new(problem.clone(), error.check_failures())),
@@ -403,6 +425,12 @@ fn hint(error: &trandb_client::Error) -> Option<String> {
     if error.is_connect() {
         return Some(connect_hint(error));
     }
+    if let Some(hint) = error.reason().and_then(reason_hint) {
+        return Some(hint.to_owned());
+    }
+    if error.code() == Some(ErrorCode::RouteNotFound.as_str()) {
+        return Some("is the server of an older release than this command?".to_owned());
+    }
     if !error.is_conflict() {
         return access_hint(error.problem()?);
     }
@@ -412,6 +440,23 @@ fn hint(error: &trandb_client::Error) -> Option<String> {
     Some(match error.problem()?.current_version? {
         Some(version) => format!("the key has the version {version} now"),
         None => "the key has no value now".to_owned(),
+    })
+}
+
+fn reason_hint(reason: Reason) -> Option<&'static str> {
+    Some(match reason {
+        Reason::SnapshotEnded => "`trandb snapshot open --ttl TIME` opens a new snapshot",
+        Reason::SnapshotLost => "a restart or too many writes have discarded the old values",
+        Reason::OutsideSnapshot => {
+            "a snapshot has only the keys of the prefix that it was opened with"
+        }
+        Reason::TooManySnapshots => {
+            "`trandb snapshot close ID` ends a snapshot that is no longer needed"
+        }
+        Reason::SessionEnded => "its keys are deleted: `trandb session open` opens a new session",
+        Reason::SessionFull => "delete some of the session's keys, or use a second session",
+        Reason::ProtocolTooOld => "upgrade all nodes of the cluster",
+        _ => return None,
     })
 }
 
@@ -426,6 +471,12 @@ fn failed_checks(failed: &[CheckFailure]) -> String {
 }
 
 fn failed_check(check: &CheckFailure) -> String {
+    if let Some(session) = check.session {
+        return match &check.key {
+            Some(key) => format!("the session {session} has no room for {key:?}"),
+            None => format!("the session {session} has ended"),
+        };
+    }
     let [expected, actual] =
         [&check.expected, &check.actual].map(|text| text.as_deref().unwrap_or("absent"));
     match (&check.key, &check.at) {

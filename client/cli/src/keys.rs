@@ -11,7 +11,7 @@ use std::{
 use clap::{ArgGroup, Args};
 use futures_util::StreamExt;
 use serde::Serialize;
-use trandb_client::{Key, KeyInfo, Ttl, Value, Version};
+use trandb_client::{Entry, Error, Key, KeyInfo, SessionId, Ttl, Value, Version};
 use trandb_common::limits::{LIST_LIMIT_MAX, VALUE_BYTES_MAX};
 
 use crate::{
@@ -21,6 +21,7 @@ use crate::{
     output::Output,
     print::{as_json, entry_as_json, show},
     ranges,
+    snapshot::Moment,
     source::{Source, cannot_read},
     times::parse_ttl,
 };
@@ -42,6 +43,9 @@ pub(crate) struct Get {
     /// Write the bytes to a file, which is replaced only when they are complete
     #[arg(long, short, value_name = "FILE", conflicts_with = "json")]
     output: Option<PathBuf>,
+
+    #[command(flatten)]
+    moment: Moment,
 }
 
 #[derive(Debug, Args)]
@@ -71,6 +75,10 @@ pub(crate) struct Put {
     /// Let the key expire after this time, such as 30, 90s or 2h; without it the key stays
     #[arg(long, value_name = "TIME", value_parser = parse_ttl)]
     ttl: Option<Ttl>,
+
+    /// Let the end of this session delete the key: exit code 3 if it has ended
+    #[arg(long, value_name = "ID", conflicts_with = "ttl")]
+    session: Option<SessionId>,
 
     /// Do not print the new version
     #[arg(long, short)]
@@ -125,9 +133,10 @@ pub(crate) struct List {
 
 pub(crate) async fn get(context: &Context, get: &Get) -> Result<(), Failure> {
     let Some(key) = &get.key else {
-        return ranges::get(context, get.prefix.as_deref().unwrap_or_default()).await;
+        let prefix = get.prefix.as_deref().unwrap_or_default();
+        return ranges::get(context, get.moment.list(context, prefix)).await;
     };
-    let Some((entry, ttl)) = context.client.get_with_ttl(key).await? else {
+    let Some((entry, ttl)) = read(context, key, get.moment).await? else {
         return Err(Failure::key_not_found(key));
     };
     let mut output = Output::open(get.output.as_deref())?;
@@ -141,12 +150,35 @@ pub(crate) async fn get(context: &Context, get: &Get) -> Result<(), Failure> {
     output.finish()
 }
 
+/// Reads a key. From a snapshot, the time to live is read only if it is printed.
+async fn read(
+    context: &Context,
+    key: &Key,
+    moment: Moment,
+) -> Result<Option<(Entry, Option<Ttl>)>, Error> {
+    let Some(snapshot) = moment.snapshot(context) else {
+        return context.client.get_with_ttl(key).await;
+    };
+    let entry = snapshot.get(key).await?;
+    let ttl = if context.json && entry.is_some() {
+        // A key is the first one with itself as the prefix.
+        let page = snapshot.list(key.as_str()).limit(1).page().await?;
+        page.keys.first().and_then(|listed| listed.ttl)
+    } else {
+        None
+    };
+    Ok(entry.map(|entry| (entry, ttl)))
+}
+
 pub(crate) async fn put(context: &Context, put: Put) -> Result<(), Failure> {
     let value = value_of(put.value, put.file.as_deref())
         .map_err(|failure| failure.with_outcome(Outcome::NotCommitted))?;
     let mut write = context.client.put(&put.key, value);
     if let Some(ttl) = put.ttl {
         write = write.ttl(ttl.into());
+    }
+    if let Some(session) = put.session {
+        write = write.session(session);
     }
     let version = match put.if_version {
         Some(version) => write.if_version(version).await?,

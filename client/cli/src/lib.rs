@@ -39,8 +39,10 @@ mod print;
 mod progress;
 mod ranges;
 mod server;
+mod session;
 mod shrink;
 mod slow;
+mod snapshot;
 mod source;
 mod text;
 mod times;
@@ -91,6 +93,8 @@ fn run(global: &Global, command: Command) -> Result<(), Failure> {
             Command::Max(options) => updates::max(&context()?, options).await,
             Command::Ttl(options) => updates::ttl(&context()?, options).await,
             Command::Watch(options) => watch::watch(&context()?, options).await,
+            Command::Snapshot(command) => snapshot::run(&context()?, command).await,
+            Command::Session(command) => session::run(&context()?, command).await,
             Command::Export(options) => export::export(&context()?, &options).await,
             Command::Import(options) => import::import(&context()?, &options).await,
             Command::Backup(options) => backup::run(global, &options).await,

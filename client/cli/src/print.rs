@@ -23,6 +23,14 @@ pub(crate) fn print(
     output.finish()
 }
 
+/// Prints the result of a command that is silent without `--json`.
+pub(crate) fn print_only_json(context: &Context, json: &impl Serialize) -> Result<(), Failure> {
+    if context.json {
+        print(context, "", json)?;
+    }
+    Ok(())
+}
+
 pub(crate) fn as_json(value: &impl Serialize) -> Result<Vec<u8>, Failure> {
     json::to_line(value).map_err(|error| Failure::internal(&error))
 }

@@ -13,6 +13,7 @@ use crate::{
     output::Output,
     print::{as_json, entry_as_json, print},
     progress::format_key_count,
+    snapshot::Moment,
 };
 
 #[derive(Debug, Args)]
@@ -28,11 +29,14 @@ pub(crate) struct Range {
     /// Only keys less than this one
     #[arg(long, value_name = "KEY")]
     end: Option<Key>,
+
+    #[command(flatten)]
+    moment: Moment,
 }
 
 impl Range {
     pub(crate) fn select(&self, context: &Context) -> List {
-        let list = context.client.list(self.prefix.as_str());
+        let list = self.moment.list(context, &self.prefix);
         let list = self.start.iter().fold(list, List::start);
         self.end.iter().fold(list, List::end)
     }
@@ -43,8 +47,8 @@ pub(crate) struct Count {
     #[command(flatten)]
     range: Range,
 
-    /// Count at one moment; exit code 5 if the keys keep changing
-    #[arg(long)]
+    /// Count at one moment; exit code 5 if that fails because the keys keep changing
+    #[arg(long, conflicts_with = "snapshot")]
     consistent: bool,
 }
 
@@ -53,6 +57,9 @@ pub(crate) struct GetMany {
     /// Up to 1,024 different keys
     #[arg(required = true, value_name = "KEY")]
     keys: Vec<Key>,
+
+    #[command(flatten)]
+    moment: Moment,
 }
 
 pub(crate) async fn count(context: &Context, options: Count) -> Result<(), Failure> {
@@ -71,8 +78,14 @@ pub(crate) async fn count(context: &Context, options: Count) -> Result<(), Failu
     print(context, counted.count, &counted)
 }
 
-pub(crate) async fn get_many(context: &Context, GetMany { keys }: GetMany) -> Result<(), Failure> {
-    let entries = context.client.get_many(&keys).await?;
+pub(crate) async fn get_many(
+    context: &Context,
+    GetMany { keys, moment }: GetMany,
+) -> Result<(), Failure> {
+    let entries = match moment.snapshot(context) {
+        Some(snapshot) => snapshot.get_many(&keys).await?,
+        None => context.client.get_many(&keys).await?,
+    };
     let mut output = Output::stdout();
     for (key, entry) in keys.iter().zip(entries) {
         output.write(&match (entry, context.json) {
@@ -85,8 +98,8 @@ pub(crate) async fn get_many(context: &Context, GetMany { keys }: GetMany) -> Re
     output.finish()
 }
 
-pub(crate) async fn get(context: &Context, prefix: &str) -> Result<(), Failure> {
-    let mut values = context.client.list(prefix).stream_values();
+pub(crate) async fn get(context: &Context, list: List) -> Result<(), Failure> {
+    let mut values = list.stream_values();
     let mut output = Output::stdout();
     while let Some(found) = values.try_next().await? {
         let entry = Entry {

@@ -1,5 +1,7 @@
 //! The data commands of `trandb` against the real server: expiry, updates, ranges, and their exit codes.
 
+mod moments;
+
 use std::{fs, io::Write as _, process::Stdio};
 
 use tempfile::NamedTempFile;
@@ -7,7 +9,7 @@ use trandb_client::Key;
 use trandb_engine::AttemptId;
 use trandb_integration_tests::{
     in_process::LoopbackServer,
-    process::{ProcessOutput, run_cli},
+    process::{ProcessOutput, ServerProcess, run_cli},
 };
 use trandb_server::TestServer;
 
@@ -17,6 +19,23 @@ fn file(text: &str) -> NamedTempFile {
     let mut file = NamedTempFile::new().expect("a file");
     file.write_all(text.as_bytes()).expect("written");
     file
+}
+
+/// Lines for an import, all with one value.
+fn records(prefix: &str, numbers: std::ops::Range<u32>, text: &str) -> String {
+    let record = |number| format!("{{\"key\":\"{prefix}{number}\",\"text\":\"{text}\"}}\n");
+    numbers.map(record).collect::<Vec<_>>().concat()
+}
+
+#[track_caller]
+fn json(text: &str) -> serde_json::Value {
+    serde_json::from_str(text).expect(text)
+}
+
+/// The sum of the values of an export.
+fn sum(export: &str) -> i64 {
+    let value = |line| json(line)["text"].as_str()?.parse::<i64>().ok();
+    export.lines().map(|line| value(line).expect(line)).sum()
 }
 
 /// A test double and the commands for it. Spaces separate their arguments.
@@ -72,6 +91,66 @@ fn export_and_import_keep_the_remaining_time() {
 }
 
 #[test]
+fn import_if_absent_keeps_the_keys_of_every_shard() {
+    let shell = Shell::with((0..1_200).step_by(3).map(|number| format!("k{number}")));
+    let ran = shell.feed("import --if-absent --json", &records("k", 0..1_200, "2"));
+    let summary = json(&ran.stderr);
+    assert_eq!(
+        (&summary["imported"], &summary["kept"]),
+        (&800.into(), &400.into())
+    );
+    assert_eq!(sum(&shell.ok("export")), 400 + 2 * 800);
+}
+
+#[test]
+fn import_resolves_a_lost_response() {
+    let shell = Shell::with(["a"]);
+    shell.0.inject("cut");
+    let ran = shell.feed("import --if-absent", &records("k", 0..10, "1"));
+    assert!(ran.stderr.starts_with("imported 10 keys: "), "{ran:?}");
+}
+
+#[test]
+fn token_of_some_prefixes_imports_and_exports_them() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let tokens = folder.path().join("tokens").display().to_string();
+    let run = |address, command: &str, input: &str| {
+        let arguments: Vec<_> = command.split(' ').collect();
+        run_cli(address, &arguments, file(input).reopen().expect("a file"))
+    };
+    let new = format!("token new --read a/ --read b/ --write a/ --write b/ --append {tokens}");
+    let token = run(trandb_processes::free_address(), &new, "").stdout;
+    let server = ServerProcess::start(&["--tokens", &tokens]);
+    let run = |command: &str, input: &str| {
+        run(
+            server.address(),
+            &format!("{command} --token {}", token.trim()),
+            input,
+        )
+    };
+
+    let parts = [("a/", 0..40), ("b/", 0..30), ("c/", 0..1), ("a/", 40..50)];
+    let ran = run(
+        "import",
+        &parts
+            .map(|(prefix, numbers)| records(prefix, numbers, "1"))
+            .concat(),
+    );
+    assert_eq!(ran.code, Some(4), "{ran:?}");
+    for part in ["imported 70 keys: ", "line 71: 403", "--from-line 71 "] {
+        assert!(ran.stderr.contains(part), "{part}: {ran:?}");
+    }
+    for (export, keys, is_consistent) in
+        [("export --json", 70, false), ("export --json a/", 40, true)]
+    {
+        let ran = run(export, "");
+        assert_eq!(sum(&ran.stdout), keys, "{ran:?}");
+        assert_eq!(json(&ran.stderr)["consistent"], is_consistent, "{export}");
+    }
+    assert_eq!(run("export c/", "").code, Some(4));
+}
+
+#[test]
 fn failure_of_a_later_request_fails_the_command() {
     let shell = Shell::with((0..1_100).map(|number| format!("k{number:04}")));
     let fail_second = |fault| ["none", fault].map(|fault| shell.0.inject(fault));
@@ -90,8 +169,9 @@ fn failure_of_a_later_request_fails_the_command() {
 }
 
 #[test]
-fn export_without_its_listing_keeps_the_old_file() {
+fn export_without_its_page_keeps_the_old_file() {
     let (shell, old) = (Shell::with(["a"]), file("old"));
+    shell.0.inject("none");
     shell.0.inject("503");
     let export = format!("export --retries=0 --output={}", old.path().display());
     assert_eq!(shell.code(&export), Some(5));
@@ -140,7 +220,11 @@ async fn count_that_is_not_of_one_moment_exits_with_5() {
     let (shard, keys) = (database.shard_of(&key), [key]);
     let locked = database.shards().lock_keys(shard, AttemptId(1), &[], &keys);
     locked.await.expect("free");
-    let ran = run_cli(server.address, &["count", "--consistent"], Stdio::null());
+    let ran = run_cli(
+        server.address,
+        &["count", "--consistent", "--retries=0"],
+        Stdio::null(),
+    );
     assert_eq!((ran.code, ran.stdout.as_str()), (Some(5), ""), "{ran:?}");
 }
 

@@ -49,10 +49,13 @@ A script has one operation a line:
     check-prefix PREFIX empty
     check-prefix PREFIX at-most COUNT
                          nothing happens if more keys have the prefix before the writes
+    check-session ID     nothing happens unless the session is alive
     get KEY              print the value that the key has just before the writes
     get-prefix PREFIX    likewise, for all keys with the prefix, at most 10,000
     put KEY VALUE        write a value
     put KEY @FILE        write the bytes of a file
+    put KEY VALUE session ID
+                         let the end of the session delete the key; also for add, max and append
     delete KEY           delete a key; it need not have a value
     delete-prefix PREFIX delete all keys with the prefix, at most 10,000; a put may follow
     add KEY NUMBER       add to a decimal integer

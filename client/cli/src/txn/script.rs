@@ -9,6 +9,7 @@
 //! put   photo/1 @photo.jpg      # the bytes of a file
 //! delete acct/d
 //! add   moves 1 ttl 1h
+//! put   web/1 up session 0199c2f45d1e7c3a9a412f600000001e
 //! ```
 //!
 //! Words are separated by spaces and tabs. A word in double quotes is a JSON string. `#` starts a
@@ -19,7 +20,7 @@
 use std::path::Path;
 
 use trandb_client::{
-    Check, InvalidTransaction, Key, KeyRange, Mutation, Update, Value,
+    Check, InvalidTransaction, Key, KeyRange, Mutation, SessionId, Update, Value,
     predicate::{KeyCondition, RangeCheck, RangeDelete, RangeRead, RangeTest, ValueTest},
 };
 use trandb_common::{
@@ -41,7 +42,7 @@ const OPERATIONS: &str = "check KEY VERSION, check KEY absent, get KEY, put KEY 
                           check KEY equals VALUE, check KEY at-least NUMBER, \
                           check KEY at-most NUMBER, check-prefix PREFIX empty, \
                           check-prefix PREFIX at-most COUNT, get-prefix PREFIX, \
-                          delete-prefix PREFIX";
+                          delete-prefix PREFIX, check-session ID, put KEY VALUE session ID";
 
 const VALUE_TESTS: [&str; 4] = ["exists", "equals", "at-least", "at-most"];
 
@@ -71,6 +72,8 @@ struct Lines {
     checks: Vec<u64>,
     reads: Vec<u64>,
     writes: Vec<u64>,
+    /// The writes under a session, with their index. They join it once all checks are known.
+    joins: Vec<(usize, Key, SessionId)>,
 }
 
 impl Lines {
@@ -97,10 +100,13 @@ pub(super) fn parse(text: &str) -> Result<Body, Failure> {
     for (number, line) in (1..).zip(text.split(['\n', '\r'])) {
         bytes +=
             add(line, number, &mut body, &mut lines).map_err(|failure| failure.at_line(number))?;
-        let count = body.operations.len() + body.predicates.len();
+        let count = body.operations.len() + body.predicates.len() + lines.joins.len();
         if count > TRANSACTION_OPERATIONS_MAX || bytes > TRANSACTION_BYTES_MAX {
             break;
         }
+    }
+    for (write, key, session) in lines.joins.drain(..) {
+        body.predicates.join_session(write, key, session);
     }
     body.validate().map_err(|error| illegal(&error, &lines))?;
     Ok(body)
@@ -162,6 +168,11 @@ fn add(
             predicates.range_checks.push(check);
             lines.checks.push(number);
         }
+        ("check-session", [id]) => {
+            let condition = KeyCondition::session_alive(lines.checks.len(), session(id)?);
+            predicates.conditions.push(condition);
+            lines.checks.push(number);
+        }
         ("get-prefix", [word]) => {
             let read = RangeRead::new(lines.reads.len(), prefix(word)?, None, false);
             predicates.range_reads.push(read);
@@ -191,7 +202,11 @@ fn add(
             lines.reads.push(number);
         }
         (name, arguments) => {
+            let (arguments, session) = split_session(arguments)?;
             let write = write(name, arguments)?;
+            lines
+                .joins
+                .extend(session.map(|id| (lines.writes.len(), write.key().clone(), id)));
             bytes = write.value().map_or(0, Value::len);
             operations.writes.push(write);
             lines.writes.push(number);
@@ -238,6 +253,27 @@ fn number(word: &Word) -> Result<i64, Failure> {
     word.text()
         .parse()
         .map_err(|_| refused(format!("{:?} is not an integer of 64 bits", word.text())))
+}
+
+fn session(word: &Word) -> Result<SessionId, Failure> {
+    word.text().parse().map_err(|_| {
+        refused(format!("{:?} is not the id of a session", word.text()))
+            .with_hint("`trandb session open` prints one")
+    })
+}
+
+/// Separates `session ID` from the key and the value of a write.
+fn split_session(arguments: &[Word]) -> Result<(&[Word], Option<SessionId>), Failure> {
+    let is = |word: &Word, name: &str| matches!(word, Word::Bare(text) if text == name);
+    match arguments {
+        [_, _, option, id] if is(option, "session") => Ok((&arguments[..2], Some(session(id)?))),
+        [_, _, one, _, other, _]
+            if is(one, "ttl") && is(other, "session") || is(one, "session") && is(other, "ttl") =>
+        {
+            Err(refused("a write has either `ttl` or `session`, not both"))
+        }
+        _ => Ok((arguments, None)),
+    }
 }
 
 fn write(name: &str, arguments: &[Word]) -> Result<Mutation, Failure> {

@@ -1,4 +1,4 @@
-//! Exports, concurrent changes, and the import of an export.
+//! Exports from a server without snapshots: concurrent changes, and the import of an export.
 
 use std::{
     io::{BufRead, BufReader},
@@ -10,10 +10,11 @@ use nix::{
     unistd::Pid,
 };
 use trandb_common::{ErrorCode, Problem};
+use wiremock::ResponseTemplate;
 
 use crate::{
     fake::Fake,
-    run::{Ran, command_at, trandb_at, trandb_fed},
+    run::{Ran, command_at, json_of, trandb_at, trandb_fed},
 };
 
 #[test]
@@ -100,6 +101,78 @@ fn deleted_keys_are_skipped_and_counted() {
         (&summary["exported"], &summary["vanished"]),
         (&2.into(), &1.into())
     );
+}
+
+#[test]
+fn server_without_snapshots_is_named_in_the_summary() {
+    let fake = Fake::with([("a", &b"1"[..])]);
+    let stderr = trandb_at(&fake.url(), &["export"]).stderr;
+    let note = "note: the export is not of one moment: the server's release has no snapshots\n";
+    assert!(stderr.ends_with(note), "{stderr}");
+    let stderr = trandb_at(&fake.url(), &["export", "--json"]).stderr;
+    assert_eq!(json_of(&stderr)["consistent"], false);
+}
+
+#[test]
+fn only_a_lack_of_snapshots_gives_up_the_one_moment() {
+    for (reason, code) in [("protocol_too_old", 0), ("too_many_snapshots", 5)] {
+        let fake = Fake::with([("a", &b"1"[..])]);
+        fake.answer_path("/snapshots", refusal(ErrorCode::NotReady, reason));
+        let ran = trandb_at(&fake.url(), &["export", "--retries=0"]);
+        assert_eq!(
+            (ran.code, ran.stdout.is_empty()),
+            (Some(code), code != 0),
+            "{ran:?}"
+        );
+    }
+}
+
+#[test]
+fn lost_snapshot_keeps_the_old_file_and_is_closed() {
+    let (fake, id) = (Fake::start(), "0".repeat(32));
+    let opened = serde_json::json!({ "snapshot": id, "watch": "w", "ttl": 60 });
+    fake.answer_path(
+        "/snapshots",
+        ResponseTemplate::new(200).set_body_json(opened),
+    );
+    fake.answer_path(
+        "/values",
+        refusal(ErrorCode::CursorExpired, "snapshot_lost"),
+    );
+    let old = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(&old, "old").expect("written");
+    let export = [
+        "export",
+        "--json",
+        "--output",
+        old.path().to_str().expect("UTF-8"),
+    ];
+    let error = json_of(&trandb_at(&fake.url(), &export).fails_with(4));
+    assert_eq!(error["reason"], "snapshot_lost");
+    // This server refuses to close the snapshot.
+    for part in [
+        "--no-snapshot",
+        "is left as it was",
+        &format!("trandb snapshot close {id}"),
+    ] {
+        assert!(
+            error["hint"].as_str().expect("a hint").contains(part),
+            "{error}"
+        );
+    }
+    assert_eq!(std::fs::read_to_string(&old).expect("there"), "old");
+    assert_eq!(
+        fake.requests().last(),
+        Some(&format!("DELETE /snapshots/{id} "))
+    );
+}
+
+fn refusal(code: ErrorCode, reason: &str) -> ResponseTemplate {
+    let problem = Problem::new(code, "as told");
+    let mut body = serde_json::to_value(&problem).expect("JSON");
+    body["reason"] = reason.into();
+    ResponseTemplate::new(problem.status)
+        .set_body_raw(body.to_string(), trandb_common::PROBLEM_CONTENT_TYPE)
 }
 
 #[test]

@@ -33,6 +33,8 @@ struct State {
     counter: u64,
     /// Responses that replace the normal one, by method and key.
     instead: HashMap<(String, String), ResponseTemplate>,
+    /// Responses that replace the normal one, by path.
+    instead_of_paths: HashMap<&'static str, ResponseTemplate>,
     /// Delays of responses, by key.
     delays: HashMap<String, Duration>,
     not_ready: bool,
@@ -122,6 +124,11 @@ impl Fake {
         self.state().instead.insert(at, answer);
     }
 
+    /// Responds to every request for `path` with this response from now on.
+    pub(crate) fn answer_path(&self, path: &'static str, answer: ResponseTemplate) {
+        self.state().instead_of_paths.insert(path, answer);
+    }
+
     /// Responds to every transaction with this response from now on.
     pub(crate) fn answer_transactions(&self, answer: ResponseTemplate) {
         self.state().instead_of_transactions = Some(answer);
@@ -177,6 +184,9 @@ impl State {
         let path = request.url.path();
         let query = request.url.query().unwrap_or_default();
         self.requests.push(format!("{method} {path} {query}"));
+        if let Some(instead) = self.instead_of_paths.get(path) {
+            return instead.clone();
+        }
         let media_type = request.headers.get("content-type");
         let is_json = media_type.is_some_and(|value| value == "application/json");
         match path {
