@@ -6,7 +6,9 @@ use tokio::time::{Instant, sleep};
 use trandb_client::{Client, Lock, RetryPolicy};
 use trandb_common::ErrorCode;
 
-use crate::scripted::{Script, Step, problem, respond, response, written};
+use crate::scripted::{
+    Script, Step, change, closing, problem, ready, respond, response, silent_after, written,
+};
 
 const TTL: Duration = Duration::from_secs(30);
 
@@ -89,20 +91,63 @@ async fn lost_responses_are_recovered_by_id() {
     assert!(lock.release().await.expect("answered"));
 }
 
-#[tokio::test(start_paused = true)]
-async fn waiter_polls_until_it_wins() {
-    let lost_race = [free(), problem(ErrorCode::PreconditionFailed)];
-    let steps = repeat_with(taken).take(100).chain(lost_race);
-    let script = Script::new(steps.chain([free(), written()]));
-    drop(client(&script).lock("lock", TTL).await.expect("free"));
-
-    let waits = script.waits();
-    let expected = Duration::from_millis(1)..=Duration::from_millis(201);
-    assert!(
-        waits[..100].iter().all(|wait| expected.contains(wait)),
-        "{waits:?}"
+/// Waits for a lock while the server responds by `steps`, and then lets it win. Returns the time that this took.
+async fn wait_through(steps: impl IntoIterator<Item = Step>) -> (Script, Duration) {
+    let (script, start) = (
+        Script::new(steps.into_iter().chain([free(), written()])),
+        Instant::now(),
     );
+    drop(client(&script).lock("lock", TTL).await.expect("free"));
     assert_eq!(script.steps_left(), 0);
+    (script, start.elapsed())
+}
+
+#[tokio::test(start_paused = true)]
+async fn release_before_the_watch_begins_is_not_missed() {
+    let (script, waited) = wait_through([taken(), silent_after(ready("r0"))]).await;
+    assert_eq!(waited, Duration::ZERO);
+    assert_eq!(script.sent()[1].request.uri(), "/watch?key=lock");
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiter_tries_after_each_deletion_and_after_no_put() {
+    let put = change("p1").replace("delete", "put");
+    let watch = silent_after(ready("r0") + &put + &change("d2") + &put + &change("d3"));
+    let lost_race = [free(), problem(ErrorCode::PreconditionFailed)];
+    let (_, waited) = wait_through([taken(), watch, taken()].into_iter().chain(lost_race)).await;
+    assert_eq!(waited, Duration::ZERO);
+
+    // Without a deletion only the read every five seconds remains.
+    let (_, waited) = wait_through([taken(), silent_after(ready("r0") + &put), taken()]).await;
+    assert_eq!(waited, Duration::from_secs(5));
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiter_polls_without_a_watch() {
+    let watches = [
+        vec![problem(ErrorCode::RouteNotFound)],
+        vec![problem(ErrorCode::Forbidden)],
+        vec![problem(ErrorCode::Overloaded)],
+        vec![Step::NotSent],
+        vec![Step::NoResponse],
+        vec![
+            closing(ready("r0")),
+            taken(),
+            problem(ErrorCode::CursorExpired),
+        ],
+    ];
+    for watch in watches {
+        let polls = repeat_with(taken).take(40);
+        let (script, _) = wait_through([taken()].into_iter().chain(watch).chain(polls)).await;
+        let (waits, expected) = (
+            script.waits(),
+            Duration::from_millis(1)..=Duration::from_millis(401),
+        );
+        assert!(
+            waits[3..40].iter().all(|wait| expected.contains(wait)),
+            "{waits:?}"
+        );
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -190,8 +235,8 @@ async fn work_does_not_begin_after_the_time() {
 
 #[tokio::test(start_paused = true)]
 async fn waiter_polls_often_at_first_and_backs_off() {
-    let script = Script::new(repeat_with(taken).take(10).chain([free(), written()]));
-    drop(client(&script).lock("lock", TTL).await.expect("free"));
+    let refused = [taken(), problem(ErrorCode::RouteNotFound)];
+    let (script, _) = wait_through(refused.into_iter().chain(repeat_with(taken).take(10))).await;
     let waits = script.waits();
-    assert!(waits[0] * 4 < waits[9], "{waits:?}");
+    assert!(waits[1] * 4 < waits[10], "{waits:?}");
 }

@@ -13,6 +13,7 @@ mod responses;
 mod retries;
 mod scenarios;
 mod scripted;
+mod sessions;
 mod tcp_server;
 mod tower_transport;
 mod transactions;

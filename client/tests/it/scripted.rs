@@ -217,3 +217,28 @@ pub(crate) fn proxy_error(status: u16) -> Step {
         "<html><body>Sorry.</body></html>",
     )
 }
+
+const EVENT_STREAM: &str = "content-type: text/event-stream; charset=utf-8";
+
+pub(crate) fn ready(id: &str) -> String {
+    format!("retry: 1000\nevent: ready\ndata: {{}}\nid: {id}\n\n")
+}
+
+pub(crate) fn heartbeat(id: &str) -> String {
+    format!("event: heartbeat\ndata: {{}}\nid: {id}\n\n")
+}
+
+/// The deletion of the key `id`.
+pub(crate) fn change(id: &str) -> String {
+    format!("data: {{\"changes\":[{{\"op\":\"delete\",\"key\":\"{id}\"}}]}}\nid: {id}\n\n")
+}
+
+/// A stream that ends after `text`.
+pub(crate) fn closing(text: String) -> Step {
+    respond(200, &[EVENT_STREAM, "connection: close"], text)
+}
+
+/// A stream that stays silent after `text`.
+pub(crate) fn silent_after(text: String) -> Step {
+    respond(200, &[EVENT_STREAM], text)
+}

@@ -312,6 +312,16 @@ async fn next_commit_acknowledges_the_previous() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn id_of_the_caller_is_never_acknowledged() {
+    let script = Script::new([committed(TransactionId(7)), committed(TransactionId(0))]);
+    let client = script.client();
+    let first = client.commit_as(TransactionId(7), write_a()).await;
+    first.expect("committed");
+    client.commit(write_a()).await.expect("committed");
+    assert!(posted(&script.sent()[1]).acknowledged.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
 async fn mismatched_response_is_rejected() {
     let client = Script::new([committed(TransactionId(0))]).client();
     let error = client.get_many(["a", "b"]).await.expect_err("no reads");

@@ -3,35 +3,12 @@
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
-use trandb_client::{Client, Problem, RetryPolicy, WatchStream};
+use trandb_client::{Client, Problem, RetryPolicy, WatchEventKind, WatchStream};
 use trandb_common::{ErrorCode, limits::WATCH_HEARTBEAT};
 
-use crate::scripted::{Script, Step, problem, respond};
-
-const EVENT_STREAM: &str = "content-type: text/event-stream; charset=utf-8";
-
-fn ready(id: &str) -> String {
-    format!("retry: 1000\nevent: ready\ndata: {{}}\nid: {id}\n\n")
-}
-
-fn heartbeat(id: &str) -> String {
-    format!("event: heartbeat\ndata: {{}}\nid: {id}\n\n")
-}
-
-/// The deletion of the key `id`.
-fn change(id: &str) -> String {
-    format!("data: {{\"changes\":[{{\"op\":\"delete\",\"key\":\"{id}\"}}]}}\nid: {id}\n\n")
-}
-
-/// A stream that ends after `text`.
-fn closing(text: String) -> Step {
-    respond(200, &[EVENT_STREAM, "connection: close"], text)
-}
-
-/// A stream that stays silent after `text`.
-fn open(text: String) -> Step {
-    respond(200, &[EVENT_STREAM], text)
-}
+use crate::scripted::{
+    Script, Step, change, closing, heartbeat, problem, ready, respond, silent_after,
+};
 
 fn two_endpoints(script: &Script) -> Client {
     script.configure(|builder| {
@@ -62,7 +39,7 @@ async fn cut_at_any_byte_resumes_after_the_last_whole_event() {
         let last = ids[..whole].last().unwrap_or(&"r0");
         let script = Script::new([
             closing(ready("r0") + &all[..cut]),
-            open(ready(last) + &texts[whole..].concat() + &change("c4")),
+            silent_after(ready(last) + &texts[whole..].concat() + &change("c4")),
         ]);
         let mut events = two_endpoints(&script).watch("c").await.expect("begun");
         assert_eq!(events.cursor(), "r0");
@@ -77,7 +54,10 @@ async fn cut_at_any_byte_resumes_after_the_last_whole_event() {
 
 #[tokio::test(start_paused = true)]
 async fn silent_connection_is_replaced() {
-    let script = Script::new([open(ready("r0")), open(ready("r0") + &change("k"))]);
+    let script = Script::new([
+        silent_after(ready("r0")),
+        silent_after(ready("r0") + &change("k")),
+    ]);
     let watch = two_endpoints(&script).watch_key("a+b").after("r0");
     let mut events = watch.await.expect("begun");
     let next = tokio::time::timeout(4 * WATCH_HEARTBEAT, next_key(&mut events)).await;
@@ -93,7 +73,7 @@ async fn outage_is_reported_and_keeps_the_place() {
         closing(ready("r0") + &change("c1")),
         Step::NotSent,
         problem(ErrorCode::ShardUnavailable),
-        open(ready("c1") + &change("c2")),
+        silent_after(ready("c1") + &change("c2")),
     ]);
     let mut events = two_endpoints(&script).watch("").await.expect("begun");
     assert_eq!(next_key(&mut events).await, "c1");
@@ -108,7 +88,7 @@ async fn outage_is_reported_and_keeps_the_place() {
 async fn gap_ends_the_stream_with_an_error() {
     let expired = serde_json::to_string(&Problem::new(ErrorCode::CursorExpired, "scripted"));
     let lost = format!("event: lost\ndata: {}\n\n", expired.expect("JSON"));
-    let then = |text: &str| vec![open(ready("r0") + text + &change("later"))];
+    let then = |text: &str| vec![silent_after(ready("r0") + text + &change("later"))];
     let refused = vec![closing(ready("r0")), problem(ErrorCode::CursorExpired)];
     for (steps, reason) in [
         (then(&lost), "cursor_expired"),
@@ -131,11 +111,96 @@ async fn watch_begins_only_with_its_first_event() {
     let page = respond(200, &["content-type: text/html"], ready("r0"));
     for (step, reason) in [
         (page, "not a stream of events"),
-        (open(String::new()), "no response within 4s"),
+        (silent_after(String::new()), "no response within 4s"),
         (closing(String::new()), "connection failed"),
     ] {
         let client = Script::new([step]).configure(|builder| builder.retries(RetryPolicy::none()));
         let error = client.watch("").await.expect_err(reason);
         assert!(error.to_string().contains(reason), "{error}");
     }
+}
+
+const READY_WITHOUT_ID: &str = "event: ready\ndata: {}\n\n";
+
+/// The whole beginning of an initial watch, with two events of present keys.
+fn present_keys() -> String {
+    let present = "data: {\"changes\":[{\"op\":\"put\",\"key\":\"k\"}]}\n\n";
+    format!("{READY_WITHOUT_ID}{present}{present}event: synced\ndata: {{}}\nid: s1\n\n")
+}
+
+#[tokio::test(start_paused = true)]
+async fn cut_at_any_byte_before_synced_begins_again() {
+    use WatchEventKind::{Changes, Present, Reset, Synced};
+
+    let all = present_keys();
+    for cut in READY_WITHOUT_ID.len()..all.len() {
+        let script = Script::new([
+            closing(all[..cut].to_owned()),
+            closing(all.clone()),
+            silent_after(ready("s1") + &change("c2")),
+        ]);
+        let events = two_endpoints(&script)
+            .watch("")
+            .initial()
+            .await
+            .expect("begun");
+        let mut expected = [Reset, Present, Present][..all[..cut].matches("\n\n").count()].to_vec();
+        expected.extend([Reset, Present, Present, Synced, Changes]);
+        let kinds = events
+            .take(expected.len())
+            .map(|event| event.expect("no error").kind);
+        assert_eq!(kinds.collect::<Vec<_>>().await, expected, "cut at {cut}");
+        let initial = "prefix=&initial=true";
+        assert_eq!(
+            queries(&script),
+            [initial, initial, "prefix=&after=s1"],
+            "cut at {cut}"
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn repeated_beginnings_back_off() {
+    let script = Script::new((0..10).map(|_| closing(READY_WITHOUT_ID.to_owned())));
+    let events = two_endpoints(&script)
+        .watch("")
+        .initial()
+        .await
+        .expect("begun");
+    assert_eq!(events.take(10).count().await, 10);
+    let waits = script.waits();
+    assert!(
+        waits[0] * 16 < waits[7] && waits[7] == waits[8],
+        "{waits:?}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn stream_without_the_present_keys_is_no_initial_watch() {
+    let script = Script::new([silent_after(ready("r0"))]);
+    let error = script
+        .client()
+        .watch("")
+        .initial()
+        .await
+        .expect_err("ignored");
+    assert!(
+        error
+            .to_string()
+            .contains("does not begin with the present keys"),
+        "{error}"
+    );
+
+    let script = Script::new([silent_after(READY_WITHOUT_ID.to_owned() + &change("c1"))]);
+    let events = script.client().watch("").initial().await.expect("begun");
+    let error = events
+        .skip(1)
+        .next()
+        .await
+        .expect("an item")
+        .expect_err("not synced");
+    assert!(
+        error.to_string().contains("an id among the present keys"),
+        "{error}"
+    );
 }
