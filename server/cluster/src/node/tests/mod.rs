@@ -5,10 +5,13 @@
 
 mod availability;
 mod cluster;
+mod databases;
 mod disks;
 mod members;
 mod moves;
 mod network;
 mod recovery;
+mod sessions;
+mod snapshots;
 mod time;
 mod upgrade;

@@ -1,0 +1,188 @@
+//! Sessions and their keys across moves, restarts, recoveries, and full disks and memory.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use trandb_common::{Key, SessionId, SessionOwner, Ttl, predicate::Predicates};
+use trandb_database::{Error, transactions::TransactionSpec};
+use trandb_engine::{Mutation, ShardId, TransactionOps, ValidTransaction};
+use trandb_storage::Fsync;
+
+use super::{
+    cluster::{Cluster, after, key, large_text, name, value, within},
+    databases::{NodeDatabase, outrun_logs, put_key},
+};
+
+const KEYS: usize = 8;
+
+/// A time to live that no test reaches, and one that outlasts the preparation of a test, in seconds.
+const LONG_TTL: u64 = 3_600;
+const SHORT_TTL: u64 = 30;
+
+/// A session with keys in all shards.
+struct Session {
+    id: SessionId,
+    keys: Vec<Key>,
+    /// The earliest end of its first time to live.
+    due: Instant,
+}
+
+async fn try_open(database: &NodeDatabase, seconds: u64) -> Result<SessionId, Error> {
+    let ttl = Ttl::try_from(seconds).expect("legal");
+    database.open_session(SessionOwner::named("t"), ttl).await
+}
+
+impl Session {
+    async fn open(database: &NodeDatabase, seconds: u64) -> Self {
+        let due = after(seconds);
+        let id = try_open(database, seconds).await.expect("a session");
+        let keys = (0..KEYS).map(|number| key(&format!("{seconds}/{number}")));
+        let keys: Vec<_> = keys.collect();
+        let (mut operations, mut predicates) = (TransactionOps::default(), Predicates::default());
+        for (index, key) in keys.iter().enumerate() {
+            let put = Mutation::put(key.clone(), value("held"), None);
+            operations.writes.push(put);
+            predicates.join_session(index, key.clone(), id);
+        }
+        let joined = database.transact(TransactionSpec {
+            id: None,
+            body: ValidTransaction::with_predicates(operations, predicates).expect("legal"),
+            timeout: Duration::from_secs(5),
+        });
+        joined.await.expect("a commit");
+        Self { id, keys, due }
+    }
+
+    async fn count_keys(&self, database: &NodeDatabase) -> usize {
+        let mut count = 0;
+        for key in &self.keys {
+            count += usize::from(database.get(key).await.expect("a leader").is_some());
+        }
+        count
+    }
+
+    /// Checks that the session has all its keys, is renewed, and deletes them when it is closed.
+    async fn assert_works(&self, database: &NodeDatabase) {
+        assert_eq!(self.count_keys(database).await, self.keys.len());
+        assert_eq!(database.renew_session(self.id).await, Ok(()));
+        assert_eq!(database.close_session(self.id).await, Ok(()));
+        assert_eq!(self.count_keys(database).await, 0);
+        let renewed = database.renew_session(self.id).await;
+        assert_eq!(renewed, Err(Error::SessionEnded));
+    }
+
+    /// Checks that the keys go after the time to live, and within twice that time.
+    async fn assert_expires(&self, database: &NodeDatabase) {
+        assert!(Instant::now() < self.due, "the preparation is too slow");
+        while self.count_keys(database).await == self.keys.len() {
+            let late = Instant::now().saturating_duration_since(self.due);
+            assert!(late.as_secs() < SHORT_TTL, "the session does not end");
+            sleep(Duration::from_millis(500)).await;
+        }
+        assert!(Instant::now() >= self.due, "the session ends early");
+        assert_eq!(self.count_keys(database).await, 0);
+    }
+}
+
+/// Opens a session to close, and one to let expire.
+async fn open_two(database: &NodeDatabase) -> [Session; 2] {
+    [
+        Session::open(database, LONG_TTL).await,
+        Session::open(database, SHORT_TTL).await,
+    ]
+}
+
+#[tokio::test(start_paused = true)]
+async fn sessions_move_with_their_shards() {
+    let cluster = Cluster::new(1).with_shards(2, 1).with_short_logs();
+    let mut cluster = cluster.run().await;
+    let old = cluster.serve(0).await;
+    let [closed, expiring] = open_two(&old).await;
+    outrun_logs(&old).await;
+    drop(old);
+
+    let new = cluster.add();
+    cluster.join(new).await;
+    cluster.remove(new, 0).await;
+    within(20, "the old node ends", || cluster.exit_reason(0).is_some()).await;
+    cluster.stop(0).await;
+    let database = cluster.serve(new).await;
+    closed.assert_works(&database).await;
+    expiring.assert_expires(&database).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn sessions_outlast_a_power_cut_of_all_nodes() {
+    let cluster = Cluster::new(3).with_shards(2, 3).on_disks(Fsync::Always);
+    let mut cluster = cluster.run().await;
+    let database = cluster.serve(0).await;
+    let closed = Session::open(&database, LONG_TTL).await;
+    // Several segments of the journals lie between the two sessions.
+    for _ in 0..16 {
+        put_key(&database, "filler", &large_text()).await;
+    }
+    let mut expiring = Session::open(&database, SHORT_TTL).await;
+    let left = expiring.keys.pop().expect("a key");
+    put_key(&database, left.as_str(), "kept").await;
+    drop(database);
+    cluster.crash(&[0, 1, 2]);
+
+    let cluster = cluster.run().await;
+    let [database, ..] = &cluster.serve_three().await;
+    closed.assert_works(database).await;
+    expiring.assert_expires(database).await;
+    let found = database.get(&left).await.expect("a leader");
+    assert_eq!(found.map(|found| found.value), Some(value("kept")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn sessions_end_with_full_disks() {
+    let cluster = Cluster::new(3).with_shards(2, 3).on_disks(Fsync::Always);
+    let cluster = cluster.run().await;
+    let [database, ..] = &cluster.serve_three().await;
+    let [closed, expiring] = open_two(database).await;
+    cluster.fill_disks(database).await;
+    closed.assert_works(database).await;
+    expiring.assert_expires(database).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn sessions_end_with_full_memory() {
+    let mut cluster = Cluster::new(3).with_shards(2, 3);
+    cluster.machines[0].config.memory_limit = 60_000;
+    let cluster = cluster.run().await;
+    let [database, ..] = &cluster.serve_three().await;
+    let [closed, expiring] = open_two(database).await;
+    cluster.fill_memory(database, 0).await;
+    let refused = try_open(database, LONG_TTL).await;
+    assert!(matches!(refused, Err(Error::MemoryFull { .. })));
+    closed.assert_works(database).await;
+    expiring.assert_expires(database).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn keys_go_when_the_shard_of_their_session_starts_empty() {
+    let mut cluster = Cluster::new(3).with_shards(3, 1).run().await;
+    let mut databases = cluster.serve_three().await.map(Some);
+    let database = databases[0].as_ref().expect("it runs");
+    let session = Session::open(database, LONG_TTL).await;
+    let shard = database.shard_of(&session.id.key());
+    let leads = |at: &usize, shard: ShardId| cluster.router(*at).is_leader_of(shard);
+    let dead = (0..3).find(|at| leads(at, shard)).expect("a leader");
+    let lost = (0..3).map(ShardId).filter(|shard| leads(&dead, *shard));
+    let lost: Vec<_> = lost.collect();
+    let survives = |key| !lost.contains(&database.shard_of(key));
+    assert!(session.keys.iter().any(survives));
+    assert_eq!(session.count_keys(database).await, KEYS);
+    databases[dead] = None;
+    cluster.crash(&[dead]);
+
+    let (at, dead) = ((dead + 1) % 3, [name(dead)]);
+    let recovered = cluster.node(at).recover(&dead, &lost, after(10)).await;
+    assert!(recovered.expect("recovered").iter().any(|it| it.is_empty));
+    let database = databases[at].as_ref().expect("it runs");
+    let renewed = database.renew_session(session.id).await;
+    assert_eq!(renewed, Err(Error::SessionEnded));
+    sleep(Duration::from_secs(15)).await;
+    assert_eq!(session.count_keys(database).await, 0);
+}

@@ -1,0 +1,154 @@
+//! The snapshots of clients across failovers, copies of replicas, and full disks and memory.
+
+use trandb_common::{KeyRange, SnapshotId, Ttl, Value, predicate::RangeRead};
+use trandb_database::{Error, Shards as _};
+use trandb_engine::{AttemptId, Condition, Query, QueryReply, ViewError, ViewRead};
+use trandb_storage::Fsync;
+
+use super::{
+    cluster::{Cluster, SHARD, after, key, name, value, within},
+    databases::{NodeDatabase, outrun_logs, put_key},
+};
+
+const PREFIX: &str = "p/";
+const KEYS: usize = 8;
+
+type Rows = Vec<(String, Value)>;
+
+fn old_rows() -> Rows {
+    let row = |number| (format!("{PREFIX}{number}"), value("old"));
+    (0..KEYS).map(row).collect()
+}
+
+async fn try_open(database: &NodeDatabase) -> Result<SnapshotId, Error> {
+    let ttl = Ttl::try_from(600).expect("legal");
+    let snapshot = database.snapshots().open(PREFIX.to_owned(), ttl).await?;
+    let id = snapshot.id();
+    snapshot.keep();
+    Ok(id)
+}
+
+/// Opens a snapshot of the [`old_rows`], and then changes, deletes and adds keys.
+async fn open_and_change(database: &NodeDatabase) -> SnapshotId {
+    for (name, _) in old_rows() {
+        put_key(database, &name, "old").await;
+    }
+    let snapshot = try_open(database).await.expect("a snapshot");
+    for number in 2..KEYS + 2 {
+        put_key(database, &format!("{PREFIX}{number}"), "new").await;
+    }
+    let deleted = database.delete(key("p/0"), Condition::default());
+    deleted.await.expect("a leader");
+    snapshot
+}
+
+async fn read(database: &NodeDatabase, snapshot: SnapshotId) -> Result<Rows, Error> {
+    let all = RangeRead::new(0, KeyRange::prefix(PREFIX), Some(100), false);
+    let rows = database.snapshots().page(snapshot, &all).await?.rows;
+    let rows = rows.into_iter();
+    Ok(rows
+        .map(|it| (it.key.to_string(), it.found.value))
+        .collect())
+}
+
+#[tokio::test(start_paused = true)]
+async fn snapshot_outlasts_its_leader_and_the_node_that_opened_it() {
+    let mut cluster = Cluster::new(3).with_shards(2, 3).run().await;
+    let [first, opener, last] = cluster.serve_three().await;
+    let snapshot = open_and_change(&opener).await;
+    assert!(cluster.router(1).is_leader_of(SHARD));
+    drop(opener);
+    cluster.crash(&[1]);
+    cluster.write(0, "elected", "").await;
+
+    put_key(&first, "p/1", "after the failover").await;
+    for database in [&first, &last] {
+        assert_eq!(read(database, snapshot).await, Ok(old_rows()));
+    }
+    assert_eq!(last.snapshots().end(snapshot).await, Ok(()));
+    let ended = Err(Error::Snapshot(ViewError::Ended));
+    assert_eq!(read(&first, snapshot).await, ended);
+}
+
+#[tokio::test(start_paused = true)]
+async fn copied_replica_has_lost_the_snapshot_and_others_answer() {
+    let cluster = Cluster::new(3).with_short_logs().run().await;
+    let [first, leader, copied] = cluster.serve_three().await;
+    cluster.network.isolate(&[2]);
+    let snapshot = open_and_change(&leader).await;
+    outrun_logs(&leader).await;
+    cluster.network.heal();
+    cluster.settle().await;
+    // An image of this change alone would pass for a complete view.
+    put_key(&leader, "p/1", "after the copy").await;
+
+    let count = Box::new(ViewRead::Count(KeyRange::prefix(PREFIX)));
+    let query = Query::View(AttemptId(snapshot.into()), count);
+    within(5, "the replica is copied", || {
+        copied.shards().peek(SHARD, &query) == Some(QueryReply::View(Err(ViewError::Lost)))
+    })
+    .await;
+    assert_eq!(read(&copied, snapshot).await, Ok(old_rows()));
+
+    let successor = name(2);
+    let node = cluster.node(0);
+    let transfer = node.transfer_leadership(Some(SHARD), &successor, after(5));
+    assert_eq!(transfer.await, Ok(()));
+    within(5, "it leads", || cluster.router(2).is_leader_of(SHARD)).await;
+    let lost = Err(Error::Snapshot(ViewError::Lost));
+    assert_eq!(read(&copied, snapshot).await, lost);
+    assert_eq!(read(&first, snapshot).await, Ok(old_rows()));
+
+    let later = try_open(&copied).await.expect("a snapshot");
+    let before = read(&copied, later).await.expect("a page");
+    put_key(&leader, "p/1", "after the second snapshot").await;
+    assert_eq!(read(&copied, later).await, Ok(before));
+    assert_eq!(read(&copied, snapshot).await, lost);
+}
+
+#[tokio::test(start_paused = true)]
+async fn snapshot_is_right_or_lost_after_a_power_cut() {
+    let cluster = Cluster::new(3).with_shards(2, 3);
+    let mut cluster = cluster.on_disks(Fsync::Always).run().await;
+    let snapshot = open_and_change(&*cluster.serve(0).await).await;
+    cluster.crash(&[0, 1, 2]);
+    let cluster = cluster.run().await;
+    for database in cluster.serve_three().await {
+        match read(&database, snapshot).await {
+            Err(Error::Snapshot(ViewError::Lost)) => {}
+            rows => assert_eq!(rows, Ok(old_rows())),
+        }
+    }
+}
+
+/// Checks that an old snapshot is read and ended, and that a new one has the present keys.
+async fn assert_snapshots_work(database: &NodeDatabase, old: SnapshotId) {
+    let new = try_open(database).await.expect("it stores no value");
+    let deleted = database.delete(key("p/1"), Condition::default());
+    assert_eq!(deleted.await, Ok(()));
+    assert_eq!(read(database, old).await, Ok(old_rows()));
+    let rows = read(database, new).await.expect("a page");
+    assert_eq!((rows.len(), &rows[0]), (KEYS + 1, &old_rows()[1]));
+    assert_eq!(database.snapshots().end(old).await, Ok(()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn snapshots_work_with_full_disks() {
+    let cluster = Cluster::new(3).with_shards(2, 3);
+    let cluster = cluster.on_disks(Fsync::Always).run().await;
+    let [database, ..] = &cluster.serve_three().await;
+    let snapshot = open_and_change(database).await;
+    cluster.fill_disks(database).await;
+    assert_snapshots_work(database, snapshot).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn snapshots_work_with_full_memory() {
+    let mut cluster = Cluster::new(3).with_shards(2, 3);
+    cluster.machines[0].config.memory_limit = 60_000;
+    let cluster = cluster.run().await;
+    let [database, ..] = &cluster.serve_three().await;
+    let snapshot = open_and_change(database).await;
+    cluster.fill_memory(database, 0).await;
+    assert_snapshots_work(database, snapshot).await;
+}
