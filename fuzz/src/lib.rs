@@ -26,6 +26,7 @@ mod precondition;
 mod request;
 mod response;
 mod shard;
+mod snapshots_and_sessions;
 mod transaction_body;
 mod transactions;
 
@@ -48,6 +49,7 @@ pub use self::{
     precondition::version_and_etag,
     request::request,
     shard::shard,
+    snapshots_and_sessions::snapshots_and_sessions,
     transaction_body::transaction_body,
     transactions::transactions,
 };
@@ -56,7 +58,7 @@ pub use self::{
 pub type FuzzTarget = fn(&[u8]);
 
 /// All functions by the names of their targets.
-pub const BODIES: [(&str, FuzzTarget); 17] = [
+pub const BODIES: [(&str, FuzzTarget); 18] = [
     ("client_answer", client_answer),
     ("configuration", configuration),
     ("connection_bytes", connection_bytes),
@@ -71,6 +73,7 @@ pub const BODIES: [(&str, FuzzTarget); 17] = [
     ("peer_frames", peer_frames),
     ("request", request),
     ("shard", shard),
+    ("snapshots_and_sessions", snapshots_and_sessions),
     ("transaction_body", transaction_body),
     ("transactions", transactions),
     ("version_and_etag", version_and_etag),

@@ -461,11 +461,16 @@ fn key_of(uri: &Uri) -> Option<Result<Key, InvalidKey>> {
         .then(|| expected_of_segment(segment))
 }
 
-/// Whether a request may expire, update, watch or delete many keys. The target `key_operations` has their model.
+/// Whether the model of a request is that of the target `key_operations` or `snapshots_and_sessions`.
 fn is_beyond_model<B>(request: &Request<B>) -> bool {
-    let path = request.uri().path();
-    request.headers().contains_key("ttl")
+    let (path, headers) = (request.uri().path(), request.headers());
+    let query = request.uri().query().unwrap_or_default();
+    headers.contains_key("ttl")
+        || headers.contains_key("trandb-session")
         || (path, request.method()) == (path::KEYS, &Method::DELETE)
+        || path.starts_with("/snapshots")
+        || path.starts_with("/sessions")
+        || query.contains("snapshot=")
         || ["/add", "/append", "/max", "/ttl", "/watch"]
             .iter()
             .any(|end| path.ends_with(end))

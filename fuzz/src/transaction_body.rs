@@ -6,7 +6,7 @@ use trandb_common::{
     limits::{
         RANGE_KEYS_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX, TRANSACTION_RANGES_MAX,
     },
-    predicate::Predicates,
+    predicate::{Predicates, ValueTest},
     wire::transaction::{CommitRequest, TransactionRequest},
 };
 
@@ -109,7 +109,16 @@ fn assert_is_legal(operations: &TransactionOps, predicates: &Predicates) {
         keys.iter().map(|key| key.len()).sum()
     };
     let count = operations.checks.len() + operations.reads.len() + operations.writes.len();
-    assert!((1..=TRANSACTION_OPERATIONS_MAX).contains(&(count + predicates.len())));
+    let implied = predicates.conditions.iter().filter(|one| one.is_implied());
+    assert!(
+        (1..=TRANSACTION_OPERATIONS_MAX).contains(&(count + predicates.len() - implied.count()))
+    );
+    for (key, session) in predicates.joins() {
+        let mut writes = operations.writes.iter();
+        assert!(writes.any(|write| write.key() == key && write.sets_value()));
+        let mut tests = predicates.conditions.iter().map(|one| &one.test);
+        assert!(tests.any(|test| *test == ValueTest::SessionAlive(session)));
+    }
     let values = operations.writes.iter().filter_map(|write| write.value());
     let bytes = keys(operations.checks.iter().map(|c| c.key.as_str()).collect())
         + keys(operations.reads.iter().map(Key::as_str).collect())

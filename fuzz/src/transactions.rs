@@ -4,12 +4,19 @@
 //! A plain map executes each transaction as a whole when its home reports the commit. The order of
 //! the commits is thus the serial order. Each commit lies between the start of its transaction and
 //! the response, so the order is also strict.
+//!
+//! An input that begins with [`EXTENDED`] also has the conditions and ranges of `predicates`, and the actions of
+//! `views` and `sessions`.
+
+mod predicates;
+mod sessions;
+mod views;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::{num::NonZeroU16, time::Duration};
 
 use arbitrary::{Arbitrary, Unstructured};
-use trandb_common::{Key, Value, Version};
+use trandb_common::{Key, SessionId, Value, Version};
 use trandb_engine::{
     AttemptId, Call, Check, Command, Condition, Coordinator, Effect, FailedCheck, Forget,
     HomeDecision, Input, LogTime, Mutation, NotCommittedReason, PartVersions, ReadReply, Refusal,
@@ -17,7 +24,15 @@ use trandb_engine::{
     TransactionId, TransactionOps, TransactionOutcome, ValidTransaction, VersionedValue, route,
 };
 
+use self::{
+    predicates::{PredicateInput, RangeOutcome},
+    sessions::{SessionAction, Sessions},
+    views::{Round, ViewAction},
+};
 use super::EPOCH;
+
+/// The first byte of an input with all operations. Other inputs have only operations on keys.
+const EXTENDED: u8 = 0xfc;
 
 const CLIENTS_MAX: usize = 4;
 const ACTIONS_MAX: usize = 300;
@@ -81,8 +96,21 @@ enum Action {
     Abort(u8),
 }
 
+#[derive(Debug, Arbitrary)]
+enum ExtendedAction {
+    Plain(Action),
+    /// Delivers a command, and at once its reply.
+    Exchange(u8),
+    Begin(Box<(TransactionInput, PredicateInput)>),
+    View(u8, ViewAction),
+    Session(u8, SessionAction),
+}
+
 /// A crashed client no longer receives messages.
 pub fn transactions(data: &[u8]) {
+    if let [EXTENDED, shards, actions @ ..] = data {
+        return run_extended(Simulation::new(*shards), Unstructured::new(actions));
+    }
     let mut input = Unstructured::new(data);
     let Ok((shards, inputs)) = <(u8, Vec<TransactionInput>)>::arbitrary(&mut input) else {
         return;
@@ -90,12 +118,38 @@ pub fn transactions(data: &[u8]) {
     let Ok(actions) = Vec::<Action>::arbitrary_take_rest(input) else {
         return;
     };
-    let mut simulation = Simulation::new(NonZeroU16::MIN.saturating_add(u16::from(shards % 3)));
+    let mut simulation = Simulation::new(shards);
     for input in inputs.iter().take(CLIENTS_MAX) {
-        simulation.begin(input);
+        simulation.begin(input, ValidTransaction::new(operations(input)).ok());
     }
     for action in actions.iter().take(ACTIONS_MAX) {
         simulation.act(action);
+    }
+    simulation.check_end();
+}
+
+fn run_extended(mut simulation: Simulation, mut input: Unstructured<'_>) {
+    simulation.open_sessions();
+    for _ in 0..ACTIONS_MAX.min(input.len() / 4) {
+        match ExtendedAction::arbitrary(&mut input) {
+            Ok(ExtendedAction::Plain(action)) => simulation.act(&action),
+            Ok(ExtendedAction::Exchange(number)) => {
+                let waiting = simulation.replies.len();
+                let _ = simulation.deliver(number, false);
+                if let Some((sender, call, reply)) = simulation.replies.split_off(waiting).pop() {
+                    simulation.input(sender, Input::Replied { call, reply });
+                }
+            }
+            Ok(ExtendedAction::Begin(inputs)) => {
+                let (keys, predicates) = &*inputs;
+                simulation.begin(keys, predicates.transaction(operations(keys)));
+            }
+            Ok(ExtendedAction::View(number, action)) => simulation.act_on_view(number, action),
+            Ok(ExtendedAction::Session(number, action)) => {
+                simulation.act_on_session(number, action)
+            }
+            Err(_) => break,
+        }
     }
     simulation.check_end();
 }
@@ -121,6 +175,8 @@ struct Client {
     pausing: bool,
     timed_out: bool,
     outcome: Option<TransactionOutcome>,
+    /// The session whose keys it deletes.
+    ends: Option<SessionId>,
 }
 
 /// A committed transaction with its results in the serial execution.
@@ -128,6 +184,7 @@ struct CommittedTransaction {
     client: usize,
     versions: Vec<Option<Version>>,
     reads: Vec<Option<VersionedValue>>,
+    ranges: RangeOutcome,
 }
 
 struct Simulation {
@@ -142,6 +199,8 @@ struct Simulation {
     versions: BTreeSet<(ShardId, Version)>,
     commits: Vec<CommittedTransaction>,
     aborted: BTreeSet<TransactionId>,
+    rounds: Vec<Round>,
+    sessions: Sessions,
 }
 
 fn key(index: usize) -> Key {
@@ -162,7 +221,8 @@ fn select(number: u8, length: usize) -> Option<usize> {
 }
 
 impl Simulation {
-    fn new(count: NonZeroU16) -> Self {
+    fn new(shards: u8) -> Self {
+        let count = NonZeroU16::MIN.saturating_add(u16::from(shards % 3));
         Self {
             count,
             shards: (0..count.get()).map(|_| Shard::new(EPOCH)).collect(),
@@ -175,18 +235,19 @@ impl Simulation {
             versions: BTreeSet::new(),
             commits: Vec::new(),
             aborted: BTreeSet::new(),
+            rounds: Vec::new(),
+            sessions: Sessions::default(),
         }
     }
 
-    fn begin(&mut self, input: &TransactionInput) {
-        let index = self.clients.len();
+    fn begin(&mut self, input: &TransactionInput, body: Option<ValidTransaction>) {
         let before = self.clients.last().map(|client| &client.transaction);
-        let id = TransactionId(index as u128 + 1);
+        let id = self.next_id();
         let transaction = match before {
             // A client can only resend a transaction whose id it has chosen.
             Some(before) if input.resend && before.retain_outcome => before.clone(),
             _ => {
-                let Ok(body) = ValidTransaction::new(operations(input)) else {
+                let Some(body) = body.map(ValidTransaction::retaining_results) else {
                     return;
                 };
                 match before {
@@ -202,6 +263,15 @@ impl Simulation {
                 }
             }
         };
+        self.start(transaction, None);
+    }
+
+    fn next_id(&self) -> TransactionId {
+        TransactionId(self.clients.len() as u128 + 1)
+    }
+
+    fn start(&mut self, transaction: Transaction, ends: Option<SessionId>) {
+        let index = self.clients.len();
         let attempt = AttemptId(index as u128 * ATTEMPTS_EACH);
         let (machine, effects) =
             Coordinator::start(transaction.clone(), self.count, attempt, TIMEOUT, self.now);
@@ -212,6 +282,7 @@ impl Simulation {
             pausing: false,
             timed_out: false,
             outcome: None,
+            ends,
         });
         self.run_effects(Sender::Client(index), effects);
     }
@@ -507,6 +578,8 @@ impl Simulation {
         }
         let reads = body.operations().reads.iter();
         let reads = reads.map(|key| self.map.get(key).cloned()).collect();
+        self.check_sessions(client);
+        let ranges = self.apply_predicates(&body);
         let mut next: BTreeMap<ShardId, usize> = BTreeMap::new();
         let mut written = Vec::new();
         for write in &body.operations().writes {
@@ -518,14 +591,17 @@ impl Simulation {
             self.set(shard, write.key(), write.value().cloned(), version);
             written.push(write.value().map(|_| version));
         }
+        self.sessions.join(&body);
         self.commits.push(CommittedTransaction {
             client,
             versions: written,
             reads,
+            ranges,
         });
     }
 
     fn set(&mut self, shard: ShardId, key: &Key, value: Option<Value>, version: Version) {
+        self.sessions.leave(key);
         match value {
             Some(value) => {
                 let new = self.versions.insert((shard, version));
@@ -541,7 +617,9 @@ impl Simulation {
 
     fn record_outcome(&mut self, client: usize, outcome: TransactionOutcome) {
         if let TransactionOutcome::Committed {
-            versions, reads, ..
+            versions,
+            reads,
+            ranges,
         } = &outcome
         {
             let asked = &self.clients[client].transaction;
@@ -552,6 +630,7 @@ impl Simulation {
             // These results are small enough to be retained with every outcome.
             if reads.is_some() || asked.retain_outcome {
                 assert_eq!(reads.as_ref(), Some(&commit.reads), "client {client}");
+                assert_eq!(RangeOutcome::from(ranges), commit.ranges, "client {client}");
             }
         }
         let before = self.clients[client].outcome.replace(outcome);
@@ -569,6 +648,8 @@ impl Simulation {
             let _ = self.apply(message.call.shard, &message.command);
         }
         self.resolve_all();
+        self.check_end_of_views();
+        self.check_end_of_sessions();
         for shard in &self.shards {
             assert!(shard.is_unlocked(), "a lock remains");
             assert_eq!(shard.prepared_count(), 0, "in doubt");
@@ -588,7 +669,7 @@ impl Simulation {
                     TransactionOutcome::Inapplicable { .. }
                     | TransactionOutcome::TooManyKeys { .. },
                 ) => {
-                    unreachable!("only puts and deletes of keys are sent")
+                    unreachable!("no update is sent, and ranges are small")
                 }
                 None | Some(TransactionOutcome::Unknown | TransactionOutcome::Committed { .. }) => {
                     continue;
@@ -607,7 +688,7 @@ impl Simulation {
 
     fn resolve_all(&mut self) {
         const ROUNDS: usize = 20;
-        for _ in 0..ROUNDS {
+        for _ in 0..ROUNDS.max(self.clients.len()) {
             self.messages.clear();
             self.replies.clear();
             for number in 0..self.shards.len() {

@@ -94,6 +94,7 @@ replays! {
     peer_frames
     request
     shard
+    snapshots_and_sessions
     transaction_body
     transactions
     version_and_etag
