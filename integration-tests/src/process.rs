@@ -5,7 +5,7 @@ use std::{
     io::{BufRead as _, BufReader, read_to_string},
     net::SocketAddr,
     path::{Path, PathBuf},
-    process::{ExitStatus, Stdio},
+    process::{Command, ExitStatus, Stdio},
     sync::{Arc, Mutex, PoisonError, mpsc},
     thread,
     time::SystemTime,
@@ -157,7 +157,7 @@ pub async fn run_to_exit(arguments: &[&str], variables: &[(&str, &str)]) -> Proc
 }
 
 /// Returns the command `trandb` for `endpoint`, without a subcommand.
-pub fn cli_command(endpoint: SocketAddr) -> std::process::Command {
+pub fn cli_command(endpoint: SocketAddr) -> Command {
     let binary = binary_of_same_profile().with_file_name("trandb");
     let mut command = command_without_trandb_variables(&binary);
     command
