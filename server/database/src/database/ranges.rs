@@ -10,7 +10,7 @@
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use trandb_common::{
     Key, SnapshotId, Ttl,
     limits::{LOCK_WAIT_MAX, SNAPSHOT_TTL_DEFAULT},
@@ -33,6 +33,9 @@ const CONSISTENT_ATTEMPTS_MAX: u32 = 10;
 
 /// The pause after the first attempt. It grows linearly.
 const CONSISTENT_RETRY_DELAY: Duration = Duration::from_millis(2);
+
+/// The longest wait for a snapshot. A client gets a result that is not of one moment before its own timeout.
+const CONSISTENT_OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The lifetime of the change logs for one attempt.
 const CONSISTENT_LIFETIME: Duration = Duration::from_secs(5);
@@ -145,7 +148,10 @@ impl<S: Shards> Database<S> {
             if !is_unchanged && self.snapshots.check_protocol().is_ok() {
                 let from_snapshot = async {
                     let ttl = Ttl::rounded_up(SNAPSHOT_TTL_DEFAULT);
-                    let snapshot = self.snapshots.open(range.prefix.clone(), ttl).await?;
+                    let opening = self.snapshots.open(range.prefix.clone(), ttl);
+                    let snapshot = timeout(CONSISTENT_OPEN_TIMEOUT, opening)
+                        .await
+                        .or(Err(Error::LockTimeout))??;
                     read(Some(snapshot.id())).await
                 };
                 return Ok(from_snapshot
