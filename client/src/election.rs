@@ -1,12 +1,18 @@
 //! Leader election: a lock under a session, whose value names the leader.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use futures_util::{Stream, stream};
+use tokio::time::sleep;
 
 use crate::{
     Client, Error, InvalidKey, Key, Lock, Session, Value, ValueTooLarge, Version, effect::Effect,
     error::Kind, key_waiter::KeyWaiter, lock::Lifetime, request::parse_value,
 };
+
+/// Delay after an observer's failed read.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// An election, made by [`Client::election`]. It has at most one leader at a time.
 ///
@@ -22,7 +28,7 @@ use crate::{
 /// # async fn lead() {}
 /// # async fn example(client: trandb_client::Client) -> Result<(), trandb_client::Error> {
 /// let session = client.open_session(Duration::from_secs(10)).await?;
-/// let mut leadership = client.election("leader/mail").campaign(&session, "10.0.0.1:80").await?;
+/// let leadership = client.election("leader/mail").campaign(&session, "10.0.0.1:80").await?;
 /// leadership.hold(lead()).await;
 /// leadership.resign().await?;
 /// # Ok(())
@@ -106,6 +112,7 @@ impl Election {
         let observer = Observer {
             election: self.clone(),
             waiter: None,
+            has_failed: false,
             last: None,
         };
         Box::pin(stream::unfold(Some(observer), |observer| async move {
@@ -125,8 +132,10 @@ impl Election {
 
 struct Observer {
     election: Election,
-    /// `None` before the first read and after a failed one: the next read then needs no wait.
+    /// `None` before the first read.
     waiter: Option<KeyWaiter>,
+    /// Whether the last read has failed. The next read then waits for no change.
+    has_failed: bool,
     #[expect(
         clippy::option_option,
         reason = "whether anything was yielded, and whether that was a leader"
@@ -138,12 +147,14 @@ impl Observer {
     async fn next(&mut self) -> Result<Option<Leader>, Error> {
         let (client, key) = (&self.election.client, self.election.key()?);
         loop {
-            let mut waiter = self.waiter.take();
-            if let Some(waiter) = &mut waiter {
-                waiter.wait().await;
+            match &mut self.waiter {
+                None => self.waiter = Some(KeyWaiter::new(client, &key, |_| true)),
+                Some(_) if self.has_failed => sleep(RETRY_DELAY).await,
+                Some(waiter) => waiter.wait().await,
             }
-            let leader = self.election.leader().await?;
-            self.waiter = waiter.or_else(|| Some(KeyWaiter::new(client, &key, |_| true)));
+            let leader = self.election.leader().await;
+            self.has_failed = leader.is_err();
+            let leader = leader?;
             let version = leader.as_ref().map(|leader| leader.version);
             if self.last.replace(version) != Some(version) {
                 return Ok(leader);
@@ -166,14 +177,14 @@ impl Leadership {
     }
 
     /// Renews the session. Returns `false` if the leadership has ended.
-    pub async fn renew(&mut self) -> Result<bool, Error> {
-        self.lock.renew().await
+    pub async fn renew(&self) -> Result<bool, Error> {
+        self.lock.send_renewal().await
     }
 
     /// Runs `work` and renews the session meanwhile. Drops `work` and returns `None` as soon as the leadership may have
-    /// ended.
-    pub async fn hold<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
-        self.lock.hold(work).await
+    /// ended. `work` may borrow the leadership for its transactions.
+    pub async fn hold<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        self.lock.hold_shared(work).await
     }
 
     /// Ends the leadership, and keeps the session. Returns `false` if it had ended. A later leader stays.

@@ -214,7 +214,7 @@ impl Lock {
         self.send_renewal().await
     }
 
-    async fn send_renewal(&self) -> Result<bool, Error> {
+    pub(crate) async fn send_renewal(&self) -> Result<bool, Error> {
         let version = self.entry.version;
         if let Some(session) = &self.session {
             // Another client may have deleted the key while the session lives.
@@ -245,11 +245,15 @@ impl Lock {
 
     /// Runs `work` and renews the lock meanwhile. Drops `work` and returns `None` as soon as the lock may have expired.
     pub async fn hold<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
-        if *self.is_lost.get_mut() {
+        self.hold_shared(work).await
+    }
+
+    /// Like [`hold`](Self::hold), but `work` may borrow the lock.
+    pub(crate) async fn hold_shared<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        if self.is_lost.load(Ordering::Relaxed) {
             return None;
         }
-        let lock = &*self;
-        lock.lease.hold(|| lock.send_renewal(), work).await
+        self.lease.hold(|| self.send_renewal(), work).await
     }
 
     /// Frees the lock. Returns `false` if it had expired. A later holder keeps its lock.

@@ -1,12 +1,16 @@
 //! The Rust client and the command against the real server, in process and over HTTP.
 
 mod command;
+mod elections;
 mod expiry;
 mod failover;
 mod model;
+mod network;
 mod outages;
 mod ranges;
 mod recipes;
+mod sessions;
 mod single_keys;
+mod snapshots;
 mod transactions;
 mod watches;

@@ -25,7 +25,7 @@ fn pair(key: &Key, value: &[u8]) -> String {
     format!("{key}={}", String::from_utf8_lossy(value))
 }
 
-async fn streamed(list: List) -> Vec<String> {
+pub(crate) async fn streamed(list: List) -> Vec<String> {
     let show = |entry: RangeEntry| pair(&entry.key, &entry.value());
     let values = list.stream_values().map_ok(show).try_collect();
     values.await.expect("all pages")

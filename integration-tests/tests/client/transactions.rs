@@ -1,12 +1,19 @@
 //! Transactions of the Rust client over HTTP, across many shards.
 
-use std::time::Duration;
+use std::{
+    sync::atomic::{AtomicUsize, Ordering},
+    time::Duration,
+};
 
 use tokio::time::sleep;
-use trandb_client::{Client, Error, Key, Operations, TransactionBody, Value, Write};
+use trandb_client::{
+    Client, Error, Key, KeyRange, Mutation, Operations, TransactionBody, TransactionOps, Update,
+    Value, Write,
+};
 use trandb_integration_tests::in_process::LoopbackServer;
+use trandb_server::TestServer;
 
-use crate::single_keys::in_process;
+use crate::{network::Network, ranges::contents, single_keys::in_process};
 
 const ACCOUNTS: usize = 8;
 const BALANCE: u64 = 100;
@@ -149,4 +156,93 @@ async fn update_under_a_chosen_id_runs_once() {
         sums.push(sum.expect("a sum"));
     }
     assert_eq!(sums, [1, 1, 2, 1]);
+}
+
+/// A commit under the client's own id would carry an acknowledgement, after which the server forgets an outcome.
+#[tokio::test(start_paused = true)]
+async fn chosen_id_returns_the_same_reads_and_results_after_later_commits() -> Result<(), Error> {
+    let client = Network::start(&["--shards=1"]).client();
+    for (size, is_omitted) in [(1, false), (100_000, true)] {
+        client.put("read", vec![0; size]).await?;
+        let counter = Key::new(&format!("n{size}")).expect("legal");
+        let operations = TransactionOps {
+            reads: vec![Key::new("read").expect("legal")],
+            writes: vec![Mutation::Update {
+                key: counter.clone(),
+                update: Update::Add(1),
+                ttl: None,
+            }],
+            ..TransactionOps::default()
+        };
+        let id = client.new_id();
+        let first = client.commit_ops(id, &operations).await?;
+        for _ in 0..3 {
+            let tx = client.begin();
+            tx.put("read", "later")?;
+            tx.commit().await?;
+            sleep(Duration::from_mins(1)).await;
+        }
+        let again = client.commit_ops(id, &operations).await?;
+        assert_eq!((first.integer(&counter), first.reads().len()), (Some(1), 1));
+        assert_eq!(again.results_omitted(), is_omitted);
+        assert!(is_omitted || again == first, "{again:?}");
+        assert_eq!(client.get(counter).await?.expect("a sum").value, "1");
+    }
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn injected_conflict_of_a_range_changes_only_a_version() -> Result<(), Error> {
+    let server = TestServer::start_without_port().await;
+    let client = server.client();
+    client.put("p/a", "outside").await?;
+    let old = client.put("p/b", "1").ttl(Duration::from_mins(1)).await?;
+    let outside = client.get("p/a").await?;
+    let runs = &AtomicUsize::new(0);
+    server.inject("conflict");
+    let count = client.transaction(|tx| async move {
+        runs.fetch_add(1, Ordering::Relaxed);
+        let mut range = KeyRange::prefix("p/");
+        range.start = Key::new("p/b").ok();
+        let count = tx.get_range(range).await?.len();
+        tx.put("count", count.to_string())
+    });
+    count.await?;
+    assert_eq!(runs.load(Ordering::Relaxed), 2);
+    let (entry, ttl) = client.get_with_ttl("p/b").await?.expect("a value");
+    assert!(entry.version != old && entry.value == "1" && ttl.is_some());
+    assert_eq!(client.get("p/a").await?, outside);
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn injected_conflict_of_an_empty_range_creates_the_written_key() -> Result<(), Error> {
+    let server = TestServer::start_without_port().await;
+    let client = server.client();
+    let commit = async |key| {
+        let tx = client.begin();
+        tx.get_range(KeyRange::prefix("p/")).await?;
+        tx.put(key, "mine")?;
+        tx.put("other", key)?;
+        tx.commit().await
+    };
+    // Rates create no key, and a transaction that writes nothing into the range has no rival.
+    server.set_faults("conflict=100%");
+    commit("p/a").await?;
+    client.delete("p/a").await?;
+    server.set_faults("none");
+    server.inject("conflict");
+    commit("outside").await?;
+
+    let error = commit("p/a").await.expect_err("a rival");
+    assert_eq!(
+        error.check_failures()[0].prefix.as_deref(),
+        Some("p/"),
+        "{error}"
+    );
+    assert_eq!(
+        contents(&client, "").await,
+        ["other=outside", "outside=mine", "p/a=mine"]
+    );
+    Ok(())
 }

@@ -3,25 +3,40 @@
 #![allow(unreachable_pub, reason = "the page shows the files as they are")]
 
 mod booking;
+mod cache;
+mod discovery;
+mod election;
 mod phantom;
 mod queue;
+mod report;
 mod transfer;
 mod unique_index;
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicUsize, Ordering},
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
 };
 
 use bytes::Bytes;
 use futures_util::future::join_all;
 use http::{Method, Request, Response};
-use tokio::sync::Barrier;
+use tokio::{
+    sync::{Barrier, watch},
+    time::sleep,
+};
 use trandb_client::{Client, Endpoint, TowerTransport, Transport, TransportError};
 use trandb_common::wire::transaction::TransactionRequest;
 use trandb_integration_tests::in_process::InProcessServer;
+use trandb_server::TestServer;
 
-use crate::ranges::{contents, with_keys};
+use crate::{
+    network::{A, B, Network},
+    ranges::{contents, with_keys},
+    snapshots::put_all,
+};
 
 const PAGE: &str = include_str!("../../../../docs/building/recipes.md");
 const RIVALS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
@@ -85,6 +100,10 @@ fn page_shows_the_tested_programs() {
         include_str!("transfer.rs"),
         include_str!("unique_index.rs"),
         include_str!("queue.rs"),
+        include_str!("election.rs"),
+        include_str!("discovery.rs"),
+        include_str!("report.rs"),
+        include_str!("cache.rs"),
     ];
     assert_eq!(blocks("rust"), programs);
 }
@@ -175,4 +194,128 @@ async fn jobs_are_claimed_once_and_in_order() {
     }
     assert_eq!(jobs, (0..11).map(|job| job.to_string()).collect::<Vec<_>>());
     assert_eq!(contents(&client, "claimed/").await.len(), 11);
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_candidate_works_and_another_follows_its_crash() {
+    let client = Network::start(&[]).client();
+    let candidates = RIVALS.map(|name| {
+        let client = client.clone();
+        tokio::spawn(async move { election::run(&client, name).await })
+    });
+    sleep(Duration::from_secs(150)).await;
+    assert_eq!(contents(&client, "rounds").await, ["rounds=3"]);
+    let leader = async || {
+        client
+            .election("leader")
+            .leader()
+            .await
+            .expect("read")
+            .expect("a leader")
+            .value
+    };
+    let first = leader().await;
+    candidates[RIVALS
+        .iter()
+        .position(|name| first == name)
+        .expect("a rival")]
+    .abort();
+    sleep(Duration::from_secs(11)).await;
+    assert_ne!(leader().await, first);
+    assert_eq!(contents(&client, "rounds").await, ["rounds=4"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn instances_are_listed_until_they_stop_or_crash() {
+    let client = Network::start(&[]).client();
+    let start = |address, lifetime| {
+        let client = client.clone();
+        tokio::spawn(async move { discovery::register(&client, address, sleep(lifetime)).await })
+    };
+    let addresses = async || {
+        let instances = discovery::instances(&client).await.expect("read");
+        let mut addresses: Vec<_> = instances
+            .iter()
+            .map(trandb_client::RangeEntry::value)
+            .collect();
+        addresses.sort();
+        addresses
+    };
+    let (stops, crashes) = (
+        start("a", Duration::from_mins(1)),
+        start("b", Duration::from_hours(1)),
+    );
+    sleep(Duration::from_secs(30)).await;
+    assert_eq!(addresses().await, ["a", "b"]);
+    assert_eq!(stops.await.expect("no panic").expect("closed"), Some(()));
+    assert_eq!(addresses().await, ["b"]);
+    crashes.abort();
+    sleep(Duration::from_secs(11)).await;
+    assert!(addresses().await.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn report_is_exact_while_transfers_cross_its_pages() {
+    let server = TestServer::start_without_port().await;
+    let client = server.client();
+    for part in ["a", "z"] {
+        put_all(
+            &client,
+            (0..600).map(|number| format!("account/{part}{number:03}")),
+        )
+        .await;
+    }
+    server.set_faults("delay=100%:100ms");
+    let transfers = async {
+        for number in 0..600 {
+            let from = format!("account/a{number:03}");
+            assert!(
+                transfer::transfer(&client, &from, "account/z599", 1)
+                    .await
+                    .expect("moved")
+            );
+        }
+    };
+    tokio::select! {
+        total = report::total(&client) => assert_eq!(total.expect("a sum"), 1_200),
+        () = transfers => panic!("the report has not ended"),
+    }
+    assert_ne!(contents(&client, "account/z599").await, ["account/z599=1"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn cache_follows_the_keys_across_an_outage() {
+    let network = Network::start(&[]);
+    let (client, writer) = (network.client(), network.direct_client());
+    put_all(&writer, (0..300).map(|number| format!("config/{number}"))).await;
+    let (sender, cache) = watch::channel(cache::Cache::new());
+    tokio::spawn(async move { cache::follow(&client, &sender).await });
+    for (round, down) in [&[][..], &[A], &[A, B]].into_iter().enumerate() {
+        sleep(Duration::from_secs(1)).await;
+        network.set_down(down);
+        writer
+            .delete(format!("config/{round}"))
+            .await
+            .expect("deleted");
+        writer
+            .put("config/round", round.to_string())
+            .await
+            .expect("written");
+        writer
+            .put("config/brief", "")
+            .ttl(Duration::from_secs(1))
+            .await
+            .expect("written");
+        sleep(Duration::from_secs(20)).await;
+        network.set_down(&[]);
+        sleep(Duration::from_secs(10)).await;
+        let stored = contents(&writer, "config/").await;
+        let show = |put: &trandb_client::Change| {
+            format!("{}={}", put.key, put.value().expect("small").escape_ascii())
+        };
+        assert_eq!(
+            cache.borrow().values().map(show).collect::<Vec<_>>(),
+            stored
+        );
+    }
 }
