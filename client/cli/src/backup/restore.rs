@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use clap::Args;
 use tokio::task::{JoinError, JoinSet};
 use trandb_backup::Block;
-use trandb_client::{Client, Mutation, TransactionOps};
+use trandb_client::{Client, Mutation, TransactionOps, predicate::Predicates};
 
 use super::file::{BackupFile, verify};
 use crate::{
@@ -103,7 +103,9 @@ async fn write_block(client: Client, block: Block, resume: bool) -> Result<(), F
             format!("the backup has an invalid block: {error}"),
         )
     })?;
-    client.commit_ops(client.new_id(), &operations).await?;
+    client
+        .commit_under_new_id(&operations, &Predicates::default())
+        .await?;
     Ok(())
 }
 

@@ -5,7 +5,9 @@
 
 use std::collections::HashSet;
 
-use trandb_client::{Check, Client, Error, Key, Mutation, Outcome, TransactionOps};
+use trandb_client::{
+    Check, Client, Error, Key, Mutation, Outcome, TransactionOps, predicate::Predicates,
+};
 use trandb_common::limits::TRANSACTION_OPERATIONS_MAX;
 
 use crate::{export_format::Record, failure::Failure, input::NumberedRecord};
@@ -101,7 +103,7 @@ impl Writer {
                 .push(Mutation::put(key.clone(), value.clone(), *ttl));
         }
         self.client
-            .commit_ops(self.client.new_id(), &operations)
+            .commit_under_new_id(&operations, &Predicates::default())
             .await?;
         Ok(())
     }
