@@ -1,6 +1,6 @@
 //! Leader election: a lock under a session, whose value names the leader.
 
-use std::time::Duration;
+use std::{pin::pin, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{Stream, stream};
@@ -184,7 +184,7 @@ impl Leadership {
     /// Runs `work` and renews the session meanwhile. Drops `work` and returns `None` as soon as the leadership may have
     /// ended. `work` may borrow the leadership for its transactions.
     pub async fn hold<T>(&self, work: impl Future<Output = T>) -> Option<T> {
-        self.lock.hold_shared(work).await
+        self.lock.hold_shared(pin!(work)).await
     }
 
     /// Ends the leadership, and keeps the session. Returns `false` if it had ended. A later leader stays.

@@ -1,6 +1,9 @@
 //! The holder's view of a time to live at the server, and its renewal during work.
 
-use std::{pin::pin, time::Duration};
+use std::{
+    pin::{Pin, pin},
+    time::Duration,
+};
 
 use futures_util::future::{Either, select};
 use tokio::{
@@ -79,16 +82,17 @@ impl Lease {
     pub(crate) async fn hold<T, F: Future<Output = Result<bool, Error>>>(
         &self,
         renew: impl Fn() -> F,
-        work: impl Future<Output = T>,
+        work: Pin<&mut impl Future<Output = T>>,
     ) -> Option<T> {
         let mut states = self.state.subscribe();
         let is_unknown = *states.borrow() == State::Unknown;
-        if is_unknown && !renew().await.is_ok_and(|is_alive| is_alive) {
+        if is_unknown && !Box::pin(renew()).await.is_ok_and(|is_alive| is_alive) {
             return None;
         }
         let ended = pin!(states.wait_for(|state| *state == State::Ended));
-        let expired = pin!(self.renew_until_lost(renew));
-        match select(select(ended, expired), pin!(work)).await {
+        // Boxed, so that the caller's future stays small.
+        let expired = Box::pin(self.renew_until_lost(renew));
+        match select(select(ended, expired), work).await {
             Either::Left(_) => None,
             Either::Right((result, _)) => Some(result),
         }

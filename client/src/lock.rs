@@ -1,6 +1,7 @@
 //! A distributed lock: a key with a time to live, or a key of a session.
 
 use std::{
+    pin::{Pin, pin},
     sync::atomic::{AtomicBool, Ordering},
     time::Duration,
 };
@@ -245,11 +246,14 @@ impl Lock {
 
     /// Runs `work` and renews the lock meanwhile. Drops `work` and returns `None` as soon as the lock may have expired.
     pub async fn hold<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
-        self.hold_shared(work).await
+        self.hold_shared(pin!(work)).await
     }
 
     /// Like [`hold`](Self::hold), but `work` may borrow the lock.
-    pub(crate) async fn hold_shared<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+    pub(crate) async fn hold_shared<T>(
+        &self,
+        work: Pin<&mut impl Future<Output = T>>,
+    ) -> Option<T> {
         if self.is_lost.load(Ordering::Relaxed) {
             return None;
         }

@@ -1,6 +1,6 @@
 //! Sessions: keys that last as long as their owner.
 
-use std::time::Duration;
+use std::{pin::pin, time::Duration};
 
 use bytes::Bytes;
 use http::Request;
@@ -113,7 +113,7 @@ impl Session {
     ///
     /// After [`Client::session_by_id`], `work` begins only once a renewal has succeeded.
     pub async fn hold<T>(&self, work: impl Future<Output = T>) -> Option<T> {
-        self.lease.hold(|| self.renew(), work).await
+        self.lease.hold(|| self.renew(), pin!(work)).await
     }
 
     /// Ends the session, and returns once its keys are deleted. It also succeeds if the session had ended. Work that

@@ -165,7 +165,7 @@ async fn leaders_never_overlap_under_faults() -> Result<(), Error> {
                 steps
                     .lock()
                     .expect("not poisoned")
-                    .push(leadership.fencing_token())
+                    .push(leadership.fencing_token());
             };
             let work = async {
                 record();

@@ -12,7 +12,7 @@ use crate::{
     ranges::{streamed, with_keys},
 };
 
-const TTL: Duration = Duration::from_secs(60);
+const TTL: Duration = Duration::from_mins(1);
 
 /// Gives each of `keys` the value `1`, in one transaction.
 pub(crate) async fn put_all(client: &Client, keys: impl IntoIterator<Item = String>) {

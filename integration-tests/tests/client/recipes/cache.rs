@@ -20,7 +20,7 @@ pub async fn follow(client: &Client, cache: &watch::Sender<Cache>) -> Result<(),
             WatchEventKind::Reset => present.clear(),
             WatchEventKind::Present => apply(&mut present, event.changes),
             WatchEventKind::Synced => {
-                cache.send_modify(|keys| *keys = std::mem::take(&mut present))
+                cache.send_modify(|keys| *keys = std::mem::take(&mut present));
             }
             _ => cache.send_modify(|keys| apply(keys, event.changes)),
         }
