@@ -131,6 +131,7 @@ fn draw_failpoint(rng: &mut fastrand::Rng, before_ms: u64) -> Failpoint {
     Failpoint {
         armed_ms: rng.u64(..before_ms),
         stage: *rng.choice(&stages).unwrap_or(&CommitStage::Prepared),
+        kind: None,
         action: *rng
             .choice(&actions)
             .unwrap_or(&FaultAction::CrashCoordinatorIsolateLeader),

@@ -1,8 +1,8 @@
-//! Faults at a given stage of a two-phase commit.
+//! Faults at a given stage of a two-phase commit, of a lock round, or of the end of a session.
 
 use serde::{Deserialize, Serialize};
 
-/// Stage of a two-phase commit.
+/// Stage of a two-phase commit, or of a protocol around it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CommitStage {
     /// A participant has voted. The home shard has no record yet.
@@ -15,6 +15,49 @@ pub enum CommitStage {
     BeforeAbort,
     /// A participant has applied the decision.
     Finalized,
+    /// A transaction has taken its place in the lock queue of a shard.
+    Enqueued,
+    /// A shard has granted the lock of a lock round.
+    ViewLocked,
+    /// All shards have granted their locks. One is about to open its view.
+    BeforeViewOpen,
+    /// A shard has opened its view.
+    ViewOpened,
+    /// The shard of a session has confirmed its end. All keys remain.
+    SessionEnded,
+    /// A shard has listed the keys of a session that has ended.
+    SessionKeysListed,
+    /// The keys of a session are deleted. Its shard still has it.
+    BeforeSessionRemoval,
+}
+
+impl CommitStage {
+    /// The stages of a transaction that commits.
+    pub const OF_TRANSACTION: &[Self] = &[
+        Self::Prepared,
+        Self::BeforeCommit,
+        Self::AfterCommit,
+        Self::Finalized,
+    ];
+
+    /// The stages of a lock round.
+    pub const OF_LOCK_ROUND: &[Self] = &[Self::ViewLocked, Self::BeforeViewOpen, Self::ViewOpened];
+
+    /// The stages of a session's end, without those of its transaction.
+    pub const OF_SESSION_END: &[Self] = &[
+        Self::SessionEnded,
+        Self::SessionKeysListed,
+        Self::BeforeSessionRemoval,
+    ];
+}
+
+/// A kind of transaction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TransactionKind {
+    /// It checks, reads or deletes a range.
+    Range,
+    /// It deletes the keys that it checks, as the end of a session does.
+    CheckedDeletion,
 }
 
 /// Action at a failpoint.
@@ -48,6 +91,9 @@ pub struct Failpoint {
     pub armed_ms: u64,
     /// Stage that triggers the action.
     pub stage: CommitStage,
+    /// The only kind of transaction that triggers it. By default any.
+    #[serde(default)]
+    pub kind: Option<TransactionKind>,
     /// Action to carry out.
     pub action: FaultAction,
     /// Delay until a crashed process restarts, a paused coordinator resumes, or a command is

@@ -19,7 +19,7 @@ pub use self::shrink::{ScenarioTree, shrink, strategy};
 #[cfg(simulation)]
 pub use self::{
     cluster_plan::ClusterPlan,
-    failpoint::{CommitStage, Failpoint, FaultAction},
+    failpoint::{CommitStage, Failpoint, FaultAction, TransactionKind},
 };
 use crate::{
     faults::{

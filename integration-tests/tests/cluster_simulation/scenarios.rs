@@ -1,11 +1,14 @@
 //! Faults at critical stages of a transaction, which random seeds rarely hit.
 
+use std::fmt::Debug;
+
 use trandb_integration_tests::{
     campaign::{is_single_run, search_with_shrink_time},
     counts::Counts,
     runner::simulated_cluster::{adapt_scenario, run_on_simulated_cluster},
-    scenario::{ClusterPlan, CommitStage, Failpoint, FaultAction, Scenario},
+    scenario::{ClusterPlan, CommitStage, Failpoint, FaultAction, Scenario, TransactionKind},
     seed::{Seed, Seeds},
+    watched::{ranges, ranges::snapshots, sessions},
     workloads,
 };
 use trandb_simulation::Fault;
@@ -23,19 +26,26 @@ const ROUNDS_MAX: usize = 10;
 /// environment is not repeated.
 fn assert_legal(test: &str, workload: &str, faults: &[&str], plan: impl Fn(Seed) -> ClusterPlan) {
     let workload = workloads::by_name(workload);
+    let draw = |seed| adapt_scenario(Scenario::for_workload(workload, seed), plan(seed));
+    assert_legal_scenarios(test, faults, draw);
+}
+
+fn assert_legal_scenarios(
+    test: &str,
+    faults: &[impl AsRef<str> + Debug],
+    draw: impl Fn(Seed) -> Scenario,
+) {
     let mut seeds = Seeds::from_env(SEEDS);
     let mut counts = Counts::default();
     for _ in 0..ROUNDS_MAX {
-        let series = search_with_shrink_time(
-            SHRINK_TIME,
-            test,
-            &seeds,
-            |seed| adapt_scenario(Scenario::for_workload(workload, seed), plan(seed)),
-            run_on_simulated_cluster,
-        );
+        let series =
+            search_with_shrink_time(SHRINK_TIME, test, &seeds, &draw, run_on_simulated_cluster);
         counts.merge(&series.unwrap_or_else(|found| panic!("{found}")));
-        let happened = |fault: &&str| counts.faults.contains_key(*fault);
-        if is_single_run(&seeds) || faults.iter().all(happened) {
+        if is_single_run(&seeds)
+            || faults
+                .iter()
+                .all(|fault| counts.faults.contains_key(fault.as_ref()))
+        {
             return;
         }
         seeds = seeds.next_series();
@@ -48,6 +58,7 @@ fn repeated_failpoint(stage: CommitStage, action: FaultAction) -> ClusterPlan {
     let every = |n: u64| Failpoint {
         armed_ms: 300 + n * 5_500,
         stage,
+        kind: None,
         action,
         delay_ms: 200,
     };
@@ -99,6 +110,7 @@ fn paused_coordinator_cannot_commit_aborted_transaction() {
             let pause = |n: u64| Failpoint {
                 armed_ms: 200 + n * 1_000,
                 stage: CommitStage::BeforeCommit,
+                kind: None,
                 action: FaultAction::PauseCoordinatorTask,
                 delay_ms: 6_000,
             };
@@ -132,6 +144,7 @@ fn late_duplicate_commands_have_no_effect() {
             let copy = |(stage, n): (CommitStage, u64)| Failpoint {
                 armed_ms: 100 + n * 400,
                 stage,
+                kind: None,
                 action: FaultAction::RepeatCommand,
                 delay_ms: 200 + n * 300,
             };
@@ -156,6 +169,7 @@ fn snapshot_preserves_prepared_transactions() {
             let snapshot = |n: u64| Failpoint {
                 armed_ms: begins(n) + 1_000,
                 stage: CommitStage::Prepared,
+                kind: None,
                 action: FaultAction::SendSnapshot,
                 delay_ms: 1_500,
             };
@@ -212,6 +226,7 @@ fn in_doubt_transactions_survive_node_replacement() {
                 .map(|n| Failpoint {
                     armed_ms: 1_400 + n * 2_500,
                     stage: CommitStage::Prepared,
+                    kind: None,
                     action: FaultAction::IsolateCoordinator,
                     delay_ms: 200,
                 })
@@ -263,5 +278,69 @@ fn clock_skew_of_hours_is_tolerated() {
                 ..repeated_failpoint(CommitStage::Prepared, FaultAction::CrashCoordinator)
             }
         },
+    );
+}
+
+/// Crashes a coordinator once in each run, until that has happened at each of the `steps`. The clients must finish
+/// without an anomaly, and no lock and no session may remain.
+fn assert_survives_coordinator(test: &str, scenario: fn(Seed) -> Scenario, steps: &[Step]) {
+    let action = FaultAction::CrashCoordinator;
+    let name = |(stage, _): &Step| format!("{stage:?} {action:?}");
+    let faults: Vec<_> = steps.iter().map(name).collect();
+    assert_legal_scenarios(test, &faults, |seed| {
+        let (stage, kind) = steps[(seed.0 % steps.len() as u64) as usize];
+        let mut rng = seed.rng("failpoint");
+        let failpoint = Failpoint {
+            armed_ms: rng.u64(..1_000),
+            stage,
+            kind,
+            action,
+            delay_ms: rng.u64(200..3_000),
+        };
+        let plan = ClusterPlan {
+            failpoints: vec![failpoint],
+            faults_end_ms: 6_000,
+            ..ClusterPlan::fault_free(3)
+        };
+        adapt_scenario(scenario(seed), plan)
+    });
+}
+
+/// A stage, and the kind of transaction that has to reach it.
+type Step = (CommitStage, Option<TransactionKind>);
+
+fn steps(stages: &[CommitStage], kind: Option<TransactionKind>) -> Vec<Step> {
+    stages.iter().map(|stage| (*stage, kind)).collect()
+}
+
+#[test]
+fn range_transaction_survives_its_coordinator() {
+    let mut all = steps(CommitStage::OF_TRANSACTION, Some(TransactionKind::Range));
+    all.push((CommitStage::Enqueued, None));
+    assert_survives_coordinator(
+        "scenarios::range_transaction_survives_its_coordinator",
+        ranges::scenario,
+        &all,
+    );
+}
+
+#[test]
+fn lock_round_ends_without_its_driver() {
+    assert_survives_coordinator(
+        "scenarios::lock_round_ends_without_its_driver",
+        snapshots::scenario,
+        &steps(CommitStage::OF_LOCK_ROUND, None),
+    );
+}
+
+#[test]
+fn end_of_a_session_survives_its_driver() {
+    let deletion = Some(TransactionKind::CheckedDeletion);
+    let mut all = steps(CommitStage::OF_SESSION_END, None);
+    all.extend(steps(CommitStage::OF_TRANSACTION, deletion));
+    assert_survives_coordinator(
+        "scenarios::end_of_a_session_survives_its_driver",
+        sessions::scenario,
+        &all,
     );
 }

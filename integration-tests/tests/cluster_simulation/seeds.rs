@@ -7,7 +7,7 @@ use trandb_integration_tests::{
     campaign::search_with_shrink_time,
     counts::Counts,
     runner::simulated_cluster::{adapt_scenario, run_on_simulated_cluster},
-    scenario::{ClusterPlan, Scenario},
+    scenario::{ClusterPlan, CommitStage, Scenario},
     seed::{Seed, Seeds},
     watched,
     workloads::{self, Workload},
@@ -63,7 +63,7 @@ fn every_workload_runs_on_clusters() {
 /// Expiry, updates, ranges and watches, with wall clocks that differ by hours.
 #[test]
 fn watched() {
-    run_watched("seeds::watched", watched::scenario, None);
+    run_watched("seeds::watched", watched::scenario, None, &[]);
 }
 
 /// At this version shards cannot name the prepared writes of a range.
@@ -73,21 +73,54 @@ fn watched_during_an_upgrade() {
         "seeds::watched_during_an_upgrade",
         watched::scenario,
         Some(ProtocolVersion(6)),
+        &[],
     );
 }
 
 /// Conditions, ranges and repeats of transactions.
 #[test]
 fn ranges() {
-    run_watched("seeds::ranges", watched::ranges::scenario, None);
+    run_watched("seeds::ranges", watched::ranges::scenario, None, &[]);
 }
 
-fn run_watched(test: &str, scenario: fn(Seed) -> Scenario, held_protocol: Option<ProtocolVersion>) {
-    let draw = |seed| {
-        let plan = ClusterPlan {
+#[test]
+fn snapshots() {
+    let scenario = watched::ranges::snapshots::scenario;
+    run_watched(
+        "seeds::snapshots",
+        scenario,
+        None,
+        CommitStage::OF_LOCK_ROUND,
+    );
+}
+
+#[test]
+fn sessions() {
+    let scenario = watched::sessions::scenario;
+    run_watched(
+        "seeds::sessions",
+        scenario,
+        None,
+        CommitStage::OF_SESSION_END,
+    );
+}
+
+/// Runs a workload with watchers. Every other failpoint moves to one of `stages`, if there are any.
+fn run_watched(
+    test: &str,
+    scenario: fn(Seed) -> Scenario,
+    held_protocol: Option<ProtocolVersion>,
+    stages: &[CommitStage],
+) {
+    let draw = |seed: Seed| {
+        let mut plan = ClusterPlan {
             held_protocol,
             ..ClusterPlan::from_seed(seed)
         };
+        let mut rng = seed.rng("stages");
+        for failpoint in plan.failpoints.iter_mut().step_by(2) {
+            failpoint.stage = *rng.choice(stages).unwrap_or(&failpoint.stage);
+        }
         adapt_scenario(scenario(seed), plan)
     };
     let counts = search_with_shrink_time(

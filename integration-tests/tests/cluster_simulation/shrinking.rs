@@ -16,6 +16,7 @@ fn shrinking_removes_unneeded_faults() {
     let failpoint = |n: u64| Failpoint {
         armed_ms: n,
         stage: CommitStage::Prepared,
+        kind: None,
         action: FaultAction::CrashCoordinatorIsolateLeader,
         delay_ms: n,
     };

@@ -29,8 +29,8 @@ use trandb_engine::LogTime;
 use trandb_http::Phase;
 use trandb_server::App;
 use trandb_simulation::{
-    SimulatedListener, SimulatedNetwork, host_name, peer_address, random_source, spawn, start_node,
-    with_seed,
+    SharedState, SimulatedListener, SimulatedNetwork, host_name, peer_address, random_source,
+    spawn, start_node, with_seed,
 };
 
 use super::{
@@ -240,6 +240,7 @@ async fn run_process(
         Failpoints {
             host,
             cluster: cluster.clone(),
+            kinds: SharedState::default(),
         },
     );
     let shards = FaultyShards::new(

@@ -451,7 +451,7 @@ impl Simulation<'_> {
     }
 }
 
-/// Describes a transaction that is unresolved at a shard.
+/// Describes a transaction that is unresolved at a shard, or a session that has not ended.
 fn find_unresolved(shard: &Shard) -> Option<String> {
     let in_doubt = shard.in_doubt(LogTime(u64::MAX), 1);
     let unfinalized = shard.unfinalized(LogTime(u64::MAX), 1);
@@ -460,6 +460,9 @@ fn find_unresolved(shard: &Shard) -> Option<String> {
     }
     if let Some(one) = unfinalized.first() {
         return Some(format!("unfinalized: {one:?}"));
+    }
+    if shard.session_count() > 0 {
+        return Some("a session remains".to_owned());
     }
     (!shard.is_unlocked()).then(|| "locks without a transaction".to_owned())
 }

@@ -12,7 +12,7 @@ use trandb_simulation::{AdminQueues, AtomicCommitment, SharedState, SimulatedNet
 
 use crate::{
     faults::network::Upload,
-    scenario::{CommitStage, Failpoint},
+    scenario::{CommitStage, Failpoint, TransactionKind},
 };
 
 pub(super) type ChunkSender = mpsc::Sender<Result<Bytes, TransportError>>;
@@ -91,13 +91,14 @@ impl ClusterState {
     pub(super) fn pause_at_failpoint(
         &mut self,
         stage: CommitStage,
+        kind: Option<TransactionKind>,
         host: usize,
         shard: ShardId,
     ) -> Option<oneshot::Receiver<Option<Duration>>> {
         let place = self
             .armed_failpoints
             .iter()
-            .position(|failpoint| failpoint.stage == stage)?;
+            .position(|one| one.stage == stage && (one.kind.is_none() || one.kind == kind))?;
         let failpoint = self.armed_failpoints.remove(place);
         let (resume, waiting): (Resume, _) = oneshot::channel();
         self.paused_coordinators.push(PausedCoordinator {
