@@ -146,7 +146,7 @@ fn run_extended(mut simulation: Simulation, mut input: Unstructured<'_>) {
             }
             Ok(ExtendedAction::View(number, action)) => simulation.act_on_view(number, action),
             Ok(ExtendedAction::Session(number, action)) => {
-                simulation.act_on_session(number, action)
+                simulation.act_on_session(number, action);
             }
             Err(_) => break,
         }

@@ -8,8 +8,8 @@ use std::{
 use arbitrary::Arbitrary;
 use trandb_common::{Key, SessionId, SessionOwner, Ttl, predicate::ValueTest};
 use trandb_engine::{
-    Check, Command, LogTime, Query, QueryReply, Reply, SessionCommand, SessionQuery, SessionReply,
-    SessionState, SessionStep, Transaction, ValidTransaction, route,
+    Check, Command, LogTime, Mutation, Query, QueryReply, Reply, SessionCommand, SessionQuery,
+    SessionReply, SessionState, SessionStep, Transaction, ValidTransaction, route,
 };
 
 use super::Simulation;
@@ -143,7 +143,7 @@ impl Simulation {
             }
         }
         if let Some(session) = client.ends {
-            let deleted = body.operations().writes.iter().map(|write| write.key());
+            let deleted = body.operations().writes.iter().map(Mutation::key);
             let (deleted, own) = (
                 deleted.collect::<BTreeSet<_>>(),
                 self.sessions.keys_of(session),

@@ -19,7 +19,7 @@ use super::{
 };
 
 const LOCK_LIFETIME: Duration = Duration::from_secs(2);
-const TTL: Duration = Duration::from_secs(300);
+const TTL: Duration = Duration::from_mins(5);
 
 /// An action of one of the latest rounds. A number selects a shard, and `None` stands for all.
 #[derive(Debug, Clone, Copy, Arbitrary)]

@@ -148,7 +148,10 @@ fn check_read(read: &Read, cut: &Cut<'_>, opened: Duration) -> Result<(), String
         expected.reverse();
     }
     let count = expected.len();
-    expected.truncate(selection["limit"].as_u64().map_or(count, |it| it as usize));
+    let limit = selection["limit"]
+        .as_u64()
+        .and_then(|it| it.try_into().ok());
+    expected.truncate(limit.unwrap_or(count));
     let shows = |(row, (key, entry)): (&&Json, &(&&str, &&Entry))| {
         let has_value = match route {
             Route::Listing => row["size"] == entry.text.len(),
