@@ -20,7 +20,7 @@ const SEEDS: u64 = 2;
 
 /// Series of seeds until every expected fault has occurred. Some seeds have no transaction that
 /// reaches the failpoint.
-const ROUNDS_MAX: usize = 10;
+const ROUNDS_MAX: usize = 50;
 
 /// Runs a workload with a plan until all `faults` have occurred. A single run requested by the
 /// environment is not repeated.
@@ -288,7 +288,7 @@ fn assert_survives_coordinator(test: &str, scenario: fn(Seed) -> Scenario, steps
     let name = |(stage, _): &Step| format!("{stage:?} {action:?}");
     let faults: Vec<_> = steps.iter().map(name).collect();
     assert_legal_scenarios(test, &faults, |seed| {
-        let (stage, kind) = steps[(seed.0 % steps.len() as u64) as usize];
+        let (stage, kind) = *seed.rng("step").choice(steps).expect("a step");
         let mut rng = seed.rng("failpoint");
         let failpoint = Failpoint {
             armed_ms: rng.u64(..1_000),
