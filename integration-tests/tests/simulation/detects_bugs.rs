@@ -174,7 +174,7 @@ const CASES: &[Case] = &[
     case(Bug::KeyLockLeaked, "registers", "left-behind", &[], 8),
     case(Bug::ShardLockLeaked, "zipfian", "left-behind", &[], 8),
     case(Bug::Panics, "put-delete-list", "panic", &[], 8),
-    case(Bug::CheckSkipped, "write-skew", "G1c-process", &[], 8),
+    case(Bug::CheckSkipped, "write-skew", "G2-item", &[], 8),
     case(
         Bug::CheckSkipped,
         "counted-together",
@@ -182,7 +182,13 @@ const CASES: &[Case] = &[
         &["counter-out-of-range"],
         8,
     ),
-    case(Bug::CheckSkipped, "list-append", "G1c", &["lost-update"], 8),
+    case(
+        Bug::CheckSkipped,
+        "list-append",
+        "G-single",
+        &["lost-update"],
+        8,
+    ),
     case(
         Bug::HomePartLost,
         "bank",
@@ -202,7 +208,7 @@ const CASES: &[Case] = &[
     case(
         Bug::ReadUnconfirmed,
         "bank",
-        "G1c-process",
+        "G-single",
         &["wrong-total"],
         8,
     ),
