@@ -271,6 +271,7 @@ fn refused(error: &Error, condition: Option<RecordedCondition>) -> Option<KvActi
             condition: condition.expect("it failed"),
             current: Some(current.map_or(Recorded::Nil, version_text)),
         }),
+        other => unreachable!("no scenario has snapshots or sessions: {other:?}"),
     }
 }
 
