@@ -6,41 +6,62 @@
 //! 1. The records of a shard keep their order.
 //! 2. A commit follows its votes, and a finalize follows its commit. The keys are locked from vote to finalize,
 //!    so rules 1 and 2 give a serial order, whatever the clocks do. Both follow real time and form no cycle.
+//!    The first record of a child follows the decision of its split in the same way.
 //! 3. Otherwise the earliest stamp comes first.
 //!
 //! The driver reads all logs in *rounds*. A record is released in the round after the one that revealed it:
 //! every write that ended before the record's began is then known too. So the order also agrees with real time
 //! if the stamps do.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    sync::Arc,
-};
+use std::collections::{BTreeMap, VecDeque};
 
 use crate::{
-    AttemptId, ChangePage, ChangeRecord, KeyChange, Query, ShardId, Stamp,
+    AttemptId, ChangePage, ChangeRecord, KeyChange, Layout, Prefixes, Query, ShardId, Stamp,
     change_log::{PAGE_BYTES, RecordKind},
 };
 
 /// A position in the merged stream: the last record of each shard that lies before it.
+///
+/// A cursor from before a split lacks the child. It lies at the beginning of that log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cursor(pub Vec<Stamp>);
 
 impl Cursor {
     /// The position in the log of `shard`.
     pub fn at(&self, shard: ShardId) -> Stamp {
-        self.0[usize::from(shard.0)]
+        self.0
+            .get(usize::from(shard.0))
+            .copied()
+            .unwrap_or_default()
+    }
+
+    /// Sets the position in the log of `shard`.
+    pub fn set(&mut self, shard: ShardId, stamp: Stamp) {
+        self.extend(usize::from(shard.0) + 1);
+        self.0[usize::from(shard.0)] = stamp;
     }
 
     /// Whether all records before `other` are before this position too.
     pub fn covers(&self, other: &Self) -> bool {
-        self.0.iter().zip(&other.0).all(|(own, other)| own >= other)
+        let own = self
+            .0
+            .iter()
+            .copied()
+            .chain(std::iter::repeat(Stamp::default()));
+        own.zip(&other.0).all(|(own, other)| own >= *other)
     }
 
     /// Moves behind all records that are before `other`. The union of two positions is a position again.
     pub fn join(&mut self, other: &Self) {
+        self.extend(other.0.len());
         for (own, other) in self.0.iter_mut().zip(&other.0) {
             *own = (*own).max(*other);
+        }
+    }
+
+    fn extend(&mut self, shards: usize) {
+        if self.0.len() < shards {
+            self.0.resize(shards, Stamp::default());
         }
     }
 }
@@ -50,29 +71,37 @@ impl Cursor {
 pub struct CursorExpired;
 
 /// The records that the pages of a round [link](ChangeRecord::links) to.
-pub type LinkedRecords = BTreeMap<(ShardId, AttemptId), Arc<ChangeRecord>>;
+pub type LinkedRecords = BTreeMap<(ShardId, AttemptId), ChangeRecord>;
 
 /// A record with the records that it links to.
 #[derive(Debug)]
 pub struct MergedRecord {
-    record: Arc<ChangeRecord>,
-    linked: Vec<(ShardId, Arc<ChangeRecord>)>,
+    record: ChangeRecord,
+    linked: Vec<(ShardId, ChangeRecord)>,
 }
 
 impl MergedRecord {
     /// The changes that take effect at this record: all of one transaction, or none.
+    #[inline]
     pub fn changes(&self) -> impl Iterator<Item = &KeyChange> {
-        let takes_effect = matches!(
-            self.record.kind,
-            RecordKind::Local | RecordKind::Committed(..)
-        );
-        self.records()
-            .filter(move |_| takes_effect)
-            .flat_map(|record| &record.changes)
+        let (own, votes): (&[_], &[_]) = match self.record.kind() {
+            RecordKind::Local | RecordKind::Committed(..) => (self.record.changes(), &self.linked),
+            RecordKind::Voted(_) | RecordKind::Finalized(..) | RecordKind::Deadlines(_) => {
+                (&[], &[])
+            }
+        };
+        own.iter()
+            .chain(votes.iter().flat_map(|(_, vote)| vote.changes()))
     }
 
-    fn records(&self) -> impl Iterator<Item = &Arc<ChangeRecord>> {
-        std::iter::once(&self.record).chain(self.linked.iter().map(|(_, record)| record))
+    /// The record's position in the log of its shard, which is also its time.
+    pub fn stamp(&self) -> Stamp {
+        self.record.stamp
+    }
+
+    fn bytes(&self) -> u64 {
+        let linked = self.linked.iter().map(|(_, record)| record.bytes());
+        self.record.bytes() + linked.sum::<u64>()
     }
 }
 
@@ -88,6 +117,17 @@ struct Queue {
     previous_end: Stamp,
 }
 
+impl Queue {
+    fn after(stamp: Stamp) -> Self {
+        Self {
+            records: VecDeque::new(),
+            fetched: stamp,
+            end: stamp,
+            previous_end: stamp,
+        }
+    }
+}
+
 /// The state of a merge.
 #[derive(Debug)]
 pub struct ChangeMerger {
@@ -98,16 +138,17 @@ pub struct ChangeMerger {
 impl ChangeMerger {
     /// Creates a merge of the records after `cursor`.
     pub fn new(cursor: Cursor) -> Self {
-        let queue = |&stamp: &Stamp| Queue {
-            records: VecDeque::new(),
-            fetched: stamp,
-            end: stamp,
-            previous_end: stamp,
-        };
         Self {
-            queues: cursor.0.iter().map(queue).collect(),
+            queues: cursor.0.iter().copied().map(Queue::after).collect(),
             cursor,
         }
+    }
+
+    /// Adds the logs of the shards that splits have created.
+    pub fn follow(&mut self, layout: Layout) {
+        self.cursor.extend(layout.count().get().into());
+        self.queues
+            .resize_with(self.cursor.0.len(), || Queue::after(Stamp::default()));
     }
 
     /// The position after the last released record.
@@ -123,18 +164,31 @@ impl ChangeMerger {
             .eq(&self.cursor.0)
     }
 
+    /// Whether the latest round has reached the ends of all logs.
+    pub fn has_fetched_all(&self) -> bool {
+        self.queues.iter().all(|queue| queue.fetched == queue.end)
+    }
+
     /// The query of the next round for `shard`. It refills the shard's queue to the size of a page.
-    pub fn next_query(&self, shard: ShardId) -> Query {
+    ///
+    /// With `prefixes` the merge may lack the changes of other keys, until it is [rewound](Self::rewind).
+    pub fn next_query(&self, shard: ShardId, prefixes: Option<&Prefixes>) -> Query {
         let queue = &self.queues[usize::from(shard.0)];
-        let queued = queue
-            .records
-            .iter()
-            .flat_map(MergedRecord::records)
-            .map(|record| record.bytes());
-        Query::Changes {
-            after: queue.fetched,
-            bytes: PAGE_BYTES.saturating_sub(queued.sum()),
+        let queued = queue.records.iter().map(MergedRecord::bytes);
+        let (after, bytes) = (queue.fetched, PAGE_BYTES.saturating_sub(queued.sum()));
+        match prefixes.cloned() {
+            None => Query::Changes { after, bytes },
+            Some(prefixes) => Query::ChangesUnder {
+                after,
+                bytes,
+                prefixes,
+            },
         }
+    }
+
+    /// Drops the unreleased records, so that the next round reads them again.
+    pub fn rewind(&mut self) {
+        *self = Self::new(self.cursor.clone());
     }
 
     /// Adds a round: a page of each shard, and the linked records that their logs have.
@@ -150,11 +204,12 @@ impl ChangeMerger {
         for (queue, page) in self.queues.iter_mut().zip(pages) {
             queue.previous_end = std::mem::replace(&mut queue.end, page.end);
             for record in page.records {
-                let linked = record
-                    .links()
-                    .filter_map(|link| Some((link.0, Arc::clone(found.get(&link)?))));
-                let linked: Vec<_> = linked.collect();
-                if matches!(&record.kind, RecordKind::Committed(_, voters) if linked.len() < voters.len())
+                let mut linked = Vec::new();
+                if record.has_links() {
+                    let known = |link: (ShardId, _)| Some((link.0, found.get(&link)?.clone()));
+                    linked.extend(record.links().filter_map(known));
+                }
+                if matches!(record.kind(), RecordKind::Committed(_, voters) if linked.len() < voters.len())
                 {
                     return Err(CursorExpired);
                 }
@@ -175,11 +230,14 @@ impl ChangeMerger {
                 }
                 continue;
             };
+            if earliest.is_some_and(|(stamp, _)| stamp <= record.stamp) {
+                continue;
+            }
             let is_new = record.stamp > queue.previous_end;
             let follows_links = linked
                 .iter()
                 .all(|(shard, linked)| self.cursor.at(*shard) >= linked.stamp);
-            if (is_new || follows_links) && earliest.is_none_or(|(stamp, _)| record.stamp < stamp) {
+            if is_new || follows_links {
                 earliest = Some((record.stamp, shard));
             }
         }

@@ -9,19 +9,25 @@
 //! | – | [`start`](Coordinator::start), one shard | `Commit` | committing |
 //! | – | `start`, several shards | `Prepare` to all but the home | preparing |
 //! | preparing | last vote: all yes | `Commit` | committing |
-//! | preparing | last vote: at least one no, or a permanent refusal | `Resolve` of the transaction | resolving |
+//! | preparing | last vote: at least one no | `Finalize` (abort); `Resolve` of the transaction | resolving |
+//! | preparing | last vote: a permanent refusal | `Resolve` of the transaction | resolving |
+//! | preparing | last vote: busy, with a client's id | `Finalize` (abort); `Resolve` of the attempt | resolving |
+//! | preparing | last vote: busy without one, or turned away | `Finalize` (abort); `RetryLater` | backing off |
 //! | preparing | last vote: otherwise; or `Timeout` | `Resolve` of the attempt | resolving |
 //! | committing | committed by this attempt | outcome; `Finalize` (commit) | finalizing |
 //! | committing | any other decision | outcome or `RetryLater`; `Finalize` (abort) | done, backing off |
 //! | committing | busy, one shard | `RetryLater` | backing off |
+//! | committing | turned away | `Finalize` (abort); `RetryLater` | backing off |
 //! | committing | expired | outcome or `RetryLater`; `Finalize` (abort) | done, backing off |
 //! | committing | too much was read, or a write does not apply | `Resolve` of the transaction | resolving |
 //! | committing | anything else, or `Timeout` | `Resolve` of the attempt | resolving |
 //! | resolving | committed by this attempt | outcome; `Finalize` (commit) | finalizing |
 //! | resolving | any other decision | outcome or `RetryLater`; `Finalize` (abort) | done, backing off |
 //! | resolving | no room for the abort of the transaction | `Resolve` of the attempt | resolving |
+//! | resolving | the home is splitting, or has split | `Resolve` of the attempt | resolving |
 //! | resolving | no decision available | outcome | done |
 //! | backing off | `Retry` | as `start` | as `start` |
+//! | backing off | `ChecksFailed` | outcome, or `Resolve` of the transaction | done, resolving |
 //! | backing off | `Timeout` | outcome, or `Resolve` of the attempt | done, resolving |
 //! | finalizing | last `Finalized` | `Forget` to the home | done |
 //!
@@ -37,71 +43,35 @@
 //! - **Unknown**: a `Commit` entered the log, its result was lost, and the home could not be asked
 //!   ([`SendFailure::Unknown`]).
 //!
-//! Only decisions of the home are finalized (I2). A coordinator that gives up asks the home to
-//! record the abort first. Without a reply it leaves the attempt to a resolver.
+//! Once a `Commit` may be in the log, only the home's decision is finalized (I2). A coordinator that gives up
+//! then asks the home to record the abort first. Without a reply it leaves the attempt to a resolver.
 
+mod abort_reason;
+mod commands;
 mod results;
 
 use std::{
+    borrow::Cow,
     collections::{BTreeMap, BTreeSet},
-    num::NonZeroU16,
     sync::Arc,
     time::Duration,
 };
 
 use trandb_common::limits::{ATTEMPT_GRACE, TRANSACTION_BYTES_MAX};
 
-use self::results::{Results, committed_outcome};
+use self::{
+    abort_reason::AbortReason,
+    results::{Results, committed_outcome, parts_at_commit},
+};
 use crate::{
-    AttemptId, Call, Command, Commit, Decision, Details, Digest, Effect, Extension, FailedCheck,
-    FailedPredicate, Finalize, FinalizedPart, Forget, HomeDecision, Input, LogTime, MutationError,
-    NotCommittedReason, PartVersions, Prepare, Refusal, Reply, Resolve, ResolveScope, SendFailure,
-    ShardId, Step, Ticket, Transaction, TransactionOps, TransactionOutcome, Waiter,
+    AttemptId, Call, Decision, Details, Digest, Effect, FailedCheck, FailedPredicate, HomeDecision,
+    Input, Layout, LogTime, NotCommittedReason, PartVersions, Refusal, Reply, SendFailure, ShardId,
+    Step, Ticket, Transaction, TransactionOps, TransactionOutcome, ValidTransaction, Waiter,
+    gate::{COMMIT_WAIT_MAX, PREPARE_WAIT_MAX},
 };
 
 /// The operations on the keys of each shard.
 type Parts = BTreeMap<ShardId, Arc<TransactionOps>>;
-
-/// The reason to give up an attempt.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-enum AbortReason {
-    /// Checks failed: a retry cannot succeed.
-    Conflict(Vec<FailedCheck>, Vec<FailedPredicate>),
-    /// The range with this index has too many keys: a retry cannot succeed.
-    TooManyKeys(usize),
-    /// The reads return this many bytes, more than the limit: a retry cannot succeed.
-    TooMuchRead(u64),
-    /// The write with this index does not apply: a retry cannot succeed.
-    Inapplicable(usize, MutationError),
-    /// A lock conflict: another attempt may succeed. Names the lock holder, if known.
-    Busy(Option<(ShardId, AttemptId)>),
-    /// A shard cannot serve the attempt now.
-    Unavailable(NotCommittedReason),
-    /// The home has no room for a permanent abort. The client cannot be told the failure, which would be
-    /// a promise for every copy of its request (I7).
-    Unrecorded,
-}
-
-impl AbortReason {
-    /// The step of the `Resolve` for this reason.
-    fn step(&self) -> Step {
-        match self {
-            Self::Unrecorded => Step::ResolveAgain,
-            _ => Step::Resolve,
-        }
-    }
-
-    /// Whether the whole transaction is aborted, and not only the attempt.
-    fn is_permanent(&self) -> bool {
-        match self {
-            Self::Conflict(..)
-            | Self::TooManyKeys(_)
-            | Self::TooMuchRead(_)
-            | Self::Inapplicable(..) => true,
-            Self::Busy(_) | Self::Unavailable(_) | Self::Unrecorded => false,
-        }
-    }
-}
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 enum State {
@@ -130,7 +100,7 @@ pub struct Coordinator {
     transaction: Transaction,
     digest: Digest,
     home: ShardId,
-    shards: NonZeroU16,
+    shards: Layout,
     parts: Parts,
     /// The time from the start of an attempt to its expiry.
     attempt_ttl: Duration,
@@ -142,6 +112,8 @@ pub struct Coordinator {
     expires: LogTime,
     state: State,
     results: Results,
+    /// The participants that may hold locks of the attempt, and have not been sent a decision.
+    locked: BTreeSet<ShardId>,
     /// Whether a `Commit` of the attempt may be in the home's log.
     commit_in_log: bool,
     /// Whether the client's timeout has passed.
@@ -155,29 +127,45 @@ impl Coordinator {
     /// attempt; the driver measures it and reports [`Input::Timeout`].
     pub fn start(
         transaction: Transaction,
-        shards: NonZeroU16,
+        shards: impl Into<Layout>,
         attempt: AttemptId,
         timeout: Duration,
         now: LogTime,
     ) -> (Self, Vec<Effect>) {
-        let mut coordinator = Self {
+        let mut coordinator = Self::paused(transaction, shards, attempt, timeout, now);
+        let effects = coordinator.begin_attempt(attempt, now);
+        (coordinator, effects)
+    }
+
+    /// Like [`start`](Self::start), but sends nothing yet: the coordinator is in the state after
+    /// [`Effect::RetryLater`].
+    pub fn paused(
+        transaction: Transaction,
+        shards: impl Into<Layout>,
+        attempt: AttemptId,
+        timeout: Duration,
+        now: LogTime,
+    ) -> Self {
+        let (shards, attempt_ttl) = (shards.into(), timeout.saturating_add(ATTEMPT_GRACE));
+        Self {
             digest: transaction.digest(),
             home: transaction.body.home(shards),
             shards,
             parts: transaction.body.parts(shards),
             transaction,
-            attempt_ttl: timeout.saturating_add(ATTEMPT_GRACE),
+            attempt_ttl,
             started: now,
             clock: now,
             attempt,
-            expires: now,
-            state: State::Done,
+            expires: now.after(attempt_ttl),
+            state: State::BackingOff {
+                keep_attempt: false,
+            },
             results: Results::default(),
+            locked: BTreeSet::new(),
             commit_in_log: false,
             timed_out: false,
-        };
-        let effects = coordinator.begin_attempt(attempt, now);
-        (coordinator, effects)
+        }
     }
 
     /// Handles `input` and returns the effects. Late and duplicate inputs, and those of earlier
@@ -192,6 +180,7 @@ impl Coordinator {
             Input::Replied { call, reply } => self.on_reply(call, reply, now),
             Input::Failed { call, failure } => self.on_failure(call, failure, now),
             Input::Retry { attempt } => self.retry(attempt, now),
+            Input::ChecksFailed(failed) => self.on_failed_precheck(failed, now),
             Input::Timeout => self.on_timeout(now),
         }
     }
@@ -199,6 +188,47 @@ impl Coordinator {
     /// Whether a single command to one shard suffices.
     pub fn is_within_one_shard(&self) -> bool {
         self.parts.len() == 1
+    }
+
+    /// The transaction's checks, reads and writes.
+    pub fn body(&self) -> &ValidTransaction {
+        &self.transaction.body
+    }
+
+    /// The longest wait of a command at the [gate](crate::Gate) of `shard`. It may wait if the attempt holds no
+    /// locks, or only in lower shards (I20).
+    pub fn gate_wait(&self, shard: ShardId) -> Duration {
+        if shard != self.home && self.parts.len() == 2 {
+            PREPARE_WAIT_MAX
+        } else if shard == self.home && self.participants().all(|other| other < shard) {
+            COMMIT_WAIT_MAX
+        } else {
+            Duration::ZERO
+        }
+    }
+
+    /// Makes the highest shard the home of the later attempts, so that their `Commit` may wait at its gate. Does
+    /// nothing during an attempt, or if a client may send the transaction again under its id.
+    pub fn choose_highest_home(&mut self) {
+        if self.is_between_attempts() && !self.transaction.retain_outcome {
+            self.transaction.body = self.transaction.body.clone().with_highest_home();
+            self.home = self.transaction.body.home(self.shards);
+        }
+    }
+
+    /// Sends the later attempts to the shards of `layout`. Does nothing during an attempt.
+    pub fn reroute(&mut self, layout: Layout) {
+        if self.is_between_attempts() && layout != self.shards {
+            let body = &self.transaction.body;
+            (self.shards, self.home, self.parts) = (layout, body.home(layout), body.parts(layout));
+        }
+    }
+
+    fn is_between_attempts(&self) -> bool {
+        self.state
+            == State::BackingOff {
+                keep_attempt: false,
+            }
     }
 
     /// Creates a waiter that gives the later attempts priority by the age of the transaction. `attempt` must be
@@ -226,6 +256,7 @@ impl Coordinator {
             .iter()
             .map(|shard| self.send_prepare(*shard, now))
             .collect();
+        self.locked.clone_from(&others);
         self.state = State::Preparing {
             pending: others,
             votes: Vec::new(),
@@ -271,17 +302,24 @@ impl Coordinator {
         match (call.step, &mut self.state) {
             (Step::Prepare, State::Preparing { pending, .. }) if pending.contains(&call.shard) => {
                 pending.remove(&call.shard);
-                self.record_no_vote(AbortReason::Unavailable(failure.reason()), now)
+                if failure != SendFailure::Unknown {
+                    self.locked.remove(&call.shard);
+                }
+                self.record_no_vote(failure.into(), now)
             }
             (Step::Commit, State::Committing) => {
                 self.commit_in_log |= failure == SendFailure::Unknown;
-                if self.participants().next().is_none() && !self.commit_in_log {
+                if self.is_within_one_shard() && failure == SendFailure::TurnedAway {
+                    self.state = State::BackingOff { keep_attempt: true };
+                    return vec![Effect::RetryLater { holder: None }];
+                }
+                if self.is_within_one_shard() && !self.commit_in_log {
                     return self.finish(
                         TransactionOutcome::NotCommitted(failure.reason()),
                         Vec::new(),
                     );
                 }
-                self.send_resolve(AbortReason::Unavailable(failure.reason()), now)
+                self.give_up(failure.into(), now)
             }
             (step, State::Resolving(reason)) if step == reason.step() => {
                 let reason = reason.clone();
@@ -298,6 +336,9 @@ impl Coordinator {
     /// Handles a participant's reply to `Prepare`.
     fn on_vote(&mut self, shard: ShardId, reply: Reply, now: LogTime) -> Vec<Effect> {
         let (reply, details) = reply.split();
+        if matches!(reply, Reply::VoteNo { .. } | Reply::Busy { .. }) {
+            self.locked.remove(&shard);
+        }
         match reply {
             Reply::VoteYes {
                 reads,
@@ -347,8 +388,8 @@ impl Coordinator {
                 self.clock = self.clock.max(clock);
                 AbortReason::Busy(None)
             }
-            // A resolver has already aborted the attempt.
-            Refusal::AlreadyFinalized => AbortReason::Busy(None),
+            // A resolver has already aborted the attempt, or the next one has to take other shards.
+            Refusal::AlreadyFinalized | Refusal::Moved => AbortReason::Busy(None),
             Refusal::Overloaded => AbortReason::Unavailable(NotCommittedReason::Overloaded),
             Refusal::TooMuchRead { bytes } => match details {
                 Some(&Details::TooManyKeys(range)) => AbortReason::TooManyKeys(range),
@@ -373,16 +414,9 @@ impl Coordinator {
     /// all failed checks.
     fn record_no_vote(&mut self, reason: AbortReason, now: LogTime) -> Vec<Effect> {
         if let State::Preparing { abort_reason, .. } = &mut self.state {
-            *abort_reason = Some(match (abort_reason.take(), reason) {
-                (
-                    Some(AbortReason::Conflict(failed, unmet)),
-                    AbortReason::Conflict(more, more_unmet),
-                ) => AbortReason::Conflict([failed, more].concat(), [unmet, more_unmet].concat()),
-                (Some(conflict @ (AbortReason::Conflict(..) | AbortReason::TooManyKeys(_))), _) => {
-                    conflict
-                }
-                (Some(first @ AbortReason::Unavailable(_)), AbortReason::Busy(_)) => first,
-                (_, reason) => reason,
+            *abort_reason = Some(match abort_reason.take() {
+                Some(earlier) => earlier.merge(reason),
+                None => reason,
             });
         }
         self.count_votes(now)
@@ -409,20 +443,52 @@ impl Coordinator {
                 votes.sort_unstable_by_key(|part| part.shard);
                 self.send_commit(votes, now)
             }
-            Some(reason) => self.send_resolve(reason, now),
+            Some(reason) => self.give_up(reason, now),
         }
+    }
+
+    /// Ends an attempt that cannot commit. Under contention its locks go at once, unless a `Commit` may be in the
+    /// home's log (I2). The home is asked only if it has something to record or to tell.
+    fn give_up(&mut self, reason: AbortReason, now: LogTime) -> Vec<Effect> {
+        if self.commit_in_log || !reason.is_contention() {
+            return self.send_resolve(reason, now);
+        }
+        let mut effects = self.send_finalize(Decision::Abort, now);
+        let needs_home = match reason {
+            AbortReason::TurnedAway => false,
+            // The holder may be an earlier copy of the request, which has committed.
+            AbortReason::Busy(_) => self.transaction.retain_outcome,
+            _ => true,
+        };
+        if !needs_home {
+            return self.retry_or_finish(reason, effects);
+        }
+        effects.extend(self.send_resolve(reason, now));
+        effects
+    }
+
+    /// Ends the transaction between two attempts. Only the home knows whether an earlier `Commit` is the reason
+    /// why the checks fail (I7).
+    fn on_failed_precheck(&mut self, failed: Vec<FailedCheck>, now: LogTime) -> Vec<Effect> {
+        let State::BackingOff { keep_attempt } = self.state else {
+            return Vec::new();
+        };
+        let reason = AbortReason::Precheck(failed);
+        if self.transaction.retain_outcome || (keep_attempt && self.commit_in_log) {
+            return self.send_resolve(reason, now);
+        }
+        self.retry_or_finish(reason, Vec::new())
     }
 
     /// Handles the home's reply to `Commit`.
     fn on_commit_reply(&mut self, reply: Reply, now: LogTime) -> Vec<Effect> {
-        let is_single_shard = self.participants().next().is_none();
         let (reply, details) = reply.split();
         match reply {
             Reply::Decided(decided) => {
                 self.on_decision(*decided, details, AbortReason::Busy(None), now)
             }
             // A single shard holds nothing of the attempt, so there is nothing to resolve.
-            Reply::Busy { holder } if is_single_shard && !self.timed_out => {
+            Reply::Busy { holder } if self.is_within_one_shard() && !self.timed_out => {
                 self.state = State::BackingOff { keep_attempt: true };
                 let holder = Some((self.home, holder));
                 vec![Effect::RetryLater { holder }]
@@ -470,6 +536,9 @@ impl Coordinator {
                 let effects = self.send_finalize(Decision::Abort, now);
                 self.retry_or_finish(reason, effects)
             }
+            Reply::Refused(Refusal::Moved) | Reply::Busy { .. } if reason.is_permanent() => {
+                self.send_resolve(AbortReason::HomeSplits, now)
+            }
             Reply::Refused(Refusal::Overloaded) if reason.is_permanent() => {
                 self.send_resolve(AbortReason::Unrecorded, now)
             }
@@ -505,9 +574,17 @@ impl Coordinator {
                 versions, reads, ..
             } => {
                 let body = &self.transaction.body;
-                let results = std::mem::take(&mut self.results);
+                // Only the attempt that has committed has seen the results, and its shards have the versions.
+                let own = std::mem::take(&mut self.results);
+                let (results, parts) = match decision {
+                    Decision::Commit => (own, Cow::Borrowed(&self.parts)),
+                    Decision::Abort => (
+                        Results::default(),
+                        Cow::Owned(parts_at_commit(body, self.shards, &versions)),
+                    ),
+                };
                 let results = results.complete(body, self.home, reads, details);
-                let outcome = committed_outcome(body, &self.parts, &versions, results);
+                let outcome = committed_outcome(body, &parts, &versions, results);
                 effects.insert(0, Effect::Respond(outcome));
                 if decision == Decision::Abort {
                     self.state = State::Done;
@@ -534,8 +611,11 @@ impl Coordinator {
                         failed: [voted, failed].concat(),
                         unmet: [voted_unmet, unmet].concat(),
                     },
+                    AbortReason::Precheck(failed) => TransactionOutcome::Conflict { failed, unmet },
                     AbortReason::Busy(_)
+                    | AbortReason::TurnedAway
                     | AbortReason::Unavailable(_)
+                    | AbortReason::HomeSplits
                     | AbortReason::Unrecorded
                     | AbortReason::Inapplicable(..) => {
                         TransactionOutcome::Conflict { failed, unmet }
@@ -549,14 +629,20 @@ impl Coordinator {
     /// Starts another attempt or ends, after this attempt has certainly not committed.
     fn retry_or_finish(&mut self, reason: AbortReason, mut effects: Vec<Effect>) -> Vec<Effect> {
         let outcome = match reason {
-            AbortReason::Busy(holder) if !self.timed_out => {
+            AbortReason::Busy(_) | AbortReason::TurnedAway | AbortReason::HomeSplits
+                if !self.timed_out =>
+            {
+                let holder = match reason {
+                    AbortReason::Busy(holder) => holder,
+                    _ => None,
+                };
                 self.state = State::BackingOff {
                     keep_attempt: false,
                 };
                 effects.push(Effect::RetryLater { holder });
                 return effects;
             }
-            AbortReason::Busy(_) => {
+            AbortReason::Busy(_) | AbortReason::TurnedAway | AbortReason::HomeSplits => {
                 TransactionOutcome::NotCommitted(NotCommittedReason::LockTimeout)
             }
             AbortReason::Unavailable(reason) => TransactionOutcome::NotCommitted(reason),
@@ -564,6 +650,10 @@ impl Coordinator {
                 TransactionOutcome::NotCommitted(NotCommittedReason::Overloaded)
             }
             AbortReason::Conflict(failed, unmet) => TransactionOutcome::Conflict { failed, unmet },
+            AbortReason::Precheck(failed) => TransactionOutcome::Conflict {
+                failed,
+                unmet: Vec::new(),
+            },
             AbortReason::TooManyKeys(range) => TransactionOutcome::TooManyKeys { range },
             AbortReason::Inapplicable(write, error) => {
                 TransactionOutcome::Inapplicable { write, error }
@@ -619,136 +709,6 @@ impl Coordinator {
         effects.insert(0, Effect::Respond(outcome));
         effects.push(Effect::Done);
         effects
-    }
-
-    fn send(&self, step: Step, shard: ShardId, command: Command) -> Effect {
-        let attempt = self.attempt;
-        let call = Call {
-            attempt,
-            step,
-            shard,
-        };
-        Effect::Send { call, command }
-    }
-
-    fn send_prepare(&self, shard: ShardId, now: LogTime) -> Effect {
-        let prepare = Prepare {
-            transaction: self.transaction.id,
-            attempt: self.attempt,
-            home: self.home,
-            expires: self.expires,
-            now,
-            part: self.parts.get(&shard).cloned().unwrap_or_default(),
-        };
-        let extension = self.transaction.body.extension(shard, self.shards);
-        let prepare = Command::Prepare(Box::new(prepare)).extended(extension);
-        self.send(Step::Prepare, shard, prepare)
-    }
-
-    fn home_part(&self) -> Arc<TransactionOps> {
-        self.parts.get(&self.home).cloned().unwrap_or_default()
-    }
-
-    /// Sends `Commit`, after all other participants have voted yes (I4).
-    fn send_commit(&mut self, participants: Vec<PartVersions>, now: LogTime) -> Vec<Effect> {
-        self.state = State::Committing;
-        let commit = Commit {
-            transaction: self.transaction.id,
-            retain_outcome: self.transaction.retain_outcome,
-            digest: self.digest,
-            attempt: self.attempt,
-            home: self.home,
-            expires: self.expires,
-            now,
-            part: self.home_part(),
-            participants,
-            read_bytes: self.results.read_bytes,
-        };
-        let commit = Command::Commit(Box::new(commit)).extended(self.home_extension());
-        vec![self.send(Step::Commit, self.home, commit)]
-    }
-
-    /// The home's predicates, with all that it needs to know of the participants.
-    fn home_extension(&self) -> Option<Extension> {
-        let body = &self.transaction.body;
-        let retains = self.transaction.retain_outcome && body.retains_results();
-        let results = retains.then(|| self.results.to_retain()).flatten();
-        let for_results = || retains.then(|| Extension::new(Arc::default(), self.shards));
-        let extension = body.extension(self.home, self.shards);
-        Some(Extension {
-            sums: self.results.sums(),
-            results,
-            ..extension.or_else(for_results)?
-        })
-    }
-
-    /// Gives up the attempt. Only the home can abort it (I2).
-    ///
-    /// After failed checks or a permanent refusal the whole transaction is aborted permanently.
-    /// Otherwise the client could be told "conflict" for one copy of its request while another copy
-    /// commits (I7).
-    fn send_resolve(&mut self, reason: AbortReason, now: LogTime) -> Vec<Effect> {
-        let scope = if reason.is_permanent() {
-            ResolveScope::Transaction {
-                retain_outcome: self.transaction.retain_outcome,
-                expires: self.expires,
-                checks: self.home_part().checks.clone(),
-            }
-        } else {
-            ResolveScope::Attempt {
-                attempt: self.attempt,
-                expires: self.expires,
-            }
-        };
-        let step = reason.step();
-        self.state = State::Resolving(reason);
-        let resolve = Command::Resolve(Resolve {
-            transaction: self.transaction.id,
-            digest: Some(self.digest),
-            scope,
-            now,
-        });
-        vec![self.send(step, self.home, resolve)]
-    }
-
-    /// Sends the home's decision to all participants.
-    fn send_finalize(&self, decision: Decision, now: LogTime) -> Vec<Effect> {
-        let finalize = |shard| {
-            let finalize = Finalize {
-                attempt: self.attempt,
-                decision,
-                expires: self.expires,
-                now,
-            };
-            self.send(Step::Finalize, shard, Command::Finalize(finalize))
-        };
-        self.participants().map(finalize).collect()
-    }
-
-    /// Tells the home which participants have finalized, after all have replied or failed.
-    fn maybe_forget(&mut self, now: LogTime) -> Vec<Effect> {
-        let State::Finalizing { pending, finalized } = &mut self.state else {
-            return Vec::new();
-        };
-        if !pending.is_empty() {
-            return Vec::new();
-        }
-        let finalized = std::mem::take(finalized);
-        self.state = State::Done;
-        if finalized.is_empty() {
-            return vec![Effect::Done];
-        }
-        let part = |shard| FinalizedPart {
-            transaction: self.transaction.id,
-            attempt: self.attempt,
-            shard,
-        };
-        let forget = Command::Forget(Forget {
-            finalized: finalized.into_iter().map(part).collect(),
-            acknowledged: Vec::new(),
-            now,
-        });
-        vec![self.send(Step::Forget, self.home, forget), Effect::Done]
     }
 }
 

@@ -9,14 +9,20 @@ use trandb_common::{
 
 use crate::{LogTime, Mutation, undo_log::MemorySize};
 
-/// Memory of an entry beside its value and a long key, in bytes: its slot (64), its share of the
-/// hash index and the sorted keys (about 16), and the overhead of a shared value (about 32). A
-/// [packed](crate::slots) entry takes some 60 bytes less.
+/// Memory of an entry that is not packed, beside its value and a long key, in bytes: its slot (about 64), its share of
+/// the hash index and the sorted keys (about 16), and the overhead of a shared value (about 32).
 const ENTRY_BYTES: u64 = 112;
 /// Keys up to this length are stored in the slot.
 const INLINE_KEY_BYTES: usize = 24;
 /// The allocator's overhead for a longer key.
 const HEAP_KEY_BYTES: u64 = 16;
+
+/// The largest [packed](crate::slots) entry: its key and value together, in bytes. A copy of that size costs about as
+/// much as the atomic counter of a shared value.
+const PACKED_BYTES_MAX: usize = 255;
+/// Memory of a packed entry beside its key and value, in bytes: its slot (13), padding (up to 3), and its share of the
+/// hash index (6 to 15) and the sorted keys (4 to 8).
+const PACKED_ENTRY_BYTES: u64 = 32;
 
 /// Additional memory of an entry that expires, in bytes.
 pub(crate) const DEADLINE_BYTES: u64 = 9;
@@ -25,26 +31,54 @@ pub(crate) const DEADLINE_BYTES: u64 = 9;
 pub(crate) const ENTRY_BYTES_MAX: u64 =
     ENTRY_BYTES + DEADLINE_BYTES + HEAP_KEY_BYTES + KEY_BYTES_MAX as u64 + VALUE_BYTES_MAX as u64;
 
-/// The memory of an entry, as counted by [`Shard::bytes`](crate::Shard::bytes).
+/// The memory of an entry that is not packed: a large one, or a before-image. No entry takes more.
+///
+/// This size must not change. Prepared attempts and batches store it, and it decides which views outlast their budget.
 pub(crate) fn entry_bytes(key: &Key, value_bytes: usize) -> u64 {
-    let length = key.as_bytes().len();
-    let key_bytes = if length <= INLINE_KEY_BYTES {
-        0
-    } else {
-        length as u64 + HEAP_KEY_BYTES
-    };
-    ENTRY_BYTES + key_bytes + value_bytes as u64
+    unpacked_key_bytes(key.as_bytes().len()) + value_bytes as u64
 }
 
-/// The memory of the entry that `write` would create for a new key. No write adds more.
-pub(crate) fn written_bytes(write: &Mutation) -> u64 {
+fn unpacked_key_bytes(key_bytes: usize) -> u64 {
+    if key_bytes <= INLINE_KEY_BYTES {
+        ENTRY_BYTES
+    } else {
+        ENTRY_BYTES + HEAP_KEY_BYTES + key_bytes as u64
+    }
+}
+
+/// Whether an entry of these sizes is packed.
+pub(crate) fn is_packed(key_bytes: usize, value_bytes: usize) -> bool {
+    key_bytes + value_bytes <= PACKED_BYTES_MAX
+}
+
+/// The memory by which a packed entry stays below [`entry_bytes`].
+pub(crate) fn packing_savings(key_bytes: usize) -> u64 {
+    unpacked_key_bytes(key_bytes) - PACKED_ENTRY_BYTES - key_bytes as u64
+}
+
+/// The memory of an entry in its shard, as counted by [`Shard::bytes`](crate::Shard::bytes).
+pub(crate) fn stored_bytes(key: &Key, value_bytes: usize) -> u64 {
+    let key_bytes = key.as_bytes().len();
+    if is_packed(key_bytes, value_bytes) {
+        PACKED_ENTRY_BYTES + (key_bytes + value_bytes) as u64
+    } else {
+        entry_bytes(key, value_bytes)
+    }
+}
+
+/// The length of the value that `write` would create for a new key, at most.
+pub(crate) fn written_value_bytes(write: &Mutation) -> usize {
     let integer = if write.is_update() {
         INTEGER_BYTES_MAX
     } else {
         0
     };
-    entry_bytes(write.key(), write.value().map_or(integer, Value::len))
-        + write.ttl().map_or(0, |_| DEADLINE_BYTES)
+    write.value().map_or(integer, Value::len)
+}
+
+/// The [`entry_bytes`] that `write` would create for a new key, with its deadline. No write adds more.
+pub(crate) fn written_bytes(write: &Mutation) -> u64 {
+    entry_bytes(write.key(), written_value_bytes(write)) + write.ttl().map_or(0, |_| DEADLINE_BYTES)
 }
 
 /// A value with its version.
@@ -155,7 +189,7 @@ impl MemorySize for BeforeImage {
 pub(crate) struct SlotNumber(pub(crate) u32);
 
 impl SlotNumber {
-    /// `2^32` entries in one shard would take about 500 GB without their values.
+    /// `2^32` entries in one shard would take about 150 GB without their values.
     pub(crate) fn new(index: usize) -> Self {
         Self(u32::try_from(index).expect("a shard has fewer than 2^32 keys"))
     }

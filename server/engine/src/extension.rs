@@ -14,12 +14,12 @@ use crate::{
     range::{ITEM_BYTES, RangePart, RangeSum, row_bytes},
 };
 
-/// The addition to a `Prepare`, a `Commit` or an `Enqueue`.
+/// The addition to a `Prepare`, a `Commit`, an `Enqueue` or a `Resolve`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Extension {
     /// All ranges of the transaction, and the conditions on the keys of this shard.
     pub predicates: Arc<Predicates>,
-    /// The number of shards, among which the keys of a page are spread.
+    /// The number of shards that the sender knows of. The keys of a page are spread among them.
     pub shards: NonZeroU16,
     /// In a `Commit`: the sum of the other participants for each [range](Predicates::ranges).
     pub sums: Vec<RangeSum>,

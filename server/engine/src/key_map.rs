@@ -17,7 +17,7 @@ use crate::{
     deadlines::Deadlines,
     entry::{BeforeImage, Entry, SlotNumber},
     generations::Generations,
-    slots::Slots,
+    slots::{FindSlot, Slots},
     sorted_keys::SortedKeys,
     undo_log::{SnapshotHandle, UndoLog},
 };
@@ -54,6 +54,11 @@ impl KeyMap {
 
     pub(crate) fn len(&self) -> usize {
         self.slots.len()
+    }
+
+    /// The memory that packing saves, in bytes.
+    pub(crate) fn packing_savings(&self) -> u64 {
+        self.slots.packing_savings()
     }
 
     fn hash(&self, key: &[u8]) -> u64 {
@@ -150,11 +155,12 @@ impl KeyMap {
         self.record_change(key, found);
         let slot = if let Some(slot) = found {
             replaced(self.slots.get(slot).value);
-            self.slots.set(slot, key, value, counter);
+            let find_slot = slot_finder(&self.index, &self.hasher);
+            self.slots.set(slot, key, value, counter, find_slot);
             slot
         } else {
             if self.index.len() == self.index.capacity() {
-                self.rebuild_index(self.len() + self.len() / 2 + 1);
+                self.rebuild_index(self.len_with_room());
             }
             let slot = SlotNumber::new(self.slots.len());
             self.slots.push(key, value, counter);
@@ -168,29 +174,49 @@ impl KeyMap {
 
     /// Removes the entry of `key`, and returns whether there was one. Shows it to `removed`.
     pub(crate) fn remove(&mut self, key: &Key, removed: impl FnOnce(Entry<'_>)) -> bool {
+        self.remove_with(key, Self::record_change, removed)
+    }
+
+    /// Like [`remove`](Self::remove), for an entry that no backup and no view reads.
+    pub(crate) fn discard(&mut self, key: &Key, removed: impl FnOnce(Entry<'_>)) {
+        let record = |map: &mut Self, key: &Key, found: Option<SlotNumber>| {
+            let deadline = |slot: SlotNumber| map.deadlines.get(slot.index());
+            let before =
+                || found.map(|slot| map.slots.get(slot).with_deadline(deadline(slot)).into());
+            map.undo_log.record(key, before);
+        };
+        self.remove_with(key, record, removed);
+    }
+
+    fn remove_with(
+        &mut self,
+        key: &Key,
+        record: impl FnOnce(&mut Self, &Key, Option<SlotNumber>),
+        removed: impl FnOnce(Entry<'_>),
+    ) -> bool {
         let hash = self.hash(key.as_bytes());
         let Some(found) = self.find_hashed(hash, key) else {
             return false;
         };
-        self.record_change(key, Some(found));
+        record(self, key, Some(found));
         removed(self.slots.get(found));
         let freed = self.set_deadline(found, None);
-        let indexed = self.index.find_entry(hash, |&n| n == freed);
-        indexed.expect("every slot is indexed").remove();
         self.sorted_keys.remove(key.as_bytes(), &self.slots);
 
         let last = SlotNumber::new(self.slots.len() - 1);
-        if freed != last {
+        let moved_hash = (freed != last).then(|| {
             let moved = self.slots.key(last);
-            let hash = self.hash(moved);
             self.sorted_keys.relocate(moved, freed, &self.slots);
-            let number = self
-                .index
-                .find_mut(hash, |&n| n == last)
-                .expect("every slot is indexed");
-            *number = freed;
+            self.hasher.hash_one(moved)
+        });
+        self.slots
+            .swap_remove(freed, slot_finder(&self.index, &self.hasher));
+        let indexed = self.index.find_entry(hash, |&n| n == freed);
+        indexed.expect("every slot is indexed").remove();
+        if let Some(hash) = moved_hash {
+            let indexed = self.index.find_mut(hash, |&n| n == last);
+            *indexed.expect("every slot is indexed") = freed;
         }
-        self.slots.swap_remove(freed);
         self.shrink();
         true
     }
@@ -234,15 +260,21 @@ impl KeyMap {
         &mut self.generations
     }
 
-    /// Releases memory after many deletes. Shrinks only below a quarter of the capacity, so that
-    /// deleting stays cheap, and keeps room to grow again.
+    /// Halves the tables once less than a third of the index is used. The memory limit counts only the entries, so the
+    /// tables must follow them.
     fn shrink(&mut self) {
         const SMALL: usize = 1024;
-        if self.slots.capacity() > SMALL && self.slots.len() < self.slots.capacity() / 4 {
-            let room = self.slots.len() * 2;
-            self.slots.shrink_to(room);
-            self.rebuild_index(room);
+        let buckets = self.index.num_buckets();
+        if buckets > SMALL && self.len() < buckets / 3 {
+            self.slots.shrink_to(self.len_with_room());
+            self.rebuild_index(self.len_with_room());
         }
+    }
+
+    /// The capacity of a rebuilt index. It leaves more than a third of the buckets used, so the next delete does not
+    /// shrink it again.
+    fn len_with_room(&self) -> usize {
+        self.len() + self.len() / 4 + 1
     }
 
     /// Replaces the index by one with room for `capacity` slots. The table's own resize would visit the slots in
@@ -345,6 +377,13 @@ impl KeyMap {
         let now = now.map(|entry| (entry.key, entry));
         let entries = log.iter_at_snapshot(handle, after, now, Key::as_bytes)?;
         Some(entries.map(|(_, entry)| entry))
+    }
+}
+
+fn slot_finder(index: &HashTable<SlotNumber>, hasher: &FixedState) -> impl FindSlot {
+    |slots: &Slots, key: &[u8]| {
+        let found = index.find(hasher.hash_one(key), |&n| slots.key(n) == key);
+        *found.expect("every slot is indexed")
     }
 }
 
@@ -464,47 +503,25 @@ mod tests {
             "{} blocks for 100 keys",
             map.sorted_keys.block_count()
         );
-        assert!(
-            map.slots.capacity() <= 1024,
-            "{} slots",
-            map.slots.capacity()
-        );
         assert_eq!(keys(&map).len(), 100);
         assert!(keys(&map).is_sorted());
     }
 
     #[test]
-    fn memory_shrinks_below_quarter_usage() {
+    fn index_follows_the_entries_and_halves_once() {
         let mut map = KeyMap::new(0);
         for i in 0..20_000 {
             insert(&mut map, &key(&i.to_string()), &value(""), 0, None);
         }
+        let mut sizes = vec![map.index.num_buckets()];
         for i in 0..20_000 {
-            let before = map.slots.capacity();
             assert!(remove(&mut map, &key(&i.to_string())).is_some());
-            let (after, used) = (map.slots.capacity(), map.len());
-            if before > 1024 && used < before / 4 {
-                assert!(
-                    (2 * used..3 * used).contains(&after),
-                    "{after} slots for {used}"
-                );
-            } else {
-                assert_eq!(after, before, "{used} slots were used");
-            }
+            let buckets = map.index.num_buckets();
+            assert!(buckets <= 1024 || map.len() >= buckets / 3, "{i}");
+            sizes.push(buckets);
         }
-    }
-
-    #[test]
-    fn small_map_never_shrinks() {
-        let mut map = KeyMap::new(0);
-        for i in 0..1_000 {
-            insert(&mut map, &key(&i.to_string()), &value(""), 0, None);
-        }
-        assert_eq!(map.slots.capacity(), 1024);
-        for i in 0..1_000 {
-            remove(&mut map, &key(&i.to_string()));
-        }
-        assert_eq!(map.slots.capacity(), 1024);
+        sizes.dedup();
+        assert_eq!(sizes, [32_768, 16_384, 8_192, 4_096, 2_048, 1_024]);
     }
 
     #[test]

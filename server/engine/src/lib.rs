@@ -2,18 +2,20 @@
 //!
 //! A [`Shard`] owns a part of the key space: it takes commands and returns replies. It stores
 //! values with their [versions], evaluates [`Condition`]s, holds the locks and prepared writes of
-//! undecided transactions, and records decisions. [`route`] maps a key to its shard.
+//! undecided transactions, and records decisions. A [`Layout`] maps a key to its shard.
 //!
 //! A [`Coordinator`] carries one transaction ([`ValidTransaction`]) through two-phase commit between shards. A
 //! [`Resolver`] completes the transactions that a coordinator has abandoned. Both take events
 //! ([`Input`]) and return actions ([`Effect`]).
 //!
-//! An [`OptimisticRead`] runs a transaction without writes by queries alone. A [`Waiter`] gives a request
-//! that keeps meeting locks priority by its age.
+//! An [`OptimisticRead`] runs a transaction without writes by queries alone. A [`Precheck`] finds failed checks
+//! in the same way. A [`Gate`] lets requests for contended keys wait before a replicated log. A [`Waiter`] gives a
+//! request that keeps meeting locks priority by its age.
 //!
 //! A [`ChangeMerger`] turns the change logs of all shards into the one stream that watchers get.
 //!
-//! A [`ViewCommand`] is a step of a client's snapshot, and a [`SessionCommand`] one of a session.
+//! A [`ViewCommand`] is a step of a client's snapshot, a [`SessionCommand`] one of a session, and a
+//! [`SplitCommand`] one of the split of a shard.
 //!
 //! The crate has no IO, tasks, clocks, randomness or waiting. The driver supplies time and ids, and
 //! delivers commands: by a function call in one process, as entries of a replicated log in a
@@ -28,9 +30,10 @@
 //!   applies. A committed transaction names the one attempt that won; all others are dropped. A
 //!   `Resolve` of an attempt aborts only that attempt, a `Resolve` of a transaction aborts all of
 //!   it permanently.
-//! - **I2** A participant finalizes only a decision of the home.
+//! - **I2** A participant finalizes only a decision of the home, or the abort of an attempt whose `Commit` never
+//!   enters the home's log.
 //! - **I3** Between a yes vote and its finalize, no other attempt writes a locked key, and no read
-//!   passes an exclusive lock.
+//!   passes an exclusive lock without knowing its decision.
 //! - **I4** When the home applies a `Commit`, every other participant holds all its locks and its
 //!   checks are true. This moment is the transaction's place in the strict serial order.
 //! - **I5** A finalized attempt is remembered for longer than any `Prepare` of it is accepted.
@@ -48,7 +51,7 @@
 //!   transaction, and after all changes that it depends on.
 //! - **I13** A confirmed optimistic read shows all its keys at one moment between its two rounds.
 //! - **I14** No request starves: while it waits in a shard's lock queue, no younger request gets a
-//!   conflicting lock there. No request waits while it holds a lock.
+//!   conflicting lock there. No request waits in a lock queue while it holds a lock.
 //! - **I15** Retained outcomes never take the room that transactions without an id need, or the room for
 //!   the abort of an attempt, which frees its locks.
 //! - **I16** A time to live and the retention of an outcome last at least as long as promised in real
@@ -59,6 +62,10 @@
 //!   A view that cannot show that moment fails.
 //! - **I19** The keys of a session are deleted by one transaction, after the session has ended. No transaction that
 //!   requires the session commits once anybody has seen its end.
+//! - **I20** An attempt waits at a gate only while it has no locks, or only in lower shards. So waits form no cycle.
+//! - **I21** A read that passes the lock of a decided attempt sees what it would see after the `Finalize`.
+//! - **I22** Each key, session and outcome has one shard at a time. A child has all that its parent had of its share
+//!   when the parent decided the split, and the parent changes none of it from then on.
 //! - A plain write whose reply is not [`Reply::Written`], [`Reply::Updated`] or [`Reply::Deleted`] had no effect.
 //!
 //! [versions]: trandb_common::Version
@@ -71,12 +78,15 @@ mod command;
 mod condition;
 mod coordinator;
 mod deadlines;
+mod decisions;
 mod encoded;
 mod entry;
 mod extension;
 mod failed_predicate;
+mod gate;
 mod generations;
 mod key_map;
+mod layout;
 mod listing;
 mod lock_queue;
 mod locks;
@@ -84,16 +94,20 @@ mod log_time;
 mod observation;
 mod optimistic_read;
 mod outcomes;
+mod precheck;
 mod protocol;
 mod query;
 mod range;
 mod resolver;
-mod route;
+
+mod reply;
 mod session;
 mod session_tables;
 mod shard;
+mod slab;
 mod slots;
 mod sorted_keys;
+mod split;
 mod transaction;
 mod undo_log;
 mod view;
@@ -102,30 +116,38 @@ mod waiter;
 pub use change_log::{ChangePage, ChangeRecord, KeyChange};
 pub use change_merger::{ChangeMerger, Cursor, CursorExpired, LinkedRecords, MergedRecord};
 pub use command::{
-    Backup, BackupStep, Batch, Command, Commit, Decision, Finalize, FinalizedPart, Forget,
-    HomeDecision, InDoubtAttempt, PartVersions, Prepare, ReadReply, Refusal, Reply, Resolve,
-    ResolveScope, TimedWrite, TransactionStatus, UnfinalizedCommit,
+    Backup, BackupStep, Batch, Command, Commit, Finalize, FinalizedPart, Forget, Prepare, Resolve,
+    ResolveScope, TimedWrite,
 };
 pub use condition::{Condition, Tags};
 pub use coordinator::Coordinator;
+pub use decisions::Decisions;
 pub use entry::VersionedValue;
 pub use extension::{Details, Extension, PartResults};
 pub use failed_predicate::FailedPredicate;
+pub use gate::{Gate, GateRequest, Proposal, Verdict};
+pub use layout::{Layout, ShardId, Share, Split, route};
 pub use listing::{ListQuery, ListedEntry};
 pub use lock_queue::{Blocker, LockMode, LockRequest, Ticket};
 pub use locks::{AttemptId, LockTable};
 pub use log_time::{LogTime, Stamp};
 pub use observation::{Observation, RangeObservation, Unsettled};
 pub use optimistic_read::OptimisticRead;
+pub use precheck::Precheck;
 pub use protocol::{
     Call, Effect, Input, NotCommittedReason, SendFailure, Step, Transaction, TransactionOutcome,
 };
-pub use query::{Query, QueryReply, Unresolved};
+pub use query::{Prefixes, Query, QueryReply, Unresolved};
 pub use range::{Page, RangePart, RangeResults, RangeRow, RangeSum};
+pub use reply::{
+    Decision, HomeDecision, InDoubtAttempt, PartVersions, ReadReply, Refusal, Reply,
+    TransactionStatus, UnfinalizedCommit,
+};
 pub use resolver::Resolver;
-pub use route::{ShardId, route};
+
 pub use session::{SessionCommand, SessionQuery, SessionReply, SessionState, SessionStep};
 pub use shard::{BackupPage, InvalidSnapshot, Shard, SnapshotCursor, SnapshotRestorer};
+pub use split::{SplitCommand, SplitPage, SplitStage};
 pub use trandb_common::{
     InvalidTransaction, Mutation, MutationError, TransactionId, TransactionOps, Ttl, Update,
     transaction::Check, wire::transaction::FailedCheck,

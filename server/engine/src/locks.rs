@@ -36,8 +36,7 @@ impl Lock {
 
 /// The locks of one shard.
 ///
-/// An attempt acquires all of its locks or none, and never waits while it holds some. Deadlocks are
-/// therefore impossible.
+/// An attempt acquires all of its locks or none.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct LockTable {
     by_key: BTreeMap<Key, Lock>,
@@ -72,6 +71,12 @@ impl LockTable {
                         .filter(|holder| *holder != attempt)
                 })
             })
+    }
+
+    /// All attempts that block writes of `key`.
+    pub(crate) fn holders<'a>(&'a self, key: &'a Key) -> impl Iterator<Item = AttemptId> + 'a {
+        let of_key = self.by_key.get(key).into_iter().flat_map(Lock::holders);
+        of_key.chain(self.range_holders(key))
     }
 
     /// Locks the `shared` and `exclusive` keys for `attempt`, all or none.

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use trandb_common::{Key, KeyRange, Version};
 
-use crate::{RangePart, VersionedValue};
+use crate::{FailedCheck, RangePart, TransactionOps, VersionedValue, command::failed_check};
 
 /// The state of one shard's keys at one moment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,6 +17,24 @@ pub struct Observation {
     pub(crate) read_bytes: u64,
     /// The latest version that the shard had assigned.
     pub(crate) latest: Version,
+}
+
+impl Observation {
+    /// The checks of the observed `part` that fail.
+    pub(crate) fn failed_checks<'a>(
+        &'a self,
+        part: &'a TransactionOps,
+    ) -> impl Iterator<Item = FailedCheck> + 'a {
+        let checks = part.checks.iter().zip(&self.versions);
+        checks.filter_map(|(check, actual)| failed_check(check, *actual))
+    }
+
+    /// Whether the keys have certainly not changed since an `earlier` observation of them. A key without a value
+    /// may have had one in between, unless the shard has assigned no version at all.
+    pub(crate) fn repeats(&self, earlier: &Self) -> bool {
+        self.versions == earlier.versions
+            && (self.latest == earlier.latest || self.versions.iter().all(Option::is_some))
+    }
 }
 
 /// The state of one shard's ranges at one moment.

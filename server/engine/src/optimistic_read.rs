@@ -1,8 +1,7 @@
 //! Runs a transaction that writes nothing, without locks and without log entries.
 //!
 //! 1. [`Query::Observe`] gets the versions and values of each shard's keys.
-//! 2. After all replies, [`Query::Confirm`] asks each shard whether its keys have changed since. A
-//!    transaction within one shard skips this round.
+//! 2. After all replies, [`Query::Confirm`] asks each shard whether its keys have changed since.
 //!
 //! If all shards confirm, the observations held at every moment between the two rounds (I13):
 //!
@@ -13,18 +12,22 @@
 //! - A key that is due never counts as absent: both rounds refuse it until a command has removed it (I11).
 //!   A value that was seen expired thus never returns, whatever happens to the clocks.
 //!
+//! The first round itself confirms *earlier* observations: those of the previous try, or those of a replica that
+//! may be out of date. If it repeats all of them, they held when it began, and there is no second round. If it
+//! repeats all but one, the moment is that of the one, and only the others need a confirmation.
+//!
 //! Ranges take the same two rounds, by [`Query::ObserveRanges`] and [`Query::ConfirmRanges`] to all shards.
 //!
 //! Writers can make every try fail. The driver then runs a [`Coordinator`](crate::Coordinator), whose locks
 //! guarantee progress. The tests are in `tests/transactions/optimistic_reads.rs`.
 
-use std::{collections::BTreeMap, num::NonZeroU16, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc};
 
 use trandb_common::{limits::TRANSACTION_BYTES_MAX, predicate::Predicates};
 
 use crate::{
-    Check, Extension, LogTime, Observation, Query, RangeObservation, ShardId, TransactionOps,
-    TransactionOutcome, ValidTransaction, command::failed_check, range,
+    Check, Extension, Layout, LogTime, Observation, Query, RangeObservation, ShardId,
+    TransactionOps, TransactionOutcome, ValidTransaction, range,
 };
 
 /// A transaction without writes, split among its shards.
@@ -38,7 +41,8 @@ pub struct OptimisticRead {
 
 impl OptimisticRead {
     /// Returns `None` if `body` has writes, or conditions on values.
-    pub fn new(body: &ValidTransaction, shards: NonZeroU16) -> Option<Self> {
+    pub fn new(body: &ValidTransaction, shards: impl Into<Layout>) -> Option<Self> {
+        let shards = shards.into();
         let needs_locks =
             |all: &Arc<Predicates>| !(all.conditions.is_empty() && all.range_deletes.is_empty());
         if !body.operations().writes.is_empty() || body.predicates().is_some_and(needs_locks) {
@@ -51,6 +55,11 @@ impl OptimisticRead {
             parts,
             extension: body.extension(ShardId(0), shards).map(Arc::new),
         })
+    }
+
+    /// Whether earlier observations can save the second round.
+    pub fn gains_from_earlier(&self) -> bool {
+        self.parts.len() > 1 && self.extension.is_none()
     }
 
     /// The queries of the first round for the ranges, one for each shard.
@@ -97,11 +106,24 @@ impl OptimisticRead {
         self.parts.iter().map(query).collect()
     }
 
-    /// The queries of the second round.
-    pub fn confirm(&self, observations: &[Observation], now: LogTime) -> Vec<(ShardId, Query)> {
-        if self.parts.len() == 1 && self.extension.is_none() {
-            return Vec::new();
-        }
+    /// The queries of the second round. `earlier` has the earlier observations, or is empty.
+    pub fn confirm(
+        &self,
+        earlier: &[Observation],
+        observations: &[Observation],
+        now: LogTime,
+    ) -> Vec<(ShardId, Query)> {
+        let is_new = |index: &usize| {
+            let earlier = earlier.get(*index);
+            !earlier.is_some_and(|earlier| observations[*index].repeats(earlier))
+        };
+        let mut new = (0..observations.len()).filter(is_new);
+        let only_new = match (new.next(), new.next()) {
+            _ if self.extension.is_some() => None,
+            (None, _) => return Vec::new(),
+            (first, None) => first,
+            _ => None,
+        };
         let query =
             |((shard, part), observation): ((&ShardId, &Arc<TransactionOps>), &Observation)| {
                 let keys = part.looked_at().cloned().zip(&observation.versions);
@@ -109,7 +131,10 @@ impl OptimisticRead {
                 let since = observation.latest;
                 (*shard, Query::Confirm { checks, since, now })
             };
-        self.parts.iter().zip(observations).map(query).collect()
+        let all = self.parts.iter().zip(observations).enumerate();
+        all.filter_map(|(index, part)| (Some(index) != only_new).then_some(part))
+            .map(query)
+            .collect()
     }
 
     /// The outcome of the transaction, once all shards have confirmed their observations.
@@ -120,8 +145,7 @@ impl OptimisticRead {
     ) -> TransactionOutcome {
         let (mut failed, mut found, mut bytes) = (Vec::new(), BTreeMap::new(), 0);
         for (part, observation) in self.parts.values().zip(observations) {
-            let checks = part.checks.iter().zip(observation.versions);
-            failed.extend(checks.filter_map(|(check, actual)| failed_check(check, actual)));
+            failed.extend(observation.failed_checks(part));
             found.extend(part.reads.iter().zip(observation.reads));
             bytes += observation.read_bytes;
         }

@@ -102,6 +102,15 @@ pub(crate) struct Record {
 }
 
 impl Record {
+    /// Whether the transaction is decided, and a client may send it again.
+    fn is_of_client(&self) -> bool {
+        match self.state {
+            State::Undecided(_) => false,
+            State::Committed { digest, .. } => digest != Digest::NONE,
+            State::Aborted { digest } => digest != Some(Digest::NONE),
+        }
+    }
+
     /// The time after which the record may be removed; `None` while a participant has to finalize.
     fn removable_after(&self) -> Option<LogTime> {
         match &self.state {
@@ -372,16 +381,43 @@ impl Outcomes {
     pub(crate) fn remove_expired(&mut self, clock: LogTime, count: usize) {
         for _ in 0..count {
             match self.by_expiry.first().copied() {
-                Some((due, transaction)) if due < clock => {
-                    self.by_expiry.pop_first();
-                    if let Some(record) = self.records.remove(&transaction) {
-                        self.bytes -= record.bytes();
-                        self.undo_log.record(&transaction, || Some(record));
-                    }
-                }
+                Some((due, transaction)) if due < clock => self.remove(transaction),
                 _ => return,
             }
         }
+    }
+
+    /// Removes a record, if it exists.
+    pub(crate) fn remove(&mut self, transaction: TransactionId) {
+        let Some(record) = self.records.remove(&transaction) else {
+            return;
+        };
+        match record.removable_after() {
+            Some(due) => self.by_expiry.remove(&(due, transaction)),
+            None => self.unfinalized.remove(&transaction),
+        };
+        self.bytes -= record.bytes();
+        self.undo_log.record(&transaction, || Some(record));
+    }
+
+    /// The decided transactions that have a client's id.
+    pub(crate) fn of_clients(&self) -> impl Iterator<Item = TransactionId> {
+        let records = self.records.iter();
+        records.filter_map(|(transaction, record)| record.is_of_client().then_some(*transaction))
+    }
+
+    /// The record that the child of a split needs of a transaction. Attempts keep their home, so their aborts and
+    /// their participants are no part of it.
+    pub(crate) fn copy_for_child(&self, transaction: TransactionId) -> Option<Record> {
+        let mut record = self
+            .records
+            .get(&transaction)
+            .filter(|it| it.is_of_client())?
+            .clone();
+        if let State::Committed { unfinalized, .. } = &mut record.state {
+            unfinalized.clear();
+        }
+        Some(record)
     }
 
     /// The status of a transaction, if there is a record.

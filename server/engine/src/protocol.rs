@@ -55,7 +55,7 @@ pub enum Step {
     Finalize,
     /// [`Command::Forget`]
     Forget,
-    /// [`Command::Resolve`] of the attempt, after the home had no room for the abort of the transaction
+    /// [`Command::Resolve`] of the attempt, after the home has refused the abort of the transaction
     ResolveAgain,
 }
 
@@ -81,6 +81,8 @@ pub enum Input {
         /// An unused id for the next attempt.
         attempt: AttemptId,
     },
+    /// Instead of `Retry`: a [precheck](crate::Precheck) during the backoff has found these failed checks.
+    ChecksFailed(Vec<FailedCheck>),
     /// The client's timeout has passed. Reported at most once.
     Timeout,
 }
@@ -93,6 +95,8 @@ pub enum SendFailure {
     NotLogged(NotCommittedReason),
     /// The command may have been applied, or may still be.
     Unknown,
+    /// A [gate](crate::Gate) has kept the command out of the log. It was not applied and never will be.
+    TurnedAway,
 }
 
 /// An action that the driver carries out.
@@ -102,7 +106,7 @@ pub enum Effect {
     ///
     /// The effects of one step may be sent immediately and in any order. Their preconditions
     /// already hold: a `Commit` follows a yes vote of every other participant, a `Finalize` the
-    /// home's decision, and a `Forget` the participants' `Finalized`.
+    /// decision, and a `Forget` the participants' `Finalized`.
     ///
     /// The protocol tolerates duplicates. However, a driver that resends a `Commit` without having
     /// seen a reply must report [`Refusal::Expired`](crate::Refusal::Expired) as
@@ -194,6 +198,7 @@ impl SendFailure {
         match self {
             Self::NotLogged(reason) => reason,
             Self::Unknown => NotCommittedReason::ShardUnavailable,
+            Self::TurnedAway => NotCommittedReason::LockTimeout,
         }
     }
 }

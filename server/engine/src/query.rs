@@ -12,6 +12,9 @@ use crate::{
     ViewError, ViewRead, ViewReply,
 };
 
+/// The keys that begin with any of these bytes.
+pub type Prefixes = Arc<[Vec<u8>]>;
+
 /// Transactions that their coordinators left unfinished at a shard.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unresolved {
@@ -122,15 +125,43 @@ pub enum Query {
     View(AttemptId, Box<ViewRead>),
     /// Asks about sessions.
     Sessions(SessionQuery),
+    /// Tells whether a check [seems to fail](crate::Shard::is_outdated).
+    Outdated {
+        /// The check.
+        check: Check,
+        /// The reader's time.
+        now: LogTime,
+    },
+    /// Like [`Changes`](Self::Changes), without the records of this shard alone that have no key of interest. The
+    /// last record of the page always stays, so that the reader advances. Its reply is [`QueryReply::Changes`].
+    ChangesUnder {
+        /// The last record that the reader has.
+        after: Stamp,
+        /// The size at which the page ends, with the omitted records.
+        bytes: u64,
+        /// The keys of interest.
+        prefixes: Prefixes,
+    },
+    /// Asks for the entries that a split has left behind.
+    Leftovers,
 }
 
 impl Query {
-    /// Whether a copy of the shard that is out of date may answer. Background tasks repeat these queries.
+    /// Whether a copy of the shard that is out of date may answer. A wrong reply costs only time.
     pub fn is_hint(&self) -> bool {
         match self {
-            Self::DueKeys { .. } => true,
+            Self::DueKeys { .. } | Self::Outdated { .. } => true,
             Self::Sessions(query) => query.is_hint(),
             _ => false,
+        }
+    }
+
+    /// The keys of an [`Observe`](Self::Observe) or a [`Confirm`](Self::Confirm); none for other queries.
+    pub fn observed_keys(&self) -> Vec<Key> {
+        match self {
+            Self::Observe { part, .. } => part.looked_at().cloned().collect(),
+            Self::Confirm { checks, .. } => checks.iter().map(|check| check.key.clone()).collect(),
+            _ => Vec::new(),
         }
     }
 }
@@ -147,7 +178,7 @@ pub enum QueryReply {
     /// The next records.
     Changes(ChangePage),
     /// The records of the first attempts, as many as fit into a page; `None` for one that the log lacks.
-    Linked(Vec<Option<Arc<ChangeRecord>>>),
+    Linked(Vec<Option<ChangeRecord>>),
     /// The result of the check.
     Unchanged(bool),
     /// The shard keeps no change log, or has dropped the records.
@@ -174,4 +205,18 @@ pub enum QueryReply {
     View(Result<ViewReply, ViewError>),
     /// The sessions or their keys.
     Sessions(SessionReply),
+    /// Whether the check seems to fail.
+    Outdated(bool),
+    /// The snapshots and the backup that may still read them; `None` if there are no leftovers.
+    Leftovers(Option<Vec<AttemptId>>),
+}
+
+impl QueryReply {
+    /// Whether a lock has stopped an [`Observe`](Query::Observe) or a [`Confirm`](Query::Confirm).
+    pub fn is_locked(&self) -> bool {
+        matches!(
+            self,
+            Self::Observe(Err(Unsettled::Locked)) | Self::Confirm(Err(Unsettled::Locked))
+        )
+    }
 }

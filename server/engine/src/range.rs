@@ -4,8 +4,8 @@
 //! reused (I10), so equal sums mean equal contents. That needs no history of deleted keys, and the shards add up
 //! their parts in any order. The hash resists accidents, not a client that may write the range anyway.
 //!
-//! A shard returns about twice its share of a page. The merged page ends at the first key after which any shard has
-//! withheld keys.
+//! A shard returns up to about twice its share of a page. The merged page ends at the first key after which any shard
+//! has withheld keys.
 
 use std::num::NonZeroU16;
 
@@ -109,6 +109,15 @@ pub(crate) fn share_of_page(limit: usize, shards: NonZeroU16) -> (usize, u64) {
     let keys = 2 * limit / usize::from(shards.get()) + PAGE_SLACK_KEYS;
     let bytes = 2 * PAGE_BYTES_MAX / u64::from(shards.get());
     (keys.min(limit), bytes.min(PAGE_BYTES_MAX))
+}
+
+/// Like [`share_of_page`], with fewer keys for a large page: the mean plus four standard deviations.
+///
+/// Only a query may use it. The reply to a command is replicated state, and must be the same in every release.
+pub(crate) fn share_of_view_page(limit: usize, shards: NonZeroU16) -> (usize, u64) {
+    let (keys, bytes) = share_of_page(limit, shards);
+    let mean = limit / usize::from(shards.get());
+    (keys.min(mean + 4 * mean.isqrt() + PAGE_SLACK_KEYS), bytes)
 }
 
 /// Adds the parts of one shard to the `sums` of all ranges.

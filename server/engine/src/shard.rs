@@ -11,6 +11,7 @@
 //! decides. `predicates` evaluates conditions and ranges for both. `mutations` has the other
 //! kinds of writes and expiry, `changes` the change log, `memory` the estimates
 //! of memory, `time` log time and steady time. `views` and `sessions` serve the snapshots and sessions of clients.
+//! `split`, `split_copy` and `split_guard` give half of the keys to another shard.
 
 use std::{
     collections::BTreeMap,
@@ -43,12 +44,20 @@ mod predicates;
 mod queries;
 mod sessions;
 mod snapshot;
+mod split;
+mod split_copy;
+mod split_guard;
 mod time;
 mod views;
 
-pub use self::backup::BackupPage;
-pub use self::snapshot::{InvalidSnapshot, SnapshotCursor, SnapshotRestorer};
-use self::{backup::RunningBackup, fingerprint::Fingerprint, home::RecordOutcome, views::Views};
+pub use self::{
+    backup::BackupPage,
+    snapshot::{InvalidSnapshot, SnapshotCursor, SnapshotRestorer},
+};
+use self::{
+    backup::RunningBackup, fingerprint::Fingerprint, home::RecordOutcome, split::Splits,
+    split_copy::SplitCopy, views::Views,
+};
 
 /// The state of one shard.
 ///
@@ -70,11 +79,14 @@ pub struct Shard {
     sessions: SessionDeadlines,
     members: SessionMembers,
     change_log: Option<ChangeLog>,
+    splits: Splits,
+    /// The notes of a split whose pages this replica reads. They are no part of the state.
+    copy: Option<Box<SplitCopy>>,
     /// The stamp of the command that is being applied.
     command_stamp: Stamp,
     /// An upper bound of the counters of all removed values. Replicas may have different bounds.
     newest_removed: u64,
-    /// The memory of the entries, in bytes.
+    /// The memory of the entries if none were packed, in bytes.
     bytes: u64,
     /// The fingerprint of the entries; `None` if it is not maintained.
     fingerprint: Option<Fingerprint>,
@@ -133,6 +145,8 @@ impl Shard {
             sessions: SessionDeadlines::default(),
             members: SessionMembers::default(),
             change_log: None,
+            splits: Splits::default(),
+            copy: None,
             command_stamp: Stamp::default(),
             newest_removed: 0,
             bytes: 0,
@@ -146,6 +160,7 @@ impl Shard {
     pub fn begin_epoch(&mut self, epoch: u64) {
         self.epoch = epoch;
         self.remove_all_views();
+        self.end_run();
         self.change_log = None;
     }
 
@@ -265,6 +280,13 @@ impl Shard {
 
     /// Applies a command. The result depends only on the state and the command.
     pub fn apply(&mut self, command: &Command) -> Reply {
+        if self.splits.share.is_some() || self.splits.outgoing.is_some() {
+            return self.apply_guarded(command);
+        }
+        self.apply_admitted(command)
+    }
+
+    fn apply_admitted(&mut self, command: &Command) -> Reply {
         match command {
             Command::Put {
                 key,
@@ -331,6 +353,10 @@ impl Shard {
                 self.advance_clock(*now);
                 self.keep_change_log_with_deadlines(*expires)
             }
+            Command::LogFullChanges { expires, now } => {
+                self.advance_clock(*now);
+                self.keep_full_change_log(*expires)
+            }
             Command::Stamped(stamp, command) => self.apply_stamped(*stamp, command, Self::apply),
             Command::Steady(steady, command) => {
                 self.advance_steady_time(*steady);
@@ -346,6 +372,7 @@ impl Shard {
                 self.advance_clock(session.now);
                 self.session_step(*session)
             }
+            Command::Split(step) => self.split_step(step),
         }
     }
 
@@ -365,7 +392,7 @@ impl Shard {
                     .reserve_ranges(request.ticket, &extension.predicates);
                 reply
             }
-            _ => self.apply(command),
+            _ => self.apply_admitted(command),
         }
     }
 
@@ -410,7 +437,7 @@ impl Shard {
         }
         self.counter += 1;
         self.set(key, value, self.counter, None);
-        self.log_put(key, value);
+        self.log_put(key, value, None);
         Reply::Written(self.version(self.counter))
     }
 
@@ -429,6 +456,9 @@ impl Shard {
         if !self.members.is_empty() {
             self.before_change_of_member(key, Some(counter));
         }
+        if let Some(copy) = &mut self.copy {
+            copy.note_key(key);
+        }
         self.bytes += entry_bytes(key, value.len());
         if let Some(fingerprint) = &mut self.fingerprint {
             fingerprint.add(key.as_bytes(), value.as_bytes());
@@ -443,6 +473,9 @@ impl Shard {
         if !self.members.is_empty() {
             self.before_change_of_member(key, None);
         }
+        if let Some(copy) = &mut self.copy {
+            copy.note_key(key);
+        }
         self.entries.remove(key, |old| {
             self.newest_removed = self.newest_removed.max(old.counter);
             uncount(&mut self.bytes, &mut self.fingerprint, key, old.value);
@@ -451,7 +484,10 @@ impl Shard {
 
     /// The attempt that blocks plain writes and the expiry of `key`.
     fn write_blocker(&self, key: &Key) -> Option<AttemptId> {
-        self.locks.holder(key).or_else(|| self.backup_lock())
+        self.locks
+            .holder(key)
+            .or_else(|| self.backup_lock())
+            .or_else(|| self.freezer_of(key))
     }
 
     /// Checks whether a plain write of the key is allowed.
@@ -509,6 +545,7 @@ impl PartialEq for Shard {
             && (&self.sessions, &self.members) == (&other.sessions, &other.members)
             && self.outcomes == other.outcomes
             && self.change_log == other.change_log
+            && self.splits == other.splits
             && self
                 .entries
                 .iter_from("", true)
@@ -528,6 +565,7 @@ impl Hash for Shard {
         self.backup.hash(state);
         (&self.views, &self.sessions, &self.members).hash(state);
         self.change_log.hash(state);
+        self.splits.hash(state);
         for entry in self.entries.iter_from("", true) {
             entry.hash(state);
         }

@@ -1,77 +1,88 @@
 //! The keys, values and versions of a shard, numbered without gaps.
 //!
-//! A small entry is packed into a slab: an array of records of one size. It needs no allocation of its own, and
-//! takes 20 bytes beside its key and value. Its value is copied when it is read. A large entry shares its value
-//! with readers and logs.
+//! A small entry is packed into the [slab](crate::slab) for its size. It needs no allocation of its own, and takes 13
+//! bytes beside its key and value. Its value is copied when it is read. A large entry shares its value with readers
+//! and logs.
 //!
-//! The last record of a slab moves into the place of a removed one. Slabs thus have no holes, and the memory of
-//! one size is free for all others after a delete.
+//! The last record of a slab moves into the place of a removed one. A record does not store its slot, so the caller
+//! [finds](FindSlot) that by the record's key.
 
 use trandb_common::{Key, Value};
 
-use crate::entry::{Entry, OwnedEntry, SlotNumber};
+use crate::{
+    entry::{Entry, OwnedEntry, SlotNumber, is_packed, packing_savings},
+    slab::{Address, Slab},
+};
 
-/// The largest packed entry: its key and value together, in bytes. A copy of that size costs about as much as the
-/// atomic counter of a shared value.
-const PACKED_BYTES_MAX: usize = 256;
+/// The start of a packed record: the length of its key in one byte, then the counter of its version. Key and value
+/// follow.
+const HEADER_BYTES: usize = size_of::<u64>();
 
-/// The start of a packed record: its slot number, and the counter of its version. Key and value follow.
-const HEADER_BYTES: usize = SLOT_BYTES + size_of::<u64>();
-const SLOT_BYTES: usize = size_of::<u32>();
+/// The largest counter that a header holds. An entry with a larger one is not packed. A restart raises
+/// counters to a quarter of this at most.
+const PACKED_COUNTER_MAX: u64 = u64::MAX >> u8::BITS;
 
 /// The difference between the record sizes of two consecutive slabs, in bytes.
 const SIZE_STEP: usize = 4;
 
-/// The records in one allocation of a slab.
-const PAGE_RECORDS: usize = 64;
+/// A function that returns the slot of a present key.
+pub(crate) trait FindSlot: FnOnce(&Slots, &[u8]) -> SlotNumber {}
+
+impl<F: FnOnce(&Slots, &[u8]) -> SlotNumber> FindSlot for F {}
 
 /// An array of entries.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Slots {
     locations: Vec<Location>,
-    /// Indexed by [`Shape::slab`].
+    /// Indexed by [`slab_number`].
     slabs: Vec<Slab>,
-    large: Vec<(SlotNumber, OwnedEntry)>,
+    large: Vec<OwnedEntry>,
+    packing_savings: u64,
 }
 
 /// The place of a slot's entry.
 #[derive(Debug, Clone, Copy)]
+#[repr(C, packed)]
 struct Location {
-    /// The index in its slab, or among the large entries.
-    index: u32,
-    shape: Shape,
+    /// The address in its slab, or the two halves of the index among the large entries.
+    address: Address,
+    /// The length of key and value together, or [`LARGE`].
+    length: u8,
 }
 
-/// The lengths of a packed entry, in bytes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Shape {
-    key: u16,
-    value: u16,
-}
+/// The length that marks a large entry. No key is empty.
+const LARGE: u8 = 0;
 
-impl Shape {
-    /// The shape of all large entries. No key is empty.
-    const LARGE: Self = Self { key: 0, value: 0 };
-
-    fn new(key: &Key, value: &Value) -> Self {
-        let (key, value) = (key.as_bytes().len(), value.len());
-        match (u16::try_from(key), u16::try_from(value)) {
-            (Ok(short_key), Ok(short_value)) if key + value <= PACKED_BYTES_MAX => Self {
-                key: short_key,
-                value: short_value,
-            },
-            _ => Self::LARGE,
+impl Location {
+    fn large(index: usize) -> Self {
+        let half = |bits: usize| u16::try_from(bits).expect("each entry has a slot number");
+        let address = Address {
+            page: half(index >> u16::BITS),
+            record: half(index & usize::from(u16::MAX)),
+        };
+        Self {
+            address,
+            length: LARGE,
         }
     }
 
-    /// The number of the slab; 0 for large entries.
-    fn slab(self) -> usize {
-        (usize::from(self.key) + usize::from(self.value)).div_ceil(SIZE_STEP)
+    fn large_index(self) -> usize {
+        usize::from(self.address.page) << u16::BITS | usize::from(self.address.record)
     }
+}
 
-    fn record_bytes(self) -> usize {
-        HEADER_BYTES + self.slab() * SIZE_STEP
+/// The length for the [`Location`] of an entry.
+fn packed_length(key: &Key, value: &Value, counter: u64) -> u8 {
+    let (key, value) = (key.as_bytes().len(), value.len());
+    match u8::try_from(key + value) {
+        Ok(length) if is_packed(key, value) && counter <= PACKED_COUNTER_MAX => length,
+        _ => LARGE,
     }
+}
+
+/// The slab for entries of `length`; 0 for large entries.
+fn slab_number(length: u8) -> usize {
+    usize::from(length).div_ceil(SIZE_STEP)
 }
 
 impl Slots {
@@ -79,9 +90,9 @@ impl Slots {
         self.locations.len()
     }
 
-    /// The number of slots that have memory.
-    pub(crate) fn capacity(&self) -> usize {
-        self.locations.capacity()
+    /// The memory that packing saves, in bytes.
+    pub(crate) fn packing_savings(&self) -> u64 {
+        self.packing_savings
     }
 
     pub(crate) fn shrink_to(&mut self, capacity: usize) {
@@ -91,185 +102,130 @@ impl Slots {
     /// The key in `slot`.
     #[inline]
     pub(crate) fn key(&self, slot: SlotNumber) -> &[u8] {
-        let Location { index, shape } = self.locations[slot.index()];
-        if shape == Shape::LARGE {
-            return self.large[index as usize].1.key.as_bytes();
+        self.key_at(self.locations[slot.index()])
+    }
+
+    #[inline]
+    fn key_at(&self, location: Location) -> &[u8] {
+        if location.length == LARGE {
+            return self.large[location.large_index()].key.as_bytes();
         }
-        &self.slabs[shape.slab()].record(index as usize, shape)[HEADER_BYTES..][..shape.key.into()]
+        let record = self.slabs[slab_number(location.length)].get(location.address);
+        let (key_bytes, _, rest) = unpack(record);
+        &rest[..key_bytes]
     }
 
     /// The entry in `slot`, without a deadline.
     #[inline]
     pub(crate) fn get(&self, slot: SlotNumber) -> Entry<'_> {
-        let Location { index, shape } = self.locations[slot.index()];
-        if shape == Shape::LARGE {
-            return self.large[index as usize].1.as_entry();
+        let location = self.locations[slot.index()];
+        if location.length == LARGE {
+            return self.large[location.large_index()].as_entry();
         }
-        let record = self.slabs[shape.slab()].record(index as usize, shape);
-        let (key, rest) = record[HEADER_BYTES..].split_at(shape.key.into());
-        let counter = u64::from_le_bytes(field(record, SLOT_BYTES));
-        Entry::packed(key, &rest[..shape.value.into()], counter)
+        let record = self.slabs[slab_number(location.length)].get(location.address);
+        let (key_bytes, counter, rest) = unpack(record);
+        let (key, value) = rest[..location.length.into()].split_at(key_bytes);
+        Entry::packed(key, value, counter)
     }
 
     /// Adds a slot at the end.
     pub(crate) fn push(&mut self, key: &Key, value: &Value, counter: u64) {
-        let location = self.store(SlotNumber::new(self.len()), key, value, counter);
+        let location = self.store(key, value, counter);
         self.locations.push(location);
     }
 
-    /// Replaces the entry in `slot`.
-    pub(crate) fn set(&mut self, slot: SlotNumber, key: &Key, value: &Value, counter: u64) {
-        let (old, shape) = (self.locations[slot.index()], Shape::new(key, value));
-        let index = old.index as usize;
-        if shape.slab() != old.shape.slab() {
-            self.free(old);
-            self.locations[slot.index()] = self.store(slot, key, value, counter);
-        } else if shape == Shape::LARGE {
-            let entry = &mut self.large[index].1;
+    /// Replaces the value and the counter in `slot`, which has `key`.
+    pub(crate) fn set(
+        &mut self,
+        slot: SlotNumber,
+        key: &Key,
+        value: &Value,
+        counter: u64,
+        find_slot: impl FindSlot,
+    ) {
+        let location = &mut self.locations[slot.index()];
+        let length = packed_length(key, value, counter);
+        if slab_number(length) != slab_number(location.length) {
+            self.free(slot, find_slot);
+            self.locations[slot.index()] = self.store(key, value, counter);
+        } else if length == LARGE {
+            let entry = &mut self.large[location.large_index()];
             (entry.value, entry.counter) = (value.clone(), counter);
         } else {
-            pack(
-                self.slabs[shape.slab()].record_mut(index, shape),
-                slot,
-                key,
-                value,
-                counter,
-            );
-            self.locations[slot.index()].shape = shape;
+            location.length = length;
+            let record = self.slabs[slab_number(length)].get_mut(location.address);
+            pack(record, key, value, counter);
         }
     }
 
     pub(crate) fn swap(&mut self, one: SlotNumber, other: SlotNumber) {
         self.locations.swap(one.index(), other.index());
-        self.renumber(one);
-        self.renumber(other);
     }
 
     /// Removes an entry. The last one takes its slot.
-    pub(crate) fn swap_remove(&mut self, slot: SlotNumber) {
-        self.free(self.locations[slot.index()]);
+    pub(crate) fn swap_remove(&mut self, slot: SlotNumber, find_slot: impl FindSlot) {
+        self.free(slot, find_slot);
         self.locations.swap_remove(slot.index());
-        if slot.index() < self.len() {
-            self.renumber(slot);
+    }
+
+    fn store(&mut self, key: &Key, value: &Value, counter: u64) -> Location {
+        let length = packed_length(key, value, counter);
+        if length == LARGE {
+            self.large.push(OwnedEntry {
+                key: key.clone(),
+                value: value.clone(),
+                counter,
+            });
+            return Location::large(self.large.len() - 1);
         }
+        let missing = self.slabs.len()..slab_number(length) + 1;
+        self.slabs
+            .extend(missing.map(|number| Slab::new(HEADER_BYTES + number * SIZE_STEP)));
+        let slab = &mut self.slabs[slab_number(length)];
+        let address = slab.push();
+        pack(slab.get_mut(address), key, value, counter);
+        self.packing_savings += packing_savings(key.as_bytes().len());
+        Location { address, length }
     }
 
-    fn store(&mut self, slot: SlotNumber, key: &Key, value: &Value, counter: u64) -> Location {
-        let shape = Shape::new(key, value);
-        let index = if shape == Shape::LARGE {
-            let (key, value) = (key.clone(), value.clone());
-            self.large.push((
-                slot,
-                OwnedEntry {
-                    key,
-                    value,
-                    counter,
-                },
-            ));
-            self.large.len() - 1
+    /// Frees the record of `slot`. The last record of its kind takes its place.
+    fn free(&mut self, slot: SlotNumber, find_slot: impl FindSlot) {
+        let freed = self.locations[slot.index()];
+        let last = if freed.length == LARGE {
+            Location::large(self.large.len() - 1)
         } else {
-            if self.slabs.len() <= shape.slab() {
-                self.slabs.resize_with(shape.slab() + 1, Slab::default);
-            }
-            let slab = &mut self.slabs[shape.slab()];
-            let index = slab.push(shape);
-            pack(slab.record_mut(index, shape), slot, key, value, counter);
-            index
+            let address = self.slabs[slab_number(freed.length)].last();
+            Location { address, ..freed }
         };
-        let index = u32::try_from(index).expect("each record has a slot number");
-        Location { index, shape }
-    }
-
-    /// Frees a record, and tells the slot of the record that takes its place.
-    fn free(&mut self, Location { index, shape }: Location) {
-        let moved = if shape == Shape::LARGE {
-            self.large.swap_remove(index as usize);
+        let moved = find_slot(self, self.key_at(last));
+        if freed.length == LARGE {
+            self.large.swap_remove(freed.large_index());
             if self.large.len() < self.large.capacity() / 4 {
                 self.large.shrink_to(2 * self.large.len());
             }
-            self.large.get(index as usize).map(|(slot, _)| *slot)
         } else {
-            self.slabs[shape.slab()].swap_remove(index as usize, shape)
-        };
-        if let Some(slot) = moved {
-            self.locations[slot.index()].index = index;
+            self.packing_savings -= packing_savings(self.key_at(freed).len());
+            self.slabs[slab_number(freed.length)].swap_remove(freed.address);
         }
-    }
-
-    /// Writes the number of `slot` into its record.
-    fn renumber(&mut self, slot: SlotNumber) {
-        let Location { index, shape } = self.locations[slot.index()];
-        if shape == Shape::LARGE {
-            self.large[index as usize].0 = slot;
-        } else {
-            let record = self.slabs[shape.slab()].record_mut(index as usize, shape);
-            record[..SLOT_BYTES].copy_from_slice(&slot.0.to_le_bytes());
-        }
+        self.locations[moved.index()].address = freed.address;
     }
 }
 
-/// Records of one size. Pages keep its growth free of large copies.
-#[derive(Debug, Clone, Default)]
-struct Slab {
-    pages: Vec<Vec<u8>>,
-    len: usize,
-}
-
-impl Slab {
-    #[inline]
-    fn record(&self, index: usize, shape: Shape) -> &[u8] {
-        let bytes = shape.record_bytes();
-        &self.pages[index / PAGE_RECORDS][index % PAGE_RECORDS * bytes..][..bytes]
-    }
-
-    fn record_mut(&mut self, index: usize, shape: Shape) -> &mut [u8] {
-        let bytes = shape.record_bytes();
-        &mut self.pages[index / PAGE_RECORDS][index % PAGE_RECORDS * bytes..][..bytes]
-    }
-
-    /// Adds a blank record, and returns its index.
-    fn push(&mut self, shape: Shape) -> usize {
-        let (index, bytes) = (self.len, shape.record_bytes());
-        if index.is_multiple_of(PAGE_RECORDS) {
-            // The first page grows by steps, since most sizes are rare.
-            let records = if index == 0 { 1 } else { PAGE_RECORDS };
-            self.pages.push(Vec::with_capacity(records * bytes));
-        }
-        let page = &mut self.pages[index / PAGE_RECORDS];
-        page.resize(page.len() + bytes, 0);
-        self.len += 1;
-        index
-    }
-
-    /// Replaces a record by the last one. Returns the slot of that one, unless it is the removed one.
-    fn swap_remove(&mut self, index: usize, shape: Shape) -> Option<SlotNumber> {
-        let (last, bytes) = (self.len - 1, shape.record_bytes());
-        let moved = (index != last).then(|| {
-            let record = &mut [0; HEADER_BYTES + PACKED_BYTES_MAX][..bytes];
-            record.copy_from_slice(self.record(last, shape));
-            self.record_mut(index, shape).copy_from_slice(record);
-            SlotNumber(u32::from_le_bytes(field(record, 0)))
-        });
-        self.pages[last / PAGE_RECORDS].truncate(last % PAGE_RECORDS * bytes);
-        self.pages.pop_if(|page| page.is_empty());
-        self.len = last;
-        moved
-    }
-}
-
-fn pack(record: &mut [u8], slot: SlotNumber, key: &Key, value: &Value, counter: u64) {
+fn pack(record: &mut [u8], key: &Key, value: &Value, counter: u64) {
+    let key = key.as_bytes();
     let (header, rest) = record.split_at_mut(HEADER_BYTES);
-    header[..SLOT_BYTES].copy_from_slice(&slot.0.to_le_bytes());
-    header[SLOT_BYTES..].copy_from_slice(&counter.to_le_bytes());
-    let (key_part, rest) = rest.split_at_mut(key.as_bytes().len());
-    key_part.copy_from_slice(key.as_bytes());
+    header.copy_from_slice(&(counter << u8::BITS | key.len() as u64).to_le_bytes());
+    let (key_part, rest) = rest.split_at_mut(key.len());
+    key_part.copy_from_slice(key);
     rest[..value.len()].copy_from_slice(value.as_bytes());
 }
 
-fn field<const BYTES: usize>(record: &[u8], offset: usize) -> [u8; BYTES] {
-    *record[offset..]
-        .first_chunk()
-        .expect("a record has its header")
+/// Returns the length of a record's key, its counter, and the bytes after its header.
+#[inline]
+fn unpack(record: &[u8]) -> (usize, u64, &[u8]) {
+    let (header, rest) = record.split_first_chunk().expect("a record has its header");
+    let counter = u64::from_le_bytes(*header) >> u8::BITS;
+    (header[0].into(), counter, rest)
 }
 
 #[cfg(test)]
@@ -278,54 +234,45 @@ mod tests {
 
     use super::*;
 
-    fn packed_bytes(slots: &Slots) -> usize {
-        slots
-            .slabs
-            .iter()
-            .flat_map(|slab| &slab.pages)
-            .map(Vec::capacity)
-            .sum()
+    fn scan(slots: &Slots, key: &[u8]) -> SlotNumber {
+        let mut all = (0..slots.len()).map(SlotNumber::new);
+        all.find(|slot| slots.key(*slot) == key).expect("present")
     }
 
     #[test]
     fn small_entry_has_small_overhead() {
-        let (mut slots, value) = (
-            Slots::default(),
-            Value::try_from(vec![7; 128]).expect("legal"),
-        );
-        for number in 0..10 * PAGE_RECORDS {
-            slots.push(
-                &Key::new(&format!("{number:016}")).expect("legal"),
-                &value,
-                0,
-            );
+        let mut slots = Slots::default();
+        let key = Key::new("sixteen-byte-key").expect("legal");
+        slots.push(&key, &Value::try_from(vec![7; 128]).expect("legal"), 0);
+        let Location { address, length } = slots.locations[0];
+        let record = slots.slabs[slab_number(length)].get(address);
+        assert_eq!(record.len() + size_of::<Location>(), 16 + 128 + 13);
+    }
+
+    #[test]
+    fn index_of_a_large_entry_fits_its_location() {
+        for index in [0, 65_535, 65_536, 4_000_000_000] {
+            assert_eq!(Location::large(index).large_index(), index);
         }
-        assert_eq!(
-            packed_bytes(&slots) / slots.len() + size_of::<Location>(),
-            16 + 128 + 20
-        );
-        while slots.len() > 0 {
-            slots.swap_remove(SlotNumber::new(0));
-        }
-        assert_eq!(packed_bytes(&slots), 0);
     }
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(30))]
 
-        /// The sizes fill several pages of two slabs, and lie on both sides of the largest packed one.
+        /// The sizes fill several pages of two slabs. Sizes and counters lie on both sides of the largest packed ones.
         #[test]
         fn slots_match_a_vector(
-            steps in prop::collection::vec((0..7, any::<usize>(), prop_oneof![0..5_usize, 250..254_usize]), 0..2_000),
+            steps in prop::collection::vec((0..7, any::<usize>(), prop_oneof![0..5_usize, 249..254_usize]), 0..2_000),
+            first_counter in prop_oneof![Just(0), Just(PACKED_COUNTER_MAX - 300)],
         ) {
             let (mut slots, mut model) = (Slots::default(), Vec::<OwnedEntry>::new());
-            for (counter, (action, pick, bytes)) in (0..).zip(steps) {
-                let key = Key::new(&format!("{counter:04}")).expect("legal");
+            for (counter, (action, pick, bytes)) in (first_counter..).zip(steps) {
+                let key = Key::new(&format!("{:04}", counter - first_counter)).expect("legal");
                 let value = Value::try_from(vec![pick.to_le_bytes()[0]; bytes]).expect("legal");
                 let [one, other] = [pick, pick / 4_096].map(|pick| pick % model.len().max(1));
                 match action {
                     0 if !model.is_empty() => {
-                        slots.swap_remove(SlotNumber::new(one));
+                        slots.swap_remove(SlotNumber::new(one), scan);
                         model.swap_remove(one);
                     }
                     1 if !model.is_empty() => {
@@ -333,7 +280,7 @@ mod tests {
                         model.swap(one, other);
                     }
                     2 | 3 if !model.is_empty() => {
-                        slots.set(SlotNumber::new(one), &model[one].key, &value, counter);
+                        slots.set(SlotNumber::new(one), &model[one].key, &value, counter, scan);
                         (model[one].value, model[one].counter) = (value, counter);
                     }
                     _ => {
@@ -344,6 +291,8 @@ mod tests {
             }
             let stored = (0..slots.len()).map(|index| slots.get(SlotNumber::new(index)).to_owned_entry());
             prop_assert_eq!(stored.collect::<Vec<_>>(), model);
+            let packed = slots.len() - slots.large.len();
+            prop_assert_eq!(slots.packing_savings(), packed as u64 * packing_savings(4));
         }
     }
 }

@@ -67,13 +67,19 @@ impl SortedKeys {
             self.blocks.push(vec![slot]);
             return;
         };
-        block.insert(position.offset, slot);
-        if block.len() > BLOCK_SLOTS_MAX {
-            let upper = block.split_off(block.len() / 2);
-            // Ascending keys never return to the lower half.
-            block.shrink_to_fit();
-            self.blocks.insert(position.block + 1, upper);
+        if block.len() < BLOCK_SLOTS_MAX {
+            block.insert(position.offset, slot);
+        } else {
+            self.split(position.block);
+            self.insert(slot, slots);
         }
+    }
+
+    /// Splits a full block. Its allocation stays with the upper half, which ascending keys fill again. Shrinking it
+    /// would leave a hole that is just too small for the next block.
+    fn split(&mut self, block: usize) {
+        let lower = self.blocks[block].drain(..BLOCK_SLOTS_MAX / 2).collect();
+        self.blocks.insert(block, lower);
     }
 
     /// Removes the slot of `key`. The entry must still be in `slots`.

@@ -42,15 +42,15 @@
 //! have the same bytes. The hash must be cryptographic: a collision would report "committed" for a
 //! body that never ran. SHA-256 (FIPS 180-4) is available to every client.
 
-use std::{collections::BTreeMap, fmt, num::NonZeroU16, sync::Arc};
+use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use trandb_common::{
-    InvalidTransaction, Mutation, TransactionOps, Update, Version, predicate::Predicates,
+    InvalidTransaction, Key, Mutation, TransactionOps, Update, Version, predicate::Predicates,
 };
 
-use crate::{Check, Extension, ShardId, route};
+use crate::{Check, Extension, Layout, ShardId, route};
 
 /// The hash of a transaction's body; see [`ValidTransaction::digest`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -79,6 +79,7 @@ pub struct ValidTransaction {
     /// `None` if there are none.
     predicates: Option<Arc<Predicates>>,
     retains_results: bool,
+    has_highest_home: bool,
 }
 
 impl ValidTransaction {
@@ -105,6 +106,7 @@ impl ValidTransaction {
             operations: Arc::new(operations),
             predicates: (!predicates.is_empty()).then(|| Arc::new(predicates)),
             retains_results: false,
+            has_highest_home: false,
         })
     }
 
@@ -124,6 +126,7 @@ impl ValidTransaction {
             operations: Arc::new(operations),
             predicates: None,
             retains_results: false,
+            has_highest_home: false,
         })
     }
 
@@ -135,6 +138,26 @@ impl ValidTransaction {
             retains_results: self.has_results(),
             ..self
         }
+    }
+
+    /// Makes the highest shard the home, so that the `Commit` may wait at its [gate](crate::Gate). Only for a
+    /// transaction without ranges and without a client's id.
+    #[must_use]
+    pub fn with_highest_home(self) -> Self {
+        Self {
+            has_highest_home: true,
+            ..self
+        }
+    }
+
+    /// The keys of all checks, conditions, reads and writes. A key may come several times.
+    pub fn keys(&self) -> impl Iterator<Item = &Key> {
+        let conditions = self.predicates.iter().flat_map(|all| all.keys());
+        let operations = &self.operations;
+        operations
+            .looked_at()
+            .chain(operations.changed())
+            .chain(conditions)
     }
 
     pub(crate) fn retains_results(&self) -> bool {
@@ -166,7 +189,12 @@ impl ValidTransaction {
 
     /// The shard that decides: that of the first write, else of the first check, else of the first
     /// read. Deterministic, so that a retry reaches the same home.
-    pub fn home(&self, shards: NonZeroU16) -> ShardId {
+    pub fn home(&self, shards: impl Into<Layout>) -> ShardId {
+        let shards = shards.into();
+        if self.has_highest_home {
+            let highest = self.keys().map(|key| route(key, shards)).max();
+            return highest.expect("a body without ranges has a key");
+        }
         match &self.predicates {
             Some(predicates) => route(&predicates.home(&self.operations), shards),
             None => route(self.operations.home().expect("a body is not empty"), shards),
@@ -174,18 +202,19 @@ impl ValidTransaction {
     }
 
     /// The ranges and the conditions on the keys of `shard`, if there are any.
-    pub(crate) fn extension(&self, shard: ShardId, shards: NonZeroU16) -> Option<Extension> {
+    pub(crate) fn extension(&self, shard: ShardId, shards: Layout) -> Option<Extension> {
         let mut own = Arc::clone(self.predicates()?);
         if own.keys().any(|key| route(key, shards) != shard) {
             let conditions = &mut Arc::make_mut(&mut own).conditions;
             conditions.retain(|condition| route(&condition.key, shards) == shard);
         }
-        (!own.is_empty()).then(|| Extension::new(own, shards))
+        (!own.is_empty()).then(|| Extension::new(own, shards.count()))
     }
 
     /// The operations of each shard, home included, in the order of the body. A shard with only conditions or ranges
     /// has an empty part.
-    pub fn parts(&self, shards: NonZeroU16) -> BTreeMap<ShardId, Arc<TransactionOps>> {
+    pub fn parts(&self, shards: impl Into<Layout>) -> BTreeMap<ShardId, Arc<TransactionOps>> {
+        let shards = shards.into();
         let home = self.home(shards);
         let all = self.operations();
         let mut keys = all.looked_at().chain(all.changed());
@@ -206,9 +235,7 @@ impl ValidTransaction {
             part.writes.push(write.clone());
         }
         let conditions = self.predicates.iter().flat_map(|all| all.keys());
-        let of_ranges = (0..shards.get())
-            .map(ShardId)
-            .take_while(|_| self.has_ranges());
+        let of_ranges = shards.shards().take_while(|_| self.has_ranges());
         for shard in conditions.map(|key| route(key, shards)).chain(of_ranges) {
             parts.entry(shard).or_default();
         }
@@ -283,6 +310,8 @@ fn hash_bytes(hash: &mut Sha256, bytes: &[u8]) {
 
 #[cfg(test)]
 mod tests {
+    use std::num::NonZeroU16;
+
     use std::collections::BTreeSet;
 
     use trandb_common::{Key, Value, transaction::Check};

@@ -21,12 +21,12 @@
 //!
 //! The tests are in `tests/transactions/fairness.rs`.
 
-use std::{collections::BTreeMap, num::NonZeroU16, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use trandb_common::{Key, limits::LOCK_WAIT_MAX};
 
 use crate::{
-    Blocker, Command, Extension, LockMode, LockRequest, LogTime, Query, ShardId, Ticket,
+    Blocker, Command, Extension, Layout, LockMode, LockRequest, LogTime, Query, ShardId, Ticket,
     Transaction,
 };
 
@@ -66,7 +66,7 @@ impl Waiter {
     pub(crate) fn for_transaction(
         ticket: Ticket,
         transaction: &Transaction,
-        shards: NonZeroU16,
+        shards: Layout,
     ) -> Self {
         let body = &transaction.body;
         let home = body.home(shards);

@@ -7,7 +7,10 @@ use trandb_common::{
     Key, Value,
     limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX},
 };
-use trandb_engine::{Command, Condition, LogTime, Mutation, Shard, TimedWrite};
+use trandb_engine::{
+    AttemptId, Batch, Command, Condition, LogTime, Mutation, Shard, SnapshotRestorer, TimedWrite,
+    ViewCommand, ViewStep,
+};
 
 /// Upper bound of an entry's overhead beside its key and value.
 const BOOKKEEPING_BYTES_MAX: usize = 256;
@@ -30,10 +33,62 @@ fn bytes_of(key_bytes: usize, value_bytes: usize) -> u64 {
 }
 
 #[test]
-fn short_keys_are_stored_inline() {
-    assert_eq!(bytes_of(1, 10), bytes_of(24, 10));
-    assert!(bytes_of(25, 10) > bytes_of(24, 10) + 24);
-    assert_eq!(bytes_of(26, 10), bytes_of(25, 10) + 1);
+fn entry_counts_as_the_manual_says() {
+    assert_eq!(bytes_of(16, 128), 16 + 128 + 32);
+    assert_eq!(bytes_of(100, 155), 100 + 155 + 32);
+    assert_eq!(bytes_of(24, 232), 232 + 112);
+    assert_eq!(bytes_of(100, 156), 100 + 156 + 128);
+}
+
+/// The numbers are those of earlier releases, with which a replica must agree.
+#[test]
+fn sizes_that_replicas_share_ignore_packing() {
+    let writes = [put(key(16), 128), put(key(25), 8)];
+    let former_bytes = (112 + 128) + (128 + 25 + 8);
+    let batch = Command::Batch(Batch::new(&writes));
+    assert_eq!(Shard::growth_max(&batch), former_bytes, "a log stores it");
+
+    let mut shard = Shard::new(0);
+    let _ = shard.apply(&batch);
+    assert_eq!(shard.bytes() + shard.packing_savings(), former_bytes);
+
+    let (prefix, since) = (String::new(), LogTime(0));
+    let open = ViewStep::Open("60".parse().expect("legal"));
+    for step in [ViewStep::Lock { prefix, since }, open] {
+        let view = ViewCommand {
+            view: AttemptId(1),
+            step,
+            expires: LogTime(9),
+            now: since,
+        };
+        let _ = shard.apply(&Command::View(view.into()));
+    }
+    let _ = shard.apply(&batch);
+    assert_eq!(shard.view_bytes(), former_bytes + 2 * 96);
+    assert_eq!(shard.change_log_bytes(), 2 * 256 + (16 + 128) + (25 + 8));
+}
+
+/// A restart raises the counter of versions, which a packed entry holds in fewer than 64 bits.
+#[test]
+fn entries_are_packed_after_a_restart_and_a_restore() {
+    let mut shard = Shard::new(0);
+    shard.skip_versions(u64::MAX >> 10);
+    let _ = shard.apply(&put(key(16), 128));
+    let mut cursor = shard.begin_snapshot();
+    let chunk = shard.next_chunk(&mut cursor, usize::MAX).expect("a chunk");
+    let restored = SnapshotRestorer::default().add(&chunk).expect("valid");
+    assert_eq!(restored.expect("complete").bytes(), bytes_of(16, 128));
+}
+
+/// The before-image of a packed entry is not packed.
+#[test]
+fn growth_includes_a_larger_before_image() {
+    let mut shard = Shard::new(0);
+    let _ = shard.apply(&put(key(16), 128));
+    let _snapshot = shard.begin_snapshot();
+    let expected = shard.bytes() + shard.growth(&put(key(16), 1));
+    let _ = shard.apply(&put(key(16), 1));
+    assert_eq!(shard.bytes(), expected);
 }
 
 #[test]

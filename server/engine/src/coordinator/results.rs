@@ -6,8 +6,9 @@ use trandb_common::{Version, limits::RETAINED_RESULT_BYTES_MAX};
 
 use super::Parts;
 use crate::{
-    Details, PartResults, PartVersions, RangeResults, RangeSum, ShardId, TransactionOutcome,
-    ValidTransaction, VersionedValue, command::read_bytes, extension::results_bytes, range,
+    Details, Layout, PartResults, PartVersions, RangeResults, RangeSum, ShardId,
+    TransactionOutcome, ValidTransaction, VersionedValue, command::read_bytes,
+    extension::results_bytes, range,
 };
 
 /// The results of the participants that have voted yes.
@@ -78,6 +79,17 @@ impl Results {
             }
         }
     }
+}
+
+/// The parts of `body` when it was committed with these `versions`, which may have been before a split. Each key had
+/// the same shard then as in the smallest layout with all the shards of the versions.
+pub(super) fn parts_at_commit(
+    body: &ValidTransaction,
+    layout: Layout,
+    versions: &[PartVersions],
+) -> Parts {
+    let highest = versions.iter().map(|part| part.shard.0).max();
+    body.parts(layout.with_count(highest.map_or(0, |shard| shard + 1)))
 }
 
 /// The outcome of a committed transaction.

@@ -79,7 +79,7 @@ impl Shard {
                 Reply::Finalized
             }
             (BackupStep::End, _) => {
-                self.end_backup_if(|running| running.attempt == attempt);
+                self.end_backup(attempt);
                 Reply::Finalized
             }
         }
@@ -89,6 +89,14 @@ impl Shard {
     pub(super) fn backup_lock(&self) -> Option<AttemptId> {
         let running = self.backup.as_ref()?;
         running.blocks_writes.then_some(running.attempt)
+    }
+
+    pub(super) fn running_backup(&self) -> Option<AttemptId> {
+        self.backup.map(|running| running.attempt)
+    }
+
+    pub(super) fn end_backup(&mut self, attempt: AttemptId) {
+        self.end_backup_if(|running| running.attempt == attempt);
     }
 
     pub(super) fn end_expired_backup(&mut self) {
@@ -110,6 +118,7 @@ impl Shard {
         let slots = self
             .entries
             .iter_at_backup(after)?
+            .filter(self.visible_to(Some(attempt)))
             .take(TRANSACTION_OPERATIONS_MAX);
         let slots = slots.take_while(|slot| {
             let has_room = bytes < PAGE_BYTES;

@@ -1,7 +1,5 @@
 //! Writes a shard's [change log](crate::change_log).
 
-use std::sync::Arc;
-
 use trandb_common::{
     Key, Value, Version,
     limits::{TRANSACTION_BYTES_MAX, WATCH_VALUE_BYTES_MAX},
@@ -28,11 +26,12 @@ impl Shard {
         self.change_log.as_ref().map_or(0, ChangeLog::bytes)
     }
 
-    pub(super) fn apply_stamped(
+    /// Applies `command` by `apply`, as if it were [stamped](Command::Stamped).
+    pub fn apply_stamped(
         &mut self,
         stamp: Stamp,
         command: &Command,
-        apply: fn(&mut Self, &Command) -> Reply,
+        apply: impl FnOnce(&mut Self, &Command) -> Reply,
     ) -> Reply {
         self.command_stamp = stamp;
         let reply = apply(self, command);
@@ -68,6 +67,32 @@ impl Shard {
         reply
     }
 
+    /// Like [`keep_change_log`](Self::keep_change_log), and makes the log full.
+    pub(super) fn keep_full_change_log(&mut self, expires: LogTime) -> Reply {
+        let _ = self.keep_change_log(expires);
+        if !self.logs_fully() {
+            self.begin_full_log();
+        }
+        let since = self.change_log.as_ref().and_then(|log| log.full_since);
+        Reply::Logging(since.unwrap_or_default())
+    }
+
+    fn begin_full_log(&mut self) {
+        // A cursor at the present end may have missed a new deadline, which has left no record.
+        self.log_changes(RecordKind::Deadlines(Vec::new()), |_| Vec::new());
+        if let Some(log) = &mut self.change_log {
+            log.full_since = Some(log.end());
+        }
+        // Their commits are still to come, and take their changes from these votes.
+        let prepared: Vec<_> = self.attempts.prepared_and_finalized().0.cloned().collect();
+        for vote in prepared {
+            let changes = self.changes_of(&vote.writes, vote.first_version, vote.voted_at);
+            if let Some(log) = &mut self.change_log {
+                log.replace_vote(vote.in_doubt.attempt, changes);
+            }
+        }
+    }
+
     /// Logs those of the applied `writes` that change only a deadline, if the log records them.
     pub(super) fn log_deadlines(&mut self, writes: &[Mutation]) {
         if !self
@@ -87,42 +112,71 @@ impl Shard {
     }
 
     /// Logs the put that has taken the latest version.
-    pub(super) fn log_put(&mut self, key: &Key, value: &Value) {
-        self.log_changes(RecordKind::Local, |shard| {
-            vec![shard.put_change(key, value, shard.counter, usize::MAX)]
+    pub(super) fn log_put(&mut self, key: &Key, value: &Value, deadline: Option<LogTime>) {
+        let Some(stamp) = self.next_stamp() else {
+            return;
+        };
+        let put = self.put_change(key, value, self.counter, usize::MAX);
+        self.append(match deadline.filter(|_| self.logs_fully()) {
+            None => ChangeRecord::single(stamp, put),
+            Some(deadline) => {
+                let left = deadline.0.saturating_sub(self.steady_time().0);
+                let changes = vec![put, KeyChange::Deadline(key.clone(), Some(left))];
+                ChangeRecord::new(stamp, RecordKind::Local, changes)
+            }
         });
     }
 
     /// Logs writes that are not applied yet.
     pub(super) fn log_writes(&mut self, kind: RecordKind, writes: &[Mutation], first: Version) {
         self.log_changes(kind, |shard| {
-            // Appends can make the values larger than a message between nodes.
-            let mut room = TRANSACTION_BYTES_MAX;
-            let change = |(counter, write): (u64, &Mutation)| {
-                let key = write.key();
-                let Some(entry) = shard.evaluate(write, counter, shard.steady_time()).ok()? else {
-                    return shard
-                        .entries
-                        .get(key)
-                        .map(|_| KeyChange::Delete(key.clone()));
-                };
-                write.sets_value().then(|| {
-                    let change = shard.put_change(key, &entry.value, counter, room);
-                    room = room.saturating_sub(entry.value.len());
-                    change
-                })
-            };
-            (first.counter..).zip(writes).filter_map(change).collect()
+            shard.changes_of(writes, first, shard.steady_time())
         });
     }
 
+    /// The changes that `writes` make at the steady time `now`, with the versions from `first` on.
+    fn changes_of(&self, writes: &[Mutation], first: Version, now: LogTime) -> Vec<KeyChange> {
+        // Appends can make the values larger than a message between nodes.
+        let mut room = TRANSACTION_BYTES_MAX;
+        let mut changes = Vec::with_capacity(writes.len());
+        for (counter, write) in (first.counter..).zip(writes) {
+            let key = write.key();
+            let entry = match self.evaluate(write, counter, now) {
+                Ok(Some(entry)) => entry,
+                Ok(None) if self.entries.get(key).is_some() => {
+                    changes.push(KeyChange::Delete(key.clone()));
+                    continue;
+                }
+                Ok(None) | Err(_) => continue,
+            };
+            if write.sets_value() {
+                changes.push(self.put_change(key, &entry.value, counter, room));
+                room = room.saturating_sub(entry.value.len());
+            }
+            if self.logs_fully() {
+                let deadline = self.deadline_of_copy(entry.counter, entry.deadline, now);
+                let left = deadline.map(|deadline| deadline.0.saturating_sub(now.0));
+                if left.is_some() || !write.sets_value() {
+                    changes.push(KeyChange::Deadline(key.clone(), left));
+                }
+            }
+        }
+        changes
+    }
+
     fn put_change(&self, key: &Key, value: &Value, counter: u64, room: usize) -> KeyChange {
+        let is_wanted = value.len() <= WATCH_VALUE_BYTES_MAX || self.logs_fully();
         KeyChange::Put {
             key: key.clone(),
             version: self.version(counter),
             size: value.len() as u64,
-            value: (value.len() <= room.min(WATCH_VALUE_BYTES_MAX)).then(|| value.clone()),
+            value: (is_wanted && value.len() <= room).then(|| value.clone()),
         }
+    }
+
+    fn logs_fully(&self) -> bool {
+        let log = self.change_log.as_ref();
+        log.is_some_and(|log| log.full_since.is_some())
     }
 
     /// Appends a record, if the shard keeps a change log.
@@ -131,19 +185,25 @@ impl Shard {
         kind: RecordKind,
         changes: impl FnOnce(&Self) -> Vec<KeyChange>,
     ) {
-        let Some(end) = self.change_log_end() else {
+        let Some(stamp) = self.next_stamp() else {
             return;
         };
         let changes = changes(self);
-        if let Some(log) = &mut self.change_log
-            && (kind != RecordKind::Local || !changes.is_empty())
-        {
-            let stamp = self.command_stamp.max(Stamp(end.0.saturating_add(1)));
-            log.push(Arc::new(ChangeRecord {
-                stamp,
-                kind,
-                changes,
-            }));
+        if kind != RecordKind::Local || !changes.is_empty() {
+            self.append(ChangeRecord::new(stamp, kind, changes));
+        }
+    }
+
+    /// The stamp of the next record; `None` without a change log.
+    #[inline]
+    fn next_stamp(&self) -> Option<Stamp> {
+        let end = self.change_log_end()?;
+        Some(self.command_stamp.max(Stamp(end.0.saturating_add(1))))
+    }
+
+    fn append(&mut self, record: ChangeRecord) {
+        if let Some(log) = &mut self.change_log {
+            log.push(record);
             log.truncate(self.outcomes.budget() / BUDGET_DIVISOR);
         }
     }

@@ -165,11 +165,11 @@ impl Shard {
             extended = self.with_range_deletes(part, predicates);
         }
         let part = extended.as_ref().unwrap_or(part);
-        self.log_writes(record_kind(commit), &part.writes, first_version);
-        self.counter += part.writes.len() as u64;
         if let Some(Extension { predicates, .. }) = extension {
             self.join_sessions(predicates, &part.writes, first_version.counter);
         }
+        self.log_writes(record_kind(commit), &part.writes, first_version);
+        self.counter += part.writes.len() as u64;
         self.apply_writes(&part.writes, first_version, self.steady_time());
         let own = PartVersions {
             shard: commit.home,

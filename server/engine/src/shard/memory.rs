@@ -5,7 +5,10 @@ use trandb_common::{Key, limits};
 use crate::{
     Command, Extension, Mutation, SessionStep, TransactionOps, Update,
     attempts::{FINALIZED_BYTES, predicate_lock_bytes, prepared_bytes},
-    entry::{DEADLINE_BYTES, ENTRY_BYTES_MAX, entry_bytes, written_bytes},
+    entry::{
+        DEADLINE_BYTES, ENTRY_BYTES_MAX, entry_bytes, stored_bytes, written_bytes,
+        written_value_bytes,
+    },
     outcomes::record_bytes,
     session_tables::{SESSION_BYTES, member_bytes},
 };
@@ -18,7 +21,7 @@ impl Shard {
     /// it includes the old versions of everything that has changed since. The change log and the
     /// before-images of views have their own budgets and are not included.
     pub fn bytes(&self) -> u64 {
-        self.bytes
+        self.bytes - self.packing_savings()
             + self.entries.expiring_count() as u64 * DEADLINE_BYTES
             + self.attempts.bytes()
             + self.lock_queue.bytes()
@@ -26,6 +29,12 @@ impl Shard {
             + self.sessions.bytes()
             + self.members.bytes()
             + self.snapshot_bytes()
+    }
+
+    /// The memory that packing small entries saves, in bytes. Nodes of releases before version 10 of the protocol
+    /// count it as used.
+    pub fn packing_savings(&self) -> u64 {
+        self.entries.packing_savings()
     }
 
     /// The share of [`bytes`](Self::bytes) that is held only for a running snapshot or backup.
@@ -36,7 +45,8 @@ impl Shard {
     /// The most that one plain write can add to [`bytes`](Self::bytes).
     pub const GROWTH_MAX: u64 = ENTRY_BYTES_MAX;
 
-    /// An upper bound of [`growth`](Self::growth) for any shard. Needs no lookup.
+    /// An upper bound of [`growth`](Self::growth) for any shard. Needs no lookup. During a snapshot the
+    /// before-image of a packed entry may add its [savings](Self::packing_savings).
     pub fn growth_max(command: &Command) -> u64 {
         match command {
             Command::Put { key, value, .. } => entry_bytes(key, value.len()),
@@ -55,6 +65,7 @@ impl Shard {
                 _ => 0,
             },
             Command::Batch(batch) => batch.growth_max,
+            Command::Split(step) => step.bytes(),
             Command::Prepare(prepare) => prepared_bytes(&prepare.part),
             Command::Commit(commit) if writes_values(&commit.part) => {
                 record_bytes(commit.participants.len())
@@ -73,6 +84,7 @@ impl Shard {
             | Command::Write(_)
             | Command::Expire { .. }
             | Command::LogChanges { .. }
+            | Command::LogFullChanges { .. }
             | Command::LogChangesAndDeadlines { .. } => 0,
         }
     }
@@ -85,6 +97,7 @@ impl Shard {
             Command::Prepare(prepare) => writes_values(&prepare.part),
             Command::Commit(commit) => writes_values(&commit.part),
             Command::Batch(batch) => batch.writes_values,
+            Command::Split(step) => step.bytes() > 0,
             _ => false,
         }
     }
@@ -101,9 +114,7 @@ impl Shard {
     /// deletion of a range takes memory for the locks of the keys that it is about to free.
     pub fn growth(&self, command: &Command) -> u64 {
         match command.unstamped() {
-            Command::Put { key, value, .. } => {
-                entry_bytes(key, value.len()).saturating_sub(self.freed_by_put(key))
-            }
+            Command::Put { key, value, .. } => self.growth_to(key, stored_bytes(key, value.len())),
             Command::Write(write) if write.mutation.sets_value() => {
                 self.write_growth(&write.mutation)
             }
@@ -127,20 +138,31 @@ impl Shard {
     }
 
     fn write_growth(&self, write: &Mutation) -> u64 {
-        match write {
+        if matches!(
+            write,
             Mutation::Update {
                 update: Update::Append(_),
                 ..
-            } => written_bytes(write),
-            _ => written_bytes(write).saturating_sub(self.freed_by_put(write.key())),
+            }
+        ) {
+            return written_bytes(write);
         }
+        let entry = stored_bytes(write.key(), written_value_bytes(write));
+        let deadline = write.ttl().map_or(0, |_| DEADLINE_BYTES);
+        self.growth_to(write.key(), entry + deadline)
     }
 
-    /// The memory of the entry that a put replaces, unless an undo log keeps it.
-    fn freed_by_put(&self, key: &Key) -> u64 {
-        let old = self.entries.get(key);
-        let freed = old.filter(|_| !self.entries.would_record(key));
-        freed.map_or(0, |entry| entry_bytes(key, entry.value.len()))
+    /// The growth when `key` gets an entry of `bytes`. An undo log may keep the old entry.
+    fn growth_to(&self, key: &Key, bytes: u64) -> u64 {
+        let Some(old) = self.entries.get(key) else {
+            return bytes;
+        };
+        let kept = if self.entries.would_record(key) {
+            entry_bytes(key, old.value.len())
+        } else {
+            0
+        };
+        (bytes + kept).saturating_sub(stored_bytes(key, old.value.len()))
     }
 }
 

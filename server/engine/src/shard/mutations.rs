@@ -16,8 +16,8 @@ use super::Shard;
 /// The entry that a write leaves.
 pub(super) struct NewEntry {
     pub(super) value: Value,
-    counter: u64,
-    deadline: Option<LogTime>,
+    pub(super) counter: u64,
+    pub(super) deadline: Option<LogTime>,
 }
 
 impl Shard {
@@ -83,8 +83,13 @@ impl Shard {
         self.counter += 1;
         self.set(key, &value, counter, deadline);
         if mutation.sets_value() {
-            self.log_put(key, &value);
+            self.log_put(key, &value, deadline);
         } else {
+            self.log_writes(
+                RecordKind::Local,
+                std::slice::from_ref(mutation),
+                self.version(counter),
+            );
             self.log_deadlines(std::slice::from_ref(mutation));
         }
         let version = self.version(counter);
@@ -159,6 +164,7 @@ impl Shard {
                 .entries
                 .get(key)
                 .is_some_and(|entry| entry.is_due(self.steady_time()))
+                || self.has_moved(key)
             {
                 continue;
             }

@@ -1,23 +1,45 @@
 //! A shard's part of an [optimistic read](crate::OptimisticRead).
 
+use std::collections::BTreeMap;
+
 use trandb_common::{Key, Version, limits::TRANSACTION_BYTES_MAX};
 
-use crate::{Check, LogTime, Observation, TransactionOps, Unsettled, command::read_bytes};
+use crate::{
+    AttemptId, Check, Decision, Decisions, LogTime, Observation, Query, QueryReply, TransactionOps,
+    Unsettled, VersionedValue, command::read_bytes,
+};
 
 use super::Shard;
 
+/// The values of committed writes that are not applied yet.
+type EarlyValues<'a> = BTreeMap<&'a Key, VersionedValue>;
+
 impl Shard {
-    pub(super) fn observe(
+    /// Like [`query`](Self::query), but an optimistic read passes the locks of decided attempts, and sees the
+    /// writes of the committed ones (I21).
+    pub fn query_after(&self, query: &Query, decisions: &Decisions) -> QueryReply {
+        match query {
+            Query::Observe { part, now } => {
+                QueryReply::Observe(self.observe(part, *now, decisions))
+            }
+            Query::Confirm { checks, since, now } => {
+                QueryReply::Confirm(self.confirm(checks, *since, *now, decisions))
+            }
+            _ => self.query(query),
+        }
+    }
+
+    fn observe(
         &self,
         part: &TransactionOps,
         now: LogTime,
+        decisions: &Decisions,
     ) -> Result<Observation, Unsettled> {
-        self.check_settled(part.looked_at(), now)?;
-        let mut reads: Vec<_> = part.reads.iter().map(|key| self.find(key)).collect();
-        let checked = part
-            .checks
-            .iter()
-            .map(|check| self.current_version(&check.key));
+        let early = self.settle(part.looked_at(), now, decisions)?;
+        let find = |key| early.get(key).cloned().or_else(|| self.find(key));
+        let mut reads: Vec<_> = part.reads.iter().map(find).collect();
+        let checked = part.checks.iter();
+        let checked = checked.map(|check| self.settled_version(&check.key, &early));
         let read = reads.iter().map(|found| Some(found.as_ref()?.version));
         let versions = checked.chain(read).collect();
         let read_bytes = read_bytes(&reads);
@@ -33,39 +55,82 @@ impl Shard {
     }
 
     /// Checks that the keys have had these versions ever since the shard's latest version was `since`.
-    pub(super) fn confirm(
+    fn confirm(
         &self,
         checks: &[Check],
         since: Version,
         now: LogTime,
+        decisions: &Decisions,
     ) -> Result<(), Unsettled> {
-        self.check_settled(checks.iter().map(|check| &check.key), now)?;
+        let early = self.settle(checks.iter().map(|check| &check.key), now, decisions)?;
+        let holds = |check: &Check| self.settled_version(&check.key, &early) == check.version;
         let has_absent_key = checks.iter().any(|check| check.version.is_none());
         let is_unchanged = since.epoch == self.epoch
-            && self.failed_checks(checks).is_empty()
+            && checks.iter().all(holds)
             && !(has_absent_key && self.newest_removed > since.counter);
         is_unchanged.then_some(()).ok_or(Unsettled::Changed)
     }
 
-    /// Checks that no key is about to change, by a prepared write or by its expiry.
-    fn check_settled<'a>(
+    /// Whether `check` seems to fail. This copy of the shard may be out of date, so a version that it has not
+    /// assigned yet does not count.
+    pub fn is_outdated(&self, check: &Check, now: LogTime, decisions: &Decisions) -> bool {
+        let is_ahead =
+            |expected: Version| expected.epoch == self.epoch && expected.counter > self.counter;
+        let settled = self.settle(std::iter::once(&check.key), now, decisions);
+        settled.is_ok_and(|early| self.settled_version(&check.key, &early) != check.version)
+            && !check.version.is_some_and(is_ahead)
+    }
+
+    fn settled_version(&self, key: &Key, early: &EarlyValues<'_>) -> Option<Version> {
+        let early = early.get(key).map(|found| found.version);
+        early.or_else(|| self.current_version(key))
+    }
+
+    /// Checks that no key is about to change, by an undecided write or by its expiry. Returns the decided writes.
+    fn settle<'a>(
         &self,
         keys: impl Iterator<Item = &'a Key> + Clone,
         now: LogTime,
-    ) -> Result<(), Unsettled> {
-        if keys
-            .clone()
-            .any(|key| self.locks.exclusive_holder(key).is_some())
-        {
-            return Err(Unsettled::Locked);
+        decisions: &Decisions,
+    ) -> Result<EarlyValues<'a>, Unsettled> {
+        let now = self.to_steady_time(now.max(self.clock));
+        let mut early = EarlyValues::new();
+        for key in keys.clone() {
+            let Some(holder) = self.locks.exclusive_holder(key) else {
+                continue;
+            };
+            if decisions.of(holder).ok_or(Unsettled::Locked)? == Decision::Commit {
+                let value = self.prepared_value(holder, key, now);
+                early.insert(key, value.ok_or(Unsettled::Locked)?);
+            }
         }
         if self.entries.expiring_count() == 0 {
-            return Ok(());
+            return Ok(early);
         }
-        let now = self.to_steady_time(now.max(self.clock));
-        let is_due = |key: &&Key| self.entries.get(key).is_some_and(|entry| entry.is_due(now));
+        let is_due = |key: &&Key| {
+            !early.contains_key(key) && self.entries.get(key).is_some_and(|entry| entry.is_due(now))
+        };
         let due: Vec<_> = keys.filter(is_due).cloned().collect();
-        due.is_empty().then_some(()).ok_or(Unsettled::Due(due))
+        due.is_empty().then_some(early).ok_or(Unsettled::Due(due))
+    }
+
+    /// The value that `attempt` has prepared for `key`. Returns `None` if that is gone at the steady time `now`:
+    /// a confirmation would not know of its removal.
+    fn prepared_value(
+        &self,
+        attempt: AttemptId,
+        key: &Key,
+        now: LogTime,
+    ) -> Option<VersionedValue> {
+        let prepared = self.attempts.prepared(attempt)?;
+        let mut writes = (prepared.first_version.counter..).zip(&prepared.writes);
+        let (counter, write) = writes.find(|(_, write)| write.key() == key)?;
+        let entry = self.evaluate(write, counter, prepared.voted_at).ok()??;
+        let is_alive = entry.deadline.is_none_or(|deadline| now < deadline);
+        is_alive.then(|| VersionedValue {
+            value: entry.value,
+            version: self.version(entry.counter),
+        })
     }
 }
 
@@ -109,12 +174,12 @@ mod tests {
             }
             let since = shard.version(shard.counter);
             let checks = [Check { key: key(0), version: shard.current_version(&key(0)) }];
-            prop_assert_eq!(shard.confirm(&checks, since, LogTime(0)), Ok(()));
+            prop_assert_eq!(shard.confirm(&checks, since, LogTime(0), &Decisions::default()), Ok(()));
             let mut was_put = false;
             for step in after {
                 write(&mut shard, step);
                 was_put |= step == (0, true);
-                prop_assert!(!was_put || shard.confirm(&checks, since, LogTime(0)).is_err());
+                prop_assert!(!was_put || shard.confirm(&checks, since, LogTime(0), &Decisions::default()).is_err());
             }
         }
     }

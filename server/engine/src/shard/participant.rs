@@ -192,6 +192,26 @@ impl Shard {
             .or_else(|| self.predicate_blocker(attempt, predicates?))
     }
 
+    /// The attempts whose locks conflict with the access `mode` to `key`.
+    pub(crate) fn rivals<'a>(
+        &'a self,
+        key: &'a Key,
+        mode: LockMode,
+    ) -> impl Iterator<Item = AttemptId> + 'a {
+        let writer = self.locks.exclusive_holder(key);
+        let conflicts = move |holder: &_| mode == LockMode::Exclusive || Some(*holder) == writer;
+        self.locks.holders(key).filter(conflicts)
+    }
+
+    /// Whether a request in the lock queue conflicts with the access `mode` to `key`.
+    pub(crate) fn is_reserved(&self, key: &Key, mode: LockMode) -> bool {
+        let needed_in = |needed| (mode == needed).then_some(key).into_iter();
+        let (shared, exclusive) = (needed_in(LockMode::Shared), needed_in(LockMode::Exclusive));
+        self.lock_queue
+            .older_conflict(None, shared, exclusive)
+            .is_some()
+    }
+
     /// The reason why `request` has to wait, if there is one.
     pub(super) fn blocker(
         &self,
@@ -394,9 +414,9 @@ mod tests {
         let expected = 256 + 112 + 4 * 160 + 2 * 5 + 2 * 112 + 5;
         assert_eq!(shard.bytes(), expected);
         let _ = shard.apply(&finalize(1, Decision::Commit));
-        assert_eq!(shard.bytes(), 112 + 112 + 5, "the attempt and the entry");
+        assert_eq!(shard.bytes(), 112 + 32 + 1 + 5, "the attempt and the entry");
         tick(&mut shard, LogTime(EXPIRES.0 + 1));
-        assert_eq!(shard.bytes(), 112 + 5);
+        assert_eq!(shard.bytes(), 32 + 1 + 5);
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //! become ordinary writes of the attempt, under exclusive locks. A key that is due is removed before the range is
 //! evaluated, so all replicas and all later readers agree that it is gone (I11).
 
-use std::{collections::BTreeSet, num::NonZeroU16};
+use std::{cmp::Ordering, collections::BTreeSet};
 
 use trandb_common::{
     Key, KeyRange, Version,
@@ -26,11 +26,32 @@ impl Shard {
         &self,
         range: &KeyRange,
     ) -> impl DoubleEndedIterator<Item = Entry<'_>> {
-        self.entries.range(|key| range.locate(key))
+        let entries = self.entries.range(|key| range.locate(key));
+        entries.filter(self.visible_to(None))
     }
 
     pub(super) fn count_in(&self, range: &KeyRange) -> usize {
-        self.entries.count(|key| range.locate(key))
+        self.count_for(None, |key| range.locate(key))
+    }
+
+    /// The number of entries in a range that `reader` [may see](Self::visible_to).
+    pub(super) fn count_for(
+        &self,
+        reader: Option<AttemptId>,
+        locate: impl Fn(&[u8]) -> Ordering,
+    ) -> usize {
+        if self.visible_share(reader).is_none() {
+            return self.entries.count(locate);
+        }
+        self.entries
+            .range(locate)
+            .filter(self.visible_to(reader))
+            .count()
+    }
+
+    /// The entries that are due at the steady time `now`, without leftovers.
+    pub(super) fn due_entries(&self, now: LogTime) -> impl Iterator<Item = Entry<'_>> {
+        self.entries.due(now).filter(self.visible_to(None))
     }
 
     /// The first keys of the ranges that are due at the steady time `now`, in byte order.
@@ -44,7 +65,7 @@ impl Shard {
         }
         let is_selected =
             |entry: &Entry<'_>| ranges.clone().any(|range| range.locate(entry.key).is_eq());
-        let mut due: Vec<_> = self.entries.due(now).filter(is_selected).collect();
+        let mut due: Vec<_> = self.due_entries(now).filter(is_selected).collect();
         due.sort_unstable_by_key(|entry| entry.key);
         let first = due.into_iter().take(TRANSACTION_OPERATIONS_MAX);
         first.map(Entry::to_key).collect()
@@ -116,7 +137,10 @@ impl Shard {
         let mut room = TRANSACTION_BYTES_MAX as u64;
         let reads = predicates.range_reads.iter().map(|read| {
             let entries = in_order(self.entries_in(&read.range), read.reverse);
-            let part = self.take_part(entries, read.limit, extension.shards, now, room);
+            let share = read
+                .limit
+                .map(|limit| range::share_of_page(limit, extension.shards));
+            let part = self.take_part(entries, share, now, room);
             room = room.saturating_sub(part.sum.bytes);
             part
         });
@@ -163,21 +187,17 @@ impl Shard {
         sum
     }
 
-    /// Takes this shard's part of a page of `limit` keys from `entries`, or all of them. A part that exceeds a limit
-    /// of transactions, or `room` bytes, has only its figures.
+    /// Takes this shard's `share` of a page from `entries`, in keys and bytes, or all of them. A part that exceeds a
+    /// limit of transactions, or `room` bytes, has only its figures.
     pub(super) fn take_part<'a>(
         &self,
         entries: impl Iterator<Item = Entry<'a>>,
-        limit: Option<usize>,
-        shards: NonZeroU16,
+        share: Option<(usize, u64)>,
         now: LogTime,
         room: u64,
     ) -> RangePart {
         let mut part = RangePart::default();
-        let (keys_max, bytes_max) = match limit {
-            Some(limit) => range::share_of_page(limit, shards),
-            None => (RANGE_KEYS_MAX, u64::MAX),
-        };
+        let (keys_max, bytes_max) = share.unwrap_or((RANGE_KEYS_MAX, u64::MAX));
         let mut taken = Vec::new();
         for entry in entries {
             let bytes = part.sum.bytes + row_bytes(entry.key, entry.value);
@@ -188,7 +208,7 @@ impl Shard {
             part.sum.bytes = bytes;
             taken.push(entry);
         }
-        let is_oversized = part.has_more && limit.is_none();
+        let is_oversized = part.has_more && share.is_none();
         part.sum.count = taken.len() as u64 + u64::from(is_oversized);
         if !is_oversized && part.sum.bytes <= room {
             part.rows = taken

@@ -4,8 +4,8 @@ use trandb_common::Key;
 
 use super::Shard;
 use crate::{
-    ChangePage, ChangeRecord, ListQuery, ListedEntry, LogTime, Mutation, Query, QueryReply, Stamp,
-    Unresolved,
+    ChangePage, ChangeRecord, Decisions, ListQuery, ListedEntry, LogTime, Mutation, Query,
+    QueryReply, Stamp, Unresolved,
     change_log::{PAGE_BYTES, RecordKind},
     entry::Entry,
     locks::Lock,
@@ -24,7 +24,8 @@ impl Shard {
         let rows = self
             .entries
             .range(|key| query.locate(key))
-            .filter(|entry| !entry.is_due(now))
+            .filter(self.visible_to(None))
+            .filter(|entry| !self.has_expired(*entry, now))
             .map(row);
         if query.reverse {
             rows.rev().take(query.limit).collect()
@@ -58,25 +59,26 @@ impl Shard {
         let log = self.change_log.as_ref();
         Some(match query {
             Query::Count(range) => {
+                let (now, locate) = (self.to_steady_time(range.now), |key: &[u8]| {
+                    range.locate(key)
+                });
                 let due = self
-                    .entries
-                    .due(self.to_steady_time(range.now))
-                    .filter(|entry| range.locate(entry.key).is_eq());
-                QueryReply::Count(
-                    (self.entries.count(|key| range.locate(key)) - due.count()) as u64,
-                )
+                    .due_entries(now)
+                    .filter(|entry| locate(entry.key).is_eq() && self.has_expired(*entry, now));
+                QueryReply::Count((self.count_for(None, locate) - due.count()) as u64)
             }
             Query::DueKeys { now, limit } => {
                 let unlocked = self
-                    .entries
-                    .due(self.to_steady_time(*now))
+                    .due_entries(self.to_steady_time(*now))
                     .map(Entry::to_key)
                     .filter(|key| self.write_blocker(key).is_none());
                 QueryReply::DueKeys(unlocked.take(*limit).collect())
             }
-            Query::Observe { part, now } => QueryReply::Observe(self.observe(part, *now)),
-            Query::Confirm { checks, since, now } => {
-                QueryReply::Confirm(self.confirm(checks, *since, *now))
+            Query::Observe { .. } | Query::Confirm { .. } => {
+                self.query_after(query, &Decisions::default())
+            }
+            Query::Outdated { check, now } => {
+                QueryReply::Outdated(self.is_outdated(check, *now, &Decisions::default()))
             }
             Query::List(range) => QueryReply::List(self.list(range)),
             Query::TransactionStatus(id) => {
@@ -102,6 +104,7 @@ impl Shard {
             } => QueryReply::Confirm(self.confirm_ranges(covered, *since, *now)),
             Query::View(view, read) => QueryReply::View(self.read_view(*view, read)),
             Query::Sessions(query) => QueryReply::Sessions(self.query_sessions(query)),
+            Query::Leftovers => QueryReply::Leftovers(self.readers_of_leftovers()),
             Query::LogEnd => QueryReply::LogEnd(log?.end(), self.attempts.writers().collect()),
             Query::Changes { after, bytes } => QueryReply::Changes(ChangePage {
                 records: fill_page(log?.after(*after)?.cloned(), *bytes, |record| {
@@ -109,11 +112,19 @@ impl Shard {
                 }),
                 end: log?.end(),
             }),
+            Query::ChangesUnder {
+                after,
+                bytes,
+                prefixes,
+            } => QueryReply::Changes(ChangePage {
+                records: fill_page_under(log?.after(*after)?, *bytes, prefixes),
+                end: log?.end(),
+            }),
             Query::Linked { after, attempts } => {
                 let log = log.filter(|log| log.after(*after).is_some())?;
                 let records = attempts.iter().map(|attempt| log.linked(*attempt).cloned());
                 QueryReply::Linked(fill_page(records, PAGE_BYTES, |record| {
-                    record.as_deref().map_or(0, ChangeRecord::bytes)
+                    record.as_ref().map_or(0, ChangeRecord::bytes)
                 }))
             }
             Query::Unchanged { after, range, last } => {
@@ -137,7 +148,7 @@ impl Shard {
     fn has_changed(&self, after: Stamp, is_selected: impl Fn(&Key) -> bool) -> Option<bool> {
         let log = self.change_log.as_ref()?;
         for record in log.after(after)? {
-            let changed = match record.kind {
+            let changed = match *record.kind() {
                 RecordKind::Finalized(attempt, _) => log.linked(attempt)?,
                 _ => record,
             };
@@ -159,4 +170,16 @@ fn fill_page<T>(items: impl Iterator<Item = T>, bytes: u64, size: impl Fn(&T) ->
         has_room
     };
     items.take_while(has_room).collect()
+}
+
+/// The records of a page that [concern](ChangeRecord::concerns) `prefixes`, and its last record.
+fn fill_page_under<'a>(
+    records: impl Iterator<Item = &'a ChangeRecord>,
+    bytes: u64,
+    prefixes: &[Vec<u8>],
+) -> Vec<ChangeRecord> {
+    let mut page = fill_page(records, bytes, |record| record.bytes());
+    let last = page.pop();
+    page.retain(|record| record.concerns(prefixes));
+    page.into_iter().chain(last).cloned().collect()
 }

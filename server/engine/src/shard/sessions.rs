@@ -128,9 +128,19 @@ impl Shard {
     /// Limits the life of a session's key to the session's time to live, from the steady time `now` on. Backups and
     /// exports have no sessions, and a copy of such a key must not stay forever.
     pub(super) fn with_session_deadline<'a>(&self, entry: Entry<'a>, now: LogTime) -> Entry<'a> {
-        let session = self.members.session_of(entry.counter);
+        entry.with_deadline(self.deadline_of_copy(entry.counter, entry.deadline, now))
+    }
+
+    /// Like [`with_session_deadline`](Self::with_session_deadline), for the value with the version `counter`.
+    pub(super) fn deadline_of_copy(
+        &self,
+        counter: u64,
+        deadline: Option<LogTime>,
+        now: LogTime,
+    ) -> Option<LogTime> {
+        let session = self.members.session_of(counter);
         let of_session = session.map(|session| now.after(session.ttl().into()));
-        entry.with_deadline(entry.deadline.into_iter().chain(of_session).min())
+        deadline.into_iter().chain(of_session).min()
     }
 
     pub(super) fn query_sessions(&self, query: &SessionQuery) -> SessionReply {
@@ -157,7 +167,11 @@ impl Shard {
                         version,
                     })
                 };
-                let keys: Option<_> = self.members.of(*session).map(if_applied).collect();
+                let members = self
+                    .members
+                    .of(*session)
+                    .filter(|(key, _)| !self.has_moved(key));
+                let keys: Option<_> = members.map(if_applied).collect();
                 return keys.map_or(SessionReply::Joining, SessionReply::Keys);
             }
         })

@@ -3,8 +3,8 @@
 //! ```text
 //! chunk      "trandb shard 2", items, checksum
 //! items      head, skipped time, locks, prepared attempts, finalized attempts, backup, change log,
-//!            lock queue, locked ranges, reserved ranges, views, sessions, members of sessions, entries,
-//!            outcomes, end: in this order, each kind sorted by key; a chunk has whole items, at least one
+//!            lock queue, locked ranges, reserved ranges, views, sessions, members of sessions, splits,
+//!            entries, outcomes, end: in this order, each kind sorted by key; a chunk has whole items, at least one
 //! checksum   XXH3 (64 bits) of the items, 8 bytes, little-endian; its seed is the checksum of the
 //!            previous chunk, 0 for the first one
 //! ```
@@ -40,7 +40,7 @@ use crate::{
     undo_log::SnapshotHandle,
 };
 
-use super::{Shard, backup::RunningBackup, views::View};
+use super::{Shard, backup::RunningBackup, split::Splits, views::View};
 
 const MAGIC: &[u8] = b"trandb shard 2";
 const CHECKSUM_BYTES: usize = 8;
@@ -112,7 +112,7 @@ enum Item {
         start: Stamp,
         expires: LogTime,
     },
-    Change(Arc<ChangeRecord>),
+    Change(ChangeRecord),
     LockRequest(Arc<LockRequest>, LogTime),
     SkippedMs(u64),
     /// The change log records deadlines.
@@ -128,6 +128,9 @@ enum Item {
     View(AttemptId, View),
     Session(SessionId, LogTime),
     SessionMember(u64, SessionId, Key),
+    /// The change log is full after this record.
+    LogsFully(Stamp),
+    Splits(Box<Splits>),
 }
 
 impl Item {
@@ -261,6 +264,7 @@ impl Shard {
                 expires: log.expires,
             })
             .chain(log.has_deadlines.then_some(Item::LogsDeadlines))
+            .chain(log.full_since.map(Item::LogsFully))
             .chain(records.cloned().map(Item::Change))
         });
         let queue = self.lock_queue.requests();
@@ -292,6 +296,10 @@ impl Shard {
             .chain(views)
             .chain(sessions)
             .chain(members)
+            .chain(
+                (self.splits != Splits::default())
+                    .then(|| Item::Splits(Box::new(self.splits.clone()))),
+            )
     }
 }
 
@@ -395,7 +403,12 @@ impl SnapshotRestorer {
                 let log = shard.change_log.as_mut().ok_or(malformed("changes"))?;
                 log.has_deadlines = true;
             }
+            Item::LogsFully(since) => {
+                let log = shard.change_log.as_mut().ok_or(malformed("changes"))?;
+                log.full_since = Some(since);
+            }
             Item::Backup(running) => shard.backup = Some(running),
+            Item::Splits(splits) => shard.splits = *splits,
             Item::View(id, view) => drop(shard.views.insert(id, view)),
             Item::Session(session, deadline) => shard.sessions.set(session, deadline),
             Item::SessionMember(counter, session, key) => {

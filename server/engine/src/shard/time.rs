@@ -70,6 +70,7 @@ impl Shard {
             .remove_expired(self.steady_time(), EXPIRED_PER_COMMAND_MAX);
         self.lock_queue.remove_expired(self.clock);
         self.end_expired_backup();
+        self.end_expired_freeze();
         self.remove_expired_views();
         // The watch of a view begins in the change log.
         self.change_log

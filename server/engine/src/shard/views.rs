@@ -13,7 +13,7 @@ use trandb_common::{
 use super::Shard;
 use crate::{
     AttemptId, ListedEntry, LogTime, RangeRow, Refusal, Reply, Ticket, ViewCommand, ViewError,
-    ViewRead, ViewReply, ViewStep, entry::Entry, generations::Changes,
+    ViewRead, ViewReply, ViewStep, entry::Entry, generations::Changes, range::share_of_view_page,
 };
 
 /// The before-images may take this fraction of the budget for outcomes, in addition to it.
@@ -40,8 +40,15 @@ pub(super) type Views = BTreeMap<AttemptId, View>;
 impl Shard {
     /// The number of open views.
     pub fn view_count(&self) -> usize {
-        let is_open = |view: &&View| matches!(view.state, State::Open { .. });
-        self.views.values().filter(is_open).count()
+        self.open_views().count()
+    }
+
+    /// The open views, each with the steady time of its moment.
+    pub(super) fn open_views(&self) -> impl Iterator<Item = (AttemptId, LogTime)> {
+        self.views.iter().filter_map(|(id, view)| match view.state {
+            State::Open { opened, .. } => Some((*id, opened)),
+            State::Locked { .. } => None,
+        })
     }
 
     /// The number of lock rounds that have a lock in this shard.
@@ -182,7 +189,7 @@ impl Shard {
     }
 
     /// Drops a view or its lock, which has ended at the log time `ended`.
-    fn remove_view(&mut self, id: AttemptId, ended: LogTime) {
+    pub(super) fn remove_view(&mut self, id: AttemptId, ended: LogTime) {
         match self.views.remove(&id).map(|view| view.state) {
             None => {}
             Some(State::Locked { .. }) => self.locks.release(id),
@@ -232,7 +239,9 @@ impl Shard {
         };
         let changes_in = |range: &KeyRange| changes(range.prefix.starts_with(prefix));
         let entries = |range, reverse| {
-            let entries = changes_in(range)?.undo_range(range, reverse, self.entries_in(range));
+            let present = self.entries.range(move |key| KeyRange::locate(range, key));
+            let present = present.filter(self.visible_to(Some(id)));
+            let entries = changes_in(range)?.undo_range(range, reverse, present);
             Ok(entries.map(|entry| self.with_session_deadline(entry, *opened)))
         };
         Ok(match read {
@@ -244,7 +253,8 @@ impl Shard {
             ViewRead::Page(read, shards) => {
                 let entries = entries(&read.range, read.reverse)?;
                 let room = TRANSACTION_BYTES_MAX as u64;
-                ViewReply::Page(self.take_part(entries, read.limit, *shards, *opened, room))
+                let share = read.limit.map(|limit| share_of_view_page(limit, *shards));
+                ViewReply::Page(self.take_part(entries, share, *opened, room))
             }
             ViewRead::List(read) => {
                 let row = |entry: Entry<'_>| ListedEntry {
@@ -262,7 +272,7 @@ impl Shard {
                 )
             }
             ViewRead::Count(range) => {
-                let mut count = self.count_in(range) as u64;
+                let mut count = self.count_for(Some(id), |key| range.locate(key)) as u64;
                 for (key, image) in changes_in(range)?.images(range, false) {
                     count = count + u64::from(image.is_some())
                         - u64::from(self.entries.get(key).is_some());

@@ -10,8 +10,8 @@ use proptest::{prelude::*, test_runner::RngSeed};
 use trandb_common::{Key, Value};
 use trandb_engine::{
     AttemptId, ChangeMerger, Command, Condition, Coordinator, Cursor, Effect, Input, KeyChange,
-    LinkedRecords, LogTime, Mutation, Query, QueryReply, ReadReply, Reply, Shard, ShardId,
-    SnapshotRestorer, Stamp, TimedWrite, Transaction, TransactionId, TransactionOps,
+    LinkedRecords, LogTime, Mutation, Prefixes, Query, QueryReply, ReadReply, Reply, Shard,
+    ShardId, SnapshotRestorer, Stamp, TimedWrite, Transaction, TransactionId, TransactionOps,
     TransactionOutcome, Ttl, Update, ValidTransaction, route,
 };
 
@@ -71,6 +71,7 @@ impl Running {
 /// A merge whose rounds read one shard at a time.
 struct Reader {
     merger: ChangeMerger,
+    prefixes: Option<Prefixes>,
     pages: Vec<trandb_engine::ChangePage>,
     events: Vec<Vec<KeyChange>>,
 }
@@ -84,10 +85,14 @@ impl Reader {
             );
         } else if let Some(shard) = shards.get(self.pages.len()) {
             let id = ShardId(u16::try_from(self.pages.len()).expect("a shard"));
-            let Query::Changes { after, .. } = self.merger.next_query(id) else {
+            let mut query = self.merger.next_query(id, self.prefixes.as_ref());
+            let (Query::Changes { bytes: size, .. } | Query::ChangesUnder { bytes: size, .. }) =
+                &mut query
+            else {
                 panic!("another query")
             };
-            let QueryReply::Changes(page) = shard.query(&Query::Changes { after, bytes }) else {
+            *size = bytes;
+            let QueryReply::Changes(page) = shard.query(&query) else {
                 panic!("expired")
             };
             self.pages.push(page);
@@ -97,7 +102,7 @@ impl Reader {
                 .pages
                 .iter()
                 .flat_map(|page| &page.records)
-                .flat_map(|record| record.links())
+                .flat_map(trandb_engine::ChangeRecord::links)
             {
                 let query = Query::Linked {
                     after: self.merger.cursor().at(shard),
@@ -151,14 +156,17 @@ fn replace(shard: &mut Shard) {
 proptest! {
     #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
-    /// Each counter must count 1, 2, 3, … in the merged stream.
+    /// Each watched counter must count 1, 2, 3, … in the merged stream.
     #[test]
     fn merge_is_serial_whatever_the_stamps(
         plans in prop::collection::vec(prop::collection::btree_set(0..8_u8, 1..4), 30),
         steps in prop::collection::vec((0..20_usize, 0..1_000_u64), 400),
+        filter in prop::option::of(prop::collection::btree_set(0..8_u8, 1..4)),
     ) {
         let mut shards = vec![Shard::new(1); 3];
-        let mut running: Vec<_> = plans.iter().enumerate().map(|(id, keys)| (keys.len(), Running::start(id, increments(keys.clone())))).collect();
+        let watched = filter.clone().unwrap_or_else(|| (0..8).collect());
+        let prefixes = filter.map(|numbers| numbers.into_iter().map(|number| key(number).as_bytes().to_vec()).collect());
+        let mut running: Vec<_> = plans.iter().enumerate().map(|(id, keys)| (keys.intersection(&watched).count(), Running::start(id, increments(keys.clone())))).collect();
         // A vote may precede the logs.
         if !running[0].1.0.is_within_one_shard() {
             running[0].1.step(&mut shards, Stamp(0));
@@ -168,12 +176,15 @@ proptest! {
             let _ = shard.apply(&log_changes);
             shard.change_log_end().expect("a log")
         });
-        let mut reader = Reader { merger: ChangeMerger::new(Cursor(ends.collect())), pages: Vec::new(), events: Vec::new() };
+        let mut reader = Reader { merger: ChangeMerger::new(Cursor(ends.collect())), prefixes, pages: Vec::new(), events: Vec::new() };
         let mut committed = Vec::new();
         for (choice, number) in steps {
             running.retain(|(_, transaction)| !transaction.1.is_empty());
             match (choice, running.get_mut(choice % 3)) {
-                (0, _) => (reader.merger, reader.pages) = (ChangeMerger::new(reader.merger.cursor().clone()), Vec::new()),
+                (0, _) => {
+                    reader.merger.rewind();
+                    reader.pages.clear();
+                }
                 (1, _) => shards.iter_mut().for_each(replace),
                 (2..11, Some((size, transaction))) => committed.extend(transaction.step(&mut shards, Stamp(number)).then_some(*size)),
                 _ => reader.step(&shards, number),
@@ -183,6 +194,11 @@ proptest! {
             committed.extend(transaction.finish(&mut shards).then_some(*size));
         }
         (0..1_000).for_each(|_| reader.step(&shards, 1_000));
+        for event in &mut reader.events {
+            event.retain(|change| watched.iter().any(|number| key(*number) == *change.key()));
+        }
+        reader.events.retain(|event| !event.is_empty());
+        committed.retain(|size| *size > 0);
         let mut counters = BTreeMap::<&Key, u32>::new();
         for change in reader.events.iter().flatten() {
             let count = counters.entry(change.key()).or_default();
@@ -209,6 +225,7 @@ fn range_deletion_is_one_event() {
     });
     let mut reader = Reader {
         merger: ChangeMerger::new(Cursor(ends.collect())),
+        prefixes: None,
         pages: Vec::new(),
         events: Vec::new(),
     };
@@ -275,4 +292,75 @@ fn checked_key_expires_after_the_transaction() {
     assert!(first.finish(&mut shards));
     assert!(!third.finish(&mut shards));
     assert_eq!(shards[participant].read(&expiring), ReadReply::Done(None));
+}
+
+fn begin_logs(shards: &mut [Shard], command: &Command) -> Reader {
+    let ends = shards.iter_mut().map(|shard| match shard.apply(command) {
+        Reply::Logging(end) => end,
+        other => panic!("{other:?}"),
+    });
+    Reader {
+        merger: ChangeMerger::new(Cursor(ends.collect())),
+        prefixes: None,
+        pages: Vec::new(),
+        events: Vec::new(),
+    }
+}
+
+/// The log becomes full after each step of a transaction, also between its votes and its commit.
+#[test]
+fn full_log_has_large_values_and_deadlines_of_each_later_commit() {
+    let (expires, now) = (LogTime(1), LogTime(0));
+    let large = Value::try_from(vec![7; 70_000]).expect("legal");
+    let write = |number: u8| match number % 3 {
+        0 => Mutation::put(key(number), large.clone(), None),
+        1 => Mutation::put(key(number), large.clone(), Ttl::try_from(5).ok()),
+        _ => Mutation::SetTtl {
+            key: key(number),
+            ttl: None,
+        },
+    };
+    let mut complete_events = 0;
+    for steps in 0..8 {
+        let mut shards = vec![Shard::new(1); 3];
+        assert!(Running::start(1, increments(0..24)).finish(&mut shards));
+        begin_logs(&mut shards, &Command::LogChanges { expires, now });
+        let writes = (0..24).map(write).collect();
+        let mut running = Running::start(
+            2,
+            TransactionOps {
+                writes,
+                ..TransactionOps::default()
+            },
+        );
+        for _ in 0..steps {
+            running.step(&mut shards, Stamp(0));
+        }
+        let mut reader = begin_logs(&mut shards, &Command::LogFullChanges { expires, now });
+        shards.iter_mut().for_each(replace);
+        running.finish(&mut shards);
+        (0..100).for_each(|_| reader.step(&shards, 1_000_000));
+        let Some(event) = reader.events.pop() else {
+            continue;
+        };
+        complete_events += 1;
+        for number in 0..24 {
+            let of_key = event.iter().filter(|change| *change.key() == key(number));
+            let words = of_key.map(|change| match change {
+                KeyChange::Put { value, .. } if *value == Some(large.clone()) => "large".to_owned(),
+                KeyChange::Deadline(_, left) => format!("{left:?}"),
+                other => panic!("{other:?}"),
+            });
+            let expected = ["large", "large Some(5000)", "None"][usize::from(number % 3)];
+            assert_eq!(
+                words.collect::<Vec<_>>().join(" "),
+                expected,
+                "after {steps} steps"
+            );
+        }
+    }
+    assert_eq!(
+        complete_events, 3,
+        "before each of two votes, and before the commit"
+    );
 }

@@ -7,7 +7,7 @@ use trandb_common::{Value, Version, limits::TRANSACTION_BYTES_MAX};
 use trandb_engine::{
     AttemptId, Call, Command, Coordinator, Effect, FailedCheck, HomeDecision, Input, LogTime,
     NotCommittedReason, PartVersions, Refusal, Reply, ResolveScope, SendFailure, ShardId, Step,
-    TransactionOutcome, VersionedValue,
+    Transaction, TransactionOutcome, VersionedValue,
 };
 
 use super::{
@@ -29,7 +29,17 @@ fn shards() -> NonZeroU16 {
 }
 
 fn start(text: &str) -> Fixture {
-    let transaction = transaction(100, body(text, shards()));
+    start_transaction(transaction(100, body(text, shards())))
+}
+
+fn start_without_id(text: &str) -> Fixture {
+    start_transaction(Transaction {
+        retain_outcome: false,
+        ..transaction(100, body(text, shards()))
+    })
+}
+
+fn start_transaction(transaction: Transaction) -> Fixture {
     let timeout = Duration::from_secs(5);
     let (coordinator, effects) = Coordinator::start(transaction, shards(), ATTEMPT, timeout, NOW);
     assert!(!effects.is_empty());
@@ -141,8 +151,8 @@ fn outcome(effects: &[Effect]) -> Option<&TransactionOutcome> {
 
 /// Whether the home is asked to abort only the attempt, not the whole transaction.
 fn aborts_only_the_attempt(effects: &[Effect]) -> bool {
-    let [Effect::Send { command, .. }] = effects else {
-        panic!("expected a single command to the home: {effects:?}");
+    let [.., Effect::Send { command, .. }] = effects else {
+        panic!("expected a command to the home: {effects:?}");
     };
     match command {
         Command::Resolve(resolve) => matches!(resolve.scope, ResolveScope::Attempt { .. }),
@@ -154,12 +164,47 @@ fn aborts_only_the_attempt(effects: &[Effect]) -> bool {
 fn busy_vote_retries_after_lock_release() {
     let mut running = start_on_three_shards();
     let effects = running.votes(Reply::Busy { holder: HOLDER }, yes());
+    assert_eq!(sent(&effects), [(Step::Finalize, 2), (Step::Resolve, HOME)]);
     assert!(aborts_only_the_attempt(&effects));
     let effects = running.replied(Step::Resolve, HOME, aborted());
-    assert_eq!(sent(&effects), [(Step::Finalize, 1), (Step::Finalize, 2)]);
     let holder = Some((ShardId(1), HOLDER));
-    assert_eq!(effects.last(), Some(&Effect::RetryLater { holder }));
-    assert_eq!(outcome(&effects), None);
+    assert_eq!(effects, [Effect::RetryLater { holder }]);
+}
+
+#[test]
+fn contention_without_an_id_leaves_the_home_alone() {
+    let mut busy = start_without_id("a@0=1 b@1=2 c@2=3");
+    let effects = busy.votes(Reply::Busy { holder: HOLDER }, yes());
+    assert_eq!(sent(&effects), [(Step::Finalize, 2)]);
+    assert!(matches!(effects.last(), Some(Effect::RetryLater { .. })));
+    let failed = vec![failed_check("a@0")];
+    let effects = busy.0.step(NOW, Input::ChecksFailed(failed.clone()));
+    let unmet = Vec::new();
+    let conflict = TransactionOutcome::Conflict { failed, unmet };
+    assert_eq!(effects, [Effect::Respond(conflict), Effect::Done]);
+}
+
+#[test]
+fn commit_that_is_turned_away_frees_its_locks_at_once() {
+    let mut running = start_on_three_shards();
+    let _ = running.votes(yes(), yes());
+    let effects = running.failed(Step::Commit, HOME, SendFailure::TurnedAway);
+    assert_eq!(sent(&effects), [(Step::Finalize, 1), (Step::Finalize, 2)]);
+    assert_eq!(effects.last(), Some(&Effect::RetryLater { holder: None }));
+}
+
+/// A copy of that `Commit` may still be applied.
+#[test]
+fn failed_precheck_after_a_logged_commit_asks_the_home() {
+    let mut running = start_without_id("a@0? a@0=1");
+    let _ = running.replied(Step::Commit, HOME, Reply::Busy { holder: HOLDER });
+    let effects = running
+        .0
+        .step(NOW, Input::ChecksFailed(vec![failed_check("a@0")]));
+    assert_eq!(
+        (outcome(&effects), sent(&effects)),
+        (None, vec![(Step::Resolve, HOME)])
+    );
 }
 
 #[test]
@@ -260,7 +305,7 @@ fn reused_id_is_reported_from_commit_and_resolve() {
     assert_eq!(sent(&effects), [(Step::Finalize, 1), (Step::Finalize, 2)]);
 
     let mut later = start_on_three_shards();
-    let _ = later.votes(yes(), Reply::Busy { holder: HOLDER });
+    let _ = later.votes(yes(), Reply::Refused(Refusal::Overloaded));
     let effects = later.replied(Step::Resolve, HOME, reused());
     assert_eq!(outcome(&effects), Some(&TransactionOutcome::IdReused));
     assert_eq!(sent(&effects), [(Step::Finalize, 1), (Step::Finalize, 2)]);

@@ -9,6 +9,7 @@ mod coordinator;
 mod crash;
 mod expiry;
 mod fairness;
+mod gates;
 mod keys;
 mod log_time;
 mod model;

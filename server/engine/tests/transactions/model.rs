@@ -13,6 +13,8 @@ use super::{
     simulation::{Action, Config, Limits, Simulation},
 };
 
+const WAITS: &str = "a command waits at a gate, if there are any";
+
 struct Case(Config);
 
 impl Model for Case {
@@ -66,6 +68,22 @@ impl Model for Case {
             Property::always("I10: versions are unique", |_, s| {
                 holds(s, Invariant::VersionsNameValues)
             }),
+            Property::always(
+                "I20: no deadlock at gates",
+                |case: &Self, s: &Simulation| {
+                    // The locks of a lost coordinator stay until a resolver comes.
+                    let Limits {
+                        crashes,
+                        faults,
+                        duplicates,
+                        ..
+                    } = case.0.limits;
+                    crashes + faults + duplicates > 0 || !s.is_deadlocked()
+                },
+            ),
+            Property::sometimes(WAITS, |case: &Self, s: &Simulation| {
+                !case.0.has_gates || s.has_waiting_command()
+            }),
             Property::sometimes("all clients commit", |case: &Self, s: &Simulation| {
                 (0..case.0.clients.len()).all(|client| committed(s, client))
             }),
@@ -100,7 +118,7 @@ fn explore(name: &str, mut config: Config, limits: Limits, can_all_commit: bool)
         checker.max_depth()
     );
     for (property, path) in checker.discoveries() {
-        if property == "all clients commit" {
+        if ["all clients commit", WAITS].contains(&property) {
             continue;
         }
         let last = path.last_state();
@@ -108,6 +126,7 @@ fn explore(name: &str, mut config: Config, limits: Limits, can_all_commit: bool)
         let actions = path.into_actions();
         panic!("{name}: {property} is violated: {violations:#?}\nafter {actions:#?}");
     }
+    assert!(checker.discovery(WAITS).is_some(), "{name}: never {WAITS}");
     let all = checker.discovery("all clients commit").is_some();
     assert_eq!(
         all, can_all_commit,
@@ -246,6 +265,64 @@ fn three_transactions_of_two_shards() {
         Limits::default(),
         true,
     );
+}
+
+/// The first `without_id` clients have no id, and so may choose their home.
+fn gated(mut case: Config, without_id: usize) -> Config {
+    case.has_gates = true;
+    for client in &mut case.clients[..without_id] {
+        client.retain_outcome = false;
+        client.body = client.body.clone().with_highest_home();
+    }
+    case
+}
+
+const RETRY: Limits = Limits {
+    crashes: 0,
+    resolvers: 0,
+    ..CRASH
+};
+
+#[test]
+fn gates_and_opposite_homes() {
+    for without_id in 0..=2 {
+        let case = config(2, "", &["x@0=a y@1=a", "y@1=b x@0=b"], "");
+        explore(
+            "gates and opposite homes",
+            gated(case, without_id),
+            RETRY,
+            true,
+        );
+    }
+}
+
+#[test]
+fn gates_and_a_ring() {
+    let case = gated(config(3, "", &RING, ""), 2);
+    explore("gates and a ring", case, Limits::default(), true);
+}
+
+#[test]
+fn gates_and_rival_checks_and_a_crash() {
+    let transfers = ["x@0?1 y@1?1 x@0=a y@1=a", "y@1?1 x@0?1 y@1=b x@0=b"];
+    let case = gated(config(2, "x@0=0 y@1=0", &transfers, ""), 2);
+    let limits = Limits {
+        resolvers: 1,
+        ..CRASH
+    };
+    explore("gates, rival checks and a crash", case, limits, false);
+}
+
+/// The second copy finds the checks outdated by the first one, and must not be told of a conflict.
+#[test]
+fn gates_and_one_id_sent_twice() {
+    let body = "#7 y@1?1 x@0?1 y@1=a x@0=a";
+    let case = gated(config(2, "x@0=0 y@1=0", &[body, body], ""), 0);
+    let limits = Limits {
+        time_outs: 1,
+        ..RETRY
+    };
+    explore("gates and one id sent twice", case, limits, true);
 }
 
 #[test]

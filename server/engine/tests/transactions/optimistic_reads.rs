@@ -25,6 +25,7 @@ struct Reader {
     /// The remaining queries of the round.
     queries: Vec<(ShardId, Query)>,
     observations: Vec<Observation>,
+    earlier: Vec<Observation>,
 }
 
 impl Reader {
@@ -33,8 +34,21 @@ impl Reader {
         Self {
             queries: read.observe(NOW),
             observations: Vec::new(),
+            earlier: Vec::new(),
             read,
         }
+    }
+
+    /// Takes the earlier observations from `copies` of the shards, unless a key is locked there.
+    fn peek(mut self, copies: &[Shard]) -> Self {
+        let observe =
+            |(shard, query): &(ShardId, Query)| match copies[usize::from(shard.0)].query(query) {
+                QueryReply::Observe(observed) => observed.ok(),
+                other => panic!("{other:?}"),
+            };
+        let earlier: Option<_> = self.queries.iter().map(observe).collect();
+        self.earlier = earlier.unwrap_or_default();
+        self
     }
 
     /// Sends the next query. Returns whether it has completed the first round.
@@ -47,7 +61,7 @@ impl Reader {
         }
         let is_observed = self.queries.is_empty();
         if is_observed {
-            self.queries = self.read.confirm(&self.observations, now);
+            self.queries = self.read.confirm(&self.earlier, &self.observations, now);
         }
         Ok(is_observed)
     }
@@ -61,32 +75,39 @@ impl Reader {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(1000))]
 
+    /// Each try peeks at the shards as they were when the try before it began.
     #[test]
-    fn confirmed_read_shows_the_moment_between_its_rounds(
+    fn confirmed_read_shows_one_moment_of_its_try(
         config in any_config(),
         choices in prop::collection::vec(any::<(bool, prop::sample::Index)>(), 0..160),
+        peeks: bool,
     ) {
         let names = (0..config.shards.get()).map(|shard| format!("x@{shard} y@{shard}"));
         let text = names.collect::<Vec<_>>().join(" ");
         let keys = body(&text, config.shards).operations().reads.clone();
         let mut system = Simulation::new(&config);
-        let (mut reader, mut expected) = (Reader::new(&text, config.shards), Vec::new());
+        let (mut reader, mut copies) = (Reader::new(&text, config.shards), system.shards.clone());
+        let mut moments: Vec<Vec<_>> = Vec::new();
         for (is_readers_turn, choice) in choices {
+            moments.push(keys.iter().map(|key| system.oracle.value(key)).collect());
             let actions = system.actions();
             if !is_readers_turn && !actions.is_empty() {
                 system.act(&config, choice.get(&actions));
                 continue;
             }
             let stepped = reader.step(&system.shards, NOW);
-            if stepped == Ok(true) {
-                expected = keys.iter().map(|key| system.oracle.value(key)).collect();
-            }
             if let Some(outcome) = stepped.is_ok().then(|| reader.outcome()).flatten() {
-                let (versions, reads) = (Vec::new(), Some(expected.clone()));
-                prop_assert_eq!(outcome, TransactionOutcome::Committed { versions, reads, ranges: RangeResults::default() });
+                let TransactionOutcome::Committed { reads: Some(reads), .. } = outcome else {
+                    panic!("{outcome:?}");
+                };
+                prop_assert!(moments.contains(&reads), "{reads:?} is none of {moments:?}");
             }
             if stepped.is_err() || reader.queries.is_empty() {
                 reader = Reader::new(&text, config.shards);
+                if peeks {
+                    reader = reader.peek(&std::mem::replace(&mut copies, system.shards.clone()));
+                }
+                moments.clear();
             }
         }
     }
@@ -154,6 +175,35 @@ fn value_that_came_and_went_is_a_change() {
         });
         assert_eq!(read, Err(Unsettled::Changed), "{has_new_leader}");
     }
+}
+
+/// Returns the shards that a try has to confirm, if `change` has happened since its peek.
+fn confirmed_shards(change: impl FnOnce(&mut [Shard])) -> Vec<u16> {
+    let mut shards = two_shards();
+    put(&mut shards, "x@0", "1");
+    let mut reader = Reader::new("x@0 y@1", TWO).peek(&shards);
+    change(&mut shards);
+    while !reader.step(&shards, NOW).expect("settled") {}
+    reader.queries.iter().map(|(shard, _)| shard.0).collect()
+}
+
+#[test]
+fn earlier_observations_save_confirmations() {
+    assert_eq!(
+        confirmed_shards(|shards| put(shards, "other@0", "1")),
+        [0; 0]
+    );
+    assert_eq!(confirmed_shards(|shards| put(shards, "x@0", "2")), [1]);
+    let came_and_went = |shards: &mut [Shard]| {
+        put(shards, "y@1", "1");
+        delete(shards, "y@1");
+    };
+    assert_eq!(confirmed_shards(came_and_went), [0]);
+    let both = confirmed_shards(|shards| {
+        put(shards, "x@0", "2");
+        put(shards, "y@1", "1");
+    });
+    assert_eq!(both, [0, 1]);
 }
 
 #[test]

@@ -58,6 +58,8 @@ pub(crate) struct Oracle {
     versions: BTreeMap<(ShardId, Version), Value>,
     votes: BTreeMap<(AttemptId, ShardId), Vote>,
     finalized: BTreeSet<(AttemptId, ShardId)>,
+    /// The attempts whose `Commit` is on its way or applied.
+    sent_commits: BTreeSet<AttemptId>,
     commits: BTreeMap<TransactionId, CommittedTransaction>,
     /// The attempts and transactions that the home has reported as aborted.
     aborted_attempts: BTreeSet<AttemptId>,
@@ -325,13 +327,16 @@ impl Oracle {
         self.finalized.insert((attempt, shard));
     }
 
-    /// Checks that a `Finalize` matches the home's decision (I2).
+    /// Checks that a `Finalize` matches the home's decision, if there can be one (I2).
     pub(crate) fn observe_send(
         &mut self,
         transaction: TransactionId,
         shard: ShardId,
         command: &Command,
     ) {
+        if let Command::Commit(commit) = command {
+            self.sent_commits.insert(commit.attempt);
+        }
         let Command::Finalize(finalize) = command else {
             return;
         };
@@ -339,6 +344,11 @@ impl Oracle {
         let winner = self.winner(transaction);
         let decided = match finalize.decision {
             Decision::Commit => winner == Some(attempt),
+            // A later commit of the attempt violates I1.
+            Decision::Abort if !self.sent_commits.contains(&attempt) => {
+                self.aborted_attempts.insert(attempt);
+                true
+            }
             Decision::Abort => {
                 self.aborted_attempts.contains(&attempt)
                     || self.aborted_transactions.contains(&transaction)
@@ -350,6 +360,11 @@ impl Oracle {
         self.require(decided, Invariant::OnlyDecisionsAreFinalized, || {
             format!("{attempt:?} is finalized without its home's decision")
         });
+    }
+
+    /// Records that a gate has kept a `Commit` out of the log.
+    pub(crate) fn observe_turned_away(&mut self, attempt: AttemptId) {
+        self.sent_commits.remove(&attempt);
     }
 
     /// Checks the current state: every key without an exclusive lock has its value from the map,

@@ -48,37 +48,43 @@ pub(crate) fn any_config() -> impl Strategy<Value = Config> {
         let bodies = prop::collection::vec((any_body(shards), 0_u8..3, any::<bool>()), 1..5);
         // Half of the runs have room for two outcomes at most.
         let budget = prop_oneof![0_u64..1_000, Just(1_000_000)];
-        (bodies, any::<bool>(), budget).prop_map(move |(bodies, ids, budget)| {
-            let texts: Vec<String> = bodies
-                .iter()
-                .enumerate()
-                // Some clients share an id.
-                .map(|(index, (text, id, _))| {
-                    let own = index + 10;
-                    let id = if ids { usize::from(*id) } else { own };
-                    format!("#{id} {text}")
-                })
-                .collect();
-            let texts: Vec<&str> = texts.iter().map(String::as_str).collect();
-            let mut config = cases::config(shards, "x@0=0 y@0=0", &texts, "x@0=p y@0=q");
-            for (client, (_, _, promised)) in config.clients.iter_mut().zip(&bodies) {
-                client.retain_outcome = *promised || ids;
-                // No home can detect an id that is reused with another home.
-                client.id.0 += 100 * u128::from(client.body.home(config.shards).0);
-            }
-            config.outcome_budget = budget;
-            config.limits = Limits {
-                duplicates: 4,
-                faults: 2,
-                crashes: 1,
-                time_outs: 1,
-                retries: 3,
-                resolvers: 4,
-                ticks: 2,
-                waiters: 2,
-            };
-            config
-        })
+        (bodies, any::<(bool, bool)>(), budget).prop_map(
+            move |(bodies, (ids, has_gates), budget)| {
+                let texts: Vec<String> = bodies
+                    .iter()
+                    .enumerate()
+                    // Some clients share an id.
+                    .map(|(index, (text, id, _))| {
+                        let own = index + 10;
+                        let id = if ids { usize::from(*id) } else { own };
+                        format!("#{id} {text}")
+                    })
+                    .collect();
+                let texts: Vec<&str> = texts.iter().map(String::as_str).collect();
+                let mut config = cases::config(shards, "x@0=0 y@0=0", &texts, "x@0=p y@0=q");
+                for (client, (_, _, promised)) in config.clients.iter_mut().zip(&bodies) {
+                    client.retain_outcome = *promised || ids;
+                    if has_gates && !client.retain_outcome {
+                        client.body = client.body.clone().with_highest_home();
+                    }
+                    // No home can detect an id that is reused with another home.
+                    client.id.0 += 100 * u128::from(client.body.home(config.shards).0);
+                }
+                config.outcome_budget = budget;
+                config.has_gates = has_gates;
+                config.limits = Limits {
+                    duplicates: 4,
+                    faults: 2,
+                    crashes: 1,
+                    time_outs: 1,
+                    retries: 3,
+                    resolvers: 4,
+                    ticks: 2,
+                    waiters: 2,
+                };
+                config
+            },
+        )
     })
 }
 

@@ -3,6 +3,8 @@
 //! Network and time consist only of actions: a command may be applied late, never or repeatedly,
 //! and its reply may be lost. The test chooses the actions.
 
+mod gated;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     num::NonZeroU16,
@@ -16,6 +18,7 @@ use trandb_engine::{
     TransactionId, TransactionOutcome, ValidTransaction, route,
 };
 
+use self::gated::GatedLog;
 use super::oracle::{ATTEMPTS_EACH, Invariant, Oracle, client_of};
 
 pub(crate) const EPOCH: u64 = 1;
@@ -39,6 +42,8 @@ pub(crate) struct Config {
     /// The memory for outcomes of each shard, in bytes.
     pub(crate) outcome_budget: u64,
     pub(crate) limits: Limits,
+    /// Whether coordinators use gates and prechecks.
+    pub(crate) has_gates: bool,
 }
 
 /// The number of faults and other optional events in a run.
@@ -83,6 +88,7 @@ impl Config {
             keys,
             outcome_budget: OUTCOME_BYTES_MAX,
             limits,
+            has_gates: false,
         }
     }
 }
@@ -109,6 +115,11 @@ pub(crate) enum Action {
     FinishCommit(ShardId, TransactionId),
     Tick(ShardId),
     Put(usize),
+    /// Applies the next command that has passed the gate of a shard.
+    Apply(ShardId),
+    /// Ends all waits at the gate of a shard.
+    EndWaits(ShardId),
+    Precheck(usize),
 }
 
 impl Action {
@@ -116,7 +127,12 @@ impl Action {
     pub(crate) fn is_fault_free(&self) -> bool {
         matches!(
             self,
-            Self::Start(_) | Self::Deliver(..) | Self::Reply(..) | Self::Retry(_) | Self::Put(_)
+            Self::Start(_)
+                | Self::Deliver(..)
+                | Self::Reply(..)
+                | Self::Retry(_)
+                | Self::Put(_)
+                | Self::Apply(_)
         )
     }
 }
@@ -147,6 +163,8 @@ struct SentCommand {
 pub(crate) struct Simulation {
     pub(crate) shards: Vec<Shard>,
     clients: Vec<Client>,
+    /// Empty without gates.
+    gates: Vec<GatedLog>,
     resolvers: BTreeMap<(ShardId, AttemptId), Resolver>,
     sent: BTreeMap<(Sender, Call), SentCommand>,
     replies: BTreeMap<(Sender, Call), Vec<Reply>>,
@@ -168,6 +186,10 @@ impl Simulation {
         let mut system = Self {
             shards: (0..config.shards.get()).map(shard).collect(),
             clients: vec![client; config.clients.len()],
+            gates: vec![
+                GatedLog::default();
+                usize::from(config.shards.get()) * usize::from(config.has_gates)
+            ],
             resolvers: BTreeMap::new(),
             sent: BTreeMap::new(),
             replies: BTreeMap::new(),
@@ -250,6 +272,7 @@ impl Simulation {
             puts.filter(|(_, done)| !**done)
                 .map(|(n, _)| Action::Put(n)),
         );
+        actions.extend(self.gate_actions());
         actions
     }
 
@@ -302,7 +325,13 @@ impl Simulation {
     pub(crate) fn act(&mut self, config: &Config, action: &Action) {
         match *action {
             Action::Start(client) => self.start(config, client),
+            Action::Deliver(sender, call) if self.is_gated(sender, call) => {
+                self.arrive(config, sender, call);
+            }
             Action::Deliver(sender, call) => self.deliver(config, sender, call),
+            Action::Apply(shard) => self.apply_proposed(config, shard),
+            Action::EndWaits(shard) => self.end_waits(config, shard),
+            Action::Precheck(client) => self.precheck(config, client),
             Action::Duplicate(sender, call) => {
                 self.remaining.duplicates -= 1;
                 self.deliver(config, sender, call);
@@ -371,6 +400,7 @@ impl Simulation {
                 }
             }
         }
+        self.advance_gates(config);
         self.drop_unused_messages();
     }
 
@@ -528,6 +558,7 @@ impl Simulation {
         for client in &mut end.clients {
             client.phase = Phase::Gone;
         }
+        end.dissolve_gates();
         let late = std::mem::take(&mut end.sent);
         end.replies.clear();
         end.resolve_all(config);

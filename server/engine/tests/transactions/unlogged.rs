@@ -108,7 +108,7 @@ fn commit_growth_covers_record_and_values() {
         let (most, growth) = (Shard::growth_max(&command), shard.growth(&command));
         let _ = shard.apply(&command);
         assert_eq!(growth, shard.bytes(), "{text}: all entries are new");
-        assert_eq!(most, growth, "{text}: the shard was empty");
+        assert_eq!(most, growth + shard.packing_savings(), "{text}");
         let record = shard.bytes() - entries(&shard);
         let longer = text.replace("=a", "=abc");
         let longer = commit_of(TransactionId(200), &longer, true, participants);

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, hash::Hash, time::Duration};
 
-use trandb_common::{Key, KeyRange, SessionId, SessionOwner, predicate::RangeRead};
+use trandb_common::{Key, KeyRange, SessionId, SessionOwner, Version, predicate::RangeRead};
 use trandb_engine::{
     AttemptId, Check, Command, LogTime, Page, Query, QueryReply, Reply, SessionCommand,
     SessionQuery, SessionReply, SessionState, SessionStep, ShardId, Transaction, TransactionId,
@@ -53,6 +53,9 @@ pub(super) struct Round {
     pending: BTreeSet<ShardId>,
     /// The contents at the last grant (I18).
     pub(super) moment: Option<Contents>,
+    /// The keys that each view had when it opened. A shard's hash omits the before-images, so only this field tells
+    /// a write before an `Open` from a write after it.
+    opened_with: BTreeSet<(Key, Version)>,
     pub(super) has_failed: bool,
 }
 
@@ -64,6 +67,7 @@ impl Round {
             since: world.now,
             pending: all_shards(world),
             moment: None,
+            opened_with: BTreeSet::new(),
             has_failed: false,
         }
     }
@@ -117,6 +121,18 @@ impl Round {
             other => panic!("{other:?}"),
         });
         replies.collect()
+    }
+
+    /// The keys of one shard's view. A view that cannot be read has none.
+    fn versions_in_view(&self, world: &World, shard: ShardId) -> Vec<(Key, Version)> {
+        let all = RangeRead::new(0, KeyRange::prefix(&self.prefix), None, false);
+        let query = Query::View(self.view, Box::new(ViewRead::List(all)));
+        match world.shards[usize::from(shard.0)].query(&query) {
+            QueryReply::View(Ok(ViewReply::List(rows))) => {
+                rows.into_iter().map(|row| (row.key, row.version)).collect()
+            }
+            _ => Vec::new(),
+        }
     }
 
     /// Checks that every kind of read of a range shows the snapshot's moment.
@@ -184,7 +200,11 @@ impl Driver for Round {
             Some(_) => self.send(world, shard, ViewStep::Open(seconds(60))),
         };
         match reply {
-            Reply::Ack | Reply::Finalized => drop(self.pending.remove(&shard)),
+            Reply::Ack => drop(self.pending.remove(&shard)),
+            Reply::Finalized => {
+                self.pending.remove(&shard);
+                self.opened_with.extend(self.versions_in_view(world, shard));
+            }
             Reply::Busy { .. } => {}
             _ => (self.has_failed, self.pending) = (true, BTreeSet::new()),
         }

@@ -249,15 +249,24 @@ impl SessionModel {
         }
     }
 
+    /// The keys that belong to a session, each with its session.
+    pub(super) fn members(&self, contents: &Contents) -> BTreeSet<(SessionId, Key)> {
+        let present = self.written.iter().filter(|(_, key, version)| {
+            contents
+                .found(key)
+                .is_some_and(|found| found.version == *version)
+        });
+        present
+            .map(|(session, key, _)| (*session, key.clone()))
+            .collect()
+    }
+
     /// The keys that belong to `session`.
     pub(super) fn keys_of(&self, session: SessionId, contents: &Contents) -> Vec<Key> {
-        let written = self.written.iter().filter(|(own, key, version)| {
-            *own == session
-                && contents
-                    .found(key)
-                    .is_some_and(|found| found.version == *version)
-        });
-        written.map(|(_, key, _)| key.clone()).collect()
+        let members = self.members(contents).into_iter();
+        members
+            .filter_map(|(own, key)| (own == session).then_some(key))
+            .collect()
     }
 }
 

@@ -11,8 +11,8 @@ use trandb_common::{Key, KeyRange, Version, limits::OUTCOME_BYTES_MAX};
 use trandb_engine::{
     AttemptId, Call, Command, Condition, Coordinator, Details, Effect, HomeDecision, Input,
     ListQuery, LogTime, Mutation, Observation, OptimisticRead, Query, QueryReply, RangeObservation,
-    ReadReply, Reply, Resolver, Shard, ShardId, SnapshotRestorer, TimedWrite, Transaction,
-    TransactionId, TransactionOutcome, ValidTransaction, route,
+    ReadReply, Reply, Resolver, SessionQuery, SessionReply, Shard, ShardId, SnapshotRestorer,
+    TimedWrite, Transaction, TransactionId, TransactionOutcome, ValidTransaction, route,
 };
 
 use super::judge::{Contents, SeenPages, SessionModel, predicates};
@@ -353,6 +353,31 @@ impl World {
         }
         stored.sort_by(|one, other| one.0.cmp(&other.0));
         assert_eq!(stored, self.contents.versions_in(&KeyRange::default()));
+        self.assert_sessions_can_end();
+    }
+
+    /// Checks that the shards name exactly the keys of each session. A leftover member would block its end forever.
+    fn assert_sessions_can_end(&self) {
+        let ask = |shard: &Shard, query| match shard.query(&Query::Sessions(query)) {
+            QueryReply::Sessions(reply) => reply,
+            other => panic!("{other:?}"),
+        };
+        let mut members = BTreeSet::new();
+        for shard in &self.shards {
+            let (after, limit) = (None, usize::MAX);
+            let SessionReply::Sessions(sessions) =
+                ask(shard, SessionQuery::WithKeys { after, limit })
+            else {
+                panic!("no list of sessions");
+            };
+            for session in sessions {
+                let SessionReply::Keys(keys) = ask(shard, SessionQuery::Keys(session)) else {
+                    panic!("{session} waits for a write that is decided");
+                };
+                members.extend(keys.into_iter().map(|check| (session, check.key)));
+            }
+        }
+        assert_eq!(members, self.sessions.members(&self.contents));
     }
 }
 
@@ -408,7 +433,7 @@ impl Reader {
         }
         if self.queries.is_empty() && self.between.is_none() {
             self.between = Some(world.contents.clone());
-            self.queries = self.read.confirm(&self.of_keys, world.now);
+            self.queries = self.read.confirm(&[], &self.of_keys, world.now);
             self.queries
                 .extend(self.read.confirm_ranges(&self.of_ranges, world.now));
         }
