@@ -102,6 +102,12 @@ pub const WATCH_HEARTBEAT: Duration = Duration::from_secs(5);
 /// Time for which shards log their changes after the last watcher has left.
 pub const WATCH_RETENTION: Duration = Duration::from_mins(10);
 
+/// The longest silence of a full watch.
+pub const FULL_WATCH_HEARTBEAT: Duration = Duration::from_millis(500);
+
+/// The most full watches at one node.
+pub const FULL_WATCHES_MAX: usize = 16;
+
 /// Most snapshots that are open at once.
 pub const SNAPSHOTS_MAX: usize = 1024;
 
@@ -122,6 +128,12 @@ pub const SESSION_TTL_MAX: Duration = Duration::from_hours(24);
 
 /// Most keys of one session in one shard. One transaction deletes them all.
 pub const SESSION_KEYS_MAX: usize = 1024;
+
+/// The most shards of a cluster.
+pub const SHARDS_MAX: u16 = 1024;
+
+/// The most replicas of a shard.
+pub const REPLICAS_MAX: u8 = 9;
 
 /// Largest body of a request or response between two nodes, in bytes (20 MiB): all keys and values
 /// of the largest transaction, with generous room for the other fields.

@@ -55,6 +55,7 @@ fn assert_serves_with(standard_error: Stdio) {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "only Linux has /dev/full")]
 fn server_survives_a_full_log_disk() {
     let full = File::options().write(true).open("/dev/full");
     assert_serves_with(full.expect("Linux has it").into());

@@ -126,6 +126,13 @@ pub struct ClusterOverview {
     /// The members, groups and fingerprints.
     #[serde(flatten)]
     pub report: ClusterReport,
+    /// The number of replicas that each shard is to have, if there are that many members; absent without a cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replicas: Option<u8>,
+    /// The number of shards that the cluster is to have. While `groups` has fewer, shards are splitting. Absent without
+    /// a cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub target_shards: Option<u16>,
     /// The removed nodes that may still vote, lead and hold data; absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub removed: Vec<MemberStatus>,

@@ -160,13 +160,20 @@ pub(super) fn to_text_or_octets(value: Option<Value>) -> (Option<String>, Option
     let text = value
         .as_ref()
         .and_then(|value| str::from_utf8(value.as_bytes()).ok());
-    match text.filter(|text| {
-        text.chars()
-            .all(|c| !c.is_control() || c.is_ascii_whitespace())
-    }) {
+    match text.filter(|text| is_printable(text)) {
         Some(text) => (Some(text.to_owned()), None),
         None => (None, value.map(Octets::from)),
     }
+}
+
+/// Whether `text` has no control characters other than white space.
+fn is_printable(text: &str) -> bool {
+    // The fast path for most values. Without an early exit it is vectorized.
+    let is_plain = |all, byte| all & matches!(byte, b' '..=b'~');
+    text.bytes().fold(true, is_plain)
+        || text
+            .chars()
+            .all(|c| !c.is_control() || c.is_ascii_whitespace())
 }
 
 pub(super) fn from_text_or_octets(text: Option<&str>, octets: Option<&Octets>) -> Option<Bytes> {

@@ -2,6 +2,7 @@
 
 pub mod cluster;
 pub mod diagnostics;
+pub mod full_watch;
 pub mod keys;
 pub mod ranges;
 pub mod sessions;

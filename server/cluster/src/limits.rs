@@ -13,7 +13,7 @@ use trandb_common::limits::{
 // Cluster.
 
 /// Maximum number of shards.
-pub const SHARDS_MAX: u16 = 1024;
+pub const SHARDS_MAX: u16 = trandb_engine::Layout::COUNT_MAX;
 
 /// Maximum number of members.
 pub const MEMBERS_MAX: usize = 64;
@@ -189,6 +189,9 @@ pub const READ_INDEX_OVERLAP_AFTER: Duration = Duration::from_millis(20);
 pub const READ_ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
 
 // Batches of requests to one shard.
+
+/// Maximum number of requests on their way to the gates of a node. Further ones are refused.
+pub const GATE_QUEUE_MAX: usize = 65_536;
 
 /// Maximum number of requests that wait for their batches. Further ones are refused.
 pub const BATCH_QUEUE_MAX: usize = 65_536;

@@ -3,7 +3,7 @@
 //! Until this node has joined its cluster, no shard is available.
 
 use std::{
-    num::NonZeroU16,
+    num::{NonZeroU8, NonZeroU16},
     sync::{Arc, OnceLock},
     time::Duration,
 };
@@ -21,7 +21,7 @@ use trandb_database::{
     sync::Instant,
     task::sleep_coalesced,
 };
-use trandb_engine::{Command, LogTime, Query, QueryReply, ReadReply, Reply, ShardId};
+use trandb_engine::{Command, Layout, LogTime, Query, QueryReply, ReadReply, Reply, ShardId};
 use trandb_storage::JournalStats;
 
 use crate::{
@@ -32,27 +32,28 @@ use crate::{
 /// The shards of a cluster, accessed through one of its nodes.
 pub struct ReplicatedShards<N: Network = Tcp> {
     node: Node<N>,
-    count: NonZeroU16,
+    founding: NonZeroU16,
     router: Arc<OnceLock<Router<N>>>,
 }
 
-/// The cluster has a different number of shards than this node.
+/// The cluster has begun with a different number of shards than this node expects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the cluster has {theirs} shards, but this node is configured for {ours}: \
-     start it with --shards {theirs}"
+    "the cluster has begun with {theirs} shards, but this node is configured for {ours}: \
+     start it with --shards {theirs}, or without that flag"
 )]
 pub struct ShardCountMismatch {
     ours: NonZeroU16,
-    theirs: NonZeroU16,
+    /// The number of the cluster.
+    pub theirs: NonZeroU16,
 }
 
 impl<N: Network> ReplicatedShards<N> {
-    /// Creates the shards of the cluster that `node` joins. The cluster must have `count` shards.
-    pub fn new(node: Node<N>, count: NonZeroU16) -> Self {
+    /// Creates the shards of the cluster that `node` joins. The cluster must have begun with `founding` shards.
+    pub fn new(node: Node<N>, founding: NonZeroU16) -> Self {
         Self {
             node,
-            count,
+            founding,
             router: Arc::default(),
         }
     }
@@ -64,13 +65,13 @@ impl<N: Network> ReplicatedShards<N> {
     ///
     /// Fails if the number of shards differs: keys would be routed to the wrong shards.
     pub fn open(&self) -> impl Future<Output = Result<bool, ShardCountMismatch>> + Send + use<N> {
-        let (node, ours) = (self.node.clone(), self.count);
+        let (node, ours) = (self.node.clone(), self.founding);
         let router = Arc::clone(&self.router);
         async move {
             let Some(found) = node.joined().await else {
                 return Ok(false);
             };
-            let theirs = found.shard_count();
+            let theirs = found.layout().founding();
             if theirs != ours {
                 return Err(ShardCountMismatch { ours, theirs });
             }
@@ -109,8 +110,16 @@ const ELECTION_ALLOWANCE: Duration = Duration::from_secs(2);
 const RECOVERY_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 
 impl<N: Network> Shards for ReplicatedShards<N> {
+    const IS_REPLICATED: bool = true;
+
     fn count(&self) -> NonZeroU16 {
-        self.count
+        self.layout().count()
+    }
+
+    fn layout(&self) -> Layout {
+        self.router
+            .get()
+            .map_or(self.founding.into(), Router::layout)
     }
 
     async fn read(
@@ -134,6 +143,18 @@ impl<N: Network> Shards for ReplicatedShards<N> {
         let reply = self
             .router()?
             .execute(shard, command, allow_for_election(deadline));
+        Ok(reply.await?)
+    }
+
+    async fn execute_gated(
+        &self,
+        shard: ShardId,
+        command: &Command,
+        wait: Duration,
+        deadline: Instant,
+    ) -> Result<Option<Reply>, ShardError> {
+        let router = self.router()?;
+        let reply = router.execute_gated(shard, command, wait, allow_for_election(deadline));
         Ok(reply.await?)
     }
 
@@ -220,6 +241,24 @@ impl<N: Network> ClusterAdmin for ReplicatedShards<N> {
             let node = self.joined_node()?;
             node.transfer_leadership(shard, name, deadline).await
         })
+    }
+
+    fn set_replicas(
+        &self,
+        replicas: NonZeroU8,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<(), AdminError>> {
+        let deadline = allow_for_election(deadline);
+        Box::pin(async move { self.joined_node()?.set_replicas(replicas, deadline).await })
+    }
+
+    fn reshard(
+        &self,
+        count: NonZeroU16,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<(), AdminError>> {
+        let deadline = allow_for_election(deadline);
+        Box::pin(async move { self.joined_node()?.reshard(count, deadline).await })
     }
 
     fn recover<'a>(

@@ -1,6 +1,10 @@
 //! The settings of regular backups.
 
-use std::{num::NonZeroUsize, path::PathBuf, time::Duration};
+use std::{
+    num::NonZeroUsize,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use clap::Args;
 use trandb_database::regular_backups::BackupSchedule;
@@ -31,6 +35,10 @@ pub struct BackupFlags {
         requires = "dir"
     )]
     pub keep: Option<NonZeroUsize>,
+
+    /// Also save every change, so that `trandb restore --at` can restore any moment of the last DURATION, such as 24h
+    #[arg(long = "backup-follow", env = "TRANDB_BACKUP_FOLLOW", value_name = "DURATION", value_parser = interval, requires = "dir")]
+    pub follow: Option<Duration>,
 }
 
 fn interval(text: &str) -> Result<Duration, String> {
@@ -42,6 +50,11 @@ fn interval(text: &str) -> Result<Duration, String> {
 }
 
 impl BackupFlags {
+    /// Returns the directory and the time of `--backup-follow`, if that is set.
+    pub fn following(&self) -> Option<(&Path, Duration)> {
+        self.dir.as_deref().zip(self.follow)
+    }
+
     /// Returns the schedule, or `None` without a directory.
     pub fn schedule(&self) -> Option<BackupSchedule> {
         Some(BackupSchedule {

@@ -37,10 +37,10 @@ pub struct ClusterFlags {
         value_parser = clap::value_parser!(u8).range(1..=15))]
     pub bootstrap_expect: Option<u8>,
 
-    /// Number of replicas of each shard, if there are as many nodes; fixed when the cluster is
-    /// bootstrapped [default: the number of bootstrapping nodes, at least 3, at most 5]
+    /// Number of replicas of each shard, if there are as many nodes; `trandb cluster replicas` changes it
+    /// after the bootstrap [default: the number of bootstrapping nodes, at least 3, at most 5]
     #[arg(long, env = "TRANDB_REPLICAS", value_name = "NUMBER",
-        value_parser = clap::value_parser!(u8).range(1..=9))]
+        value_parser = clap::value_parser!(u8).range(1..=i64::from(trandb_common::limits::REPLICAS_MAX)))]
     pub replicas: Option<u8>,
 
     /// The node's unique name; a node that starts without data replaces the member of the same name

@@ -136,7 +136,7 @@ pub struct Config {
     )]
     pub listen: SocketAddr,
 
-    /// Number of shards; the same on all nodes of a cluster [default: 16; in a cluster 4]
+    /// Number of shards of a new database; a cluster keeps its own, and doubles them by `trandb cluster reshard` [default: 16; in a cluster 4]
     #[arg(long, env = "TRANDB_SHARDS", value_name = "NUMBER")]
     pub shards: Option<NonZeroU16>,
 

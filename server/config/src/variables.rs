@@ -9,19 +9,22 @@ use super::CommandLine;
 /// Returns those of `variables` that look like settings but are unknown, most likely because of a
 /// typo.
 pub fn unknown_variables(variables: impl Iterator<Item = OsString>) -> Vec<String> {
-    const OF_THE_COMMAND: [&str; 6] = [
+    const OF_CLIENTS: [&str; 9] = [
         "TRANDB_ENDPOINT",
         "TRANDB_TOKEN",
         "TRANDB_TOKEN_FILE",
         "TRANDB_CA_CERT",
         "TRANDB_CLIENT_CERT",
         "TRANDB_CLIENT_KEY",
+        "TRANDB_FENCING_TOKEN",
+        "TRANDB_LOCK_VERSION",
+        "TRANDB_SERVER",
     ];
     // Kubernetes defines such variables for services whose names start with "trandb".
     let is_of_others = |name: &str| {
         let of_a_service = ["_SERVICE_", "_PORT_"];
         let is_of_a_service = of_a_service.iter().any(|part| name.contains(part));
-        is_of_a_service || name.ends_with("_PORT") || OF_THE_COMMAND.contains(&name)
+        is_of_a_service || name.ends_with("_PORT") || OF_CLIENTS.contains(&name)
     };
     let command = CommandLine::command();
     let is_known = |name: &str| {

@@ -1,5 +1,7 @@
 //! The administration of a cluster.
 
+use std::num::{NonZeroU8, NonZeroU16};
+
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use trandb_common::wire::cluster::{ClusterOverview, RecoveredGroup};
@@ -26,6 +28,20 @@ pub trait ClusterAdmin: Send + Sync {
         name: &'a str,
         deadline: Instant,
     ) -> BoxFuture<'a, Result<(), AdminError>>;
+
+    /// Sets the number of replicas of each shard. Returns when the change is decided; it is carried out later.
+    fn set_replicas(
+        &self,
+        replicas: NonZeroU8,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<(), AdminError>>;
+
+    /// Doubles the shards until there are `count`. Returns when that is decided; it is carried out later.
+    fn reshard(
+        &self,
+        count: NonZeroU16,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<(), AdminError>>;
 
     /// Recovers the groups that have lost their majorities from the remaining replicas. Data that
     /// only the members `dead` held is lost. A shard without any replica starts empty only if it is in
@@ -93,9 +109,32 @@ pub enum AdminError {
          missing nodes, or stop {0} and declare it dead"
     )]
     SurvivorRemoved(String),
+    /// The command needs this version of the protocol, and the cluster has an earlier one.
+    #[error(
+        "this needs protocol version {0}: upgrade all nodes, and start them without --hold-version"
+    )]
+    NeedsUpgrade(ProtocolVersion),
+    /// Doubling cannot lead to this number of shards, but to these.
+    #[error("shards can only be doubled, and never merged: choose one of {}", listed(.0))]
+    UnreachableShardCount(Vec<NonZeroU16>),
+    /// A member would exceed its memory limit while shards split.
+    #[error(
+        "the member {member} would need about {} MiB while shards split, and its limit is {} MiB: add nodes, raise \
+         --memory-limit, or delete keys",
+        needed.div_ceil(1 << 20),
+        limit >> 20
+    )]
+    LacksMemory {
+        /// Its name.
+        member: String,
+        /// In bytes.
+        needed: u64,
+        /// In bytes.
+        limit: u64,
+    },
 }
 
-fn listed(shards: &[ShardId]) -> String {
-    let shards: Vec<_> = shards.iter().map(|shard| shard.0.to_string()).collect();
+fn listed(shards: &[impl ToString]) -> String {
+    let shards: Vec<_> = shards.iter().map(ToString::to_string).collect();
     shards.join(",")
 }

@@ -31,6 +31,8 @@ pub enum Error {
     Unknown,
     /// The cluster's protocol has no snapshots and sessions yet.
     NoSnapshotsOrSessions,
+    /// The cluster's protocol has no full watches yet.
+    NoFullWatches,
     /// A snapshot cannot be read.
     Snapshot(ViewError),
     /// Too many snapshots are open, or wait for their lock round.

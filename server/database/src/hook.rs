@@ -2,9 +2,10 @@
 
 use std::{num::NonZeroU16, sync::Arc, time::Duration};
 
+use futures_util::TryFutureExt as _;
 use tokio::time::Sleep;
 use trandb_common::Key;
-use trandb_engine::{Command, LogTime, Query, QueryReply, ReadReply, Reply, ShardId};
+use trandb_engine::{Command, Layout, LogTime, Query, QueryReply, ReadReply, Reply, ShardId};
 use trandb_storage::JournalStats;
 
 use crate::{
@@ -37,6 +38,18 @@ pub trait Hook<S: Shards>: Send + Sync + 'static {
         deadline: Instant,
     ) -> impl Future<Output = Result<Reply, ShardError>> + Send {
         inner.execute(shard, command, deadline)
+    }
+
+    /// Intercepts [`Shards::execute_gated`]. By default the command goes through [`execute`](Self::execute) instead.
+    fn execute_gated(
+        &self,
+        inner: &Arc<S>,
+        shard: ShardId,
+        command: &Command,
+        _wait: Duration,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<Option<Reply>, ShardError>> + Send {
+        self.execute(inner, shard, command, deadline).map_ok(Some)
     }
 
     /// Intercepts [`Shards::query`].
@@ -108,8 +121,14 @@ impl<S, H: Clone> Clone for Hooked<S, H> {
 }
 
 impl<S: Shards, H: Hook<S>> Shards for Hooked<S, H> {
+    const IS_REPLICATED: bool = S::IS_REPLICATED;
+
     fn count(&self) -> NonZeroU16 {
         self.inner.count()
+    }
+
+    fn layout(&self) -> Layout {
+        self.inner.layout()
     }
 
     fn read(
@@ -137,6 +156,21 @@ impl<S: Shards, H: Hook<S>> Shards for Hooked<S, H> {
         deadline: Instant,
     ) -> impl Future<Output = Result<QueryReply, ShardError>> + Send {
         self.hook.query(&self.inner, shard, query, deadline)
+    }
+
+    fn execute_gated(
+        &self,
+        shard: ShardId,
+        command: &Command,
+        wait: Duration,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<Option<Reply>, ShardError>> + Send {
+        self.hook
+            .execute_gated(&self.inner, shard, command, wait, deadline)
+    }
+
+    fn peek(&self, shard: ShardId, query: &Query) -> Option<QueryReply> {
+        self.inner.peek(shard, query)
     }
 
     fn try_read(&self, shard: ShardId, key: &Key) -> Option<ReadReply> {

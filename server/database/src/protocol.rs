@@ -17,6 +17,8 @@
 //! | 7 | health reports, departing nodes, reserved memory, steady time, optimistic reads, lock queues, aborts within the budget for outcomes, the prepared writes of a range, deadlines in change logs |
 //! | 8 | conditions and ranges in transactions, retained results |
 //! | 9 | the snapshots and sessions of clients |
+//! | 10 | commands that wait at a gate; a leader's reads see all that its followers have applied; a moving shard has its packed size; change logs filter their pages |
+//! | 11 | another number of replicas; full change logs; splits of shards |
 
 use std::fmt;
 
@@ -89,10 +91,31 @@ pub const SNAPSHOTS: ProtocolVersion = ProtocolVersion(9);
 /// The first version with sessions.
 pub const SESSIONS: ProtocolVersion = ProtocolVersion(9);
 
+/// The first version in which commands can wait at the gate of a leader.
+pub const GATES: ProtocolVersion = ProtocolVersion(10);
+
+/// The first version in which a read at a leader sees all that any replica has applied.
+pub const LEADER_IS_NEWEST: ProtocolVersion = ProtocolVersion(10);
+
+/// The first version in which all nodes count a packed entry with its packed size.
+pub const PACKED_SIZES: ProtocolVersion = ProtocolVersion(10);
+
+/// The first version in which a shard omits the changes that no watcher needs.
+pub const FILTERED_CHANGES: ProtocolVersion = ProtocolVersion(10);
+
+/// The first version in which the number of replicas can change.
+pub const REPLICA_CHANGES: ProtocolVersion = ProtocolVersion(11);
+
+/// The first version in which change logs can record large values and deadlines.
+pub const FULL_CHANGES: ProtocolVersion = ProtocolVersion(11);
+
+/// The first version in which shards can split.
+pub const SPLITS: ProtocolVersion = ProtocolVersion(11);
+
 /// The versions that this release speaks.
 pub const SUPPORTED: VersionRange = VersionRange {
     oldest: ProtocolVersion(1),
-    newest: SESSIONS,
+    newest: FULL_CHANGES,
 };
 
 impl VersionRange {

@@ -57,6 +57,7 @@ impl From<database::Error> for Rejection {
             database::Error::Inapplicable(error) => inapplicable(error).into(),
             database::Error::ProtocolTooOld => protocol_too_old("This request needs protocol version 4, and changed nothing."),
             database::Error::NoSnapshotsOrSessions => protocol_too_old("Snapshots and sessions need protocol version 9. This request changed nothing."),
+            database::Error::NoFullWatches => protocol_too_old("A full watch needs protocol version 11."),
             database::Error::Snapshot(error) => error.into(),
             database::Error::TooManySnapshots => Self::new(
                 ErrorCode::Overloaded,
@@ -252,6 +253,9 @@ impl From<AdminError> for Rejection {
             | AdminError::MemberAlive(_)
             | AdminError::WouldStartEmpty(_)
             | AdminError::SurvivorRemoved(_)
+            | AdminError::NeedsUpgrade(_)
+            | AdminError::UnreachableShardCount(_)
+            | AdminError::LacksMemory { .. }
             | AdminError::MayHoldNewerData(_) => ErrorCode::ClusterConflict,
             AdminError::UnknownMember => ErrorCode::MemberNotFound,
             AdminError::UnknownShard => ErrorCode::InvalidQuery,

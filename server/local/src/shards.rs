@@ -156,6 +156,15 @@ impl LocalShards {
         }
     }
 
+    /// Keeps the clock of the stamps at the time of the commands, since a stamp also dates its change.
+    fn follow_time(&self, command: &Command, has_change_log: bool) {
+        if (has_change_log || command.keeps_change_log())
+            && let Some(now) = command.time()
+        {
+            self.clock.advance_to(now);
+        }
+    }
+
     /// Runs `command` at the shard, if the memory limit permits it.
     fn apply(
         &self,
@@ -175,13 +184,19 @@ impl LocalShards {
             return Err(ShardError::MemoryFull { limit, used });
         }
         let log_end = shard.change_log_end();
-        let stamped = log_end
-            .map(|end| Command::Stamped(self.clock.stamp_after(end), Box::new(command.clone())));
-        let command = stamped.as_ref().unwrap_or(command);
+        self.follow_time(command, log_end.is_some());
+        let stamp = log_end.map(|end| self.clock.stamp_after(end));
         let (before, logged) = (shard.bytes(), shard.change_log_bytes());
-        let reply = match &self.log {
-            None => mode.apply(shard, command),
-            Some(log) => log.apply(id, shard, log_tail, command, mode),
+        let reply = match (&self.log, stamp) {
+            (None, None) => mode.apply(shard, command),
+            (None, Some(stamp)) => {
+                shard.apply_stamped(stamp, command, |shard, command| mode.apply(shard, command))
+            }
+            (Some(log), None) => log.apply(id, shard, log_tail, command, mode),
+            (Some(log), Some(stamp)) => {
+                let stamped = Command::Stamped(stamp, Box::new(command.clone()));
+                log.apply(id, shard, log_tail, &stamped, mode)
+            }
         };
         self.memory.adjust(before, shard.bytes());
         if shard.change_log_end() != log_end {

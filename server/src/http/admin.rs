@@ -1,14 +1,20 @@
-//! Cluster administration: `POST /cluster/remove`, `/cluster/transfer` and `/cluster/recover`, at any node.
+//! Cluster administration: the `POST` routes below `/cluster`, at any node.
 //!
 //! Parameters are in the query, which is convenient on a command line. The body is ignored, but its type
 //! must be JSON: a web page could otherwise send these requests through a visitor's browser.
 
-use std::sync::Arc;
+use std::{
+    fmt::Display,
+    num::{NonZeroU8, NonZeroU16},
+    str::FromStr,
+    sync::Arc,
+};
 
 use axum::{Json, extract::State};
 use http::{HeaderMap, Method, StatusCode, Uri};
 use trandb_common::{
     ErrorCode,
+    limits::{REPLICAS_MAX, SHARDS_MAX},
     wire::{cluster::RecoveredGroup, transaction::JSON_CONTENT_TYPE},
 };
 use trandb_database::{Shards, cluster_admin::ClusterAdmin, sync::Instant};
@@ -72,6 +78,75 @@ pub(super) async fn transfer<S: Shards>(
         .transfer_leadership(shard, &to, Instant::now())
         .await?;
     Ok(StatusCode::OK)
+}
+
+#[utoipa::path(
+    post, path = "/cluster/replicas", tag = "operation", operation_id = "set_replicas",
+    summary = "Change the number of replicas of each shard",
+    description = "The response comes when the change is decided; `/cluster` shows the progress. A shard has at most \
+        one replica on each member. The request may be repeated.",
+    request_body(content = Value, content_type = "application/json", description = "Ignored. The content \
+        type is required because browsers send it to another site only after a CORS preflight"),
+    params(("count" = u8, Query, minimum = 1, maximum = 9, description = "The new number")),
+    responses((status = 202, description = "The change is decided")),
+)]
+pub(super) async fn set_replicas<S: Shards>(
+    State(inner): State<Arc<Inner<S>>>,
+    headers: HeaderMap,
+    uri: Uri,
+) -> Result<StatusCode, Rejection> {
+    let count = read_count(
+        &headers,
+        &uri,
+        NonZeroU8::MIN.saturating_add(REPLICAS_MAX - 1),
+    )?;
+    cluster_admin(&inner)?
+        .set_replicas(count, Instant::now())
+        .await?;
+    Ok(StatusCode::ACCEPTED)
+}
+
+#[utoipa::path(
+    post, path = "/cluster/reshard", tag = "operation", operation_id = "reshard",
+    summary = "Double the shards, once or several times",
+    description = "The response comes when the change is decided; `/cluster` shows the progress. It is refused with \
+        `cluster_conflict` if doubling cannot lead to the number, or a member would lack memory. The request may be repeated.",
+    request_body(content = Value, content_type = "application/json", description = "Ignored. The content \
+        type is required because browsers send it to another site only after a CORS preflight"),
+    params(("count" = u16, Query, minimum = 1, maximum = 1024, description = "The new number")),
+    responses((status = 202, description = "The change is decided")),
+)]
+pub(super) async fn reshard<S: Shards>(
+    State(inner): State<Arc<Inner<S>>>,
+    headers: HeaderMap,
+    uri: Uri,
+) -> Result<StatusCode, Rejection> {
+    let count = read_count(
+        &headers,
+        &uri,
+        NonZeroU16::MIN.saturating_add(SHARDS_MAX - 1),
+    )?;
+    cluster_admin(&inner)?
+        .reshard(count, Instant::now())
+        .await?;
+    Ok(StatusCode::ACCEPTED)
+}
+
+/// Checks a request whose only parameter is `count`, from 1 to `max`.
+fn read_count<T: FromStr + Ord + Display + Copy>(
+    headers: &HeaderMap,
+    uri: &Uri,
+    max: T,
+) -> Result<T, Rejection> {
+    require_json_content_type(headers)?;
+    headers::reject_conditions(&Method::POST, headers)?;
+    let [count] = query::values(uri.query().unwrap_or_default(), ["count"])?;
+    let count = count
+        .ok_or_else(|| missing_parameter("count"))?
+        .parse()
+        .ok();
+    let invalid = || query::invalid_query(format!("`count` must be a number from 1 to {max}."));
+    count.filter(|count| *count <= max).ok_or_else(invalid)
 }
 
 #[utoipa::path(

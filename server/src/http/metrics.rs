@@ -1,6 +1,6 @@
 //! `GET /metrics`: counters and current gauges in the Prometheus text format.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering};
 
 use axum::{extract::State, response::IntoResponse};
 use http::header::CONTENT_TYPE;
@@ -27,6 +27,10 @@ pub(super) async fn show<S: Shards>(State(inner): State<Arc<Inner<S>>>) -> impl 
         limits: &inner.settings.limits,
         in_flight_bytes: inner.in_flight.used(),
         process: inner.process.get(),
+        followed_until: inner
+            .followed_until
+            .get()
+            .map(|time| time.load(Ordering::Relaxed)),
     };
     ([(CONTENT_TYPE, TEXT)], gauges.render(registry).await)
 }

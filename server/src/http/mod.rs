@@ -6,11 +6,13 @@
 //! Every error response is an `application/problem+json`, including those of the framework. Only input that
 //! is not HTTP gets a bare 400 or 431 from hyper, which then closes the connection.
 
+mod activity;
 mod admin;
 mod backup;
 mod diagnostics;
 mod event_source;
 mod faults;
+mod follower;
 mod keys;
 mod layers;
 mod listing;
@@ -36,7 +38,7 @@ use std::{
     pin::Pin,
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicU8, Ordering},
+        atomic::{AtomicU8, AtomicU64, Ordering},
     },
     task::{Context, Poll},
     time::Duration,
@@ -56,6 +58,7 @@ use trandb_http::{
 pub use trandb_http::{BoxError, Phase, RequestBody, ResponseBody, ResponseFuture};
 use trandb_security::{AccessControl, Principal, Tarpit};
 use trandb_telemetry::{
+    activity::ActivityRecorder,
     metrics::{Metrics, RequestLabels},
     monitoring::ProcessInfo,
     traces::Telemetry,
@@ -89,12 +92,19 @@ struct Inner<S> {
     database: Database<S>,
     in_flight: Arc<InFlightBytes>,
     metrics: Arc<Metrics>,
+    activity: ActivityRecorder,
     process: OnceLock<ProcessInfo>,
+    /// With `--backup-follow`: the time up to which this process has saved all changes, in milliseconds since 1970.
+    followed_until: OnceLock<AtomicU64>,
     settings: Settings,
     phase: AtomicU8,
     layers: Layers,
     tarpit: Tarpit,
 }
+
+/// Marks a request of this process itself. No request from a socket can have this extension.
+#[derive(Debug, Clone, Copy)]
+struct OwnRequest;
 
 impl<S> Clone for App<S> {
     fn clone(&self) -> Self {
@@ -119,7 +129,9 @@ impl<S: Shards> App<S> {
             database,
             in_flight,
             metrics: Arc::default(),
+            activity: ActivityRecorder::default(),
             process: OnceLock::new(),
+            followed_until: OnceLock::new(),
             settings,
             phase,
             layers,

@@ -24,7 +24,7 @@ use utoipa::OpenApi;
             gets the same response.",
         license(name = "Apache-2.0 OR MIT"),
     ),
-    components(schemas(trandb_common::Problem, trandb_common::wire::watch::ChangeSet)),
+    components(schemas(trandb_common::Problem, trandb_common::wire::watch::ChangeSet, trandb_common::wire::full_watch::FullEvent)),
     tags(
         (name = "keys", description = "Keys and their values"),
         (name = "transactions", description = "Atomic changes of several keys"),
@@ -41,6 +41,11 @@ const COMMON_ERRORS: [ErrorCode; 4] = [
     ErrorCode::InvalidHeader,
     ErrorCode::HostNotAllowed,
     ErrorCode::UnsupportedTransferCoding,
+];
+
+/// The operations that take an `Idempotency-Key`.
+const WRITES: [&str; 8] = [
+    "put", "delete", "add", "append", "max", "set_ttl", "persist", "commit",
 ];
 
 type Link = (
@@ -68,11 +73,14 @@ const LINKS: [Link; 8] = {
     ]
 };
 
-/// A list of entity tags (RFC 9110, section 8.8.3).
+/// `*`, or a list of entity tags (RFC 9110, section 8.8.3).
 const TAGS: &str = concat!(
     "^[ \\t,]*(W/)?\"[!#-~]*\"",
     "([ \\t]*,[ \\t,]*(W/)?\"[!#-~]*\")*[ \\t,]*$",
 );
+
+/// A UUID. With the format `uuid`, a generated client would pass an object where a header needs text.
+const UUID: &str = "^[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}$";
 
 /// A version as a strong entity tag.
 const ETAG: &str = "^\"[!#-~]+\"$";
@@ -123,10 +131,12 @@ fn complete_operation(operation: &mut Value, errors: &[ErrorCode]) {
     for parameter in parameters.as_array_mut().into_iter().flatten() {
         complete_parameter(parameter);
     }
-    let given = parameters.as_array().cloned().unwrap_or_default();
-    operation["parameters"] = given.into_iter().chain([request_id_parameter()]).collect();
+    let mut parameters = parameters.as_array().cloned().unwrap_or_default();
+    parameters.extend(WRITES.contains(&id.as_str()).then(write_id_parameter));
+    parameters.push(request_id_parameter());
+    operation["parameters"] = parameters.into();
     if let Some(body) = operation.get_mut("requestBody") {
-        complete_content(body);
+        complete_content(body, Some(VALUE_BYTES_MAX));
         // An empty body is an empty value, adds 1, or leaves all options at their defaults.
         body["required"] = (!matches!(
             id.as_str(),
@@ -135,7 +145,7 @@ fn complete_operation(operation: &mut Value, errors: &[ErrorCode]) {
         .into();
     }
     for response in members(operation, "responses") {
-        complete_content(response);
+        complete_content(response, (id != "backup").then_some(VALUE_BYTES_MAX));
         for (name, header) in named_members(response, "headers") {
             header["required"] = (!matches!(name.as_str(), "TTL" | "Trandb-Fencing-Token")).into();
             match name.as_str() {
@@ -168,20 +178,27 @@ fn complete_parameter(parameter: &mut Value) {
     if parameter["name"] == "TTL" {
         parameter["schema"] = json!({ "type": "integer", "minimum": 1, "maximum": u32::MAX });
     }
+    // The generated format is that of a signed number.
+    if parameter["name"] == "after_ms" {
+        parameter["schema"] = json!({ "type": "integer", "minimum": 0, "maximum": u64::MAX });
+    }
     if matches!(
         parameter["name"].as_str(),
         Some("If-Match" | "If-None-Match")
     ) {
-        parameter["schema"] =
-            json!({ "anyOf": [{ "const": "*" }, { "type": "string", "pattern": TAGS }] });
+        // Generators of clients refuse a `const` in a header.
+        let any = json!({ "type": "string", "enum": ["*"] });
+        parameter["schema"] = json!({ "anyOf": [any, { "type": "string", "pattern": TAGS }] });
     }
 }
 
-/// Replaces the generated schema of a value, which is any bytes.
-fn complete_content(carrier: &mut Value) {
+/// Replaces the generated schema of a body that is any bytes.
+fn complete_content(carrier: &mut Value, bytes_max: Option<usize>) {
     if let Some(content) = carrier.pointer_mut("/content/application~1octet-stream") {
-        let schema = json!({ "type": "string", "format": "binary", "maxLength": VALUE_BYTES_MAX });
-        *content = json!({ "schema": schema });
+        *content = json!({ "schema": { "type": "string", "format": "binary" } });
+        if let Some(bytes_max) = bytes_max {
+            content["schema"]["maxLength"] = bytes_max.into();
+        }
     }
 }
 
@@ -248,12 +265,12 @@ fn error_response(status: u16, codes: &[ErrorCode], outcome: &Value) -> Value {
         }
         _ => {}
     }
-    let problem = json!({ "$ref": "#/components/schemas/Problem" });
-    let narrowed = json!({ "properties": fields, "required": required });
+    // Beside the reference, the limits bind a validator, and a generated client still has one type for all errors.
+    let schema = json!({ "$ref": "#/components/schemas/Problem", "properties": fields, "required": required });
     json!({
         "description": lines.collect::<Vec<_>>().join("\n"),
         "headers": headers,
-        "content": { PROBLEM_CONTENT_TYPE: { "schema": { "allOf": [problem, narrowed] } } },
+        "content": { PROBLEM_CONTENT_TYPE: { "schema": schema } },
     })
 }
 
@@ -273,6 +290,15 @@ fn head_operation(get: &Value) -> Value {
         }
     }
     head
+}
+
+fn write_id_parameter() -> Value {
+    json!({
+        "name": "Idempotency-Key",
+        "in": "header",
+        "description": "A UUID, with which the write may be repeated for ten minutes and takes effect once",
+        "schema": { "type": "string", "pattern": UUID },
+    })
 }
 
 /// The parameter that every operation accepts.

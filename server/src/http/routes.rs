@@ -20,8 +20,8 @@ use trandb_security::Audience;
 use utoipa::OpenApi;
 
 use super::{
-    Inner, admin, backup, diagnostics, keys, listing, many_keys, metrics, openapi, ops, page,
-    readiness, reset, sessions, slow, snapshots, transactions, updates, watch, watch_tickets,
+    Inner, activity, admin, backup, diagnostics, keys, listing, many_keys, metrics, openapi, ops,
+    page, readiness, reset, sessions, slow, snapshots, transactions, updates, watch, watch_tickets,
 };
 
 /// Generates everything from rows of the form `path { method module::handler [error codes] }`.
@@ -200,6 +200,16 @@ routes! {
                 OutcomeUnknown
             ]
         }
+        "/cluster/replicas" {
+            post admin::set_replicas [
+                InvalidQuery ClusterConflict UnsupportedMediaType Overloaded NotReady OutcomeUnknown
+            ]
+        }
+        "/cluster/reshard" {
+            post admin::reshard [
+                InvalidQuery ClusterConflict UnsupportedMediaType Overloaded NotReady OutcomeUnknown
+            ]
+        }
         "/cluster/recover" {
             post admin::recover [
                 InvalidQuery MemberNotFound ClusterConflict UnsupportedMediaType Overloaded NotReady
@@ -222,6 +232,7 @@ routes! {
         "/readyz" { get readiness::readyz [Overloaded NotReady] }
         "/metrics" { get metrics::show [Overloaded] }
         "/cluster" { get ops::cluster [Overloaded] }
+        "/activity" { get activity::show [InvalidQuery Overloaded] }
         "/diagnostics" { get diagnostics::show [Overloaded] }
     }
 }
@@ -331,7 +342,9 @@ pub(super) fn audience(template: &str) -> Audience {
         | "/transactions/{id}"
         | "/transactions/{id}/abort" => Audience::KeyUsers,
         "/" | "/livez" | "/readyz" => Audience::Public,
-        "/metrics" | "/cluster" | "/limits" | "/openapi.json" | "other" => Audience::Authenticated,
+        "/metrics" | "/activity" | "/cluster" | "/limits" | "/openapi.json" | "other" => {
+            Audience::Authenticated
+        }
         _ => Audience::Admins,
     }
 }

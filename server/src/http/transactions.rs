@@ -55,11 +55,9 @@ pub(super) fn parse_id(head: &request::Parts) -> Result<TransactionId, Rejection
     description = "Reads and checks of keys and ranges see the state at the commit, before its writes. \
         With an id, in the body \
         or as Idempotency-Key, the transaction may be repeated and takes effect once. The response has the \
-        format of the request. In application/cbor values are byte strings.",
-    request_body(content(
-        (TransactionRequest = "application/json"),
-        (TransactionRequest = "application/cbor"),
-    )),
+        format of the request. That may also be application/cbor, in which values are byte strings.",
+    // Generators of clients refuse a request body in CBOR.
+    request_body(content = TransactionRequest, content_type = "application/json"),
     responses(
         (status = 200, description = "The transaction was committed",
             content((TransactionResponse = "application/json"), (TransactionResponse = "application/cbor")),

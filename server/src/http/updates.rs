@@ -108,7 +108,7 @@ struct NewValue(Vec<u8>);
     summary = "Add to a decimal integer",
     description = "An empty body adds 1. A key without a value counts as 0. With a UUID as Idempotency-Key the \
         request may be repeated, takes effect once, and returns the same sum.",
-    request_body(content = i64, content_type = "text/plain"),
+    request_body(content = i64, content_type = "application/json", description = "The content type is not checked"),
     params(KeyParameters, Conditions,
         ("TTL" = Option<u64>, Header, description = "The seconds until the key expires, unless it has an expiry"),
         ("Trandb-Session" = Option<String>, Header, pattern = "^[0-9a-f]{32}$", description = "The session whose end deletes the key")),
@@ -157,7 +157,7 @@ pub(super) async fn append<S: Shards>(
     post, path = "/keys/{key}/max", tag = "keys", operation_id = "max",
     summary = "Keep the greater of two decimal integers",
     description = "A key without a value gets the integer of the body.",
-    request_body(content = i64, content_type = "text/plain"),
+    request_body(content = i64, content_type = "application/json", description = "The content type is not checked"),
     params(KeyParameters, Conditions,
         ("TTL" = Option<u64>, Header, description = "The seconds until the key expires, unless it has an expiry"),
         ("Trandb-Session" = Option<String>, Header, pattern = "^[0-9a-f]{32}$", description = "The session whose end deletes the key")),

@@ -14,17 +14,18 @@ use http::{
     HeaderMap, HeaderName, HeaderValue, Uri,
     header::{AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE},
 };
-use trandb_common::ErrorCode;
+use trandb_common::{ErrorCode, limits::FULL_WATCHES_MAX};
 use trandb_database::{
     PresentKeys, Shards,
-    watch::{Selection, WatchError, Watcher, parse_cursor},
+    clock::wall_clock,
+    watch::{FullWatcher, Selection, WatchError, Watcher, parse_cursor},
 };
 use trandb_engine::Cursor;
 use trandb_http::{in_flight::Permit, rejection::Rejection, watch_problem};
 use trandb_security::{Audience, Principal};
 
 use super::{
-    Inner,
+    Inner, OwnRequest,
     watch_query::{WatchQuery, check_right},
     watch_tickets::TicketExpiry,
 };
@@ -57,6 +58,9 @@ pub(super) const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event
         ("after" = Option<String>, Query, description = "The id of an event: resumes after it"),
         ("initial" = Option<bool>, Query, description = "Unless the watch resumes, the present keys come first, \
             as unnamed events of puts. The event `synced` follows them, and has the first id"),
+        ("full" = Option<bool>, Query, description = "Each unnamed event is a `FullEvent`: several transactions with \
+            their times, values of any size, and changes of expiry. It cannot have `initial`. It resumes only after \
+            an id from a time at which another full watch had begun"),
         ("ticket" = Option<String>, Query, description = "A ticket of `POST /watch/tickets`, instead of a token"),
         ("errors" = Option<String>, Query, pattern = "^(status|events)$", description = "With `events` a 503 \
             comes as the event `unavailable` and a 410 as the event `lost`, with status 200. That is the \
@@ -70,6 +74,7 @@ pub(super) async fn watch<S: Shards>(
     State(inner): State<Arc<Inner<S>>>,
     Extension(principal): Extension<Principal>,
     ticket_expiry: Option<Extension<TicketExpiry>>,
+    own_request: Option<Extension<OwnRequest>>,
     uri: Uri,
     headers: HeaderMap,
 ) -> Result<Response, Rejection> {
@@ -77,32 +82,42 @@ pub(super) async fn watch<S: Shards>(
         selection,
         after,
         initial,
+        full,
         ..
     } = WatchQuery::parse(&uri)?;
     let cursor = requested_cursor(&headers, after.as_deref())?;
     check_right(&principal, &selection)?;
     inner.database.check_key_features()?;
     check_capacity(&inner)?;
-    let (present, watcher, ready) = if initial && cursor.is_none() {
-        let (present, watcher) = inner.database.watch_with_present_keys(&selection).await?;
-        (
-            Some(Box::new(present)),
-            watcher,
-            Watcher::<S>::READY_FOR_PRESENT_KEYS.into(),
-        )
-    } else {
-        let watcher = inner.database.watches().begin(&selection, cursor).await;
-        let watcher = watcher.map_err(watch_problem)?;
-        let ready = Bytes::from(watcher.ready_event());
-        (None, watcher, ready)
+    let (source, ready) = match (full, initial) {
+        (true, true) => {
+            let detail = "A full watch has no `initial`. Open a snapshot, and watch after its id.";
+            return Err(Rejection::new(ErrorCode::InvalidQuery, detail));
+        }
+        (true, false) => {
+            let watcher = begin_full(&inner, &selection, cursor).await?;
+            let ready = Bytes::from(watcher.ready_event());
+            (Source::Full(Box::new(watcher)), ready)
+        }
+        (false, true) if cursor.is_none() => {
+            let (present, watcher) = inner.database.watch_with_present_keys(&selection).await?;
+            let ready = Watcher::<S>::READY_FOR_PRESENT_KEYS.into();
+            (Source::Shared(Some(Box::new(present)), watcher), ready)
+        }
+        (false, _) => {
+            let watcher = inner.database.watches().begin(&selection, cursor).await;
+            let watcher = watcher.map_err(watch_problem)?;
+            let ready = Bytes::from(watcher.ready_event());
+            (Source::Shared(None, watcher), ready)
+        }
     };
     let ready = stream::iter([ready]);
     let authorization = headers.get(AUTHORIZATION).cloned();
     let events = stream::unfold(
         Some(EventStream {
             inner,
-            present,
-            watcher,
+            source,
+            is_own: own_request.is_some(),
             selection,
             authorization,
             ticket_expiry: ticket_expiry.map(|Extension(expiry)| expiry),
@@ -145,11 +160,53 @@ fn check_capacity<S: Shards>(inner: &Inner<S>) -> Result<(), Rejection> {
     Err(Rejection::new(ErrorCode::Overloaded, detail))
 }
 
+async fn begin_full<S: Shards>(
+    inner: &Inner<S>,
+    selection: &Selection,
+    cursor: Option<Cursor>,
+) -> Result<FullWatcher<S>, Rejection> {
+    let watches = inner.database.watches();
+    if !watches.supports_full() {
+        return Err(trandb_database::Error::NoFullWatches.into());
+    }
+    let watcher = watches.begin_full(selection, cursor, wall_clock).await;
+    watcher.map_err(watch_problem)?.ok_or_else(|| {
+        let detail =
+            format!("The server has {FULL_WATCHES_MAX} full watches, its limit. Try another node.");
+        Rejection::new(ErrorCode::Overloaded, detail)
+    })
+}
+
+/// The origin of a stream's events.
+enum Source<S: Shards> {
+    /// A watcher of the node's feed, with the keys that come before its changes.
+    Shared(Option<Box<PresentKeys<S>>>, Watcher<S>),
+    Full(Box<FullWatcher<S>>),
+}
+
+impl<S: Shards> Source<S> {
+    /// Rare futures are boxed, so that idle watchers stay small.
+    async fn next_text(&mut self) -> Result<Vec<u8>, WatchError> {
+        match self {
+            Self::Full(watcher) => Box::pin(watcher.next()).await,
+            Self::Shared(present, watcher) => {
+                let Some(keys) = present else {
+                    return watcher.next().await;
+                };
+                Ok(Box::pin(keys.next()).await?.unwrap_or_else(|| {
+                    *present = None;
+                    watcher.synced_event()
+                }))
+            }
+        }
+    }
+}
+
 struct EventStream<S: Shards> {
     inner: Arc<Inner<S>>,
-    /// The keys that come before the changes.
-    present: Option<Box<PresentKeys<S>>>,
-    watcher: Watcher<S>,
+    source: Source<S>,
+    /// Whether the client is this process, which needs no token.
+    is_own: bool,
     selection: Selection,
     authorization: Option<HeaderValue>,
     ticket_expiry: Option<TicketExpiry>,
@@ -162,7 +219,7 @@ impl<S: Shards> EventStream<S> {
         if self.inner.refuses_data() {
             return None;
         }
-        let text = match self.next_text().await {
+        let text = match self.source.next_text().await {
             Ok(text) => text,
             Err(WatchError::Unavailable) => return None,
             Err(error @ WatchError::CursorExpired) => {
@@ -171,11 +228,14 @@ impl<S: Shards> EventStream<S> {
             }
         };
         // The token may have been revoked or narrowed, have expired, or have exceeded its rate.
-        let principal = self
-            .inner
-            .layers
-            .access
-            .identify(self.authorization.as_ref());
+        let principal = if self.is_own {
+            Principal::Unrestricted
+        } else {
+            self.inner
+                .layers
+                .access
+                .identify(self.authorization.as_ref())
+        };
         if principal.refusal(Audience::KeyUsers).is_some()
             || check_right(&principal, &self.selection).is_err()
             || self.ticket_expiry.is_some_and(TicketExpiry::has_passed)
@@ -184,17 +244,6 @@ impl<S: Shards> EventStream<S> {
         }
         principal.charge(0, text.len() as u64);
         Some((self.count_in_flight(text)?, Some(self)))
-    }
-
-    async fn next_text(&mut self) -> Result<Vec<u8>, WatchError> {
-        let Some(present) = &mut self.present else {
-            return self.watcher.next().await;
-        };
-        // Boxed, so that idle watchers stay small.
-        Ok(Box::pin(present.next()).await?.unwrap_or_else(|| {
-            self.present = None;
-            self.watcher.synced_event()
-        }))
     }
 
     /// Watchers get half of the limit, so that stalled ones cannot make writes fail.

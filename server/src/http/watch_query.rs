@@ -18,6 +18,8 @@ pub(super) struct WatchQuery<'a> {
     pub(super) errors: Option<ErrorForm>,
     /// Whether the present keys come first.
     pub(super) initial: bool,
+    /// Whether the events have large values, expiry and times.
+    pub(super) full: bool,
 }
 
 /// The form in which a client gets a 503 or a 410.
@@ -29,8 +31,10 @@ pub(super) enum ErrorForm {
 
 impl<'a> WatchQuery<'a> {
     pub(super) fn parse(uri: &'a Uri) -> Result<Self, Rejection> {
-        let names = ["prefix", "key", "after", "ticket", "errors", "initial"];
-        let [prefix, key, after, ticket, errors, initial] =
+        let names = [
+            "prefix", "key", "after", "ticket", "errors", "initial", "full",
+        ];
+        let [prefix, key, after, ticket, errors, initial, full] =
             query::values(uri.query().unwrap_or_default(), names)?;
         let errors = errors.map(|form| match &*form {
             "status" => Ok(ErrorForm::Status),
@@ -45,6 +49,7 @@ impl<'a> WatchQuery<'a> {
             ticket,
             errors: errors.transpose()?,
             initial: query::flag("initial", initial.as_deref())?,
+            full: query::flag("full", full.as_deref())?,
         })
     }
 }

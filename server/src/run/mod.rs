@@ -1,10 +1,7 @@
 //! The life of the process, from the command line to its exit.
 
 mod cluster_node;
-mod disk;
-mod health_check;
 mod serving;
-mod signals;
 
 use std::{
     future::pending, io::Write as _, num::NonZeroUsize, path::Path, process::ExitCode, sync::Arc,
@@ -23,10 +20,14 @@ use trandb_database::{
 use trandb_http::connection;
 use trandb_local::{LocalShards, MemoryBudget, persistence};
 use trandb_server::{http::Layers, load::load, testing::Testing};
+use trandb_startup::{
+    disk::{self, exit_on_failure},
+    health_check, signals,
+};
 use trandb_storage::Fsync;
 use trandb_telemetry::logging;
 
-use self::{cluster_node::serve_cluster_node, disk::exit_on_failure, serving::serve_database};
+use self::{cluster_node::serve_cluster_node, serving::serve_database};
 
 pub(super) fn main() -> ExitCode {
     let (line, listen) = match CommandLine::try_from_args(std::env::args_os()) {
@@ -131,7 +132,16 @@ async fn serve_in_memory(
     if let Some(path) = &config.testing.load {
         load(path, &database, layers.testing.as_deref()).await?;
     }
-    serve_database(config, limits, layers, database, pending(), pending()).await
+    serve_database(
+        config,
+        limits,
+        layers,
+        (database, None),
+        pending(),
+        pending(),
+    )
+    .await
+    .map(drop)
 }
 
 async fn serve_on_disk(
@@ -167,10 +177,18 @@ async fn serve_on_disk(
     let database = Database::new(shards.clone(), context);
     // Their coordinators ended with the previous process. Their locks would delay the first requests.
     database.resolve_all().await;
-    let served = serve_database(config, limits, layers, database, pending(), pending()).await;
+    let served = serve_database(
+        config,
+        limits,
+        layers,
+        (database, None),
+        pending(),
+        pending(),
+    )
+    .await;
     if shards.close().await.is_err() {
         // `exit_on_failure` ends the process.
         pending::<()>().await;
     }
-    served
+    served.map(drop)
 }

@@ -1,9 +1,10 @@
 //! Serves clients, from the first connection to the end of the drain.
 
-use std::{net::SocketAddr, time::Duration};
+use std::{net::SocketAddr, os::fd::AsFd as _, time::Duration};
 
 use anyhow::Context as _;
-use tokio::{net::TcpListener, time::sleep};
+use futures_util::FutureExt as _;
+use tokio::{net::TcpListener, task::JoinSet, time::sleep};
 use tracing::{info, warn};
 use trandb_common::wire::Limits;
 use trandb_config::{ByteLimits, Config};
@@ -13,22 +14,29 @@ use trandb_server::{
     App,
     http::{Layers, Settings},
 };
+use trandb_startup::signals::TerminationSignals;
 use trandb_telemetry::logging;
-
-use super::signals::TerminationSignals;
 
 /// Time between two checks whether a node has become ready.
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Serves until a signal arrives, `shutdown` completes, or `fatal` returns an error.
+/// The reason why a server has stopped serving.
+#[derive(Debug)]
+pub(super) enum End {
+    Signal,
+    /// The socket still listens, so that the process can serve again without refusing a connection.
+    Shutdown(TcpListener),
+}
+
+/// Serves until a signal arrives, `shutdown` completes, or `fatal` returns an error. Its tasks end with it.
 pub(super) async fn serve_database<S: Shards>(
     config: &Config,
     limits: ByteLimits,
     layers: &Layers,
-    database: Database<S>,
+    (database, listener): (Database<S>, Option<TcpListener>),
     shutdown: impl Future<Output = ()>,
     fatal: impl Future<Output = anyhow::Error>,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<End> {
     let api_limits = Limits::new(
         limits.memory_limit,
         limits.in_flight_limit,
@@ -44,18 +52,25 @@ pub(super) async fn serve_database<S: Shards>(
         layers.clone(),
     );
 
+    let mut tasks = JoinSet::new();
     if let Some(schedule) = config.backup.schedule() {
         let backups = BackupTask::prepare(schedule, app.database())?;
         let app = app.clone();
-        tokio::spawn(async move { backups.run(app.database()).await });
+        tasks.spawn(async move { backups.run(app.database()).await });
+    }
+    if let Some((directory, keep)) = config.backup.following() {
+        tasks.spawn(app.follow(directory, keep)?);
     }
     app.describe_process(config.process_info());
+    let recorder = app.clone();
+    tasks.spawn(async move { recorder.record_activity().await });
     let mut signals = TerminationSignals::new()?;
     // Bound last, so that every connection is served.
-    let listener = TcpListener::bind(config.listen).await.with_context(|| {
-        let listen = config.listen;
-        format!("cannot listen on {listen}; use --listen to choose another address")
-    })?;
+    let listener = match listener {
+        Some(listener) => listener,
+        None => bind(config.listen).await?,
+    };
+    let spare = listener.as_fd().try_clone_to_owned()?;
     let address = listener.local_addr()?;
     let tls = layers.access.tls.clients.is_some();
     info!(%address, status_page = page_url(address, tls), "listening for clients");
@@ -73,17 +88,22 @@ pub(super) async fn serve_database<S: Shards>(
     };
     if app.database().shards().cluster_admin().is_some() {
         let app = app.clone();
-        tokio::spawn(async move {
+        tasks.spawn(async move {
             wait_for_cluster(app.database().shards()).await;
             log_ready();
         });
     } else {
         log_ready();
     }
+    // Gets the signals back if none has arrived.
+    let mut unused_signals = None;
     let stop = async {
         tokio::select! {
             signal = signals.next() => info!(signal, "signal received"),
-            () = shutdown => {}
+            () = shutdown => {
+                unused_signals = Some(signals);
+                return;
+            }
         }
         tokio::spawn(async move {
             let signal = signals.next().await;
@@ -93,7 +113,7 @@ pub(super) async fn serve_database<S: Shards>(
         });
     };
     let resolver = app.clone();
-    tokio::spawn(async move { resolver.database().run_maintenance().await });
+    tasks.spawn(async move { resolver.database().run_maintenance().await });
     let cut_off = tokio::select! {
         cut_off = connection::serve(listener, app, config.into(), stop) => cut_off,
         error = fatal => return Err(error),
@@ -105,7 +125,18 @@ pub(super) async fn serve_database<S: Shards>(
             "the drain timeout has expired: unfinished requests are cut off"
         ),
     }
-    Ok(())
+    tasks.shutdown().await;
+    let is_quiet = |mut signals: TerminationSignals| signals.next().now_or_never().is_none();
+    Ok(if unused_signals.is_some_and(is_quiet) {
+        End::Shutdown(TcpListener::from_std(spare.into())?)
+    } else {
+        End::Signal
+    })
+}
+
+async fn bind(address: SocketAddr) -> anyhow::Result<TcpListener> {
+    let remedy = || format!("cannot listen on {address}; use --listen to choose another address");
+    TcpListener::bind(address).await.with_context(remedy)
 }
 
 /// Waits until this node is ready in its cluster, as `/readyz` requires.

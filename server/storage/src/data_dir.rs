@@ -152,16 +152,27 @@ impl DataDir {
 
     /// Stores a property durably. A name is one word, a value one line. Blocks for the disk.
     pub fn set_property(&self, name: &str, value: &str) -> io::Result<()> {
-        if name.is_empty() || name.contains(char::is_whitespace) || value.contains('\n') {
-            return Err(io::ErrorKind::InvalidInput.into());
-        }
+        self.change_properties(&[(name, Some(value))])
+    }
+
+    /// Like [`set_property`](Self::set_property), for several properties in one atomic step. `None` removes one.
+    pub fn change_properties(&self, changes: &[(&str, Option<&str>)]) -> io::Result<()> {
         let mut properties = self.properties();
-        if properties.get(name).is_some_and(|stored| stored == value) {
+        let mut changed = properties.clone();
+        for &(name, value) in changes {
+            let has_lines = value.is_some_and(|value| value.contains('\n'));
+            if name.is_empty() || name.contains(char::is_whitespace) || has_lines {
+                return Err(io::ErrorKind::InvalidInput.into());
+            }
+            match value {
+                Some(value) => changed.insert(name.to_owned(), value.to_owned()),
+                None => changed.remove(name),
+            };
+        }
+        if changed == *properties {
             // A start on a full disk may have no space for the file.
             return Ok(());
         }
-        let mut changed = properties.clone();
-        changed.insert(name.to_owned(), value.to_owned());
         let write = || write_format(&*self.inner.disk, &changed);
         self.reserve().lend_to(FORMAT_BYTES, write)?;
         *properties = changed;

@@ -1,4 +1,6 @@
 //! The two kinds of servers that can own a data directory. Neither can read the records of the other.
+//!
+//! A directory that is being converted belongs to both, so neither opens it.
 
 use crate::DataDir;
 

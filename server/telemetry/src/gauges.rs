@@ -39,6 +39,8 @@ pub struct Gauges<'a, S> {
     pub in_flight_bytes: u64,
     /// `None` for a server in the process of a test.
     pub process: Option<&'a ProcessInfo>,
+    /// With `--backup-follow`: the time up to which this process has saved all changes, in milliseconds since 1970.
+    pub followed_until: Option<u64>,
 }
 
 impl<S: Shards> Gauges<'_, S> {
@@ -54,6 +56,16 @@ impl<S: Shards> Gauges<'_, S> {
         }
         if let Some(info) = self.process {
             register_backups(&info.backups, &mut registry);
+        }
+        if let Some(time) = self.followed_until {
+            let name = "backup_followed_timestamp_seconds";
+            let help = "Time up to which this process has saved all changes since 1970, or 0 if it has saved none";
+            register_gauge(
+                &mut registry,
+                name,
+                help,
+                std::time::Duration::from_millis(time).as_secs_f64(),
+            );
         }
         register_shards(self.database, &shards, &mut registry);
         let cluster = self.database.cluster_report().report;

@@ -17,7 +17,7 @@ use prometheus_client::{
 
 /// Upper bounds of the histogram buckets. A key lock times out after a second, a transaction after at most a
 /// minute.
-const WAIT_BUCKETS_SECONDS: [f64; 14] = [
+pub(crate) const WAIT_BUCKETS_SECONDS: [f64; 14] = [
     0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0, 60.0,
 ];
 

@@ -14,7 +14,7 @@ use crate::ids::{ClusterId, Epoch, NodeId};
 )]
 pub struct IncarnationId(pub u128);
 
-/// The configuration that all replicas share for the lifetime of the cluster.
+/// The configuration with which a cluster begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ClusterConfig {
     /// The number of shards.

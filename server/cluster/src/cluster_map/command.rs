@@ -1,6 +1,9 @@
 //! The commands of the cluster map, and their replies.
 
-use std::collections::BTreeSet;
+use std::{
+    collections::BTreeSet,
+    num::{NonZeroU8, NonZeroU16},
+};
 
 use serde::{Deserialize, Serialize};
 use trandb_database::protocol::{ProtocolVersion, VersionRange};
@@ -59,6 +62,12 @@ pub enum MapCommand {
         /// The node.
         node: NodeId,
     },
+    /// Sets the number of voters in each shard.
+    SetReplicas(NonZeroU8),
+    /// Sets the number of shards that splits are to reach.
+    Reshard(NonZeroU16),
+    /// Records that splits have led to this number of shards.
+    RecordShards(NonZeroU16),
 }
 
 /// A request for a node id.
@@ -85,7 +94,7 @@ pub enum MapReply {
     Full,
     /// No change: the cluster would be empty.
     LastMember,
-    /// No change: the command names an invalid address, an unknown shard or an unknown node.
+    /// No change: the command names an invalid address or number of shards, an unknown shard or an unknown node.
     Invalid,
     /// The member is removed.
     Removed,

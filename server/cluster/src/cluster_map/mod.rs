@@ -23,6 +23,8 @@
 //! `StaleEpoch`. The members group itself has no quorum to commit such a command:
 //! [`ClusterMap::begin_epoch`] restarts it instead.
 //!
+//! `Reshard` and `RecordShards` lead the splits of shards (`resharding`).
+//!
 //! Each change places the groups anew (`placement`): every group gets all its voters, in as many
 //! zones as possible, with balanced load and few moves.
 //!
@@ -32,7 +34,7 @@
 //! - Repeated registrations of one start return the same node id until another start replaces it.
 //! - A delayed command changes nothing after the name has a new owner or was removed: it names the
 //!   node that it replaces or changes.
-//! - Every desired voter is a member. A group has as many voters as the configuration says, or all
+//! - Every desired voter is a member. A shard has as many voters as [`ClusterMap::replicas`] says, or all
 //!   members if there are fewer.
 //! - From [version 7](HEALTH_REPORTS) on, each voter of a group is a member, a predecessor of one, or
 //!   departing.
@@ -45,7 +47,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    num::NonZeroU16,
+    num::{NonZeroU8, NonZeroU16},
 };
 
 use serde::{Deserialize, Serialize};
@@ -62,12 +64,14 @@ use crate::{
 mod bootstrap_plan;
 mod command;
 mod placement;
+mod resharding;
 #[cfg(test)]
 pub(crate) mod tests;
 
 pub use bootstrap_plan::{BootstrapPlan, ClusterConfig, IncarnationId, InitialMember};
 pub use command::{MapCommand, MapReply, Registration};
 use placement::PlacementNode;
+use resharding::Resharding;
 
 /// The number of node ids that a recovery of the members group skips. The lost majority may have
 /// assigned some of them, and no two processes may share one.
@@ -156,10 +160,17 @@ pub struct ClusterMap {
     removed: BTreeMap<String, NodeId>,
     /// The placement of the members group.
     members_group: Placement,
+    /// The placements of the shards, and during a resharding that of the next child.
     shards: Vec<Placement>,
     /// Not in the encoding of earlier versions: see [`encode`](Self::encode).
     #[serde(skip)]
     departing: BTreeMap<NodeId, NodeInfo>,
+    /// Replaces the number in the plan. Not in the encoding of earlier versions either.
+    #[serde(skip)]
+    replicas: Option<NonZeroU8>,
+    /// `None` until the first resharding. Not in the encoding of earlier versions either.
+    #[serde(skip)]
+    resharding: Option<Resharding>,
 }
 
 impl ClusterMap {
@@ -193,26 +204,39 @@ impl ClusterMap {
             shards: vec![placement; usize::from(plan.config.shards.get())],
             plan: plan.clone(),
             departing: BTreeMap::new(),
+            replicas: None,
+            resharding: None,
         };
         map.place_groups();
         map
     }
 
-    /// Encodes the map. The departing nodes follow the other fields, if there are any.
+    /// Encodes the map. The fields of later versions follow the others, as far as they are in use.
     pub fn encode(&self) -> Vec<u8> {
-        let encoded = if self.departing.is_empty() {
-            postcard::to_stdvec(self)
-        } else {
-            postcard::to_stdvec(&(self, &self.departing))
+        let encoded = match (self.replicas, &self.resharding) {
+            (Some(replicas), Some(resharding)) => {
+                postcard::to_stdvec(&(self, &self.departing, replicas, resharding))
+            }
+            (Some(replicas), None) => postcard::to_stdvec(&(self, &self.departing, replicas)),
+            (None, _) if self.departing.is_empty() => postcard::to_stdvec(self),
+            (None, _) => postcard::to_stdvec(&(self, &self.departing)),
         };
         encoded.expect("a map can always be encoded")
     }
 
     /// Decodes the result of [`encode`](Self::encode).
     pub fn decode(bytes: &[u8]) -> Result<Self, postcard::Error> {
-        let (mut map, rest): (Self, _) = postcard::take_from_bytes(bytes)?;
+        let (mut map, mut rest): (Self, _) = postcard::take_from_bytes(bytes)?;
         if !rest.is_empty() {
-            map.departing = postcard::from_bytes(rest)?;
+            (map.departing, rest) = postcard::take_from_bytes(rest)?;
+        }
+        if !rest.is_empty() {
+            let replicas;
+            (replicas, rest) = postcard::take_from_bytes(rest)?;
+            map.replicas = Some(replicas);
+        }
+        if !rest.is_empty() {
+            map.resharding = Some(postcard::from_bytes(rest)?);
         }
         Ok(map)
     }
@@ -222,9 +246,14 @@ impl ClusterMap {
         &self.plan
     }
 
-    /// The number of shards, constant for the lifetime of the cluster.
+    /// The number of shards. A split is recorded a moment after its decision.
     pub fn shard_count(&self) -> NonZeroU16 {
-        self.plan.config.shards
+        self.layout().count()
+    }
+
+    /// The number of voters in each shard, if there are that many members.
+    pub fn replicas(&self) -> NonZeroU8 {
+        self.replicas.unwrap_or(self.plan.config.replicas)
     }
 
     /// Incremented by each change.
@@ -429,6 +458,15 @@ impl ClusterMap {
         MapReply::Ack
     }
 
+    fn set_replicas(&mut self, replicas: NonZeroU8) -> MapReply {
+        if replicas != self.replicas() {
+            self.replicas = Some(replicas);
+            self.place_groups();
+            self.version += 1;
+        }
+        MapReply::Ack
+    }
+
     fn set_liveness(&mut self, node: NodeId, dead: bool) -> MapReply {
         let mut members = self.members.values_mut();
         let member = members.find(|one| one.node == node);
@@ -524,7 +562,7 @@ impl ClusterMap {
             &nodes,
             members_voters,
         );
-        let replicas = usize::from(self.plan.config.replicas.get());
+        let replicas = usize::from(self.replicas().get());
         let mut shards: Vec<_> = self.shards.iter_mut().map(|one| &mut one.voters).collect();
         placement::assign_voters(&mut shards, &nodes, replicas);
         let all = std::iter::once(&self.members_group).chain(&self.shards);
@@ -563,6 +601,9 @@ impl StateMachine for ClusterMap {
             MapCommand::RaiseProtocol { to, members } => self.raise_protocol(*to, members),
             MapCommand::Remove { node } => self.remove(*node),
             MapCommand::Retire { node } => self.retire(*node),
+            MapCommand::SetReplicas(replicas) => self.set_replicas(*replicas),
+            MapCommand::Reshard(target) => self.reshard(*target),
+            MapCommand::RecordShards(count) => self.record_shards(*count),
             MapCommand::Recover {
                 shard,
                 epoch,
@@ -591,6 +632,9 @@ impl StateMachine for ClusterMap {
             | MapCommand::SetLiveness { .. }
             | MapCommand::Remove { .. }
             | MapCommand::Retire { .. }
+            | MapCommand::SetReplicas(_)
+            | MapCommand::Reshard(_)
+            | MapCommand::RecordShards(_)
             | MapCommand::Recover { .. } => COMMAND_BYTES,
         }
     }

@@ -58,7 +58,7 @@ pub use error::{ChangeError, ProposeError, ReadError};
 pub use raft::Progress;
 pub use raft::{
     GroupStore, Leadership, RaftGroup, Replay, ReplayError, ReplicaState, Settings, SlotState,
-    SnapshotPermits, Voter, target_created,
+    SnapshotPermits, Voter, store_first_replica, store_unused_slot, target_created,
 };
 pub use replace_member::replace_member;
 pub use replica_id::{ReplicaId, ReplicaIdScheme};

@@ -47,6 +47,11 @@ pub trait StateMachine: Sized + Send + Sync + 'static {
         true
     }
 
+    /// Whether no client waits for the command, so that it may wait for others to share its round.
+    fn may_linger(_command: &Self::Command) -> bool {
+        false
+    }
+
     /// Called on a restored state before it replaces `old`. Takes over what is not replicated, such
     /// as the subscribers to changes.
     fn inherit_local_state(&mut self, _old: &Self) {}
@@ -105,6 +110,10 @@ impl StateMachine for Shard {
         command.spans_shards()
     }
 
+    fn may_linger(command: &Command) -> bool {
+        command.is_cleanup()
+    }
+
     fn command_bytes(command: &Command) -> usize {
         /// Everything but keys and values.
         const COMMAND_BYTES: usize = 256;
@@ -143,6 +152,7 @@ impl StateMachine for Shard {
                 return bytes + Self::command_bytes(command);
             }
             Command::Batch(batch) => batch.bytes(),
+            Command::Split(step) => usize::try_from(step.bytes()).unwrap_or(usize::MAX / 2),
             Command::View(view) => match &view.step {
                 ViewStep::Lock { prefix, .. } => prefix.len(),
                 ViewStep::Open(_) | ViewStep::End => 0,
@@ -152,6 +162,7 @@ impl StateMachine for Shard {
             | Command::Dequeue { .. }
             | Command::Backup(_)
             | Command::LogChanges { .. }
+            | Command::LogFullChanges { .. }
             | Command::LogChangesAndDeadlines { .. } => 0,
             Command::Forget(forget) => {
                 ITEM_BYTES * (forget.finalized.len() + forget.acknowledged.len())

@@ -1,17 +1,27 @@
 //! Operator commands: any node accepts them and finds the leader that runs them.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    num::{NonZeroU8, NonZeroU16},
+    sync::Arc,
+    time::Duration,
+};
 
 use tokio::{
     sync::watch,
     time::{Instant, sleep},
 };
-use trandb_database::cluster_admin::AdminError;
+use trandb_database::{
+    cluster_admin::AdminError,
+    protocol::{REPLICA_CHANGES, SPLITS},
+};
 use trandb_engine::ShardId;
 
 use super::{
     admin_command::{AdminCommand, AdminReply},
     groups::Groups,
+    local_shards::LocalReplicas,
+    names::node_name,
     peer_health::PeerHealth,
     peer_request::{self, PeerRequest},
     replica_slot::ReplicaSlot,
@@ -21,6 +31,7 @@ use crate::{
     group::{Group as _, ProposeError, RaftGroup, ReadError, Role, StateMachine},
     ids::{Epoch, NodeId},
     limits::{LEADER_TRANSFER_TIMEOUT, MEMBERS_PROPOSE_TIMEOUT},
+    node_health::MemoryUsage,
     peer::{Peers, network::Network},
     transport::Address,
 };
@@ -29,10 +40,12 @@ use crate::{
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Runs operator commands, here or at the leader of the group that they concern.
+#[derive(Clone)]
 pub(super) struct Admin<N: Network> {
     pub(super) groups: Arc<Groups>,
     pub(super) peers: Arc<Peers<N>>,
     pub(super) peer_health: watch::Receiver<PeerHealth>,
+    pub(super) local_shards: Arc<LocalReplicas>,
 }
 
 impl<N: Network> Admin<N> {
@@ -60,6 +73,56 @@ impl<N: Network> Admin<N> {
         let to = to.ok_or(AdminError::UnknownMember)?;
         let command = AdminCommand::TransferLeadership { shard, to };
         self.run_at_leader(&command, deadline).await
+    }
+
+    /// Sets the number of replicas of each shard.
+    pub(super) async fn set_replicas(
+        &self,
+        replicas: NonZeroU8,
+        deadline: Instant,
+    ) -> Result<(), AdminError> {
+        let (version, present) = self.groups.map(|map| (map.protocol(), map.replicas()));
+        if version < REPLICA_CHANGES {
+            let is_unchanged = (replicas == present).then_some(());
+            return is_unchanged.ok_or(AdminError::NeedsUpgrade(REPLICA_CHANGES));
+        }
+        let command = AdminCommand::SetReplicas(replicas);
+        self.run_at_leader(&command, deadline).await
+    }
+
+    /// Sets the number of shards that splits are to reach.
+    pub(super) async fn reshard(
+        &self,
+        count: NonZeroU16,
+        deadline: Instant,
+    ) -> Result<(), AdminError> {
+        let (version, present) = self.groups.map(|map| (map.protocol(), map.shard_count()));
+        if version < SPLITS {
+            return (count == present)
+                .then_some(())
+                .ok_or(AdminError::NeedsUpgrade(SPLITS));
+        }
+        self.run_at_leader(&AdminCommand::Reshard(count), deadline)
+            .await
+    }
+
+    /// Sets the target of splits at the leader of the members group.
+    async fn set_shard_target(&self, count: NonZeroU16) -> AdminReply {
+        let map = match newest_map(&self.groups).await {
+            Ok(map) => map,
+            Err(not_leader) => return not_leader,
+        };
+        if !map.reachable_shard_counts().any(|it| it == count) {
+            let reachable = map.reachable_shard_counts().collect();
+            return AdminReply::Failed(AdminError::UnreachableShardCount(reachable));
+        }
+        let admission = &self.local_shards.admission;
+        let mut memory = admission.peer_memory.all();
+        memory.insert(self.groups.node, admission.local_memory.usage());
+        match find_short_of_memory(&map, count, &memory) {
+            Some(error) => AdminReply::Failed(error),
+            None => change_map(&self.groups, MapCommand::Reshard(count)).await,
+        }
     }
 
     /// Runs a command here, or at the leader that this node or another one names. Retries until the
@@ -110,6 +173,13 @@ impl<N: Network> Admin<N> {
         let groups = &self.groups;
         match command {
             AdminCommand::RemoveMember(name) => remove_member(groups, name).await,
+            AdminCommand::SetReplicas(replicas) => {
+                change_map(groups, MapCommand::SetReplicas(*replicas)).await
+            }
+            AdminCommand::Reshard(count) => self.set_shard_target(*count).await,
+            AdminCommand::RecordShards(count) => {
+                change_map(groups, MapCommand::RecordShards(*count)).await
+            }
             AdminCommand::RecoverShard {
                 shard,
                 epoch,
@@ -139,17 +209,62 @@ fn member_named(map: &ClusterMap, name: &str) -> Option<NodeId> {
     map.members().get(name).map(|member| member.node)
 }
 
-/// Removes a member at the leader of the members group. A read barrier ensures that the name is
-/// resolved with the newest map.
-async fn remove_member(groups: &Groups, name: &str) -> AdminReply {
-    let deadline = Instant::now() + MEMBERS_PROPOSE_TIMEOUT;
+/// Returns the map with all its changes, if this node leads the members group.
+async fn newest_map(groups: &Groups) -> Result<ClusterMap, AdminReply> {
     let members_group = groups.members_group();
-    match members_group.read_barrier(deadline).await {
-        Ok(()) => {}
-        Err(ReadError::NotLeader { leader }) => return AdminReply::NotLeader(leader),
-        Err(_) => return AdminReply::NotLeader(None),
+    match members_group
+        .read_barrier(Instant::now() + MEMBERS_PROPOSE_TIMEOUT)
+        .await
+    {
+        Ok(()) => Ok(members_group.read_with(Clone::clone)),
+        Err(ReadError::NotLeader { leader }) => Err(AdminReply::NotLeader(leader)),
+        Err(_) => Err(AdminReply::NotLeader(None)),
     }
-    let Some(node) = members_group.read_with(|map| member_named(map, name)) else {
+}
+
+/// Finds a member that would exceed its limit on the way to `target` shards. Keys are taken to be of equal size in all
+/// shards.
+#[expect(
+    clippy::cast_precision_loss,
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "an estimate"
+)]
+fn find_short_of_memory(
+    map: &ClusterMap,
+    target: NonZeroU16,
+    memory: &BTreeMap<NodeId, MemoryUsage>,
+) -> Option<AdminError> {
+    if target <= map.target_shard_count() {
+        return None;
+    }
+    let parts = map.data_parts(target);
+    let nodes = || {
+        parts
+            .iter()
+            .filter_map(|(node, parts)| Some((*node, *parts, memory.get(node)?)))
+    };
+    let (held, used): (Vec<_>, Vec<_>) = nodes()
+        .map(|(_, (held, _), usage)| (held, usage.used as f64))
+        .unzip();
+    let data_bytes = used.iter().sum::<f64>() / held.iter().sum::<f64>();
+    nodes().find_map(|(node, (_, peak), usage)| {
+        let (needed, limit) = ((peak * data_bytes) as u64, usage.limit);
+        (needed > limit).then(|| AdminError::LacksMemory {
+            member: node_name(map, node),
+            needed,
+            limit,
+        })
+    })
+}
+
+/// Removes a member at the leader of the members group, which resolves the name with the newest map.
+async fn remove_member(groups: &Groups, name: &str) -> AdminReply {
+    let map = match newest_map(groups).await {
+        Ok(map) => map,
+        Err(not_leader) => return not_leader,
+    };
+    let Some(node) = member_named(&map, name) else {
         return AdminReply::Failed(AdminError::UnknownMember);
     };
     match groups.propose_map_change(MapCommand::Remove { node }).await {
@@ -158,6 +273,17 @@ async fn remove_member(groups: &Groups, name: &str) -> AdminReply {
         Err(ProposeError::NotLeader { leader }) => AdminReply::NotLeader(leader),
         // Another node may have taken the name meanwhile.
         Ok(_) | Err(_) => AdminReply::NotLeader(None),
+    }
+}
+
+/// Changes the map at the leader of the members group.
+async fn change_map(groups: &Groups, change: MapCommand) -> AdminReply {
+    match groups.propose_map_change(change).await {
+        // The map has changed since the command was checked.
+        Ok(MapReply::Invalid) => AdminReply::NotLeader(None),
+        Ok(_) => AdminReply::Done,
+        Err(ProposeError::NotLeader { leader }) => AdminReply::NotLeader(leader),
+        Err(_) => AdminReply::NotLeader(None),
     }
 }
 

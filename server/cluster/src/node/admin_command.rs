@@ -1,5 +1,7 @@
 //! Operator commands between nodes, and their responses.
 
+use std::num::{NonZeroU8, NonZeroU16};
+
 use serde::{Deserialize, Serialize};
 use trandb_database::cluster_admin::AdminError;
 use trandb_engine::ShardId;
@@ -23,6 +25,12 @@ pub(super) enum AdminCommand {
         epoch: Epoch,
         survivor: NodeId,
     },
+    /// Sets the number of replicas of each shard.
+    SetReplicas(NonZeroU8),
+    /// Sets the number of shards that splits are to reach.
+    Reshard(NonZeroU16),
+    /// Records that splits have led to this number of shards. The leader of a parent sends it.
+    RecordShards(NonZeroU16),
 }
 
 /// The response to an [`AdminCommand`].

@@ -3,8 +3,6 @@
 //! A removed node votes, leads and holds data until its last replica is retired. The map lists it as
 //! [departing](ClusterMap::departing) so long, and all nodes probe it and ask it in a recovery.
 
-use trandb_engine::ShardId;
-
 use crate::{
     cluster_map::{ClusterMap, MapCommand},
     group::Group as _,
@@ -48,12 +46,14 @@ fn has_left_all_shards<'a>(
 ) -> bool {
     let current = reports.filter(|report| report.map_revision >= map.revision());
     let groups: Vec<_> = current.flat_map(|report| &report.leads).collect();
-    let is_led = |shard| groups.iter().any(|group| group.shard == ShardId(shard));
-    (0..map.shard_count().get()).all(is_led) && !groups.iter().any(|group| group.contains(node))
+    let is_led = |shard| groups.iter().any(|group| group.shard == shard);
+    map.placed_shards().all(is_led) && !groups.iter().any(|group| group.contains(node))
 }
 
 #[cfg(test)]
 mod tests {
+    use trandb_engine::ShardId;
+
     use super::*;
     use crate::{cluster_map::tests::initial_map, ids::Epoch, node_health::LedShard};
 

@@ -1,28 +1,26 @@
 //! The replicas of a member: one of the members group, and those of its shards.
 
-use std::{
-    num::NonZeroU16,
-    sync::{
-        Arc, PoisonError, RwLock,
-        atomic::{AtomicBool, AtomicU64, Ordering},
-    },
+use std::sync::{
+    Arc, PoisonError, RwLock,
+    atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
 };
 
 use tokio::time::Instant;
+use trandb_database::protocol::PACKED_SIZES;
 use trandb_engine::ShardId;
 
 use crate::{
     cluster_map::{ClusterMap, MapCommand, MapReply, NodeInfo},
     group::{Group as _, ProposeError, RaftGroup},
     ids::NodeId,
-    limits::MEMBERS_PROPOSE_TIMEOUT,
+    limits::{MEMBERS_PROPOSE_TIMEOUT, SHARDS_MAX},
     peer::{AddressBook, Listing},
     transport::Address,
 };
 
 use super::{
-    eviction::find_eviction, lifecycle::ExitReason, names::node_name, replica::Replica,
-    replica_slot::ReplicaSlot,
+    eviction::find_eviction, known_layout::KnownLayout, lifecycle::ExitReason, names::node_name,
+    replica::Replica, replica_slot::ReplicaSlot,
 };
 
 /// The replicas of a member.
@@ -36,8 +34,11 @@ pub(super) struct Groups {
     pub(super) members_group: ReplicaSlot<ClusterMap>,
     /// The epoch of the members group that this node is asked to begin alone; 0 for none.
     pub(super) requested_members_epoch: AtomicU64,
-    pub(super) shard_count: NonZeroU16,
+    pub(super) layout: Arc<KnownLayout>,
+    /// A slot for each shard that the cluster may come to have.
     shards: Box<[ReplicaSlot<Replica>]>,
+    /// The number of slots in use: those of the map's groups, and those that the disk had.
+    slot_count: AtomicUsize,
     /// A map fetched from another node, newer than that of the members group's replica here. An
     /// evicted node needs it, since it receives no more changes.
     newer_map: RwLock<Option<ClusterMap>>,
@@ -52,14 +53,18 @@ impl Groups {
         info: NodeInfo,
         addresses: Arc<AddressBook>,
         members_group: RaftGroup<ClusterMap>,
-        shards: Vec<ReplicaSlot<Replica>>,
+        mut shards: Vec<ReplicaSlot<Replica>>,
+        layout: Arc<KnownLayout>,
     ) -> Self {
+        let slot_count = AtomicUsize::new(shards.len());
+        shards.resize_with(SHARDS_MAX.into(), ReplicaSlot::empty);
         let groups = Self {
             node,
             info,
             addresses,
             requested_members_epoch: AtomicU64::new(0),
-            shard_count: members_group.read_with(ClusterMap::shard_count),
+            layout,
+            slot_count,
             members_group: ReplicaSlot::with(members_group),
             shards: shards.into(),
             newer_map: RwLock::new(None),
@@ -74,14 +79,18 @@ impl Groups {
         replica.expect("a member always has a replica of the members group")
     }
 
-    /// The slots of all shards, in order.
+    fn slots(&self) -> &[ReplicaSlot<Replica>] {
+        &self.shards[..self.slot_count.load(Ordering::Acquire)]
+    }
+
+    /// The slots of all shards, in order. During a resharding the last one is that of the next child.
     pub(super) fn shards(&self) -> impl Iterator<Item = (ShardId, &ReplicaSlot<Replica>)> {
-        (0..).map(ShardId).zip(&self.shards)
+        (0..).map(ShardId).zip(self.slots())
     }
 
     /// The slot of a shard; `None` if there is no such shard.
     pub(super) fn slot(&self, shard: ShardId) -> Option<&ReplicaSlot<Replica>> {
-        self.shards.get(usize::from(shard.0))
+        self.slots().get(usize::from(shard.0))
     }
 
     /// The replica of a shard, if this node holds one that is not outdated.
@@ -95,9 +104,18 @@ impl Groups {
         replica.map_or(0, |replica| replica.read_with(Replica::data_bytes))
     }
 
+    /// The size that another node must reserve for a copy of a shard, in bytes. While the cluster may have nodes of
+    /// earlier releases, it is the larger size that those count.
+    pub(super) fn bytes_to_reserve(&self, shard: ShardId) -> u64 {
+        let may_be_older = self.map(ClusterMap::protocol) < PACKED_SIZES;
+        let replica = self.replica(shard).filter(|_| may_be_older);
+        let savings = |replica: &Replica| replica.shard().packing_savings();
+        self.replica_bytes(shard) + replica.map_or(0, |replica| replica.read_with(savings))
+    }
+
     /// All shard replicas of this node, outdated ones included.
     pub(super) fn replicas(&self) -> impl Iterator<Item = RaftGroup<Replica>> {
-        self.shards.iter().filter_map(ReplicaSlot::replica)
+        self.slots().iter().filter_map(ReplicaSlot::replica)
     }
 
     /// Reads the newest cluster map that this node has.
@@ -127,7 +145,7 @@ impl Groups {
         self.follow_map();
     }
 
-    /// Takes the epochs of all groups, the addresses and this node's eviction from the newest map. Requests
+    /// Takes all groups with their epochs, the addresses and this node's eviction from the newest map. Requests
     /// check them without a look at the map.
     pub(super) fn follow_map(&self) {
         self.map(|map| {
@@ -138,11 +156,14 @@ impl Groups {
             self.addresses.set_listed(listed.collect());
             self.members_group
                 .set_map_epoch(map.members_placement().epoch);
-            for (shard, slot) in self.shards() {
+            for (shard, slot) in map.placed_shards().zip(&self.shards) {
                 if let Some(placement) = map.placement(shard) {
                     slot.set_map_epoch(placement.epoch);
                 }
             }
+            self.slot_count
+                .fetch_max(map.placed_shards().len(), Ordering::Release);
+            self.layout.learn(map.shard_count().get());
         });
         let eviction = self.eviction();
         let was_evicted = self.evicted.swap(eviction.is_some(), Ordering::Relaxed);

@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use futures_util::TryFutureExt as _;
 use tokio::time::{Instant, sleep_until};
 use trandb_common::limits::PEER_BODY_BYTES_MAX;
 use trandb_database::protocol::{self, ProtocolVersion};
@@ -113,7 +114,8 @@ impl<N: Network> LeaderClient<N> {
         attempts: usize,
     ) -> RouteResult {
         let Some(slot) = self.groups.slot(shard) else {
-            return Err(RouteError::Failed(RequestError::Unavailable));
+            // A new shard may reach the map of this node later than its requests.
+            return Err(RouteError::NotLeader(None));
         };
         let next_voter = || {
             let mut voters = self.groups.map(|map| map.voter_addresses(shard));
@@ -148,6 +150,7 @@ impl<N: Network> LeaderClient<N> {
         deadline: Instant,
     ) -> impl Future<Output = RouteResult> {
         self.forward(to, shard, operation, deadline)
+            .map_ok(|response| response.without_layout(&self.groups.layout))
             .in_span(Stage::Peer)
     }
 

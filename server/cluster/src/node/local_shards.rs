@@ -4,11 +4,12 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep, timeout_at};
 use trandb_database::{clock::Clock, protocol};
-use trandb_engine::{Command, ListQuery, LogTime, ShardId};
+use trandb_engine::{Command, Decisions, GateRequest, ListQuery, LogTime, Query, ShardId};
 use trandb_trace::{Instrument as _, Stage};
 
 use super::{
     admission::AdmissionControl,
+    gate_queue::GateQueue,
     groups::Groups,
     lifecycle::Lifecycle,
     local_health::LocalHealth,
@@ -26,6 +27,9 @@ use crate::{
 /// Time between two checks whether a new leader has applied the entries of earlier terms.
 const NEW_LEADER_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
+/// The longest wait of an optimistic read for the decision about a locked key.
+const OBSERVE_WAIT_MAX: Duration = Duration::from_millis(100);
+
 /// The lead of a shard's log time beyond which the cluster's time follows it, in milliseconds. Following the
 /// rounding errors below that would speed the time up.
 const LOG_TIME_LEAD_MAX_MS: u64 = 10;
@@ -38,6 +42,7 @@ pub(super) struct LocalReplicas {
     pub(super) health: Arc<LocalHealth>,
     pub(super) clock: Clock,
     pub(super) read_index: ReadIndexSender,
+    pub(super) gates: GateQueue,
 }
 
 impl LocalReplicas {
@@ -49,35 +54,130 @@ impl LocalReplicas {
         confirmation: Option<Confirmation>,
         deadline: Instant,
     ) -> RouteResult {
-        let slot = self.groups.slot(shard);
-        let slot = slot.ok_or(RouteError::Failed(RequestError::Unavailable))?;
-        let group = slot.current_replica().ok_or(RouteError::NotLeader(None))?;
+        let group = self.led_replica(shard)?;
+        let response = match operation {
+            ShardRequest::Execute(command) => match Decisions::in_command(command) {
+                Some(decisions) => {
+                    let request = GateRequest::Decided(command.clone(), decisions);
+                    self.gates
+                        .execute(shard, request, Duration::ZERO, deadline)
+                        .await?
+                }
+                None => self.propose(&group, command, deadline).await?,
+            },
+            ShardRequest::ExecuteGated { command, wait } => {
+                let request = GateRequest::Command(command.clone());
+                self.gates.execute(shard, request, *wait, deadline).await?
+            }
+            _ => {
+                self.barrier(shard, &group, confirmation, deadline).await?;
+                self.read(shard, &group, operation, deadline).await?
+            }
+        };
+        if response.has_met_lock() {
+            group.hurry();
+        }
+        Ok(response)
+    }
+
+    /// Answers a request that has passed its barrier.
+    async fn read(
+        &self,
+        shard: ShardId,
+        group: &RaftGroup<Replica>,
+        operation: &ShardRequest,
+        deadline: Instant,
+    ) -> RouteResult {
+        if let Some(range) = operation.range() {
+            // Boxed because it is rare: its future would enlarge that of every request.
+            Box::pin(self.decide_expiry(group, range, deadline)).await?;
+        }
+        if let ShardRequest::Query(query) = operation
+            && matches!(**query, Query::Observe { .. })
+        {
+            return Box::pin(self.read_at_gate(shard, group, query, OBSERVE_WAIT_MAX, deadline))
+                .await;
+        }
+        let response = group.read_with(|replica| operation.read_from(replica.shard()));
+        match (operation, response) {
+            (ShardRequest::Query(query), Some(ShardResponse::Query(reply)))
+                if reply.is_locked() =>
+            {
+                Box::pin(self.read_at_gate(shard, group, query, Duration::ZERO, deadline)).await
+            }
+            (_, response) => response.ok_or(RouteError::Failed(RequestError::Unknown)),
+        }
+    }
+
+    /// The replica of `shard`, unless it knows that it does not lead.
+    pub(super) fn led_replica(&self, shard: ShardId) -> Result<RaftGroup<Replica>, RouteError> {
+        let group = self
+            .groups
+            .replica(shard)
+            .ok_or(RouteError::NotLeader(None))?;
         if let Some(leader) = group.other_leader() {
             return Err(RouteError::NotLeader(Some(leader)));
         }
-        if !group.is_member() {
+        if !group.is_member() || self.lacks_a_split(shard, &group) {
             return Err(RouteError::NotLeader(None));
         }
-        if let ShardRequest::Execute(command) = operation {
-            return self.propose(&group, command, deadline).await;
-        }
+        Ok(group)
+    }
+
+    /// Whether the replica has yet to apply a split that this node knows of, or has lost it in a recovery.
+    fn lacks_a_split(&self, shard: ShardId, group: &RaftGroup<Replica>) -> bool {
+        let layout = self.groups.layout.get();
+        let share = layout.has_split().then(|| layout.share(shard)).flatten();
+        share.is_some_and(|share| !group.read_with(|replica| replica.shard().has_reached(share)))
+    }
+
+    /// Waits until the replica has applied all that was acknowledged before the call, or applied by another replica.
+    async fn barrier(
+        &self,
+        shard: ShardId,
+        group: &RaftGroup<Replica>,
+        confirmation: Option<Confirmation>,
+        deadline: Instant,
+    ) -> Result<(), ReadError> {
+        let announced = group.announced_commit();
         let is_confirmed = group.leadership().is_ok_and(|leadership| {
             self.may_use_lease(&leadership)
                 || confirmation
                     .is_some_and(|confirmation| confirmation.suffices(shard, &leadership))
         });
+        let until = || deadline.min(Instant::now() + READ_ATTEMPT_TIMEOUT);
         if !is_confirmed {
-            let until = deadline.min(Instant::now() + READ_ATTEMPT_TIMEOUT);
-            read_index::barrier(&self.read_index, shard, until)
+            read_index::barrier(&self.read_index, shard, until())
                 .in_span(Stage::Consensus)
                 .await?;
         }
-        if let Some(range) = operation.range() {
+        if !group.has_applied(announced) {
             // Boxed because it is rare: its future would enlarge that of every request.
-            Box::pin(self.decide_expiry(&group, range, deadline)).await?;
+            Box::pin(group.await_applied(announced, until())).await?;
         }
-        let response = group.read_with(|replica| operation.read_from(replica.shard()));
-        response.ok_or(RouteError::Failed(RequestError::Unknown))
+        Ok(())
+    }
+
+    /// Answers an optimistic read with the decisions about its keys, for which it waits at most `wait`.
+    async fn read_at_gate(
+        &self,
+        shard: ShardId,
+        group: &RaftGroup<Replica>,
+        query: &Query,
+        wait: Duration,
+        deadline: Instant,
+    ) -> RouteResult {
+        let keys = query.observed_keys();
+        let has_several_keys = keys.len() > 1;
+        let decisions = self.gates.decisions(shard, keys, wait);
+        let decisions = decisions.in_span(Stage::Lock).await;
+        // A decision may be newer than the last barrier, and the other keys must not be older than it. An abort may
+        // also be a resolver's word about a commit that a later leader has finalized.
+        if (has_several_keys && !decisions.is_empty()) || decisions.has_abort() {
+            self.barrier(shard, group, None, deadline).await?;
+        }
+        let reply = group.read_with(|replica| replica.shard().query_after(query, &decisions));
+        Ok(ShardResponse::Query(reply))
     }
 
     /// Logs the reader's time if a key of `range` seems due. The reader's time may have jumped, and a key that
@@ -103,7 +203,7 @@ impl LocalReplicas {
         leadership.has_lease() && self.groups.map(ClusterMap::protocol) >= protocol::READ_LEASES
     }
 
-    async fn propose(
+    pub(super) async fn propose(
         &self,
         group: &RaftGroup<Replica>,
         command: &Command,
@@ -119,7 +219,11 @@ impl LocalReplicas {
         let _space = space.map_err(|_| RouteError::Failed(RequestError::DiskFull))?;
         let command = match group.read_with(|replica| replica.shard().change_log_end()) {
             None => command.clone(),
-            Some(end) => Command::Stamped(self.clock.stamp_after(end), Box::new(command.clone())),
+            Some(end) => {
+                // Watchers read the change log at their own nodes.
+                group.hurry();
+                Command::Stamped(self.clock.stamp_after(end), Box::new(command.clone()))
+            }
         };
         let command = match self.steady_time(group, &command, deadline).await? {
             Some(steady) => Command::Steady(steady, Box::new(command)),

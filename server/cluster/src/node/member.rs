@@ -20,7 +20,10 @@ use super::{
     disk::{AddressHistory, NodeDisk, StoredGroups},
     event_log,
     failure_detector::FailureDetector,
+    gate_queue::GateQueue,
+    gatekeeper,
     groups::Groups,
+    known_layout::KnownLayout,
     leader_client::LeaderClient,
     lifecycle::Lifecycle,
     local_health::LocalHealth,
@@ -37,6 +40,7 @@ use super::{
     replica_retirement::ReplicaRetirement,
     replica_slot::ReplicaSlot,
     replica_watchdog::ReplicaWatchdog,
+    resharding,
     router::Router,
     snapshot_scheduler::SnapshotScheduler,
     status::StatusReporter,
@@ -99,6 +103,7 @@ impl<N: Network> MemberBuilder<N> {
             node,
         };
         let factory = Arc::new(ReplicaFactory {
+            layout: Arc::new(KnownLayout::new(plan.config.shards)),
             plan,
             settings: self.config.settings.clone(),
             peers: Arc::clone(&self.peers),
@@ -195,7 +200,8 @@ impl<N: Network> MemberBuilder<N> {
         self.spawn_reconciler(&groups, peer_health.clone());
         let admission = self.spawn_prober(me, &groups, peer_health_sender);
         let diverged = self.spawn_consistency_check(&groups);
-        self.spawn_replica_loops(&groups, factory);
+        self.spawn_replica_loops(&groups, Arc::clone(&factory));
+        let (gates, arrivals) = GateQueue::channel();
         let local_shards = Arc::new(LocalReplicas {
             groups: Arc::clone(&groups),
             lifecycle: Arc::clone(&self.lifecycle),
@@ -203,7 +209,9 @@ impl<N: Network> MemberBuilder<N> {
             health: Arc::clone(&self.health),
             clock: self.clock.clone(),
             read_index,
+            gates,
         });
+        task::spawn(gatekeeper::run(Arc::clone(&local_shards), arrivals));
         let status = Arc::new(StatusReporter {
             me,
             groups: Arc::clone(&groups),
@@ -217,21 +225,30 @@ impl<N: Network> MemberBuilder<N> {
             Arc::clone(&status),
             Arc::clone(&self.lifecycle),
         ));
+        let router = Router::new(LeaderClient {
+            groups: Arc::clone(&groups),
+            local_shards: Arc::clone(&local_shards),
+            peers: Arc::clone(&self.peers),
+            lifecycle: Arc::clone(&self.lifecycle),
+        });
+        let admin = Admin {
+            groups: Arc::clone(&groups),
+            peers: Arc::clone(&self.peers),
+            peer_health,
+            local_shards: Arc::clone(&local_shards),
+        };
+        resharding::spawn(
+            admin.clone(),
+            router.clone(),
+            factory,
+            Arc::clone(&self.config.random),
+        );
         Member {
-            router: Router::new(LeaderClient {
-                groups: Arc::clone(&groups),
-                local_shards: Arc::clone(&local_shards),
-                peers: Arc::clone(&self.peers),
-                lifecycle: Arc::clone(&self.lifecycle),
-            }),
-            admin: Admin {
-                groups: Arc::clone(&groups),
-                peers: Arc::clone(&self.peers),
-                peer_health,
-            },
-            status,
             groups,
             local_shards,
+            router,
+            admin,
+            status,
             creations,
         }
     }
@@ -263,9 +280,10 @@ impl<N: Network> MemberBuilder<N> {
         let survivor = BTreeMap::from([(node, self.config.info.peer_addr.clone())]);
         let mut shards = Vec::new();
         for (shard, stored) in (0..).map(ShardId).zip(stored.shards) {
+            let is_founding = shard.0 < plan.config.shards.get();
             let replica = match stored.replica {
                 Some(replica) => factory.resume_shard(shard, replica).await?,
-                None if is_initial && stored.slot == SlotState::UNUSED => {
+                None if is_initial && is_founding && stored.slot == SlotState::UNUSED => {
                     factory.start_shard(shard, Epoch::FIRST, first).await?
                 }
                 None => {
@@ -273,8 +291,9 @@ impl<N: Network> MemberBuilder<N> {
                     continue;
                 }
             };
-            if replica.id() == first {
-                let is_first_epoch = replica.epoch() == Epoch::FIRST;
+            let is_first_epoch = replica.epoch() == Epoch::FIRST;
+            // A child has its own founders.
+            if replica.id() == first && (is_founding || !is_first_epoch) {
                 initialize_once(&replica, if is_first_epoch { &voters } else { &survivor }).await?;
             }
             shards.push(ReplicaSlot::with(replica));
@@ -286,6 +305,7 @@ impl<N: Network> MemberBuilder<N> {
             addresses,
             members_group,
             shards,
+            Arc::clone(&factory.layout),
         ))
     }
 

@@ -107,6 +107,14 @@ impl PeerMemory {
         full.find_map(|(node, memory)| is_voter(*node).then_some(*memory))
     }
 
+    /// The last reports of the peers that answer.
+    pub(super) fn all(&self) -> BTreeMap<NodeId, MemoryUsage> {
+        self.by_node
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
+    }
+
     /// The smallest free memory of any peer. Most commands need no more than this check.
     pub(super) fn least_available(&self) -> u64 {
         self.least_available.load(Ordering::Relaxed)

@@ -16,6 +16,7 @@
 //!   catching up, upgrades and recovery include it so long.
 //! - A replica behind the newest epoch that its node knows serves nothing. A node that restarts with its
 //!   data first fetches the cluster map from all nodes that respond.
+//! - A replica that lacks a split which its node knows serves nothing.
 //! - A node is ready only while every shard has a leader and a majority of voters whose disks respond. A
 //!   node with a bad disk hands its leaderships over.
 //!
@@ -23,20 +24,23 @@
 //!
 //! ```text
 //! Node ──> join ──> member, which starts          request_handler <── other nodes
-//!            for callers    router ──> local_shards ──> admission, read_index
+//!            for callers    router ──> local_shards ──> admission, read_index, gate_queue
 //!                           admin, status ──> problems
 //!            in background  prober ──> failure_detector, peer_health, liveness, departures,
 //!                                      eviction, upgrade
-//!                           reconciler, recovery, consistency, event_log
-//!                           replica_creation, replica_retirement, replica_watchdog
+//!                           gatekeeper, reconciler, recovery, consistency, event_log
+//!                           replica_creation, replica_retirement, replica_watchdog, resharding
 //!            with a disk    catch_up, relocation, snapshot_scheduler
-//! all share groups, lifecycle, peer_request, local_health ──> memory, room
+//! all share groups, known_layout, lifecycle, peer_request, local_health ──> memory, room
 //! ```
 //!
 //! Tests: beside each module. `tests` has whole nodes in the situations of the manual, and
 //! `integration-tests/simulation/tests` under random faults.
 
-use std::sync::{Arc, OnceLock};
+use std::{
+    num::{NonZeroU8, NonZeroU16},
+    sync::{Arc, OnceLock},
+};
 
 use tokio::time::{Instant, timeout_at};
 use trandb_database::{clock::Clock, protocol::ProtocolVersion, task};
@@ -68,10 +72,13 @@ mod disk;
 mod event_log;
 mod eviction;
 mod failure_detector;
+mod gate_queue;
+mod gatekeeper;
 mod groups;
 mod handover;
 mod join;
 mod join_progress;
+mod known_layout;
 mod leader_client;
 mod lifecycle;
 mod liveness;
@@ -100,6 +107,7 @@ mod replica_watchdog;
 mod report;
 mod request_batcher;
 mod request_handler;
+mod resharding;
 mod room;
 mod router;
 mod shard_request;
@@ -110,7 +118,7 @@ mod tests;
 mod upgrade;
 
 pub use config::{Config, InvalidConfig, RecoveryMode};
-pub use disk::{LoadError, StoredNode};
+pub use disk::{FirstNode, LoadError, StoredNode};
 pub use lifecycle::ExitReason;
 pub use problems::{NodeProblem, ProblemKind};
 pub use recovery::RecoveredGroup;
@@ -412,6 +420,32 @@ impl<N: Network> Node<N> {
         let member = self.member.get().ok_or(AdminError::Unknown)?;
         let admin = &member.admin;
         admin.transfer_leadership(shard, name, deadline).await
+    }
+
+    /// Sets the number of replicas of each shard. Returns once that is decided: the leaders then add or remove
+    /// replicas. Idempotent.
+    ///
+    /// # Errors
+    ///
+    /// Nothing has changed, except after [`AdminError::Unknown`].
+    pub async fn set_replicas(
+        &self,
+        replicas: NonZeroU8,
+        deadline: Instant,
+    ) -> Result<(), AdminError> {
+        let member = self.member.get().ok_or(AdminError::Unknown)?;
+        member.admin.set_replicas(replicas, deadline).await
+    }
+
+    /// Doubles the shards until there are `count`. Returns once that is decided: the leaders then split one shard after
+    /// another. Idempotent.
+    ///
+    /// # Errors
+    ///
+    /// Nothing has changed, except after [`AdminError::Unknown`].
+    pub async fn reshard(&self, count: NonZeroU16, deadline: Instant) -> Result<(), AdminError> {
+        let member = self.member.get().ok_or(AdminError::Unknown)?;
+        member.admin.reshard(count, deadline).await
     }
 
     /// Recovers every group that has neither a leader nor a majority that could elect one, from the

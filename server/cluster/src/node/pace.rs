@@ -34,10 +34,11 @@ struct Origin {
 
 /// Whether the effect of `command` may depend on time. A batch is not decoded for that.
 pub(super) fn may_need_time(command: &Command) -> bool {
-    !matches!(
-        command.unstamped(),
-        Command::Put { .. } | Command::Delete { .. }
-    )
+    match command.unstamped() {
+        Command::Put { .. } | Command::Delete { .. } => false,
+        Command::Split(step) => step.time().is_some(),
+        _ => true,
+    }
 }
 
 impl Pace {
@@ -50,7 +51,8 @@ impl Pace {
 
     /// Records that `command` was applied just now.
     pub(super) fn record(&mut self, command: &Command) {
-        if may_need_time(command) {
+        // A child takes the time of its parent from each page.
+        if may_need_time(command) || matches!(command.unstamped(), Command::Split(_)) {
             self.applied_at = Instant::now();
         }
     }

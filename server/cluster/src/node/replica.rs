@@ -11,7 +11,7 @@ use crate::{
     ids::{Epoch, NodeId},
 };
 
-use super::{memory::LocalMemory, pace::Pace};
+use super::{known_layout::KnownLayout, memory::LocalMemory, pace::Pace};
 
 /// The state machine of a shard's group.
 pub(crate) struct Replica {
@@ -28,8 +28,8 @@ struct ReplicaContext {
     /// Notified when the change log has grown.
     changes_logged: Arc<Notify>,
     memory: Arc<LocalMemory>,
-    /// Number of shards in the cluster, which share the free memory for their logs.
-    shard_count: NonZeroU16,
+    /// The shards of the cluster, which share the free memory for their logs.
+    layout: Arc<KnownLayout>,
     /// Versions that the applied commands have taken. A snapshot adds none.
     writes: u64,
 }
@@ -56,16 +56,29 @@ impl StateLifecycle<Replica> for ClusterConfig {
 
 impl Replica {
     /// Makes the replica a part of its node, whose memory it counts against from now on.
-    pub(super) fn attach(&mut self, config: &ClusterConfig, memory: Arc<LocalMemory>) {
+    pub(super) fn attach(&mut self, layout: Arc<KnownLayout>, memory: Arc<LocalMemory>) {
         memory.adjust(0, self.shard.bytes());
         memory.change_logs.adjust(0, self.shard.change_log_bytes());
         self.context = Some(ReplicaContext {
             lock_released: Arc::default(),
             changes_logged: Arc::default(),
             memory,
-            shard_count: config.shards,
+            layout,
             writes: 0,
         });
+        self.announce_share();
+    }
+
+    /// Tells the node of the shard's splits, before any request can see their effect.
+    fn announce_share(&self) {
+        if let (Some(share), Some(context)) = (self.shard.share(), &self.context) {
+            context.layout.learn(share.proven_count());
+        }
+    }
+
+    /// The shard, for the notes of a split that this replica reads.
+    pub(super) fn shard_mut(&mut self) -> &mut Shard {
+        &mut self.shard
     }
 
     pub(super) fn shard(&self) -> &Shard {
@@ -86,18 +99,17 @@ impl Replica {
         self.context.as_ref().map_or(0, |context| context.writes)
     }
 
-    /// Changes the shard and accounts for the memory that this takes or frees, and for its writes.
+    /// Changes the shard and accounts for the memory that this takes or frees.
     fn track_memory<R>(&mut self, change: impl FnOnce(&mut Shard) -> R) -> R {
-        let (before, counter) = (self.shard.bytes(), self.shard.counter());
+        let before = self.shard.bytes();
         let logged = self.shard.change_log_bytes();
         let changed = change(&mut self.shard);
-        if let Some(context) = &mut self.context {
+        if let Some(context) = &self.context {
             context.memory.adjust(before, self.shard.bytes());
             context
                 .memory
                 .change_logs
                 .adjust(logged, self.shard.change_log_bytes());
-            context.writes += self.shard.counter() - counter;
         }
         changed
     }
@@ -153,9 +165,14 @@ impl StateMachine for Replica {
     type InvalidSnapshot = InvalidSnapshot;
 
     fn apply(&mut self, command: &Command) -> Reply {
-        let log_end = self.shard.change_log_end();
+        let (log_end, counter) = (self.shard.change_log_end(), self.shard.counter());
         let reply = self.track_memory(|shard| shard.apply(command));
         self.pace.record(command);
+        if matches!(command.unstamped(), Command::Split(_)) {
+            self.announce_share();
+        } else if let Some(context) = &mut self.context {
+            context.writes += self.shard.counter() - counter;
+        }
         if let Some(context) = &self.context
             && self.shard.change_log_end() != log_end
         {
@@ -177,8 +194,13 @@ impl StateMachine for Replica {
         Shard::needs_sync(command)
     }
 
+    fn may_linger(command: &Command) -> bool {
+        Shard::may_linger(command)
+    }
+
     fn inherit_local_state(&mut self, old: &Self) {
         self.context.clone_from(&old.context);
+        self.announce_share();
         if let Some(context) = &self.context {
             context.memory.adjust(old.shard.bytes(), self.shard.bytes());
             context
@@ -193,7 +215,7 @@ impl StateMachine for Replica {
     fn begin_snapshot(&mut self) -> SnapshotCursor {
         // Also for a transfer: the receiver stores the snapshot as it arrives.
         let context = self.context.as_ref();
-        let shard_count = context.map_or(NonZeroU16::MIN, |context| context.shard_count);
+        let shard_count = context.map_or(NonZeroU16::MIN, |context| context.layout.get().count());
         self.track_memory(|shard| shard.begin_bounded_snapshot(shard_count))
     }
 
@@ -207,7 +229,7 @@ impl StateMachine for Replica {
     fn extra_log_bytes(&self) -> u64 {
         let context = self.context.as_ref();
         let share = context.map_or(0, |context| {
-            context.memory.usage().available() / u64::from(context.shard_count.get())
+            context.memory.usage().available() / u64::from(context.layout.get().count().get())
         });
         share.min(self.data_bytes())
     }
@@ -255,7 +277,10 @@ mod tests {
             protocol: trandb_database::protocol::SUPPORTED.newest,
         };
         let mut replica = config.empty(Epoch::FIRST);
-        replica.attach(&config, Arc::clone(memory));
+        replica.attach(
+            Arc::new(KnownLayout::new(config.shards)),
+            Arc::clone(memory),
+        );
         replica
     }
 
@@ -308,7 +333,8 @@ mod tests {
         let before = memory.usage().used;
         let snapshot = replica.begin_snapshot();
         let _ = replica.apply(&put("a"));
-        assert_eq!(memory.usage().used, 2 * before);
+        let before_image = before + replica.shard().packing_savings();
+        assert_eq!(memory.usage().used, before + before_image);
         drop(snapshot);
         replica.end_snapshot();
         assert_eq!(memory.usage().used, before);

@@ -14,7 +14,7 @@ use crate::{
     peer::{Peers, network::Network},
 };
 
-use super::{memory::LocalMemory, replica::Replica};
+use super::{known_layout::KnownLayout, memory::LocalMemory, replica::Replica};
 
 /// Starts the replicas of a member.
 pub(super) struct ReplicaFactory<N: Network> {
@@ -23,6 +23,7 @@ pub(super) struct ReplicaFactory<N: Network> {
     pub(super) settings: Settings,
     pub(super) peers: Arc<Peers<N>>,
     pub(super) memory: Arc<LocalMemory>,
+    pub(super) layout: Arc<KnownLayout>,
     /// Limits the snapshots of all shards together. The members group has its own permits: its state
     /// is small, and every other group depends on it.
     pub(super) snapshot_permits: SnapshotPermits,
@@ -86,8 +87,9 @@ impl<N: Network> ReplicaFactory<N> {
         shard: ShardId,
         replica: ReplicaState<Replica>,
     ) -> Result<RaftGroup<Replica>, ChangeError> {
-        replica
-            .update_local_state(|state| state.attach(&self.plan.config, Arc::clone(&self.memory)));
+        replica.update_local_state(|state| {
+            state.attach(Arc::clone(&self.layout), Arc::clone(&self.memory));
+        });
         let store = self.store(GroupId::of_shard(shard)).cloned();
         let (peers, permits) = (Arc::clone(&self.peers), self.snapshot_permits.clone());
         RaftGroup::start_from(replica, store, peers, permits, &self.settings).await

@@ -102,6 +102,12 @@ impl<S: StateMachine> ReplicaSlot<S> {
         content.replica = replica;
     }
 
+    /// Whether the slot has never held a replica.
+    pub(super) fn is_unused(&self) -> bool {
+        let content = self.content();
+        content.latest_created.is_none() && content.epoch.max(self.map_epoch()) == Epoch::FIRST
+    }
+
     /// The replica, even if it is outdated.
     pub(super) fn replica(&self) -> Option<RaftGroup<S>> {
         self.content().replica.clone()

@@ -18,6 +18,8 @@ impl NodeStatus {
             protocol_version: Some(self.protocol.0),
             fingerprints: self.groups.iter().filter_map(shard_fingerprint).collect(),
         });
+        overview.replicas = Some(self.replicas.get());
+        overview.target_shards = Some(self.target_shards.get());
         let departing = self.departing.iter();
         overview.removed = departing.map(|node| member_status(self, node)).collect();
         let problems = self.problems.iter().map(|NodeProblem { member, kind }| {

@@ -6,6 +6,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures_util::TryFutureExt as _;
 use tokio::time::Instant;
 use trandb_common::limits::PEER_BODY_BYTES_MAX;
 use trandb_trace::Recorder;
@@ -142,7 +143,9 @@ fn run_forwarded(
     confirmation: Option<Confirmation>,
 ) -> impl Future<Output = RouteResult> {
     let deadline = Instant::now() + Duration::from_millis(request.time_left);
-    local_shards.run(request.shard, &request.operation, confirmation, deadline)
+    local_shards
+        .run(request.shard, &request.operation, confirmation, deadline)
+        .map_ok(|response| response.with_layout(&local_shards.groups.layout))
 }
 
 /// Encodes the result of `operation`, or an error if the response would be too large.

@@ -10,7 +10,7 @@ use tokio::{
 use trandb_common::Key;
 use trandb_database::protocol::{self, ProtocolVersion};
 use trandb_engine::{
-    Command, ListQuery, ListedEntry, Query, QueryReply, ReadReply, Reply, Shard, ShardId,
+    Command, Layout, ListQuery, ListedEntry, Query, QueryReply, ReadReply, Reply, Shard, ShardId,
 };
 use trandb_trace::{Instrument as _, Stage};
 
@@ -49,9 +49,14 @@ impl<N: Network> Router<N> {
         }
     }
 
-    /// Number of shards, fixed for the lifetime of the cluster.
+    /// The number of shards, as far as this node knows.
     pub fn shard_count(&self) -> NonZeroU16 {
-        self.groups.shard_count
+        self.layout().count()
+    }
+
+    /// The layout, as far as this node knows. It has all splits of a shard before any reply of that shard.
+    pub fn layout(&self) -> Layout {
+        self.groups.layout.get()
     }
 
     /// Shows this node's replica of `shard` and its number of writes to `inspect`, for monitoring.
@@ -104,6 +109,28 @@ impl<N: Network> Router<N> {
         });
         match self.route(shard, operation, deadline).await? {
             ShardResponse::Executed(reply) => Ok(reply),
+            _ => Err(RequestError::Unknown),
+        }
+    }
+
+    /// Like [`execute`](Self::execute), through the leader's [gate](trandb_engine::Gate). Returns `None` if that has
+    /// turned the command away.
+    ///
+    /// # Errors
+    ///
+    /// See [`execute`](Self::execute).
+    pub async fn execute_gated(
+        &self,
+        shard: ShardId,
+        command: &Command,
+        wait: Duration,
+        deadline: Instant,
+    ) -> Result<Option<Reply>, RequestError> {
+        let command = command.clone();
+        let request = ShardRequest::ExecuteGated { command, wait };
+        match self.route(shard, request, deadline).await? {
+            ShardResponse::Executed(reply) => Ok(Some(reply)),
+            ShardResponse::TurnedAway => Ok(None),
             _ => Err(RequestError::Unknown),
         }
     }

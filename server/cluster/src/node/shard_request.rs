@@ -1,13 +1,16 @@
 //! Requests to a shard, their responses and errors.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 use trandb_common::{Key, TransactionId, Value, limits::LIST_LIMIT_MAX, wire::ListedKey};
 use trandb_database::protocol::{self, ProtocolVersion, operations_added_in};
 use trandb_engine::{
     AttemptId, BackupPage, Command, ListQuery, ListedEntry, LogTime, Query, QueryReply, ReadReply,
-    Reply, Shard, TransactionStatus, Unresolved,
+    Reply, Shard, TransactionStatus, Unresolved, Unsettled,
 };
 
+use super::known_layout::KnownLayout;
 use crate::{
     group::{ProposeError, ReadError},
     limits::BATCH_BYTES,
@@ -85,6 +88,10 @@ pub(super) enum ShardRequest {
     List(Box<ListQuery>),
     Query(Box<Query>),
     ReadBatch(Vec<Key>),
+    ExecuteGated {
+        command: Command,
+        wait: Duration,
+    },
 }
 
 /// The response to a [`ShardRequest`].
@@ -102,6 +109,10 @@ pub(super) enum ShardResponse {
     Query(QueryReply),
     /// The replies for the first keys, up to [`BATCH_BYTES`].
     ReadBatch(Vec<ReadReply>),
+    /// The gate has kept the command out of the log.
+    TurnedAway,
+    /// Another response on its way between nodes, with the number of shards that its sender knows of.
+    AfterSplits(u16, Box<ShardResponse>),
 }
 
 impl ShardRequest {
@@ -133,7 +144,7 @@ impl ShardRequest {
     /// Answers a read-only request from the state of the shard. Returns `None` for a command.
     pub(super) fn read_from(&self, shard: &Shard) -> Option<ShardResponse> {
         Some(match self {
-            Self::Execute(_) => return None,
+            Self::Execute(_) | Self::ExecuteGated { .. } => return None,
             Self::Read(key) => ShardResponse::Read(shard.read(key)),
             Self::ReadBatch(keys) => ShardResponse::ReadBatch(read_batch(shard, keys)),
             Self::ListForward {
@@ -182,6 +193,7 @@ impl ShardRequest {
     /// The version of the protocol that has added this request; `None` if every version has it.
     pub(super) fn added_in(&self) -> Option<ProtocolVersion> {
         match self {
+            Self::ExecuteGated { .. } => Some(protocol::GATES),
             Self::Execute(Command::Backup(_)) | Self::BackupPage { .. } => Some(protocol::BACKUPS),
             Self::Execute(Command::Batch(_)) | Self::ReadBatch(_) => Some(protocol::BATCHES),
             Self::Execute(Command::LogChangesAndDeadlines { .. }) => Some(protocol::CURRENT_RANGES),
@@ -195,6 +207,12 @@ impl ShardRequest {
             {
                 Some(protocol::OPTIMISTIC_READS)
             }
+            Self::Query(query) if matches!(**query, Query::ChangesUnder { .. }) => {
+                Some(protocol::FILTERED_CHANGES)
+            }
+            Self::Execute(Command::LogFullChanges { .. }) => Some(protocol::FULL_CHANGES),
+            Self::Execute(Command::Split(_)) => Some(protocol::SPLITS),
+            Self::Query(query) if **query == Query::Leftovers => Some(protocol::SPLITS),
             Self::Execute(Command::View(_)) => Some(protocol::SNAPSHOTS),
             Self::Query(query) if matches!(**query, Query::View(..)) => Some(protocol::SNAPSHOTS),
             Self::Execute(Command::Session(_)) => Some(protocol::SESSIONS),
@@ -250,15 +268,59 @@ impl ShardRequest {
     }
 
     pub(super) fn is_command(&self) -> bool {
-        matches!(self, Self::Execute(_))
+        matches!(self, Self::Execute(_) | Self::ExecuteGated { .. })
     }
 }
 
 impl ShardResponse {
+    /// Adds the splits that this node knows of, for another node.
+    pub(super) fn with_layout(self, known: &KnownLayout) -> Self {
+        let layout = known.get();
+        if layout.has_split() {
+            return Self::AfterSplits(layout.count().get(), Box::new(self));
+        }
+        self
+    }
+
+    /// Learns of the splits that the response of another node tells, and returns it without them.
+    pub(super) fn without_layout(self, known: &KnownLayout) -> Self {
+        let Self::AfterSplits(count, response) = self else {
+            return self;
+        };
+        known.learn(count);
+        *response
+    }
+
+    /// Whether the sender is about to wait for the release of a lock.
+    pub(super) fn has_met_lock(&self) -> bool {
+        let is_locked_write = |reply: &Reply| matches!(reply, Reply::Locked(_));
+        let is_locked_read = |reply: &ReadReply| matches!(reply, ReadReply::Locked(_));
+        match self {
+            Self::Executed(Reply::Batch(replies)) => replies.iter().any(is_locked_write),
+            Self::Executed(reply) => is_locked_write(reply),
+            Self::Read(reply) => is_locked_read(reply),
+            Self::ReadBatch(replies) => replies.iter().any(is_locked_read),
+            Self::Query(QueryReply::PreparedWriters(writers)) => !writers.is_empty(),
+            Self::Query(reply) => matches!(
+                reply,
+                QueryReply::Blocker(Some(_))
+                    | QueryReply::Observe(Err(Unsettled::Locked))
+                    | QueryReply::ObserveRanges(Err(Unsettled::Locked))
+            ),
+            _ => false,
+        }
+    }
+
     /// Returns the reply to the query of [`ShardRequest::for_query`], or `None` for another kind of response.
     pub(super) fn into_query_reply(self) -> Option<QueryReply> {
         Some(match self {
-            Self::Executed(_) | Self::Read(_) | Self::ReadBatch(_) => return None,
+            Self::Executed(_)
+            | Self::Read(_)
+            | Self::ReadBatch(_)
+            | Self::TurnedAway
+            | Self::AfterSplits(..) => {
+                return None;
+            }
             Self::Query(reply) => reply,
             Self::Listed(keys) => QueryReply::List(keys),
             Self::ListedForward(keys) => {

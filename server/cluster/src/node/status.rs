@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeSet,
+    num::{NonZeroU8, NonZeroU16},
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -37,6 +38,10 @@ pub struct NodeStatus {
     pub map_version: u64,
     /// The cluster's version of the protocol.
     pub protocol: ProtocolVersion,
+    /// The number of voters in each shard, if there are that many members.
+    pub replicas: NonZeroU8,
+    /// The number of shards that splits are to reach.
+    pub target_shards: NonZeroU16,
     /// All members, ordered by name.
     pub members: Vec<MemberStatus>,
     /// The removed nodes that may still vote, lead and hold data.
@@ -117,17 +122,28 @@ pub(super) struct StatusReporter {
 impl StatusReporter {
     pub(super) fn status(&self) -> NodeStatus {
         let peers = self.peer_health.borrow();
-        let groups = self.group_statuses(&peers);
+        let mut groups = self.group_statuses(&peers);
+        // The next child of a resharding serves nothing yet. Only a node that starts waits for its vote there.
+        let children = groups.split_off(
+            groups
+                .len()
+                .min(1 + usize::from(self.groups.layout.get().count().get())),
+        );
+        let has_children =
+            self.has_been_ready.load(Ordering::Relaxed) || children.iter().all(|child| child.ready);
         let own = self.local_health.report(&self.groups);
         let evicted = self.groups.eviction().is_some();
         let ready = !evicted
             && !self.local_health.is_stalled()
             && self.has_caught_up.load(Ordering::Relaxed)
+            && has_children
             && self.is_ready(&groups);
         self.groups.map(|map| NodeStatus {
             me: self.me,
             map_version: map.version(),
             protocol: map.protocol(),
+            replicas: map.replicas(),
+            target_shards: map.target_shard_count(),
             members: member_statuses(map, &peers.suspects),
             departing: departing_statuses(map, &peers.suspects),
             problems: find_problems(map, &peers, &own, &groups),

@@ -107,6 +107,10 @@ impl<S: Shards> BackupReader<S> {
         let locked = timeout(LOCK_TIMEOUT, self.lock()).await;
         locked.map_err(|_| BackupError::LockTimeout)??;
         self.keep_views().await?;
+        // A shard that has split off meanwhile has no view.
+        if self.unread.end != self.shards.count().get() {
+            return Err(BackupError::Lost);
+        }
         Ok(self.shards.wait_durable().await?)
     }
 

@@ -9,7 +9,7 @@ mod present_keys;
 mod ranges;
 mod sessions;
 
-use std::{sync::Arc, time::Duration};
+use std::{num::NonZeroU16, sync::Arc, time::Duration};
 
 use trandb_common::{
     Key, TransactionId, Value, Version,
@@ -17,8 +17,8 @@ use trandb_common::{
     wire::cluster::{ClusterOverview, ClusterReport, ClusterStatus},
 };
 use trandb_engine::{
-    Command, Condition, LockMode, LogTime, Mutation, ReadReply, Refusal, Reply, ShardId,
-    TimedWrite, Ttl, VersionedValue, route,
+    Command, Condition, Layout, LockMode, LogTime, Mutation, ReadReply, Refusal, Reply, ShardId,
+    TimedWrite, Ttl, VersionedValue,
 };
 use trandb_trace::{Instrument as _, Stage};
 
@@ -68,7 +68,7 @@ impl<S: Shards> Database<S> {
             watches: Watches::new(Arc::clone(&shards), Arc::clone(transactions.context())),
             snapshots: Snapshots::new(Arc::clone(&shards), Arc::clone(transactions.context())),
             transactions,
-            reads: ReadCounts::new(shards.count()),
+            reads: ReadCounts::new(count_max::<S>(shards.count())),
             shards,
         }
     }
@@ -120,7 +120,7 @@ impl<S: Shards> Database<S> {
 
     /// Returns the shard of `key`.
     pub fn shard_of(&self, key: &Key) -> ShardId {
-        route(key, self.shards.count())
+        self.shards.layout().route(key)
     }
 
     /// Returns the key's value and version.
@@ -156,13 +156,21 @@ impl<S: Shards> Database<S> {
         }
     }
 
-    async fn wait_and_get(&self, shard: ShardId, key: &Key) -> Result<Option<ValueWithTtl>, Error> {
+    async fn wait_and_get(
+        &self,
+        mut shard: ShardId,
+        key: &Key,
+    ) -> Result<Option<ValueWithTtl>, Error> {
         let deadline = Instant::now() + LOCK_WAIT_MAX;
         let mut wait = KeyWait::new(&self.transactions, LockMode::Shared);
         loop {
             // Subscribed before the attempt, so that no release is missed.
             let released = self.shards.lock_released(shard);
-            match self.shards.read(shard, key, deadline).await? {
+            let reply = self.shards.read(shard, key, deadline).await?;
+            if self.reroute(key, &mut shard) {
+                continue;
+            }
+            match reply {
                 ReadReply::Done(found) => return Ok(found.map(|found| (found, None))),
                 ReadReply::Expiring(found, due) => {
                     if let Some(ttl) = self.now().ttl_until(due) {
@@ -178,6 +186,12 @@ impl<S: Shards> Database<S> {
                 ReadReply::Locked(_) => wait.until(released, key, deadline).await?,
             }
         }
+    }
+
+    /// Updates the `shard` of `key`, and returns whether a split has changed it.
+    fn reroute(&self, key: &Key, shard: &mut ShardId) -> bool {
+        let layout = self.shards.layout();
+        layout.has_split() && std::mem::replace(shard, layout.route(key)) != *shard
     }
 
     /// Writes a value, if the condition holds.
@@ -276,7 +290,7 @@ impl<S: Shards> Database<S> {
         }
     }
 
-    async fn wait_and_write(&self, shard: ShardId, command: Command) -> Result<Reply, Error> {
+    async fn wait_and_write(&self, mut shard: ShardId, command: Command) -> Result<Reply, Error> {
         let deadline = Instant::now() + LOCK_WAIT_MAX;
         let mut wait = KeyWait::new(&self.transactions, LockMode::Exclusive);
         loop {
@@ -286,7 +300,9 @@ impl<S: Shards> Database<S> {
                 return done;
             }
             let key = command.key().expect("a plain write has a key");
-            wait.until(released, key, deadline).await?;
+            if !self.reroute(key, &mut shard) {
+                wait.until(released, key, deadline).await?;
+            }
         }
     }
 
@@ -390,10 +406,16 @@ impl<S: Shards> Database<S> {
     }
 }
 
-/// Returns the result of a command, or `None` if its key is locked.
+/// The most shards that a database with `count` of them can come to have.
+fn count_max<S: Shards>(count: NonZeroU16) -> NonZeroU16 {
+    let growing = NonZeroU16::new(Layout::COUNT_MAX).filter(|_| S::IS_REPLICATED);
+    growing.map_or(count, |most| most.max(count))
+}
+
+/// Returns the result of a command, or `None` if its key is locked or has moved.
 fn write_result(reply: Reply) -> Option<Result<Reply, Error>> {
     match reply {
-        Reply::Locked(_) => None,
+        Reply::Locked(_) | Reply::Refused(Refusal::Moved) => None,
         Reply::ConditionFailed(current) => Some(Err(Error::PreconditionFailed(current))),
         Reply::Refused(Refusal::Inapplicable { error, .. }) => {
             Some(Err(Error::Inapplicable(error)))

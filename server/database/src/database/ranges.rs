@@ -16,13 +16,13 @@ use trandb_common::{
     limits::{LOCK_WAIT_MAX, SNAPSHOT_TTL_DEFAULT},
     wire::keys::{KeyInfo, KeyPage},
 };
-use trandb_engine::{Command, ListQuery, ListedEntry, Query, QueryReply};
+use trandb_engine::{Command, Layout, ListQuery, ListedEntry, Query, QueryReply};
 
 use crate::{
     Database, Error, Shards,
     commit_barrier::await_commits,
     protocol,
-    shards::{ShardQueries as _, shard_ids, speaks},
+    shards::{ShardQueries as _, in_one_layout, shard_ids, speaks},
     sync::Instant,
     watch,
 };
@@ -45,15 +45,22 @@ impl<S: Shards> Database<S> {
     ///
     /// Any shard may contain the whole page, so each is asked for a full page, but only for keys before
     /// the last one found so far. With n shards, about log n pages are read in total.
-    pub async fn list(&self, mut listing: ListQuery) -> Result<KeyPage, Error> {
+    pub async fn list(&self, listing: ListQuery) -> Result<KeyPage, Error> {
         if listing.reverse || listing.start.is_some() {
             self.check_key_features()?;
         }
+        in_one_layout(self.shards(), |layout| {
+            self.list_shards(layout, listing.clone())
+        })
+        .await
+    }
+
+    async fn list_shards(&self, layout: Layout, mut listing: ListQuery) -> Result<KeyPage, Error> {
         await_commits(self.shards(), &listing, LOCK_WAIT_MAX).await?;
         listing.now = self.now();
         let deadline = Instant::now() + LOCK_WAIT_MAX;
         let mut keys = Vec::new();
-        for shard in shard_ids(self.shards.count()) {
+        for shard in layout.shards() {
             keys.extend(self.shards.list(shard, &listing, deadline).await?);
             keys.sort_unstable_by(|a, b| listing.order(&a.key, &b.key));
             keys.truncate(listing.limit);
@@ -99,14 +106,22 @@ impl<S: Shards> Database<S> {
     /// Returns the number of keys in a range.
     pub async fn count(&self, range: ListQuery) -> Result<u64, Error> {
         self.check_key_features()?;
+        in_one_layout(self.shards(), |layout| {
+            self.count_shards(layout, range.clone())
+        })
+        .await
+    }
+
+    async fn count_shards(&self, layout: Layout, range: ListQuery) -> Result<u64, Error> {
         await_commits(self.shards(), &range, LOCK_WAIT_MAX).await?;
         let query = Query::Count(ListQuery {
             now: self.now(),
             ..range
         });
         let deadline = Instant::now() + LOCK_WAIT_MAX;
-        let counts =
-            shard_ids(self.shards.count()).map(|shard| self.shards.query(shard, &query, deadline));
+        let counts = layout
+            .shards()
+            .map(|shard| self.shards.query(shard, &query, deadline));
         let count = |reply| match reply {
             QueryReply::Count(count) => Ok(count),
             _ => Err(Error::ShardUnavailable),
@@ -144,7 +159,8 @@ impl<S: Shards> Database<S> {
             let is_unchanged = try_join_all(checks)
                 .await?
                 .iter()
-                .all(|reply| *reply == QueryReply::Unchanged(true));
+                .all(|reply| *reply == QueryReply::Unchanged(true))
+                && before.0.len() == usize::from(self.shards.count().get());
             if !is_unchanged && self.snapshots.check_protocol().is_ok() {
                 let from_snapshot = async {
                     let ttl = Ttl::rounded_up(SNAPSHOT_TTL_DEFAULT);

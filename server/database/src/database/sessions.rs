@@ -26,7 +26,7 @@ use trandb_engine::{
 
 use crate::{
     Database, Error, Shards, protocol,
-    shards::{shard_ids, speaks},
+    shards::{in_one_layout, shard_ids, speaks},
     sync,
     transactions::{self, TransactionSpec},
 };
@@ -88,7 +88,7 @@ impl<S: Shards> Database<S> {
         if !speaks(self.shards(), protocol::SESSIONS) {
             return Err(Error::NoSnapshotsOrSessions);
         }
-        let shard = self.shard_of(&session.key());
+        let mut shard = self.shard_of(&session.key());
         let deadline = sync::Instant::now() + LOCK_WAIT_MAX;
         loop {
             let released = self.shards.lock_released(shard);
@@ -105,6 +105,7 @@ impl<S: Shards> Database<S> {
                 Reply::Locked(_) => sync::timeout_at(deadline, released)
                     .await
                     .or(Err(Error::LockTimeout))?,
+                Reply::Refused(Refusal::Moved) if self.reroute(&session.key(), &mut shard) => {}
                 Reply::Refused(Refusal::Overloaded) => return Err(Error::Overloaded),
                 _ => return Err(Error::ShardUnavailable),
             }
@@ -115,9 +116,14 @@ impl<S: Shards> Database<S> {
     async fn delete_session(&self, session: SessionId) -> Result<(), Error> {
         let deadline = Instant::now() + TRANSACTION_TIMEOUT_DEFAULT;
         loop {
-            let keys =
-                shard_ids(self.shards.count()).map(|shard| self.keys_of(session, shard, deadline));
-            let Some(body) = ValidTransaction::deleting(try_join_all(keys).await?.concat()) else {
+            let keys = in_one_layout(self.shards(), |layout| {
+                try_join_all(
+                    layout
+                        .shards()
+                        .map(|shard| self.keys_of(session, shard, deadline)),
+                )
+            });
+            let Some(body) = ValidTransaction::deleting(keys.await?.concat()) else {
                 break;
             };
             let timeout = deadline.saturating_duration_since(Instant::now());

@@ -9,9 +9,10 @@ mod stats;
 
 use std::{future::Future, num::NonZeroU16, time::Duration};
 
+use futures_util::TryFutureExt as _;
 use tokio::time::{Sleep, sleep};
 use trandb_common::{Key, limits::OUTCOME_BYTES_MAX};
-use trandb_engine::{Command, LogTime, Query, QueryReply, ReadReply, Reply, ShardId};
+use trandb_engine::{Command, Layout, LogTime, Query, QueryReply, ReadReply, Reply, ShardId};
 use trandb_storage::{DiskFull, JournalStats};
 
 pub use self::{queries::ShardQueries, stats::ShardStats};
@@ -63,6 +64,21 @@ pub fn shard_ids(count: NonZeroU16) -> impl Iterator<Item = ShardId> + Clone {
     (0..count.get()).map(ShardId)
 }
 
+/// Runs `operation` until no shard has split meanwhile. A shard answers for the keys that it has now, so replies fit
+/// together only in one layout.
+pub(crate) async fn in_one_layout<T, F: Future<Output = T>>(
+    shards: &impl Shards,
+    mut operation: impl FnMut(Layout) -> F,
+) -> T {
+    loop {
+        let layout = shards.layout();
+        let result = operation(layout).await;
+        if shards.layout() == layout {
+            return result;
+        }
+    }
+}
+
 /// Returns whether the shards have all commands and queries of `version`. Only a cluster in an upgrade lacks some.
 pub(crate) fn speaks(shards: &impl Shards, version: ProtocolVersion) -> bool {
     shards
@@ -82,8 +98,17 @@ pub trait Shards: Send + Sync + 'static {
     /// Whether [`try_read`](Self::try_read) and [`try_execute`](Self::try_execute) are implemented.
     const HAS_TRY_OPS: bool = false;
 
-    /// Returns the number of shards, which never changes.
+    /// Whether each command takes a round of a replicated log. It then pays to keep commands out of the log.
+    const IS_REPLICATED: bool = false;
+
+    /// Returns the number of shards. In a cluster it may grow.
     fn count(&self) -> NonZeroU16;
+
+    /// Returns the division of the keys among the shards, as far as this process knows it. When a shard's reply
+    /// arrives, the layout has all splits of that shard before the reply.
+    fn layout(&self) -> Layout {
+        self.count().into()
+    }
 
     /// Reads `key` at `shard`.
     fn read(
@@ -100,6 +125,18 @@ pub trait Shards: Send + Sync + 'static {
         command: &Command,
         deadline: Instant,
     ) -> impl Future<Output = Result<Reply, ShardError>> + Send;
+
+    /// Like [`execute`](Self::execute), through the shard's [gate](trandb_engine::Gate) if it has one. Returns `None`
+    /// if the gate has turned the command away, at the latest after about `wait`.
+    fn execute_gated(
+        &self,
+        shard: ShardId,
+        command: &Command,
+        _wait: Duration,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<Option<Reply>, ShardError>> + Send {
+        self.execute(shard, command, deadline).map_ok(Some)
+    }
 
     /// Like [`read`](Self::read), but returns `None` instead of waiting.
     ///

@@ -2,15 +2,36 @@
 
 use trandb_common::{Key, TransactionId};
 use trandb_engine::{
-    AttemptId, BackupPage, ListQuery, ListedEntry, LogTime, Query, QueryReply, ShardId,
-    TransactionStatus, Unresolved,
+    AttemptId, BackupPage, Command, ListQuery, ListedEntry, LogTime, Query, QueryReply, Reply,
+    ShardId, TransactionStatus, Unresolved,
 };
 
 use super::{ShardError, Shards};
-use crate::sync::Instant;
+use crate::sync::{Instant, timeout_at};
 
-/// Shorthands for [`Shards::query`], which all shards have. Each unpacks the reply to the [`Query`] of its name.
+/// Shorthands that all shards have. Most unpack the reply to the [`Query`] of their name.
 pub trait ShardQueries: Shards {
+    /// Runs a command that concerns the whole shard, and waits while a split has frozen it.
+    fn execute_after_freeze(
+        &self,
+        shard: ShardId,
+        command: &Command,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<Reply, ShardError>> + Send {
+        async move {
+            loop {
+                // Subscribed before the attempt, so that no release is missed.
+                let released = self.lock_released(shard);
+                match self.execute(shard, command, deadline).await? {
+                    Reply::Busy { .. } => timeout_at(deadline, released)
+                        .await
+                        .or(Err(ShardError::LockTimeout))?,
+                    reply => return Ok(reply),
+                }
+            }
+        }
+    }
+
     /// Lists keys of `shard`.
     fn list(
         &self,

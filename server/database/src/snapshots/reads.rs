@@ -9,12 +9,12 @@ use trandb_common::{
     predicate::RangeRead,
 };
 use trandb_engine::{
-    AttemptId, ListQuery, ListedEntry, Page, Query, QueryReply, RangeRow, ShardId, ViewError,
-    ViewRead, ViewReply, route,
+    AttemptId, Layout, ListQuery, ListedEntry, Page, Query, QueryReply, RangeRow, ShardId,
+    ViewError, ViewRead, ViewReply,
 };
 
 use super::Snapshots;
-use crate::{Shards, error::Error, shards::shard_ids, sync::Instant};
+use crate::{Shards, error::Error, shards::in_one_layout, sync::Instant};
 
 /// Unpacks the reply of the kind `$name`.
 macro_rules! expect_reply {
@@ -39,10 +39,20 @@ impl<S: Shards> Snapshots<S> {
         snapshot: SnapshotId,
         keys: &[Key],
     ) -> Result<Vec<Option<RangeRow>>, Error> {
+        self.in_layout_of(snapshot, |layout| self.get_from(layout, snapshot, keys))
+            .await
+    }
+
+    async fn get_from(
+        &self,
+        layout: Layout,
+        snapshot: SnapshotId,
+        keys: &[Key],
+    ) -> Result<Vec<Option<RangeRow>>, Error> {
         let mut parts = BTreeMap::<_, Vec<_>>::new();
         for key in keys {
             parts
-                .entry(route(key, self.shards.count()))
+                .entry(layout.route(key))
                 .or_default()
                 .push(key.clone());
         }
@@ -104,13 +114,50 @@ impl<S: Shards> Snapshots<S> {
         read: &ViewRead,
         unpack: fn(ViewReply) -> Result<T, Error>,
     ) -> Result<Vec<T>, Error> {
-        let replies =
-            shard_ids(self.shards.count()).map(|shard| self.ask(snapshot, shard, read.clone()));
-        try_join_all(replies)
-            .await?
-            .into_iter()
-            .map(unpack)
-            .collect()
+        let replies = self.in_layout_of(snapshot, |layout| {
+            try_join_all(
+                layout
+                    .shards()
+                    .map(|shard| self.ask(snapshot, shard, read.clone())),
+            )
+        });
+        replies.await?.into_iter().map(unpack).collect()
+    }
+
+    /// Runs `read` over the shards that have the views of `snapshot`. It may be older than the last split, but not than
+    /// the one before: each split waits until the previous parent has no leftovers.
+    async fn in_layout_of<T, F: Future<Output = Result<T, Error>>>(
+        &self,
+        snapshot: SnapshotId,
+        read: impl Fn(Layout) -> F,
+    ) -> Result<T, Error> {
+        let read = &read;
+        in_one_layout(&*self.shards, |layout| async move {
+            match (read(layout).await, layout.previous()) {
+                (Err(Error::Snapshot(ViewError::Ended)), Some(previous))
+                    if self.predates(snapshot, previous).await? =>
+                {
+                    read(previous).await
+                }
+                (result, _) => result,
+            }
+        })
+        .await
+    }
+
+    /// Whether `snapshot` was open at the split that has ended `layout`.
+    async fn predates(&self, snapshot: SnapshotId, layout: Layout) -> Result<bool, Error> {
+        let (parent, deadline) = (
+            layout.next_split().parent.shard,
+            Instant::now() + LOCK_WAIT_MAX,
+        );
+        let reply = self
+            .shards
+            .query(parent, &Query::Leftovers, deadline)
+            .await?;
+        Ok(
+            matches!(reply, QueryReply::Leftovers(Some(readers)) if readers.contains(&AttemptId(snapshot.into()))),
+        )
     }
 
     async fn ask(

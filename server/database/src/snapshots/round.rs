@@ -6,17 +6,12 @@ use futures_util::future::{join_all, try_join_all};
 use tokio::time::timeout;
 use trandb_common::{Ttl, limits::LOCK_WAIT_MAX};
 use trandb_engine::{
-    AttemptId, Command, Cursor, LogTime, Refusal, Reply, ShardId, ViewCommand, ViewStep,
+    AttemptId, Command, Cursor, Layout, LogTime, Refusal, Reply, ShardId, ViewCommand, ViewStep,
 };
 use trandb_trace::{Instrument as _, Stage};
 
 use crate::{
-    Shards,
-    error::Error,
-    shards::{ShardError, shard_ids},
-    sync,
-    transactions::TransactionContext,
-    watch,
+    Shards, error::Error, shards::ShardError, sync, transactions::TransactionContext, watch,
 };
 
 /// Time to get all locks. Writes wait meanwhile, so it is shorter than their own limit.
@@ -34,6 +29,7 @@ pub(super) struct Round<'a, S> {
     context: &'a TransactionContext,
     pub(super) view: AttemptId,
     since: LogTime,
+    layout: Layout,
 }
 
 impl<'a, S: Shards> Round<'a, S> {
@@ -48,6 +44,7 @@ impl<'a, S: Shards> Round<'a, S> {
             context,
             view,
             since,
+            layout: shards.layout(),
         }
     }
 
@@ -65,7 +62,10 @@ impl<'a, S: Shards> Round<'a, S> {
         let cursor = cursor.map_err(|_| Error::LockTimeout)??;
         // A lock that still holds at its `Open` has held all the time.
         self.send_to(self.all_shards(), ViewStep::Open(ttl)).await?;
-        Ok(cursor)
+        // A shard that has split off meanwhile has no view.
+        (self.shards.layout() == self.layout)
+            .then_some(cursor)
+            .ok_or(Error::ShardUnavailable)
     }
 
     /// Drops the locks or the views.
@@ -133,6 +133,6 @@ impl<'a, S: Shards> Round<'a, S> {
     }
 
     fn all_shards(&self) -> impl Iterator<Item = ShardId> + use<S> {
-        shard_ids(self.shards.count())
+        self.layout.shards()
     }
 }

@@ -13,17 +13,20 @@ use tokio::{
 };
 use trandb_common::limits::LOCK_WAIT_MAX;
 use trandb_engine::{
-    Call, Command, Coordinator, Effect, Input, LogTime, NotCommittedReason, Resolver, SendFailure,
-    ShardId, Transaction, TransactionOutcome,
+    Call, Command, Coordinator, Effect, Input, LogTime, NotCommittedReason, Precheck, Resolver,
+    SendFailure, ShardId, Step, Transaction, TransactionOutcome,
 };
 use trandb_trace::Stage;
 
-use super::{QUEUE_AFTER_TRIES, QueuePlace, TransactionContext};
+use super::{QUEUE_AFTER_TRIES, QueuePlace, services::Services};
 use crate::{Shards, shards::ShardError, sync};
 
 /// The first and the longest backoff between attempts, each plus up to 100 % jitter.
 const BACKOFF_MIN: Duration = Duration::from_millis(1);
 const BACKOFF_MAX: Duration = Duration::from_millis(50);
+
+/// The part of a transaction's time limit that is not for waits at gates, which may end a little late.
+const GATE_WAIT_MARGIN: Duration = Duration::from_millis(200);
 
 /// A protocol state machine.
 enum Machine {
@@ -62,22 +65,33 @@ pub(super) struct PendingTransaction<S: Shards> {
 /// Starts a transaction and runs it as far as possible without waiting. Usually that completes it,
 /// because a command at a shard whose shard lock is free is a function call.
 pub(super) fn start<S: Shards>(
-    shards: &Arc<S>,
-    context: &Arc<TransactionContext>,
-    transaction: Transaction,
+    services: &Arc<Services<S>>,
+    mut transaction: Transaction,
     time_limit: Duration,
 ) -> Progress<S> {
     let deadline = tokio::time::Instant::now() + time_limit;
-    let (coordinator, effects) = Coordinator::start(
-        transaction,
-        shards.count(),
-        context.new_attempt_id(),
-        time_limit,
-        context.now(),
-    );
+    let body = &transaction.body;
+    let is_gated = services.is_contended(body) && services.has_gates_for(body);
+    let begins_with_precheck = services.can_precheck(body) && services.seems_outdated(body);
+    if is_gated && !transaction.retain_outcome {
+        transaction.body = transaction.body.with_highest_home();
+    }
+    let (shards, context) = (services.shards.layout(), &services.context);
+    let (attempt, now) = (context.new_attempt_id(), context.now());
+    let (coordinator, effects) = if begins_with_precheck {
+        let paused = Coordinator::paused(transaction, shards, attempt, time_limit, now);
+        (paused, Vec::new())
+    } else {
+        Coordinator::start(transaction, shards, attempt, time_limit, now)
+    };
     let is_within_one_shard = coordinator.is_within_one_shard();
     let machine = Machine::Coordinator(Box::new(coordinator));
-    let mut driver = Driver::new(Arc::clone(shards), Arc::clone(context), machine);
+    let mut driver = Driver::new(Arc::clone(services), machine);
+    driver.is_gated = is_gated;
+    driver.gate_wait_max = time_limit.saturating_sub(GATE_WAIT_MARGIN) / (2 * QUEUE_AFTER_TRIES);
+    if begins_with_precheck {
+        driver.prepare_next_attempt(None, None, Stage::Lock);
+    }
     let is_done = driver.advance(effects);
     if is_done && let Some(completion) = driver.completion.take() {
         return Progress::Completed(completion);
@@ -111,11 +125,10 @@ impl<S: Shards> PendingTransaction<S> {
 ///
 /// The last error of a shard: some of the work remains unresolved.
 pub(super) async fn drive_resolver<S: Shards>(
-    shards: Arc<S>,
-    context: Arc<TransactionContext>,
+    services: Arc<Services<S>>,
     (resolver, effects): (Resolver, Vec<Effect>),
 ) -> Result<(), ShardError> {
-    let mut driver = Driver::new(shards, context, Machine::Resolver(resolver));
+    let mut driver = Driver::new(services, Machine::Resolver(resolver));
     let last_error = if driver.advance(effects) {
         driver.last_error
     } else {
@@ -124,14 +137,15 @@ pub(super) async fn drive_resolver<S: Shards>(
     last_error.map_or(Ok(()), Err)
 }
 
-/// The wait before the next attempt. Returns the place in the lock queues that it has borrowed or taken.
-type Backoff<S> = Pin<Box<dyn Future<Output = Option<Box<QueuePlace<S>>>> + Send>>;
+/// The wait before the next attempt. Returns its end, and the place in the lock queues that it has borrowed or taken.
+type Backoff<S> = Pin<Box<dyn Future<Output = (Input, Option<Box<QueuePlace<S>>>)> + Send>>;
+
+type Pause = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 type CommandFuture = Pin<Box<dyn Future<Output = (Input, Option<ShardError>)> + Send>>;
 
 struct Driver<S: Shards> {
-    shards: Arc<S>,
-    context: Arc<TransactionContext>,
+    services: Arc<Services<S>>,
     machine: Machine,
     machine_is_done: bool,
     /// Results that the state machine has not processed.
@@ -145,13 +159,16 @@ struct Driver<S: Shards> {
     /// The place in the lock queues, during an attempt.
     place: Option<Box<QueuePlace<S>>>,
     retries: u32,
+    /// Whether the commands go through the gates of their shards.
+    is_gated: bool,
+    /// The longest wait at a gate. All waits end before the timeout, which would blame the shard for them.
+    gate_wait_max: Duration,
 }
 
 impl<S: Shards> Driver<S> {
-    fn new(shards: Arc<S>, context: Arc<TransactionContext>, machine: Machine) -> Self {
+    fn new(services: Arc<Services<S>>, machine: Machine) -> Self {
         Self {
-            shards,
-            context,
+            services,
             machine,
             machine_is_done: false,
             inputs: VecDeque::new(),
@@ -161,6 +178,8 @@ impl<S: Shards> Driver<S> {
             backoff: None,
             place: None,
             retries: 0,
+            is_gated: false,
+            gate_wait_max: Duration::ZERO,
         }
     }
 
@@ -171,7 +190,12 @@ impl<S: Shards> Driver<S> {
             for effect in effects {
                 match effect {
                     Effect::Send { call, command } => self.send(call, command),
-                    Effect::Respond(outcome) => self.completion = Some((outcome, self.last_error)),
+                    Effect::Respond(outcome) => {
+                        if matches!(outcome, TransactionOutcome::Conflict { .. }) {
+                            self.record_contention();
+                        }
+                        self.completion = Some((outcome, self.last_error));
+                    }
                     Effect::RetryLater { holder } => self.back_off(holder.map(|(shard, _)| shard)),
                     Effect::Done => {
                         self.machine_is_done = true;
@@ -182,7 +206,7 @@ impl<S: Shards> Driver<S> {
             let Some(input) = self.inputs.pop_front() else {
                 return false;
             };
-            effects = self.machine.step(self.context.now(), input);
+            effects = self.machine.step(self.services.context.now(), input);
         }
     }
 
@@ -209,14 +233,23 @@ impl<S: Shards> Driver<S> {
                 return self.last_error;
             }
             let input = self.next_input(&mut deadline).await;
-            let effects = self.machine.step(self.context.now(), input);
+            if let Machine::Coordinator(coordinator) = &mut self.machine {
+                coordinator.reroute(self.services.shards.layout());
+            }
+            let effects = self.machine.step(self.services.context.now(), input);
             self.advance(effects);
         }
     }
 
     /// Runs a command, immediately if it need not wait.
     fn send(&mut self, call: Call, command: Command) {
-        match self.shards.try_execute(call.shard, &command) {
+        if S::IS_REPLICATED
+            && let (Machine::Coordinator(_), Command::Forget(forget)) = (&self.machine, &command)
+            && self.services.forget_later(call.shard, &forget.finalized)
+        {
+            return;
+        }
+        match self.services.shards.try_execute(call.shard, &command) {
             Some(Ok(reply)) => self.inputs.push_back(Input::Replied { call, reply }),
             Some(Err(
                 error
@@ -227,7 +260,8 @@ impl<S: Shards> Driver<S> {
             }
             // Nothing changed, and waiting may help.
             Some(Err(ShardError::LockTimeout | ShardError::Unavailable)) | None => {
-                let reply = Box::pin(execute(Arc::clone(&self.shards), call, command));
+                let shards = Arc::clone(&self.services.shards);
+                let reply = Box::pin(execute(shards, call, command, self.path(call)));
                 self.in_flight
                     .get_or_insert_with(FuturesUnordered::new)
                     .push(reply);
@@ -235,42 +269,90 @@ impl<S: Shards> Driver<S> {
         }
     }
 
-    /// Prepares the wait before the next attempt. The first waits are pauses; later ones last until it is the
-    /// transaction's turn in the lock queues.
+    fn path(&self, call: Call) -> Path {
+        let needs_keys = matches!(call.step, Step::Prepare | Step::Commit);
+        match &self.machine {
+            Machine::Coordinator(coordinator) if self.is_gated && needs_keys => Path::Gate {
+                wait: coordinator.gate_wait(call.shard).min(self.gate_wait_max),
+            },
+            _ => Path::Log,
+        }
+    }
+
+    fn record_contention(&self) {
+        if let Machine::Coordinator(coordinator) = &self.machine {
+            self.services.record_contention(coordinator.body());
+        }
+    }
+
+    /// Prepares the wait before the next attempt. The first attempt that can wait at gates begins at once. Later
+    /// ones follow a pause, and finally wait for the transaction's turn in the lock queues.
     fn back_off(&mut self, busy: Option<ShardId>) {
         self.retries += 1;
+        self.record_contention();
         let mut place = self.place.take();
         let mut pause = Some(self.pause(busy));
-        if let Machine::Coordinator(coordinator) = &self.machine
-            && place.is_none()
-            && self.retries >= QUEUE_AFTER_TRIES
-        {
-            let waiter = coordinator.waiter(self.context.new_attempt_id());
-            place = QueuePlace::new(&self.shards, &self.context, waiter);
-            // Only an attempt that has failed in spite of its turn pauses in the queues.
-            pause = pause.filter(|_| place.is_none());
+        if let Machine::Coordinator(coordinator) = &mut self.machine {
+            let was_gated = self.is_gated;
+            self.is_gated =
+                self.retries < QUEUE_AFTER_TRIES && self.services.has_gates_for(coordinator.body());
+            pause = pause.filter(|_| was_gated || !self.is_gated);
+            if self.is_gated {
+                coordinator.choose_highest_home();
+            }
+            if place.is_none() && self.retries >= QUEUE_AFTER_TRIES {
+                let waiter = coordinator.waiter(self.services.context.new_attempt_id());
+                place = QueuePlace::new(&self.services.shards, &self.services.context, waiter);
+                // Only an attempt that has failed in spite of its turn pauses in the queues.
+                pause = pause.filter(|_| place.is_none());
+            }
         }
+        self.prepare_next_attempt(pause, place, busy.map_or(Stage::Queue, |_| Stage::Lock));
+    }
+
+    /// Starts the backoff with a precheck, if the transaction allows one.
+    fn prepare_next_attempt(
+        &mut self,
+        pause: Option<Pause>,
+        mut place: Option<Box<QueuePlace<S>>>,
+        stage: Stage,
+    ) {
+        let services = Arc::clone(&self.services);
+        let layout = services.shards.layout();
+        let precheck = match &self.machine {
+            Machine::Coordinator(coordinator) if services.can_precheck(coordinator.body()) => {
+                Precheck::new(coordinator.body(), layout)
+            }
+            _ => None,
+        };
         self.backoff = Some(Box::pin(async move {
-            let _span = trandb_trace::open(busy.map_or(Stage::Queue, |_| Stage::Lock));
+            let _span = trandb_trace::open(stage);
+            if let Some(precheck) = precheck {
+                let failed = services.failed_checks(&precheck).await;
+                if !failed.is_empty() && services.shards.layout() == layout {
+                    return (Input::ChecksFailed(failed), None);
+                }
+            }
             if let Some(pause) = pause {
                 pause.await;
             }
             if let Some(place) = &mut place {
                 place.wait_for_turn().await;
             }
-            place
+            let attempt = services.context.new_attempt_id();
+            (Input::Retry { attempt }, place)
         }));
     }
 
     /// Waits until key locks of the shard `busy` are released, or the backoff has passed.
-    fn pause(&self, busy: Option<ShardId>) -> impl Future<Output = ()> + Send + use<S> {
+    fn pause(&self, busy: Option<ShardId>) -> Pause {
         let backoff = BACKOFF_MIN
             .saturating_mul(1 << (self.retries - 1).min(10))
             .min(BACKOFF_MAX);
-        let jitter = self.context.random() % (u64::from(backoff.subsec_micros()) + 1);
+        let jitter = self.services.context.random() % (u64::from(backoff.subsec_micros()) + 1);
         let jitter = Duration::from_micros(jitter);
-        let shards = Arc::clone(&self.shards);
-        async move {
+        let shards = Arc::clone(&self.services.shards);
+        Box::pin(async move {
             if let Some(shard) = busy {
                 // A release just before this call is missed, and the timeout applies.
                 drop(timeout(backoff, shards.lock_released(shard)).await);
@@ -280,7 +362,7 @@ impl<S: Shards> Driver<S> {
             // A release wakes all waiters at once. Without jitter they would block each other again
             // and wake each other in a tight loop.
             tokio::time::sleep(jitter).await;
-        }
+        })
     }
 
     async fn next_input(&mut self, deadline: &mut Option<tokio::time::Instant>) -> Input {
@@ -310,9 +392,9 @@ impl<S: Shards> Driver<S> {
                 self.last_error = last_error.or(self.last_error);
                 input
             }
-            place = pause, if pausing => {
+            (input, place) = pause, if pausing => {
                 (self.backoff, self.place) = (None, place);
-                Input::Retry { attempt: self.context.new_attempt_id() }
+                input
             }
             () = time_is_over, if timed => {
                 *deadline = None;
@@ -323,14 +405,30 @@ impl<S: Shards> Driver<S> {
     }
 }
 
+/// The way of a command to the log of its shard.
+#[derive(Clone, Copy)]
+enum Path {
+    Log,
+    Gate { wait: Duration },
+}
+
 async fn execute<S: Shards>(
     shards: Arc<S>,
     call: Call,
     command: Command,
+    path: Path,
 ) -> (Input, Option<ShardError>) {
-    let deadline = sync::Instant::now() + LOCK_WAIT_MAX;
-    match shards.execute(call.shard, &command, deadline).await {
-        Ok(reply) => (Input::Replied { call, reply }, None),
+    let (shard, deadline) = (call.shard, sync::Instant::now() + LOCK_WAIT_MAX);
+    let reply = match path {
+        Path::Log => shards.execute(shard, &command, deadline).await.map(Some),
+        Path::Gate { wait } => shards.execute_gated(shard, &command, wait, deadline).await,
+    };
+    match reply {
+        Ok(Some(reply)) => (Input::Replied { call, reply }, None),
+        Ok(None) => {
+            let failure = SendFailure::TurnedAway;
+            (Input::Failed { call, failure }, None)
+        }
         Err(error) => (failure_input(call, error), Some(error)),
     }
 }

@@ -6,6 +6,7 @@
 //!
 //! - `driver` runs one coordinator or resolver to its end.
 //! - `optimistic_read` runs a transaction without writes and without an id, unless writers interfere.
+//! - `hot_keys` chooses the transactions that wait at the gates of a cluster.
 //! - `queue_place` gives a request that keeps meeting locks priority by its age.
 //! - [`TransactionContext`] provides ids and the time.
 //! - `resolver_task` finishes abandoned transactions, and advances log time so that outcomes
@@ -18,10 +19,13 @@
 
 mod context;
 mod driver;
+mod hot_keys;
 mod optimistic_read;
 mod pending_acks;
+mod pending_forgets;
 mod queue_place;
 mod resolver_task;
+mod services;
 
 use std::{
     collections::BTreeMap,
@@ -36,7 +40,7 @@ use trandb_common::{
     limits::{ATTEMPT_GRACE, LOCK_WAIT_MAX, TRANSACTION_TIMEOUT_MAX},
 };
 use trandb_engine::{
-    Command, FailedCheck, FailedPredicate, Forget, HomeDecision, LockMode, MutationError,
+    Command, FailedCheck, FailedPredicate, Forget, HomeDecision, Layout, LockMode, MutationError,
     NotCommittedReason, OptimisticRead, RangeResults, Refusal, Reply, Resolve, ResolveScope,
     ShardId, Ticket, Transaction, TransactionOutcome, TransactionStatus, ValidTransaction,
     VersionedValue, Waiter, route,
@@ -48,11 +52,12 @@ pub(crate) use self::queue_place::{QUEUE_AFTER_TRIES, QueuePlace};
 use self::{
     driver::{Completion, Progress},
     pending_acks::PendingAcks,
+    services::Services,
 };
 use crate::{
     Shards,
     protocol::{self, operations_added_in},
-    shards::{ShardError, ShardQueries as _, shard_ids, speaks},
+    shards::{ShardError, ShardQueries as _, in_one_layout, speaks},
     sync::{AtomicU64, Instant},
     task,
 };
@@ -172,15 +177,18 @@ pub enum Status {
 pub(crate) struct Transactions<S> {
     shards: Arc<S>,
     context: Arc<TransactionContext>,
+    services: Arc<Services<S>>,
     pending_acks: PendingAcks,
     in_doubt: AtomicU64,
 }
 
 impl<S: Shards> Transactions<S> {
     pub(crate) fn new(shards: Arc<S>, context: TransactionContext) -> Self {
+        let context = Arc::new(context);
         Self {
+            services: Arc::new(Services::new(Arc::clone(&shards), Arc::clone(&context))),
             shards,
-            context: Arc::new(context),
+            context,
             pending_acks: PendingAcks::default(),
             in_doubt: AtomicU64::new(0),
         }
@@ -221,11 +229,11 @@ impl<S: Shards> Transactions<S> {
             body: spec.body,
         };
         let may_skip_log = spec.id.is_none() && speaks(&*self.shards, protocol::OPTIMISTIC_READS);
-        let read =
-            may_skip_log.then(|| OptimisticRead::new(&transaction.body, self.shards.count()));
+        let layout = self.shards.layout();
+        let read = may_skip_log.then(|| OptimisticRead::new(&transaction.body, layout));
         match read.flatten() {
             // Boxed, so that other transactions reserve no space for this future.
-            Some(read) => Box::pin(self.read(read, transaction, spec.timeout)).await,
+            Some(read) => Box::pin(self.read((layout, read), transaction, spec.timeout)).await,
             None => self.coordinate(transaction, spec.timeout).await,
         }
     }
@@ -234,14 +242,19 @@ impl<S: Shards> Transactions<S> {
     /// space for their log entries and for the outcome. Without that space the optimistic tries go on.
     async fn read(
         &self,
-        read: OptimisticRead,
+        (mut layout, mut read): (Layout, OptimisticRead),
         transaction: Transaction,
         timeout: Duration,
     ) -> Result<Committed, Error> {
         let (id, deadline) = (transaction.id, tokio::time::Instant::now() + timeout);
         let mut may_lock = true;
         loop {
-            let outcome = self.read_optimistically(&read, deadline).await;
+            let outcome = self.services.read_optimistically(&read, deadline).await;
+            if self.shards.layout() != layout {
+                layout = self.shards.layout();
+                read = OptimisticRead::new(&transaction.body, layout).unwrap_or(read);
+                continue;
+            }
             if let Some(outcome) = outcome.map_err(|error| Error::from_shard_error(id, error))? {
                 self.wait_durable(id).await?;
                 return transaction_result(id, false, (outcome, None));
@@ -267,7 +280,7 @@ impl<S: Shards> Transactions<S> {
         timeout: Duration,
     ) -> Result<Committed, Error> {
         let (id, has_client_id) = (transaction.id, transaction.retain_outcome);
-        let progress = driver::start(&self.shards, &self.context, transaction, timeout);
+        let progress = driver::start(&self.services, transaction, timeout);
         let completion = match progress {
             Progress::Completed(completion) => Some(completion),
             Progress::Pending(pending) => {
@@ -293,7 +306,7 @@ impl<S: Shards> Transactions<S> {
             since: self.context.now(),
             attempt: self.context.new_attempt_id(),
         };
-        let waiter = Waiter::for_key(ticket, route(key, self.shards.count()), key.clone(), mode);
+        let waiter = Waiter::for_key(ticket, route(key, self.shards.layout()), key.clone(), mode);
         let mut place = QueuePlace::new(&self.shards, &self.context, waiter)?;
         place.maintain().await;
         Some(place)
@@ -301,14 +314,18 @@ impl<S: Shards> Transactions<S> {
 
     /// See [`Database::transaction_status`](crate::Database::transaction_status).
     pub(crate) async fn status(&self, id: TransactionId) -> Result<Option<Status>, Error> {
-        let status = self.find_status(id).await?;
+        let status = in_one_layout(&*self.shards, |layout| self.find_status(layout, id)).await?;
         self.wait_durable(id).await?;
         Ok(status)
     }
 
-    async fn find_status(&self, id: TransactionId) -> Result<Option<Status>, Error> {
+    async fn find_status(
+        &self,
+        layout: Layout,
+        id: TransactionId,
+    ) -> Result<Option<Status>, Error> {
         let deadline = Instant::now() + LOCK_WAIT_MAX;
-        let shards = shard_ids(self.shards.count());
+        let shards = layout.shards();
         let requests = shards.map(|shard| self.shards.transaction_status(shard, id, deadline));
         let mut replies: FuturesUnordered<_> = requests.collect();
         let mut failed = None;
@@ -337,7 +354,7 @@ impl<S: Shards> Transactions<S> {
 
     /// See [`Database::abort_transaction`](crate::Database::abort_transaction).
     pub(crate) async fn abort(&self, id: TransactionId) -> Result<Status, Error> {
-        let status = self.record_abort(id).await?;
+        let status = in_one_layout(&*self.shards, |layout| self.record_abort(layout, id)).await?;
         self.wait_durable(id).await?;
         Ok(status)
     }
@@ -347,7 +364,7 @@ impl<S: Shards> Transactions<S> {
         durable.map_err(|error| Error::from_shard_error(id, error))
     }
 
-    async fn record_abort(&self, id: TransactionId) -> Result<Status, Error> {
+    async fn record_abort(&self, layout: Layout, id: TransactionId) -> Result<Status, Error> {
         let deadline = Instant::now() + LOCK_WAIT_MAX;
         let now = self.context.now();
         let resolve = Command::Resolve(Resolve {
@@ -360,8 +377,9 @@ impl<S: Shards> Transactions<S> {
             },
             now,
         });
-        let shards = shard_ids(self.shards.count());
-        let requests = shards.map(|shard| self.shards.execute(shard, &resolve, deadline));
+        let shards = layout.shards();
+        let requests =
+            shards.map(|shard| self.shards.execute_after_freeze(shard, &resolve, deadline));
         let mut failed = None;
         for reply in join_all(requests).await {
             match reply {
@@ -383,7 +401,7 @@ impl<S: Shards> Transactions<S> {
     pub(crate) fn acknowledge(&self, transactions: Vec<(TransactionId, Key)>) {
         let mut homes: BTreeMap<ShardId, Vec<TransactionId>> = BTreeMap::new();
         for (id, key) in transactions {
-            let home = route(&key, self.shards.count());
+            let home = route(&key, self.shards.layout());
             homes.entry(home).or_default().push(id);
         }
         for (home, acknowledged) in homes {

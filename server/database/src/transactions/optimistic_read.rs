@@ -9,15 +9,24 @@ use futures_util::future::{try_join, try_join_all};
 use tokio::time::{Instant, timeout, timeout_at};
 use trandb_common::limits::LOCK_WAIT_MAX;
 use trandb_engine::{
-    Command, OptimisticRead, Query, QueryReply, Reply, ShardId, TransactionOutcome, Unsettled,
+    Command, FailedCheck, Observation, OptimisticRead, Precheck, Query, QueryReply, Reply, ShardId,
+    TransactionOutcome, Unsettled,
 };
 use trandb_trace::{Instrument as _, Stage};
 
-use super::Transactions;
-use crate::{Shards, shards::ShardError, sync};
+use super::services::Services;
+use crate::{
+    Shards, protocol,
+    shards::{ShardError, speaks},
+    sync,
+};
 
-/// The tries of one call.
+/// The tries of one call, and the most waits between tries.
 const TRIES_MAX: usize = 3;
+
+/// The tries of one call that reads keys of several shards in a cluster. Locks would cost it three rounds of the
+/// logs, and stop the writers meanwhile.
+const REPLICATED_TRIES_MAX: usize = 16;
 
 /// The longest wait for a locked key between two tries. It outlasts the finalize of a commit that was
 /// just answered.
@@ -29,16 +38,27 @@ enum Failure {
     Shard(ShardError),
 }
 
-impl<S: Shards> Transactions<S> {
+impl<S: Shards> Services<S> {
     /// Runs `read`. Returns `None` if concurrent writes have spoiled every try.
     pub(super) async fn read_optimistically(
         &self,
         read: &OptimisticRead,
         deadline: Instant,
     ) -> Result<Option<TransactionOutcome>, ShardError> {
-        for _ in 0..TRIES_MAX {
-            let tried = timeout_at(deadline, self.try_read(read)).await;
-            match tried.map_err(|_| ShardError::Unavailable)? {
+        let is_cheap = Self::is_cheap(read);
+        let mut earlier = is_cheap
+            .then(|| self.peek(read))
+            .flatten()
+            .unwrap_or_default();
+        let mut waits = 0;
+        let tries = if is_cheap {
+            REPLICATED_TRIES_MAX
+        } else {
+            TRIES_MAX
+        };
+        for _ in 0..tries {
+            let tried = timeout_at(deadline, self.try_read(read, &mut earlier)).await;
+            match tried.map_err(|_| self.cause_of_timeout(read))? {
                 Ok(outcome) => return Ok(Some(outcome)),
                 Err(Failure::Shard(error)) => return Err(error),
                 Err(Failure::Unsettled(_, Unsettled::Locked | Unsettled::Changed))
@@ -46,32 +66,88 @@ impl<S: Shards> Transactions<S> {
                 {
                     return Err(ShardError::LockTimeout);
                 }
-                Err(Failure::Unsettled(shard, cause)) => self.settle(shard, cause).await?,
+                Err(Failure::Unsettled(_, Unsettled::Changed)) => {}
+                Err(Failure::Unsettled(shard, cause)) => {
+                    self.settle(shard, cause).await?;
+                    waits += 1;
+                }
+            }
+            if waits == TRIES_MAX {
+                break;
             }
         }
         Ok(None)
     }
 
-    async fn try_read(&self, read: &OptimisticRead) -> Result<TransactionOutcome, Failure> {
+    /// Whether a try of `read` costs much less than its locks would.
+    fn is_cheap(read: &OptimisticRead) -> bool {
+        S::IS_REPLICATED && read.gains_from_earlier()
+    }
+
+    /// A leader that does not answer may be waiting for a lock.
+    fn cause_of_timeout(&self, read: &OptimisticRead) -> ShardError {
+        let queries = read.observe(self.context.now());
+        let mut replies = queries
+            .iter()
+            .filter_map(|(shard, query)| self.shards.peek(*shard, query));
+        if replies.any(|reply| reply.is_locked()) {
+            ShardError::LockTimeout
+        } else {
+            ShardError::Unavailable
+        }
+    }
+
+    /// Runs a precheck. Returns no check if a shard cannot tell.
+    pub(super) async fn failed_checks(&self, precheck: &Precheck) -> Vec<FailedCheck> {
+        let observed = self.ask(precheck.observe(self.context.now()), observation);
+        observed
+            .await
+            .map_or_else(|_| Vec::new(), |all| precheck.failed(&all))
+    }
+
+    /// Observes this process's copies of the shards.
+    fn peek(&self, read: &OptimisticRead) -> Option<Vec<Observation>> {
+        if !speaks(&*self.shards, protocol::LEADER_IS_NEWEST) {
+            return None;
+        }
+        let peek = |(shard, query)| observation(self.shards.peek(shard, &query)?)?.ok();
+        read.observe(self.context.now())
+            .into_iter()
+            .map(peek)
+            .collect()
+    }
+
+    /// A try that fails leaves its observations in `earlier`.
+    async fn try_read(
+        &self,
+        read: &OptimisticRead,
+        earlier: &mut Vec<Observation>,
+    ) -> Result<TransactionOutcome, Failure> {
         let now = self.context.now();
-        let of_keys = self.ask(read.observe(now), |reply| match reply {
-            QueryReply::Observe(observed) => Some(observed),
-            _ => None,
-        });
+        let of_keys = self.ask(read.observe(now), observation);
         let of_ranges = self.ask(read.observe_ranges(now), |reply| match reply {
             QueryReply::ObserveRanges(observed) => Some(observed),
             _ => None,
         });
         let (of_keys, of_ranges) = try_join(of_keys, of_ranges).await?;
         let now = self.context.now();
-        let mut queries = read.confirm(&of_keys, now);
+        let mut queries = read.confirm(earlier, &of_keys, now);
         queries.extend(read.confirm_ranges(&of_ranges, now));
         let confirmations = self.ask(queries, |reply| match reply {
             QueryReply::Confirm(confirmed) => Some(confirmed),
             _ => None,
         });
-        confirmations.await?;
-        Ok(read.outcome(of_keys, of_ranges))
+        let Err(failure) = confirmations.await else {
+            return Ok(read.outcome(of_keys, of_ranges));
+        };
+        *earlier = of_keys;
+        Err(match failure {
+            // The next observation finds the lock, unless it is gone by then.
+            Failure::Unsettled(shard, Unsettled::Locked) if Self::is_cheap(read) => {
+                Failure::Unsettled(shard, Unsettled::Changed)
+            }
+            failure => failure,
+        })
     }
 
     /// Sends the queries of one round. `unpack` returns `None` for a reply of another kind.
@@ -118,5 +194,12 @@ impl<S: Shards> Transactions<S> {
             );
         }
         Ok(())
+    }
+}
+
+fn observation(reply: QueryReply) -> Option<Result<Observation, Unsettled>> {
+    match reply {
+        QueryReply::Observe(observed) => Some(observed),
+        _ => None,
     }
 }

@@ -120,9 +120,7 @@ impl<S: Shards> Transactions<S> {
     /// Runs, one after another, resolvers that need the same shard. Stops if it does not respond.
     async fn drive_resolvers(&self, resolvers: Vec<StartedResolver>) {
         for resolver in resolvers {
-            let shards = Arc::clone(&self.shards);
-            let context = Arc::clone(&self.context);
-            if driver::drive_resolver(shards, context, resolver)
+            if driver::drive_resolver(Arc::clone(&self.services), resolver)
                 .await
                 .is_err()
             {

@@ -3,7 +3,7 @@
 use std::io;
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD as BASE64};
-use serde::Serialize as _;
+use serde::Serialize;
 use serde_json::{Serializer, ser::Formatter};
 use trandb_common::{
     limits::WATCH_VALUE_BYTES_MAX,
@@ -21,12 +21,12 @@ pub(super) fn write_changes(output: &mut Vec<u8>, record: &MergedRecord, prefix:
     let selected = record
         .changes()
         .filter(|change| selects(prefix, change.key().as_bytes()));
-    let mut changes: Vec<_> = selected.cloned().map(to_wire).collect();
+    let mut changes: Vec<_> = selected.cloned().filter_map(to_wire).collect();
     if changes.is_empty() {
         return false;
     }
     changes.sort_unstable_by(|a, b| a.key.cmp(&b.key));
-    write_data(output, changes);
+    write_data(output, &ChangeSet { changes });
     true
 }
 
@@ -39,15 +39,17 @@ pub(crate) fn present_keys_event(rows: Vec<RangeRow>) -> Vec<u8> {
         Change::put(key, found.version, size as u64, value)
     };
     let mut output = Vec::new();
-    write_data(&mut output, rows.into_iter().map(put).collect());
+    let changes = rows.into_iter().map(put).collect();
+    write_data(&mut output, &ChangeSet { changes });
     output.push(b'\n');
     output
 }
 
-fn write_data(output: &mut Vec<u8>, changes: Vec<Change>) {
+/// Appends the `data` line.
+pub(super) fn write_data(output: &mut Vec<u8>, data: &impl Serialize) {
     output.extend_from_slice(b"data: ");
     // Writing to memory cannot fail.
-    let _ = ChangeSet { changes }.serialize(&mut Serializer::with_formatter(&mut *output, OneLine));
+    let _ = data.serialize(&mut Serializer::with_formatter(&mut *output, OneLine));
     output.push(b'\n');
 }
 
@@ -73,17 +75,22 @@ impl Formatter for OneLine {
     }
 }
 
-fn to_wire(change: KeyChange) -> Change {
-    match change {
+/// Leaves out what only a full log has.
+fn to_wire(change: KeyChange) -> Option<Change> {
+    Some(match change {
         KeyChange::Put {
             key,
             version,
             size,
             value,
-        } => Change::put(key, version, size, value),
+        } => {
+            let value = value.filter(|value| value.len() <= WATCH_VALUE_BYTES_MAX);
+            Change::put(key, version, size, value)
+        }
         KeyChange::Delete(key) => Change::delete(key),
         KeyChange::Expire(key) => Change::expire(key),
-    }
+        KeyChange::Deadline(..) => return None,
+    })
 }
 
 /// Appends the `id` line, and ends the event.

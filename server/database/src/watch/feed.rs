@@ -20,7 +20,7 @@ use super::{WatchError, logs, selection::Prefix, topics::Topics};
 use crate::{Shards, shards::shard_ids, task, transactions::TransactionContext};
 
 /// Time between two renewals of the change logs' lifetime.
-const RENEW_INTERVAL: Duration = Duration::from_mins(1);
+pub(super) const RENEW_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Time between two rounds without a notification. An isolated replica sends none.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -31,6 +31,9 @@ const BUSY_RECORDS: usize = 4;
 
 /// The records after which other tasks get the thread.
 pub(super) const RECORDS_PER_YIELD: usize = 512;
+
+/// The records after which watchers get the lock of the topics.
+const RECORDS_PER_LOCK: usize = RECORDS_PER_YIELD / 16;
 
 /// Time for which failed rounds are repeated. Then the watchers had better try another node.
 const OUTAGE_MAX: Duration = Duration::from_secs(3);
@@ -185,7 +188,7 @@ impl Feed {
     }
 
     async fn follow(&self, shards: &impl Shards) -> Result<Infallible, WatchError> {
-        let mut merger = start_merger(shards).await?;
+        let mut merger = logs::start_merger(shards).await?;
         self.topics().advance_to(merger.cursor());
         let mut succeeded_at = Instant::now();
         loop {
@@ -193,7 +196,8 @@ impl Feed {
             let changed = select_all(
                 shard_ids(shards.count()).map(|shard| Box::pin(shards.changes_logged(shard))),
             );
-            match logs::read_round(shards, &mut merger).await {
+            let prefixes = self.topics().begin_round(&mut merger);
+            match logs::read_round(shards, &mut merger, prefixes.as_ref()).await {
                 Ok(()) => succeeded_at = Instant::now(),
                 Err(WatchError::Unavailable) if succeeded_at.elapsed() < OUTAGE_MAX => {
                     sleep(RETRY_DELAY).await;
@@ -214,9 +218,12 @@ impl Feed {
     /// Publishes the records that `merger` releases, and returns their number.
     async fn publish(&self, merger: &mut ChangeMerger) -> usize {
         let mut records = 0;
-        while let Some((shard, record)) = merger.release() {
-            self.topics().publish(shard, &record, merger.cursor());
-            records += 1;
+        loop {
+            let published = self.topics().publish(merger, RECORDS_PER_LOCK);
+            records += published;
+            if published < RECORDS_PER_LOCK {
+                break;
+            }
             if records % RECORDS_PER_YIELD == 0 {
                 self.watcher_ready.notify_one();
                 yield_now().await;
@@ -226,18 +233,4 @@ impl Feed {
         self.watcher_ready.notify_one();
         records
     }
-}
-
-/// Returns a merger whose cursor splits no transaction.
-///
-/// The first ends may include a finalize without its commit. The second ends include that commit.
-async fn start_merger(shards: &impl Shards) -> Result<ChangeMerger, WatchError> {
-    let mut merger = ChangeMerger::new(logs::ends(shards).await?);
-    let second_ends = logs::ends(shards).await?;
-    while !merger.cursor().covers(&second_ends) {
-        if merger.release().is_none() {
-            logs::read_round(shards, &mut merger).await?;
-        }
-    }
-    Ok(merger)
 }

@@ -5,42 +5,59 @@ use std::collections::BTreeMap;
 use futures_util::future::try_join_all;
 use trandb_common::limits::LOCK_WAIT_MAX;
 use trandb_engine::{
-    AttemptId, ChangeMerger, Command, Cursor, LinkedRecords, Query, QueryReply, Reply, ShardId,
-    Stamp,
+    AttemptId, ChangeMerger, ChangePage, ChangeRecord, Command, Cursor, Layout, LinkedRecords,
+    Prefixes, Query, QueryReply, Reply, ShardId, Stamp,
 };
 
 use super::WatchError;
-use crate::{Shards, shards::shard_ids, sync::Instant};
+use crate::{
+    Shards, protocol,
+    shards::{ShardQueries as _, in_one_layout, speaks},
+    sync::Instant,
+};
 
 /// Sends all shards a `command` that keeps their change logs, and returns the ends of the logs.
 pub(crate) async fn keep_change_logs(
     shards: &impl Shards,
     command: &Command,
 ) -> Result<Cursor, WatchError> {
-    let ends = shard_ids(shards.count()).map(|shard| async move {
+    let keep = |shard| async move {
         match shards
-            .execute(shard, command, Instant::now() + LOCK_WAIT_MAX)
+            .execute_after_freeze(shard, command, Instant::now() + LOCK_WAIT_MAX)
             .await?
         {
             Reply::Logging(end) => Ok(end),
             _ => Err(WatchError::Unavailable),
         }
-    });
-    try_join_all(ends).await.map(Cursor)
+    };
+    in_one_layout(shards, |layout| try_join_all(layout.shards().map(keep)))
+        .await
+        .map(Cursor)
 }
 
 /// Returns the ends of the logs. They are not of one moment, and may split a transaction.
 pub(crate) async fn ends(shards: &impl Shards) -> Result<Cursor, WatchError> {
-    let ends = try_join_all(shard_ids(shards.count()).map(|shard| log_end(shards, shard))).await?;
-    Ok(Cursor(ends))
+    let ends = |layout: Layout| try_join_all(layout.shards().map(|shard| log_end(shards, shard)));
+    in_one_layout(shards, ends).await.map(Cursor)
+}
+
+/// Returns a merger whose cursor splits no transaction.
+///
+/// The first ends may include a finalize without its commit. The second ends include that commit.
+pub(super) async fn start_merger(shards: &impl Shards) -> Result<ChangeMerger, WatchError> {
+    let mut merger = ChangeMerger::new(ends(shards).await?);
+    let second_ends = ends(shards).await?;
+    while !merger.cursor().covers(&second_ends) {
+        if merger.release().is_none() {
+            read_round(shards, &mut merger, None).await?;
+        }
+    }
+    Ok(merger)
 }
 
 /// Checks that all logs have the records after `cursor`.
 pub(super) async fn check_cursor(shards: &impl Shards, cursor: &Cursor) -> Result<(), WatchError> {
-    if cursor.0.len() != usize::from(shards.count().get()) {
-        return Err(WatchError::CursorExpired);
-    }
-    let checks = shard_ids(shards.count()).map(|shard| {
+    let check = |shard| {
         query(
             shards,
             shard,
@@ -49,33 +66,63 @@ pub(super) async fn check_cursor(shards: &impl Shards, cursor: &Cursor) -> Resul
                 bytes: 0,
             },
         )
-    });
-    try_join_all(checks).await.map(drop)
+    };
+    in_one_layout(shards, |layout| try_join_all(layout.shards().map(check))).await?;
+    // Only the replies have told this process of all the splits before the cursor.
+    let layout = shards.layout();
+    let counts = usize::from(layout.founding().get())..=usize::from(layout.count().get());
+    counts
+        .contains(&cursor.0.len())
+        .then_some(())
+        .ok_or(WatchError::CursorExpired)
 }
 
-/// Reads one round into `merger`. After [`WatchError::Unavailable`] the merger is unchanged.
+/// Reads one round into `merger`: all changes, or at least those under `prefixes`. After
+/// [`WatchError::Unavailable`] the merger is unchanged.
 pub(super) async fn read_round(
     shards: &impl Shards,
     merger: &mut ChangeMerger,
+    prefixes: Option<&Prefixes>,
 ) -> Result<(), WatchError> {
-    let replies =
-        shard_ids(shards.count()).map(|shard| query(shards, shard, merger.next_query(shard)));
-    let mut pages = Vec::new();
-    let mut links = BTreeMap::<ShardId, Vec<AttemptId>>::new();
-    for reply in try_join_all(replies).await? {
-        let QueryReply::Changes(page) = reply else {
-            return Err(WatchError::Unavailable);
-        };
-        for (shard, attempt) in page.records.iter().flat_map(|record| record.links()) {
-            links.entry(shard).or_default().push(attempt);
+    let prefixes = prefixes.filter(|_| speaks(shards, protocol::FILTERED_CHANGES));
+    let (pages, links) = loop {
+        let layout = shards.layout();
+        merger.follow(layout);
+        let (pages, links) = read_pages(shards, layout, merger, prefixes).await?;
+        // A record may name a child whose parent has answered before their split.
+        if shards.layout() == layout && links.keys().all(|shard| shard.0 < layout.count().get()) {
+            break (pages, links);
         }
-        pages.push(page);
-    }
+    };
     let linked = links
         .into_iter()
         .map(|(shard, attempts)| read_linked(shards, shard, merger.cursor().at(shard), attempts));
     let linked = try_join_all(linked).await?.into_iter().flatten().collect();
     Ok(merger.add_round(pages, &linked)?)
+}
+
+/// Returns the next page of each log, and the attempts that they link to in each shard.
+async fn read_pages(
+    shards: &impl Shards,
+    layout: Layout,
+    merger: &ChangeMerger,
+    prefixes: Option<&Prefixes>,
+) -> Result<(Vec<ChangePage>, BTreeMap<ShardId, Vec<AttemptId>>), WatchError> {
+    let replies = layout
+        .shards()
+        .map(|shard| query(shards, shard, merger.next_query(shard, prefixes)));
+    let (mut pages, mut links) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+    for reply in try_join_all(replies).await? {
+        let QueryReply::Changes(page) = reply else {
+            return Err(WatchError::Unavailable);
+        };
+        let linking = page.records.iter().filter(|record| record.has_links());
+        for (shard, attempt) in linking.flat_map(ChangeRecord::links) {
+            links.entry(shard).or_default().push(attempt);
+        }
+        pages.push(page);
+    }
+    Ok((pages, links))
 }
 
 async fn read_linked(

@@ -2,9 +2,10 @@
 //!
 //! ```text
 //! change logs   one per shard, replicated, with a lifetime        logs
-//!   feed        one per process: merges them, encodes events      feed, event
+//!   feed        one per process: merges them, encodes events      feed, filter, event
 //!     topics    one per selection: the latest events, shared      topics, selection
 //!       watcher one per client: only a cursor                     watcher
+//!   full watcher  one per follower or mirror: its own merge       full_watcher
 //! ```
 //!
 //! A writer appends to its shard's log and nothing else, however many watchers there are. A watcher behind its
@@ -12,7 +13,13 @@
 
 mod event;
 mod feed;
+mod filter;
+#[cfg(all(test, not(shuttle), not(simulation)))]
+mod filter_tests;
+mod full_watcher;
 mod logs;
+#[cfg(all(test, not(shuttle), not(simulation)))]
+mod one_shard;
 #[cfg(all(test, not(shuttle), not(simulation)))]
 mod pacing_tests;
 mod selection;
@@ -24,7 +31,8 @@ use std::{
     time::Duration,
 };
 
-use tokio::time::timeout;
+use tokio::{sync::Semaphore, time::timeout};
+use trandb_common::limits::FULL_WATCHES_MAX;
 use trandb_engine::{Cursor, CursorExpired, ListQuery};
 
 use self::feed::FeedHandle;
@@ -34,6 +42,7 @@ pub(crate) use self::{
 };
 pub use self::{
     event::{cursor_text, parse_cursor},
+    full_watcher::FullWatcher,
     selection::Selection,
     watcher::Watcher,
 };
@@ -76,6 +85,7 @@ pub struct Watches<S> {
     context: Arc<TransactionContext>,
     /// The feed runs while watchers hold it.
     feed: Mutex<Weak<FeedHandle>>,
+    full_permits: Arc<Semaphore>,
 }
 
 impl<S: Shards> Watches<S> {
@@ -84,6 +94,7 @@ impl<S: Shards> Watches<S> {
             shards,
             context,
             feed: Mutex::default(),
+            full_permits: Arc::new(Semaphore::new(FULL_WATCHES_MAX)),
         }
     }
 
@@ -109,6 +120,30 @@ impl<S: Shards> Watches<S> {
             .unwrap_or(Err(WatchError::Unavailable))
     }
 
+    /// Whether the cluster has full watches yet.
+    pub fn supports_full(&self) -> bool {
+        speaks(&*self.shards, protocol::FULL_CHANGES)
+    }
+
+    /// Like [`begin`](Self::begin), for a full watch. `wall_clock` returns the time in milliseconds since 1970.
+    /// Returns `None` if this process has [`FULL_WATCHES_MAX`] of them.
+    pub async fn begin_full(
+        &self,
+        selection: &Selection,
+        cursor: Option<Cursor>,
+        wall_clock: fn() -> u64,
+    ) -> Result<Option<FullWatcher<S>>, WatchError> {
+        let Ok(permit) = Arc::clone(&self.full_permits).try_acquire_owned() else {
+            return Ok(None);
+        };
+        let database = (Arc::clone(&self.shards), Arc::clone(&self.context));
+        let begun = FullWatcher::begin(database, selection, cursor, wall_clock, permit);
+        timeout(BEGIN_TIMEOUT, begun)
+            .await
+            .unwrap_or(Err(WatchError::Unavailable))
+            .map(Some)
+    }
+
     async fn resume(
         &self,
         selection: &Selection,
@@ -128,8 +163,11 @@ impl<S: Shards> Watches<S> {
     async fn begin_now(&self, selection: &Selection) -> Result<Watcher<S>, WatchError> {
         let feed = self.running_feed();
         feed.reach(None).await?;
+        // The topic comes first: the feed orders only the changes that its filter lets pass.
+        let mut watcher =
+            Watcher::new(Arc::clone(&self.shards), Arc::clone(&feed), selection, None);
         feed.reach(Some(&logs::ends(&*self.shards).await?)).await?;
-        let watcher = Watcher::new(Arc::clone(&self.shards), feed, selection, None);
+        watcher.skip_to_present();
         if !speaks(&*self.shards, protocol::CURRENT_RANGES) {
             // A listing at a node of an older release would miss the unfinalized commits before the cursor.
             let range = ListQuery::new(selection.text(), 0);

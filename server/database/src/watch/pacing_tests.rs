@@ -2,21 +2,13 @@
 //!
 //! The figures are written out here, so that a changed constant of the feed fails the test.
 
-use std::{
-    future::{pending, ready},
-    num::NonZeroU16,
-};
-
 use proptest::{collection::vec, prelude::*, sample::select};
 use tokio::{
     runtime,
-    sync::Notify,
     time::{Instant, sleep},
 };
-use trandb_common::{Key, Value};
-use trandb_engine::{Command, Condition, Query, QueryReply, ReadReply, Reply, Shard, ShardId};
 
-use super::*;
+use super::{one_shard::OneShard, *};
 
 /// 10,000 deliveries per second.
 const DELIVERY_COST: Duration = Duration::from_micros(100);
@@ -31,54 +23,6 @@ const BURST_DELIVERIES: usize = 22;
 const FULL_DELIVERY_BYTES: usize = 16 * 1024;
 /// The resolution of tokio's timers.
 const TICK: Duration = Duration::from_millis(1);
-
-/// A single shard that answers at once.
-struct OneShard {
-    shard: Mutex<Shard>,
-    changed: Notify,
-}
-
-impl OneShard {
-    fn apply(&self, command: &Command) -> Reply {
-        self.changed.notify_waiters();
-        self.shard.lock().expect("no panic").apply(command)
-    }
-}
-
-impl Shards for OneShard {
-    fn count(&self) -> NonZeroU16 {
-        NonZeroU16::MIN
-    }
-
-    async fn read(&self, _: ShardId, key: &Key, _: Instant) -> Result<ReadReply, ShardError> {
-        Ok(self.shard.lock().expect("no panic").read(key))
-    }
-
-    async fn execute(
-        &self,
-        _: ShardId,
-        command: &Command,
-        _: Instant,
-    ) -> Result<Reply, ShardError> {
-        Ok(self.apply(command))
-    }
-
-    async fn query(&self, _: ShardId, query: &Query, _: Instant) -> Result<QueryReply, ShardError> {
-        Ok(self.shard.lock().expect("no panic").query(query))
-    }
-
-    fn changes_logged(&self, _: ShardId) -> impl Future<Output = ()> + Send {
-        self.changed.notified()
-    }
-
-    fn wait_durable(&self) -> impl Future<Output = Result<(), ShardError>> + Send {
-        ready(Ok(()))
-    }
-
-    fn lock_released(&self, _: ShardId) -> impl Future<Output = ()> + Send {
-        pending()
-    }
-}
 
 /// A prefix, with its watchers and its writes in each round.
 #[derive(Debug, Clone, Copy)]
@@ -120,11 +64,7 @@ async fn receive(
 
 /// Lets the watchers be idle, writes under all prefixes at once, and checks the deliveries. Does so twice.
 async fn check_loads(loads: &[Load]) {
-    let shards = Arc::new(OneShard {
-        shard: Mutex::new(Shard::new(1)),
-        changed: Notify::new(),
-    });
-    let watches = Watches::new(Arc::clone(&shards), Arc::new(TransactionContext::new(1, 0)));
+    let (shards, watches) = OneShard::with_watches();
     let mut watchers = Vec::new();
     for (topic, load) in loads.iter().enumerate() {
         for _ in 0..load.watchers {
@@ -143,11 +83,7 @@ async fn check_loads(loads: &[Load]) {
         sleep(Duration::from_millis(1_234)).await;
         for (topic, load) in loads.iter().enumerate() {
             for number in 0..load.writes {
-                let _ = shards.apply(&Command::Put {
-                    key: Key::new(&format!("{topic}/{number}")).expect("legal"),
-                    value: Value::try_from(vec![b'x'; load.value_bytes]).expect("legal"),
-                    condition: Condition::default(),
-                });
+                shards.put(&format!("{topic}/{number}"), load.value_bytes);
             }
         }
         let written_at = Instant::now();

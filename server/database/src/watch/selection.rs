@@ -35,6 +35,11 @@ impl Selection {
     }
 }
 
+/// The bytes with which all keys of `prefix` begin.
+pub(super) fn shared_bytes(prefix: &[u8]) -> &[u8] {
+    prefix.strip_suffix(&[KEY_END]).unwrap_or(prefix)
+}
+
 /// Returns whether `prefix` selects `key`.
 pub(super) fn selects(prefix: &[u8], key: &[u8]) -> bool {
     match prefix.split_last() {

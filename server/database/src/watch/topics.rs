@@ -7,11 +7,12 @@ use std::{
 };
 
 use tokio::sync::oneshot;
-use trandb_engine::{Cursor, MergedRecord, ShardId};
+use trandb_engine::{ChangeMerger, Cursor, MergedRecord, Prefixes, ShardId};
 
 use super::{
     WatchError, event,
-    selection::{KEY_END, Prefix},
+    filter::Filter,
+    selection::{KEY_END, Prefix, selects},
 };
 
 /// Memory for the events of all topics, in bytes.
@@ -25,6 +26,9 @@ const DELIVERY_BYTES: usize = 16 * 1024;
 
 /// The number of waiting topics, or of waiting watchers of one topic, beyond which they are a crowd.
 const CROWD: usize = 16;
+
+/// The number of topics up to which comparing a key with each is cheaper than a search.
+const FEW_TOPICS: usize = 8;
 
 /// An event, encoded once for all watchers of its topic.
 #[derive(Debug)]
@@ -69,6 +73,7 @@ pub(super) struct Topics {
     cursor: Option<Cursor>,
     failure: Option<WatchError>,
     by_prefix: BTreeMap<Prefix, Topic>,
+    filter: Filter,
     /// The topics with ready watchers. They take turns, so a crowded one does not delay the others.
     turns: VecDeque<Prefix>,
     /// All events, the oldest first.
@@ -106,6 +111,9 @@ impl Topics {
     pub(super) fn subscribe(&mut self, prefix: &Prefix) -> Cursor {
         let cursor = self.cursor.clone().expect("the feed has started");
         if self.failure.is_none() {
+            if !self.by_prefix.contains_key(prefix) {
+                self.filter.add_topic(prefix);
+            }
             let new = || Topic {
                 start: cursor.clone(),
                 events: VecDeque::new(),
@@ -133,9 +141,38 @@ impl Topics {
         }
     }
 
+    /// See [`Filter::begin_round`].
+    pub(super) fn begin_round(&mut self, merger: &mut ChangeMerger) -> Option<Prefixes> {
+        self.filter.begin_round(merger, self.by_prefix.keys())
+    }
+
+    /// Publishes up to `count` records that `merger` releases, and returns their number.
+    pub(super) fn publish(&mut self, merger: &mut ChangeMerger, count: usize) -> usize {
+        let mut published = 0;
+        while published < count
+            && !self.filter.is_outdated()
+            && let Some((shard, record)) = merger.release()
+        {
+            if self.may_be_watched(&record) {
+                self.add_record(shard, &record, merger.cursor());
+            }
+            published += 1;
+        }
+        self.advance_to(merger.cursor());
+        published
+    }
+
+    /// Returns `false` only if no topic has a key of `record`.
+    fn may_be_watched(&self, record: &MergedRecord) -> bool {
+        self.by_prefix.len() > FEW_TOPICS
+            || record.changes().any(|change| {
+                let key = change.key().as_bytes();
+                self.by_prefix.keys().any(|prefix| selects(prefix, key))
+            })
+    }
+
     /// Adds the record of `shard` that ends at `cursor` to the topics of its keys.
-    pub(super) fn publish(&mut self, shard: ShardId, record: &MergedRecord, cursor: &Cursor) {
-        self.advance_to(cursor);
+    fn add_record(&mut self, shard: ShardId, record: &MergedRecord, cursor: &Cursor) {
         let mut prefixes = BTreeSet::new();
         for change in record.changes() {
             self.marked_key.clear();

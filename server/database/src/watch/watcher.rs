@@ -54,6 +54,13 @@ impl<S: Shards> Watcher<S> {
         }
     }
 
+    /// Moves the cursor to that of the feed.
+    pub(super) fn skip_to_present(&mut self) {
+        if let Some(present) = self.feed.topics().cursor() {
+            self.cursor.join(present);
+        }
+    }
+
     /// The text of the first event, which gives the client a cursor.
     pub fn ready_event(&self) -> Vec<u8> {
         self.with_id(b"retry: 1000\nevent: ready\ndata: {}\n")
@@ -126,7 +133,7 @@ impl<S: Shards> Watcher<S> {
             } else if rounds == CATCH_UP_ROUNDS || (rounds > 0 && merger.has_caught_up()) {
                 break;
             } else {
-                logs::read_round(&*self.shards, &mut merger).await?;
+                logs::read_round(&*self.shards, &mut merger, None).await?;
                 rounds += 1;
             }
         }

@@ -20,7 +20,7 @@ use trandb_engine::LogTime;
 use trandb_storage::DataDir;
 
 /// The property of a data directory that holds the offset, in milliseconds. It is 0 if absent.
-const OFFSET: &str = "clock-offset";
+pub const OFFSET: &str = "clock-offset";
 
 /// The largest error of the stored offset, in milliseconds. Smaller steps add up until they exceed it.
 const TOLERANCE_MS: u64 = 100;

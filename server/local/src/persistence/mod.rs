@@ -30,8 +30,8 @@ use trandb_storage::{DiskFull, Fsync, Journal, Position, Reservation, StreamId};
 
 pub(crate) use self::tail::LogTail;
 pub use self::{
-    clock::DurableClock,
-    recovery::{OpenedShards, open, open_directory},
+    clock::{DurableClock, OFFSET as CLOCK_PROPERTY},
+    recovery::{OpenedShards, open, open_directory, open_unconverted},
     snapshots::SnapshotTask,
 };
 use self::{record::Record, sync_waiters::SyncWaiters};

@@ -13,7 +13,7 @@ use std::{
 
 use anyhow::Context as _;
 use tracing::info;
-use trandb_engine::{LogTime, Shard, SnapshotRestorer};
+use trandb_engine::{Command, LogTime, Shard, SnapshotRestorer};
 use trandb_storage::{
     DataDir, Fsync, Journal, JournalOptions, Position, Recovery, SnapshotReader, StreamId,
 };
@@ -101,10 +101,63 @@ pub fn open_directory(
         directory.path()
     );
     let count = shard_count(directory, count)?;
+    let streams = Streams {
+        count,
+        skips_others: false,
+    };
+    open_streams(directory, options, streams, epoch, outcome_bytes(count))
+}
+
+/// Loads the first `count` shards of a directory that becomes a node's, and brings them to the present time. Later
+/// streams are converted already. Blocks for the disk.
+///
+/// # Errors
+///
+/// See [`open`].
+pub fn open_unconverted(
+    directory: &DataDir,
+    options: JournalOptions,
+    count: NonZeroU16,
+    (epoch, outcome_bytes): (u64, u64),
+    wall_clock: u64,
+) -> anyhow::Result<(Arc<Journal>, Vec<Shard>)> {
+    let streams = Streams {
+        count,
+        skips_others: true,
+    };
+    let mut opened = open_streams(directory, options, streams, epoch, outcome_bytes)?;
+    let now = opened.resume_clock(move || wall_clock)?.log_clock().now();
+    for shard in &mut opened.shards {
+        let keys = Vec::new();
+        let _ = shard.apply(&Command::Expire { keys, now });
+    }
+    Ok((opened.log.journal, opened.shards))
+}
+
+/// The streams that hold shards.
+#[derive(Clone, Copy)]
+struct Streams {
+    count: NonZeroU16,
+    /// Whether a later stream is skipped. Otherwise it is an error.
+    skips_others: bool,
+}
+
+impl Streams {
+    fn skips(self, stream: StreamId) -> bool {
+        self.skips_others && stream.0 >= self.count.get().into()
+    }
+}
+
+fn open_streams(
+    directory: &DataDir,
+    options: JournalOptions,
+    streams: Streams,
+    epoch: u64,
+    outcome_bytes: u64,
+) -> anyhow::Result<OpenedShards> {
     let (fsync, segment_bytes) = (options.fsync, options.segment_bytes);
     let (journal, recovery) = Journal::open(directory, options)?;
-    let mut shards = load(recovery, count)?;
-    let outcome_bytes = outcome_bytes(count);
+    let mut shards = load(recovery, streams)?;
     let mut record = Vec::new();
     for (stream, shard) in (0..).map(StreamId).zip(&mut shards) {
         let opened: Record = Record::Opened {
@@ -120,7 +173,7 @@ pub fn open_directory(
     journal.sync_first_records()?;
     Ok(OpenedShards {
         shards: shards.into_iter().flatten().collect(),
-        count,
+        count: streams.count,
         log: ShardLog::new(Arc::new(journal), fsync, segment_bytes),
     })
 }
@@ -161,13 +214,13 @@ fn shard_count(directory: &DataDir, count: NonZeroU16) -> anyhow::Result<NonZero
 
 /// Rebuilds the shards from their snapshots and the records after them. A shard without any record
 /// is `None`.
-fn load(mut recovery: Recovery, count: NonZeroU16) -> anyhow::Result<Vec<Option<Shard>>> {
-    let progress = Progress::start();
+fn load(mut recovery: Recovery, streams: Streams) -> anyhow::Result<Vec<Option<Shard>>> {
+    let (progress, count) = (Progress::start(), streams.count);
     let threads = thread::available_parallelism().unwrap_or(NonZeroUsize::MIN);
     let threads = threads.min(count.into());
     let mut shards: Vec<Option<Shard>> = (0..count.get()).map(|_| None).collect();
-    load_snapshots(&recovery, &mut shards, threads, &progress)?;
-    replay_records(&mut recovery, &mut shards, threads, &progress)?;
+    load_snapshots(&recovery, streams, &mut shards, threads, &progress)?;
+    replay_records(&mut recovery, streams, &mut shards, threads, &progress)?;
     let loaded = || shards.iter().flatten();
     info!(
         keys = loaded().map(Shard::len).sum::<usize>(),
@@ -181,11 +234,13 @@ fn load(mut recovery: Recovery, count: NonZeroU16) -> anyhow::Result<Vec<Option<
 /// Loads the snapshots in parallel.
 fn load_snapshots(
     recovery: &Recovery,
+    wanted: Streams,
     shards: &mut [Option<Shard>],
     threads: NonZeroUsize,
     progress: &Progress,
 ) -> anyhow::Result<()> {
-    let streams = recovery.snapshots();
+    let mut streams = recovery.snapshots();
+    streams.retain(|stream| !wanted.skips(*stream));
     let next = AtomicUsize::new(0);
     let load_some = || -> anyhow::Result<Vec<(StreamId, Shard)>> {
         let mut loaded = Vec::new();
@@ -239,6 +294,7 @@ const BATCHES_WAITING_MAX: usize = 2;
 /// Applies the records. This thread reads them, and each of `threads` has a part of the shards.
 fn replay_records(
     recovery: &mut Recovery,
+    wanted: Streams,
     shards: &mut [Option<Shard>],
     threads: NonZeroUsize,
     progress: &Progress,
@@ -253,6 +309,9 @@ fn replay_records(
             workers.push((worker, sender, Batch::new()));
         }
         while let Some(record) = recovery.next_record()? {
+            if wanted.skips(record.stream) {
+                continue;
+            }
             progress.add(record.bytes.len());
             let part = usize::try_from(record.stream.0).unwrap_or(usize::MAX) / shards_each;
             let (_, sender, batch) = workers

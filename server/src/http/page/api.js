@@ -12,9 +12,9 @@ function storedToken() {
 }
 
 /** Returns a successful response. Otherwise throws an error, with the `status` if there is one. */
-async function request(path, { method = "GET", headers = {}, body, timeoutMs = 30_000 } = {}) {
+async function request(path, { method = "GET", headers = {}, body, signal, timeoutMs = 30_000 } = {}) {
   const token = storedToken();
-  const unknownOutcome = method === "GET" ? "" : " The write may have happened: open the key again.";
+  const unknownOutcome = method === "GET" || method === "HEAD" ? "" : " The write may have happened: open the key again.";
   const response = await fetch(path, {
     method,
     body,
@@ -23,12 +23,13 @@ async function request(path, { method = "GET", headers = {}, body, timeoutMs = 3
     // Without `Sec-Fetch-Dest`, which only secure contexts send, a 401 has a Basic challenge. "omit"
     // suppresses the browser's dialog for it, but would also withhold a client certificate.
     credentials: isSecureContext ? "same-origin" : "omit",
-    signal: AbortSignal.timeout(timeoutMs),
+    signal: AbortSignal.any([AbortSignal.timeout(timeoutMs), ...(signal ? [signal] : [])]),
   }).catch(() => {
     throw new Error(`The server does not respond.${unknownOutcome}`);
   });
   if (response.ok) return response;
   const problem = await response.json().catch(() => null);
-  const message = problem?.detail ?? `A proxy has responded with status ${response.status}.${unknownOutcome}`;
+  const sender = method === "HEAD" ? "The server" : "A proxy";
+  const message = problem?.detail ?? `${sender} has responded with status ${response.status}.${unknownOutcome}`;
   throw Object.assign(new Error(message), { status: response.status });
 }

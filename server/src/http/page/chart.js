@@ -1,11 +1,10 @@
-// A line chart of the last minute.
+// A line chart of the last `seconds`.
 
-const CHART_SECONDS = 60;
 /** Points that are further apart are not connected. */
 const GAP_SECONDS = 5;
 
 /** Draws `points` into an element. Each of `lines` is a field of the points, a label and a tone. */
-function drawChart(id, points, { lines, scaleMin, formatScale, formatValue = formatScale }) {
+function drawChart(id, points, { seconds, lines, scaleMin, formatScale, formatValue = formatScale }) {
   const top = roundUp(Math.max(scaleMin, ...points.flatMap((point) => lines.map(([field]) => point[field]))));
   const legend = lines.map(([field, label, tone]) => {
     const latest = points.at(-1)?.[field];
@@ -15,7 +14,7 @@ function drawChart(id, points, { lines, scaleMin, formatScale, formatValue = for
   });
   const paths = lines
     .filter(([field]) => points.some((point) => point[field] > 0))
-    .map(([field, , tone]) => element("path", { class: tone, d: pathOf(points, field, top) }));
+    .map(([field, , tone]) => element("path", { class: tone, d: pathOf(points, field, top, seconds) }));
   const labels = (...texts) => texts.map((text) => element("span", {}, text));
   update(id, [
     element("dl", { class: "legend" }, ...legend),
@@ -23,7 +22,7 @@ function drawChart(id, points, { lines, scaleMin, formatScale, formatValue = for
       element("div", { class: "scale" }, ...labels(formatScale(top), formatScale(top / 2), "0")),
       element("svg", { viewBox: "0 0 100 100", preserveAspectRatio: "none" },
         element("path", { class: "grid", d: "M0 0H100M0 50H100M0 100H100" }), ...paths.reverse()),
-      element("div", { class: "spread" }, ...labels(`${CHART_SECONDS} s ago`, "now"))),
+      element("div", { class: "spread" }, ...labels(`${formatDuration(seconds)} ago`, "now"))),
   ]);
 }
 
@@ -33,11 +32,11 @@ function roundUp(number) {
   return [1, 2, 3, 4, 6, 8, 10].map((factor) => factor * magnitude).find((round) => round >= number);
 }
 
-function pathOf(points, field, top) {
+function pathOf(points, field, top, seconds) {
   const steps = points.map((point, index) => {
     if (point[field] === null) return "";
     const before = points[index - 1];
-    const x = 100 - (100 * (points.at(-1).time - point.time)) / CHART_SECONDS;
+    const x = 100 - (100 * (points.at(-1).time - point.time)) / seconds;
     const y = 100 - (100 * point[field]) / top;
     const isConnected = before?.[field] != null && point.time - before.time < GAP_SECONDS;
     // `h0` makes a single point visible.

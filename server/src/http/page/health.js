@@ -13,7 +13,7 @@ function replicationOf(group, cluster) {
     const isUp = member?.state === "up";
     const name = member ? visible(member.name) : `#${node}`;
     const lag = node === cluster.node ? group.lag : group.lagging[node];
-    return { name, isUp, leads: isUp && node === group.leader, lag: isUp ? (lag ?? 0) : 0 };
+    return { name, state: member?.state ?? "removed", isUp, leads: isUp && node === group.leader, lag: isUp ? (lag ?? 0) : 0 };
   });
   replicas.sort((a, b) => (a.name < b.name ? -1 : 1));
   const up = replicas.filter(({ isUp }) => isUp).length;
@@ -66,8 +66,8 @@ function resourcesOf(scrape) {
 const finding = (tone, sentence, advice) => ({ tone, sentence, advice });
 
 /** Returns at least one finding, the most urgent first. */
-function findingsOf(cluster, scrape, shards, traffic) {
-  const found = [...clusterFindings(cluster, shards), ...nodeFindings(scrape, traffic)];
+function findingsOf(cluster, scrape, shards, errors) {
+  const found = [...clusterFindings(cluster, shards), ...nodeFindings(scrape, errors)];
   if (found.length > 0) return found.sort((a, b) => (b.tone === "problem") - (a.tone === "problem"));
   const serving = cluster.clustered
     ? "Every node is up, every shard on this node has a leader,"
@@ -104,13 +104,15 @@ function* clusterFindings(cluster, shards) {
   if (removed.length > 0) {
     yield finding("warning", `${subject("Node", removed, "is", "are")} being removed.`, "A removed node ends by itself once other nodes hold its shards.");
   }
-  const down = cluster.members.filter(({ state }) => state !== "up").map(({ name }) => visible(name));
   const isServing = shards.every(({ tone }) => tone !== "problem");
-  if (down.length > 0) {
+  // The words are those of `trandb cluster status`.
+  for (const [state, singular, plural] of [["dead", "is", "are"], ["silent", "is", "are"], ["left", "has", "have"]]) {
+    const names = cluster.members.filter((member) => member.state === state).map(({ name }) => visible(name));
+    if (names.length === 0) continue;
     const effect = isServing && !shards.some(({ isRemote }) => isRemote) ? "Every shard still has a majority. " : "";
-    const them = down.length === 1 ? "it" : "them";
+    const them = names.length === 1 ? "it" : "them";
     const advice = `${effect}Start ${them} again${isServing ? `, or remove ${them} with \`trandb cluster remove\`` : ""}.`;
-    yield finding("warning", `${subject("Node", down, "is", "are")} down.`, advice);
+    yield finding("warning", `${subject("Node", names, singular, plural)} ${state}.`, advice);
   }
   if (cluster.clustered && cluster.node === null) {
     yield finding("problem", "This node has not joined a cluster.", "Its log names the peers that it waits for.");
@@ -119,8 +121,7 @@ function* clusterFindings(cluster, shards) {
   }
 }
 
-function* nodeFindings(scrape, traffic) {
-  const FAILURE_SECONDS = 5;
+function* nodeFindings(scrape, errors) {
   if (scrape.value("disk_stalled") > 0) {
     yield finding("problem", "This server's disk does not respond.", "Check the disk of `--data-dir`.");
   }
@@ -130,8 +131,6 @@ function* nodeFindings(scrape, traffic) {
   for (const { name, share, remedy } of resourcesOf(scrape)) {
     if (share > FULL_SHARE) yield finding("problem", `${name}: ${Math.floor(share * 100)} % of the limit is used.`, remedy);
   }
-  const recent = traffic.filter(({ time }) => time > scrape.time - FAILURE_SECONDS);
-  const errors = [...new Set(recent.flatMap((point) => point.errors))].sort();
   if (errors.length > 0) yield finding("warning", "Requests are failing.", `Errors: ${errors.join(", ")}.`);
   for (const { setting, value } of scrape.samples("reload_failing")) {
     if (value > 0) yield finding("problem", `The ${setting} files are invalid.`, "Their previous content is in use. The log names the fault.");

@@ -1,191 +1,189 @@
-// The key browser. Every write is conditional on the version that the user has seen.
+// The key browser: the list of the place that the URL names, beside the editor.
 
-const KEYS_PER_PAGE = 50;
-const EDITED_BYTES_MAX = 256 * 1024;
+/** The sizes of more keys are added up only on request. */
+const MEASURED_KEYS_MAX = 10_000;
 
-/** The query of the shown page, and the start of the next one. */
-let listing = { prefix: "", after: null, next: null };
-/** The entry in the editor: `key`, `etag`, `bytes`, `ttl` and `isHex`; `null` for a new key. */
-let opened = null;
-let isEdited = false;
-let isWriting = false;
-// A response is dropped if the user has asked for something else since.
-let latestListing = 0;
-let latestOpening = 0;
+/** @type {Place} */
+let place = { prefix: "", start: null, key: null };
+/** @type {?Page} The rows of `place`; `null` until they are read. */
+let shownPage = null;
+/** @type {?AbortController} Ends the watch and the reads of the list; `null` while the list is not visible. */
+let reading = null;
+/** Whether the user has left a link that the next rows replace. */
+let needsFocus = false;
 
-function note(id, text, tone = "") {
-  Object.assign(byId(id), { textContent: text, className: tone });
-}
-
-function pathOfKey(key) {
-  // The browser would remove these segments from the path.
-  if (key === "." || key === "..") throw new Error('"." and ".." are not legal keys.');
-  return `/keys/${encodeURIComponent(key)}`;
-}
-
-/** Returns `bytes` as text, or `null` if a text field would hide or change some of them. */
-function editableText(bytes) {
-  try {
-    const text = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(bytes);
-    return /[^\P{Cc}\t\n]/u.test(text) ? null : text;
-  } catch {
-    return null;
+/** @type {(target: ?Place) => void} Shows a place, or stops all requests if the browser is not visible. */
+export function showKeys(target) {
+  if (target && linkTo(target) !== linkTo(place)) {
+    if (target.key === place.key && target.key !== null || mayLeaveEditor()) {
+      const isOtherKey = target.key !== place.key || target.key === null;
+      moveTo(target);
+      if (isOtherKey) openKey(target.key);
+    } else {
+      history.pushState(null, "", linkTo(place));
+    }
   }
+  if (!target || document.hidden) return stopReading();
+  if (!reading) startReading();
+  showList();
+  showFacts();
 }
 
-const toHex = (bytes) => Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join(" ");
-
-function fromHex(text) {
-  const digits = text.replace(/\s/g, "");
-  if (digits.length % 2 || /[^0-9a-f]/i.test(digits)) throw new Error("Write each byte as two hexadecimal digits.");
-  return Uint8Array.from(digits.match(/../g) ?? [], (pair) => parseInt(pair, 16));
-}
-
-async function listKeys({ prefix, after = null }) {
-  const turn = ++latestListing;
-  const query = new URLSearchParams({ prefix, limit: KEYS_PER_PAGE, ...(after !== null && { after }) });
-  const { keys, next, error } = await request(`/keys?${query}`)
-    .then((response) => response.json())
-    .catch((error) => ({ keys: [], next: null, error }));
-  if (turn !== latestListing) return;
-  listing = { prefix, after, next };
-  byId("key-list").replaceChildren(...keys.map(({ key, size }) => {
-    const button = element("button", { value: key }, element("code", {}, visible(key)), small(formatBytes(size)));
-    button.onclick = () => mayLeaveEditor() && openKey(key);
-    return element("li", {}, button);
-  }));
-  markOpenedKey();
-  byId("first-page").hidden = after === null;
-  byId("next-page").hidden = next === null;
-  note("list-note", error?.message ?? counted(keys.length, "key"), error && "problem");
-}
-
-async function turnPage(after) {
-  await listKeys({ ...listing, after });
-  (byId("key-list").querySelector("button") ?? byId("prefix")).focus();
-}
-
-function markOpenedKey() {
-  for (const button of byId("key-list").querySelectorAll("button")) {
-    button.setAttribute("aria-current", button.value === opened?.key);
+/** @type {(target: Place) => void} */
+function moveTo(target) {
+  if (target.prefix !== place.prefix || target.start !== place.start) {
+    stopReading();
+    needsFocus = target.key === null && document.activeElement.matches("#folder a");
+    shownPage = null;
+    byId("prefix").value = target.prefix;
+    note("list-note", "");
   }
+  place = target;
+  byId("keys-link").href = linkTo(place);
 }
 
-function mayLeaveEditor() {
-  return !isWriting && (!isEdited || confirm("Discard the unsaved changes?"));
+/** @type {(target: Place) => void} Enters a place whose key the editor shows already. */
+function pushPlace(target) {
+  if (linkTo(target) !== linkTo(place)) history.pushState(null, "", linkTo(target));
+  moveTo(target);
+  showKeys(target);
 }
 
-/** A proxy that compresses weakens the tag, and a weak tag never matches. */
-const etagOf = (response) => response.headers.get("ETag").replace(/^W\//, "");
+function stopReading() {
+  reading?.abort();
+  reading = null;
+}
 
-async function openKey(key) {
-  closeEditor("Loading…");
-  const turn = latestOpening;
+/** @type {(first?: (signal: AbortSignal) => Promise<void>) => Promise<void>} Runs `first` before any other read. */
+async function startReading(first) {
+  stopReading();
+  reading = new AbortController();
+  const { signal } = reading;
+  note("live-note", "");
+  await first?.(signal);
+  if (byId("live").checked) follow(place.prefix, signal, () => readPlace(signal), (state) => note("live-note", state));
+  else if (!first) readPlace(signal);
+}
+
+/** @type {(signal: AbortSignal) => Promise<boolean>} Reads list and open key. Returns whether that has succeeded. */
+async function readPlace(signal) {
+  const { prefix } = place;
   try {
-    const response = await request(pathOfKey(key));
-    const bytes = new Uint8Array(await response.arrayBuffer());
-    if (turn !== latestOpening) return;
-    showEditor({ key, bytes, etag: etagOf(response), ttl: response.headers.get("TTL") });
-    byId("value").setSelectionRange(0, 0);
-    byId("value").focus();
+    const page = await listPage(place, signal);
+    signal.throwIfAborted();
+    // The first rows do not wait for their totals.
+    const earlier = shownPage;
+    shownPage ??= page;
+    showList();
+    await refreshEditor();
+    await countKeys(page, prefix, signal);
+    await measureSizes(page, prefix, signal, MEASURED_KEYS_MAX);
+    signal.throwIfAborted();
+    if (earlier) keepSizes(page, prefix, earlier);
+    shownPage = Object.assign(page, { isCounted: true });
+    note("list-note", "");
+    showList();
+    return true;
   } catch (error) {
-    if (turn === latestOpening) note("editor-note", error.message, "problem");
+    if (signal.aborted) return false;
+    note("list-note", error.message, "problem");
+    showList();
+    // A refused request is not repeated: each refusal is audited.
+    if (error.status === 403) {
+      reading.abort();
+      note("live-note", "");
+    }
+    return false;
   }
 }
 
-/** Fills the editor with an entry, or empties it for a new key. */
-function showEditor(entry) {
-  const isLarge = entry?.bytes.length > EDITED_BYTES_MAX;
-  const text = entry && !isLarge ? editableText(entry.bytes) : "";
-  opened = entry && { ...entry, isHex: text === null };
-  isEdited = false;
-  latestOpening++;
-  Object.assign(byId("key"), { value: visible(entry?.key ?? ""), readOnly: entry !== null });
-  Object.assign(byId("value"), {
-    value: text ?? toHex(entry.bytes),
-    readOnly: isLarge,
-    placeholder: isLarge ? "This value is too large to edit here. Download it." : "",
+/** @type {(signal: AbortSignal) => Promise<void>} Adds up the sizes of any number of keys. */
+async function measureAll(signal) {
+  const page = shownPage;
+  const showProgress = (keys) => note("list-note", `Adding up: ${formatCount(keys)} of ${counted(page.totals.keys, "key")}…`);
+  try {
+    await measureSizes(page, place.prefix, signal, Infinity, showProgress);
+    note("list-note", "");
+    showList();
+  } catch (error) {
+    if (!signal.aborted) note("list-note", error.message, "problem");
+  }
+}
+
+/** @type {(totals: Totals) => string} */
+function describeTotals({ keys, bytes, precision }) {
+  if (precision !== "exact" && !shownPage.isCounted) return "…";
+  const sign = { "exact": "", "at least": "≥ ", "about": "≈ " }[precision];
+  return `${keys.toLocaleString("en")} ${keys === 1 ? "key" : "keys"} · ${sign}${formatBytes(bytes)}`;
+}
+
+function showList() {
+  showPath();
+  showRows(shownPage?.rows ?? []);
+  const placeholder = byId("list-note").textContent ? "" : "Loading…";
+  update("totals", [element("span", {}, shownPage ? describeTotals(shownPage.totals) : placeholder)]);
+  byId("measure").hidden = !shownPage?.isCounted || shownPage.totals.precision === "exact";
+  Object.assign(byId("first-page"), { hidden: place.start === null, href: linkTo({ ...place, start: null }) });
+  Object.assign(byId("next-page"), { hidden: !shownPage?.next, href: linkTo({ ...place, start: shownPage?.next }) });
+  if (needsFocus && shownPage) {
+    needsFocus = false;
+    if (document.activeElement === document.body || document.activeElement.matches("#folder a")) {
+      (byId("key-list").querySelector("a") ?? byId("prefix")).focus();
+    }
+  }
+}
+
+/** Shows a link to each folder above the list. */
+function showPath() {
+  let prefix = "";
+  const links = (place.prefix.match(/[^/]*\//g) ?? []).map((name) => {
+    prefix += name;
+    return element("a", { href: linkTo({ prefix }) }, element("code", {}, visible(name)));
   });
-  byId("value-facts").textContent = entry
-    ? `${formatBytes(entry.bytes.length)}${opened.isHex ? " in hexadecimal" : ""} · version ${entry.etag.slice(1, -1)}`
-      + (entry.ttl ? ` · expires in ${entry.ttl} s` : "")
-    : "The text is stored as UTF-8.";
-  byId("save").hidden = byId("save").disabled = isLarge;
-  byId("download").hidden = byId("delete").hidden = entry === null;
-  byId("editor").hidden = false;
-  note("editor-note", "");
-  markOpenedKey();
+  update("path", [element("a", { href: linkTo({}) }, "All keys"), ...links]);
 }
 
-function closeEditor(text, tone) {
-  showEditor(null);
-  byId("editor").hidden = true;
-  note("editor-note", text, tone);
+/** @type {(rows: Row[]) => void} A row that remains keeps its link, and so the focus and a click under way. */
+function showRows(rows) {
+  const list = byId("key-list");
+  const linkOf = ({ path, isFolder }) => linkTo(isFolder ? { prefix: path } : { ...place, key: path });
+  const wanted = new Set(rows.map(linkOf));
+  const linkIn = (item) => item?.firstChild.getAttribute("href");
+  for (const item of [...list.children]) if (!wanted.has(linkIn(item))) item.remove();
+  rows.forEach((row, index) => {
+    if (linkIn(list.children[index]) !== linkOf(row)) {
+      const name = visible(row.path.slice(folderOf(place.prefix).length)) || "(this folder's name)";
+      const link = element("a", { href: linkOf(row), class: row.isFolder ? "folder" : "" }, element("code", {}, name), small(""));
+      list.insertBefore(element("li", {}, link), list.children[index] ?? null);
+    }
+    const link = list.children[index].firstChild;
+    const expiry = row.expiresAt ? `expires in ${timeUntil(row.expiresAt)} · ` : "";
+    link.lastChild.textContent = row.isFolder ? describeTotals(row) : expiry + formatBytes(row.bytes);
+    link.setAttribute("aria-current", !row.isFolder && row.path === place.key);
+  });
 }
 
-/** Runs one write at a time, and reports its failure. */
-async function write(action) {
-  if (isWriting) return;
-  isWriting = true;
-  note("editor-note", "Writing…");
-  try {
-    await action();
-    listKeys(listing);
-  } catch (error) {
-    const conflict = opened ? "The key has changed since you opened it. Open it again." : "This key exists already.";
-    note("editor-note", error.status === 412 ? conflict : error.message, "problem");
-  } finally {
-    isWriting = false;
-  }
-}
-
-/** Returns the seconds until `key` expires, or `null`. A put without them would remove the expiry. */
-async function remainingTtl(key) {
-  try {
-    return (await request(pathOfKey(key))).headers.get("TTL");
-  } catch (error) {
-    // The put's condition reports that the key is gone.
-    if (error.status === 404) return null;
-    throw error;
-  }
-}
-
-async function saveKey() {
-  const key = opened?.key ?? byId("key").value;
-  const text = byId("value").value;
-  const bytes = opened?.isHex ? fromHex(text) : new TextEncoder().encode(text);
-  const condition = opened ? { "If-Match": opened.etag } : { "If-None-Match": "*" };
-  const ttl = opened && await remainingTtl(key);
-  const headers = { ...condition, ...(ttl && { TTL: ttl }) };
-  const response = await request(pathOfKey(key), { method: "PUT", headers, body: bytes });
-  showEditor({ key, bytes, etag: etagOf(response), ttl });
-  note("editor-note", "Saved.", "good");
-}
-
-async function deleteKey() {
-  await request(pathOfKey(opened.key), { method: "DELETE", headers: { "If-Match": opened.etag } });
-  closeEditor("Deleted.", "good");
-  byId("prefix").focus();
-}
-
-function downloadValue() {
-  const href = URL.createObjectURL(new Blob([opened.bytes], { type: "application/octet-stream" }));
-  element("a", { href, download: `${opened.key.replace(/\W/g, "_").slice(0, 100)}.bin` }).click();
-  URL.revokeObjectURL(href);
-}
-
-byId("search").onsubmit = () => listKeys({ prefix: byId("prefix").value });
-byId("first-page").onclick = () => turnPage(null);
-byId("next-page").onclick = () => turnPage(listing.next);
+byId("search").onsubmit = () => {
+  const link = linkTo({ prefix: byId("prefix").value });
+  if (link === linkTo({ prefix: place.prefix }) && place.start === null) startReading();
+  else location.hash = link;
+};
+// The link of the open key changes no fragment.
+byId("key-list").onclick = ({ target, ctrlKey, metaKey }) => {
+  if (target.closest('[aria-current="true"]') && !ctrlKey && !metaKey && mayLeaveEditor()) openKey(place.key);
+};
 byId("new-key").onclick = () => {
   if (!mayLeaveEditor()) return;
-  showEditor(null);
-  byId("key").focus();
+  pushPlace({ ...place, key: null });
+  openNewKey(place.prefix);
 };
-byId("editor").oninput = () => {
-  isEdited = true;
-  note("editor-note", "");
-};
-byId("editor").onsubmit = () => write(saveKey);
-byId("delete").onclick = () => confirm(`Delete ${visible(opened.key)}?`) && write(deleteKey);
-byId("download").onclick = downloadValue;
+byId("editor").addEventListener("written", ({ detail: key }) => {
+  const isListed = key === null || key.startsWith(place.prefix) && folderOf(key) === folderOf(place.prefix);
+  const target = isListed || key === place.key ? { ...place, key } : { prefix: folderOf(key), start: null, key };
+  stopReading();
+  // The user may have changed to the overview during the write.
+  if (parsePlace(location.hash)) pushPlace(target);
+  else moveTo(target);
+});
+byId("live").onchange = () => startReading();
+byId("measure").onclick = () => startReading(measureAll);

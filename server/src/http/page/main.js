@@ -5,22 +5,20 @@ const POLL_OPTIONS = { timeoutMs: 4000 };
 
 let lastScrape = null;
 let lastContact = null;
-/** The points of the charts. */
-let traffic = [];
 let needsToken = false;
 let mayReadDiagnostics = true;
 
 async function refresh() {
   const cluster = await (await request("/cluster", POLL_OPTIONS)).json();
   const scrape = new Scrape(await (await request("/metrics", POLL_OPTIONS)).text(), lastScrape);
-  if (lastScrape) traffic.push(trafficOf(scrape));
-  traffic = traffic.filter(({ time }) => time >= scrape.time - CHART_SECONDS);
+  const { events, errors } = await readActivity(POLL_OPTIONS);
   [lastScrape, lastContact] = [scrape, new Date()];
   const shards = shardsOf(cluster, scrape);
   showInDoubt(shards, shards.some(({ inDoubt }) => inDoubt > 0) ? await transactionsInDoubt() : []);
-  showVerdict(findingsOf(cluster, scrape, shards, traffic));
+  showVerdict(findingsOf(cluster, scrape, shards, errors));
   showIdentity(cluster, scrape);
-  showTraffic(traffic);
+  showTraffic();
+  showEvents(cluster, events);
   showShards(cluster, shards);
   showNodes(cluster, shards);
   showCapacity(scrape);
@@ -63,16 +61,18 @@ function askForToken() {
 }
 
 function showView() {
-  const view = location.hash === "#/keys" ? "#/keys" : "#/";
+  const target = parsePlace(location.hash);
   const isOpen = lastContact !== null && !needsToken;
-  const showsKeys = isOpen && view === "#/keys";
-  if (showsKeys && byId("keys").hidden) listKeys(listing);
+  const showsKeys = isOpen && target !== null;
   byId("keys").hidden = !showsKeys;
+  showKeys(showsKeys ? target : null);
   byId("overview").hidden = !isOpen || showsKeys;
   byId("overview").classList.toggle("stale", lastScrape === null);
   byId("sign-in").hidden = !needsToken;
   byId("sign-out").hidden = storedToken() === null;
-  for (const link of document.querySelectorAll("nav a")) link.setAttribute("aria-current", link.hash === view);
+  for (const link of document.querySelectorAll("header nav a")) {
+    link.setAttribute("aria-current", (link.id === "keys-link") === (target !== null));
+  }
 }
 
 // A reload drops everything that the previous token has read.
@@ -86,5 +86,6 @@ byId("sign-out").onclick = () => {
 };
 addEventListener("submit", (event) => event.preventDefault());
 addEventListener("hashchange", showView);
+addEventListener("visibilitychange", showView);
 showView();
 poll();

@@ -1,4 +1,4 @@
-// Gauges, rates and percentiles from `/metrics`.
+// Gauges and rates from `/metrics`.
 
 /** The upper bound of the first bucket of `request_wait_seconds`. */
 const FASTEST_BUCKET_SECONDS = 0.0005;
@@ -33,41 +33,4 @@ class Scrape {
   value(name) {
     return this.sample(name)?.value;
   }
-}
-
-/** Returns the rates and percentiles of requests for data. This page's own polling is not counted. */
-function trafficOf(scrape) {
-  const forData = (name) => scrape.samples(name).filter(({ route }) => /^\/(keys|transactions)/.test(route));
-  const rateOf = (samples) => sum(samples.map(({ rate }) => rate));
-  const requests = forData("requests_total");
-  const failed = requests.filter(({ status, rate }) => status >= 500 && rate > 0);
-  const served = (...methods) => rateOf(requests.filter(({ status, method }) => status < 500 && methods.includes(method)));
-
-  // Requests that did not wait are not timed. They belong into the first bucket.
-  const timed = rateOf(forData("request_wait_seconds_count"));
-  const total = Math.max(rateOf(requests), timed);
-  const buckets = new Map([[FASTEST_BUCKET_SECONDS, total - timed]]);
-  for (const { le, rate } of forData("request_wait_seconds_bucket")) {
-    if (le !== "+Inf") buckets.set(+le, (buckets.get(+le) ?? total - timed) + rate);
-  }
-  return {
-    time: scrape.time,
-    reads: served("GET", "HEAD"),
-    writes: served("PUT", "DELETE"),
-    transactions: served("POST"),
-    failures: rateOf(failed),
-    errors: failed.map(({ error }) => error),
-    median: total > 0 ? valueAtRank(buckets, total * 0.5) : null,
-    p99: total > 0 ? valueAtRank(buckets, total * 0.99) : null,
-  };
-}
-
-/** Interpolates within ascending cumulative buckets, which map upper bounds to counts. */
-function valueAtRank(buckets, rank) {
-  let [lower, below] = [0, 0];
-  for (const [upper, count] of buckets) {
-    if (count >= rank) return lower + ((upper - lower) * (rank - below)) / (count - below);
-    [lower, below] = [upper, count];
-  }
-  return lower;
 }

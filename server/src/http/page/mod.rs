@@ -12,7 +12,7 @@ use sha2::{Digest as _, Sha256};
 
 const STYLE: &str = include_str!("style.css");
 
-/// One module. Each file uses only the files before it.
+/// One module. Each file uses only the files before it. `export` tells the linter that a later file uses a name.
 const SCRIPT: &str = concat!(
     include_str!("text.js"),
     include_str!("api.js"),
@@ -20,6 +20,12 @@ const SCRIPT: &str = concat!(
     include_str!("health.js"),
     include_str!("chart.js"),
     include_str!("overview.js"),
+    include_str!("activity.js"),
+    include_str!("place.js"),
+    include_str!("folders.js"),
+    include_str!("live.js"),
+    include_str!("json.js"),
+    include_str!("editor.js"),
     include_str!("keys.js"),
     include_str!("main.js"),
 );

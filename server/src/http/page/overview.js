@@ -3,8 +3,9 @@
 const SHARDS_SHOWN_MAX = 256;
 const IN_DOUBT_SHOWN_MAX = 10;
 
+const withCode = (text) => text.split("`").map((part, index) => (index % 2 ? element("code", {}, part) : part));
+
 function showVerdict([first, ...others]) {
-  const withCode = (text) => text.split("`").map((part, index) => (index % 2 ? element("code", {}, part) : part));
   document.title = `${first.sentence} · TranDB`;
   byId("verdict").className = first.tone;
   update("verdict", [
@@ -18,20 +19,6 @@ function showIdentity(cluster, scrape) {
   const me = cluster.members.find(({ node }) => node === cluster.node);
   const name = me ? `node ${visible(me.name)} · cluster ${cluster.cluster.slice(-8)}` : location.host;
   update("identity", [element("span", {}, `${name} · version ${scrape.samples("build_info")[0].version}`)]);
-}
-
-function showTraffic(traffic) {
-  drawChart("requests", traffic, {
-    lines: [["reads", "Reads", "blue"], ["writes", "Writes", "teal"], ["transactions", "Transactions", "violet"], ["failures", "Failed", "problem"]],
-    scaleMin: 10,
-    formatScale: formatCount,
-  });
-  drawChart("latency", traffic, {
-    lines: [["median", "Median", "blue"], ["p99", "99th percentile", "violet"]],
-    scaleMin: 0.01,
-    formatScale: formatSeconds,
-    formatValue: (seconds) => (seconds < FASTEST_BUCKET_SECONDS ? `< ${formatSeconds(FASTEST_BUCKET_SECONDS)}` : formatSeconds(seconds)),
-  });
 }
 
 function bar(share, tone) {
@@ -56,9 +43,9 @@ function showShards(cluster, shards) {
 function shardTile({ id, tone = "", state, replicas, reads, writes, keys, bytes, lag }, loadMax) {
   const isHeld = keys !== undefined;
   const size = isHeld && [counted(keys, "key"), formatBytes(bytes)];
-  const chip = ({ name, isUp, leads }) => {
+  const chip = ({ name, state, isUp, leads }) => {
     if (leads) return element("span", { class: "leader" }, `${name} leads`);
-    return isUp ? element("span", {}, name) : element("span", { class: "down" }, `${name} down`);
+    return isUp ? element("span", {}, name) : element("span", { class: "down" }, `${name} ${state}`);
   };
   return element("li", { class: tone },
     spread(element("b", {}, `Shard ${id}`), state && element("small", { class: "dot" }, state)),
@@ -71,14 +58,16 @@ function shardTile({ id, tone = "", state, replicas, reads, writes, keys, bytes,
 function showNodes(cluster, shards) {
   const alone = { name: "single server", node: null, address: location.host, state: "up", zone: "", holds: shards.length };
   const members = cluster.clustered ? cluster.members : [alone];
+  const removed = (cluster.removed ?? []).map((member) => ({ ...member, isRemoved: true }));
   byId("nodes-note").textContent = `${members.filter(({ state }) => state === "up").length} of ${members.length} up`;
-  update("nodes", members.map(({ name, node, address, state, zone, holds }) => {
+  update("nodes", [...members, ...removed].map(({ name, node, address, state, zone, holds, isRemoved }) => {
+    const [tone, word] = state === "up" ? (isRemoved ? ["", "removed"] : ["good", state]) : ["problem", isRemoved ? `removed, ${state}` : state];
     const led = cluster.groups.filter((group) => state === "up" && group.shard !== null && group.leader === node);
     const isMe = node === cluster.node;
     const title = isMe ? element("b", {}, visible(name)) : element("a", { href: `${location.protocol}//${address}/` }, visible(name));
     return element("tr", {},
       element("td", {}, title, small(visible(address))),
-      element("td", {}, element("span", { class: `dot ${state === "up" ? "good" : "problem"}` }, state)),
+      element("td", {}, element("span", { class: `dot ${tone}` }, word)),
       element("td", {}, visible(zone) || "–"),
       element("td", { class: "number" }, holds),
       element("td", { class: "number" }, cluster.clustered ? led.length : "–"));

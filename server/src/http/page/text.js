@@ -45,6 +45,14 @@ function formatSeconds(seconds) {
   return seconds < 1 ? `${+(seconds * 1000).toPrecision(2)} ms` : `${+seconds.toPrecision(2)} s`;
 }
 
+/** Formats whole seconds in their two largest units: "2 h 5 min". */
+function formatDuration(seconds) {
+  const parts = [[seconds / 86_400, "d"], [(seconds / 3600) % 24, "h"], [(seconds / 60) % 60, "min"], [seconds % 60, "s"]];
+  const first = parts.findIndex(([count]) => count >= 1);
+  if (first < 0) return "0 s";
+  return parts.slice(first, first + 2).filter(([count]) => count >= 1).map(([count, unit]) => `${Math.floor(count)} ${unit}`).join(" ");
+}
+
 function counted(count, noun) {
   return `${formatCount(count)} ${noun}${Math.round(count) === 1 ? "" : "s"}`;
 }

@@ -2,7 +2,7 @@
 
 /// A filter names the modules of the server below `trandb_server`, whichever crate has them. These are the names,
 /// each with the target of its lines.
-const TARGETS: [(&str, &str); 14] = [
+const TARGETS: [(&str, &str); 15] = [
     ("trandb_server::access", "trandb_security"),
     ("trandb_server::backup", "trandb_database::backup"),
     ("trandb_server::backup", "trandb_database::regular_backups"),
@@ -12,6 +12,7 @@ const TARGETS: [(&str, &str); 14] = [
     ("trandb_server::logging", "trandb_telemetry::logging"),
     ("trandb_server::persistence", "trandb_local::persistence"),
     ("trandb_server::reload", "trandb_security::reload"),
+    ("trandb_server::run", "trandb_startup"),
     ("trandb_server::telemetry", "trandb_telemetry::traces"),
     ("trandb_server::tls", "trandb_security::tls"),
     ("trandb_server::tls", "trandb_server::peer_network"),

@@ -14,15 +14,21 @@ use std::{
 
 use anyhow::Context as _;
 use clap::ValueEnum;
-use tracing::warn;
-use tracing_subscriber::{EnvFilter, layer::SubscriberExt as _, util::SubscriberInitExt as _};
+use tracing::{Level, warn};
+use tracing_subscriber::{
+    EnvFilter, Layer as _, filter::Targets, layer::SubscriberExt as _, util::SubscriberInitExt as _,
+};
 use trandb_common::wire::diagnostics::LogLine;
 
 use self::recent::RecentLines;
 pub use self::writer::LineWriter;
 
 static WRITER: OnceLock<LineWriter> = OnceLock::new();
-static RECENT: RecentLines = RecentLines::new();
+static RECENT: RecentLines = RecentLines::new(500);
+static CLUSTER_EVENTS: RecentLines = RecentLines::new(100);
+
+/// The module that logs the differences between successive views of the cluster.
+const CLUSTER_EVENTS_TARGET: &str = "trandb_cluster::node::event_log";
 
 /// The format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -52,8 +58,7 @@ pub fn start(filter: &str, format: LogFormat) -> anyhow::Result<()> {
     })
     .context("logging could not be started")?;
     let writer = WRITER.get_or_init(|| writer);
-    let lines = tracing_subscriber::fmt()
-        .with_env_filter(filter)
+    let lines = tracing_subscriber::fmt::layer()
         .with_writer(move || writer.clone())
         // They would be written to standard error directly, and panic if that fails.
         .log_internal_errors(false)
@@ -63,17 +68,28 @@ pub fn start(filter: &str, format: LogFormat) -> anyhow::Result<()> {
         LogFormat::Text => false,
         LogFormat::Json => true,
     };
-    let started = if json {
-        lines.json().finish().with(&RECENT).try_init()
+    let lines = if json {
+        lines.json().boxed()
     } else {
-        lines.finish().with(&RECENT).try_init()
+        lines.boxed()
     };
-    started.map_err(|error| anyhow::anyhow!("logging could not be started: {error}"))
+    // The events are kept whatever the filter of the log is.
+    let events = Targets::new().with_target(CLUSTER_EVENTS_TARGET, Level::INFO);
+    tracing_subscriber::registry()
+        .with(lines.and_then(&RECENT).with_filter(filter))
+        .with((&CLUSTER_EVENTS).with_filter(events))
+        .try_init()
+        .map_err(|error| anyhow::anyhow!("logging could not be started: {error}"))
 }
 
 /// Returns the recent log lines without the data of users, the oldest first.
 pub fn recent_lines() -> Vec<LogLine> {
     RECENT.to_vec()
+}
+
+/// Returns the recent events of the cluster, the oldest first.
+pub(crate) fn cluster_events() -> Vec<LogLine> {
+    CLUSTER_EVENTS.to_vec()
 }
 
 /// Waits up to a second until all lines are written. Called before the process exits.

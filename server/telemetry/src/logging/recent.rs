@@ -1,4 +1,4 @@
-//! The recent log lines, for `/diagnostics`.
+//! The recent log lines, for `/diagnostics` and `/activity`.
 //!
 //! They leave the machine in reports, so they must not contain keys, values or secrets. Debug lines
 //! and the lines of libraries are not kept.
@@ -14,7 +14,6 @@ use tracing_subscriber::{Layer, layer::Context};
 use trandb_common::wire::diagnostics::LogLine;
 use trandb_database::clock::wall_clock;
 
-const LINES_MAX: usize = 500;
 const LINE_BYTES_MAX: usize = 1024;
 
 /// Fields that are left out. A log line must use one of these names for the data of users.
@@ -22,11 +21,17 @@ const PRIVATE_FIELDS: [&str; 5] = ["key", "prefix", "value", "token", "uri"];
 
 /// A ring buffer of log lines.
 #[derive(Debug)]
-pub(super) struct RecentLines(Mutex<VecDeque<LogLine>>);
+pub(super) struct RecentLines {
+    lines: Mutex<VecDeque<LogLine>>,
+    lines_max: usize,
+}
 
 impl RecentLines {
-    pub(super) const fn new() -> Self {
-        Self(Mutex::new(VecDeque::new()))
+    pub(super) const fn new(lines_max: usize) -> Self {
+        Self {
+            lines: Mutex::new(VecDeque::new()),
+            lines_max,
+        }
     }
 
     /// Returns the lines, the oldest first.
@@ -35,7 +40,7 @@ impl RecentLines {
     }
 
     fn lock(&self) -> MutexGuard<'_, VecDeque<LogLine>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.lines.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -55,7 +60,7 @@ impl<S: Subscriber> Layer<S> for &'static RecentLines {
             text: text_of(event),
         };
         let mut lines = self.lock();
-        if lines.len() == LINES_MAX {
+        if lines.len() == self.lines_max {
             lines.pop_front();
         }
         lines.push_back(line);
@@ -81,8 +86,10 @@ mod tests {
 
     use super::*;
 
+    const LINES_MAX: usize = 500;
+
     fn kept(log: impl FnOnce()) -> Vec<String> {
-        let recent: &RecentLines = Box::leak(Box::new(RecentLines::new()));
+        let recent: &RecentLines = Box::leak(Box::new(RecentLines::new(LINES_MAX)));
         tracing::subscriber::with_default(tracing_subscriber::registry().with(recent), log);
         recent.to_vec().into_iter().map(|line| line.text).collect()
     }

@@ -2,9 +2,9 @@
 //!
 //! openraft announces each new commit index at once, in a request without entries. With a few
 //! clients that write one after another, that doubles the number of requests. An empty request
-//! therefore waits briefly for one with entries, which carries the same commit index. The delay
-//! costs no latency: the commit index only makes followers apply what the leader has applied
-//! already.
+//! therefore waits briefly for one with entries, which carries the same commit index. The commit
+//! index only makes followers apply what the leader has applied already. That matters to a watch and to a
+//! request that waits for a lock, so the delay is shorter while it is [urgent](super::urgency).
 //!
 //! A follower *trails* if a majority has committed its entries without it. Its next request waits, and so
 //! carries several batches. A follower that a commit has needed never waits.
@@ -33,11 +33,13 @@ use super::{
     log::needs_sync,
     replica_client::ReplicaClient,
     types::{TypeConfig, position},
+    urgency::Urgency,
 };
 
 /// Delay of a request without entries, in case one with entries follows: much less than a
 /// heartbeat.
-const EMPTY_APPEND_DELAY: Duration = Duration::from_millis(2);
+const EMPTY_APPEND_DELAY: Duration = Duration::from_millis(20);
+const URGENT_EMPTY_APPEND_DELAY: Duration = Duration::from_millis(2);
 
 /// Delay of the next request to a trailing follower. Writes wait this long once if the follower becomes
 /// needed.
@@ -56,14 +58,13 @@ pub(super) fn send_appends<'s, S: StateMachine, T: Transport>(
         (requests, None, false),
         async move |state| {
             let (requests, _pin, trails) = state;
-            let mut requests = requests?;
-            let request = next_request(&mut requests, trails).await?;
+            let (mut requests, log) = (requests?, &peer.local.log);
+            let request = next_request(&mut requests, trails, log.urgency()).await?;
             let before = request.prev_log_id;
             let first = request.entries.first();
             // No purge affects a request without entries.
             let first = first.map_or(u64::MAX, |entry| entry.log_id().index());
             let last = request.entries.last().map(RaftEntry::log_id).or(before);
-            let log = &peer.local.log;
             // A follower that is catching up must not be slowed down. Nor must one that learns of locks: the
             // requests at its node wait until it has applied their release.
             let may_trail = !request.entries.iter().any(needs_sync::<S>)
@@ -98,12 +99,18 @@ pub(super) fn send_appends<'s, S: StateMachine, T: Transport>(
 async fn next_request<S: StateMachine>(
     requests: &mut (impl Stream<Item = AppendRequest<S>> + Unpin),
     trails: bool,
+    urgency: &Urgency,
 ) -> Option<AppendRequest<S>> {
     if trails {
         sleep(TRAILING_DELAY).await;
     }
     let mut request = requests.next().await?;
-    let until = Instant::now() + EMPTY_APPEND_DELAY;
+    let delay = if urgency.is_raised() {
+        URGENT_EMPTY_APPEND_DELAY
+    } else {
+        EMPTY_APPEND_DELAY
+    };
+    let until = Instant::now() + delay;
     while request.entries.is_empty() {
         match timeout_at(until, requests.next()).await {
             Ok(Some(later)) => request = later,
@@ -219,6 +226,26 @@ mod tests {
         assert_eq!(delay_after(finalize(), true).await, Duration::ZERO);
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn commit_is_announced_late_unless_it_is_awaited() {
+        for (is_urgent, delay) in [
+            (false, EMPTY_APPEND_DELAY),
+            (true, URGENT_EMPTY_APPEND_DELAY),
+        ] {
+            let (urgency, start) = (Urgency::default(), Instant::now());
+            urgency.raise(Duration::from_secs(is_urgent.into()));
+            let empty = AppendRequest::<Shard> {
+                vote: VoteOf::new_committed(1, ReplicaId::first(NodeId(1))),
+                prev_log_id: None,
+                entries: Vec::new(),
+                leader_commit: None,
+            };
+            let mut requests = stream::iter([empty]).chain(stream::pending());
+            assert!(next_request(&mut requests, false, &urgency).await.is_some());
+            assert_eq!(start.elapsed(), delay);
+        }
+    }
+
     #[derive(Debug, Clone, Copy, PartialEq, Eq)]
     enum EntryKind {
         Write,
@@ -292,7 +319,7 @@ mod tests {
         async fn build_request(&self, number: usize) -> AppendRequest<Shard> {
             if number > 0 && self.exchanges[number - 1].entries.is_empty() {
                 // Too late to replace the empty request, and in time for its response.
-                sleep(EMPTY_APPEND_DELAY + Duration::from_millis(1)).await;
+                sleep(URGENT_EMPTY_APPEND_DELAY + Duration::from_millis(1)).await;
             }
             self.times
                 .lock()
@@ -344,12 +371,13 @@ mod tests {
         let mut expected = Vec::new();
         let mut now = Instant::now();
         for exchange in &exchanges {
-            let sent_at = now + EMPTY_APPEND_DELAY * exchange.entries.is_empty().into();
+            let sent_at = now + URGENT_EMPTY_APPEND_DELAY * exchange.entries.is_empty().into();
             // A request is built after the delay, so that it carries the entries of that time.
             expected.push((now, Some(sent_at)));
             now = sent_at + exchange.round_trip + TRAILING_DELAY * exchange.trails().into();
         }
         let (count, log) = (exchanges.len(), Log::new(usize::MAX, usize::MAX));
+        log.urgency().raise(Duration::from_hours(1));
         let script = Script {
             exchanges,
             log: log.clone(),

@@ -15,7 +15,10 @@ use std::{
     collections::{BTreeSet, VecDeque},
     io,
     ops::{Bound, Range, RangeBounds},
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
 };
 
 use openraft::{
@@ -41,6 +44,7 @@ use super::{
         store::GroupStore,
     },
     types::{EntryOf, LogId, SnapshotMeta, TypeConfig, VoteOf, position},
+    urgency::Urgency,
 };
 
 /// Size of an entry without a command.
@@ -58,6 +62,9 @@ struct Shared<S: StateMachine> {
     compact_at_bytes: usize,
     /// Notified when a purge is planned.
     purge_planned: Notify,
+    /// The number of entries that this replica has told others to be committed.
+    announced: AtomicU64,
+    urgency: Arc<Urgency>,
     /// Log size beyond which pins are ignored, apart from the extra bytes that the state allows.
     pinned_bytes_max: usize,
 }
@@ -166,8 +173,26 @@ impl<S: StateMachine> Log<S> {
             compaction_due: Notify::new(),
             compact_at_bytes,
             purge_planned: Notify::new(),
+            announced: AtomicU64::new(0),
+            urgency: Arc::default(),
             pinned_bytes_max,
         }))
+    }
+
+    pub(super) fn urgency(&self) -> &Arc<Urgency> {
+        &self.0.urgency
+    }
+
+    /// Records that another replica is about to learn of this commit.
+    pub(super) fn announce(&self, committed: Option<LogId>) {
+        self.0
+            .announced
+            .fetch_max(committed.next_index(), Ordering::SeqCst);
+    }
+
+    /// The number of entries that were [announced](Self::announce).
+    pub(super) fn announced(&self) -> u64 {
+        self.0.announced.load(Ordering::SeqCst)
     }
 
     /// Returns an empty log that continues after this one, and the entries of this one.

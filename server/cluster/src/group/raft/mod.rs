@@ -76,8 +76,10 @@ mod snapshot_writer;
 mod state_machine_store;
 mod status;
 mod types;
+mod urgency;
 
 pub use disk::{
+    first_replica::{store_first_replica, store_unused_slot},
     record::SlotState,
     replay::{Replay, ReplayError},
     store::GroupStore,
@@ -110,6 +112,9 @@ struct Inner<S: StateMachine> {
     group: GroupId,
     epoch: Epoch,
     id: ReplicaId,
+    /// The term with which the replica has started. The metrics have 0 until their first report.
+    #[cfg(simulation)]
+    initial_term: u64,
     raft: Raft<S>,
     log: Log<S>,
     log_retain_bytes: usize,
@@ -248,6 +253,8 @@ impl<S: StateMachine> RaftGroup<S> {
             snapshot_chunk_bytes: settings.snapshot_chunk_bytes,
             lease: Arc::clone(&lease),
         }));
+        #[cfg(simulation)]
+        let initial_term = log.term();
         let raft = Raft::<S>::new(id, Arc::new(config), network, log.clone(), machine.clone());
         let raft = raft.await.map_err(|error| refused(&error))?;
         let (read_barriers, batcher) = read_barrier::new_batcher(raft.clone());
@@ -255,7 +262,9 @@ impl<S: StateMachine> RaftGroup<S> {
             group,
             epoch,
             id,
-            proposals: ProposalBatcher::spawn(raft.clone()),
+            #[cfg(simulation)]
+            initial_term,
+            proposals: ProposalBatcher::spawn(raft.clone(), Arc::clone(log.urgency())),
             raft,
             log,
             log_retain_bytes: settings.log_retain_bytes,
@@ -319,14 +328,18 @@ impl<S: StateMachine> RaftGroup<S> {
         self.inner.raft.runtime_config().elect(true);
     }
 
+    /// Changes the part of the state that is not replicated. Returns `None` if the replica has stopped.
+    pub(crate) fn update_local_state<R>(&self, change: impl FnOnce(&mut S) -> R) -> Option<R> {
+        self.inner
+            .state_machine
+            .update(|applied| change(&mut applied.state))
+            .ok()
+    }
+
     /// Changes the state without the group's knowledge.
     #[cfg(test)]
     pub(crate) fn tamper(&self, change: impl FnOnce(&mut S)) {
-        let changed = self
-            .inner
-            .state_machine
-            .update(|applied| change(&mut applied.state));
-        changed.expect("the replica runs");
+        self.update_local_state(change).expect("the replica runs");
     }
 
     /// Fingerprints of the state at a few recent log indexes, which other replicas share. Each
@@ -411,6 +424,51 @@ impl<S: StateMachine> RaftGroup<S> {
     /// This replica does not lead, or has not applied an entry of its term yet.
     pub fn leadership(&self) -> Result<Leadership, ReadError> {
         self.inner.leadership()
+    }
+
+    /// Reports that a request waits for what the group applies, here or at a follower.
+    pub fn hurry(&self) {
+        self.inner.log.urgency().raise(urgency::HURRY_FOR);
+    }
+
+    /// The number of entries that this replica has told its followers to be committed. They may apply them first.
+    pub fn announced_commit(&self) -> u64 {
+        self.inner.log.announced()
+    }
+
+    /// Acts as if a follower had been told that the next entry is committed.
+    #[cfg(test)]
+    pub(crate) fn announce_next_entry(&self) {
+        let last = self.last_position().expect("a log");
+        let index = last.index + 1;
+        self.inner
+            .log
+            .announce(Some(types::log_id(LogPosition { index, ..last })));
+    }
+
+    /// Whether this replica has applied so many entries.
+    pub fn has_applied(&self, entries: u64) -> bool {
+        let applied = self
+            .inner
+            .state_machine
+            .with(|applied| applied.last_applied);
+        applied.next_index() >= entries
+    }
+
+    /// Waits until this replica has applied so many entries.
+    ///
+    /// # Errors
+    ///
+    /// The deadline has passed, or the replica has stopped.
+    pub async fn await_applied(&self, entries: u64, deadline: Instant) -> Result<(), ReadError> {
+        let mut metrics = self.inner.raft.metrics();
+        while !self.has_applied(entries) {
+            let changed = timeout_at(deadline, metrics.changed()).await;
+            changed
+                .map_err(|_| ReadError::TimedOut)?
+                .map_err(|_| ReadError::Stopped)?;
+        }
+        Ok(())
     }
 
     /// The candidate and the term of this replica's latest vote.

@@ -3,20 +3,24 @@
 //! Messages, syncs and openraft's bookkeeping cost about the same for one entry as for dozens. So proposals
 //! wait while a batch is in flight, and then form the next one. That adds no round trip: a follower gets its
 //! next entries only after it has acknowledged the previous ones.
+//!
+//! A batch whose commands all [may linger](StateMachine::may_linger) waits for another one, unless it is
+//! [urgent](super::urgency).
 
-use std::{iter, time::Duration};
+use std::{iter, sync::Arc, time::Duration};
 
 use futures_util::StreamExt as _;
 use openraft::{AsyncRuntime as _, base::BoxStream, errors::Fatal, raft::WriteResult};
 use tokio::{
     sync::{mpsc, oneshot},
     task::yield_now,
-    time::timeout,
+    time::{sleep, timeout},
 };
 
 use super::{
     Raft,
     types::{Proposal, Runtime, TypeConfig},
+    urgency::Urgency,
 };
 use crate::group::StateMachine;
 
@@ -26,6 +30,9 @@ const PROPOSALS_MAX: usize = 4_096;
 /// The longest wait for the batch in flight. A deposed leader may never learn its result, and must still
 /// redirect later proposals.
 const IN_FLIGHT_WAIT_MAX: Duration = Duration::from_millis(20);
+
+/// The longest wait of a command that may linger.
+const LINGER_MAX: Duration = Duration::from_millis(10);
 
 type Responder<S> = oneshot::Sender<WriteResult<TypeConfig<S>>>;
 type Queued<S> = (Proposal<<S as StateMachine>::Command>, Responder<S>);
@@ -56,9 +63,9 @@ pub(super) struct ProposalBatcher<S: StateMachine>(mpsc::Sender<Queued<S>>);
 
 impl<S: StateMachine> ProposalBatcher<S> {
     /// Creates a batcher with its task, which ends when the batcher is dropped.
-    pub(super) fn spawn(raft: impl BatchWriter<S>) -> Self {
+    pub(super) fn spawn(raft: impl BatchWriter<S>, urgency: Arc<Urgency>) -> Self {
         let (sender, queue) = mpsc::channel(PROPOSALS_MAX);
-        Runtime::spawn(run::<S>(raft, queue));
+        Runtime::spawn(run::<S>(raft, queue, urgency));
         Self(sender)
     }
 
@@ -73,17 +80,49 @@ impl<S: StateMachine> ProposalBatcher<S> {
     }
 }
 
-async fn run<S: StateMachine>(raft: impl BatchWriter<S>, mut queue: mpsc::Receiver<Queued<S>>) {
+async fn run<S: StateMachine>(
+    raft: impl BatchWriter<S>,
+    mut queue: mpsc::Receiver<Queued<S>>,
+    urgency: Arc<Urgency>,
+) {
     while let Some(first) = queue.recv().await {
-        // Requests that have arrived with the first one join its batch.
+        let mut taken = vec![first];
+        if S::may_linger(&taken[0].0.0) {
+            linger::<S>(&mut taken, &mut queue, &urgency).await;
+        }
+        // Requests that have arrived meanwhile join the batch.
         yield_now().await;
-        let batch = iter::once(first).chain(iter::from_fn(|| queue.try_recv().ok()));
+        let batch = taken
+            .into_iter()
+            .chain(iter::from_fn(|| queue.try_recv().ok()));
         let (proposals, responders): (Vec<_>, _) = batch.take(PROPOSALS_MAX).unzip();
         let Ok(results) = raft.write_batch(proposals).await else {
             return;
         };
         let responded = Runtime::spawn(respond::<S>(results, responders));
         let _ = timeout(IN_FLIGHT_WAIT_MAX, responded).await;
+    }
+}
+
+/// Takes proposals until one of them may not linger, or the time is over.
+async fn linger<S: StateMachine>(
+    taken: &mut Vec<Queued<S>>,
+    queue: &mut mpsc::Receiver<Queued<S>>,
+    urgency: &Urgency,
+) {
+    let raised = urgency.next_raise();
+    let take = async {
+        while !urgency.is_raised()
+            && taken.len() < PROPOSALS_MAX
+            && let Some(next) = queue.recv().await
+            && S::may_linger(&taken.push_mut(next).0.0)
+        {}
+    };
+    tokio::select! {
+        biased;
+        () = take => {}
+        () = raised => {}
+        () = sleep(LINGER_MAX) => {}
     }
 }
 
@@ -99,16 +138,16 @@ async fn respond<S: StateMachine>(mut results: Results<S>, responders: Vec<Respo
 
 #[cfg(all(test, not(simulation)))]
 mod tests {
-    use std::sync::{Arc, Mutex};
+    use std::sync::Mutex;
 
     use futures_util::stream;
     use openraft::raft::WriteResponse;
     use proptest::{collection::vec, prelude::*};
     use tokio::{
         runtime,
-        time::{Instant, sleep, sleep_until},
+        time::{Instant, sleep_until},
     };
-    use trandb_engine::{Command, LogTime, Shard};
+    use trandb_engine::{AttemptId, Command, Decision, Finalize, LogTime, Shard};
 
     use super::{super::types::log_id, *};
     use crate::group::LogPosition;
@@ -149,7 +188,10 @@ mod tests {
     fn start(latencies: Vec<Duration>) -> (Arc<ScriptedRaft>, Arc<ProposalBatcher<Shard>>) {
         let batches = Mutex::default();
         let raft = Arc::new(ScriptedRaft { latencies, batches });
-        (Arc::clone(&raft), Arc::new(ProposalBatcher::spawn(raft)))
+        (
+            Arc::clone(&raft),
+            Arc::new(ProposalBatcher::spawn(raft, Arc::default())),
+        )
     }
 
     /// Proposes `number`. Returns the index in its result, and the time of that result.
@@ -234,6 +276,41 @@ mod tests {
         let batches = raft.batches.lock().expect("no panic");
         let longest = batches.iter().map(|(_, numbers)| numbers.len()).max();
         assert_eq!(longest, Some(PROPOSALS_MAX));
+    }
+
+    /// Proposes a `Finalize`, and runs `then` after 3 ms. Returns the milliseconds until its batch, and the batch.
+    async fn batch_of_finalize(
+        then: impl AsyncFnOnce(Arc<ProposalBatcher<Shard>>, &Urgency),
+    ) -> (u128, Vec<u64>) {
+        let (raft, _) = start(vec![Duration::from_millis(1)]);
+        let (urgency, began) = (Arc::<Urgency>::default(), Instant::now());
+        let batcher = Arc::new(ProposalBatcher::spawn(
+            Arc::clone(&raft),
+            Arc::clone(&urgency),
+        ));
+        let finalize = Command::Finalize(Finalize {
+            attempt: AttemptId(1),
+            decision: Decision::Commit,
+            expires: LogTime(0),
+            now: LogTime(0),
+        });
+        let later = async {
+            sleep(Duration::from_millis(3)).await;
+            then(Arc::clone(&batcher), &urgency).await;
+        };
+        tokio::join!(batcher.write(Proposal(Arc::new(finalize))), later);
+        let (sent_at, numbers) = raft.batches.lock().expect("no panic").remove(0);
+        ((sent_at - began).as_millis(), numbers)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn finalize_lingers_until_it_has_company_or_is_awaited() {
+        let alone = batch_of_finalize(async |_, _| {}).await;
+        assert_eq!(alone, (LINGER_MAX.as_millis(), vec![0]));
+        let joined = batch_of_finalize(async |batcher, _| _ = write(batcher, 1).await).await;
+        assert_eq!(joined, (3, vec![0, 1]));
+        let awaited = batch_of_finalize(async |_, urgency| urgency.raise(Duration::ZERO)).await;
+        assert_eq!(awaited, (3, vec![0]));
     }
 
     #[tokio::test(start_paused = true)]

@@ -86,6 +86,7 @@ impl<S: StateMachine, T: Transport> ReplicaClient<S, T> {
         &self,
         request: AppendEntriesRequest<TypeConfig<S>>,
     ) -> Result<AppendResponseOf<S>, RPCError<TypeConfig<S>>> {
+        self.local.log.announce(request.leader_commit);
         self.call(&RaftRequest::Append(request), APPEND_TIMEOUT)
             .await
     }

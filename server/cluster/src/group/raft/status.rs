@@ -51,7 +51,7 @@ impl<S: StateMachine> RaftGroup<S> {
             epoch: self.inner.epoch,
             id: self.inner.id,
             // Unlike `current_term`, the vote is reported only once it is stored.
-            term: metrics.vote.leader_id.term,
+            term: metrics.vote.leader_id.term.max(self.inner.initial_term),
             is_leader: metrics.state == ServerState::Leader,
             membership: metrics.membership_config.log_id().as_ref().map(position),
             last_index: metrics.last_log_index,

@@ -1,6 +1,6 @@
 //! Loads a node from its data directory.
 
-use std::sync::Arc;
+use std::{num::NonZeroU16, sync::Arc};
 
 use trandb_engine::ShardId;
 use trandb_storage::{DataDir, Fsync, Journal, JournalOptions, OpenError, Recovery, StreamId};
@@ -9,8 +9,9 @@ use crate::{
     bootstrap::Commitment,
     cluster_map::{BootstrapPlan, ClusterMap},
     codec::{InvalidRecord, decode_record},
-    group::{GroupStore, Replay, ReplayError, Settings},
+    group::{GroupStore, Replay, ReplayError, Settings, SlotState},
     ids::GroupId,
+    limits::SHARDS_MAX,
     node::{config::Config, replica::Replica},
 };
 
@@ -76,7 +77,9 @@ pub struct StoredNode {
 /// The slots of all groups.
 pub(in crate::node) struct StoredGroups {
     pub(in crate::node) members_group: Replay<ClusterMap>,
+    /// The founding shards, and all others up to the last one with a record.
     pub(in crate::node) shards: Vec<Replay<Replica>>,
+    settings: Settings,
 }
 
 impl StoredNode {
@@ -144,6 +147,12 @@ impl StoredNode {
         })
     }
 
+    /// The founding number of shards of the node's cluster; `None` until it has one.
+    pub fn shard_count(&self) -> Option<NonZeroU16> {
+        let commitment = self.commitment.as_ref()?;
+        commitment.node.map(|_| commitment.plan.config.shards)
+    }
+
     /// The journal. The process must end when it [fails](Journal::failed).
     pub fn journal(&self) -> &Arc<Journal> {
         self.disk.journal()
@@ -188,6 +197,7 @@ impl StoredGroups {
             shards: shards
                 .map(|shard| Replay::new(GroupId::of_shard(shard), settings))
                 .collect(),
+            settings: settings.clone(),
         }
     }
 
@@ -200,13 +210,14 @@ impl StoredGroups {
         )
     }
 
-    /// Continues the streams of all groups, in the order of their ids.
+    /// Continues the streams of all groups that the cluster may come to have, in the order of their ids.
     pub(in crate::node) fn stores(&self, journal: &Arc<Journal>) -> Vec<Arc<GroupStore>> {
         let slots = std::iter::once(self.members_group.slot)
-            .chain(self.shards.iter().map(|shard| shard.slot));
+            .chain(self.shards.iter().map(|shard| shard.slot))
+            .chain(std::iter::repeat(SlotState::UNUSED));
         let store =
             |(group, slot)| Arc::new(GroupStore::new(Arc::clone(journal), GroupId(group), slot));
-        (0..).zip(slots).map(store).collect()
+        (0..=SHARDS_MAX).zip(slots).map(store).collect()
     }
 
     /// The shard of a stream, or `None` for the members group.
@@ -214,10 +225,17 @@ impl StoredGroups {
         let Some(shard) = stream.0.checked_sub(1) else {
             return Ok(None);
         };
-        let shard = usize::try_from(shard)
+        let shard = u16::try_from(shard)
             .ok()
-            .and_then(|shard| self.shards.get_mut(shard));
-        shard.map(Some).ok_or(InvalidRecord::Malformed)
+            .filter(|shard| *shard < SHARDS_MAX);
+        let shard = shard.ok_or(InvalidRecord::Malformed)?;
+        for unused in (0..=shard).skip(self.shards.len()) {
+            self.shards.push(Replay::new(
+                GroupId::of_shard(ShardId(unused)),
+                &self.settings,
+            ));
+        }
+        Ok(self.shards.get_mut(usize::from(shard)))
     }
 
     fn replay(&mut self, mut recovery: Recovery, plan: &BootstrapPlan) -> Result<(), ReplayError> {

@@ -5,14 +5,16 @@
 
 use std::sync::Arc;
 
-use trandb_storage::{Journal, StreamId};
+use trandb_storage::{Journal, SnapshotError, StreamId};
 
 use crate::{bootstrap::Commitment, codec::encode_record, ids::GroupId};
 
 mod addresses;
+mod first_node;
 mod load;
 
 pub(super) use addresses::AddressHistory;
+pub use first_node::FirstNode;
 pub(super) use load::StoredGroups;
 pub use load::{LoadError, StoredNode};
 
@@ -35,14 +37,7 @@ impl NodeDisk {
 
     /// Stores the commitment durably, or fails the journal. Blocks for the disk.
     pub(super) fn store_commitment(&self, commitment: Option<&Commitment>) {
-        let file = self
-            .journal
-            .begin_snapshot(COMMITMENT_STREAM, self.journal.end());
-        let stored = file.and_then(|mut file| {
-            file.write_chunk(&encode_record(&commitment))?;
-            file.finish()
-        });
-        if let Err(error) = stored {
+        if let Err(error) = write_commitment(&self.journal, commitment) {
             self.journal.fail(error);
         }
     }
@@ -65,4 +60,13 @@ impl NodeDisk {
             tracing::warn!(%error, "the next start will take this stop for a crash");
         }
     }
+}
+
+fn write_commitment(
+    journal: &Journal,
+    commitment: Option<&Commitment>,
+) -> Result<(), SnapshotError> {
+    let mut file = journal.begin_snapshot(COMMITMENT_STREAM, journal.end())?;
+    file.write_chunk(&encode_record(&commitment))?;
+    file.finish()
 }

@@ -37,6 +37,8 @@ fn healthy() -> NodeStatus {
         ready: true,
     };
     NodeStatus {
+        target_shards: std::num::NonZeroU16::MIN,
+        replicas: std::num::NonZeroU8::MIN,
         me: MemberId {
             cluster: ClusterId(1),
             node: NodeId(1),

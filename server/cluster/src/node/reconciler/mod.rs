@@ -43,6 +43,9 @@ use next_step::{DesiredMembership, Step, next_step};
 /// Time between two comparisons of a group with the map.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// Time between two searches for new shards.
+const NEW_SHARDS_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Time for which another node must have been the preferred leader before this one hands over. It
 /// spares nodes that have just started, and those that come and go.
 const TRANSFER_DELAY: Duration = Duration::from_secs(3);
@@ -68,9 +71,21 @@ impl<N: Network> Reconciler<N> {
         let reconciler = Arc::new(self);
         let members_group = |groups: &Groups| groups.members_group.current_replica();
         task::spawn(Arc::clone(&reconciler).run(GroupId::MEMBERS, members_group));
-        for (shard, _) in reconciler.groups.shards() {
-            let replica = move |groups: &Groups| groups.replica(shard);
-            task::spawn(Arc::clone(&reconciler).run(GroupId::of_shard(shard), replica));
+        task::spawn(reconciler.run_shards());
+    }
+
+    /// Spawns a task for each shard, also for those that splits add.
+    async fn run_shards(self: Arc<Self>) {
+        let mut spawned = 0;
+        loop {
+            for (shard, _) in self.groups.shards().skip(spawned) {
+                let replica = move |groups: &Groups| groups.replica(shard);
+                task::spawn(Arc::clone(&self).run(GroupId::of_shard(shard), replica));
+                spawned += 1;
+            }
+            if !self.lifecycle.next_round(NEW_SHARDS_INTERVAL).await {
+                return;
+            }
         }
     }
 
@@ -151,7 +166,7 @@ impl<N: Network> Reconciler<N> {
         let Some(shard) = group.shard().filter(|_| can_ask) else {
             return true;
         };
-        let request = PeerRequest::ReserveMemory(shard, self.groups.replica_bytes(shard));
+        let request = PeerRequest::ReserveMemory(shard, self.groups.bytes_to_reserve(shard));
         let deadline = Instant::now() + PEER_REQUEST_TIMEOUT;
         peer_request::send(&self.peers, new, &request, deadline).await == Some(true)
     }

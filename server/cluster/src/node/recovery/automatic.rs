@@ -49,6 +49,7 @@ impl<N: Network> AutomaticRecovery<N> {
             let Some((epoch, survivor)) = planned else {
                 continue;
             };
+            let epoch = epoch.max(self.groups.map(|map| map.earliest_recovery_epoch(shard)));
             let recover = MapCommand::Recover {
                 shard,
                 epoch,

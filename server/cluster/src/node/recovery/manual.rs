@@ -201,7 +201,10 @@ impl<N: Network> ManualRecovery<'_, N> {
         summaries: &BTreeMap<NodeId, &ReplicaSummary>,
     ) -> Result<(), AdminError> {
         let placement = self.groups.map(|map| map.placement(shard).cloned());
-        let placement = placement.ok_or(AdminError::UnknownShard)?;
+        let Some(placement) = placement else {
+            // The map has lost the group of a child, and will place it again if it has any keys.
+            return Ok(());
+        };
         let survivors = find_survivors(&placement, summaries);
         let Some(survivor) = choose_survivor(&survivors, &placement, summaries) else {
             return Ok(());
@@ -213,7 +216,8 @@ impl<N: Network> ManualRecovery<'_, N> {
         if self.groups.map(|map| map.info(survivor).is_none()) {
             return Err(AdminError::SurvivorRemoved(self.member_name(survivor)));
         }
-        let epoch = next_epoch(&survivors, &placement);
+        let earliest = self.groups.map(|map| map.earliest_recovery_epoch(shard));
+        let epoch = next_epoch(&survivors, &placement).max(earliest);
         let command = AdminCommand::RecoverShard {
             shard,
             epoch,

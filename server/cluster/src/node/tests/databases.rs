@@ -39,7 +39,8 @@ impl Drop for Served {
 }
 
 impl Cluster {
-    async fn database(&self, at: usize) -> NodeDatabase {
+    /// The database of a node, without maintenance.
+    pub(super) async fn database(&self, at: usize) -> NodeDatabase {
         static DATABASES: AtomicU64 = AtomicU64::new(1);
         let (node, count) = (self.node(at), self.machines[at].config.cluster.shards);
         let shards = ReplicatedShards::new(node.clone(), count);

@@ -1,6 +1,6 @@
 //! Members that fall silent, stop, join and are removed.
 
-use std::time::Duration;
+use std::{num::NonZeroU8, time::Duration};
 
 use tokio::time::sleep;
 use trandb_common::wire::cluster::MemberState;
@@ -9,7 +9,7 @@ use trandb_storage::Fsync;
 
 use super::cluster::{Cluster, DEAD_AFTER_SECONDS, SHARD, after, throughout, value, within};
 use crate::{
-    cluster_map::MapCommand,
+    cluster_map::{ClusterMap, MapCommand},
     group::StateMachine as _,
     ids::NodeId,
     node::{AdminError, ExitReason},
@@ -164,4 +164,57 @@ async fn removed_node_ends_only_after_its_shard_has_moved() {
     within(20, "it ends", || cluster.exit_reason(holder).is_some()).await;
     cluster.crash(&[holder]);
     assert_eq!(cluster.read(other, "k").await.value, value("kept"));
+}
+
+fn votes(cluster: &Cluster) -> Vec<usize> {
+    (0..5).map(|of| cluster.member(0, of).holds).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn replicas_change_up_and_down_and_survive_a_power_cut() {
+    let cluster = Cluster::new(5).with_shards(5, 3).on_disks(Fsync::Always);
+    let mut cluster = cluster.run().await;
+    cluster.write(0, "k", "kept").await;
+    for (at, replicas) in [(1, 5), (2, 1), (3, 2)] {
+        let count = replicas.try_into().expect("not 0");
+        assert_eq!(cluster.node(at).set_replicas(count, after(5)).await, Ok(()));
+        cluster.crash(&[0, 1, 2, 3, 4]);
+        cluster = cluster.run().await;
+        let expected = [usize::from(replicas); 5];
+        within(10, "all hold their share", || votes(&cluster) == expected).await;
+        assert_eq!(cluster.status(4).report().replicas, Some(replicas));
+        let map = cluster
+            .node(4)
+            .groups()
+            .expect("a member")
+            .map(Clone::clone);
+        assert_eq!(ClusterMap::decode(&map.encode()), Ok(map));
+        assert_eq!(cluster.read(at, "k").await.value, value("kept"));
+    }
+}
+
+/// Whichever replica the map keeps, the others stay until it responds.
+#[tokio::test(start_paused = true)]
+async fn fewer_replicas_never_leave_a_shard_to_a_silent_node() {
+    let mut cluster = Cluster::new(3).with_shards(3, 3).run().await;
+    let cut_off = (0..3).find(|at| cluster.router(*at).is_leader_of(SHARD));
+    let cut_off = cut_off.expect("a leader");
+    let other = (cut_off + 1) % 3;
+    cluster.write(other, "k", "kept").await;
+    cluster.crash(&[cut_off]);
+    let one = cluster.node(other).set_replicas(NonZeroU8::MIN, after(5));
+    assert_eq!(one.await, Ok(()));
+    sleep(Duration::from_secs(DEAD_AFTER_SECONDS + 6)).await;
+    for group in &cluster.status(other).groups[1..] {
+        assert!(group.available && group.voters[0].len() == 1, "{group:?}");
+    }
+    assert_eq!(cluster.read(other, "k").await.value, value("kept"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn replicas_stay_until_the_upgrade_is_complete() {
+    let cluster = Cluster::new(3).with(|config| config.cluster.protocol = ProtocolVersion(10));
+    let cluster = cluster.run().await;
+    let refused = cluster.node(0).set_replicas(NonZeroU8::MIN, after(5)).await;
+    assert_eq!(refused, Err(AdminError::NeedsUpgrade(ProtocolVersion(11))));
 }

@@ -5,12 +5,14 @@
 
 mod availability;
 mod cluster;
+mod contention;
 mod databases;
 mod disks;
 mod members;
 mod moves;
 mod network;
 mod recovery;
+mod resharding;
 mod sessions;
 mod snapshots;
 mod time;

@@ -16,11 +16,11 @@ use super::{
 const KEYS: usize = 8;
 
 /// A time to live that no test reaches, and one that outlasts the preparation of a test, in seconds.
-const LONG_TTL: u64 = 3_600;
-const SHORT_TTL: u64 = 30;
+pub(super) const LONG_TTL: u64 = 3_600;
+pub(super) const SHORT_TTL: u64 = 30;
 
 /// A session with keys in all shards.
-struct Session {
+pub(super) struct Session {
     id: SessionId,
     keys: Vec<Key>,
     /// The earliest end of its first time to live.
@@ -33,7 +33,7 @@ async fn try_open(database: &NodeDatabase, seconds: u64) -> Result<SessionId, Er
 }
 
 impl Session {
-    async fn open(database: &NodeDatabase, seconds: u64) -> Self {
+    pub(super) async fn open(database: &NodeDatabase, seconds: u64) -> Self {
         let due = after(seconds);
         let id = try_open(database, seconds).await.expect("a session");
         let keys = (0..KEYS).map(|number| key(&format!("{seconds}/{number}")));
@@ -62,7 +62,7 @@ impl Session {
     }
 
     /// Checks that the session has all its keys, is renewed, and deletes them when it is closed.
-    async fn assert_works(&self, database: &NodeDatabase) {
+    pub(super) async fn assert_works(&self, database: &NodeDatabase) {
         assert_eq!(self.count_keys(database).await, self.keys.len());
         assert_eq!(database.renew_session(self.id).await, Ok(()));
         assert_eq!(database.close_session(self.id).await, Ok(()));
@@ -72,7 +72,7 @@ impl Session {
     }
 
     /// Checks that the keys go after the time to live, and within twice that time.
-    async fn assert_expires(&self, database: &NodeDatabase) {
+    pub(super) async fn assert_expires(&self, database: &NodeDatabase) {
         assert!(Instant::now() < self.due, "the preparation is too slow");
         while self.count_keys(database).await == self.keys.len() {
             let late = Instant::now().saturating_duration_since(self.due);

@@ -5,12 +5,12 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use futures_util::future::join_all;
 use tokio::time::sleep;
 use trandb_common::Version;
-use trandb_database::protocol::{ProtocolVersion, SUPPORTED};
+use trandb_database::protocol::{PACKED_SIZES, ProtocolVersion, SESSIONS, SUPPORTED};
 use trandb_engine::{
     AttemptId, Backup, BackupStep, Command, Commit, Condition, Digest, ListQuery, LockRequest,
     LogTime, Mutation, Prepare, Query, Resolve, ResolveScope, SessionCommand, SessionQuery,
-    SessionStep, Ticket, TimedWrite, TransactionId, TransactionOps, Ttl, ViewCommand, ViewRead,
-    ViewStep,
+    SessionStep, Stamp, Ticket, TimedWrite, TransactionId, TransactionOps, Ttl, ViewCommand,
+    ViewRead, ViewStep,
 };
 use trandb_storage::Fsync;
 use trandb_trace::Recorder;
@@ -129,6 +129,28 @@ async fn release_refuses_a_later_version() {
     }
 }
 
+/// The shard has 3,600 bytes, which a node of an earlier release counts as 11,300.
+#[tokio::test(start_paused = true)]
+async fn moving_shard_has_its_former_size_until_the_version_rises() {
+    for version in [SESSIONS, SUPPORTED.newest] {
+        let mut cluster = at_version(Cluster::new(2), version).run().await;
+        for number in 100..200 {
+            cluster.write(0, &number.to_string(), "v").await;
+        }
+        let new = cluster.add();
+        cluster.machines[new].config.memory_limit = 10_000;
+        cluster.start(new);
+        if version < PACKED_SIZES {
+            let declines = || cluster.problems(0) == ["n3 shards_declined"];
+            within(15, "the node declines the shard", declines).await;
+        } else {
+            let holds = || cluster.is_ready(new) && cluster.member(0, new).holds == 1;
+            within(15, "the node holds the shard", holds).await;
+            assert_eq!(cluster.problems(0), [""; 0]);
+        }
+    }
+}
+
 fn lock_request(now: LogTime) -> Arc<LockRequest> {
     Arc::new(LockRequest {
         ticket: Ticket {
@@ -195,6 +217,7 @@ fn commands(now: LogTime) -> Vec<(u16, Command)> {
         (4, Command::Expire { keys: vec![], now }),
         (4, Command::LogChanges { expires, now }),
         (7, Command::LogChangesAndDeadlines { expires, now }),
+        (11, Command::LogFullChanges { expires, now }),
         (
             7,
             Command::Enqueue {
@@ -334,6 +357,14 @@ fn queries(now: LogTime) -> Vec<(u16, Query)> {
         (9, Query::View(AttemptId(9), Box::new(ViewRead::Prefix))),
         (9, Query::Sessions(SessionQuery::Keys(9.into()))),
         (4, Query::LogEnd),
+        (
+            10,
+            Query::ChangesUnder {
+                after: Stamp(0),
+                bytes: 0,
+                prefixes: Arc::default(),
+            },
+        ),
         (7, Query::PreparedWriters(all())),
         (
             7,
@@ -399,6 +430,11 @@ async fn use_all_features(cluster: &Cluster, version: u16) {
         let reply = router.query(SHARD, &query, after(1)).await;
         assert_eq!(reply.is_ok(), first <= version, "{version}: {query:?}");
     }
+    let write = put("k", "v");
+    let gated = router
+        .execute_gated(SHARD, &write, Duration::ZERO, after(1))
+        .await;
+    assert_eq!(gated.is_ok(), version >= 10, "{version}");
 
     // Concurrent requests share batches.
     let mut commands = commands(now);

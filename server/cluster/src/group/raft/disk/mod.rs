@@ -9,6 +9,7 @@
 //! | [`store`] | the stream of a group, and its snapshot files |
 //! | [`log_writer`] | reports records to Raft once they are durable, in order |
 //! | [`replay`] | rebuilds a replica from its snapshot and the later records |
+//! | [`first_replica`] | stores a state from elsewhere as a group's only replica |
 //!
 //! # Lazy syncs
 //!
@@ -18,6 +19,7 @@
 //! votes nor campaigns until it has caught up. Votes, memberships and commands that
 //! [need it](crate::group::StateMachine::needs_sync) are synced under every policy.
 
+pub(super) mod first_replica;
 pub(super) mod log_writer;
 pub(super) mod record;
 pub(super) mod replay;

@@ -11,7 +11,7 @@ use trandb_telemetry::logging;
 const EXIT_DISK_FAILED: i32 = 74;
 
 /// Opens the data directory, which may hold the server's other files. Blocks for the disk.
-pub(super) fn open_directory(config: &Config, path: &Path) -> anyhow::Result<DataDir> {
+pub fn open_directory(config: &Config, path: &Path) -> anyhow::Result<DataDir> {
     let access = &config.access;
     let own_paths = [
         &config.backup.dir,
@@ -29,7 +29,7 @@ pub(super) fn open_directory(config: &Config, path: &Path) -> anyhow::Result<Dat
 }
 
 /// Ends the process at once if the journal fails: the disk no longer has what is in memory.
-pub(super) async fn exit_on_failure(journal: Arc<Journal>) {
+pub async fn exit_on_failure(journal: Arc<Journal>) {
     let error = journal.failed().await;
     let remedy = if error.is_gone() {
         "Put the data directory back, then start the server again. If the directory is lost, a node \
@@ -44,7 +44,7 @@ pub(super) async fn exit_on_failure(journal: Arc<Journal>) {
 
 /// Returns a shell command that moves the content of the directory aside. The directory itself stays,
 /// since it may be a mount point.
-pub(super) fn set_aside_command(directory: &Path) -> String {
+pub fn set_aside_command(directory: &Path) -> String {
     let path = directory.display().to_string().replace('\'', r"'\''");
     format!(
         "(cd '{path}' && mkdir -p lost+found && mv FORMAT log snapshots $(mktemp -d lost+found/XXXXXX))"
@@ -52,7 +52,7 @@ pub(super) fn set_aside_command(directory: &Path) -> String {
 }
 
 /// Adds the remedy to an error that reports lost data. `refill` says how the data comes back.
-pub(super) fn with_remedy(error: anyhow::Error, directory: &Path, refill: &str) -> anyhow::Error {
+pub fn with_remedy(error: anyhow::Error, directory: &Path, refill: &str) -> anyhow::Error {
     let cause = match error.downcast_ref() {
         Some(LoadError::Disk(cause)) => Some(cause),
         _ => error.downcast_ref::<OpenError>(),

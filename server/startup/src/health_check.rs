@@ -1,7 +1,6 @@
 //! `trandb-server healthcheck`: checks whether a server is alive.
 
 use std::{
-    env,
     ffi::{OsStr, OsString},
     fs::File,
     io::{self, Read as _, Write as _},
@@ -15,7 +14,7 @@ use anyhow::Context as _;
 use trandb_config::CommandLine;
 
 /// Requests `/livez` from the server that listens at `listen`.
-pub(super) fn check_liveness(listen: SocketAddr) -> anyhow::Result<()> {
+pub fn check_liveness(listen: SocketAddr) -> anyhow::Result<()> {
     const TIMEOUT: Duration = Duration::from_secs(3);
     let address = SocketAddr::new(loopback_if_unspecified(listen.ip()), listen.port());
     let answer = || -> io::Result<String> {
@@ -48,7 +47,7 @@ fn loopback_if_unspecified(listen: IpAddr) -> IpAddr {
 ///
 /// The health check runs as a separate process, with the container's variables but without the
 /// server's flags.
-pub(super) fn container_listen_address() -> Option<SocketAddr> {
+pub fn container_listen_address() -> Option<SocketAddr> {
     /// Far more than any valid command line. A longer one might be truncated within an address.
     const BYTES_MAX: u64 = 64 * 1024;
     let mut command_line = Vec::new();
@@ -61,7 +60,7 @@ pub(super) fn container_listen_address() -> Option<SocketAddr> {
 /// Returns the address in a command line from `/proc`: that of a server, or of an init that starts
 /// one, as with `docker run --init`.
 fn listen_address(command_line: &[u8]) -> Option<SocketAddr> {
-    let binary = OsStr::new(env!("CARGO_PKG_NAME"));
+    let binary = OsStr::new("trandb-server");
     let mut arguments = command_line.split(|&byte| byte == 0).map(OsStr::from_bytes);
     let server = arguments.find(|argument| Path::new(argument).file_name() == Some(binary))?;
     // The last argument also ends with a zero byte.

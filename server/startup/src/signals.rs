@@ -6,14 +6,15 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::info;
 
 /// The signals that shut the server down.
-pub(super) struct TerminationSignals {
+pub struct TerminationSignals {
     terminate: Signal,
     interrupt: Signal,
     quit: Signal,
 }
 
 impl TerminationSignals {
-    pub(super) fn new() -> io::Result<Self> {
+    /// Starts to listen. Must be called within the runtime.
+    pub fn new() -> io::Result<Self> {
         Ok(Self {
             terminate: signal(SignalKind::terminate())?,
             interrupt: signal(SignalKind::interrupt())?,
@@ -22,7 +23,7 @@ impl TerminationSignals {
     }
 
     /// Waits for the next signal and returns its name.
-    pub(super) async fn next(&mut self) -> &'static str {
+    pub async fn next(&mut self) -> &'static str {
         tokio::select! {
             _ = self.terminate.recv() => "SIGTERM",
             _ = self.interrupt.recv() => "SIGINT",
@@ -35,7 +36,7 @@ impl TerminationSignals {
 ///
 /// Terminals, log rotation and scripts send these to daemons. The standard library already ignores
 /// SIGPIPE.
-pub(super) fn ignore_other_signals() -> io::Result<()> {
+pub fn ignore_other_signals() -> io::Result<()> {
     // Sent when a log file reaches the process's size limit. A handler alone suffices, and logging
     // the signal would trigger the next one.
     let _ = signal(SignalKind::from_raw(libc::SIGXFSZ))?;

@@ -1,0 +1,244 @@
+//! The file format of the changes that follow a backup.
+//!
+//! ```text
+//! file    "trandb changes 1\n", frames: the position at which it begins, any number of batches, the end
+//! ```
+//!
+//! All times are milliseconds since 1970.
+
+use serde::{Deserialize, Serialize};
+use trandb_common::{Key, Value, limits::TRANSACTION_BYTES_MAX};
+
+use crate::{
+    frames::{FrameReader, FrameWriter},
+    invalid::InvalidBackup,
+};
+
+const MAGIC: &[u8] = b"trandb changes 1\n";
+const MAGIC_PREFIX: &[u8] = b"trandb changes ";
+
+/// The largest payload. One transaction can write 16 MiB, append to as much again, and delete ranges of long keys.
+const PAYLOAD_BYTES_MAX: usize = 16 * TRANSACTION_BYTES_MAX;
+
+/// A change of one key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Change {
+    /// A new value, with the time at which it expires.
+    Put(Value, Option<u64>),
+    /// The value was deleted or has expired.
+    Delete,
+    /// The value stays, and expires at this time or never.
+    Deadline(Option<u64>),
+}
+
+/// A committed transaction or write.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Transaction {
+    /// The time of its commit. It is not earlier than that of any transaction before it.
+    pub time: u64,
+    /// One change for each key.
+    pub changes: Vec<(Key, Change)>,
+}
+
+/// A place in the serial order.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Position {
+    /// The id after which a watch continues.
+    pub cursor: String,
+    /// No later transaction has an earlier time.
+    pub time: u64,
+}
+
+/// Consecutive transactions, or none.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Batch {
+    /// The transactions.
+    pub transactions: Vec<Transaction>,
+    /// The position after them.
+    pub end: Position,
+}
+
+#[derive(Serialize, Deserialize)]
+enum Frame {
+    Start(Position),
+    Batch(Batch),
+    End,
+}
+
+/// Encodes a file of changes.
+#[derive(Debug)]
+pub struct Encoder {
+    frames: FrameWriter,
+}
+
+impl Encoder {
+    /// Begins a file with the changes after `start`. Returns its first bytes.
+    pub fn begin(start: Position) -> (Self, Vec<u8>) {
+        let mut frames = FrameWriter::default();
+        let header = frames.encode(&Frame::Start(start));
+        (Self { frames }, [MAGIC, &header].concat())
+    }
+
+    /// Returns the bytes of the next batch.
+    pub fn batch(&mut self, batch: Batch) -> Vec<u8> {
+        self.frames.encode(&Frame::Batch(batch))
+    }
+
+    /// Returns the last bytes.
+    pub fn end(mut self) -> Vec<u8> {
+        self.frames.encode(&Frame::End)
+    }
+}
+
+/// Decodes and verifies a file of changes as its bytes arrive.
+#[derive(Debug, Default)]
+pub struct Decoder {
+    frames: FrameReader,
+    start: Option<Position>,
+    has_ended: bool,
+}
+
+impl Decoder {
+    /// Adds the next bytes.
+    pub fn push(&mut self, bytes: &[u8]) {
+        self.frames.push(bytes);
+    }
+
+    /// Returns the next batch, or `None` if more bytes are needed.
+    pub fn next_batch(&mut self) -> Result<Option<Batch>, InvalidBackup> {
+        if self.frames.offset() == 0 {
+            match self.frames.pending().get(..MAGIC.len()) {
+                None => return Ok(None),
+                Some(MAGIC) => self.frames.consume(MAGIC.len()),
+                Some(other) => {
+                    return Err(match other.strip_prefix(MAGIC_PREFIX) {
+                        Some([b'2'..=b'9', b'\n'] | [b'1'..=b'9', b'0'..=b'9']) => {
+                            InvalidBackup::NewerFormat
+                        }
+                        _ => InvalidBackup::Damaged(0),
+                    });
+                }
+            }
+        }
+        loop {
+            let damaged = InvalidBackup::Damaged(self.frames.offset());
+            if self.has_ended && !self.frames.pending().is_empty() {
+                return Err(damaged);
+            }
+            match (self.frames.next(PAYLOAD_BYTES_MAX)?, &self.start) {
+                (None, _) => return Ok(None),
+                (Some(Frame::Start(start)), None) => self.start = Some(start),
+                (Some(Frame::Batch(batch)), Some(_)) => return Ok(Some(batch)),
+                (Some(Frame::End), Some(_)) => self.has_ended = true,
+                _ => return Err(damaged),
+            }
+        }
+    }
+
+    /// The position at which the file begins, once it is decoded.
+    pub fn start(&self) -> Option<&Position> {
+        self.start.as_ref()
+    }
+
+    /// Checks that the file is complete.
+    pub fn finish(&self) -> Result<(), InvalidBackup> {
+        let end = self.frames.offset() + self.frames.pending().len() as u64;
+        self.has_ended
+            .then_some(())
+            .ok_or(InvalidBackup::Incomplete(end))
+    }
+
+    /// Returns the length of the intact part of a file, and the bytes that complete that part.
+    pub fn repair(&self) -> (u64, Vec<u8>) {
+        let frames = self.frames.to_writer();
+        let end = (!self.has_ended).then(|| Encoder { frames }.end());
+        (self.frames.offset(), end.unwrap_or_default())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn batches() -> Vec<Batch> {
+        let key = |name| Key::new(name).unwrap();
+        let value = Value::copy_from(&[0, 255]).unwrap();
+        let changes = vec![
+            (key("a"), Change::Put(value, Some(9_000))),
+            (key("ä/b"), Change::Delete),
+            (key("c"), Change::Deadline(None)),
+        ];
+        let batch = |transactions, cursor: &str, time| Batch {
+            transactions,
+            end: Position {
+                cursor: cursor.to_owned(),
+                time,
+            },
+        };
+        vec![
+            batch(vec![Transaction { time: 7, changes }], "one", 8),
+            batch(Vec::new(), "two", 500),
+        ]
+    }
+
+    fn file() -> Vec<u8> {
+        let (mut encoder, mut bytes) = Encoder::begin(Position::default());
+        bytes.extend(batches().into_iter().flat_map(|batch| encoder.batch(batch)));
+        bytes.extend(encoder.end());
+        bytes
+    }
+
+    /// Returns the batches before the first defect, and that defect.
+    fn decode(bytes: &[u8]) -> (Decoder, Vec<Batch>, Result<(), InvalidBackup>) {
+        let (mut decoder, mut batches) = (Decoder::default(), Vec::new());
+        decoder.push(bytes);
+        let result = loop {
+            match decoder.next_batch() {
+                Ok(Some(batch)) => batches.push(batch),
+                Ok(None) => break decoder.finish(),
+                Err(error) => break Err(error),
+            }
+        };
+        (decoder, batches, result)
+    }
+
+    #[test]
+    fn stored_format_1_opens() {
+        let (_, stored, result) = decode(include_bytes!("../formats/1.changes"));
+        assert_eq!((stored, result), (batches(), Ok(())));
+    }
+
+    #[test]
+    fn every_flipped_bit_is_found() {
+        for bit in 0..8 * file().len() {
+            let mut bytes = file();
+            bytes[bit / 8] ^= 1 << (bit % 8);
+            assert!(decode(&bytes).2.is_err(), "{bit}");
+        }
+    }
+
+    #[test]
+    fn torn_file_is_repaired_to_its_whole_batches() {
+        let whole = file();
+        let mut kept = Vec::new();
+        for length in 0..=whole.len() {
+            let torn = [&whole[..length], &[0; 20]].concat();
+            let (decoder, batches, _) = decode(&torn);
+            if decoder.start().is_some() {
+                let (intact, end) = decoder.repair();
+                let repaired = [&torn[..usize::try_from(intact).unwrap()], &end].concat();
+                let (_, again, result) = decode(&repaired);
+                assert_eq!((&again, result), (&batches, Ok(())), "{length}");
+                kept.push(again.len());
+            }
+        }
+        kept.dedup();
+        assert_eq!(kept, [0, 1, 2]);
+    }
+
+    #[test]
+    fn later_format_is_named() {
+        let (.., result) = decode(b"trandb changes 2\n");
+        assert_eq!(result, Err(InvalidBackup::NewerFormat));
+    }
+}

@@ -1,0 +1,45 @@
+//! Whether requests are waiting for what a group applies.
+//!
+//! Most of a cluster's work is a fixed cost for each round of a log. So while nothing waits, a leader lets
+//! [some commands linger](crate::group::StateMachine::may_linger) until they can share a round, and tells its
+//! followers of commits late. A request that meets a lock, or a watch, makes it hurry for a while.
+
+use std::{
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use tokio::{
+    sync::{Notify, futures::Notified},
+    time::Instant,
+};
+
+/// The time for which a leader hurries.
+pub(super) const HURRY_FOR: Duration = Duration::from_millis(250);
+
+/// The urgency of one replica.
+#[derive(Debug, Default)]
+pub(super) struct Urgency {
+    until: Mutex<Option<Instant>>,
+    raised: Notify,
+}
+
+impl Urgency {
+    fn until(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.until.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn raise(&self, duration: Duration) {
+        *self.until() = Some(Instant::now() + duration);
+        self.raised.notify_waiters();
+    }
+
+    pub(super) fn is_raised(&self) -> bool {
+        self.until().is_some_and(|until| Instant::now() < until)
+    }
+
+    /// Completes at the next [`raise`](Self::raise) after this call.
+    pub(super) fn next_raise(&self) -> Notified<'_> {
+        self.raised.notified()
+    }
+}

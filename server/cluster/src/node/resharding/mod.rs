@@ -1,0 +1,98 @@
+//! Carries out a resharding: one [split](trandb_engine::SplitCommand) after another, until the map has its target.
+//!
+//! Three loops run on every node, and each acts only on the replicas that it finds here:
+//!
+//! - `founding` starts the empty group of the next child.
+//! - `split_run` copies the moving keys of the next parent, and decides the split.
+//! - `upkeep` tells the map and the shards of decided splits, and deletes the leftovers of parents.
+//!
+//! None of them has any state that must survive: a new leader begins a new run.
+//!
+//! Tests: `node/tests/resharding.rs`; the simulated clusters of `integration-tests`, with a crash after each step.
+
+mod founding;
+mod split_run;
+mod upkeep;
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::time::Instant;
+use trandb_database::task;
+use trandb_engine::{Command, Reply, SplitCommand};
+
+use super::{
+    admin::Admin, groups::Groups, replica::Replica, replica_factory::ReplicaFactory,
+    router::Router, shard_request::ShardResponse,
+};
+use crate::{group::RaftGroup, peer::network::Network};
+
+/// Time between two searches for work.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Time for one command.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// What the loops share.
+struct Resharder<N: Network> {
+    groups: Arc<Groups>,
+    admin: Admin<N>,
+    router: Router<N>,
+    factory: Arc<ReplicaFactory<N>>,
+    random: Arc<dyn Fn() -> u128 + Send + Sync>,
+}
+
+/// Spawns the loops, which run until the node stops.
+pub(super) fn spawn<N: Network>(
+    admin: Admin<N>,
+    router: Router<N>,
+    factory: Arc<ReplicaFactory<N>>,
+    random: Arc<dyn Fn() -> u128 + Send + Sync>,
+) {
+    let groups = Arc::clone(&admin.groups);
+    let resharder = Resharder {
+        groups,
+        admin,
+        router,
+        factory,
+        random,
+    };
+    task::spawn(async move {
+        tokio::join!(biased; resharder.found_children(), resharder.split_shards(), resharder.keep_up());
+    });
+}
+
+impl<N: Network> Resharder<N> {
+    /// Waits for the next round. Returns `false` if the node stops.
+    async fn next_round(&self, interval: Duration) -> bool {
+        self.admin.local_shards.lifecycle.next_round(interval).await
+    }
+
+    /// Runs a step at a replica that leads. Returns `None` without a reply.
+    async fn propose(
+        &self,
+        group: &RaftGroup<Replica>,
+        step: SplitCommand,
+        deadline: Instant,
+    ) -> Option<Reply> {
+        let command = Command::Split(Box::new(step));
+        match self
+            .admin
+            .local_shards
+            .propose(group, &command, deadline)
+            .await
+        {
+            Ok(ShardResponse::Executed(reply)) => Some(reply),
+            _ => None,
+        }
+    }
+}
+
+/// Pauses for as long as the work since `began` has taken, so that clients keep most of the cluster's time.
+async fn give_way(began: Instant) {
+    tokio::time::sleep(
+        began
+            .elapsed()
+            .clamp(Duration::from_millis(1), POLL_INTERVAL),
+    )
+    .await;
+}

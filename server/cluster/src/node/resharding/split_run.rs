@@ -1,0 +1,282 @@
+//! One run of a split, at the leader of the parent.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout};
+use trandb_database::shards::outcome_bytes;
+use trandb_engine::{
+    AttemptId, Command, Layout, Query, QueryReply, Reply, Split, SplitCommand, SplitPage,
+};
+
+use super::{COMMAND_TIMEOUT, POLL_INTERVAL, Resharder, give_way};
+use crate::{
+    group::RaftGroup,
+    node::{replica::Replica, shard_request::RequestError},
+    peer::network::Network,
+};
+
+/// The first and the longest wait of a freeze for the prepared transactions. Writers of the moving keys wait meanwhile.
+const GRANT_WAIT_MIN: Duration = Duration::from_millis(40);
+const GRANT_WAIT_MAX: Duration = Duration::from_millis(320);
+
+/// Time for the last pages and the decision, from the beginning of a freeze. Writers wait longer than that.
+const FREEZE_TIMEOUT: Duration = Duration::from_millis(700);
+
+/// Time after which the parent thaws by itself, in case no leader does so.
+const FREEZE_LIFETIME: Duration = Duration::from_secs(1);
+
+/// Longest wait for a release before the freeze is requested again.
+const GRANT_POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+/// Pause after a freeze that has failed, in which writers have their keys.
+const THAW_TIME: Duration = Duration::from_millis(500);
+
+/// The tries of one command to the child, which may be electing a leader. The notes of the run grow meanwhile.
+const CHILD_TRIES_MAX: u32 = 5;
+
+/// Pause after a run for which a node had no room.
+const NO_ROOM_DELAY: Duration = Duration::from_secs(10);
+
+/// The reason why a run has ended without a decision.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Stop {
+    /// A shard does not answer, or has a later run.
+    Interrupted,
+    /// A node lacks the memory or the disk space for the child.
+    NoRoom,
+}
+
+struct Run<'a, N: Network> {
+    resharder: &'a Resharder<N>,
+    parent: RaftGroup<Replica>,
+    split: Split,
+    attempt: AttemptId,
+    /// The page that the child has not confirmed.
+    pending: Option<SplitPage>,
+}
+
+impl<N: Network> Resharder<N> {
+    pub(super) async fn split_shards(&self) {
+        while self.next_round(POLL_INTERVAL).await {
+            let Some(layout) = self
+                .groups
+                .map(|map| map.next_child().map(|_| map.layout()))
+            else {
+                continue;
+            };
+            let split = layout.next_split();
+            let Some(parent) = self
+                .groups
+                .replica(split.parent.shard)
+                .filter(RaftGroup::is_leader)
+            else {
+                continue;
+            };
+            if self.may_split(layout).await {
+                let attempt = AttemptId((self.random)());
+                Run {
+                    resharder: self,
+                    parent,
+                    split,
+                    attempt,
+                    pending: None,
+                }
+                .run()
+                .await;
+            }
+        }
+    }
+
+    /// Whether the child answers, the split is still to come, and the previous one has left nothing. So only half of one
+    /// shard is in memory twice.
+    async fn may_split(&self, layout: Layout) -> bool {
+        let previous = layout
+            .previous()
+            .map(|previous| previous.next_split().parent);
+        for share in previous.into_iter().chain([layout.next_split().child]) {
+            let deadline = Instant::now() + COMMAND_TIMEOUT;
+            if self
+                .router
+                .query(share.shard, &Query::Leftovers, deadline)
+                .await
+                != Ok(QueryReply::Leftovers(None))
+            {
+                return false;
+            }
+        }
+        self.groups.layout.get() == layout
+    }
+}
+
+impl<N: Network> Run<'_, N> {
+    async fn run(mut self) {
+        let (shard, child, began) = (
+            self.split.parent.shard,
+            self.split.child.shard,
+            Instant::now(),
+        );
+        let result = self.split().await;
+        self.parent
+            .update_local_state(|replica| replica.shard_mut().end_copy());
+        match result {
+            Ok(()) => {
+                tracing::info!(%shard, %child, seconds = began.elapsed().as_secs(), "a shard has split");
+            }
+            Err(Stop::Interrupted) => tracing::debug!(%shard, "a split begins again"),
+            Err(Stop::NoRoom) => {
+                tracing::warn!(%shard, %child, "a split waits: a node lacks the memory or the disk space for the new shard");
+                // A further run empties the child, so that clients have its memory meanwhile.
+                self.attempt = AttemptId((self.resharder.random)());
+                let _ = self.begin().await;
+                self.parent
+                    .update_local_state(|replica| replica.shard_mut().end_copy());
+                self.resharder.next_round(NO_ROOM_DELAY).await;
+            }
+        }
+    }
+
+    async fn split(&mut self) -> Result<(), Stop> {
+        self.begin().await?;
+        let mut grant_wait = GRANT_WAIT_MIN;
+        loop {
+            self.catch_up().await?;
+            if self.hand_over(grant_wait).await.is_ok() {
+                return Ok(());
+            }
+            // A decision without a reply may have happened: the run has then ended, and refuses the thaw.
+            self.step(SplitCommand::Thaw(self.attempt)).await?;
+            grant_wait = GRANT_WAIT_MAX.min(2 * grant_wait);
+            sleep(THAW_TIME).await;
+        }
+    }
+
+    /// Starts the run at the parent, and empties the child.
+    async fn begin(&mut self) -> Result<(), Stop> {
+        let (attempt, split) = (self.attempt, self.split);
+        let memory_limit = self
+            .resharder
+            .admin
+            .local_shards
+            .health
+            .memory
+            .usage()
+            .limit;
+        let outcome_budget = outcome_bytes(memory_limit, split.child.modulus);
+        self.step(SplitCommand::Begin {
+            attempt,
+            split,
+            outcome_budget,
+        })
+        .await?;
+        let run = self
+            .parent
+            .update_local_state(|replica| replica.shard_mut().begin_copy(attempt));
+        let clear = SplitCommand::Clear(run.flatten().ok_or(Stop::Interrupted)?);
+        loop {
+            let began = Instant::now();
+            if self.send_patiently(clear.clone()).await? == Reply::Ack {
+                return Ok(());
+            }
+            give_way(began).await;
+        }
+    }
+
+    /// Sends pages until the child lacks only what has changed during the last one.
+    async fn catch_up(&mut self) -> Result<(), Stop> {
+        loop {
+            let (began, page) = (Instant::now(), self.next_page()?);
+            let (is_current, is_scan) = (page.is_current(), page.is_of_scan());
+            let _ = self.send_patiently(SplitCommand::Import(page)).await?;
+            self.pending = None;
+            if is_current {
+                return Ok(());
+            }
+            // After the scan a pause would only add changes.
+            if is_scan {
+                give_way(began).await;
+            }
+        }
+    }
+
+    /// Freezes the moving keys, completes the child, and decides.
+    async fn hand_over(&mut self, grant_wait: Duration) -> Result<(), Stop> {
+        let (began, clock) = (Instant::now(), &self.resharder.admin.local_shards.clock);
+        let (deadline, expires) = (began + FREEZE_TIMEOUT, clock.now().after(FREEZE_LIFETIME));
+        let mut grant_by = None;
+        loop {
+            let released = self.resharder.router.lock_released(self.split.parent.shard);
+            let freeze = SplitCommand::Freeze {
+                attempt: self.attempt,
+                expires,
+                now: clock.now(),
+            };
+            let reply = self.resharder.propose(&self.parent, freeze, deadline).await;
+            let grant_by = *grant_by.get_or_insert_with(|| Instant::now() + grant_wait);
+            match reply {
+                Some(Reply::Ack) => break,
+                Some(Reply::Busy { .. }) if Instant::now() < grant_by => {
+                    drop(timeout(GRANT_POLL_INTERVAL, released).await);
+                }
+                _ => return Err(Stop::Interrupted),
+            }
+        }
+        loop {
+            let page = self.next_page()?;
+            let is_last = page.is_last();
+            let _ = self.send(SplitCommand::Import(page), deadline).await?;
+            self.pending = None;
+            if is_last {
+                return self.step(SplitCommand::Decide(self.attempt)).await;
+            }
+        }
+    }
+
+    fn next_page(&mut self) -> Result<SplitPage, Stop> {
+        if self.pending.is_none() {
+            let read = |replica: &mut Replica| replica.shard_mut().next_split_page(self.attempt);
+            self.pending = self.parent.update_local_state(read).flatten();
+        }
+        self.pending.clone().ok_or(Stop::Interrupted)
+    }
+
+    /// Runs a step that releases the parent's waiting requests.
+    async fn step(&self, step: SplitCommand) -> Result<(), Stop> {
+        let reply = self.resharder.propose(&self.parent, step, soon()).await;
+        (reply == Some(Reply::Finalized))
+            .then_some(())
+            .ok_or(Stop::Interrupted)
+    }
+
+    /// Runs a step at the child.
+    async fn send(&self, step: SplitCommand, deadline: Instant) -> Result<Reply, Stop> {
+        if !self.parent.is_leader() || Instant::now() >= deadline {
+            return Err(Stop::Interrupted);
+        }
+        let command = Command::Split(Box::new(step));
+        match self
+            .resharder
+            .router
+            .execute(self.split.child.shard, &command, deadline)
+            .await
+        {
+            Ok(reply @ (Reply::Ack | Reply::Busy { .. })) => Ok(reply),
+            Err(RequestError::MemoryFull { .. } | RequestError::DiskFull) => Err(Stop::NoRoom),
+            _ => Err(Stop::Interrupted),
+        }
+    }
+
+    /// Like [`send`](Self::send), with several tries.
+    async fn send_patiently(&self, step: SplitCommand) -> Result<Reply, Stop> {
+        for _ in 1..CHILD_TRIES_MAX {
+            match self.send(step.clone(), soon()).await {
+                Err(Stop::Interrupted) if self.parent.is_leader() => sleep(POLL_INTERVAL).await,
+                result => return result,
+            }
+        }
+        self.send(step, soon()).await
+    }
+}
+
+fn soon() -> Instant {
+    Instant::now() + COMMAND_TIMEOUT
+}

@@ -1,0 +1,80 @@
+//! Finishes decided splits: records them in the map, confirms them to their shards, and deletes the leftovers.
+
+use tokio::time::Instant;
+use trandb_engine::{Layout, Reply, ShardId, SplitCommand};
+
+use super::{COMMAND_TIMEOUT, POLL_INTERVAL, Resharder, give_way};
+use crate::{
+    cluster_map::ClusterMap,
+    group::{Group as _, RaftGroup},
+    node::{admin_command::AdminCommand, replica::Replica},
+    peer::network::Network,
+};
+
+impl<N: Network> Resharder<N> {
+    pub(super) async fn keep_up(&self) {
+        let mut has_more = false;
+        while has_more || self.next_round(POLL_INTERVAL).await {
+            let layout = self.groups.layout.get();
+            let Some(previous) = layout.previous() else {
+                continue;
+            };
+            self.record(layout, previous.next_split().parent.shard)
+                .await;
+            has_more = false;
+            for shard in layout.shards() {
+                if let Some(group) = self.groups.replica(shard).filter(RaftGroup::is_leader) {
+                    has_more |= self.keep_up_shard(layout, shard, &group).await;
+                }
+            }
+        }
+    }
+
+    /// Tells the map of `layout`, if this node leads the members group or the last `parent`.
+    async fn record(&self, layout: Layout, parent: ShardId) {
+        let is_responsible =
+            || self.router.is_leader_of(parent) || self.groups.members_group().is_leader();
+        if self.groups.map(ClusterMap::shard_count) < layout.count() && is_responsible() {
+            let command = AdminCommand::RecordShards(layout.count());
+            // After an error the next round tries again. The shards must not wait long for their upkeep.
+            let _ = self
+                .admin
+                .run_at_leader(&command, Instant::now() + POLL_INTERVAL)
+                .await;
+        }
+    }
+
+    /// Takes the next step that a shard needs. Returns whether it has deleted leftovers.
+    async fn keep_up_shard(
+        &self,
+        layout: Layout,
+        shard: ShardId,
+        group: &RaftGroup<Replica>,
+    ) -> bool {
+        let Some(share) = layout.share(shard) else {
+            return false;
+        };
+        let (is_confirmed, has_leftovers) = group.read_with(|replica| {
+            let shard = replica.shard();
+            (
+                shard.has_reached(share) && !shard.is_unconfirmed(),
+                shard.has_leftovers(),
+            )
+        });
+        let began = Instant::now();
+        let deadline = began + COMMAND_TIMEOUT;
+        if !is_confirmed {
+            self.propose(group, SplitCommand::Confirm(share), deadline)
+                .await;
+        } else if has_leftovers {
+            let sweep = SplitCommand::Sweep {
+                now: self.admin.local_shards.clock.now(),
+            };
+            if self.propose(group, sweep, deadline).await == Some(Reply::Ack) {
+                give_way(began).await;
+                return true;
+            }
+        }
+        false
+    }
+}

@@ -1,0 +1,59 @@
+//! Gathers the last step of many commits into one command for each home.
+//!
+//! No client waits for a `Forget`, so it need not cost each commit a message and a log entry. Losing one is
+//! harmless: a resolver then finalizes the commit again.
+
+use std::{
+    collections::BTreeMap,
+    mem,
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use trandb_engine::{FinalizedPart, ShardId};
+
+/// The time for which parts are gathered.
+pub(super) const FORGET_DELAY: Duration = Duration::from_millis(100);
+
+/// The most parts that wait for one home.
+const PARTS_MAX: usize = 4096;
+
+/// The result of adding parts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Added {
+    /// No other parts are waiting. The caller [takes](PendingForgets::take) all after [`FORGET_DELAY`].
+    First,
+    /// They go with the parts that are waiting.
+    Joined,
+    /// There is no room. The caller sends them itself.
+    Refused,
+}
+
+/// The finalized parts that their homes have yet to learn of.
+#[derive(Debug, Default)]
+pub(super) struct PendingForgets(Mutex<BTreeMap<ShardId, Vec<FinalizedPart>>>);
+
+impl PendingForgets {
+    fn by_home(&self) -> MutexGuard<'_, BTreeMap<ShardId, Vec<FinalizedPart>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn add(&self, home: ShardId, parts: &[FinalizedPart]) -> Added {
+        let mut by_home = self.by_home();
+        let is_first = by_home.is_empty();
+        if by_home.get(&home).map_or(0, Vec::len) + parts.len() > PARTS_MAX {
+            return Added::Refused;
+        }
+        by_home.entry(home).or_default().extend(parts);
+        drop(by_home);
+        if is_first {
+            Added::First
+        } else {
+            Added::Joined
+        }
+    }
+
+    pub(super) fn take(&self) -> BTreeMap<ShardId, Vec<FinalizedPart>> {
+        mem::take(&mut self.by_home())
+    }
+}

@@ -1,0 +1,97 @@
+//! The state that all transactions of a process share.
+
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use trandb_common::limits::LOCK_WAIT_MAX;
+use trandb_engine::{
+    Command, FinalizedPart, Forget, Precheck, Query, QueryReply, ShardId, ValidTransaction, route,
+};
+
+use super::{
+    TransactionContext,
+    hot_keys::HotKeys,
+    pending_forgets::{Added, FORGET_DELAY, PendingForgets},
+};
+use crate::{Shards, protocol, shards::speaks, sync::Instant, task};
+
+/// What a driver needs beside its state machine.
+#[derive(Debug)]
+pub(super) struct Services<S> {
+    pub(super) shards: Arc<S>,
+    pub(super) context: Arc<TransactionContext>,
+    hot_keys: HotKeys,
+    pending_forgets: PendingForgets,
+}
+
+impl<S: Shards> Services<S> {
+    pub(super) fn new(shards: Arc<S>, context: Arc<TransactionContext>) -> Self {
+        Self {
+            shards,
+            context,
+            hot_keys: HotKeys::default(),
+            pending_forgets: PendingForgets::default(),
+        }
+    }
+
+    /// Whether the commands of `body` can go through gates.
+    pub(super) fn has_gates_for(&self, body: &ValidTransaction) -> bool {
+        S::IS_REPLICATED && body.suits_gates() && speaks(&*self.shards, protocol::GATES)
+    }
+
+    /// Whether `body` is likely to meet other transactions.
+    pub(super) fn is_contended(&self, body: &ValidTransaction) -> bool {
+        let now = self.context.now();
+        S::IS_REPLICATED && body.keys().any(|key| self.hot_keys.contains(key, now))
+    }
+
+    /// Records that `body` has met another transaction.
+    pub(super) fn record_contention(&self, body: &ValidTransaction) {
+        if self.has_gates_for(body) {
+            let now = self.context.now();
+            body.keys().for_each(|key| self.hot_keys.insert(key, now));
+        }
+    }
+
+    /// Whether the shards can run a precheck of `body`, and it costs less than an attempt.
+    pub(super) fn can_precheck(&self, body: &ValidTransaction) -> bool {
+        S::IS_REPLICATED
+            && Precheck::covers(body)
+            && speaks(&*self.shards, protocol::OPTIMISTIC_READS)
+    }
+
+    /// Whether this process's copy of a shard shows that a check of `body` fails.
+    pub(super) fn seems_outdated(&self, body: &ValidTransaction) -> bool {
+        let now = self.context.now();
+        body.operations().checks.iter().any(|check| {
+            let (shard, check) = (route(&check.key, self.shards.layout()), check.clone());
+            let reply = self.shards.peek(shard, &Query::Outdated { check, now });
+            matches!(reply, Some(QueryReply::Outdated(true)))
+        })
+    }
+
+    /// Tells `home` of finalized parts later, together with those of other commits. Returns `false` if the caller
+    /// has to tell it.
+    pub(super) fn forget_later(self: &Arc<Self>, home: ShardId, parts: &[FinalizedPart]) -> bool {
+        let added = self.pending_forgets.add(home, parts);
+        if added == Added::First {
+            task::spawn(Arc::clone(self).send_forgets());
+        }
+        added != Added::Refused
+    }
+
+    async fn send_forgets(self: Arc<Self>) {
+        tokio::time::sleep(FORGET_DELAY).await;
+        let (now, deadline) = (self.context.now(), Instant::now() + LOCK_WAIT_MAX);
+        let shards = &self.shards;
+        let send = |(home, finalized)| async move {
+            let forget = Command::Forget(Forget {
+                finalized,
+                acknowledged: Vec::new(),
+                now,
+            });
+            drop(shards.execute(home, &forget, deadline).await);
+        };
+        join_all(self.pending_forgets.take().into_iter().map(send)).await;
+    }
+}

@@ -1,0 +1,231 @@
+//! One client's stream of full events: large values, deadlines and times.
+//!
+//! Full watchers are few and need every change, so each merges the logs by itself. It reads only as fast as its
+//! client does.
+
+use std::{mem, sync::Arc, time::Duration};
+
+use futures_util::future::select_all;
+use tokio::{
+    sync::OwnedSemaphorePermit,
+    task::yield_now,
+    time::{Instant, sleep, timeout_at},
+};
+use trandb_common::{
+    limits::{FULL_WATCH_HEARTBEAT, WATCH_RETENTION},
+    wire::full_watch::{FullChange, FullChangeOp, FullEvent, FullTransaction},
+};
+use trandb_engine::{ChangeMerger, Command, Cursor, KeyChange, LogTime, MergedRecord};
+
+use super::{
+    WatchError, event,
+    feed::RENEW_INTERVAL,
+    logs,
+    selection::{Prefix, Selection, selects},
+};
+use crate::{Shards, shards::shard_ids, transactions::TransactionContext};
+
+/// The size of an event with several transactions. A mirror commits several events at once.
+const EVENT_CHANGES_MAX: usize = 256;
+const EVENT_BYTES_MAX: usize = 256 * 1024;
+
+/// The pause after a round that has reached the ends of the logs, so that the next one finds a batch.
+const BATCH_DELAY: Duration = Duration::from_millis(10);
+
+/// The full events of one selection after a cursor.
+#[derive(Debug)]
+pub struct FullWatcher<S> {
+    shards: Arc<S>,
+    context: Arc<TransactionContext>,
+    /// Returns the time in milliseconds since 1970.
+    wall_clock: fn() -> u64,
+    prefix: Prefix,
+    merger: ChangeMerger,
+    /// The position after `transactions`, and the time before which all commits lie before it.
+    cursor: Cursor,
+    complete_until: LogTime,
+    /// The transactions of the next event, with the number and the bytes of their changes.
+    transactions: Vec<FullTransaction>,
+    size: (usize, usize),
+    renewed_at: Instant,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl<S: Shards> FullWatcher<S> {
+    pub(super) async fn begin(
+        (shards, context): (Arc<S>, Arc<TransactionContext>),
+        selection: &Selection,
+        cursor: Option<Cursor>,
+        wall_clock: fn() -> u64,
+        permit: OwnedSemaphorePermit,
+    ) -> Result<Self, WatchError> {
+        let full_since = keep_full_logs(&*shards, &context).await?;
+        let merger = match cursor {
+            None => logs::start_merger(&*shards).await?,
+            Some(cursor) if !cursor.covers(&full_since) => return Err(WatchError::CursorExpired),
+            Some(cursor) => {
+                logs::check_cursor(&*shards, &cursor).await?;
+                ChangeMerger::new(cursor)
+            }
+        };
+        Ok(Self {
+            shards,
+            context,
+            wall_clock,
+            prefix: selection.to_bytes(),
+            cursor: merger.cursor().clone(),
+            merger,
+            complete_until: LogTime::default(),
+            transactions: Vec::new(),
+            size: (0, 0),
+            renewed_at: Instant::now(),
+            _permit: permit,
+        })
+    }
+
+    /// The text of the first event, which gives the client a cursor and the present time.
+    pub fn ready_event(&self) -> Vec<u8> {
+        let mut output = b"retry: 1000\nevent: ready\n".to_vec();
+        event::write_data(
+            &mut output,
+            &FullEvent::new((self.wall_clock)(), Vec::new()),
+        );
+        event::write_id(&mut output, &self.cursor);
+        output
+    }
+
+    /// Returns the text of the next event. It has no transactions after [`FULL_WATCH_HEARTBEAT`] without any.
+    pub async fn next(&mut self) -> Result<Vec<u8>, WatchError> {
+        let due = Instant::now() + FULL_WATCH_HEARTBEAT;
+        if self.renewed_at.elapsed() >= RENEW_INTERVAL {
+            self.renewed_at = Instant::now();
+            // The lifetime outlasts several failed renewals.
+            let _ = keep_full_logs(&*self.shards, &self.context).await;
+        }
+        loop {
+            let offset = self.wall_clock_offset();
+            while let Some((shard, record)) = self.merger.release() {
+                let (changes, bytes) = full_changes(&record, &self.prefix)?;
+                let size = (self.size.0 + changes.len(), self.size.1 + bytes);
+                let is_full = size.0 > EVENT_CHANGES_MAX || size.1 > EVENT_BYTES_MAX;
+                let full_event =
+                    (is_full && !self.transactions.is_empty()).then(|| self.take_event());
+                self.cursor.set(shard, record.stamp());
+                self.add(changes, bytes, record.stamp().into(), offset);
+                if let Some(event) = full_event {
+                    return Ok(event);
+                }
+            }
+            if !self.transactions.is_empty() || Instant::now() >= due {
+                return Ok(self.take_event());
+            }
+            self.read_round(due).await?;
+        }
+    }
+
+    fn add(&mut self, changes: Vec<FullChange>, bytes: usize, time: LogTime, offset: i64) {
+        self.complete_until = self.complete_until.max(time);
+        if !changes.is_empty() {
+            self.size = (self.size.0 + changes.len(), self.size.1 + bytes);
+            let time = self.complete_until.0.saturating_add_signed(offset);
+            self.transactions.push(FullTransaction::new(time, changes));
+        }
+    }
+
+    /// Reads the logs once. If they have nothing new, it waits for a change until `due`.
+    async fn read_round(&mut self, due: Instant) -> Result<(), WatchError> {
+        if self.merger.has_fetched_all() {
+            sleep(BATCH_DELAY).await;
+        } else {
+            yield_now().await;
+        }
+        let shards = &*self.shards;
+        // Subscribed before the round, so that no change is missed.
+        let changed = shard_ids(shards.count()).map(|shard| Box::pin(shards.changes_logged(shard)));
+        let changed = select_all(changed);
+        let began = self.context.now();
+        logs::read_round(shards, &mut self.merger, None).await?;
+        if self.merger.has_caught_up() {
+            self.complete_until = self.complete_until.max(began);
+            // The last round before a heartbeat gives it a recent time.
+            let last_round = due - 2 * BATCH_DELAY;
+            let until = if Instant::now() < last_round {
+                last_round
+            } else {
+                due
+            };
+            let _ = timeout_at(until, changed).await;
+        }
+        Ok(())
+    }
+
+    fn take_event(&mut self) -> Vec<u8> {
+        let time = self
+            .complete_until
+            .0
+            .saturating_add_signed(self.wall_clock_offset());
+        let data = FullEvent::new(time, mem::take(&mut self.transactions));
+        let (changes, bytes) = mem::take(&mut self.size);
+        let mut output = Vec::with_capacity(bytes + 80 * (changes + 2));
+        event::write_data(&mut output, &data);
+        event::write_id(&mut output, &self.cursor);
+        output
+    }
+
+    /// The wall clock minus log time, in milliseconds.
+    fn wall_clock_offset(&self) -> i64 {
+        // The thread may be paused between two readings, so the narrowest of some samples counts.
+        let sample = |_| {
+            let (before, wall, after) =
+                (self.context.now(), (self.wall_clock)(), self.context.now());
+            (
+                after.0.abs_diff(before.0),
+                wall.wrapping_sub(before.0).cast_signed(),
+            )
+        };
+        let samples: [_; 3] = std::array::from_fn(sample);
+        samples.into_iter().min().map_or(0, |(_, offset)| offset)
+    }
+}
+
+/// Makes the change logs full, and returns the position from which they are.
+async fn keep_full_logs(
+    shards: &impl Shards,
+    context: &TransactionContext,
+) -> Result<Cursor, WatchError> {
+    let now = context.now();
+    let expires = now.after(WATCH_RETENTION + RENEW_INTERVAL);
+    logs::keep_change_logs(shards, &Command::LogFullChanges { expires, now }).await
+}
+
+/// Returns the changes of `record` under `prefix`, and the bytes of their keys and values.
+///
+/// # Errors
+///
+/// The log lacks a value, since the transaction has left more than 16 MiB of values in one shard.
+fn full_changes(
+    record: &MergedRecord,
+    prefix: &[u8],
+) -> Result<(Vec<FullChange>, usize), WatchError> {
+    let (mut changes, mut bytes) = (Vec::<FullChange>::new(), 0);
+    let is_selected = |change: &&KeyChange| selects(prefix, change.key().as_bytes());
+    for change in record.changes().filter(is_selected) {
+        let key = change.key();
+        let (op, value) = match change {
+            KeyChange::Put { value: None, .. } => return Err(WatchError::CursorExpired),
+            KeyChange::Put { value, .. } => (FullChangeOp::Put, value.clone()),
+            KeyChange::Delete(_) => (FullChangeOp::Delete, None),
+            KeyChange::Expire(_) => (FullChangeOp::Expire, None),
+            KeyChange::Deadline(..) => (FullChangeOp::Ttl, None),
+        };
+        // A deadline completes the put before it.
+        if changes.last().is_none_or(|last| last.key != *key) {
+            bytes += key.as_bytes().len() + value.as_ref().map_or(0, trandb_common::Value::len);
+            changes.push(FullChange::new(op, key.clone(), value));
+        }
+        if let (KeyChange::Deadline(_, left), Some(last)) = (change, changes.last_mut()) {
+            last.ttl_ms = *left;
+        }
+    }
+    Ok((changes, bytes))
+}

@@ -1,0 +1,130 @@
+// Keys as folders: a folder is all keys that agree up to a `/`. The server knows only prefixes.
+
+const ROWS_PER_PAGE = 50;
+const KEYS_PER_LISTING = 100;
+const KEYS_PER_SCAN = 1000;
+
+/**
+ * @typedef {object} Totals
+ * @property {number} keys
+ * @property {number} bytes The sizes of the values.
+ * @property {"exact" | "at least" | "about"} precision Of `bytes`. "about" is an estimate.
+ */
+
+/** @typedef {Totals & {path: string, isFolder: boolean, expiresAt: ?number}} Row A key or a folder. */
+
+/**
+ * @typedef {object} Page
+ * @property {Row[]} rows
+ * @property {?string} next The `start` of the next page.
+ * @property {Totals} totals Of all keys with the prefix.
+ * @property {boolean} [isCounted] Whether all numbers of keys are complete.
+ */
+
+/** @type {(route: string, query: object, signal: AbortSignal) => Promise<object>} */
+async function readRange(route, query, signal) {
+  return await (await request(`${route}?${new URLSearchParams(query)}`, { signal })).json();
+}
+
+/** @type {(key: string, prefix: string) => ?string} Returns the folder below `prefix` that has `key`, if any. */
+function subfolderOf(key, prefix) {
+  const slash = key.indexOf("/", prefix.length);
+  return slash < 0 ? null : key.slice(0, slash + 1);
+}
+
+/** @type {(ttl: ?(number | string)) => ?number} Returns the end of a time to live, on the clock of `Date.now`. */
+export const expiryOf = (ttl) => (ttl ? Date.now() + ttl * 1000 : null);
+
+/**
+ * Lists one page of rows. Each request adds a row or more, since the rest of a large folder is skipped. The totals
+ * cover only the keys that were listed.
+ * @param {Place} place
+ * @param {AbortSignal} signal
+ * @returns {Promise<Page>}
+ */
+export async function listPage({ prefix, start }, signal) {
+  const rows = [];
+  let bound = start === null ? {} : { start };
+  while (bound && rows.length <= ROWS_PER_PAGE) {
+    const { keys, next } = await readRange("/keys", { prefix, limit: KEYS_PER_LISTING, ...bound }, signal);
+    for (const { key, size, ttl } of keys) {
+      const folder = subfolderOf(key, prefix);
+      const [path, isFolder] = [folder ?? key, folder !== null];
+      if (rows.at(-1)?.path !== path) {
+        rows.push({ path, isFolder, keys: 0, bytes: 0, precision: "exact", expiresAt: isFolder ? null : expiryOf(ttl) });
+      }
+      rows.at(-1).keys += 1;
+      rows.at(-1).bytes += size;
+    }
+    bound = next === null ? null : { after: next };
+    if (bound && rows.at(-1).isFolder) {
+      rows.at(-1).precision = "at least";
+      // `0` follows `/`, so this is the least key behind the folder.
+      bound = { start: `${rows.at(-1).path.slice(0, -1)}0` };
+    }
+  }
+  const isWhole = start === null && !bound && rows.every(({ precision }) => precision === "exact");
+  const totals = {
+    keys: sum(rows.map(({ keys }) => keys)),
+    bytes: sum(rows.map(({ bytes }) => bytes)),
+    precision: isWhole ? "exact" : "at least",
+  };
+  return { rows: rows.slice(0, ROWS_PER_PAGE), next: rows[ROWS_PER_PAGE]?.path ?? null, totals };
+}
+
+/** @type {(page: Page, prefix: string) => [string, Totals][]} Returns the totals that lack keys, by prefix. */
+function incompleteTotals(page, prefix) {
+  const all = [[prefix, page.totals], ...page.rows.map((row) => [row.path, row])];
+  return all.filter(([, { precision }]) => precision !== "exact");
+}
+
+/**
+ * Completes the numbers of keys. One request at a time leaves the browser's other connections free.
+ * @type {(page: Page, prefix: string, signal: AbortSignal) => Promise<void>}
+ */
+export async function countKeys(page, prefix, signal) {
+  for (const [path, totals] of incompleteTotals(page, prefix)) {
+    totals.keys = (await readRange("/count", { prefix: path }, signal)).count;
+  }
+}
+
+/**
+ * Completes the totals by listing all keys with the prefix.
+ * @param {Page} page
+ * @param {string} prefix
+ * @param {AbortSignal} signal
+ * @param {number} keysMax Beyond this number of keys the totals stay as they are.
+ * @param {(keys: number) => void} [onProgress]
+ */
+export async function measureSizes(page, prefix, signal, keysMax, onProgress) {
+  const incomplete = incompleteTotals(page, prefix);
+  if (incomplete.length === 0 || page.totals.keys > keysMax) return;
+  const measured = new Map(incomplete.map(([path]) => [path, { keys: 0, bytes: 0, precision: "exact" }]));
+  let [bound, listed] = [{}, 0];
+  while (bound) {
+    const { keys, next } = await readRange("/keys", { prefix, limit: KEYS_PER_SCAN, ...bound }, signal);
+    for (const { key, size } of keys) {
+      for (const totals of [measured.get(prefix), measured.get(subfolderOf(key, prefix))].filter(Boolean)) {
+        totals.keys += 1;
+        totals.bytes += size;
+      }
+    }
+    listed += keys.length;
+    if (listed > keysMax) return;
+    onProgress?.(listed);
+    bound = next === null ? null : { after: next };
+  }
+  for (const [path, totals] of incomplete) Object.assign(totals, measured.get(path));
+}
+
+/**
+ * Gives the incomplete totals of `page` the mean size that was measured for `earlier`.
+ * @type {(page: Page, prefix: string, earlier: Page) => void}
+ */
+export function keepSizes(page, prefix, earlier) {
+  const known = new Map([[prefix, earlier.totals], ...earlier.rows.map((row) => [row.path, row])]);
+  for (const [path, totals] of incompleteTotals(page, prefix)) {
+    const { keys, bytes, precision } = known.get(path) ?? {};
+    if (keys > 0 && precision !== "at least") Object.assign(totals, { bytes: totals.keys * (bytes / keys), precision: "about" });
+  }
+}

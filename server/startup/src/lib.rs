@@ -1,0 +1,7 @@
+//! The parts of a server process that need no routes: its data directory, its signals and its health check.
+
+pub mod conversion;
+pub mod disk;
+pub mod health_check;
+pub mod node;
+pub mod signals;

@@ -1,0 +1,145 @@
+//! A node of a cluster: its configuration, its data directory, and the reasons why it must exit.
+
+use std::{path::Path, sync::Arc};
+
+use anyhow::anyhow;
+use tokio::time::Instant;
+use tracing::info;
+use trandb_cluster::{
+    bootstrap::{ClusterConfig, JOIN_ONLY},
+    group,
+    node::{self, ExitReason, StoredNode},
+};
+use trandb_config::{ByteLimits, Config, MemberConfig};
+use trandb_database::{
+    clock::{new_epoch, wall_clock},
+    protocol::SUPPORTED,
+    shards::outcome_bytes,
+};
+use trandb_engine::LogTime;
+use trandb_storage::{DataDir, Fsync, JournalOptions};
+
+use crate::{conversion, disk};
+
+/// Loads the data directory of a node, and converts that of a single server first. Blocks this thread, which has
+/// nothing else to do yet.
+pub fn open_node(
+    config: &Config,
+    limits: ByteLimits,
+    node: &node::Config,
+    (path, fsync): (&Path, Fsync),
+) -> anyhow::Result<StoredNode> {
+    let rebuild = "the node then rebuilds itself from its peers";
+    let restore = "then restore a backup with `trandb restore FILE`";
+    let directory = disk::open_directory(config, path)
+        .map_err(|error| disk::with_remedy(error, path, rebuild))?;
+    convert(&directory, config, limits, node)
+        .map_err(|error| disk::with_remedy(error, path, restore))?;
+    load(&directory, fsync, node).map_err(|error| disk::with_remedy(error, path, rebuild))
+}
+
+/// Converts the directory if it is a single server's.
+fn convert(
+    directory: &DataDir,
+    config: &Config,
+    limits: ByteLimits,
+    node: &node::Config,
+) -> anyhow::Result<()> {
+    let Some(stored) = conversion::shards_to_convert(directory)? else {
+        return Ok(());
+    };
+    let mut founder = node.clone();
+    founder.cluster.shards = config.shards.unwrap_or(stored);
+    founder.cluster.outcome_bytes = outcome_bytes(limits.memory_limit, stored);
+    conversion::convert(directory, JournalOptions::default(), &founder)
+}
+
+/// Loads the data directory.
+fn load(directory: &DataDir, fsync: Fsync, config: &node::Config) -> anyhow::Result<StoredNode> {
+    let path = directory.path();
+    let began = Instant::now();
+    info!(%path, "loading data");
+    let options = JournalOptions {
+        fsync,
+        ..JournalOptions::default()
+    };
+    let stored = StoredNode::load(directory, options, config)?;
+    info!(milliseconds = began.elapsed().as_millis(), "data loaded");
+    tokio::spawn(disk::exit_on_failure(Arc::clone(stored.journal())));
+    Ok(stored)
+}
+
+/// Returns the message for the operator, or `None` if the exit is no failure.
+pub fn exit_error(
+    reason: ExitReason,
+    name: &str,
+    directory: Option<&Path>,
+) -> Option<anyhow::Error> {
+    let start_empty = match directory.map(disk::set_aside_command) {
+        Some(command) => format!("set the data aside with `{command}` and restart this server"),
+        None => "restart this server".to_owned(),
+    };
+    Some(match reason {
+        ExitReason::Removed => return None,
+        ExitReason::Superseded(_) => anyhow!(
+            "a new node has replaced this one: was another server started with --name {name}?"
+        ),
+        ExitReason::Copy => anyhow!(
+            "{name} still runs at its earlier address, so this data directory is a copy, and must not vote \
+             too. To move {name}, stop it and copy its directory again. To add a node, use another --name and \
+             an empty directory"
+        ),
+        ExitReason::MovedOn => anyhow!(
+            "{name} has moved to another address with a copy of this data directory, so this one is outdated: \
+             see `trandb cluster status`, and do not start it again. If the other one is lost, {start_empty}"
+        ),
+        ExitReason::ReplicaFailed(group) => anyhow!(
+            "the replica of {group} has failed, see the log above: {start_empty} to get a new one"
+        ),
+        ExitReason::UnsupportedProtocol(version) => anyhow!(
+            "the cluster has protocol version {version}, and this release speaks {} to {}: start the \
+             release that the other nodes run",
+            SUPPORTED.oldest,
+            SUPPORTED.newest
+        ),
+        ExitReason::OtherCluster { ours, theirs } => anyhow!(
+            "the data directory belongs to cluster {ours}, and the peers to cluster {theirs}: correct \
+             --data-dir or --peers. To join the peers, {start_empty}"
+        ),
+    })
+}
+
+/// Returns the configuration of a node with these flags.
+pub fn node_config(config: &Config, limits: ByteLimits, member: MemberConfig) -> node::Config {
+    node::Config {
+        info: member.info,
+        seeds: member.peers,
+        bootstrap_expect: member.bootstrap_expect.map_or(JOIN_ONLY, usize::from),
+        cluster: ClusterConfig {
+            shards: config.shards(),
+            replicas: member.replicas,
+            version_epoch: new_epoch(),
+            outcome_bytes: outcome_bytes(limits.memory_limit, config.shards()),
+            protocol: if config.cluster.hold_version {
+                SUPPORTED.oldest
+            } else {
+                SUPPORTED.newest
+            },
+        },
+        memory_limit: limits.memory_limit,
+        settings: group::Settings {
+            read_lease: config.cluster.read_lease,
+            ..group::Settings::default()
+        },
+        dead_after: member.dead_after,
+        recovery: member.recovery,
+        random: Arc::new(random_id),
+        wall_clock: Arc::new(|| LogTime(wall_clock())),
+    }
+}
+
+/// Returns a random number that is never repeated.
+fn random_id() -> u128 {
+    let low = getrandom::u64().unwrap_or_else(|_| u64::from(std::process::id()));
+    u128::from(new_epoch()) << 64 | u128::from(low)
+}
