@@ -1,0 +1,82 @@
+"""The client of TranDB: `Client` blocks, and `AsyncClient` is for asyncio."""
+
+from ._blocking import Client, Election, Lock, Session, Snapshot, Stream, Transaction, Watch
+from ._client import AsyncClient
+from ._election import AsyncElection
+from ._lock import AsyncLock
+from ._operations import Check, Read, Write
+from ._range import Range
+from ._results import Committed, Entry, KeyInfo, KeyPage, Outcome, Page, fencing_token
+from ._session import AsyncSession
+from ._settings import Retries
+from ._snapshot import AsyncSnapshot
+from ._stream import AsyncStream
+from ._transaction import AsyncTransaction
+from ._watch import AsyncWatch, Change, Event
+from .errors import (
+    AccessError,
+    ClosedError,
+    ConflictError,
+    CursorExpiredError,
+    Error,
+    FailedCheck,
+    InvalidArgumentError,
+    InvalidResponseError,
+    LostError,
+    NotAcquiredError,
+    RefusedError,
+    SessionEndedError,
+    SnapshotGoneError,
+    UnavailableError,
+    UnknownOutcomeError,
+    UnmetConditionError,
+)
+
+__all__ = [
+    "AccessError",
+    "AsyncClient",
+    "AsyncElection",
+    "AsyncLock",
+    "AsyncSession",
+    "AsyncSnapshot",
+    "AsyncStream",
+    "AsyncTransaction",
+    "AsyncWatch",
+    "Change",
+    "Check",
+    "Client",
+    "ClosedError",
+    "Committed",
+    "ConflictError",
+    "CursorExpiredError",
+    "Election",
+    "Entry",
+    "Error",
+    "Event",
+    "FailedCheck",
+    "InvalidArgumentError",
+    "InvalidResponseError",
+    "KeyInfo",
+    "KeyPage",
+    "Lock",
+    "LostError",
+    "NotAcquiredError",
+    "Outcome",
+    "Page",
+    "Range",
+    "Read",
+    "RefusedError",
+    "Retries",
+    "Session",
+    "SessionEndedError",
+    "Snapshot",
+    "SnapshotGoneError",
+    "Stream",
+    "Transaction",
+    "UnavailableError",
+    "UnknownOutcomeError",
+    "UnmetConditionError",
+    "Watch",
+    "Write",
+    "fencing_token",
+]

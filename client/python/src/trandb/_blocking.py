@@ -1,0 +1,370 @@
+"""The blocking client. Each method has the arguments and the documentation of its twin for asyncio."""
+
+import functools
+import inspect
+import os
+import ssl
+import time
+import weakref
+from collections.abc import Callable, Coroutine, Iterator, Sequence
+from contextlib import suppress
+from types import TracebackType
+from typing import Any, Concatenate, Generic, ParamSpec, TypeVar
+
+import httpx
+
+from . import _portal
+from ._arguments import Seconds
+from ._client import AsyncClient
+from ._election import AsyncElection
+from ._lease import AsyncHolding, Lease
+from ._lock import AsyncLock
+from ._operations import Check
+from ._reader import AsyncReader, Scan
+from ._resource import Resource
+from ._results import Entry
+from ._sender import Sender
+from ._session import AsyncSession
+from ._settings import FilePath, Retries
+from ._snapshot import AsyncSnapshot
+from ._stream import AsyncStream
+from ._transaction import RERUNS, AsyncTransaction, TransactionWrites, _State
+from ._watch import AsyncWatch, Event
+from .errors import ClosedError, ConflictError
+
+P = ParamSpec("P")
+T = TypeVar("T")
+W = TypeVar("W")
+C = TypeVar("C", bound="_Closing")
+
+
+class _Wrapper:
+    _inner: Any
+
+    def __init__(self, sender: Sender, inner: Any) -> None:
+        self._sender, self._inner = sender, inner
+
+    def __repr__(self) -> str:
+        return repr(self._inner)
+
+
+def _like(twin: Callable[..., object], method: T) -> T:
+    """Gives `method` the name, the parameters and the documentation of `twin`."""
+    functools.update_wrapper(method, twin, assigned=("__name__", "__doc__"), updated=())  # type: ignore[arg-type]
+    signature = inspect.signature(twin).replace(return_annotation=inspect.Signature.empty)
+    method.__signature__ = signature  # type: ignore[attr-defined]
+    del method.__wrapped__  # type: ignore[attr-defined]
+    return method
+
+
+def _blocking(twin: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]]) -> Callable[Concatenate[Any, P], T]:
+    def method(self: _Wrapper, /, *arguments: P.args, **options: P.kwargs) -> T:
+        # A generator runs in the caller's thread, where it may use the client.
+        given = [_listed(argument) for argument in arguments]
+        named = {name: _listed(option) for name, option in options.items()}
+        return _portal.run(self._sender, lambda: twin(self._inner, *given, **named))  # type: ignore[arg-type]
+
+    return _like(twin, method)
+
+
+def _listed(argument: object) -> object:
+    return list(argument) if isinstance(argument, Iterator) else argument
+
+
+def _wrapping(
+    twin: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]], wrap: Callable[[Sender, T], W]
+) -> Callable[Concatenate[Any, P], W]:
+    call = _blocking(twin)
+
+    def method(self: _Wrapper, /, *arguments: P.args, **options: P.kwargs) -> W:
+        return wrap(self._sender, call(self, *arguments, **options))
+
+    return _like(twin, method)
+
+
+def _iterating(twin: Callable[Concatenate[Any, P], Scan[T]]) -> Callable[Concatenate[Any, P], Iterator[T]]:
+    def method(self: _Wrapper, /, *arguments: P.args, **options: P.kwargs) -> Iterator[T]:
+        return _Rows(self._sender, twin(self._inner, *arguments, **options))
+
+    return _like(twin, method)
+
+
+class _Rows(_Wrapper, Iterator[T]):
+    _inner: Scan[T]
+
+    def __next__(self) -> T:
+        if not self._inner._rows and not _portal.run(self._sender, self._inner._fill):
+            raise StopIteration
+        return self._inner._rows.popleft()
+
+
+class _Closing(_Wrapper):
+    def __enter__(self: C) -> C:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        resource: Resource = self._inner
+        _portal.run(self._sender, lambda: resource._leave(kind is not None))
+
+
+class Stream(_Closing, Iterator[T], Generic[T]):
+    """Items for `for`, until any thread calls `close`. Only after `UnavailableError` can a stream go on."""
+
+    _inner: AsyncStream[T]
+
+    def __init__(self, sender: Sender, inner: AsyncStream[T]) -> None:
+        super().__init__(sender, inner)
+        weakref.finalize(self, _portal.close_later, inner, os.getpid()).atexit = False
+
+    close = _blocking(AsyncStream.close)
+
+    def next(self, timeout: Seconds | None = None) -> T:
+        """Returns the next item. Raises `TimeoutError` after `timeout`, which loses no item."""
+        return _portal.run(self._sender, lambda: self._inner.next(timeout))
+
+    def __next__(self) -> T:
+        with suppress(ClosedError):
+            return self.next()
+        raise StopIteration
+
+
+class Watch(Stream[Event]):
+    __doc__ = AsyncWatch.__doc__
+    _inner: AsyncWatch
+
+    @property
+    def cursor(self) -> str | None:
+        """The position after all events that were read, for `after`."""
+        return self._inner.cursor
+
+
+class _Holding(_Closing):
+    _inner: AsyncHolding
+
+    wait_lost = _blocking(AsyncHolding.wait_lost)
+
+    @property
+    def is_held(self) -> bool:
+        """Whether it certainly lasts at this moment. It is false as soon as it may have ended."""
+        return self._inner.is_held
+
+    def ensure_held(self) -> None:
+        """Raises `LostError` unless it is held."""
+        self._inner.ensure_held()
+
+
+class Session(_Holding):
+    __doc__ = AsyncSession.__doc__
+    _inner: AsyncSession
+
+    renew = _blocking(AsyncSession.renew)
+    close = _blocking(AsyncSession.close)
+
+    @property
+    def id(self) -> str:
+        """The id, for `session_by_id` in another process."""
+        return self._inner.id
+
+    @property
+    def ttl(self) -> int:
+        """The seconds after its last renewal at which the session ends."""
+        return self._inner.ttl
+
+    @property
+    def _lease(self) -> Lease:
+        return self._inner._lease
+
+
+class Lock(_Holding):
+    __doc__ = AsyncLock.__doc__
+    _inner: AsyncLock
+
+    renew = _blocking(AsyncLock.renew)
+    release = _blocking(AsyncLock.release)
+    close = _blocking(AsyncLock.close)
+
+    @property
+    def key(self) -> str:
+        return self._inner.key
+
+    @property
+    def version(self) -> str:
+        """The version of the lock's key."""
+        return self._inner.version
+
+    @property
+    def fencing_token(self) -> int:
+        """A number that is greater than that of every earlier holder."""
+        return self._inner.fencing_token
+
+    @property
+    def guard(self) -> Check:
+        """The check that holds while the lock does."""
+        return self._inner.guard
+
+
+def _optional_lock(sender: Sender, inner: AsyncLock | None) -> Lock | None:
+    return Lock(sender, inner) if inner else None
+
+
+class Election(_Wrapper):
+    __doc__ = AsyncElection.__doc__
+
+    campaign = _wrapping(AsyncElection.campaign, Lock)
+    try_campaign = _wrapping(AsyncElection.try_campaign, _optional_lock)
+    leader = _blocking(AsyncElection.leader)
+    observe = _wrapping(AsyncElection.observe, Stream[Entry | None])
+
+
+class Transaction(_Wrapper, TransactionWrites):
+    __doc__ = AsyncTransaction.__doc__
+    _inner: AsyncTransaction
+
+    get = _blocking(AsyncTransaction.get)
+    get_many = _blocking(AsyncTransaction.get_many)
+    get_range = _blocking(AsyncTransaction.get_range)
+    commit = _blocking(AsyncTransaction.commit)
+
+    @property
+    def _state(self) -> _State:
+        return self._inner._state
+
+    def rollback(self) -> None:
+        """Ends the transaction without a write. Dropping it has the same effect."""
+        self._inner.rollback()
+
+
+class _Reader(_Closing):
+    get = _blocking(AsyncReader.get)
+    stat = _blocking(AsyncReader.stat)
+    get_many = _blocking(AsyncReader.get_many)
+    keys = _iterating(AsyncReader.keys)
+    entries = _iterating(AsyncReader.entries)
+    key_page = _blocking(AsyncReader.key_page)
+    page = _blocking(AsyncReader.page)
+    count = _blocking(AsyncReader.count)
+
+
+class Snapshot(_Reader):
+    __doc__ = AsyncSnapshot.__doc__
+    _inner: AsyncSnapshot
+
+    watch = _wrapping(AsyncSnapshot.watch, Watch)
+    close = _blocking(AsyncSnapshot.close)
+
+    @property
+    def id(self) -> str:
+        """The id, for `snapshot_by_id` in another process."""
+        return self._inner.id
+
+    @property
+    def cursor(self) -> str | None:
+        """The snapshot's moment, for `after` of a watch. It is `None` after `snapshot_by_id`."""
+        return self._inner.cursor
+
+
+class Client(_Reader):
+    __doc__ = (AsyncClient.__doc__ or "").replace("for asyncio", "which threads can share")
+    _inner: AsyncClient
+
+    def __init__(
+        self,
+        endpoints: str | Sequence[str] | None = None,
+        *,
+        token: str | None = None,
+        token_file: FilePath | None = None,
+        ca_cert: FilePath | None = None,
+        client_cert: FilePath | None = None,
+        client_key: FilePath | None = None,
+        ssl_context: ssl.SSLContext | None = None,
+        timeout: Seconds = 10,
+        attempt_timeout: Seconds | None = None,
+        connect_timeout: Seconds = 2,
+        retries: Retries = Retries(),  # noqa: B008
+        max_connections: int = 100,
+        write_ids: bool = True,
+        use_environment: bool = True,
+        transport: httpx.AsyncBaseTransport | None = None,
+    ) -> None:
+        inner = AsyncClient(
+            endpoints,
+            token=token,
+            token_file=token_file,
+            ca_cert=ca_cert,
+            client_cert=client_cert,
+            client_key=client_key,
+            ssl_context=ssl_context,
+            timeout=timeout,
+            attempt_timeout=attempt_timeout,
+            connect_timeout=connect_timeout,
+            retries=retries,
+            max_connections=max_connections,
+            write_ids=write_ids,
+            use_environment=use_environment,
+            transport=transport,
+        )
+        super().__init__(inner._sender, inner)
+
+    put = _blocking(AsyncClient.put)
+    delete = _blocking(AsyncClient.delete)
+    add = _blocking(AsyncClient.add)
+    set_if_greater = _blocking(AsyncClient.set_if_greater)
+    append = _blocking(AsyncClient.append)
+    set_ttl = _blocking(AsyncClient.set_ttl)
+    persist = _blocking(AsyncClient.persist)
+    delete_range = _blocking(AsyncClient.delete_range)
+    commit = _blocking(AsyncClient.commit)
+    outcome = _blocking(AsyncClient.outcome)
+    abort = _blocking(AsyncClient.abort)
+    snapshot = _wrapping(AsyncClient.snapshot, Snapshot)
+    watch = _wrapping(AsyncClient.watch, Watch)
+    watch_key = _wrapping(AsyncClient.watch_key, Watch)
+    session = _wrapping(AsyncClient.session, Session)
+    session_by_id = _wrapping(AsyncClient.session_by_id, Session)
+    lock = _wrapping(AsyncClient.lock, Lock)
+    try_lock = _wrapping(AsyncClient.try_lock, _optional_lock)
+    is_ready = _blocking(AsyncClient.is_ready)
+    limits = _blocking(AsyncClient.limits)
+    cluster = _blocking(AsyncClient.cluster)
+    close = _blocking(AsyncClient.close)
+
+    def snapshot_by_id(self, id: str) -> Snapshot:
+        """Returns a snapshot that another client has opened. It sends nothing."""
+        return Snapshot(self._sender, self._inner.snapshot_by_id(id))
+
+    def election(self, key: str) -> Election:
+        """Returns the election that has the key `key`. It sends nothing."""
+        return Election(self._sender, self._inner.election(key))
+
+    def begin(self) -> Transaction:
+        """Begins a transaction that the caller commits. `transaction` commits by itself, and handles conflicts."""
+        return Transaction(self._sender, self._inner.begin())
+
+    def transaction(
+        self, function: Callable[[Transaction], T], *, retries: Retries = RERUNS, timeout: Seconds | None = None
+    ) -> T:
+        if inspect.iscoroutinefunction(function):
+            raise TypeError("an async function needs an AsyncClient")
+        reruns = self._inner._reruns(retries, timeout)
+        while True:
+            transaction = self.begin()
+            try:
+                result = function(transaction)
+            except Exception as error:
+                decide = functools.partial(reruns.after_function, transaction._inner, error)
+                if (delay := _portal.run(self._sender, decide)) is None:
+                    raise
+            else:
+                try:
+                    transaction.commit()
+                    return result
+                except ConflictError as error:
+                    if (delay := reruns.after_commit(error)) is None:
+                        raise
+            finally:
+                transaction.rollback()
+            time.sleep(delay)
+
+    transaction.__doc__ = AsyncClient.transaction.__doc__

@@ -1,0 +1,211 @@
+"""The client for asyncio. All logic is here and below, and `_blocking` wraps it."""
+
+import asyncio
+import ssl
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Any, TypeVar
+
+import httpx
+
+from ._arguments import Seconds, check_key, check_prefix, to_hex_id, to_limit, to_seconds, to_ttl
+from ._election import AsyncElection
+from ._http import Failure, Request, Response, post_json
+from ._lock import AsyncLock, Claim
+from ._resource import Resource, opening
+from ._sender import Sender
+from ._session import AnySession, AsyncSession
+from ._settings import FilePath, Retries, Settings, load_tls, load_token, parse_endpoints, read_variables
+from ._snapshot import AsyncSnapshot
+from ._transaction import RERUNS, AsyncTransaction, Reruns
+from ._watch import AsyncWatch
+from ._writer import AsyncWriter
+from .errors import ConflictError
+
+T = TypeVar("T")
+
+
+class AsyncClient(AsyncWriter, Resource):
+    """A client of one TranDB database, for asyncio. A process needs only one. It connects with its first request.
+
+    Args:
+        endpoints: `host:port` or a URL, a list of them, or several separated by commas. Requests stay with one
+            endpoint while it responds. The default is `TRANDB_ENDPOINT`, or else `127.0.0.1:8080`.
+        token: The token for a server with `--tokens`. The default is `TRANDB_TOKEN_FILE` or `TRANDB_TOKEN`.
+        token_file: A file with the token.
+        ca_cert: A PEM file of the authorities to trust in place of the system's. The default is `TRANDB_CA_CERT`.
+        client_cert: A PEM file for a server with `--tls-client-ca`. The default is `TRANDB_CLIENT_CERT`.
+        client_key: Its private key, unless that file contains it. The default is `TRANDB_CLIENT_KEY`.
+        ssl_context: Settings of TLS in place of those three files.
+        timeout: The time of a call with all of its retries. To settle an unknown outcome takes up to 10 s more.
+        attempt_timeout: The time of one attempt. The default is 40 % of `timeout`.
+        connect_timeout: The time to establish a connection.
+        retries: The retries that follow once each endpoint was tried.
+        max_connections: The most calls that are under way at once. Further ones wait. Watches do not count.
+        write_ids: With `False`, writes carry no id. Then a write without a response raises `UnknownOutcomeError`.
+        use_environment: With `False`, no `TRANDB_*` variable is read. Variables of proxies are never read.
+        transport: A transport of httpx for all requests, such as one with a proxy. Its TLS is its own, and the client
+            does not close it.
+    """
+
+    def __init__(
+        self,
+        endpoints: str | Sequence[str] | None = None,
+        *,
+        token: str | None = None,
+        token_file: FilePath | None = None,
+        ca_cert: FilePath | None = None,
+        client_cert: FilePath | None = None,
+        client_key: FilePath | None = None,
+        ssl_context: ssl.SSLContext | None = None,
+        timeout: Seconds = 10,
+        attempt_timeout: Seconds | None = None,
+        connect_timeout: Seconds = 2,
+        retries: Retries = Retries(),  # noqa: B008
+        max_connections: int = 100,
+        write_ids: bool = True,
+        use_environment: bool = True,
+        transport: httpx.AsyncBaseTransport | None = None,
+    ) -> None:
+        variables = read_variables(use_environment)
+        ca_cert = ca_cert or variables.get("CA_CERT")
+        if client_cert is None:
+            client_cert, client_key = variables.get("CLIENT_CERT"), client_key or variables.get("CLIENT_KEY")
+        has_tls = bool(ca_cert or client_cert or ssl_context)
+        urls = parse_endpoints(variables.get("ENDPOINT") if endpoints is None else endpoints, has_tls)
+        settings = Settings(
+            endpoints=urls,
+            token=load_token(token, token_file, variables),
+            tls=ssl_context or load_tls(urls, ca_cert, client_cert, client_key),
+            timeout=to_seconds(timeout),
+            attempt_timeout=0.4 * to_seconds(timeout) if attempt_timeout is None else to_seconds(attempt_timeout),
+            connect_timeout=to_seconds(connect_timeout),
+            retries=retries,
+            max_connections=max_connections,
+            write_ids=write_ids,
+            transport=transport,
+        )
+        super().__init__(Sender(settings))
+
+    def begin(self) -> AsyncTransaction:
+        """Begins a transaction that the caller commits. `transaction` commits by itself, and handles conflicts."""
+        return AsyncTransaction(self)
+
+    async def transaction(
+        self,
+        function: Callable[[AsyncTransaction], Awaitable[T]],
+        *,
+        retries: Retries = RERUNS,
+        timeout: Seconds | None = None,
+    ) -> T:
+        """Calls `function` with a transaction, commits that, and returns the function's result.
+
+        After a conflict the function runs again, so it must have no effects outside of its transaction. No run begins
+        after `timeout`, which is the client's by default. An exception of the function writes nothing. It is raised,
+        unless the function has made several reads that are no longer current: then the function runs again.
+        """
+        reruns = self._reruns(retries, timeout)
+        while True:
+            transaction = self.begin()
+            try:
+                result = await function(transaction)
+            except Exception as error:
+                if (delay := await reruns.after_function(transaction, error)) is None:
+                    raise
+            else:
+                try:
+                    await transaction.commit()
+                    return result
+                except ConflictError as error:
+                    if (delay := reruns.after_commit(error)) is None:
+                        raise
+            finally:
+                transaction.rollback()
+            await asyncio.sleep(delay)
+
+    def _reruns(self, retries: Retries, timeout: Seconds | None) -> Reruns:
+        return Reruns(retries, self._sender.settings.timeout if timeout is None else to_seconds(timeout))
+
+    @opening
+    async def snapshot(self, prefix: str = "", *, ttl: Seconds = 60) -> AsyncSnapshot:
+        """Opens a snapshot of the keys with `prefix`. That briefly pauses their writers, so it is not for hot paths."""
+
+        def parse(response: Response) -> AsyncSnapshot:
+            body = response.json()
+            return AsyncSnapshot(self._sender, to_hex_id(body["snapshot"]), prefix, body["watch"])
+
+        request = post_json("/snapshots", {"prefix": check_prefix(prefix), "ttl": to_ttl(ttl)})
+        return await self._sender.send(request, parse)
+
+    def snapshot_by_id(self, id: str) -> AsyncSnapshot:
+        """Returns a snapshot that another client has opened. It sends nothing."""
+        return AsyncSnapshot(self._sender, to_hex_id(id))
+
+    @opening
+    async def watch(self, prefix: str = "", *, after: str | None = None, initial: bool = False) -> AsyncWatch:
+        """Watches the keys with `prefix`, and returns once the watch has begun.
+
+        It resumes `after` the cursor of an earlier watch. Without a cursor, `initial` sends the present keys first.
+        """
+        return await AsyncWatch(self._sender, ("prefix", check_prefix(prefix)), after, initial)._begin()
+
+    @opening
+    async def watch_key(self, key: str, *, after: str | None = None, initial: bool = False) -> AsyncWatch:
+        """Like `watch`, for one key."""
+        return await AsyncWatch(self._sender, ("key", check_key(key)), after, initial)._begin()
+
+    @opening
+    async def session(self, ttl: Seconds = 30, *, keep_alive: bool = True) -> AsyncSession:
+        """Opens a session that ends `ttl` after its last renewal. With `keep_alive` the client renews it."""
+        return await AsyncSession._open(self._sender, to_ttl(ttl), keep_alive)
+
+    @opening
+    async def session_by_id(self, id: str, *, keep_alive: bool = False) -> AsyncSession:
+        """Returns a session that another client has opened. It counts as held only after a renewal."""
+        session = AsyncSession(self._sender, to_hex_id(id))
+        if keep_alive:
+            await session._keep_alive()
+        return session
+
+    @opening
+    async def lock(
+        self, key: str, *, ttl: Seconds = 10, session: AnySession | None = None, wait: Seconds | None = None
+    ) -> AsyncLock:
+        """Waits until the caller holds the lock `key`. After `wait` it raises `NotAcquiredError`.
+
+        The lock ends `ttl` after its last renewal, or else with `session`. It is not reentrant, and waiters succeed in
+        no particular order.
+        """
+        return await Claim(self, check_key(key), b"", to_ttl(ttl), session).acquire(to_limit(wait))
+
+    async def try_lock(self, key: str, *, ttl: Seconds = 10, session: AnySession | None = None) -> AsyncLock | None:
+        """Like `lock`, but returns `None` if the lock is held."""
+        return await Claim(self, check_key(key), b"", to_ttl(ttl), session).try_acquire()
+
+    def election(self, key: str) -> AsyncElection:
+        """Returns the election that has the key `key`. It sends nothing."""
+        return AsyncElection(self, key)
+
+    async def is_ready(self) -> bool:
+        """Returns whether the current endpoint is ready to serve. It sends one request."""
+        sender = self._sender
+        sender.check_open()
+        request, timeout = Request("GET", "/readyz"), sender.settings.attempt_timeout
+        try:
+            return (await sender.state.connections.exchange(sender.endpoint, request, timeout)).status == 200
+        except Failure:
+            return False
+
+    async def limits(self) -> dict[str, Any]:
+        """Returns the limits of the server, as `GET /limits` has them."""
+        return await self._sender.send(Request("GET", "/limits"), Response.json)
+
+    async def cluster(self) -> dict[str, Any]:
+        """Returns the members and problems of the cluster, as `GET /cluster` has them."""
+        return await self._sender.send(Request("GET", "/cluster"), Response.json)
+
+    async def close(self) -> None:
+        """Acknowledges the last outcomes, and ends watches, renewals and connections. Held locks expire."""
+        await self._sender.close()
+
+    def __repr__(self) -> str:
+        return f"<trandb client of {', '.join(self._sender.settings.endpoints)}>"

@@ -1,0 +1,100 @@
+"""Leader election: a lock under a session, whose value names the leader."""
+
+import asyncio
+import math
+from time import monotonic
+
+from ._arguments import Seconds, Value, check_key, to_bytes, to_limit, to_ttl
+from ._key_waiter import KeyWaiter
+from ._lock import AsyncLock, Claim, close_in_background
+from ._resource import opening
+from ._results import Entry
+from ._session import AnySession, AsyncSession
+from ._stream import AsyncStream
+from ._writer import AsyncWriter
+from .errors import NotAcquiredError, SessionEndedError, UnavailableError
+
+_RETRY_DELAY = 0.1
+
+
+class AsyncElection:
+    """One key, which has at most one leader at a time. Candidates win in no particular order."""
+
+    def __init__(self, client: AsyncWriter, key: str) -> None:
+        self._client, self._key = client, check_key(key)
+
+    @opening
+    async def campaign(
+        self, value: Value, *, ttl: Seconds = 10, session: AnySession | None = None, wait: Seconds | None = None
+    ) -> AsyncLock:
+        """Waits until the caller is the leader, and publishes `value`. The leadership is a lock, and ends like one.
+
+        It lasts as long as `session`, or else has a session of its own with `ttl`. After `wait` the call raises
+        `NotAcquiredError`.
+        """
+        data, seconds, deadline = to_bytes(value), to_ttl(ttl), monotonic() + to_limit(wait)
+        if session:
+            return await Claim(self._client, self._key, data, seconds, session).acquire(to_limit(wait))
+        own = await AsyncSession._open(self._client._sender, seconds, keep_alive=True)
+        while True:
+            try:
+                lock = await Claim(self._client, self._key, data, seconds, own).acquire(max(0, deadline - monotonic()))
+            except BaseException as error:
+                close_in_background(own)
+                if not isinstance(error, SessionEndedError):
+                    raise
+                own = await self._reopen(seconds, deadline)
+            else:
+                lock._own_session = own
+                return lock
+
+    async def _reopen(self, ttl: int, deadline: float) -> AsyncSession:
+        """Replaces the session of a candidate, which an outage has ended."""
+        while monotonic() < deadline:
+            await asyncio.sleep(_RETRY_DELAY)
+            try:
+                return await AsyncSession._open(self._client._sender, ttl, keep_alive=True)
+            except (SessionEndedError, UnavailableError):
+                continue
+        raise NotAcquiredError(f"{self._key!r} was not acquired within the wait")
+
+    async def try_campaign(
+        self, value: Value, *, ttl: Seconds = 10, session: AnySession | None = None
+    ) -> AsyncLock | None:
+        """Like `campaign`, but returns `None` if there is a leader."""
+        try:
+            return await self.campaign(value, ttl=ttl, session=session, wait=0)
+        except NotAcquiredError:
+            return None
+
+    async def leader(self) -> Entry | None:
+        """Returns the leader's value, or `None` without a leader. Each leadership has another version."""
+        return await self._client.get(self._key)
+
+    @opening
+    async def observe(self) -> AsyncStream[Entry | None]:
+        """Yields the leader, and then each different one. It may skip a short leadership, but never goes back."""
+        return _Observer(self._client, self._key)
+
+
+class _Observer(AsyncStream[Entry | None]):
+    def __init__(self, client: AsyncWriter, key: str) -> None:
+        super().__init__(client._sender)
+        self._client, self._key = client, key
+        self._waiter = KeyWaiter(client._sender, key, ("put", "delete", "expire"))
+        self._last: list[Entry | None] = []
+        self._longest_wait = 0.0
+
+    async def _produce(self) -> Entry | None:
+        while True:
+            await self._waiter.wait(self._longest_wait)
+            # After a failed read the next one waits for no change.
+            self._longest_wait = _RETRY_DELAY
+            leader = await self._client.get(self._key)
+            self._longest_wait = math.inf
+            if self._last != [leader]:
+                self._last = [leader]
+                return leader
+
+    async def _release(self) -> None:
+        self._waiter.close()

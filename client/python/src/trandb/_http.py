@@ -1,0 +1,162 @@
+"""Requests, responses, and the meaning of a failed attempt. Nothing here does I/O."""
+
+import json
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, field
+from enum import Enum, auto
+from typing import TypeVar
+from urllib.parse import quote, urlencode
+from uuid import UUID
+
+from . import errors
+from ._arguments import check_key, check_version
+from ._results import Json
+
+T = TypeVar("T")
+
+JSON_HEADERS = {"Content-Type": "application/json"}
+_RETRY_AFTER_MAX = 5.0
+# The statuses of a proxy whose backend is down or overloaded.
+_TRANSIENT_STATUSES = (408, 429, 502, 503, 504)
+
+
+class Effect(Enum):
+    READ = auto()
+    """Changes no key."""
+    REPEATABLE = auto()
+    """A write whose second copy changes nothing."""
+    WRITE = auto()
+    """A write that could happen twice."""
+
+
+@dataclass(frozen=True, slots=True)
+class Request:
+    method: str
+    target: str
+    body: bytes = b""
+    headers: Mapping[str, str] = field(default_factory=dict)
+    effect: Effect = Effect.READ
+    is_urgent: bool = False
+    """Whether it is sent at once, even if the client is closed or all connections are in use."""
+    attempt_timeout: float | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Response:
+    status: int
+    headers: Mapping[str, str]
+    body: bytes
+    sent_at: float
+    """The monotonic time at which its attempt began."""
+
+    def expect(self, *statuses: int) -> None:
+        if self.status not in statuses:
+            raise self.failure()
+
+    def json(self) -> Json:
+        self.expect(200)
+        return dict(json.loads(self.body))
+
+    def version(self) -> str:
+        # A proxy that compresses weakens the tag.
+        return check_version(self.headers["etag"].removeprefix("W/").strip('"'))
+
+    def ttl(self) -> int | None:
+        return int(self.headers["ttl"]) if "ttl" in self.headers else None
+
+    def has_code(self, code: str) -> bool:
+        return self.status >= 400 and self.failure().problem.get("code") == code
+
+    def failure(self) -> "Failure":
+        header = self.headers.get("retry-after", "")
+        retry_after = float(header) if header.isdecimal() else 0.0
+        if problem := self._problem():
+            return Failure.of_problem(problem, retry_after)
+        message = f"the response {self.status} is not from TranDB, but perhaps from a proxy"
+        is_transient = self.status in _TRANSIENT_STATUSES
+        return Failure(message, is_open=True, is_transient=is_transient, retry_after=retry_after)
+
+    def _problem(self) -> Json | None:
+        if not self.headers.get("content-type", "").lower().startswith("application/problem+json"):
+            return None
+        try:
+            problem = dict(json.loads(self.body))
+        except (TypeError, ValueError):
+            return None
+        return problem if problem.get("status") == self.status and {"code", "outcome"} <= problem.keys() else None
+
+
+class Failure(Exception):
+    """A failed attempt."""
+
+    def __init__(
+        self, message: str, *, is_open: bool, is_transient: bool, retry_after: float = 0, problem: Json | None = None
+    ) -> None:
+        super().__init__(message if message.isprintable() else repr(message)[1:-1])
+        self.is_open = is_open
+        """Whether the request may have taken effect, or may yet."""
+        self.is_transient = is_transient
+        self.retry_after = min(retry_after, _RETRY_AFTER_MAX)
+        self.problem = problem or {}
+
+    @staticmethod
+    def of_problem(problem: Json, retry_after: float = 0) -> "Failure":
+        return Failure(
+            f"{problem['status']} {problem['code']}: {problem.get('detail', '')}".rstrip("."),
+            is_open=problem["outcome"] != "not_committed",
+            is_transient=bool(problem.get("retryable")),
+            retry_after=problem.get("retry_after_ms", 1000 * retry_after) / 1000,
+            problem=problem,
+        )
+
+    @property
+    def is_conflict(self) -> bool:
+        return self.problem.get("code") in ("conflict", "precondition_failed")
+
+    @property
+    def blames_endpoint(self) -> bool:
+        """Whether another endpoint may succeed."""
+        return self.is_transient and self.problem.get("code") in (None, "not_ready", "shard_unavailable")
+
+    def to_error(self, remark: str = "", id: UUID | None = None) -> errors.Error:
+        """Returns the error of a call that has changed nothing."""
+        error = self._error_type()(f"{self}{remark}", problem=self.problem, id=id)
+        error.__cause__ = self.__cause__
+        return error
+
+    def _error_type(self) -> type[errors.Error]:
+        status, reason = self.problem.get("status"), self.problem.get("reason")
+        if self.is_transient:
+            return errors.UnavailableError
+        if self.is_conflict:
+            return errors.SessionEndedError if reason == "session_ended" else errors.ConflictError
+        if status == 410:
+            is_snapshot = reason in ("snapshot_ended", "snapshot_lost")
+            return errors.SnapshotGoneError if is_snapshot else errors.CursorExpiredError
+        if status in (401, 403):
+            return errors.AccessError
+        return errors.RefusedError if status else errors.InvalidResponseError
+
+
+def interpret(parse: Callable[[], T]) -> T:
+    """Runs `parse`, and turns its errors into the failure of an attempt."""
+    try:
+        return parse()
+    except (AttributeError, LookupError, TypeError, ValueError) as error:
+        message = f"the response is not valid for this request ({type(error).__name__}: {error})"
+        raise Failure(message, is_open=True, is_transient=False) from error
+
+
+def key_path(key: str) -> str:
+    return "/keys/" + quote(check_key(key), safe="")
+
+
+def with_query(path: str, parameters: Iterable[tuple[str, object]]) -> str:
+    """Appends the parameters that are neither `None` nor `False`."""
+    given = [(name, "true" if value is True else value) for name, value in parameters if value is not None]
+    query = urlencode([(name, value) for name, value in given if value is not False], quote_via=quote)
+    return f"{path}?{query}" if query else path
+
+
+def post_json(target: str, body: Json) -> Request:
+    return Request("POST", target, json.dumps(body, ensure_ascii=False, separators=(",", ":")).encode(), JSON_HEADERS)

@@ -1,0 +1,216 @@
+"""Locks: a key that its holder has created, with a time to live or under a session."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from time import monotonic
+from uuid import UUID, uuid4
+
+from ._http import Request, Response
+from ._key_waiter import KeyWaiter
+from ._lease import AsyncHolding, Lease
+from ._operations import Check, Write
+from ._resource import log
+from ._results import fencing_token
+from ._session import AnySession, AsyncSession
+from ._writer import AsyncWriter, key_request, parse_has_value, parse_put
+from .errors import ConflictError, Error, NotAcquiredError, SessionEndedError, UnavailableError, UnknownOutcomeError
+
+# A cleanup ends before the server forgets the outcome that it relies on.
+_CLEANUP_SECONDS_MAX = 480.0
+_CLEANUP_DELAY = 1.0
+
+
+@dataclass(frozen=True, slots=True)
+class Claim:
+    """A key that a client wants to hold."""
+
+    client: AsyncWriter
+    key: str
+    value: bytes
+    ttl: int
+    session: AnySession | None = None
+
+    async def acquire(self, wait: float) -> "AsyncLock":
+        deadline = monotonic() + wait
+        waiter = KeyWaiter(self.client._sender, self.key, ("delete", "expire"))
+        try:
+            lock = await self.try_acquire()
+            while lock is None and monotonic() < deadline:
+                await waiter.wait(deadline - monotonic())
+                # The first attempt has reached the database, so this is an outage to wait out.
+                with suppress(UnavailableError):
+                    lock = await self.try_acquire()
+        finally:
+            waiter.close()
+        if lock is None:
+            raise NotAcquiredError(f"{self.key!r} was held for the whole wait of {wait:g} s")
+        return lock
+
+    async def try_acquire(self) -> "AsyncLock | None":
+        if self.session and self.session._lease.time_left <= 0:
+            raise SessionEndedError(f"the session {self.session.id} may have ended")
+        # Unlike a failed write, a read leaves no outcome at the server.
+        if await self.client.stat(self.key):
+            return None
+        sender, id, sent_at = self.client._sender, uuid4(), monotonic()
+        try:
+            version = await sender.write_as(self._put(), parse_put, id, self.key)
+        except ConflictError as error:
+            # A conflict with a reason concerns the session.
+            if error.reason:
+                raise
+            return None
+        except (asyncio.CancelledError, UnknownOutcomeError):
+            self.clean_up(lambda: self._undo(id))
+            raise
+        return await self._confirm(AsyncLock(self, version, sent_at))
+
+    async def _confirm(self, lock: "AsyncLock") -> "AsyncLock | None":
+        """Starts the renewals. A lock whose response came late is renewed first."""
+        try:
+            if lock._lease.time_to_renewal <= 0 and not await lock.renew():
+                return None
+        except (asyncio.CancelledError, Error):
+            self.clean_up(lambda: self.free(lock.version))
+            raise
+        lock._lease.keep(self.client._sender, lock._name, lock._renew_in_background)
+        return lock
+
+    def _put(self) -> Request:
+        write = Write.put(self.key, self.value, ttl=None if self.session else self.ttl, session=self.session)
+        return key_request(write, if_absent=True)
+
+    async def _undo(self, id: UUID) -> None:
+        """Frees the key if the put under `id` has created it. One more copy of the put tells its version."""
+        with suppress(ConflictError):
+            put = replace(self._put(), is_urgent=True)
+            await self.free(await self.client._sender.write_as(put, parse_put, id, None))
+
+    async def free(self, version: str) -> bool:
+        request = replace(key_request(Write.delete(self.key), version), is_urgent=True)
+        try:
+            await self.client._sender.write_as(request, lambda response: response.expect(204), uuid4(), self.key)
+        except ConflictError:
+            return False
+        return True
+
+    def clean_up(self, step: Callable[[], Awaitable[object]]) -> None:
+        """Runs `step` in the background. It is repeated while the session lasts, which would keep the key for ever."""
+
+        async def repeat() -> None:
+            deadline = monotonic() + _CLEANUP_SECONDS_MAX
+            while True:
+                with suppress(Error):
+                    await step()
+                    return
+                if not self.session or monotonic() > deadline or await self.session._lease.wait_lost(_CLEANUP_DELAY):
+                    return
+
+        self.client._sender.spawn(repeat(), is_cleanup=True)
+
+
+class AsyncLock(AsyncHolding):
+    """A lock or a leadership, which the client renews in the background until its release.
+
+    A process can pause for longer than any time to live, and then work on beside the next holder. So the resource has
+    to refuse the old holder: a transaction requires the lock, and other systems compare its `fencing_token`.
+
+    The end of a `with` block releases the lock, and raises `LostError` if it may have ended before.
+    """
+
+    def __init__(self, claim: Claim, version: str, sent_at: float) -> None:
+        parent = claim.session._lease if claim.session else None
+        super().__init__(Lease(parent.ttl if parent else claim.ttl, parent), f"the lock {claim.key!r}")
+        self._lease.extend(sent_at)
+        self._claim, self._version = claim, version
+        self._own_session: AsyncSession | None = None
+        self._is_released = False
+
+    @property
+    def key(self) -> str:
+        return self._claim.key
+
+    @property
+    def version(self) -> str:
+        """The version of the lock's key."""
+        return self._version
+
+    @property
+    def fencing_token(self) -> int:
+        """A number that is greater than that of every earlier holder."""
+        return fencing_token(self._version)
+
+    @property
+    def guard(self) -> Check:
+        """The check that holds while the lock does."""
+        return Check.version(self.key, self._version)
+
+    async def renew(self) -> bool:
+        """Renews the lock or its session now. Returns `False` if the lock has ended."""
+        sender, session = self._claim.client._sender, self._claim.session
+        sender.check_open()
+        if session:
+            twin = AsyncSession(sender, session.id)
+            twin._lease = session._lease
+            await twin.renew()
+        return await self._renew_in_background() and self.is_held
+
+    async def _renew_in_background(self) -> bool:
+        claim, sent_at = self._claim, monotonic()
+        if claim.session:
+            # Another client may have deleted the key while the session lives.
+            found = await claim.client.stat(self.key)
+            is_held = found is not None and found.version == self._version
+        else:
+            renewed_at = await self._set_ttl()
+            is_held, sent_at = renewed_at is not None, renewed_at or sent_at
+        if is_held:
+            self._lease.extend(sent_at)
+        else:
+            self._lease.end()
+        return is_held
+
+    async def _set_ttl(self) -> float | None:
+        # It needs no id: a late copy finds another version, or extends a lock that is still this one.
+        def parse(response: Response) -> float | None:
+            return response.sent_at if parse_has_value(response) else None
+
+        request = self._lease.renewal(key_request(Write.set_ttl(self.key, self._claim.ttl), self._version))
+        with suppress(ConflictError):
+            return await self._claim.client._sender.send(request, parse)
+        return None
+
+    async def release(self) -> bool:
+        """Frees the lock. Returns `False` if it had ended. A later holder keeps its lock."""
+        self._is_released = True
+        self._lease.stop()
+        try:
+            return await self._claim.free(self._version)
+        except (asyncio.CancelledError, Error):
+            self._claim.clean_up(lambda: self._claim.free(self._version))
+            raise
+        finally:
+            if self._own_session:
+                close_in_background(self._own_session)
+
+    async def close(self) -> None:
+        """Like `release`, without a result."""
+        await self.release()
+
+    async def _leave(self, has_failed: bool) -> None:
+        if self._is_released:
+            return
+        was_held = self.is_held
+        try:
+            was_held = await self.release()
+        except Error as error:
+            log.warning("%s was not released, and will expire: %s", self._name, error)
+        if not was_held and not has_failed:
+            raise self._lost()
+
+
+def close_in_background(session: AsyncSession) -> None:
+    session._lease.stop()
+    session._sender.spawn(session._leave(has_failed=True), is_cleanup=True)

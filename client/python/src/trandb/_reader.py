@@ -1,0 +1,197 @@
+"""Reads of keys and ranges, from the present or from a snapshot."""
+
+from collections import deque
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from typing import Generic, TypeVar
+from urllib.parse import quote
+
+from ._arguments import check_key
+from ._http import Failure, Request, Response, key_path, post_json, with_query
+from ._operations import to_body
+from ._range import Range, to_fields, to_range
+from ._results import Entry, Json, KeyInfo, KeyPage, Page, parse_key_page, parse_optional_entry, parse_page
+from ._sender import Sender
+from .errors import InvalidArgumentError
+
+T = TypeVar("T")
+
+_PAGE_SIZE = 1000
+# Many proxies refuse a target of more than 8 KiB.
+_QUERY_BYTES_MAX = 7 * 1024
+
+
+class Scan(Generic[T]):
+    """The rows of a range, for `async for`. It fetches one page at a time, and can go on after an error."""
+
+    def __init__(
+        self,
+        fetch: Callable[[Range, int], Awaitable[tuple[Sequence[T], str | None]]],
+        keys: Range | str,
+        reverse: bool,
+        limit: int | None,
+        page_size: int,
+    ) -> None:
+        if page_size < 1 or (limit or 0) < 0:
+            raise InvalidArgumentError("a page has at least one key, and a limit is not negative")
+        self._fetch, self._reverse, self._left, self._page_size = fetch, reverse, limit, page_size
+        self._rest: Range | None = to_range(keys)
+        self._rows: deque[T] = deque()
+
+    async def _fill(self) -> bool:
+        """Returns whether a row is ready."""
+        while not self._rows and self._rest is not None and self._left != 0:
+            rows, last = await self._fetch(self._rest, min(self._page_size, self._left or self._page_size))
+            self._rows.extend(rows)
+            self._rest = None if last is None else self._rest.following(last, reverse=self._reverse)
+            self._left = None if self._left is None else max(0, self._left - len(rows))
+        return bool(self._rows)
+
+    def __aiter__(self) -> "Scan[T]":
+        return self
+
+    async def __anext__(self) -> T:
+        if not await self._fill():
+            raise StopAsyncIteration
+        return self._rows.popleft()
+
+
+class AsyncReader:
+    """The reads that a client and a snapshot share."""
+
+    def __init__(self, sender: Sender, snapshot: str | None = None) -> None:
+        self._sender, self._snapshot = sender, snapshot
+
+    async def get(self, key: str) -> Entry | None:
+        """Returns the key's value, version and time to live, or `None` if it has no value."""
+
+        def parse(response: Response) -> Entry | None:
+            if response.has_code("key_not_found"):
+                return None
+            response.expect(200)
+            return Entry(key=key, value=response.body, version=response.version(), ttl=response.ttl())
+
+        return await self._sender.send(self._request(key_path(key)), parse)
+
+    async def stat(self, key: str) -> KeyInfo | None:
+        """Like `get`, with the size of the value in place of its bytes."""
+
+        def parse(response: Response) -> KeyInfo | bool:
+            if response.status == 200:
+                size = int(response.headers["content-length"])
+                return KeyInfo(key=key, version=response.version(), size=size, ttl=response.ttl())
+            if response.failure().is_transient:
+                message = f"the server is unavailable ({response.status})"
+                raise Failure(message, is_open=False, is_transient=True, retry_after=response.failure().retry_after)
+            return response.status == 404 and "problem+json" in response.headers.get("content-type", "")
+
+        found = await self._sender.send(Request("HEAD", self._request(key_path(key)).target), parse)
+        if isinstance(found, KeyInfo):
+            return found
+        # A response to HEAD has no body, so only GET tells the cause of a refusal.
+        entry = None if found else await self.get(key)
+        return KeyInfo(key=key, version=entry.version, size=len(entry.value), ttl=entry.ttl) if entry else None
+
+    async def get_many(self, keys: Iterable[str]) -> list[Entry | None]:
+        """Returns the keys in their order, at one moment. Outside a snapshot there are at most 1,024."""
+        wanted = check_keys(keys)
+        distinct = list(dict.fromkeys(wanted))
+        found: dict[str, Entry | None] = {}
+        if self._snapshot:
+            for batch in _batches(distinct):
+                found |= await self._read_rows(
+                    self._request("/values", [("key", key) for key in batch]), "values", batch
+                )
+        elif len(distinct) == 1:
+            found[distinct[0]] = await self.get(distinct[0])
+        elif distinct:
+            found = await self._read_rows(post_json("/transactions", to_body((), distinct, ())), "reads", distinct)
+        return [found[key] for key in wanted]
+
+    async def _read_rows(self, request: Request, name: str, keys: list[str]) -> dict[str, Entry | None]:
+        def parse(response: Response) -> dict[str, Entry | None]:
+            rows = {row["key"]: parse_optional_entry(row) for row in response.json()[name]}
+            return {key: rows[key] for key in keys}
+
+        return await self._sender.send(request, parse)
+
+    def keys(
+        self, keys: Range | str = "", *, reverse: bool = False, limit: int | None = None, page_size: int = _PAGE_SIZE
+    ) -> Scan[KeyInfo]:
+        """Iterates over the keys of a prefix or a range, in byte order.
+
+        Outside a snapshot the keys are not of one moment. A key that exists all the time comes exactly once.
+        """
+
+        async def fetch(rest: Range, size: int) -> tuple[Sequence[KeyInfo], str | None]:
+            page = await self.key_page(rest, limit=size, reverse=reverse)
+            return page.keys, page.next
+
+        return Scan(fetch, keys, reverse, limit, page_size)
+
+    def entries(
+        self, keys: Range | str = "", *, reverse: bool = False, limit: int | None = None, page_size: int = _PAGE_SIZE
+    ) -> Scan[Entry]:
+        """Like `keys`, with the values. Outside a snapshot two pages are two moments."""
+
+        async def fetch(rest: Range, size: int) -> tuple[Sequence[Entry], str | None]:
+            page = await self.page(rest, limit=size, reverse=reverse)
+            return page.entries, page.next
+
+        return Scan(fetch, keys, reverse, limit, page_size)
+
+    async def key_page(
+        self, keys: Range | str = "", *, limit: int = _PAGE_SIZE, reverse: bool = False, consistent: bool = False
+    ) -> KeyPage:
+        """Returns the first `limit` keys, up to 1,000. With `consistent` they are of one moment."""
+        request = self._range_request("/keys", keys, limit=limit, reverse=reverse, consistent=consistent)
+        return await self._sender.send(request, lambda response: parse_key_page(_range_body(response, keys)))
+
+    async def page(self, keys: Range | str = "", *, limit: int = _PAGE_SIZE, reverse: bool = False) -> Page:
+        """Returns up to `limit` keys with their values, at one moment. Only `next` tells whether more follow."""
+        request = self._range_request("/values", keys, limit=limit, reverse=reverse)
+        return await self._sender.send(request, lambda response: parse_page(_range_body(response, keys)))
+
+    async def count(self, keys: Range | str = "", *, consistent: bool = False) -> int:
+        """Counts the keys of a prefix or a range. With `consistent` the count is of one moment."""
+        request = self._range_request("/count", keys, consistent=consistent)
+        return await self._sender.send(request, lambda response: int(_range_body(response, keys)["count"]))
+
+    def _request(self, path: str, parameters: Iterable[tuple[str, object]] = ()) -> Request:
+        return Request("GET", with_query(path, [*parameters, ("snapshot", self._snapshot)]))
+
+    def _range_request(self, path: str, keys: Range | str, **options: int) -> Request:
+        fields = to_fields(to_range(keys))
+        # Without a prefix a range has that of its snapshot.
+        if self._snapshot and not fields["prefix"] and path != "/values":
+            del fields["prefix"]
+        return self._request(path, [*fields.items(), *options.items()])
+
+
+def check_keys(keys: Iterable[str]) -> list[str]:
+    if isinstance(keys, str):
+        raise TypeError("keys must be a list of keys, not one str")
+    return [check_key(key) for key in keys]
+
+
+def _range_body(response: Response, keys: Range | str) -> Json:
+    body = response.json()
+    if body.get("consistent") is False:
+        raise Failure("the server could not read the range at one moment", is_open=False, is_transient=True)
+    # The pages of a range must lead to its end.
+    if body.get("next") is not None and body["next"] not in to_range(keys):
+        raise ValueError("its next page lies outside of the range")
+    return body
+
+
+def _batches(keys: list[str]) -> Iterator[list[str]]:
+    batch: list[str] = []
+    size = 0
+    for key in keys:
+        more = len("&key=") + len(quote(key, safe=""))
+        if size + more > _QUERY_BYTES_MAX or len(batch) == _PAGE_SIZE:
+            yield batch
+            batch, size = [], 0
+        batch.append(key)
+        size += more
+    if batch:
+        yield batch

@@ -1,0 +1,87 @@
+"""Objects that must be closed, and the calls that open them."""
+
+import asyncio
+import functools
+import logging
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Coroutine, Generator, Iterable
+from types import TracebackType
+from typing import Any, Generic, ParamSpec, TypeVar
+
+import anyio
+
+P = ParamSpec("P")
+R = TypeVar("R", bound="Resource")
+
+log = logging.getLogger("trandb")
+
+
+class Resource(ABC):
+    """An object that `async with` closes."""
+
+    @abstractmethod
+    async def close(self) -> None: ...
+
+    async def _leave(self, has_failed: bool) -> None:
+        """Ends a `with` block. `has_failed` says whether an exception is on its way, which must not be hidden."""
+        await self.close()
+
+    async def __aenter__(self: R) -> R:
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        # A cancel scope, as web frameworks use them, would cancel each step of the cleanup.
+        with anyio.CancelScope(shield=True):
+            await self._leave(kind is not None)
+
+
+class Opening(Coroutine[Any, Any, R], Generic[R]):
+    """A call for either `await` or `async with`."""
+
+    def __init__(self, call: Coroutine[Any, Any, R]) -> None:
+        self._call = call
+
+    def __await__(self) -> Generator[Any, None, R]:
+        return self._call.__await__()
+
+    def send(self, value: Any, /) -> Any:
+        return self._call.send(value)
+
+    def throw(self, *exception: Any) -> Any:
+        return self._call.throw(*exception)
+
+    def close(self) -> None:
+        self._call.close()
+
+    async def __aenter__(self) -> R:
+        self._resource = await self._call
+        return self._resource
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        await self._resource.__aexit__(kind, error, traceback)
+
+
+def opening(method: Callable[P, Coroutine[Any, Any, R]]) -> Callable[P, Opening[R]]:
+    @functools.wraps(method)
+    def call(*arguments: P.args, **options: P.kwargs) -> Opening[R]:
+        return Opening(method(*arguments, **options))
+
+    return call
+
+
+async def wait_for_event(event: asyncio.Event, timeout: float) -> bool:
+    """Returns whether the event was set within the timeout."""
+    with anyio.move_on_after(timeout):
+        await event.wait()
+    return event.is_set()
+
+
+async def cancel_tasks(tasks: Iterable[asyncio.Task[Any]]) -> None:
+    """Cancels the tasks until they have ended: a cancellation that coincides with a timeout can get lost."""
+    running = list(tasks)
+    while running := [task for task in running if task.cancel()]:
+        await asyncio.wait(running, timeout=0.1)

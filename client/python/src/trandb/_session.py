@@ -1,0 +1,96 @@
+"""Sessions: keys that last as long as their client."""
+
+from dataclasses import replace
+from typing import Protocol
+
+from ._http import JSON_HEADERS, Effect, Request, Response, post_json
+from ._lease import AsyncHolding, Lease
+from ._resource import log
+from ._sender import Sender
+from .errors import Error, SessionEndedError
+
+
+class AsyncSession(AsyncHolding):
+    """A time to live that the client renews. One transaction deletes the session's keys when it ends.
+
+    The end of a `with` block closes the session, and raises `LostError` if its renewals have failed.
+    """
+
+    def __init__(self, sender: Sender, id: str) -> None:
+        # The last 32 bits of an id are its time to live.
+        super().__init__(Lease(int(id[-8:], 16)), f"the session {id}")
+        self._sender, self._id = sender, id
+        self._is_kept = self._is_closed = False
+
+    @staticmethod
+    async def _open(sender: Sender, ttl: int, keep_alive: bool) -> "AsyncSession":
+        def parse(response: Response) -> AsyncSession:
+            session = AsyncSession(sender, response.json()["session"])
+            session._lease.extend(response.sent_at)
+            return session
+
+        # It is retried like a read: a session whose response was lost has no keys, and expires.
+        session = await sender.send(post_json("/sessions", {"ttl": ttl}), parse)
+        if keep_alive:
+            await session._keep_alive()
+        return session
+
+    async def _keep_alive(self) -> None:
+        if self._lease.time_to_renewal <= 0 and not await self.renew():
+            raise SessionEndedError(f"{self._name} has ended")
+        self._is_kept = True
+        self._lease.keep(self._sender, self._name, self.renew)
+
+    @property
+    def id(self) -> str:
+        """The id, for `session_by_id` in another process."""
+        return self._id
+
+    @property
+    def ttl(self) -> int:
+        """The seconds after its last renewal at which the session ends."""
+        return self._lease.ttl
+
+    async def renew(self) -> bool:
+        """Begins the time to live again. Returns `False` if the session has ended."""
+
+        def parse(response: Response) -> None:
+            response.expect(200)
+            self._lease.extend(response.sent_at)
+
+        self._sender.check_open()
+        request = Request("POST", f"/sessions/{self.id}/renew", headers=JSON_HEADERS)
+        try:
+            await self._sender.send(self._lease.renewal(request), parse)
+        except SessionEndedError:
+            self._lease.end()
+            return False
+        return True
+
+    async def close(self) -> None:
+        """Ends the session, and returns once its keys are deleted. After an error it ends with its time to live."""
+        self._is_closed = True
+        self._lease.stop()
+        request = Request("DELETE", f"/sessions/{self.id}", effect=Effect.REPEATABLE)
+        await self._sender.send(replace(request, is_urgent=True), lambda response: response.expect(204))
+
+    async def _leave(self, has_failed: bool) -> None:
+        if self._is_closed:
+            return
+        was_lost = self._is_kept and not self.is_held
+        try:
+            await self.close()
+        except Error as error:
+            log.warning("%s was not closed, and will expire: %s", self._name, error)
+        if was_lost and not has_failed:
+            raise self._lost()
+
+
+class AnySession(Protocol):
+    """A session of either client."""
+
+    @property
+    def id(self) -> str: ...
+
+    @property
+    def _lease(self) -> Lease: ...

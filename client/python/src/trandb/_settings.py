@@ -1,0 +1,132 @@
+"""The settings of a client, from its arguments and the environment."""
+
+import os
+import random
+import re
+import ssl
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import TypeAlias
+
+import httpx
+
+from .errors import InvalidArgumentError
+
+FilePath: TypeAlias = str | os.PathLike[str]
+
+_DEFAULT_ENDPOINT = "http://127.0.0.1:8080"
+_ENDPOINT = re.compile(r"(?:(https?)://)?([\w.-]+|\[[0-9a-f:.]+\])(?::(\d{1,5}))?/?", re.ASCII | re.IGNORECASE)
+# Forked processes would share the state of a seeded generator.
+_JITTER = random.SystemRandom()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Retries:
+    """The number and the delays of retries. A delay doubles up to `max_delay`, and gets up to 100 % of jitter."""
+
+    count: int = 5
+    min_delay: float = 0.05
+    max_delay: float = 2.0
+
+    def __post_init__(self) -> None:
+        if not (self.count >= 0 and self.min_delay >= 0 and self.max_delay >= 0):
+            raise InvalidArgumentError("the count and the delays of retries must not be negative")
+
+    def delays(self) -> Iterator[float]:
+        """Yields the delay before each retry, in seconds."""
+        delay = min(self.min_delay, self.max_delay)
+        for _ in range(self.count):
+            yield delay * (1 + _JITTER.random())
+            delay = min(2 * delay, self.max_delay)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Settings:
+    endpoints: Sequence[str]
+    token: str | None = field(repr=False)
+    tls: ssl.SSLContext
+    timeout: float
+    attempt_timeout: float
+    connect_timeout: float
+    retries: Retries
+    max_connections: int
+    write_ids: bool
+    transport: httpx.AsyncBaseTransport | None
+
+    def __post_init__(self) -> None:
+        if not all(0 < time <= 86_400 for time in (self.timeout, self.attempt_timeout, self.connect_timeout)):
+            raise InvalidArgumentError("a timeout must be above 0 and at most a day")
+        if self.max_connections < 1:
+            raise InvalidArgumentError("max_connections must be at least 1")
+
+
+def read_variables(is_wanted: bool) -> Mapping[str, str]:
+    """Returns the variables of the command `trandb`, without their prefix. An empty one counts as not set."""
+    names = ("ENDPOINT", "TOKEN", "TOKEN_FILE", "CA_CERT", "CLIENT_CERT", "CLIENT_KEY") if is_wanted else ()
+    return {name: value for name in names if (value := os.environ.get(f"TRANDB_{name}"))}
+
+
+def parse_endpoints(endpoints: str | Sequence[str] | None, has_tls: bool) -> list[str]:
+    """With settings of TLS, `host:port` means `https`."""
+    if endpoints is None:
+        return [_DEFAULT_ENDPOINT]
+    texts = endpoints.split(",") if isinstance(endpoints, str) else endpoints
+    if not texts:
+        raise InvalidArgumentError("a client needs at least one endpoint")
+    return [_parse_endpoint(text.strip(), "https" if has_tls else "http") for text in texts]
+
+
+def _parse_endpoint(text: str, default_scheme: str) -> str:
+    if "@" in text:
+        raise InvalidArgumentError("an endpoint must not contain a user or a password: pass a token")
+    if match := _ENDPOINT.fullmatch(text):
+        scheme, host, port = match.groups()
+        if 0 < int(port) < 65_536 if port else scheme:
+            url = f"{(scheme or default_scheme).lower()}://{host}{f':{port}' if port else ''}"
+            try:
+                httpx.URL(url)
+            except httpx.InvalidURL:
+                pass
+            else:
+                return url
+    raise InvalidArgumentError(f"{text!r} is no endpoint: write host:port, http://host:port or https://host:port")
+
+
+def load_token(token: str | None, file: FilePath | None, variables: Mapping[str, str]) -> str | None:
+    """An argument comes before a variable, and the variable of the file before that of the token."""
+    file = file or variables.get("TOKEN_FILE")
+    if token is None and file:
+        try:
+            data = Path(file).read_bytes()
+            token = data.decode("utf-16" if data[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8-sig")
+        except (OSError, UnicodeError) as error:
+            raise InvalidArgumentError(f"the token's file {file} cannot be read: {error}") from None
+        if '"hash"' in token:
+            raise InvalidArgumentError(f"{file} must hold the token itself, not the server's hashes")
+    token = (variables.get("TOKEN", "") if token is None else token).strip()
+    if not (token.isascii() and token.isprintable()):
+        raise InvalidArgumentError("the token contains a line break or a character outside of ASCII")
+    return token or None
+
+
+def load_tls(
+    endpoints: Sequence[str], ca_cert: FilePath | None, client_cert: FilePath | None, client_key: FilePath | None
+) -> ssl.SSLContext:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    # A server's own certificate may stand in for its authority.
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    try:
+        if ca_cert:
+            context.load_verify_locations(ca_cert)
+        elif any(endpoint.startswith("https:") for endpoint in endpoints):
+            context.load_default_certs()
+    except OSError as error:
+        raise InvalidArgumentError(f"the authorities in {ca_cert} cannot be loaded: {error}") from None
+    try:
+        if client_cert:
+            # Without a password OpenSSL would ask for one at the terminal.
+            context.load_cert_chain(client_cert, client_key, password="")
+    except OSError as error:
+        raise InvalidArgumentError(f"the certificate {client_cert} or its key cannot be loaded: {error}") from None
+    return context

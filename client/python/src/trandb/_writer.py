@@ -1,0 +1,230 @@
+"""Writes of one key, and transactions of one request."""
+
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from typing import TypeVar
+from uuid import UUID, uuid4
+
+from ._arguments import HasId, Seconds, Value, check_version, to_uuid
+from ._http import Request, Response, key_path, post_json
+from ._operations import Check, Read, Write, home_key, to_body
+from ._range import Range, to_range
+from ._reader import AsyncReader
+from ._results import Committed, Outcome, parse_committed, parse_outcome
+from ._sender import abort_request
+from .errors import ConflictError, InvalidArgumentError, UnavailableError
+
+T = TypeVar("T")
+
+_ROUTES = {"put": ("PUT", ""), "delete": ("DELETE", ""), "persist": ("DELETE", "/ttl")}
+
+
+class AsyncWriter(AsyncReader):
+    """The writes of a client."""
+
+    async def put(
+        self,
+        key: str,
+        value: Value,
+        *,
+        ttl: Seconds | None = None,
+        session: HasId | str | None = None,
+        if_version: str | None = None,
+        if_absent: bool = False,
+        id: UUID | str | None = None,
+    ) -> str:
+        """Sets the key's value, and returns its new version.
+
+        The key expires after `ttl`, or ends with `session`. A put without them removes both. If `if_version` or
+        `if_absent` does not hold, the call raises `ConflictError`.
+
+        Like each write it happens once, however often the client has to send it. With an `id` of your own, a later call
+        or another process can repeat the write for ten minutes, or ask for its `outcome`.
+        """
+        write = Write.put(key, value, ttl=ttl, session=session)
+        return await self._write(write, parse_put, id, if_version, if_absent)
+
+    async def delete(self, key: str, *, if_version: str | None = None, id: UUID | str | None = None) -> None:
+        """Deletes the key. It need not have a value, unless `if_version` is given."""
+        await self._write(Write.delete(key), lambda response: response.expect(204), id, if_version)
+
+    async def add(
+        self,
+        key: str,
+        amount: int = 1,
+        *,
+        ttl: Seconds | None = None,
+        session: HasId | str | None = None,
+        id: UUID | str | None = None,
+    ) -> int:
+        """Adds to the key's integer, and returns the sum. A key without a value counts as 0.
+
+        An update keeps the key's expiry. `ttl` sets one if there is none.
+        """
+        return await self._write(Write.add(key, amount, ttl=ttl, session=session), _parse_integer, id)
+
+    async def set_if_greater(
+        self,
+        key: str,
+        number: int,
+        *,
+        ttl: Seconds | None = None,
+        session: HasId | str | None = None,
+        id: UUID | str | None = None,
+    ) -> int:
+        """Keeps the greater of `number` and the key's integer, and returns it."""
+        return await self._write(Write.set_if_greater(key, number, ttl=ttl, session=session), _parse_integer, id)
+
+    async def append(
+        self,
+        key: str,
+        suffix: Value,
+        *,
+        ttl: Seconds | None = None,
+        session: HasId | str | None = None,
+        id: UUID | str | None = None,
+    ) -> bytes | None:
+        """Appends to the key's value, and returns the new value.
+
+        Returns `None` if the first response was lost, and the server kept no copy of the value.
+        """
+        return await self._write(Write.append(key, suffix, ttl=ttl, session=session), _parse_new_value, id)
+
+    async def set_ttl(
+        self, key: str, ttl: Seconds, *, if_version: str | None = None, id: UUID | str | None = None
+    ) -> bool:
+        """Lets the key expire `ttl` from now. Returns `False` if it has no value."""
+        return await self._write(Write.set_ttl(key, ttl), parse_has_value, id, if_version)
+
+    async def persist(self, key: str, *, if_version: str | None = None, id: UUID | str | None = None) -> bool:
+        """Removes the key's expiry. Returns `False` if it has no value."""
+        return await self._write(Write.persist(key), parse_has_value, id, if_version)
+
+    async def _write(
+        self,
+        write: Write,
+        parse: Callable[[Response], T],
+        id: UUID | str | None,
+        if_version: str | None = None,
+        if_absent: bool = False,
+    ) -> T:
+        request = key_request(write, if_version, if_absent)
+        with _lost_refusals(may_conflict=bool(id or if_version or if_absent or write._session)):
+            return await self._sender.write(request, parse, str(write._target), None if id is None else to_uuid(id))
+
+    async def delete_range(self, keys: Range | str, *, all: bool = False) -> int:
+        """Deletes the keys of a prefix or a range, and returns their number. Only with `all` may that be all keys.
+
+        Each 1,000 keys are one transaction. An error concerns only its transaction, and another call deletes the rest.
+        """
+        rest, deleted = to_range(keys), 0
+        if rest == Range() and not all:
+            raise InvalidArgumentError("an empty prefix selects all keys: pass all=True to delete them")
+        while (page := await self.key_page(rest)).keys:
+            part = rest if page.next is None and rest != Range() else replace(rest, last=page.keys[-1].key)
+            committed = await self.commit(writes=[Write.delete_range(part)])
+            deleted += len(page.keys) if committed.results_omitted else committed.deleted[0]
+            if page.next is None:
+                break
+            rest = rest.following(page.next)
+        return deleted
+
+    async def commit(
+        self,
+        *,
+        checks: Iterable[Check] = (),
+        reads: Iterable[str | Range | Read] = (),
+        writes: Iterable[Write] = (),
+        id: UUID | str | None = None,
+    ) -> Committed:
+        """Checks, reads and writes at one moment, in one request. Raises `ConflictError` if a check fails.
+
+        A `str` in `reads` is a key. Reads show the state before the writes.
+        """
+        body = to_body(list(checks), list(reads), list(writes))
+        if not any(body.values()):
+            return Committed()
+        settings = self._sender.settings
+        # The server gives up before the attempt does, so that its response arrives.
+        request = post_json("/transactions", body | {"timeout_ms": max(1, round(900 * settings.attempt_timeout))})
+        if id is None and not (body["writes"] and settings.write_ids):
+            used = None
+        else:
+            used = uuid4() if id is None else to_uuid(id)
+
+        def parse(response: Response) -> Committed:
+            return parse_committed(response.json(), used, len(body["reads"]))
+
+        if used:
+            has_session = any("session" in row for row in body["writes"])
+            with _lost_refusals(may_conflict=bool(id or body["checks"] or has_session)):
+                return await self._sender.write_as(request, parse, used, home_key(body) if id is None else None)
+        if body["writes"]:
+            return await self._sender.write(request, parse, home_key(body), None)
+        return await self._sender.send(request, parse)
+
+    async def outcome(self, id: UUID | str) -> Outcome | None:
+        """Returns the outcome of the write with this id. After `None` its request may still arrive."""
+
+        def parse(response: Response) -> Outcome | None:
+            return None if response.has_code("transaction_not_found") else parse_outcome(response.json())
+
+        return await self._sender.send(Request("GET", f"/transactions/{to_uuid(id)}"), parse)
+
+    async def abort(self, id: UUID | str) -> Outcome:
+        """Makes sure that the write with this id never happens, unless it has. Returns its final outcome.
+
+        The server keeps an outcome for ten minutes. A later abort returns `not_committed` for any id.
+        """
+        used = to_uuid(id)
+        return await self._sender.send(abort_request(used), lambda response: parse_outcome(response.json()), used)
+
+
+@contextmanager
+def _lost_refusals(may_conflict: bool) -> Iterator[None]:
+    """The server answers each further copy of a refused write with a conflict. Only a new id gets the cause again."""
+    try:
+        yield
+    except ConflictError as error:
+        if may_conflict:
+            raise
+        message = "the server's refusal was lost; the write did not happen and may be retried"
+        raise UnavailableError(message, id=error.id) from error
+
+
+def key_request(write: Write, if_version: str | None = None, if_absent: bool = False) -> Request:
+    if if_absent and if_version is not None:
+        raise InvalidArgumentError("if_version and if_absent exclude each other")
+    headers = {
+        "If-Match": None if if_version is None else f'"{check_version(if_version)}"',
+        "If-None-Match": "*" if if_absent else None,
+        "TTL": None if write._ttl is None else str(write._ttl),
+        "Trandb-Session": write._session,
+    }
+    method, action = _ROUTES.get(write._op, ("POST", f"/{write._op}"))
+    body = str(write._operand).encode() if isinstance(write._operand, int) else write._operand or b""
+    given = {name: value for name, value in headers.items() if value}
+    return Request(method, key_path(str(write._target)) + action, body, given)
+
+
+def parse_put(response: Response) -> str:
+    response.expect(200)
+    return response.version()
+
+
+def parse_has_value(response: Response) -> bool:
+    if response.has_code("key_not_found"):
+        return False
+    response.expect(204)
+    return True
+
+
+def _parse_new_value(response: Response) -> bytes | None:
+    response.expect(200, 204)
+    response.version()
+    return response.body if response.status == 200 else None
+
+
+def _parse_integer(response: Response) -> int:
+    return int(_parse_new_value(response) or b"")

@@ -1,0 +1,150 @@
+"""A real server for tests, which can fail on request."""
+
+import json
+import os
+import shutil
+import ssl
+import subprocess
+import tempfile
+import time
+from collections import deque
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+import httpx
+
+from ._blocking import Client
+from ._client import AsyncClient
+from ._settings import FilePath
+
+__all__ = ["TestServer"]
+
+_START_SECONDS = 60
+
+
+class TestServer:
+    """A process of `trandb-server --testing` on a free port of 127.0.0.1. `close` or the end of `with` ends it.
+
+    Args:
+        flags: Further flags of the server.
+        faults: Rates of faults, such as `unknown=5%,cut=5%,seed=7`.
+        load: A file of keys, as `trandb export` writes it.
+        program: The server. The default is the variable `TRANDB_SERVER`, or else `trandb-server` in `PATH`.
+    """
+
+    __test__ = False
+
+    def __init__(
+        self, *flags: FilePath, faults: str | None = None, load: FilePath | None = None, program: FilePath | None = None
+    ) -> None:
+        command = [_find(program), "--testing", "--listen", "127.0.0.1:0", "--log-format", "json", *flags]
+        command += ["--testing-faults", faults] if faults else []
+        command += ["--load", load] if load else []
+        # The developer's own settings must not reach it: one of them may name real data.
+        environment = {name: value for name, value in os.environ.items() if not name.startswith("TRANDB_")}
+        self._faults: deque[str] = deque()
+        with ExitStack() as stack:
+            self._log = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="trandb-"))) / "log"
+            with self._log.open("wb") as log:
+                self._process = subprocess.Popen(
+                    command, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log
+                )
+            stack.callback(self._process.wait)
+            stack.callback(self._process.kill)
+            self.url = self._wait_until_ready()
+            """The endpoint, such as `http://127.0.0.1:40123`."""
+            self._stack = stack.pop_all()
+
+    def client(self, **options: Any) -> Client:
+        """Returns a new client, which is closed with the server. `options` are those of `Client`."""
+        client = Client(self.url, **self._options(options))
+        self._stack.callback(client.close)
+        return client
+
+    def async_client(self, **options: Any) -> AsyncClient:
+        """Returns a new client for `async with`."""
+        return AsyncClient(self.url, **self._options(options))
+
+    def inject(self, *faults: str) -> None:
+        """Queues faults, such as `cut` or `outcome=unknown,committed=no`.
+
+        Each hits the next request that can have it, of the clients that this object has made without options of TLS.
+        """
+        self._faults.extend(faults)
+
+    def reset(self, *, reload: bool = False) -> None:
+        """Removes all keys and queued faults. With `reload` it writes the loaded keys again."""
+        self._faults.clear()
+        url = f"{self.url}/testing/reset{'?reload=true' if reload else ''}"
+        httpx.post(url, trust_env=False, timeout=_START_SECONDS).raise_for_status()
+
+    def log(self) -> str:
+        """Returns the server's log so far, with one JSON object a line."""
+        return self._log.read_text(encoding="utf-8", errors="replace")
+
+    def close(self) -> None:
+        self._faults.clear()
+        self._stack.close()
+
+    def __enter__(self) -> "TestServer":
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        self.close()
+
+    def _options(self, options: dict[str, Any]) -> dict[str, Any]:
+        transport = _Injector(self._faults) if self.url.startswith("http:") else None
+        return {"use_environment": False, "transport": transport} | options
+
+    def _wait_until_ready(self) -> str:
+        deadline = time.monotonic() + _START_SECONDS
+        while self._process.poll() is None and time.monotonic() < deadline:
+            for line in self.log().splitlines(keepends=True):
+                if line.startswith("{") and line.endswith("\n"):
+                    record = json.loads(line)
+                    fields = record.get("fields", record)
+                    if fields.get("message") == "ready":
+                        return f"{'https' if fields.get('tls') else 'http'}://{fields['address']}"
+            time.sleep(0.01)
+        raise RuntimeError(f"trandb-server did not become ready:\n{self.log()}")
+
+
+def _find(program: FilePath | None) -> str:
+    name = os.fspath(program or os.environ.get("TRANDB_SERVER") or "trandb-server")
+    if found := shutil.which(name):
+        return found
+    raise FileNotFoundError(
+        f"the program {name!r} was not found: put trandb-server into PATH, or set TRANDB_SERVER to its path. "
+        "In a checkout of TranDB, `cargo install --locked --path server` installs it"
+    )
+
+
+class _Injector(httpx.AsyncBaseTransport):
+    """Adds queued faults to requests. It keeps no idle connection, so nothing has to close it."""
+
+    def __init__(self, faults: deque[str]) -> None:
+        self._faults = faults
+        limits = httpx.Limits(max_connections=None, max_keepalive_connections=0)
+        # It serves only `http:`, so no authorities are loaded.
+        self._transport = httpx.AsyncHTTPTransport(verify=ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), limits=limits)
+
+    async def handle_async_request(self, request: httpx.Request) -> httpx.Response:
+        # An acknowledgement comes at any time, so it must not take a fault away from the test's own request.
+        if request.url.path == "/transactions" and b'"acknowledged":[' in request.content:
+            request.headers["Trandb-Test"] = "none"
+        elif self._faults:
+            request.headers["Trandb-Test"] = fault = self._faults.popleft()
+            response = await self._transport.handle_async_request(request)
+            if response.status_code != 400:
+                return response
+            if not _is_impossible(problem := await response.aread()):
+                return httpx.Response(400, headers=response.headers, content=problem)
+            self._faults.appendleft(fault)
+            del request.headers["Trandb-Test"]
+        return await self._transport.handle_async_request(request)
+
+
+def _is_impossible(problem: bytes) -> bool:
+    """Whether the server has refused a valid fault, because this request cannot have it."""
+    return not problem or b"only a write" in problem

@@ -1,0 +1,91 @@
+"""The blocking client runs on the asyncio one, so these tests cover only what differs."""
+
+import asyncio
+import time
+
+import pytest
+from support import PATIENT, TIMEOUT, Network
+
+import trandb
+
+pytestmark = pytest.mark.anyio
+
+
+@pytest.fixture
+async def db(server):
+    async with server.async_client(**PATIENT, transport=None) as client:
+        yield client
+
+
+async def test_tasks_share_a_client(db):
+    async def increment(tx):
+        tx.put("t", str(int(await tx.get("t") or 0) + 1))
+
+    sums = await asyncio.gather(*(db.add("n") for _ in range(300)))
+    await asyncio.gather(*(db.transaction(increment) for _ in range(8)))
+    assert sorted(sums) == list(range(1, 301))
+    assert [entry.text async for entry in db.entries(page_size=1)] == ["300", "8"]
+
+
+async def test_a_resource_is_awaited_or_entered(db):
+    lock = await asyncio.create_task(db.lock("lock", ttl=1000))
+    async with db.watch() as watch, db.session(1000) as session, db.snapshot() as snapshot:
+        await db.put("k", "", session=session)
+        assert await snapshot.count() == 1 and await lock.renew()
+        with pytest.raises(asyncio.TimeoutError):
+            async for _ in watch:
+                await asyncio.wait_for(watch.next(), 0.05)
+        assert await lock.release()
+        assert (await watch.next(TIMEOUT)).changes[0].op == "delete"
+    assert await db.count() == 0
+
+
+async def test_the_loss_of_a_lock_cancels_its_work(db):
+    async with db.session(1000) as session:
+        lock = await db.lock("lock", session=session)
+        assert (await lock.hold(db.get("lock"))).version == lock.version
+        work = asyncio.create_task(asyncio.Event().wait())
+        holding = asyncio.create_task(lock.hold(work))
+    with pytest.raises(trandb.LostError):
+        await holding
+    assert work.cancelled()
+
+
+async def test_a_cancelled_acquisition_frees_its_key(server, db):
+    async def stall(request, forward):
+        response = await forward(request)
+        if request.method == "PUT" and not written.is_set():
+            written.set()
+            await response.aclose()
+            await asyncio.Event().wait()
+        return response
+
+    written = asyncio.Event()
+    async with server.async_client(**PATIENT, transport=Network(stall)) as stalled:
+        acquiring = asyncio.create_task(stalled.lock("lock", ttl=1000))
+        await written.wait()
+        assert await db.get("lock")
+        acquiring.cancel()
+        await db.lock("lock", wait=TIMEOUT)
+    assert acquiring.cancelled()
+
+
+async def test_cancelled_calls_free_their_connections(server):
+    async with trandb.AsyncClient(
+        server.url, timeout=TIMEOUT, retries=trandb.Retries(count=0), max_connections=1
+    ) as db:
+        for steps in range(25):
+            task = asyncio.create_task(db.get("k"))
+            for _ in range(steps):
+                # The response arrives meanwhile, so each step of the request is cancelled once.
+                time.sleep(0.003)  # noqa: ASYNC251
+                await asyncio.sleep(0)
+            task.cancel()
+            await asyncio.wait([task])
+            assert await db.get("k") is None
+    assert not [task for task in asyncio.all_tasks() if "trandb" in task.get_coro().cr_code.co_filename.split("/")[-2]]
+
+
+def test_a_client_serves_one_loop_after_another(server):
+    db = server.async_client(**PATIENT)
+    assert [asyncio.run(db.add("n")) for _ in range(2)] == [1, 2]

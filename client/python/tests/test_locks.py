@@ -1,0 +1,172 @@
+"""Sessions, locks and elections."""
+
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import httpx
+import pytest
+from support import PATIENT, TIMEOUT, Network, eventually, in_parallel, lose_response, refuse
+
+import trandb
+from trandb import Check
+
+LONG = 1000
+
+
+def test_a_session_takes_its_keys_along(db, rival):
+    with db.session(LONG) as session:
+        db.put("a", "", session=session)
+        db.transaction(lambda tx: tx.put("b", "", session=session))
+        other = rival.session_by_id(session.id)
+        assert not other.is_held and other.renew() and other.is_held and other.ttl == LONG
+        assert db.count() == 2
+    assert db.count() == 0 and not session.is_held and not other.renew() and not other.is_held
+    for write in [
+        lambda: db.put("a", "", session=session),
+        lambda: db.transaction(lambda tx: tx.require(Check.session(session))),
+        lambda: db.lock("a", session=session),
+    ]:
+        with pytest.raises(trandb.SessionEndedError):
+            write()
+
+
+def test_renewals_outlast_the_time_to_live(db):
+    with db.session(6) as session, db.lock("own", ttl=6) as lock, db.lock("shared", session=session) as shared:
+        unkept = db.session(7, keep_alive=False)
+        db.put("clock", "", session=unkept)
+        eventually(lambda: db.get("clock") is None)
+        assert session.is_held and lock.is_held and shared.is_held and not unkept.is_held
+        assert db.count() == 2
+
+
+def test_a_lock_excludes_rivals(db):
+    tokens = []
+
+    def work(_):
+        for _ in range(3):
+            with db.lock("lock", ttl=LONG) as lock:
+                seen = db.get("n")
+                tokens.append(lock.fencing_token)
+                db.put("n", str(int(seen.value if seen else 0) + 1))
+
+    in_parallel(work, range(4))
+    assert db.get("n").text == "12" and tokens == sorted(set(tokens))
+
+
+def test_a_lock_is_the_key_of_the_protocol(server, db):
+    def acquire():
+        return httpx.put(f"{server.url}/keys/lock", headers={"If-None-Match": "*", "TTL": "1000"}, trust_env=False)
+
+    with db.lock("lock", ttl=LONG):
+        assert acquire().status_code == 412
+    assert int(acquire().headers["Trandb-Fencing-Token"]) == trandb.fencing_token(db.get("lock").version)
+    assert db.try_lock("lock") is None and db.election("lock").try_campaign("me") is None
+    with pytest.raises(trandb.NotAcquiredError):
+        db.lock("lock", wait=0.2)
+
+
+@pytest.mark.parametrize("has_session", [False, True])
+def test_a_stolen_lock_is_lost(db, rival, has_session):
+    session = db.session(6) if has_session else None
+    with pytest.raises(trandb.LostError), db.lock("lock", ttl=6, session=session) as lock:
+        db.transaction(lambda tx: tx.require(lock))
+        rival.put("lock", "thief")
+        for read in ([], ["lock"]):
+            with pytest.raises(trandb.UnmetConditionError):
+                db.transaction(lambda tx, read=read: (tx.get_many(read), tx.require(lock), tx.put("k", "")))
+        assert lock.wait_lost(TIMEOUT) and not lock.is_held
+    assert db.get("lock").text == "thief"
+
+
+def test_a_cut_off_holder_gives_up_before_its_successor_begins(server, rival):
+    network = Network()
+    with server.client(timeout=TIMEOUT, transport=network) as db:
+        lock = db.lock("lock", ttl=2)
+        network.intercept = refuse
+        with rival.lock("lock", ttl=LONG):
+            assert not lock.is_held
+            with pytest.raises(trandb.LostError):
+                lock.ensure_held()
+            network.intercept = None
+            assert not lock.release()
+
+
+def test_the_holders_exception_is_not_hidden(db, rival):
+    with pytest.raises(LookupError), db.lock("lock", ttl=LONG):
+        rival.delete("lock")
+        raise LookupError
+
+
+def test_an_unknown_acquisition_is_undone(server, rival):
+    async def go_down(request, forward):
+        if request.method != "PUT":
+            return await forward(request)
+        network.intercept = refuse
+        return await lose_response(request, forward)
+
+    network = Network(go_down)
+    with server.client(timeout=TIMEOUT, retries=trandb.Retries(count=0), transport=network) as db:
+        session = db.session(LONG)
+        with pytest.raises(trandb.UnknownOutcomeError):
+            db.lock("lock", session=session)
+        assert rival.get("lock")
+        network.intercept = None
+        eventually(lambda: rival.get("lock") is None)
+        lock = db.lock("lock", session=session)
+        network.intercept = refuse
+        with pytest.raises(trandb.UnavailableError):
+            lock.release()
+        network.intercept = None
+        eventually(lambda: rival.get("lock") is None)
+
+
+@pytest.mark.parametrize("may_watch", [True, False])
+def test_a_waiter_watches_or_else_polls(server, rival, may_watch):
+    async def filter_watches(request, forward):
+        return await forward(request) if may_watch or request.url.path != "/watch" else httpx.Response(403)
+
+    network = Network(filter_watches)
+    held = rival.lock("lock", ttl=LONG)
+    with ThreadPoolExecutor() as threads, server.client(**PATIENT, transport=network) as db:
+        waiter = threads.submit(db.lock, "lock")
+        eventually(lambda: any(request.url.path == "/watch" for request in network.requests))
+        time.sleep(0.2)
+        assert not waiter.done() and not network.ids()
+        held.release()
+        assert waiter.result(TIMEOUT).fencing_token > held.fencing_token
+
+
+def test_an_election_passes_on(db, rival):
+    with ThreadPoolExecutor() as threads, db.election("leader").observe() as leaders:
+        assert leaders.next() is None
+        with db.election("leader").campaign("ada", ttl=LONG) as first:
+            second = threads.submit(rival.election("leader").campaign, "bob", session=rival.session(LONG))
+            assert leaders.next().version == first.version
+            assert rival.election("leader").leader().text == "ada"
+        assert next(filter(None, leaders)).text == "bob"
+        assert second.result(TIMEOUT).release()
+
+
+def test_a_candidate_outlasts_its_session(server, rival):
+    network = Network()
+
+    def sessions():
+        return [request for request in network.requests if request.url.path == "/sessions"]
+
+    held = rival.lock("leader", ttl=LONG)
+    with ThreadPoolExecutor() as threads, server.client(timeout=TIMEOUT, transport=network) as db:
+        candidate = threads.submit(db.election("leader").campaign, "ada", ttl=2)
+        eventually(lambda: any(request.url.path == "/watch" for request in network.requests))
+        network.intercept = refuse
+        eventually(lambda: len(sessions()) > 1)
+        network.intercept = None
+        held.release()
+        assert candidate.result(TIMEOUT).fencing_token > held.fencing_token
+
+
+def test_closing_the_client_ends_what_it_keeps(db):
+    lock, watch = db.lock("lock", ttl=LONG), db.watch()
+    db.close()
+    assert not lock.is_held and list(watch) == []
+    with pytest.raises(trandb.ClosedError):
+        db.get("k")

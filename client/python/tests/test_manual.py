@@ -1,0 +1,194 @@
+"""The programs of the manual, taken from its pages."""
+
+import asyncio
+import random
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
+
+import pytest
+from support import FAULTS, PATIENT, TIMEOUT, code_blocks, eventually, in_parallel
+
+from trandb import Write
+from trandb.testing import TestServer
+
+RECIPES = "\n".join(code_blocks("docs/building/python-recipes.md"))
+*MANUAL, MANUAL_TESTS = code_blocks("docs/building/python.md")
+names = {}
+exec(RECIPES, names)
+recipes = SimpleNamespace(**names)
+
+
+@pytest.fixture(scope="module")
+def faulty_server():
+    with TestServer("--shards", "4", faults=FAULTS) as server:
+        yield server
+
+
+@pytest.fixture
+def faulty(faulty_server):
+    faulty_server.reset()
+    return faulty_server
+
+
+@pytest.fixture
+def db(faulty):
+    with faulty.client(**PATIENT, transport=None) as client:
+        yield client
+
+
+def values(db, prefix):
+    return {entry.key.removeprefix(prefix): entry.text for entry in db.entries(prefix)}
+
+
+def test_a_day_has_three_bookings(db):
+    for day in "abc":
+        booked = in_parallel(lambda guest, day=day: recipes.book(db, day, guest), "123456")
+        assert sum(booked) == db.count(f"booking/{day}/") == 3
+
+
+def test_transfers_end_with_the_money(db):
+    db.put("ada", "100")
+    moved = in_parallel(lambda _: sum(recipes.transfer(db, "ada", "bob", 3) for _ in range(10)), range(4))
+    assert sum(moved) == 33 and values(db, "") == {"ada": "1", "bob": "99"}
+
+
+def test_an_address_has_one_user(db):
+    def change(seed):
+        draw = random.Random(seed)
+        return [recipes.set_email(db, draw.choice("abc"), draw.choice("wxyz")) for _ in range(10)]
+
+    assert {changed for part in in_parallel(change, range(4)) for changed in part} == {True, False}
+    assert sorted(values(db, "user/").items()) == sorted((user, email) for email, user in values(db, "email/").items())
+
+
+def test_each_job_is_claimed_once(db):
+    def work(worker):
+        for number in range(8):
+            recipes.append(db, f"{worker}{number}")
+        return list(iter(lambda: recipes.claim(db, worker), None))
+
+    claimed = sorted(job for part in in_parallel(work, "abc") for job in part)
+    assert claimed == sorted(values(db, "claimed/").values()) == [f"{w}{n}" for w in "abc" for n in range(8)]
+    assert db.get("jobs-appended").text == "24"
+
+
+def test_a_deposed_leader_counts_no_round(db):
+    with db.watch() as watch, ThreadPoolExecutor() as threads:
+        candidates = [threads.submit(recipes.lead, db, name, 0.02) for name in "ab"]
+        while not all(candidate.done() for candidate in candidates):
+            rounds = db.get("rounds")
+            eventually(lambda rounds=rounds: db.get("rounds") != rounds or all(c.done() for c in candidates))
+            db.delete("leader")
+        assert [candidate.result() for candidate in candidates] == [None, None]
+        db.put("end", "")
+        has_leader, leaders = False, set()
+        while (change := watch.next(TIMEOUT).changes[0]).key != "end":
+            if change.key == "leader":
+                has_leader = change.op == "put"
+                leaders.add(change.value)
+            else:
+                assert has_leader
+    assert leaders == {b"a", b"b", None} and db.get("rounds")
+
+
+@pytest.mark.anyio
+async def test_an_instance_is_listed_while_it_serves(faulty):
+    async with faulty.async_client(**PATIENT) as db:
+
+        async def inner():
+            assert sorted(await recipes.instances(db)) == ["a", "b"]
+
+        async def outer():
+            await recipes.register(db, "b", inner)
+            assert await recipes.instances(db) == ["a"]
+
+        await recipes.register(db, "a", outer)
+        assert await recipes.instances(db) == []
+
+
+def test_a_report_spans_pages_and_transfers(db):
+    for part in "ab":
+        db.commit(writes=[Write.put(f"account/{part}{n:03}", "100") for n in range(600)])
+    with ThreadPoolExecutor() as threads:
+        transfers = threads.submit(lambda: [recipes.transfer(db, "account/a000", "account/b599", 1) for _ in range(60)])
+        assert [recipes.total(db) for _ in range(4)] == [120_000] * 4
+        assert all(transfers.result())
+
+
+@pytest.mark.anyio
+async def test_a_cache_follows_whole_transactions(faulty):
+    async with faulty.async_client(**PATIENT) as db:
+        await db.commit(writes=[Write.put(f"config/{name}", "0") for name in ("a", "b", "gone", "kept")])
+        cache = {"config/stale": None}
+        faulty.inject("cut", "cut")
+        following = asyncio.create_task(recipes.follow(db, cache))
+
+        async def settle(expected):
+            while "config/stale" in cache or {key: change.value for key, change in cache.items()} != expected:
+                assert not following.done()
+                assert "config/stale" in cache or cache["config/a"].value == cache["config/b"].value
+                await asyncio.sleep(0.01)
+
+        await asyncio.wait_for(settle({f"config/{name}": b"0" for name in ("a", "b", "gone", "kept")}), TIMEOUT)
+        settling = asyncio.create_task(settle({"config/a": b"10", "config/b": b"10", "config/kept": b"0"}))
+        await db.delete("config/gone")
+        for _ in range(10):
+            await db.commit(writes=[Write.add("config/a"), Write.add("config/b")])
+        await asyncio.wait_for(settling, TIMEOUT)
+        following.cancel()
+
+
+def test_the_types_serve_a_user(tmp_path):
+    mistakes = """
+def mistakes(db: Client) -> None:
+    db.put("k", 3)  # type: ignore[arg-type]
+    db.get("k").text  # type: ignore[union-attr]
+    db.lock("k", tll=3)  # type: ignore[call-arg]
+    Client(timeout="3")  # type: ignore[arg-type]
+    db.lock("k", session=db.session()).fencing_token + ""  # type: ignore[operator]
+    for leader in db.election("k").observe():
+        leader.text  # type: ignore[union-attr]
+"""
+    (tmp_path / "user.py").write_text(RECIPES + mistakes)
+    cache = f"{sys.prefix}/mypy"
+    command = [sys.executable, "-m", "mypy", "--strict", "--python-version=3.10", "--cache-dir", cache, "user.py"]
+    subprocess.run(command, cwd=tmp_path, check=True)
+
+
+@pytest.mark.parametrize("blocks", [MANUAL, code_blocks("client/python/README.md")], ids=["manual", "package"])
+def test_the_examples_run(server, rival, monkeypatch, blocks):
+    monkeypatch.setenv("TRANDB_ENDPOINT", server.url)
+    names = {}
+    exec("\n".join(blocks), names)
+    names["db"].close()
+    assert rival.count() >= 2
+
+
+def test_the_fixtures_start_a_server(pytester, tmp_path):
+    (tmp_path / "keys").write_text('{"key":"k","text":"loaded"}')
+    more = f"""
+@pytest.mark.trandb(load={str(tmp_path / "keys")!r})
+def test_more(trandb_server, trandb_client):
+    trandb_server.inject("conflict")
+    trandb_client.put("k", "changed")
+    with pytest.raises(trandb.ConflictError):
+        trandb_client.put("k", "again", if_version=trandb_client.stat("k").version)
+    trandb_server.reset(reload=True)
+    assert trandb_client.get("k").text == "loaded"
+    trandb_server.inject("misspelt")
+    with pytest.raises(trandb.RefusedError):
+        trandb_client.put("k", "")
+"""
+    pytester.makepyfile(f"import trandb\n{MANUAL_TESTS}{more}")
+    pytester.runpytest_subprocess("--strict-markers").assert_outcomes(passed=3)
+
+
+def test_a_server_that_cannot_start_says_why(monkeypatch, tmp_path):
+    with pytest.raises(RuntimeError, match="--no-such-flag"):
+        TestServer("--no-such-flag")
+    monkeypatch.delenv("TRANDB_SERVER")
+    monkeypatch.setenv("PATH", str(tmp_path))
+    with pytest.raises(FileNotFoundError, match="set TRANDB_SERVER"):
+        TestServer()

@@ -1,0 +1,192 @@
+"""Retries, unknown outcomes, and acknowledgements."""
+
+import json
+import subprocess
+import sys
+import uuid
+from contextlib import suppress
+
+import httpx
+import pytest
+from support import PATIENT, TIMEOUT, Network, eventually, in_parallel, is_acknowledgement, lose_response, refuse
+
+import trandb
+from trandb import Check, Range, Write
+from trandb._acknowledgements import Acknowledgements
+from trandb.testing import TestServer
+
+ONCE = {"timeout": TIMEOUT, "retries": trandb.Retries(count=0)}
+LOSSES = [f"{fault},committed={when}" for fault in ("outcome=unknown", "cut") for when in ("yes", "no", "later")]
+
+
+@pytest.mark.parametrize("fault", [*LOSSES, "503"])
+def test_a_write_happens_once(server, db, fault):
+    server.inject(fault)
+    assert db.add("n", 5) == 5
+    server.inject(fault)
+    assert db.commit(writes=[Write.add("n", 5)]).results == {"n": b"10"}
+    server.inject(fault)
+    assert db.put("k", "", if_absent=True) == db.get("k").version
+    assert not server._faults and db.get("n").text == "10"
+
+
+def test_a_silent_server_is_asked_again(server):
+    with server.client(**PATIENT, attempt_timeout=1) as db:
+        server.inject("timeout")
+        assert db.add("n") == 1
+
+
+def test_the_abort_settles_a_write_without_a_response(server, rival):
+    with server.client(**ONCE) as db:
+        server.inject("cut,committed=yes")
+        assert db.add("n") == 1
+        server.inject("cut,committed=no")
+        with pytest.raises(trandb.UnavailableError, match="aborted") as raised:
+            db.add("n")
+    # The lost copy arrives after all.
+    with pytest.raises(trandb.ConflictError):
+        rival.add("n", id=raised.value.id)
+    assert rival.get("n").text == "1"
+
+
+def test_an_outcome_that_stays_unknown_has_its_own_type(server, rival):
+    async def go_down(request, forward):
+        network.intercept = refuse
+        return await lose_response(request, forward)
+
+    network = Network(go_down)
+    with server.client(retries=trandb.Retries(count=2, min_delay=0), transport=network) as db:
+        with pytest.raises(trandb.UnknownOutcomeError) as raised:
+            db.add("n")
+        with pytest.raises(trandb.UnavailableError, match="did not happen"):
+            db.add("n")
+    error = raised.value
+    assert (error.outcome, error.retryable) == ("unknown", False) and str(error.id) in str(error)
+    assert rival.outcome(error.id) == rival.abort(error.id) == "committed"
+    assert rival.outcome(uuid.uuid4()) is None and rival.abort(uuid.uuid4()) == "not_committed"
+
+
+def test_a_lost_refusal_is_no_conflict(server, db):
+    db.put("text", "x")
+    for call in (lambda: db.add("text"), lambda: db.commit(writes=[Write.add("text")])):
+        server.inject("cut")
+        with pytest.raises((trandb.UnavailableError, trandb.RefusedError)):
+            call()
+
+
+def test_a_write_without_an_id_is_not_repeated(server, rival):
+    with server.client(**PATIENT, write_ids=False) as db:
+        for call in (lambda: db.add("n"), lambda: db.commit(writes=[Write.add("n")])):
+            server.inject("cut")
+            with pytest.raises(trandb.UnknownOutcomeError):
+                call()
+    assert rival.get("n").text == "2"
+
+
+@pytest.mark.parametrize("status", [200, 302, 404, 500, 502])
+def test_foreign_responses_prove_nothing(status):
+    transport = httpx.MockTransport(lambda _: httpx.Response(status, text="<html>"))
+    with trandb.Client("mock:1", transport=transport, **ONCE) as db:
+        with pytest.raises(trandb.UnknownOutcomeError):
+            db.put("k", "v")
+        for read in (db.get, db.stat, db.count, db.watch):
+            with pytest.raises(trandb.UnavailableError if status == 502 else trandb.InvalidResponseError):
+                read("k")
+
+
+def acknowledged(network):
+    bodies = [json.loads(request.content) for request in network.requests if is_acknowledgement(request)]
+    return [row["id"] for body in bodies for row in body["acknowledged"]]
+
+
+def test_a_write_that_may_come_again_is_never_acknowledged(server):
+    network = Network()
+
+    async def lose_once(request, forward):
+        network.intercept = None
+        return await lose_response(request, forward)
+
+    with server.client(**PATIENT, transport=network) as db:
+        db.put("answered", "")
+        db.put("own id", "", id=uuid.uuid4())
+        db.commit(writes=[Write.delete("own id")], id=uuid.uuid4())
+        eventually(lambda: acknowledged(network))
+        network.intercept = lose_once
+        db.put("sent twice", "")
+    assert len(network.ids()) == 5 and acknowledged(network) == network.ids()[:1]
+
+
+def test_a_lost_acknowledgement_is_sent_again(server):
+    async def refuse_first(request, forward):
+        return await (refuse(request, forward) if len(network.requests) == 2 else forward(request))
+
+    network = Network(refuse_first)
+    with server.client(**ONCE, transport=network) as db:
+        db.put("k", "")
+        eventually(lambda: acknowledged(network) == 2 * network.ids())
+
+
+def test_the_server_drops_each_kind_of_outcome():
+    network = Network()
+    script = (
+        "import sys, trandb; db = trandb.Client(sys.argv[1]); print(db.commit(writes=[trandb.Write.delete('k')]).id)"
+    )
+    with TestServer("--shards", "16") as server:
+        with server.client(transport=network, timeout=TIMEOUT, attempt_timeout=4) as db:
+            session = db.session(1000)
+            db.put("é" * 512, "x")
+            db.add("n", session=session)
+            db.set_ttl("missing", 5)
+            db.commit(checks=[Check.absent("a")], writes=[Write.delete_range("p/"), Write.put("b", "")])
+            db.commit(checks=[Check.empty("q/"), Check.absent("c")], writes=[Write.delete_range("p/")])
+            db.commit(checks=[Check.session(session)], writes=[Write.delete_range("p/")])
+            db.commit(reads=[Range("r/"), "d"], writes=[Write.delete_range("p/")])
+            db.commit(reads=[Range("r/")], writes=[Write.delete_range("p/")])
+            db.commit(writes=[Write.delete_range(Range(start="x", end="y"))])
+            for failing in (lambda: db.put("n", "", if_absent=True), lambda: db.add("é" * 512)):
+                with pytest.raises(trandb.Error):
+                    failing()
+        # This program never closes its client.
+        ids = [*network.ids(), subprocess.check_output([sys.executable, "-c", script, server.url], text=True).strip()]
+        db = server.client(**PATIENT)
+        for id in ids:
+            eventually(lambda id=id: db.outcome(id) is None)
+
+
+def puts(db, url):
+    db.put("k", "")
+
+
+def conflicts(db, url):
+    with suppress(trandb.ConflictError):
+        db.delete("k", if_version="e1-1")
+
+
+def short_lived_clients(db, url):
+    with trandb.Client(url, **BUDGET_OPTIONS) as client:
+        client.commit(writes=[Write.put("k", "")])
+
+
+BUDGET_OPTIONS = {"timeout": TIMEOUT, "attempt_timeout": 4, "retries": trandb.Retries(count=60, max_delay=0.05)}
+# An eighth of 8 MiB in 16 shards: each keeps about 200 outcomes.
+SMALL = ("--memory-limit", "8MiB", "--shards", "16")
+
+
+def test_writes_outlast_the_budget_for_outcomes():
+    """An acknowledged outcome stays for some seconds, which the retries wait out. Any other stays ten minutes."""
+
+    def run(write):
+        with TestServer(*SMALL) as server, trandb.Client(server.url, **BUDGET_OPTIONS) as db:
+            for _ in range(300):
+                write(db, server.url)
+
+    in_parallel(run, [puts, conflicts, short_lived_clients])
+
+
+@pytest.mark.parametrize("write", [puts, conflicts])
+def test_the_budget_fills_without_acknowledgements(monkeypatch, write):
+    monkeypatch.setattr(Acknowledgements, "add", lambda *_: None)
+    is_full = pytest.raises(trandb.UnavailableError, match="no room for the outcome")
+    with TestServer(*SMALL) as server, trandb.Client(server.url, **ONCE) as db, is_full:
+        for _ in range(300):
+            write(db, server.url)
