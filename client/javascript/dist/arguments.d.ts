@@ -1,0 +1,31 @@
+// Generated from ../src by `just _javascript-client`. Do not edit.
+/** A value to write. A string is stored as UTF-8. */
+export type Value = string | Uint8Array;
+/** A signed integer of 64 bits. Beyond `Number.MAX_SAFE_INTEGER` it must be a `bigint`. */
+export type Integer = number | bigint;
+/** The options of every call. */
+export interface CallOptions {
+    /**
+     * Cancels the call, which then rejects with the signal's reason and has written nothing. A write that was sent
+     * is aborted at the server first. If that comes too late, the call succeeds.
+     */
+    readonly signal?: AbortSignal;
+}
+export declare const KEY_BYTES_MAX = 1024;
+export declare function checkPrefix(prefix: unknown, what?: string): string;
+/** Returns whether a valid prefix is also a key. */
+export declare function isKey(prefix: string): boolean;
+export declare function checkKey(key: unknown): string;
+export declare function toKeys(keys: Iterable<string>): string[];
+export declare function keyPath(key: string): string;
+export declare function toBytes(value: unknown): Uint8Array;
+export declare function toInteger(number: unknown): bigint;
+/** Rounds a time to live up to whole seconds. */
+export declare function toTtl(seconds: unknown): number;
+export declare function checkCount(name: string, count: number, least: number, most?: number): number;
+/** Checks the id of a write. */
+export declare function checkId(id: unknown): string;
+/** Checks the id of a session or a snapshot. */
+export declare function checkHandle(id: unknown, what: string): string;
+/** Refuses unknown fields: a misspelt condition or bound would widen a write. */
+export declare function checkFields(object: unknown, names: readonly string[]): void;

@@ -1,0 +1,43 @@
+// Generated from ../src by `just _javascript-client`. Do not edit.
+const encoder = new TextEncoder();
+// A leading byte order mark is part of the value.
+const decoder = new TextDecoder("utf-8", {
+  ignoreBOM: true
+});
+/** The number of bytes that one call of `String.fromCharCode` gets as arguments. */ const CHUNK_BYTES = 8192;
+export function encodeUtf8(text) {
+  return encoder.encode(text);
+}
+export function decodeUtf8(bytes) {
+  return decoder.decode(bytes);
+}
+export function encodeBase64(bytes) {
+  let binary = "";
+  for(let start = 0; start < bytes.length; start += CHUNK_BYTES){
+    binary += Reflect.apply(String.fromCharCode, null, bytes.subarray(start, start + CHUNK_BYTES));
+  }
+  return btoa(binary);
+}
+export function decodeBase64(text) {
+  const binary = atob(text);
+  const bytes = new Uint8Array(binary.length);
+  for(let index = 0; index < bytes.length; index++)bytes[index] = binary.charCodeAt(index);
+  return bytes;
+}
+export function concatenate(chunks) {
+  const bytes = new Uint8Array(chunks.reduce((length, chunk)=>length + chunk.length, 0));
+  let offset = 0;
+  for (const chunk of chunks){
+    bytes.set(chunk, offset);
+    offset += chunk.length;
+  }
+  return bytes;
+}
+/** Returns a new id for a write: a random UUID. It also works on plain-HTTP pages, which lack `crypto.randomUUID`. */ export function newId() {
+  if (typeof crypto.randomUUID === "function") return crypto.randomUUID();
+  const bytes = crypto.getRandomValues(new Uint8Array(16));
+  bytes[6] = 0x40 | bytes[6] & 0x0f;
+  bytes[8] = 0x80 | bytes[8] & 0x3f;
+  const digits = Array.from(bytes, (byte)=>byte.toString(16).padStart(2, "0")).join("");
+  return digits.replace(/^(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
+}

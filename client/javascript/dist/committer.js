@@ -1,0 +1,158 @@
+// Generated from ../src by `just _javascript-client`. Do not edit.
+// Commits, and the resolution of their outcome if no response arrives.
+//
+// Every write is a transaction with an id, so a retry runs it once. If time runs out without a response, the client
+// aborts the id. That reply is final: the transaction has committed, or it never will.
+import { Acknowledgements, OUTCOME_KEPT_MS, toMember } from "./acknowledgements.js";
+import { checkId } from "./arguments.js";
+import { newId } from "./bytes.js";
+import { ConflictError, ResultLostError, UnavailableError, UnknownOutcomeError } from "./errors.js";
+import { encodeOperations, readCommitted } from "./operations.js";
+import { Failure, readJson } from "./response.js";
+const SERVER_TIMEOUT_MS_MAX = 60_000;
+const RESOLVE_TIMEOUT_MS_MIN = 5000;
+/** The statuses with which a transaction has run and failed. Every copy of it fails too. */ const FINAL_STATUSES = [
+  404,
+  409,
+  422
+];
+/** The writes of a client. */ export class Committer {
+  #sender;
+  #acknowledgements;
+  constructor(sender){
+    this.#sender = sender;
+    this.#acknowledgements = new Acknowledgements(sender);
+  }
+  async commit(operations, { id, signal }) {
+    const encoded = encodeOperations(operations);
+    if (id !== undefined) checkId(id);
+    else if (!encoded.hasWrites) return await this.#read(encoded, signal);
+    for(let retry = 0;; retry++){
+      try {
+        return await this.#sender.admit({
+          signal
+        }, ()=>this.#write(encoded, id, signal));
+      } catch (error) {
+        // A repeated response reports any failure as a conflict without a cause. A new id shows the cause.
+        const lacksCause = error instanceof ConflictError && error.failed.length === 0 && !operations.checks?.length;
+        if (!lacksCause || id !== undefined || retry >= this.#sender.settings.retries) throw error;
+      }
+    }
+  }
+  /** Sends the remaining acknowledgements. */ close() {
+    return this.#acknowledgements.close();
+  }
+  /** A transaction without writes needs no id, and leaves no outcome. */ #read(operations, signal) {
+    const read = async (response)=>{
+      const committed = await readCommitted(response, operations);
+      if (committed.resultsOmitted && operations.readCount > 0) throw Failure.unanswered("the results were lost");
+      return committed;
+    };
+    return this.#sender.send({
+      ...this.#call(operations, ""),
+      signal,
+      read
+    });
+  }
+  #call(operations, members) {
+    // The server gives up before the attempt does. It also keeps an acknowledged outcome for about this long.
+    const { timeoutMs: callMs, attemptTimeoutMs } = this.#sender.settings;
+    const timeoutMs = Math.min(Math.ceil(0.9 * Math.min(callMs, attemptTimeoutMs)), SERVER_TIMEOUT_MS_MAX);
+    const body = `{${members}${operations.members},"timeout_ms":${timeoutMs}}`;
+    return {
+      method: "POST",
+      path: "/transactions",
+      body,
+      read: (response)=>readCommitted(response, operations)
+    };
+  }
+  async #write(operations, ownId, signal) {
+    const id = ownId ?? newId();
+    const batch = this.#acknowledgements.take();
+    // Once the outcome is dropped, a copy would run again, and an abort would deny the commit.
+    const notAfter = Date.now() + OUTCOME_KEPT_MS * 0.9;
+    const call = {
+      ...this.#call(operations, `"id":"${id}",${toMember(batch)},`),
+      notAfter
+    };
+    const result = await this.#sender.exchange({
+      ...call,
+      signal
+    });
+    const status = result.failure?.details.problem?.status ?? 0;
+    const isFinal = !result.failure || FINAL_STATUSES.includes(status);
+    if (!isFinal) this.#acknowledgements.restore(batch);
+    // An unanswered copy may still arrive, and the caller may send its own id again. Both need the outcome.
+    if ((isFinal || status === 413) && !result.isOpen && ownId === undefined) {
+      this.#acknowledgements.add(id, operations.home);
+    }
+    if (!result.failure) return result.value;
+    const { failure, message } = result;
+    const isRefusedAlways = status >= 400 && status < 500 && status !== 408;
+    if (!isFinal && (result.isOpen || this.#sender.transport.mayResend && !isRefusedAlways)) {
+      const committed = await this.#resolve(id, call, failure, message);
+      if (committed) return committed;
+      if (!signal?.aborted && failure.details.isTransient) {
+        const advice = ownId === undefined ? "try again" : "try again under a new id";
+        throw new UnavailableError(`${message}. The write was aborted, and has not happened: ${advice}.`, failure.details);
+      }
+    }
+    if (!isFinal) signal?.throwIfAborted();
+    throw failure.toError(message);
+  }
+  /** Aborts a write that has failed with `failure`. Returns its result if the abort has come too late. */ async #resolve(id, call, failure, message) {
+    const { settings } = this.#sender;
+    const timeoutMs = Math.max(settings.timeoutMs / 2, RESOLVE_TIMEOUT_MS_MIN);
+    const limits = {
+      timeoutMs,
+      attemptTimeoutMs: Math.min(settings.attemptTimeoutMs, timeoutMs / 2)
+    };
+    const isRemembered = ()=>Date.now() < call.notAfter;
+    const aborted = isRemembered() ? await this.#sender.exchange({
+      ...abortCall(id),
+      ...limits
+    }) : undefined;
+    const outcome = aborted && !aborted.failure ? aborted.value : undefined;
+    if (outcome === "not_committed" && isRemembered()) return undefined;
+    if (outcome !== "committed") {
+      const advice = isRemembered() ? "client.abort(error.id) decides it" : "read the keys";
+      throw new UnknownOutcomeError(`${message}. The outcome of the write ${id} is unknown: ${advice}.`, id, failure.details);
+    }
+    const repeated = isRemembered() ? await this.#sender.exchange({
+      ...call,
+      ...limits
+    }) : undefined;
+    if (repeated && !repeated.failure) return repeated.value;
+    if (repeated?.failure.details.problem?.code === "id_reused") throw repeated.failure.toError();
+    throw new ResultLostError(id, {
+      cause: failure.details.cause
+    });
+  }
+}
+export function abortCall(id) {
+  return {
+    method: "POST",
+    path: `/transactions/${checkId(id)}/abort`,
+    read: readOutcome
+  };
+}
+export function outcomeCall(id) {
+  return {
+    method: "GET",
+    path: `/transactions/${checkId(id)}`,
+    read: readOutcome
+  };
+}
+async function readOutcome(response) {
+  const { outcome } = await readJson(response);
+  if (![
+    "committed",
+    "not_committed",
+    "in_progress"
+  ].includes(outcome)) throw Failure.invalid("has no outcome");
+  return outcome;
+}
+/** Rethrows an error, unless the write has happened. For callers that need no result. */ export function ignoreLostResult(error) {
+  if (!(error instanceof ResultLostError)) throw error;
+  return undefined;
+}

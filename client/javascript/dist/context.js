@@ -1,0 +1,1 @@
+// Generated from ../src by `just _javascript-client`. Do not edit.

@@ -1,0 +1,69 @@
+// Generated from ../src by `just _javascript-client`. Do not edit.
+import { checkKey } from "./arguments.js";
+import { TranDBError } from "./errors.js";
+import { KeyWaiter } from "./key_waiter.js";
+import { Lock } from "./lock.js";
+import { childController, sleep } from "./time.js";
+/** The delay after an observer's failed read. */ const RETRY_DELAY_MS = 100;
+/**
+ * An election: a lock whose value names the leader. Candidates write nothing while they wait, and win in no
+ * particular order. The leadership is that `Lock`, with its guarantees and limits, and `release` steps down.
+ */
+export class Election {
+  key;
+  #context;
+  /** Use `client.election`. */ constructor(context, key){
+    this.key = checkKey(key);
+    this.#context = context;
+  }
+  /** Waits until the caller is the leader, and publishes `value`. */ campaign(value, options = {}) {
+    return Lock.acquire(this.#context, this.key, {
+      ...options,
+      value
+    });
+  }
+  /** Like `campaign`, but returns `null` if there is a leader. */ tryCampaign(value, options = {}) {
+    return Lock.tryAcquire(this.#context, this.key, {
+      ...options,
+      value
+    });
+  }
+  /** Returns the leader's value and fencing token, or `null` without a leader. */ leader(options) {
+    return this.#context.client.get(this.key, options);
+  }
+  /**
+   * Yields the `leader`, and then each different one. It may skip a short leadership or vacancy, but never returns
+   * to an earlier leader. After its first read it outlasts outages. It ends when the client closes.
+   */
+  async *observe(options = {}) {
+    const { client, closing } = this.#context;
+    const observing = childController(options.signal, closing);
+    const { signal } = observing;
+    const waiter = new KeyWaiter(client, this.key, ()=>true, signal);
+    try {
+      let leader = await this.leader({
+        signal
+      });
+      for(yield leader;;){
+        await waiter.wait();
+        const next = await this.#leaderAfterOutage(signal);
+        if (next?.version !== leader?.version) yield leader = next;
+      }
+    } catch (error) {
+      if (!closing.aborted) throw error;
+    } finally{
+      observing.abort();
+    }
+  }
+  async #leaderAfterOutage(signal) {
+    for(;; await sleep(RETRY_DELAY_MS, signal)){
+      try {
+        return await this.leader({
+          signal
+        });
+      } catch (error) {
+        if (!(error instanceof TranDBError && error.retryable) || signal.aborted) throw error;
+      }
+    }
+  }
+}

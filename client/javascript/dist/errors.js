@@ -1,0 +1,62 @@
+// Generated from ../src by `just _javascript-client`. Do not edit.
+/** The error of the server, as `application/problem+json`. */ /** The base of all errors of the client. Thrown as itself, it is a refusal that a retry does not change. */ export class TranDBError extends Error {
+  name = "TranDBError";
+  /** What became of the write. It is `not_committed` for a read. */ outcome = "not_committed";
+  /** Whether the same call is safe to repeat, and may then succeed. */ retryable = false;
+  /** The stable code, such as `not_an_integer`. A failure of the network has none. */ code;
+  /** The finer cause of an error whose code has several, such as `session_ended`. */ reason;
+  /** The status of the last response. */ status;
+  constructor(message, details = {}){
+    super(message, details.cause === undefined ? undefined : {
+      cause: details.cause
+    });
+    this.code = details.code ?? details.problem?.code;
+    this.reason = details.problem?.reason;
+    this.status = details.status ?? details.problem?.status;
+    // Not enumerable: a printed error would repeat its message.
+    Object.defineProperty(this, "problem", {
+      value: details.problem
+    });
+  }
+}
+/** An argument or an option is invalid. Nothing was sent. */ export class InvalidArgumentError extends TranDBError {
+  name = "InvalidArgumentError";
+}
+/** A check has failed, or a session has ended. Nothing was written. */ export class ConflictError extends TranDBError {
+  name = "ConflictError";
+  /** The checks that have failed. The server may stop at the first, and a repeated response may name none. */ failed = this.problem?.failed ?? [];
+}
+/** A transaction has failed by its conditions alone, while its reads were current. It is not run again. */ export class UnmetConditionError extends ConflictError {
+  name = "UnmetConditionError";
+}
+/** No node has served the call in time. Nothing was written, and nothing will be. */ export class UnavailableError extends TranDBError {
+  name = "UnavailableError";
+  retryable = true;
+}
+/** The write may have happened, or may happen yet. `client.abort(error.id)` decides it, for ten minutes. */ export class UnknownOutcomeError extends TranDBError {
+  name = "UnknownOutcomeError";
+  outcome = "unknown";
+  /** The id of the write, or of the session that was to be closed. */ id;
+  constructor(message, id, details){
+    super(message, details);
+    this.id = id;
+  }
+}
+/** The write has happened, but its result is lost, such as the new version or the sum. Do not repeat it. */ export class ResultLostError extends TranDBError {
+  name = "ResultLostError";
+  outcome = "committed";
+  /** The id of the write. */ id;
+  constructor(id, details){
+    super(`The write ${id} has happened, but its result is lost. Do not repeat it: read the keys.`, details);
+    this.id = id;
+  }
+}
+/** The reason of the signal of a session, a lock or a leadership that has ended, or may have. */ export class LeaseEndedError extends TranDBError {
+  name = "LeaseEndedError";
+}
+/** Returns a handler of rejections that turns the error with `code` into `value`. */ export function onCode(code, value) {
+  return (error)=>{
+    if (error instanceof TranDBError && error.code === code) return value;
+    throw error;
+  };
+}

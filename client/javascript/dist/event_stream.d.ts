@@ -1,0 +1,18 @@
+// Generated from ../src by `just _javascript-client`. Do not edit.
+import type { Attempt } from "./sender.js";
+/** An event as it was sent. */
+export interface ServerEvent {
+    event?: string;
+    id?: string;
+    data?: string;
+}
+/** The events of a response. */
+export declare class EventStream {
+    #private;
+    readonly endpoint: string;
+    constructor(response: Response, { endpoint, controller }: Attempt);
+    /** Returns the next event. The event `lost` and the end of the stream are failures. */
+    next(): Promise<ServerEvent>;
+    /** Closes the connection. A pending `next` fails. */
+    close(): void;
+}

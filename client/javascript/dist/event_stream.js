@@ -1,0 +1,57 @@
+// Generated from ../src by `just _javascript-client`. Do not edit.
+// One response of `GET /watch`: Server-Sent Events.
+import { Failure, readChunk, RESPONSE_BYTES_MAX } from "./response.js";
+import { startTimer } from "./time.js";
+/** The silence after which a connection counts as broken: three heartbeats. */ const SILENCE_MS_MAX = 15_000;
+/** The events of a response. */ export class EventStream {
+  endpoint;
+  #controller;
+  #reader;
+  #decoder = new TextDecoder();
+  /** The complete lines that have arrived, the next one last. */ #lines = [];
+  #partialLine = "";
+  constructor(response, { endpoint, controller }){
+    if (!response.body || !response.headers.get("content-type")?.startsWith("text/event-stream")) {
+      throw Failure.invalid("is not a stream of events");
+    }
+    this.endpoint = endpoint;
+    this.#controller = controller;
+    this.#reader = response.body.getReader();
+  }
+  /** Returns the next event. The event `lost` and the end of the stream are failures. */ async next() {
+    const event = {};
+    for(let bytes = 0;;){
+      const line = this.#lines.pop()?.replace(/\r$/, "");
+      if (line === undefined) {
+        bytes += await this.#receive();
+        if (bytes > RESPONSE_BYTES_MAX) throw Failure.invalid("has an event that is too large");
+      } else if (line !== "") {
+        const [field, name] = /^(event|id|data): ?/.exec(line) ?? [
+          ""
+        ];
+        const value = line.slice(field.length);
+        if (name === "event" || name === "id") event[name] = value;
+        else if (name === "data") event.data = event.data === undefined ? value : `${event.data}\n${value}`;
+      } else if (event.data !== undefined) {
+        if (event.event === "lost") throw Failure.ofProblem(JSON.parse(event.data));
+        return event;
+      }
+    }
+  }
+  /** Closes the connection. A pending `next` fails. */ close() {
+    this.#reader.cancel().catch(()=>{});
+    this.#controller.abort();
+  }
+  /** Receives a chunk, and returns its size. */ async #receive() {
+    const cancelTimer = startTimer(SILENCE_MS_MAX, ()=>this.close());
+    const chunk = await readChunk(this.#reader).finally(cancelTimer);
+    if (!chunk) throw Failure.unanswered("the stream has ended, or was silent");
+    const lines = this.#decoder.decode(chunk, {
+      stream: true
+    }).split("\n");
+    lines[0] = this.#partialLine + lines[0];
+    this.#partialLine = lines.pop();
+    this.#lines = lines.reverse();
+    return chunk.length;
+  }
+}

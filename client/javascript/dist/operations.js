@@ -1,0 +1,183 @@
+// Generated from ../src by `just _javascript-client`. Do not edit.
+// The checks, reads and writes of a transaction, and their form in JSON.
+import { checkFields, checkHandle, checkKey, checkPrefix, isKey, toBytes, toInteger, toTtl } from "./arguments.js";
+import { encodeBase64 } from "./bytes.js";
+import { entryOfRow } from "./entry.js";
+import { InvalidArgumentError } from "./errors.js";
+import { pageOfRow } from "./range.js";
+import { Failure, readJson } from "./response.js";
+const unchanged = (value)=>value;
+/** The name in JSON and the check of each field. The server checks their combinations. */ const FIELDS = {
+  op: [
+    "op",
+    unchanged
+  ],
+  key: [
+    "key",
+    checkKey
+  ],
+  prefix: [
+    "prefix",
+    checkPrefix
+  ],
+  start: [
+    "start",
+    checkKey
+  ],
+  after: [
+    "after",
+    checkKey
+  ],
+  end: [
+    "end",
+    checkKey
+  ],
+  last: [
+    "last",
+    checkKey
+  ],
+  version: [
+    "version",
+    unchanged
+  ],
+  exists: [
+    "exists",
+    unchanged
+  ],
+  reverse: [
+    "reverse",
+    unchanged
+  ],
+  value: [
+    "value",
+    (value)=>encodeBase64(toBytes(value))
+  ],
+  number: [
+    "number",
+    toInteger
+  ],
+  atLeast: [
+    "at_least",
+    toInteger
+  ],
+  atMost: [
+    "at_most",
+    toInteger
+  ],
+  countAtMost: [
+    "count_at_most",
+    toInteger
+  ],
+  limit: [
+    "limit",
+    toInteger
+  ],
+  ttl: [
+    "ttl",
+    toTtl
+  ],
+  session: [
+    "session",
+    sessionId
+  ]
+};
+const TARGET = [
+  "key",
+  "prefix",
+  "start",
+  "after",
+  "end",
+  "last"
+];
+const CHECK_FIELDS = [
+  ...TARGET,
+  "version",
+  "exists",
+  "value",
+  "atLeast",
+  "atMost",
+  "countAtMost",
+  "session"
+];
+const READ_FIELDS = [
+  ...TARGET,
+  "limit",
+  "reverse"
+];
+const WRITE_FIELDS = [
+  ...TARGET,
+  "op",
+  "value",
+  "number",
+  "ttl",
+  "session"
+];
+export function sessionId(session) {
+  return checkHandle(typeof session === "string" ? session : session?.id, "session");
+}
+export function encodeOperations(operations) {
+  checkFields(operations, [
+    "checks",
+    "reads",
+    "writes"
+  ]);
+  const { checks = [], writes = [] } = operations;
+  const reads = (operations.reads ?? []).map((read)=>typeof read === "string" ? {
+      key: read
+    } : read);
+  if (checks.length + reads.length + writes.length === 0) {
+    throw new InvalidArgumentError("A transaction needs a check, a read or a write.", {
+      code: "empty_transaction"
+    });
+  }
+  const list = (rows, names)=>rows.map((row)=>encodeRow(row, names)).join(",");
+  const members = `"checks":[${list(checks, CHECK_FIELDS)}],"reads":[${list(reads, READ_FIELDS)}],` + `"writes":[${list(writes, WRITE_FIELDS)}]`;
+  return {
+    members,
+    hasWrites: writes.length > 0,
+    readCount: reads.length,
+    home: homeOf(checks, reads, writes)
+  };
+}
+/** `JSON.stringify` refuses a bigint, and a number would lose digits. */ function encodeRow(row, names) {
+  checkFields(row, names);
+  const members = Object.entries(row).filter(([, value])=>value !== undefined).map(([field, given])=>{
+    const [name, convert] = FIELDS[field];
+    const value = convert(given);
+    return `"${name}":${typeof value === "bigint" ? value : JSON.stringify(value)}`;
+  });
+  return `{${members.join(",")}}`;
+}
+function homeOf(checks, reads, writes) {
+  const row = [
+    ...writes,
+    ...checks,
+    ...reads
+  ].find(({ key, session })=>key !== undefined || session !== undefined);
+  if (row) return row.key ?? `\0session/${sessionId(row.session)}`;
+  const { prefix = "" } = checks[0] ?? reads[0] ?? writes[0];
+  return isKey(prefix) ? prefix : "*";
+}
+export async function readCommitted(response, { readCount }) {
+  const body = await readJson(response);
+  const { reads = [], results = [], deleted = [], results_omitted: resultsOmitted = false } = body;
+  if (body.outcome !== "committed" || !resultsOmitted && reads.length !== readCount) {
+    throw Failure.invalid("does not belong to this transaction");
+  }
+  return {
+    id: body.id,
+    versions: new Map(Object.entries(body.versions)),
+    entries: reads.flatMap((row)=>"values" in row ? [] : [
+        entryOfRow(row)
+      ]),
+    pages: reads.flatMap((row)=>"values" in row ? [
+        pageOfRow(row)
+      ] : []),
+    results: new Map(results.flatMap((row)=>entryOfRow(row) ?? []).map((entry)=>[
+        entry.key,
+        entry
+      ])),
+    deleted,
+    resultsOmitted
+  };
+}

@@ -1,0 +1,51 @@
+// Generated from ../src by `just _javascript-client`. Do not edit.
+import { type CallOptions } from "./arguments.js";
+import { Entry, type KeyInfo } from "./entry.js";
+import { type Page, type Selection } from "./range.js";
+import { type Sender } from "./sender.js";
+/** The options of one page. */
+export interface PageOptions extends CallOptions {
+    /** Begins after this key in the listing's order, usually the `next` of the previous page. */
+    readonly after?: string;
+    /** Begins with the greatest key. */
+    readonly reverse?: boolean;
+    /** The most keys. */
+    readonly limit?: number;
+}
+/** The options of an iteration over a range. Without `limit` it yields all keys. */
+export interface IterationOptions extends PageOptions {
+    /** The keys in one request: 1,000 by default. */
+    readonly pageSize?: number;
+}
+/** The option of a count or a page of keys. */
+export interface ConsistencyOptions extends CallOptions {
+    /** Reads at one moment. The call fails with an `UnavailableError` if the server cannot. */
+    readonly consistent?: boolean;
+}
+/** Keys without their values. */
+export interface KeyPage {
+    readonly keys: KeyInfo[];
+    /** The `after` of the next page, or `null` at the end of the range. */
+    readonly next: string | null;
+}
+/** The reads that a client and a snapshot share. Keys come in the byte order of their UTF-8. */
+export declare abstract class Reader {
+    #private;
+    protected constructor(sender: Sender, snapshot?: string);
+    /** Returns the entry of `key`, or `null` if it has no value. */
+    get(key: string, { signal }?: CallOptions): Promise<Entry | null>;
+    /** Like `get`, without the value. */
+    stat(key: string, { signal }?: CallOptions): Promise<KeyInfo | null>;
+    /** Returns the entries of `keys` in their order, at one moment. A key without a value yields `null`. */
+    abstract getMany(keys: Iterable<string>, options?: CallOptions): Promise<(Entry | null)[]>;
+    /** Yields the keys of a range. Outside a snapshot, a key that is written meanwhile may be missing or present. */
+    keys(range?: Selection, options?: IterationOptions): AsyncGenerator<KeyInfo, void, undefined>;
+    /** Like `keys`, with the values. Outside a snapshot each page is a moment of its own. */
+    entries(range?: Selection, options?: IterationOptions): AsyncGenerator<Entry, void, undefined>;
+    /** Returns one page of keys: 100 by default, and up to 1,000. */
+    keyPage(range?: Selection, options?: PageOptions & ConsistencyOptions): Promise<KeyPage>;
+    /** Returns one page of entries at one moment: 1,000 by default, and up to 10,000. A page may end sooner. */
+    page(range?: Selection, options?: PageOptions): Promise<Page>;
+    /** Counts the keys of a range. */
+    count(range?: Selection, options?: ConsistencyOptions): Promise<number>;
+}

@@ -1,0 +1,148 @@
+// Generated from ../src by `just _javascript-client`. Do not edit.
+import { checkCount, checkFields, checkKey, keyPath } from "./arguments.js";
+import { Entry } from "./entry.js";
+import { onCode, UnavailableError } from "./errors.js";
+import { compareKeys, pageOfRow, RANGE_KEYS_MAX, toRange } from "./range.js";
+import { Failure, readBody, readJson, readVersion } from "./response.js";
+import { toQuery } from "./sender.js";
+const LIST_LIMIT_MAX = 1000;
+const PAGE_FIELDS = [
+  "after",
+  "reverse",
+  "limit",
+  "signal"
+];
+/** The reads that a client and a snapshot share. Keys come in the byte order of their UTF-8. */ export class Reader {
+  #sender;
+  #snapshot;
+  constructor(sender, snapshot){
+    this.#sender = sender;
+    this.#snapshot = snapshot;
+  }
+  /** Returns the entry of `key`, or `null` if it has no value. */ async get(key, { signal } = {}) {
+    const read = async (response)=>new Entry(key, await readBody(response), readVersion(response), readTtl(response));
+    return await this.#readKey("GET", key, signal, read);
+  }
+  /** Like `get`, without the value. */ async stat(key, { signal } = {}) {
+    return await this.#readKey("HEAD", key, signal, async (response)=>{
+      await readBody(response);
+      const size = Number(response.headers.get("content-length") ?? NaN);
+      if (Number.isNaN(size)) throw Failure.invalid("has no Content-Length");
+      return {
+        key,
+        version: readVersion(response),
+        size,
+        ttl: readTtl(response)
+      };
+    });
+  }
+  /** Yields the keys of a range. Outside a snapshot, a key that is written meanwhile may be missing or present. */ keys(range = "", options = {}) {
+    return iterate(options, async (page)=>{
+      const { keys, next } = await this.keyPage(range, page);
+      return [
+        keys,
+        next
+      ];
+    });
+  }
+  /** Like `keys`, with the values. Outside a snapshot each page is a moment of its own. */ entries(range = "", options = {}) {
+    return iterate(options, async (page)=>{
+      const { entries, next } = await this.page(range, page);
+      return [
+        entries,
+        next
+      ];
+    });
+  }
+  /** Returns one page of keys: 100 by default, and up to 1,000. */ async keyPage(range = "", options = {}) {
+    checkFields(options, [
+      ...PAGE_FIELDS,
+      "consistent"
+    ]);
+    const { keys, next } = await this.#readRange("/keys", range, options, LIST_LIMIT_MAX);
+    return {
+      keys,
+      next
+    };
+  }
+  /** Returns one page of entries at one moment: 1,000 by default, and up to 10,000. A page may end sooner. */ async page(range = "", options = {}) {
+    checkFields(options, PAGE_FIELDS);
+    return pageOfRow(await this.#readRange("/values", range, options, RANGE_KEYS_MAX));
+  }
+  /** Counts the keys of a range. */ async count(range = "", options = {}) {
+    checkFields(options, [
+      "consistent",
+      "signal"
+    ]);
+    return (await this.#readRange("/count", range, options, 0)).count;
+  }
+  #readKey(method, key, signal, read) {
+    const path = keyPath(key) + toQuery({
+      snapshot: this.#snapshot
+    });
+    return this.#sender.send({
+      method,
+      path,
+      signal,
+      read
+    }).catch(onCode("key_not_found", null));
+  }
+  async #readRange(route, range, options, limitMax) {
+    const { after, reverse, limit, consistent, signal } = options;
+    if (after !== undefined) checkKey(after);
+    if (limit !== undefined) checkCount("limit", limit, 1, limitMax);
+    const path = route + toQuery({
+      ...toRange(range),
+      after,
+      reverse,
+      limit,
+      consistent,
+      snapshot: this.#snapshot
+    });
+    const read = async (response)=>{
+      const body = await readJson(response);
+      // The pages of a listing must lead to its end.
+      if (after !== undefined && body.next && compareKeys(body.next, after) * (reverse ? -1 : 1) <= 0) {
+        throw Failure.invalid("has a next page that precedes it");
+      }
+      return body;
+    };
+    const body = await this.#sender.send({
+      method: "GET",
+      path,
+      signal,
+      read
+    });
+    if (consistent && body.consistent === false) {
+      throw new UnavailableError("The keys have kept changing, and the server could open no snapshot: try again.");
+    }
+    return body;
+  }
+}
+function readTtl(response) {
+  const ttl = response.headers.get("ttl");
+  return ttl === null ? undefined : Number(ttl);
+}
+async function* iterate(options, readPage) {
+  checkFields(options, [
+    ...PAGE_FIELDS,
+    "pageSize"
+  ]);
+  const { reverse, signal, pageSize = LIST_LIMIT_MAX } = options;
+  let { after } = options;
+  for(let left = checkCount("limit", options.limit ?? Infinity, 0); left > 0;){
+    const [items, next] = await readPage({
+      after,
+      reverse,
+      signal,
+      limit: Math.min(pageSize, left)
+    });
+    for (const item of items){
+      signal?.throwIfAborted();
+      yield item;
+    }
+    if (next === null) return;
+    left -= items.length;
+    after = next;
+  }
+}

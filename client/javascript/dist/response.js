@@ -1,0 +1,126 @@
+// Generated from ../src by `just _javascript-client`. Do not edit.
+// Interprets responses by the API's contract.
+import { concatenate, decodeUtf8 } from "./bytes.js";
+import { ConflictError, TranDBError, UnavailableError } from "./errors.js";
+import { describeFetchError, isConnectFailure } from "./transport.js";
+/** The largest response or event: all values that a transaction returns, fully escaped. */ export const RESPONSE_BYTES_MAX = 96 * 1024 * 1024;
+/** The statuses of proxies whose backend is down or overloaded. */ const TRANSIENT_STATUSES = [
+  408,
+  429,
+  502,
+  503,
+  504
+];
+/** A response to HEAD has no body, so its status must stand for the code. */ const CODES_OF_HEAD = {
+  401: "unauthorized",
+  403: "forbidden",
+  404: "key_not_found",
+  410: "cursor_expired",
+  421: "host_not_allowed"
+};
+/** A failed attempt. It never leaves the client. */ export class Failure extends Error {
+  details;
+  constructor(message, details){
+    super(message);
+    this.details = details;
+  }
+  static unanswered(message, cause) {
+    return new Failure(message, {
+      cause,
+      isOpen: !isConnectFailure(cause),
+      isTransient: true,
+      blamesEndpoint: true
+    });
+  }
+  static ofNetwork(cause) {
+    return Failure.unanswered(describeFetchError(cause), cause);
+  }
+  static invalid(what, cause) {
+    return new Failure(`the response ${what}`, {
+      cause,
+      isOpen: true,
+      isTransient: false,
+      blamesEndpoint: false
+    });
+  }
+  static ofProblem(problem, retryAfterMs) {
+    // Control characters could manipulate a terminal.
+    const message = `${problem.status} ${problem.code}: ${problem.detail}`.replace(/\p{Cc}/gu, " ").replace(/\.$/, "");
+    return new Failure(message, {
+      problem,
+      isOpen: problem.outcome !== "not_committed",
+      isTransient: problem.retryable,
+      blamesEndpoint: problem.code === "not_ready" || problem.code === "shard_unavailable",
+      retryAfterMs: problem.retry_after_ms ?? retryAfterMs
+    });
+  }
+  /** Reads a response that is no success. */ static async ofResponse(response, method) {
+    const { status, headers } = response;
+    const retryAfterMs = Number(headers.get("retry-after")) * 1000 || undefined;
+    const body = await readBody(response);
+    if (headers.get("content-type")?.toLowerCase().startsWith("application/problem+json")) {
+      const problem = method === "HEAD" ? problemOfHead(status) : parseProblem(body);
+      if (problem?.status === status) return Failure.ofProblem(problem, retryAfterMs);
+    }
+    const isTransient = TRANSIENT_STATUSES.includes(status);
+    const details = {
+      status,
+      isOpen: true,
+      isTransient,
+      blamesEndpoint: isTransient,
+      retryAfterMs
+    };
+    return new Failure(`the response ${status} is not from TranDB, but perhaps from a proxy`, details);
+  }
+  /** Returns the error of a call that has changed nothing. */ toError(message = this.message) {
+    const { problem, isTransient } = this.details;
+    if (problem?.status === 409 || problem?.status === 412) return new ConflictError(`${message}.`, this.details);
+    if (isTransient) return new UnavailableError(`${message}. Nothing was written: try again.`, this.details);
+    return new TranDBError(`${message}.`, this.details);
+  }
+}
+function parseProblem(body) {
+  try {
+    const problem = JSON.parse(decodeUtf8(body));
+    return typeof problem.code === "string" ? problem : undefined;
+  } catch  {
+    return undefined;
+  }
+}
+function problemOfHead(status) {
+  const code = CODES_OF_HEAD[status] ?? (status === 503 ? "shard_unavailable" : "invalid_query");
+  const detail = "A response to HEAD has no details. Use get to see them.";
+  return {
+    status,
+    code,
+    detail,
+    outcome: "not_committed",
+    retryable: status === 503
+  };
+}
+/** Returns the next chunk of a body, or `undefined` at its end. */ export async function readChunk(reader) {
+  try {
+    return (await reader.read()).value;
+  } catch (error) {
+    throw Failure.ofNetwork(error);
+  }
+}
+export async function readBody(response) {
+  const chunks = [];
+  const reader = response.body?.getReader();
+  let length = 0;
+  for(let chunk; reader && (chunk = await readChunk(reader));){
+    length += chunk.length;
+    if (length > RESPONSE_BYTES_MAX) throw Failure.invalid("is too large");
+    chunks.push(chunk);
+  }
+  return concatenate(chunks);
+}
+export async function readJson(response) {
+  return JSON.parse(decodeUtf8(await readBody(response)));
+}
+/** Returns the version in the `ETag`. A proxy that compresses may have weakened the tag. */ export function readVersion(response) {
+  const version = /"(e[\da-f]+-[\da-f]+)"$/.exec(response.headers.get("etag") ?? "")?.[1];
+  if (version === undefined) throw Failure.invalid("has no version in its ETag");
+  return version;
+}

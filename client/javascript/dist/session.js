@@ -1,0 +1,110 @@
+// Generated from ../src by `just _javascript-client`. Do not edit.
+var _computedKey;
+import { checkFields, checkHandle, toTtl } from "./arguments.js";
+import { TranDBError, UnknownOutcomeError } from "./errors.js";
+import { Lease } from "./lease.js";
+import { readBody, readJson } from "./response.js";
+import { now, onAbort } from "./time.js";
+const leases = new WeakMap();
+/** Returns the lease of a session, which is no part of its interface. */ export function leaseOf(session) {
+  return leases.get(session);
+}
+_computedKey = Symbol.asyncDispose;
+/** A session. When it ends, one transaction deletes all keys that were written under it. */ export class Session {
+  /** The id, for `client.sessionById`. */ id;
+  /** The seconds after its last renewal at which it ends. */ ttl;
+  #context;
+  #lease;
+  /** Use `client.session`. */ constructor(context, id){
+    this.id = checkHandle(id, "session");
+    this.ttl = parseInt(id.slice(-8), 16);
+    this.#context = context;
+    this.#lease = new Lease("The session", this.ttl);
+    leases.set(this, this.#lease);
+  }
+  /** Aborts with a `LeaseEndedError` once the session has ended, or may have. Its renewals then stop. */ get signal() {
+    return this.#lease.signal;
+  }
+  /** Begins the time to live again. Returns `false` if the session has ended. */ async renew({ signal } = {}) {
+    const { sender } = this.#context;
+    const options = this.#lease.renewalOptions(sender.settings);
+    const sentAt = now();
+    try {
+      await sender.send({
+        ...options,
+        method: "POST",
+        path: `/sessions/${this.id}/renew`,
+        signal,
+        read: readBody
+      });
+    } catch (error) {
+      if (!(error instanceof TranDBError && error.reason === "session_ended")) throw error;
+      this.#lease.end("has ended");
+      return false;
+    }
+    this.#lease.extend(sentAt);
+    return true;
+  }
+  /**
+   * Ends the session, and returns once its keys are deleted. Repeating it is harmless. After an error the session
+   * may have ended, and does so with its time to live at the latest.
+   */
+  async close({ signal } = {}) {
+    this.#lease.end("was closed");
+    const { sender } = this.#context;
+    await sender.admit({
+      signal
+    }, async ()=>{
+      const result = await sender.exchange({
+        method: "DELETE",
+        path: `/sessions/${this.id}`,
+        signal,
+        read: readBody
+      });
+      if (!result.failure) return;
+      if (!result.isOpen && !sender.transport.mayResend) signal?.throwIfAborted();
+      if (!result.failure.details.isTransient && !result.isOpen) throw result.failure.toError(result.message);
+      const message = `${result.message}. The session may not have ended yet: close it again, or let it expire.`;
+      throw new UnknownOutcomeError(message, this.id, result.failure.details);
+    });
+  }
+  [_computedKey]() {
+    return this.close();
+  }
+}
+export async function openSession(context, options) {
+  checkFields(options, [
+    "ttl",
+    "keepAlive",
+    "signal"
+  ]);
+  const { ttl = 30, keepAlive = true, signal } = options;
+  const body = JSON.stringify({
+    ttl: toTtl(ttl)
+  });
+  const sentAt = now();
+  // A session whose response was lost has no keys, and expires.
+  const read = readJson;
+  const opened = await context.sender.send({
+    method: "POST",
+    path: "/sessions",
+    body,
+    signal,
+    read
+  });
+  const session = new Session(context, opened.session);
+  const lease = leaseOf(session);
+  await lease.begin(sentAt, ()=>session.renew({
+      signal
+    }));
+  if (keepAlive) {
+    context.closing.throwIfAborted();
+    const cleanup = ()=>session.close();
+    context.cleanups.add(cleanup);
+    onAbort(lease.signal, ()=>context.cleanups.delete(cleanup));
+    void lease.keepAlive((signal)=>session.renew({
+        signal
+      }));
+  }
+  return session;
+}

@@ -1,0 +1,97 @@
+// Generated from ../src by `just _javascript-client`. Do not edit.
+var _computedKey;
+import { checkFields, checkHandle, checkPrefix, toKeys, toTtl } from "./arguments.js";
+import { entryOfRow } from "./entry.js";
+import { InvalidArgumentError } from "./errors.js";
+import { Reader } from "./reader.js";
+import { Failure, readBody, readJson } from "./response.js";
+/** The longest path and query of a read. Many proxies refuse more than 8 KiB. */ const TARGET_BYTES_MAX = 7 * 1024;
+const KEYS_MAX = 1024;
+_computedKey = Symbol.asyncDispose;
+/**
+ * The keys of a prefix at one moment, for any number of reads. Writers never wait for its readers.
+ *
+ * After its end, reads fail with the reason `snapshot_ended` or `snapshot_lost`. Begin again with a new one.
+ */
+export class Snapshot extends Reader {
+  /** The id, for `client.snapshotById`. */ id;
+  /** The snapshot's moment, as the `after` of a watch. It is `undefined` after `client.snapshotById`. */ cursor;
+  #context;
+  #prefix;
+  /** Use `client.snapshot`. */ constructor(context, id, prefix = "", cursor){
+    super(context.sender, checkHandle(id, "snapshot"));
+    this.id = id;
+    this.cursor = cursor;
+    this.#context = context;
+    this.#prefix = prefix;
+  }
+  /** Returns the entries of any number of keys, in their order. A key without a value yields `null`. */ async getMany(keys, { signal } = {}) {
+    const all = toKeys(keys);
+    const distinct = [
+      ...new Set(all)
+    ];
+    const found = new Map();
+    while(found.size < distinct.length){
+      let path = `/values?snapshot=${this.id}`;
+      const batch = [];
+      for (const key of distinct.slice(found.size, found.size + KEYS_MAX)){
+        const parameter = `&key=${encodeURIComponent(key)}`;
+        if (path.length + parameter.length > TARGET_BYTES_MAX) break;
+        path += parameter;
+        batch.push(key);
+      }
+      const read = async (response)=>{
+        const { values } = await readJson(response);
+        if (batch.some((key, index)=>values[index].key !== key)) throw Failure.invalid("has other keys");
+        return values.map(entryOfRow);
+      };
+      const entries = await this.#context.sender.send({
+        method: "GET",
+        path,
+        signal,
+        read
+      });
+      batch.forEach((key, index)=>found.set(key, entries[index]));
+    }
+    return all.map((key)=>found.get(key) ?? null);
+  }
+  /** Watches the snapshot's prefix from exactly its moment. */ async watch(options = {}) {
+    if (this.cursor === undefined) {
+      throw new InvalidArgumentError("A snapshot's id lacks its moment. Watch after the cursor that its opener has.");
+    }
+    return await this.#context.client.watch(this.#prefix, {
+      ...options,
+      after: this.cursor
+    });
+  }
+  /** Ends the snapshot for all its readers, and frees its old values. Repeating it is harmless. */ async close({ signal } = {}) {
+    await this.#context.sender.send({
+      method: "DELETE",
+      path: `/snapshots/${this.id}`,
+      signal,
+      read: readBody
+    });
+  }
+  [_computedKey]() {
+    return this.close();
+  }
+}
+export async function openSnapshot(context, prefix, options) {
+  checkFields(options, [
+    "ttl",
+    "signal"
+  ]);
+  const body = JSON.stringify({
+    prefix: checkPrefix(prefix),
+    ttl: toTtl(options.ttl ?? 60)
+  });
+  const read = readJson;
+  const opened = await context.sender.send({
+    method: "POST",
+    path: "/snapshots",
+    body,
+    signal: options.signal,
+    read
+  });
+  return new Snapshot(context, opened.snapshot, prefix, opened.watch);
+}

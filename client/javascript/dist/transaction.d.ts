@@ -1,0 +1,89 @@
+// Generated from ../src by `just _javascript-client`. Do not edit.
+import { type CallOptions, type Integer, type Value } from "./arguments.js";
+import type { Client } from "./client.js";
+import type { KeyValue } from "./entry.js";
+import type { Lock } from "./lock.js";
+import { type Committed, type Lifetime, type SessionLike } from "./operations.js";
+import { type Selection } from "./range.js";
+/** The limits of the reruns of a transaction. */
+export interface TransactionOptions extends CallOptions {
+    /** The most reruns after a conflict: 50 by default. */
+    readonly retries?: number;
+    /** The time after which no rerun begins: that of the client by default. */
+    readonly timeoutMs?: number;
+}
+/** The options of a transaction's read of a range. */
+export interface RangeOptions {
+    /** Reads only the first keys. A key that is created behind them causes no conflict. */
+    readonly limit?: number;
+    /** Begins with the greatest key. */
+    readonly reverse?: boolean;
+}
+/**
+ * One run of a transaction. Nothing is locked meanwhile, and an abandoned one leaves nothing behind.
+ *
+ * A read returns the transaction's own write, or else its earlier read, or else the current value. Writes and
+ * conditions are only buffered, so they need no `await`. A put or a delete replaces an earlier write of its key,
+ * additions add up, and any other second write of a key is an error.
+ *
+ * The server tests the conditions (`require…`) at the commit, before the writes. They read nothing, so concurrent
+ * writes cause no conflict while they hold. Otherwise the commit throws an `UnmetConditionError`.
+ */
+export declare class Transaction {
+    #private;
+    /** Use `client.transaction` or `client.begin`. */
+    constructor(client: Client, { signal }: CallOptions);
+    /** Use `client.transaction`. */
+    static run<T>(client: Client, work: (tx: Transaction) => T | Promise<T>, options: TransactionOptions & {
+        readonly timeoutMs: number;
+    }): Promise<T>;
+    /** Returns the key with its value, or `null` if it has none. */
+    get(key: string): Promise<KeyValue | null>;
+    /** Like `get` for each key. The keys that were not read before come from one moment. */
+    getMany(keys: Iterable<string>): Promise<(KeyValue | null)[]>;
+    /**
+     * Returns the keys of a range with their values, at most 10,000 without `limit`. The commit conflicts if a key was
+     * created, changed or deleted in the part that was read, so there are no phantoms. A commit has up to 16 ranges.
+     */
+    getRange(selection: Selection, options?: RangeOptions): Promise<KeyValue[]>;
+    /** Sets the value of `key`. */
+    put(key: string, value: Value, options?: Lifetime): void;
+    /** Deletes `key`, which need not have a value. */
+    delete(key: string): void;
+    /** Deletes the keys that a range has at the commit, up to 10,000. Only a put can write one of them afterwards. */
+    deleteRange(range: Selection, { all }?: {
+        readonly all?: boolean;
+    }): void;
+    /** Like `client.add`. It reads nothing, so it causes no conflict. */
+    add(key: string, amount?: Integer, options?: Pick<Lifetime, "ttl">): void;
+    /** Like `client.max`. */
+    max(key: string, least: Integer, options?: Lifetime): void;
+    /** Like `client.append`. */
+    append(key: string, suffix: Value, options?: Lifetime): void;
+    /** Lets `key` expire `ttl` seconds after the commit. That fails with `key_not_found` if it has no value. */
+    setTtl(key: string, ttl: number): void;
+    /** Like `setTtl`, but removes the expiry. */
+    persist(key: string): void;
+    /** Commits only if `key` has a value. */
+    requireExists(key: string): void;
+    /** Commits only if `key` has no value. */
+    requireAbsent(key: string): void;
+    /** Commits only if `key` has exactly this value. */
+    requireEquals(key: string, value: Value): void;
+    /** Commits only if `key` has an integer of at least `least`. A key without a value counts as 0. */
+    requireAtLeast(key: string, least: Integer): void;
+    /** Commits only if `key` has an integer of at most `most`. A key without a value counts as 0. */
+    requireAtMost(key: string, most: Integer): void;
+    /** Commits only if the range has no key. */
+    requireEmpty(range: Selection): void;
+    /** Commits only if the range has at most `most` keys. To add a key within a limit of 3, require at most 2. */
+    requireCountAtMost(range: Selection, most: number): void;
+    /** Commits only while the session is alive. */
+    requireSession(session: SessionLike): void;
+    /** Commits only while the lock or the leadership is held. */
+    requireLock({ key, version }: Pick<Lock, "key" | "version">): void;
+    /** Commits a transaction of `client.begin`. It throws a `ConflictError` if anything that it read has changed. */
+    commit(): Promise<Committed>;
+    /** Ends the transaction without writing. */
+    rollback(): void;
+}

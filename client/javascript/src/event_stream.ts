@@ -1,0 +1,73 @@
+// One response of `GET /watch`: Server-Sent Events.
+
+import { Failure, readChunk, RESPONSE_BYTES_MAX } from "./response.ts";
+import type { Attempt } from "./sender.ts";
+import { startTimer } from "./time.ts";
+
+/** The silence after which a connection counts as broken: three heartbeats. */
+const SILENCE_MS_MAX = 15_000;
+
+/** An event as it was sent. */
+export interface ServerEvent {
+  event?: string;
+  id?: string;
+  data?: string;
+}
+
+/** The events of a response. */
+export class EventStream {
+  readonly endpoint: string;
+  readonly #controller: AbortController;
+  readonly #reader: ReadableStreamDefaultReader<Uint8Array>;
+  readonly #decoder = new TextDecoder();
+  /** The complete lines that have arrived, the next one last. */
+  #lines: string[] = [];
+  #partialLine = "";
+
+  constructor(response: Response, { endpoint, controller }: Attempt) {
+    if (!response.body || !response.headers.get("content-type")?.startsWith("text/event-stream")) {
+      throw Failure.invalid("is not a stream of events");
+    }
+    this.endpoint = endpoint;
+    this.#controller = controller;
+    this.#reader = response.body.getReader();
+  }
+
+  /** Returns the next event. The event `lost` and the end of the stream are failures. */
+  async next(): Promise<ServerEvent> {
+    const event: ServerEvent = {};
+    for (let bytes = 0;;) {
+      const line = this.#lines.pop()?.replace(/\r$/, "");
+      if (line === undefined) {
+        bytes += await this.#receive();
+        if (bytes > RESPONSE_BYTES_MAX) throw Failure.invalid("has an event that is too large");
+      } else if (line !== "") {
+        const [field, name] = /^(event|id|data): ?/.exec(line) ?? [""];
+        const value = line.slice(field.length);
+        if (name === "event" || name === "id") event[name] = value;
+        else if (name === "data") event.data = event.data === undefined ? value : `${event.data}\n${value}`;
+      } else if (event.data !== undefined) {
+        if (event.event === "lost") throw Failure.ofProblem(JSON.parse(event.data));
+        return event;
+      }
+    }
+  }
+
+  /** Closes the connection. A pending `next` fails. */
+  close(): void {
+    this.#reader.cancel().catch(() => {});
+    this.#controller.abort();
+  }
+
+  /** Receives a chunk, and returns its size. */
+  async #receive(): Promise<number> {
+    const cancelTimer = startTimer(SILENCE_MS_MAX, () => this.close());
+    const chunk = await readChunk(this.#reader).finally(cancelTimer);
+    if (!chunk) throw Failure.unanswered("the stream has ended, or was silent");
+    const lines = this.#decoder.decode(chunk, { stream: true }).split("\n");
+    lines[0] = this.#partialLine + lines[0];
+    this.#partialLine = lines.pop()!;
+    this.#lines = lines.reverse();
+    return chunk.length;
+  }
+}

@@ -1,0 +1,35 @@
+/// <reference lib="esnext.disposable" preserve="true" />
+
+/**
+ * The client of TranDB for Node, Deno and browsers. `Client` is the place to start.
+ *
+ * @module
+ */
+
+export type { CallOptions, Integer, Value } from "./arguments.ts";
+export { newId } from "./bytes.ts";
+export { Client, type ConditionalOptions, type DeleteRangeOptions, type PutOptions } from "./client.ts";
+export type { Outcome, WriteOptions } from "./committer.ts";
+export type { CampaignOptions, Election } from "./election.ts";
+export { Entry, fencingToken, type KeyInfo, KeyValue } from "./entry.ts";
+export {
+  ConflictError,
+  type FailedCheck,
+  InvalidArgumentError,
+  LeaseEndedError,
+  type Problem,
+  ResultLostError,
+  TranDBError,
+  UnavailableError,
+  UnknownOutcomeError,
+  UnmetConditionError,
+} from "./errors.ts";
+export type { Lock, LockOptions } from "./lock.ts";
+export type { Check, Committed, Lifetime, Operations, Read, SessionLike, Write } from "./operations.ts";
+export { type Bounds, compareKeys, type KeyRange, type Page, type Selection, type VersionedRange } from "./range.ts";
+export type { ConsistencyOptions, IterationOptions, KeyPage, PageOptions, Reader } from "./reader.ts";
+export type { Session, SessionOptions } from "./session.ts";
+export type { ClientOptions, Fetch, TlsOptions } from "./settings.ts";
+export type { Snapshot, SnapshotOptions } from "./snapshot.ts";
+export type { RangeOptions, Transaction, TransactionOptions } from "./transaction.ts";
+export type { Change, Watch, WatchEvent, WatchOptions } from "./watch.ts";

@@ -1,0 +1,180 @@
+// The checks, reads and writes of a transaction, and their form in JSON.
+
+import {
+  checkFields,
+  checkHandle,
+  checkKey,
+  checkPrefix,
+  type Integer,
+  isKey,
+  toBytes,
+  toInteger,
+  toTtl,
+  type Value,
+} from "./arguments.ts";
+import { encodeBase64 } from "./bytes.ts";
+import { type Entry, entryOfRow, type Row } from "./entry.ts";
+import { InvalidArgumentError } from "./errors.ts";
+import { type Bounds, type Page, pageOfRow, type PageRow, type VersionedRange } from "./range.ts";
+import { Failure, readJson } from "./response.ts";
+
+/** A session, or its id. */
+export type SessionLike = string | { readonly id: string };
+
+/** A requirement that holds before the writes. For `atLeast` and `atMost`, a key without a value counts as 0. */
+export type Check =
+  | { readonly key: string; readonly version: string | null }
+  | { readonly key: string; readonly exists: boolean }
+  | { readonly key: string; readonly value: Value }
+  | { readonly key: string; readonly atLeast: Integer; readonly atMost?: Integer }
+  | { readonly key: string; readonly atMost: Integer }
+  | VersionedRange
+  | Bounds & { readonly countAtMost: Integer }
+  | { readonly session: SessionLike };
+
+/** A key, or a range. Without `limit` the whole range is read, which has at most 10,000 keys. */
+export type Read = string | Bounds & { readonly limit?: number; readonly reverse?: boolean };
+
+/** The end of a key that is written. The two options exclude each other. */
+export interface Lifetime {
+  /** The seconds until the key expires. A put without it removes an expiry, and an update keeps one. */
+  readonly ttl?: number;
+  /** The session whose end deletes the key. */
+  readonly session?: SessionLike;
+}
+
+/** A write of a transaction. */
+export type Write =
+  | Lifetime & { readonly op: "put" | "append"; readonly key: string; readonly value: Value }
+  | Lifetime & { readonly op: "add" | "max"; readonly key: string; readonly number: Integer }
+  | { readonly op: "delete" | "persist"; readonly key: string }
+  | { readonly op: "ttl"; readonly key: string; readonly ttl: number }
+  | Bounds & { readonly op: "delete" };
+
+/** A transaction in one request. Each list names a key at most once. */
+export interface Operations {
+  readonly checks?: readonly Check[];
+  readonly reads?: readonly Read[];
+  readonly writes?: readonly Write[];
+}
+
+/** A committed transaction. */
+export interface Committed {
+  /** `undefined` if the transaction has needed no request. */
+  readonly id: string | undefined;
+  /** The new version of each key with a new value. */
+  readonly versions: Map<string, string>;
+  /** The keys that were read, in their order, as they were before the writes. */
+  readonly entries: (Entry | null)[];
+  /** The ranges that were read, in their order. */
+  readonly pages: Page[];
+  /** The new value of each key of an `add`, `append` or `max`. */
+  readonly results: Map<string, Entry>;
+  /** The number of keys in each deleted range. */
+  readonly deleted: number[];
+  /** Whether the four fields above are empty: the response was a repeated one, and they were not retained. */
+  readonly resultsOmitted: boolean;
+}
+
+/** Valid operations. */
+export interface EncodedOperations {
+  /** The lists as members of a JSON object, without the braces. */
+  readonly members: string;
+  readonly hasWrites: boolean;
+  readonly readCount: number;
+  /** The key whose shard keeps the outcome. */
+  readonly home: string;
+}
+
+const unchanged = (value: unknown) => value;
+
+/** The name in JSON and the check of each field. The server checks their combinations. */
+const FIELDS: Readonly<Record<string, readonly [string, (value: unknown) => unknown]>> = {
+  op: ["op", unchanged],
+  key: ["key", checkKey],
+  prefix: ["prefix", checkPrefix],
+  start: ["start", checkKey],
+  after: ["after", checkKey],
+  end: ["end", checkKey],
+  last: ["last", checkKey],
+  version: ["version", unchanged],
+  exists: ["exists", unchanged],
+  reverse: ["reverse", unchanged],
+  value: ["value", (value) => encodeBase64(toBytes(value))],
+  number: ["number", toInteger],
+  atLeast: ["at_least", toInteger],
+  atMost: ["at_most", toInteger],
+  countAtMost: ["count_at_most", toInteger],
+  limit: ["limit", toInteger],
+  ttl: ["ttl", toTtl],
+  session: ["session", sessionId],
+};
+
+const TARGET = ["key", "prefix", "start", "after", "end", "last"];
+const CHECK_FIELDS = [...TARGET, "version", "exists", "value", "atLeast", "atMost", "countAtMost", "session"];
+const READ_FIELDS = [...TARGET, "limit", "reverse"];
+const WRITE_FIELDS = [...TARGET, "op", "value", "number", "ttl", "session"];
+
+type Fields = { readonly key?: string; readonly prefix?: string; readonly session?: SessionLike };
+
+export function sessionId(session: unknown): string {
+  return checkHandle(typeof session === "string" ? session : (session as { id?: string } | null)?.id, "session");
+}
+
+export function encodeOperations(operations: Operations): EncodedOperations {
+  checkFields(operations, ["checks", "reads", "writes"]);
+  const { checks = [], writes = [] } = operations;
+  const reads = (operations.reads ?? []).map((read) => typeof read === "string" ? { key: read } : read);
+  if (checks.length + reads.length + writes.length === 0) {
+    throw new InvalidArgumentError("A transaction needs a check, a read or a write.", { code: "empty_transaction" });
+  }
+  const list = (rows: readonly object[], names: string[]) => rows.map((row) => encodeRow(row, names)).join(",");
+  const members = `"checks":[${list(checks, CHECK_FIELDS)}],"reads":[${list(reads, READ_FIELDS)}],` +
+    `"writes":[${list(writes, WRITE_FIELDS)}]`;
+  return { members, hasWrites: writes.length > 0, readCount: reads.length, home: homeOf(checks, reads, writes) };
+}
+
+/** `JSON.stringify` refuses a bigint, and a number would lose digits. */
+function encodeRow(row: object, names: readonly string[]): string {
+  checkFields(row, names);
+  const members = Object.entries(row).filter(([, value]) => value !== undefined).map(([field, given]) => {
+    const [name, convert] = FIELDS[field];
+    const value = convert(given);
+    return `"${name}":${typeof value === "bigint" ? value : JSON.stringify(value)}`;
+  });
+  return `{${members.join(",")}}`;
+}
+
+function homeOf(checks: readonly Fields[], reads: readonly Fields[], writes: readonly Fields[]): string {
+  const row = [...writes, ...checks, ...reads].find(({ key, session }) => key !== undefined || session !== undefined);
+  if (row) return row.key ?? `\0session/${sessionId(row.session)}`;
+  const { prefix = "" } = checks[0] ?? reads[0] ?? writes[0];
+  return isKey(prefix) ? prefix : "*";
+}
+
+interface CommitResponse {
+  readonly id: string;
+  readonly outcome: string;
+  readonly versions: Record<string, string>;
+  readonly reads?: readonly (Row | PageRow)[];
+  readonly results?: readonly Row[];
+  readonly deleted?: number[];
+  readonly results_omitted?: boolean;
+}
+
+export async function readCommitted(response: Response, { readCount }: EncodedOperations): Promise<Committed> {
+  const body = await readJson<CommitResponse>(response);
+  const { reads = [], results = [], deleted = [], results_omitted: resultsOmitted = false } = body;
+  if (body.outcome !== "committed" || (!resultsOmitted && reads.length !== readCount)) {
+    throw Failure.invalid("does not belong to this transaction");
+  }
+  return {
+    id: body.id,
+    versions: new Map(Object.entries(body.versions)),
+    entries: reads.flatMap((row) => "values" in row ? [] : [entryOfRow(row)]),
+    pages: reads.flatMap((row) => "values" in row ? [pageOfRow(row)] : []),
+    results: new Map(results.flatMap((row) => entryOfRow(row) ?? []).map((entry) => [entry.key, entry])),
+    deleted,
+    resultsOmitted,
+  };
+}

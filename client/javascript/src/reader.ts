@@ -1,0 +1,163 @@
+import { type CallOptions, checkCount, checkFields, checkKey, keyPath } from "./arguments.ts";
+import { Entry, type KeyInfo } from "./entry.ts";
+import { onCode, UnavailableError } from "./errors.ts";
+import { compareKeys, type Page, pageOfRow, type PageRow, RANGE_KEYS_MAX, type Selection, toRange } from "./range.ts";
+import { Failure, readBody, readJson, readVersion } from "./response.ts";
+import { type Sender, toQuery } from "./sender.ts";
+
+/** The options of one page. */
+export interface PageOptions extends CallOptions {
+  /** Begins after this key in the listing's order, usually the `next` of the previous page. */
+  readonly after?: string;
+  /** Begins with the greatest key. */
+  readonly reverse?: boolean;
+  /** The most keys. */
+  readonly limit?: number;
+}
+
+/** The options of an iteration over a range. Without `limit` it yields all keys. */
+export interface IterationOptions extends PageOptions {
+  /** The keys in one request: 1,000 by default. */
+  readonly pageSize?: number;
+}
+
+/** The option of a count or a page of keys. */
+export interface ConsistencyOptions extends CallOptions {
+  /** Reads at one moment. The call fails with an `UnavailableError` if the server cannot. */
+  readonly consistent?: boolean;
+}
+
+/** Keys without their values. */
+export interface KeyPage {
+  readonly keys: KeyInfo[];
+  /** The `after` of the next page, or `null` at the end of the range. */
+  readonly next: string | null;
+}
+
+const LIST_LIMIT_MAX = 1000;
+const PAGE_FIELDS = ["after", "reverse", "limit", "signal"];
+
+/** The reads that a client and a snapshot share. Keys come in the byte order of their UTF-8. */
+export abstract class Reader {
+  readonly #sender: Sender;
+  readonly #snapshot: string | undefined;
+
+  protected constructor(sender: Sender, snapshot?: string) {
+    this.#sender = sender;
+    this.#snapshot = snapshot;
+  }
+
+  /** Returns the entry of `key`, or `null` if it has no value. */
+  async get(key: string, { signal }: CallOptions = {}): Promise<Entry | null> {
+    const read = async (response: Response) =>
+      new Entry(key, await readBody(response), readVersion(response), readTtl(response));
+    return await this.#readKey("GET", key, signal, read);
+  }
+
+  /** Like `get`, without the value. */
+  async stat(key: string, { signal }: CallOptions = {}): Promise<KeyInfo | null> {
+    return await this.#readKey("HEAD", key, signal, async (response) => {
+      await readBody(response);
+      const size = Number(response.headers.get("content-length") ?? NaN);
+      if (Number.isNaN(size)) throw Failure.invalid("has no Content-Length");
+      return { key, version: readVersion(response), size, ttl: readTtl(response) };
+    });
+  }
+
+  /** Returns the entries of `keys` in their order, at one moment. A key without a value yields `null`. */
+  abstract getMany(keys: Iterable<string>, options?: CallOptions): Promise<(Entry | null)[]>;
+
+  /** Yields the keys of a range. Outside a snapshot, a key that is written meanwhile may be missing or present. */
+  keys(range: Selection = "", options: IterationOptions = {}): AsyncGenerator<KeyInfo, void, undefined> {
+    return iterate(options, async (page) => {
+      const { keys, next } = await this.keyPage(range, page);
+      return [keys, next];
+    });
+  }
+
+  /** Like `keys`, with the values. Outside a snapshot each page is a moment of its own. */
+  entries(range: Selection = "", options: IterationOptions = {}): AsyncGenerator<Entry, void, undefined> {
+    return iterate(options, async (page) => {
+      const { entries, next } = await this.page(range, page);
+      return [entries, next];
+    });
+  }
+
+  /** Returns one page of keys: 100 by default, and up to 1,000. */
+  async keyPage(range: Selection = "", options: PageOptions & ConsistencyOptions = {}): Promise<KeyPage> {
+    checkFields(options, [...PAGE_FIELDS, "consistent"]);
+    const { keys, next } = await this.#readRange<KeyPage>("/keys", range, options, LIST_LIMIT_MAX);
+    return { keys, next };
+  }
+
+  /** Returns one page of entries at one moment: 1,000 by default, and up to 10,000. A page may end sooner. */
+  async page(range: Selection = "", options: PageOptions = {}): Promise<Page> {
+    checkFields(options, PAGE_FIELDS);
+    return pageOfRow(await this.#readRange<PageRow>("/values", range, options, RANGE_KEYS_MAX));
+  }
+
+  /** Counts the keys of a range. */
+  async count(range: Selection = "", options: ConsistencyOptions = {}): Promise<number> {
+    checkFields(options, ["consistent", "signal"]);
+    return (await this.#readRange<{ count: number }>("/count", range, options, 0)).count;
+  }
+
+  #readKey<T>(
+    method: string,
+    key: string,
+    signal: AbortSignal | undefined,
+    read: (response: Response) => Promise<T>,
+  ): Promise<T | null> {
+    const path = keyPath(key) + toQuery({ snapshot: this.#snapshot });
+    return this.#sender.send({ method, path, signal, read }).catch(onCode("key_not_found", null));
+  }
+
+  async #readRange<T>(
+    route: string,
+    range: Selection,
+    options: PageOptions & ConsistencyOptions,
+    limitMax: number,
+  ): Promise<T> {
+    const { after, reverse, limit, consistent, signal } = options;
+    if (after !== undefined) checkKey(after);
+    if (limit !== undefined) checkCount("limit", limit, 1, limitMax);
+    const path = route + toQuery({ ...toRange(range), after, reverse, limit, consistent, snapshot: this.#snapshot });
+    const read = async (response: Response) => {
+      const body = await readJson<T & { next?: string | null; consistent?: boolean }>(response);
+      // The pages of a listing must lead to its end.
+      if (after !== undefined && body.next && compareKeys(body.next, after) * (reverse ? -1 : 1) <= 0) {
+        throw Failure.invalid("has a next page that precedes it");
+      }
+      return body;
+    };
+    const body = await this.#sender.send({ method: "GET", path, signal, read });
+    if (consistent && body.consistent === false) {
+      throw new UnavailableError("The keys have kept changing, and the server could open no snapshot: try again.");
+    }
+    return body;
+  }
+}
+
+function readTtl(response: Response): number | undefined {
+  const ttl = response.headers.get("ttl");
+  return ttl === null ? undefined : Number(ttl);
+}
+
+async function* iterate<T>(
+  options: IterationOptions,
+  readPage: (options: PageOptions) => Promise<[T[], string | null]>,
+): AsyncGenerator<T, void, undefined> {
+  checkFields(options, [...PAGE_FIELDS, "pageSize"]);
+  const { reverse, signal, pageSize = LIST_LIMIT_MAX } = options;
+  let { after } = options;
+  for (let left = checkCount("limit", options.limit ?? Infinity, 0); left > 0;) {
+    const [items, next] = await readPage({ after, reverse, signal, limit: Math.min(pageSize, left) });
+    for (const item of items) {
+      signal?.throwIfAborted();
+      yield item;
+    }
+    if (next === null) return;
+    left -= items.length;
+    after = next;
+  }
+}

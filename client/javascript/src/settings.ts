@@ -1,0 +1,102 @@
+import { checkCount, checkFields } from "./arguments.ts";
+import { InvalidArgumentError } from "./errors.ts";
+
+/** The part of `fetch` that the client needs. */
+export type Fetch = (url: string, init: RequestInit) => Promise<Response>;
+
+/** Certificates in PEM, for Node and Deno. A browser uses those of its own settings. */
+export interface TlsOptions {
+  /** The authorities to trust. Node then trusts no others, and Deno also its usual ones. */
+  readonly ca?: string | Uint8Array;
+  /** The client's certificate with its intermediates, for servers with `--tls-client-ca`. */
+  readonly cert?: string | Uint8Array;
+  /** The private key of `cert`. */
+  readonly key?: string | Uint8Array;
+}
+
+/** The settings of a client. */
+export interface ClientOptions {
+  /** The token, for servers with `--tokens`. */
+  readonly token?: string;
+  /** With it, an endpoint without a scheme means `https`. */
+  readonly tls?: TlsOptions;
+  /** The time of a call with all its attempts: 10,000 by default, at most 300,000. */
+  readonly timeoutMs?: number;
+  /** The time of one attempt, after which the next endpoint is tried: 40 % of `timeoutMs` by default. */
+  readonly attemptTimeoutMs?: number;
+  /** The retries of a call after a delay: 5 by default. Before them each endpoint is tried once. */
+  readonly retries?: number;
+  /** The most calls in progress: 64 by default. Further calls wait, and their timeout begins with their turn. */
+  readonly concurrency?: number;
+  /** Replaces the global `fetch`. */
+  readonly fetch?: Fetch;
+  /**
+   * Whether `fetch` or a proxy may send a POST twice and report only the second response. The client then
+   * acknowledges outcomes 30 seconds late, and aborts a write before it reports it as failed. The default is `false`
+   * for the `fetch` of Node and Deno, and `true` for any other.
+   */
+  readonly mayResend?: boolean;
+}
+
+/** The checked settings, apart from those of the transport. */
+export interface Settings {
+  /** Origins, such as `http://127.0.0.1:8080`. Never empty. */
+  readonly endpoints: readonly string[];
+  readonly authorization: string | undefined;
+  readonly timeoutMs: number;
+  readonly attemptTimeoutMs: number;
+  readonly retries: number;
+  readonly concurrency: number;
+}
+
+/** A write and the resolution of its outcome must end within the ten minutes for which that is kept. */
+const TIMEOUT_MS_MAX = 300_000;
+
+export function toSettings(endpoints: string | readonly string[], options: ClientOptions): Settings {
+  checkFields(options, [
+    "token",
+    "tls",
+    "timeoutMs",
+    "attemptTimeoutMs",
+    "retries",
+    "concurrency",
+    "fetch",
+    "mayResend",
+  ]);
+  const list = typeof endpoints === "string" ? endpoints.split(",") : endpoints;
+  if (!Array.isArray(list) || list.length === 0) {
+    throw new InvalidArgumentError('A client needs at least one endpoint, such as "127.0.0.1:8080".');
+  }
+  const timeoutMs = checkCount("timeoutMs", options.timeoutMs ?? 10_000, 1, TIMEOUT_MS_MAX);
+  return {
+    endpoints: [...new Set(list.map((endpoint) => toOrigin(String(endpoint).trim(), options.tls !== undefined)))],
+    authorization: options.token === undefined ? undefined : toAuthorization(options.token),
+    timeoutMs,
+    attemptTimeoutMs: checkCount("attemptTimeoutMs", options.attemptTimeoutMs ?? Math.ceil(timeoutMs * 0.4), 1),
+    retries: checkCount("retries", options.retries ?? 5, 0),
+    concurrency: checkCount("concurrency", options.concurrency ?? 64, 1),
+  };
+}
+
+function toOrigin(endpoint: string, hasTls: boolean): string {
+  // The message must not repeat a password.
+  if (endpoint.includes("@")) throw new InvalidArgumentError("An endpoint has no user or password. Pass a token.");
+  const invalid = (why: string) => new InvalidArgumentError(`${JSON.stringify(endpoint)} is not an endpoint: ${why}.`);
+  const hasScheme = endpoint.includes("://");
+  if (!hasScheme && !/:\d+\/?$/.test(endpoint)) throw invalid("write host:port, or a URL");
+  let url: URL;
+  try {
+    url = new URL(hasScheme ? endpoint : `${hasTls ? "https" : "http"}://${endpoint}`);
+  } catch {
+    throw invalid("its host or port is invalid");
+  }
+  if (url.protocol !== "http:" && url.protocol !== "https:") throw invalid("its scheme is neither http nor https");
+  if (hasTls && url.protocol === "http:") throw invalid("the option tls needs https");
+  if (url.href !== `${url.origin}/`) throw invalid("nothing may follow host and port");
+  return url.origin;
+}
+
+function toAuthorization(token: string): string {
+  if (typeof token === "string" && /^[!-~]+$/.test(token.trim())) return `Bearer ${token.trim()}`;
+  throw new InvalidArgumentError("A token is a string of visible ASCII characters.");
+}

@@ -1,0 +1,90 @@
+import { type CallOptions, checkFields, checkHandle, checkPrefix, toKeys, toTtl } from "./arguments.ts";
+import type { Context } from "./context.ts";
+import { type Entry, entryOfRow, type Row } from "./entry.ts";
+import { InvalidArgumentError } from "./errors.ts";
+import { Reader } from "./reader.ts";
+import { Failure, readBody, readJson } from "./response.ts";
+import type { Watch, WatchOptions } from "./watch.ts";
+
+/** The options of a new snapshot. */
+export interface SnapshotOptions extends CallOptions {
+  /** The seconds until it ends: 60 by default, at most a day. */
+  readonly ttl?: number;
+}
+
+/** The longest path and query of a read. Many proxies refuse more than 8 KiB. */
+const TARGET_BYTES_MAX = 7 * 1024;
+const KEYS_MAX = 1024;
+
+/**
+ * The keys of a prefix at one moment, for any number of reads. Writers never wait for its readers.
+ *
+ * After its end, reads fail with the reason `snapshot_ended` or `snapshot_lost`. Begin again with a new one.
+ */
+export class Snapshot extends Reader {
+  /** The id, for `client.snapshotById`. */
+  readonly id: string;
+  /** The snapshot's moment, as the `after` of a watch. It is `undefined` after `client.snapshotById`. */
+  readonly cursor: string | undefined;
+  readonly #context: Context;
+  readonly #prefix: string;
+
+  /** Use `client.snapshot`. */
+  constructor(context: Context, id: string, prefix = "", cursor?: string) {
+    super(context.sender, checkHandle(id, "snapshot"));
+    this.id = id;
+    this.cursor = cursor;
+    this.#context = context;
+    this.#prefix = prefix;
+  }
+
+  /** Returns the entries of any number of keys, in their order. A key without a value yields `null`. */
+  async getMany(keys: Iterable<string>, { signal }: CallOptions = {}): Promise<(Entry | null)[]> {
+    const all = toKeys(keys);
+    const distinct = [...new Set(all)];
+    const found = new Map<string, Entry | null>();
+    while (found.size < distinct.length) {
+      let path = `/values?snapshot=${this.id}`;
+      const batch: string[] = [];
+      for (const key of distinct.slice(found.size, found.size + KEYS_MAX)) {
+        const parameter = `&key=${encodeURIComponent(key)}`;
+        if (path.length + parameter.length > TARGET_BYTES_MAX) break;
+        path += parameter;
+        batch.push(key);
+      }
+      const read = async (response: Response) => {
+        const { values } = await readJson<{ values: Row[] }>(response);
+        if (batch.some((key, index) => values[index].key !== key)) throw Failure.invalid("has other keys");
+        return values.map(entryOfRow);
+      };
+      const entries = await this.#context.sender.send({ method: "GET", path, signal, read });
+      batch.forEach((key, index) => found.set(key, entries[index]));
+    }
+    return all.map((key) => found.get(key) ?? null);
+  }
+
+  /** Watches the snapshot's prefix from exactly its moment. */
+  async watch(options: Omit<WatchOptions, "after" | "initial"> = {}): Promise<Watch> {
+    if (this.cursor === undefined) {
+      throw new InvalidArgumentError("A snapshot's id lacks its moment. Watch after the cursor that its opener has.");
+    }
+    return await this.#context.client.watch(this.#prefix, { ...options, after: this.cursor });
+  }
+
+  /** Ends the snapshot for all its readers, and frees its old values. Repeating it is harmless. */
+  async close({ signal }: CallOptions = {}): Promise<void> {
+    await this.#context.sender.send({ method: "DELETE", path: `/snapshots/${this.id}`, signal, read: readBody });
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+}
+
+export async function openSnapshot(context: Context, prefix: string, options: SnapshotOptions): Promise<Snapshot> {
+  checkFields(options, ["ttl", "signal"]);
+  const body = JSON.stringify({ prefix: checkPrefix(prefix), ttl: toTtl(options.ttl ?? 60) });
+  const read = readJson<{ snapshot: string; watch: string }>;
+  const opened = await context.sender.send({ method: "POST", path: "/snapshots", body, signal: options.signal, read });
+  return new Snapshot(context, opened.snapshot, prefix, opened.watch);
+}

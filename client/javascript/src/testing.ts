@@ -1,0 +1,182 @@
+/// <reference lib="esnext.disposable" preserve="true" />
+
+/**
+ * A test double for Node and Deno: the real server with `--testing`, on a free port of the loopback address.
+ *
+ * ```js
+ * test("stores a name", async (t) => {
+ *   const { client } = await startTestServer(t);
+ *   await client.put("name", "Ada");
+ * });
+ * ```
+ *
+ * @module
+ */
+
+import { type ChildProcess, spawn } from "node:child_process";
+import process from "node:process";
+import { createInterface } from "node:readline";
+import { checkFields } from "./arguments.ts";
+import { Client } from "./client.ts";
+import { Failure } from "./response.ts";
+import type { ClientOptions } from "./settings.ts";
+import { createTransport } from "./transport.ts";
+
+/** The settings of a test double. */
+export interface TestServerOptions {
+  /** The rates of faults, such as `unknown=5%,cut=5%,seed=7`. */
+  readonly faults?: string;
+  /** The path of a file with the first keys, as `trandb export` writes it. */
+  readonly load?: string;
+  /** Further flags of the server, such as `["--memory-limit", "64MiB"]`. */
+  readonly flags?: readonly string[];
+  /** The options of the server's `client`. */
+  readonly client?: ClientOptions;
+  /** The server's program. The default is the variable `TRANDB_SERVER`, or else `trandb-server` on the `PATH`. */
+  readonly program?: string;
+}
+
+/** The context of a test of `node:test`, or anything else that runs a function afterwards. */
+export interface TestContext {
+  after(cleanup: () => Promise<void>): void;
+}
+
+const START_TIMEOUT_MS = 60_000;
+const LOG_LINES_MAX = 20;
+
+const running = new Set<ChildProcess>();
+process.on("exit", () => running.forEach((child) => child.kill("SIGKILL")));
+
+/** Starts a test double. It stops after the test `t`. Without `t`, call its `stop`. */
+export async function startTestServer(t?: TestContext | null, options: TestServerOptions = {}): Promise<TestServer> {
+  if (t && typeof t.after !== "function") throw new TypeError("Pass the test's context or null, and then the options.");
+  checkFields(options, ["faults", "load", "flags", "client", "program"]);
+  const program = options.program ?? (process.env.TRANDB_SERVER || "trandb-server");
+  const flags = [
+    ...["--testing", "--listen", "127.0.0.1:0", "--log-format", "json"],
+    ...(options.faults === undefined ? [] : ["--testing-faults", options.faults]),
+    ...(options.load === undefined ? [] : ["--load", options.load]),
+    ...(options.flags ?? []),
+  ];
+  // The settings of the developer's own server must not reach the double.
+  const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith("TRANDB_")));
+  const child = spawn(program, flags, { env, stdio: ["ignore", "ignore", "pipe"] });
+  running.add(child);
+  const ended = new Promise<void>((resolve) => child.once("close", () => resolve()));
+  const kill = async () => {
+    child.kill("SIGKILL");
+    await ended;
+    running.delete(child);
+  };
+  try {
+    const server = new TestServer(await waitForUrl(child, program), kill, options.client);
+    t?.after(() => server.stop());
+    return server;
+  } catch (error) {
+    await kill();
+    throw error;
+  }
+}
+
+/** Reads the server's log up to its line `ready`. */
+function waitForUrl(child: ChildProcess, program: string): Promise<string> {
+  const log: string[] = [];
+  let timer: ReturnType<typeof setTimeout>;
+  return new Promise<string>((resolve, reject) => {
+    const fail = (what: string) => reject(new Error(`${program} ${what}:\n${log.join("\n")}`));
+    timer = setTimeout(() => fail(`was not ready within ${START_TIMEOUT_MS} ms`), START_TIMEOUT_MS);
+    child.once("close", (code) => fail(`has ended with the code ${code}`));
+    child.on("error", (cause) => {
+      const advice = "Put trandb-server on the PATH, or set TRANDB_SERVER to its path.";
+      reject(new Error(`Cannot start ${program} (${cause.message}). ${advice}`, { cause }));
+    });
+    createInterface({ input: child.stderr! }).on("line", (line) => {
+      if (log.push(line) > LOG_LINES_MAX) log.shift();
+      if (!line.includes('"message":"ready"')) return;
+      const address = /"address":"(127\.0\.0\.1:\d+)"/.exec(line)?.[1];
+      if (address) resolve(`${line.includes('"tls":true') ? "https" : "http"}://${address}`);
+      else fail("has named no address on 127.0.0.1");
+    });
+  }).finally(() => clearTimeout(timer));
+}
+
+/** A running test double. */
+export class TestServer {
+  /** Its endpoint, such as `http://127.0.0.1:49152`. */
+  readonly url: string;
+  /** A client of it. */
+  readonly client: Client;
+  readonly #kill: () => Promise<void>;
+  readonly #options: ClientOptions;
+  readonly #cleanups: (() => Promise<void>)[] = [];
+  /** The injected faults that have yet to happen. */
+  readonly #faults: string[] = [];
+  #lastRefusal = "no request has followed";
+
+  /** Use `startTestServer`. */
+  constructor(url: string, kill: () => Promise<void>, options: ClientOptions = {}) {
+    this.url = url;
+    this.#kill = kill;
+    this.#options = options;
+    this.client = this.connect();
+  }
+
+  /** Returns another client, such as a rival. It has the options of `client` too, and closes with the server. */
+  connect(overrides: ClientOptions = {}): Client {
+    const options = { ...this.#options, ...overrides };
+    const { fetch, mayResend, close } = createTransport(options);
+    const client = new Client(this.url, {
+      ...options,
+      tls: undefined,
+      mayResend,
+      fetch: (url, init) => this.#withFault(init, (init) => fetch(url, init)),
+    });
+    this.#cleanups.push(() => client.close().then(close));
+    return client;
+  }
+
+  /**
+   * Gives each fault to the next request that can have it, of `client` or of one from `connect`. A fault is a value
+   * of the header `Trandb-Test`, such as `cut` or `outcome=unknown,committed=no`. A retry is a request too.
+   */
+  inject(...faults: string[]): void {
+    this.#faults.push(...faults);
+  }
+
+  /** Removes all keys and injected faults. With `reload` it writes the keys of `load` again. */
+  async reset({ reload = false }: { readonly reload?: boolean } = {}): Promise<void> {
+    this.#faults.length = 0;
+    const { token } = this.#options;
+    const headers = { "content-type": "application/json", ...(token && { authorization: `Bearer ${token.trim()}` }) };
+    const { fetch, close } = createTransport(this.#options);
+    try {
+      const response = await fetch(`${this.url}/testing/reset?reload=${reload}`, { method: "POST", headers });
+      if (!response.ok) throw (await Failure.ofResponse(response, "POST")).toError();
+    } finally {
+      close();
+    }
+  }
+
+  /** Closes the clients, and ends the server. It throws if an injected fault has not happened. */
+  async stop(): Promise<void> {
+    const unused = this.#faults.splice(0);
+    await Promise.all(this.#cleanups.splice(0).map((cleanup) => cleanup()));
+    await this.#kill();
+    if (unused.length > 0) throw new Error(`The injected fault "${unused[0]}" has not happened: ${this.#lastRefusal}`);
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.stop();
+  }
+
+  async #withFault(init: RequestInit, send: (init: RequestInit) => Promise<Response>): Promise<Response> {
+    // Acknowledgements and renewals have a priority. They come at any time, so they must not take a fault.
+    const fault = init.priority === undefined ? this.#faults.shift() : undefined;
+    if (fault === undefined) return await send(init);
+    const response = await send({ ...init, headers: { ...init.headers, "trandb-test": fault } });
+    if (response.status !== 400 || response.headers.has("trandb-test")) return response;
+    this.#lastRefusal = (await Failure.ofResponse(response, init.method ?? "GET")).message;
+    this.#faults.unshift(fault);
+    return await send(init);
+  }
+}

@@ -1,0 +1,68 @@
+// Timers and signals that work alike in Node, Deno and browsers.
+
+/** A longer timeout would fire at once. */
+const TIMER_MS_MAX = 2 ** 31 - 1;
+
+/** Returns the monotonic time in milliseconds. */
+export function now(): number {
+  return performance.now();
+}
+
+/** Starts a timer, and returns the function that cancels it. A background timer does not keep the process alive. */
+export function startTimer(delayMs: number, callback: () => void, isBackground = false): () => void {
+  const timer = setTimeout(callback, Math.min(Math.max(delayMs, 0), TIMER_MS_MAX));
+  if (isBackground) {
+    // Timers are numbers in browsers and in older releases of Deno.
+    if (typeof timer === "number") globalThis.Deno?.unrefTimer(timer);
+    else timer.unref();
+  }
+  return () => clearTimeout(timer);
+}
+
+const callbacksBySignal = new WeakMap<AbortSignal, Set<() => void>>();
+
+/**
+ * Calls `callback` once `signal` has aborted, and returns the function that cancels this. All callbacks share one
+ * listener, since Node warns of more than ten. `AbortSignal.any` would leak in Node 20.
+ */
+export function onAbort(signal: AbortSignal | undefined, callback: () => void): () => void {
+  if (signal?.aborted) callback();
+  if (!signal || signal.aborted) return () => {};
+  const callbacks = callbacksBySignal.get(signal) ?? listen(signal);
+  callbacks.add(callback);
+  return () => callbacks.delete(callback);
+}
+
+function listen(signal: AbortSignal): Set<() => void> {
+  const callbacks = new Set<() => void>();
+  callbacksBySignal.set(signal, callbacks);
+  signal.addEventListener("abort", () => callbacks.forEach((callback) => callback()), { once: true });
+  return callbacks;
+}
+
+/** Returns a controller that aborts with any of `parents`. Abort it in the end, to detach it from them. */
+export function childController(...parents: (AbortSignal | undefined)[]): AbortController {
+  const child = new AbortController();
+  const detachments = parents.map((parent) => onAbort(parent, () => child.abort(parent?.reason)));
+  onAbort(child.signal, () => detachments.forEach((detach) => detach()));
+  return child;
+}
+
+/** Waits for `delayMs`, or until `signal` aborts. It never rejects. */
+export function sleep(delayMs: number, signal?: AbortSignal, isBackground = false): Promise<void> {
+  if (signal?.aborted) return Promise.resolve();
+  return new Promise((resolve) => {
+    const wake = () => {
+      cancel();
+      detach();
+      resolve();
+    };
+    const cancel = startTimer(delayMs, wake, isBackground);
+    const detach = onAbort(signal, wake);
+  });
+}
+
+/** Returns the delay of retry number `retry`, from 0: it doubles from `minMs` to `maxMs`, plus up to 100 % jitter. */
+export function backoffMs(retry: number, minMs: number, maxMs: number): number {
+  return Math.min(minMs * 2 ** Math.min(retry, 30), maxMs) * (1 + Math.random());
+}

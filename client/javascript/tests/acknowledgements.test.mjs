@@ -1,0 +1,49 @@
+import assert from "node:assert/strict";
+import { describe, test } from "node:test";
+import { ConflictError, newId } from "trandb";
+import { eventually, intercept, loseResponse, runModule, start } from "./support.mjs";
+
+/** An eighth of 8 MiB in 16 shards: each keeps about 200 outcomes. */
+const SMALL = ["--memory-limit", "8MiB", "--shards", "16"];
+/** An acknowledged outcome stays for some seconds, which the retries wait out. Any other stays ten minutes. */
+const BRISK = { attemptTimeoutMs: 4000, retries: 60 };
+
+describe("acknowledgements", { concurrency: true }, () => {
+  const writes = {
+    puts: (client) => client.put("k", ""),
+    conflicts: (client) => assert.rejects(client.delete("k", { ifVersion: "e1-1" }), ConflictError),
+  };
+  for (const [name, write] of Object.entries(writes)) {
+    test(`${name} outlast the budget for outcomes`, async (t) => {
+      const { client } = await start(t, { flags: SMALL, client: BRISK });
+      for (let round = 0; round < 300; round++) await write(client);
+    });
+  }
+
+  test("the budget fills under the caller's own ids", async (t) => {
+    const { client } = await start(t, { flags: SMALL, client: { retries: 0 } });
+    await assert.rejects(async () => {
+      for (let round = 0; round < 300; round++) await client.put("k", "", { id: newId() });
+    }, /no room for the outcome/);
+  });
+
+  test("a script leaves no outcome, also without close", async (t) => {
+    const { url, client } = await start(t);
+    const id = await runModule(`
+      import { Client } from "trandb";
+      const { id } = await new Client("${url}").commit({ writes: [{ op: "put", key: "k", value: "" }] });
+      console.log(id);`);
+    assert.notEqual(await client.get("k"), null);
+    await eventually(async () => await client.outcome(id.trim()) === null);
+  });
+
+  test("a write with an unanswered copy is never acknowledged", async (t) => {
+    const server = await start(t);
+    const [options, requests] = intercept((_, send) => requests.length === 1 ? loseResponse(send) : send());
+    const client = server.connect(options);
+    await client.put("lost", "");
+    await client.put("answered", "");
+    await client.close();
+    assert.deepEqual(requests.flatMap(({ body }) => body.acknowledged).map(({ key }) => key), ["answered"]);
+  });
+});

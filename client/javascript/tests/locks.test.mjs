@@ -1,0 +1,154 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { Client, LeaseEndedError, UnmetConditionError } from "trandb";
+import { aborted, eventually, intercept, open, start, startProxy, textOf, times } from "./support.mjs";
+
+/** No test lasts this long. */
+const LONG = { ttl: 3600 };
+
+test("a session takes its keys with it", async (t) => {
+  const server = await start(t);
+  const { client } = server;
+  const session = await client.session(LONG);
+  await client.put("a", "", { session });
+  await client.transaction((tx) => tx.put("b", "", { session: session.id }));
+  const other = server.connect().sessionById(session.id);
+  assert.deepEqual([other.ttl, await other.renew(), await client.count()], [3600, true, 2]);
+  await other.close();
+  assert.deepEqual([await client.count(), await session.renew()], [0, false]);
+  assert.ok(session.signal.reason instanceof LeaseEndedError);
+  await assert.rejects(client.put("a", "", { session }), { name: "ConflictError", reason: "session_ended" });
+  await assert.rejects(client.lock("a", { session }), LeaseEndedError);
+});
+
+test("sessions and locks are renewed in the background, also after a failure", async (t) => {
+  let [time, isDown, holder] = [0, false, "e1-1"];
+  t.mock.method(performance, "now", () => time);
+  t.mock.timers.enable({ apis: ["setTimeout"] });
+  const pass = async (seconds) => {
+    for (let step = 0; step < seconds * 4; step++) {
+      time += 250;
+      t.mock.timers.tick(250);
+      await new Promise(setImmediate);
+    }
+  };
+  const written = new Set();
+  const [options, requests] = intercept(({ path, body }) => {
+    if (isDown) throw new TypeError("the connection broke");
+    if (path === "/keys/a" || path === "/keys/b") {
+      if (written.has(path.at(-1))) return new Response("", { headers: { etag: `"${holder}"` } });
+      const problem = { status: 404, code: "key_not_found", outcome: "not_committed" };
+      return Response.json(problem, { status: 404, headers: { "content-type": "application/problem+json" } });
+    }
+    written.add(body?.writes?.[0].key);
+    return Response.json({ session: "1e".padStart(32, "0"), outcome: "committed", versions: { a: holder, b: holder } });
+  });
+  const client = new Client("db.invalid:1", { ...options, retries: 0 });
+  const session = await client.session();
+  const [alone, underSession] = [await client.lock("a"), await client.lock("b", { session })];
+  const signals = [session, alone, underSession].map(({ signal }) => signal);
+  const lost = () => signals.map(({ aborted }) => aborted);
+  await pass(65);
+  assert.equal(requests.filter(({ path }) => path.endsWith("/renew")).length, 6);
+  assert.equal(requests.filter(({ path }) => path === "/keys/a/ttl").length, 6);
+  isDown = true;
+  await pass(15);
+  isDown = false;
+  await pass(40);
+  assert.deepEqual(lost(), [false, false, false]);
+  holder = "e1-2";
+  await pass(11);
+  assert.deepEqual(lost(), [false, false, true]);
+  isDown = true;
+  await pass(30);
+  assert.deepEqual(lost(), [true, true, true]);
+});
+
+test("a holder that is cut off gives up before its successor begins", async (t) => {
+  const { client, url } = await start(t);
+  const proxy = await startProxy(t, url);
+  const holder = open(t, proxy.endpoint);
+  const lock = await holder.lock("lock", { ttl: 2 });
+  const session = await holder.session({ ttl: 2 });
+  const { signal } = lock;
+  proxy.setDown(true);
+  const next = await client.lock("lock", LONG);
+  assert.ok(lock.signal.aborted, "two holders");
+  assert.ok(signal.reason instanceof LeaseEndedError && next.fencingToken > lock.fencingToken);
+  await aborted(session.signal);
+  proxy.setDown(false);
+  await assert.rejects(holder.transaction((tx) => tx.requireLock(lock)), UnmetConditionError);
+  assert.deepEqual([await lock.renew(), await lock.release(), await next.renew()], [false, false, true]);
+});
+
+test("rivals hold a lock one at a time, with growing tokens", async (t) => {
+  const server = await start(t, { faults: "unknown=10%,cut=10%,seed=3" });
+  const tokens = [];
+  let holders = 0;
+  await times(4, async (rival) => {
+    const client = server.connect();
+    const options = rival % 2 ? LONG : { session: await client.session(LONG) };
+    for (let round = 0; round < 3; round++) {
+      const lock = await client.lock("lock", options);
+      assert.equal(++holders, 1);
+      tokens.push(lock.fencingToken);
+      assert.equal(await client.tryLock("lock"), null);
+      holders--;
+      assert.equal(await lock.release(), true);
+    }
+  });
+  assert.equal(tokens.length, 12);
+  assert.ok(tokens.every((token, index) => index === 0 || token > tokens[index - 1]));
+});
+
+test("a waiter polls without a watch, and leaves by its signal", async (t) => {
+  const server = await start(t);
+  const held = await server.client.lock("lock", LONG);
+  const [options, requests] = intercept(({ path }, send) =>
+    path === "/watch" ? new Response("", { status: 404 }) : send()
+  );
+  const client = server.connect(options);
+  await assert.rejects(client.lock("lock", { signal: AbortSignal.timeout(100) }), { name: "TimeoutError" });
+  requests.length = 0;
+  const result = client.withLock("lock", (lock) => textOf(client, lock.key), { ...LONG, value: "me" });
+  await eventually(() => requests.length > 3);
+  await held.release();
+  assert.deepEqual([await result, await client.get("lock")], ["me", null]);
+  await assert.rejects(client.withLock("lock", () => Promise.reject(new RangeError())), RangeError);
+  assert.equal(await client.get("lock"), null);
+});
+
+test("an election has one leader, which its observers follow", async (t) => {
+  const server = await start(t);
+  const [ada, bob] = [server.connect(), server.connect()];
+  const observed = server.client.election("leader").observe();
+  const observe = async (name) => {
+    while (((await observed.next()).value?.text ?? null) !== name);
+  };
+  await observe(null);
+  const session = await ada.session(LONG);
+  const first = await ada.election("leader").campaign("ada", { session });
+  await observe("ada");
+  assert.equal(await bob.election("leader").tryCampaign("bob"), null);
+  assert.equal((await bob.election("leader").leader()).fencingToken, first.fencingToken);
+  const second = bob.election("leader").campaign("bob", LONG);
+  await session.close();
+  assert.ok(first.signal.aborted);
+  assert.ok((await second).fencingToken > first.fencingToken);
+  await observe("bob");
+  await observed.return();
+});
+
+test("closing a client frees its locks and ends its waits", async (t) => {
+  const server = await start(t);
+  const client = server.connect();
+  await server.client.lock("taken", LONG);
+  const lock = await client.lock("a", LONG);
+  await client.put("b", "", { session: await client.session(LONG) });
+  await client.put("kept", "", { session: await client.session({ ...LONG, keepAlive: false }) });
+  const waiting = assert.rejects(client.lock("taken"), { code: "client_closed" });
+  await client.close();
+  await waiting;
+  assert.ok(lock.signal.aborted);
+  assert.deepEqual((await server.client.keyPage()).keys.map(({ key }) => key), ["kept", "taken"]);
+});

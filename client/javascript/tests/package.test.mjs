@@ -1,0 +1,57 @@
+// The package as a user gets it: installed outside the checkout.
+
+import assert from "node:assert/strict";
+import { cp, mkdir, readFile, writeFile } from "node:fs/promises";
+import { join } from "node:path";
+import process from "node:process";
+import { test } from "node:test";
+import { codeBlocks, PACKAGE, ROOT, run, start, temporaryFolder } from "./support.mjs";
+
+async function archive(folder) {
+  return join(folder, (await run("npm", ["pack", "--silent", PACKAGE], { cwd: folder })).trim());
+}
+
+/** Commits the present files, so that the test also covers uncommitted changes. */
+async function gitUrl(folder) {
+  const cwd = join(folder, "repository");
+  for (const path of ["client/javascript", "package.json", ".gitignore", "LICENSE-APACHE", "LICENSE-MIT"]) {
+    await cp(join(ROOT, path), join(cwd, path), { recursive: true });
+  }
+  const env = { GIT_DIR: undefined, GIT_INDEX_FILE: undefined, GIT_WORK_TREE: undefined };
+  const settings = ["user.name=test", "user.email=test@example.invalid", "commit.gpgsign=false"];
+  for (const command of [["init"], ["add", "."], ["commit", "--message", "Add the client"]]) {
+    await run("git", [...settings.flatMap((setting) => ["-c", setting]), ...command], { cwd, env });
+  }
+  return `git+file://${cwd}`;
+}
+
+for (const source of [archive, gitUrl]) {
+  test(`the package from its ${source.name} runs the README in Node and Deno, and has types`, async (t) => {
+    const [folder, { url }] = await Promise.all([temporaryFolder(t), start(t)]);
+    const cwd = join(folder, "user");
+    await mkdir(cwd);
+    await writeFile(join(cwd, "package.json"), '{"type":"module"}');
+    const flags = ["--offline", "--no-audit", "--no-fund", "--cache", join(folder, "cache")];
+    await run("npm", ["install", ...flags, await source(folder)], { cwd });
+
+    const [example] = await codeBlocks("README.md");
+    assert.equal(example.split("\n").filter(Boolean).length, 5);
+    await writeFile(join(cwd, "main.js"), example.replace("127.0.0.1:8080", new URL(url).host));
+    assert.equal(await run(process.execPath, ["main.js"], { cwd }), "Ada Lovelace\n");
+    assert.equal(await run("deno", ["run", "--allow-net=127.0.0.1", "main.js"], { cwd }), "Ada Lovelace\n");
+
+    const typed = `import { Client } from "trandb";
+      export const sum: bigint = await new Client("").add("n");
+      // @ts-expect-error: a key may have no value
+      (await new Client("").get("k")).text;`;
+    await writeFile(join(cwd, "typed.ts"), typed);
+    await run("deno", ["check", "--quiet", "typed.ts"], { cwd });
+  });
+}
+
+test("both manifests have the version of the workspace", async () => {
+  const [, version] = /^version = "(.+)"$/m.exec(await readFile(join(ROOT, "Cargo.toml"), "utf8"));
+  for (const folder of [ROOT, PACKAGE]) {
+    assert.equal(JSON.parse(await readFile(join(folder, "package.json"), "utf8")).version, version);
+  }
+});
