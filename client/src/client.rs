@@ -134,6 +134,22 @@ impl Client {
         self.send_admin(&path).await
     }
 
+    /// Sets the number of replicas of each shard, from 1 to 9.
+    ///
+    /// Returns when the change is decided; [`cluster`](Self::cluster) shows its progress.
+    pub async fn set_replicas(&self, count: u8) -> Result<(), Error> {
+        let path = format!("/cluster/replicas?count={count}");
+        self.send_admin(&path).await
+    }
+
+    /// Doubles the shards until there are `count`.
+    ///
+    /// Returns when the change is decided. [`cluster_overview`](Self::cluster_overview) shows its progress.
+    pub async fn reshard(&self, count: u16) -> Result<(), Error> {
+        let path = format!("/cluster/reshard?count={count}");
+        self.send_admin(&path).await
+    }
+
     /// Recovers every group that has lost its majority from its remaining replicas, without the
     /// members named in `dead`. Returns the recovered groups, which may be none.
     ///

@@ -176,6 +176,11 @@ impl Leadership {
         self.lock.fencing_token()
     }
 
+    /// The version of the election's key. A check of it [requires](crate::Transaction::require) this leadership.
+    pub fn version(&self) -> Version {
+        self.lock.entry.version
+    }
+
     /// Renews the session. Returns `false` if the leadership has ended.
     pub async fn renew(&self) -> Result<bool, Error> {
         self.lock.send_renewal().await

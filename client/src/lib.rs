@@ -149,6 +149,7 @@ pub use trandb_common::{
     transaction::{Check, Operations, Write},
     wire::{
         Limits, ListPage, ListedKey,
+        full_watch::{FullChange, FullChangeOp, FullTransaction},
         keys::{DeletedKeys, KeyCount, KeyInfo, KeyPage},
         ranges::{RangeEntry, RangePage, VersionedRange},
         transaction::{CheckFailure, FailedCheck},
@@ -159,7 +160,7 @@ pub use transaction::{Committed, RunTransaction, Transaction};
 pub use transaction_status::TransactionStatus;
 pub use transport::{BodyStream, HttpTransport, TowerTransport, Transport, TransportError};
 pub use update::{KeyUpdate, SetTtl};
-pub use watch::{Watch, WatchEvent, WatchEventKind, WatchStream};
+pub use watch::{FullWatch, FullWatchEvent, Watch, WatchEvent, WatchEventKind, WatchStream};
 pub use write::{Delete, Put};
 
 /// Compiles the README's example.

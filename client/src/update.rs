@@ -12,7 +12,7 @@ use crate::{
     effect::Effect,
     error::Kind,
     response::{self, AttemptError},
-    write::{self, Condition},
+    write::{self, Condition, WriteId},
 };
 
 type Parser<T> = fn(&Response<Bytes>) -> Result<T, AttemptError>;
@@ -178,11 +178,11 @@ impl<T: Send + 'static> IntoFuture for KeyUpdate<T> {
                 None,
                 self.ttl,
             );
-            let id = || self.id.unwrap_or_else(|| self.client.new_id());
             write::send(
                 &self.client,
                 &key,
-                self.is_idempotent.then(id),
+                self.id
+                    .map_or(WriteId::new_if(self.is_idempotent), WriteId::Given),
                 write::under_session(request, self.session),
                 operand.into_bytes(),
                 self.parse,
@@ -209,7 +209,7 @@ impl IntoFuture for SetTtl {
             write::send(
                 &self.client,
                 &key,
-                None,
+                WriteId::None,
                 request,
                 Bytes::new(),
                 parse_has_value,

@@ -50,6 +50,22 @@ pub(crate) enum Condition {
     Absent,
 }
 
+/// The id of a write of one key.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum WriteId {
+    None,
+    /// A new id, which no later call repeats.
+    New,
+    /// The caller may send it again, so it is never acknowledged.
+    Given(TransactionId),
+}
+
+impl WriteId {
+    pub(crate) fn new_if(is_idempotent: bool) -> Self {
+        if is_idempotent { Self::New } else { Self::None }
+    }
+}
+
 impl Client {
     /// Writes `value` under `key`. Awaiting the result sends the request and returns the new
     /// version.
@@ -149,7 +165,8 @@ impl Put {
 
     /// Makes the write safe to retry: it carries an id, and the server runs it once. The client
     /// retries it after failures that leave its outcome unknown, and aborts it if no response
-    /// arrives at all. The server keeps its outcome in memory for ten minutes.
+    /// arrives at all. The server keeps its outcome in memory for ten minutes, or until it is
+    /// [acknowledged](Client::acknowledge_outcomes).
     pub fn idempotent(mut self) -> Self {
         self.is_idempotent = true;
         self
@@ -166,7 +183,7 @@ impl Put {
         send(
             &self.client,
             &key,
-            self.is_idempotent.then(|| self.client.new_id()),
+            WriteId::new_if(self.is_idempotent),
             under_session(request, self.session),
             value.into_bytes(),
             response::parse_put,
@@ -194,7 +211,8 @@ impl Delete {
 
     /// Makes the deletion safe to retry: it carries an id, and the server runs it once. The client
     /// retries it after failures that leave its outcome unknown, and aborts it if no response
-    /// arrives at all. The server keeps its outcome in memory for ten minutes.
+    /// arrives at all. The server keeps its outcome in memory for ten minutes, or until it is
+    /// [acknowledged](Client::acknowledge_outcomes).
     pub fn idempotent(mut self) -> Self {
         self.is_idempotent = true;
         self
@@ -208,7 +226,7 @@ impl Delete {
         send(
             &self.client,
             &key,
-            self.is_idempotent.then(|| self.client.new_id()),
+            WriteId::new_if(self.is_idempotent),
             request,
             Bytes::new(),
             response::parse_delete,
@@ -247,24 +265,26 @@ pub(crate) fn under_session(
 pub(crate) async fn send<A>(
     client: &Client,
     key: &Key,
-    id: Option<TransactionId>,
+    write_id: WriteId,
     request: request::Builder,
     body: Bytes,
     read: impl Fn(&Response<Bytes>) -> Result<A, AttemptError>,
 ) -> Result<A, Error> {
-    let Some(id) = id else {
-        let request = build_request(request, body, Effect::Write)?;
-        return client.send(Some(key), Effect::Write, request, read).await;
+    let id = match write_id {
+        WriteId::None => {
+            let request = build_request(request, body, Effect::Write)?;
+            return client.send(Some(key), Effect::Write, request, read).await;
+        }
+        WriteId::New => client.new_id(),
+        WriteId::Given(id) => id,
     };
     let request = request.header(IDEMPOTENCY_KEY, id.to_string());
     let request = build_request(request, body, Effect::IdempotentWrite)?;
-    match client
-        .send(Some(key), Effect::IdempotentWrite, request.clone(), &read)
-        .await
-    {
-        Err(error) => client.resolve_outcome(id, error, request, read).await,
-        sent => sent,
+    let result = client.send_with_id(id, key, request, &read, &read).await;
+    if matches!(write_id, WriteId::New) {
+        client.acknowledge_later(id, key.clone(), &result);
     }
+    result
 }
 
 impl IntoFuture for Put {

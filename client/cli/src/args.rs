@@ -5,14 +5,18 @@
 //!
 //! Tests: at the end of this file and in `tests/it/usage.rs`.
 
-use clap::{
-    CommandFactory as _, FromArgMatches as _, Parser, Subcommand, builder::Resettable,
-    error::ErrorKind,
-};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand, builder::Resettable};
 
 use crate::{
-    backup, bank, certs::Certs, cluster, doctor, export, global::Global, import, keys, ranges,
-    session, shrink, slow::Slow, snapshot, token::TokenCommand, txn, updates, verify, watch,
+    backup, bank,
+    certs::Certs,
+    cluster, completions, doctor, export,
+    global::{Global, parse_endpoints},
+    import, keys, lock, mirror, ranges, replicas, reshard, session, shell, shrink,
+    slow::Slow,
+    snapshot,
+    token::TokenCommand,
+    txn, updates, verify, watch,
 };
 
 const AFTER_HELP: &str = "\
@@ -20,13 +24,14 @@ Exit codes:
     0  done
     1  the key has no value; verify: an anomaly
     2  the command line is not understood; verify: no verdict
-    3  a condition failed (--if-version, --if-absent, --session, check): nothing is written
+    3  a condition failed (--if-version, --if-absent, --session, --no-wait, check): nothing is written
     4  the request is illegal or not permitted: nothing is written
     5  the server is unreachable or busy, retry later: nothing is written
     6  the outcome is unknown: read the key before you write it again
     7  a local file, standard input or output cannot be read or written
     8  bank: the total has changed
     9  doctor: the database has problems
+   10  lock, elect: the lock was lost, and the command was ended
   130  interrupted
   141  the reader of the output has closed it
 
@@ -37,7 +42,7 @@ Examples:
   put user/1 Ada'                            all of it or nothing
   trandb put --if-version e1-2f user/1 Grace
   trandb export user/ --output users.jsonl
-  trandb --endpoint http://10.0.0.2:8080 import --input users.jsonl";
+  trandb --endpoint 10.0.0.2:8080 import --input users.jsonl";
 
 /// Keys and values of a TranDB, from a shell
 #[derive(Debug, Parser)]
@@ -54,7 +59,7 @@ impl Arguments {
     pub(crate) fn read() -> Self {
         let matches = without_empty_variables(Self::command()).get_matches();
         let arguments = Self::from_arg_matches(&matches).and_then(Self::with_endpoints);
-        arguments.unwrap_or_else(|error| error.exit())
+        arguments.unwrap_or_else(|error| error.format(&mut Self::command()).exit())
     }
 
     /// Parses the URLs as HTTP endpoints, unless the command speaks another protocol.
@@ -62,12 +67,10 @@ impl Arguments {
         if matches!(&self.command, Command::Verify(options) if !options.uses_http()) {
             return Ok(self);
         }
-        for url in &self.global.urls {
-            let endpoint = url.parse().map_err(|error| {
-                let message = format!("invalid value for '--endpoint <URL>': {error}");
-                Self::command().error(ErrorKind::ValueValidation, message)
-            })?;
-            self.global.endpoint.push(endpoint);
+        self.global.endpoint =
+            parse_endpoints("--endpoint", &self.global.urls, &self.global.credentials)?;
+        if let Command::Mirror(options) = &mut self.command {
+            options.parse_target()?;
         }
         Ok(self)
     }
@@ -123,6 +126,12 @@ pub(crate) enum Command {
     /// Open, renew or close a session, whose keys are deleted together when it ends
     #[command(subcommand, after_help = session::AFTER_HELP)]
     Session(session::SessionCommand),
+    /// Run a command while holding a lock
+    #[command(after_help = lock::LOCK_HELP)]
+    Lock(lock::Lock),
+    /// Become the leader of an election, or print its leader
+    #[command(after_help = lock::ELECT_HELP)]
+    Elect(lock::Elect),
     /// Write keys and values of one moment as lines of JSON, in byte order
     ///
     /// The export reads a snapshot while writes go on. A key that expires has its remaining seconds as `ttl`.
@@ -134,14 +143,21 @@ pub(crate) enum Command {
     /// Put keys and values from JSON, as export writes it
     #[command(after_help = import::AFTER_HELP)]
     Import(import::Import),
-    /// Save all keys and values at one moment, while writes go on
+    /// Save all keys and values at one moment, or at every moment, while writes go on
     #[command(after_help = backup::AFTER_HELP)]
     Backup(backup::Backup),
-    /// Write a backup into an empty server or cluster of any size
+    /// Write a backup into an empty database of any size, or repair a prefix from it
     ///
-    /// Each range of keys is one transaction. The keys get new versions. Keep other clients away until
+    /// Each range of keys is one transaction. The keys get new versions. Keep other clients away from them until
     /// the restore is complete.
+    #[command(after_help = backup::RESTORE_HELP)]
     Restore(backup::Restore),
+    /// Keep another database at a recent moment of this one
+    ///
+    /// The command outlasts outages of both, and continues after its own restart. Clients may read the target, and
+    /// must not write the mirrored keys until it is promoted.
+    #[command(after_help = mirror::AFTER_HELP)]
+    Mirror(mirror::Mirror),
     /// Check, read and write many keys in one transaction
     ///
     /// Prints the new versions and the values read.
@@ -173,6 +189,12 @@ pub(crate) enum Command {
     Token(TokenCommand),
     /// Create certificates for a trial of TLS; needs no server
     Certs(Certs),
+    /// Run commands interactively, with history and completion of keys
+    #[command(after_help = shell::AFTER_HELP)]
+    Shell(shell::Options),
+    /// Print the script that completes this program's arguments in bash, zsh or fish
+    #[command(after_help = completions::AFTER_HELP)]
+    Completions(completions::Options),
     /// Print the server's limits
     Limits,
     /// Check whether the server is ready: exit code 0 or 5
@@ -195,6 +217,16 @@ pub(crate) enum Cluster {
     /// After exit code 0 the other nodes can be switched off. The command can be repeated. It asks
     /// each kept member at its advertised address.
     Shrink(shrink::Shrink),
+    /// Change the number of replicas of each shard, and wait until all have it
+    ///
+    /// Clients are served meanwhile. A shard survives the loss of fewer than half of its replicas. The command can be
+    /// repeated.
+    Replicas(replicas::Replicas),
+    /// Double the shards, once or several times, and wait until all have split
+    ///
+    /// Clients are served meanwhile. More shards spread the data and the load over more nodes. They cannot be merged
+    /// again. The command can be repeated.
+    Reshard(reshard::Reshard),
     /// Transfer a group's leadership to a member
     ///
     /// After some seconds the cluster balances its leaders again.

@@ -77,14 +77,14 @@ pub(crate) async fn status(context: &Context) -> Result<(), Failure> {
         let has_no_leader = |group: &GroupStatus| group.leader.is_none();
         let is_lost = status.groups.iter().any(has_no_leader) && !status.members.iter().all(is_up);
         let remedy = if is_lost {
-            ": restart the members that are down; if they had the only copies, see \
+            ": restart the members that are not up; if they had the only copies, see \
              `trandb cluster recover --help`"
         } else {
             ""
         };
         Err(Failure::new(Exit::RetryLater, format!("{what}{remedy}")))
     } else if !status.members.iter().all(is_up) {
-        let what = "some members are down";
+        let what = "some members are not up";
         Err(Failure::new(Exit::RetryLater, what))
     } else {
         Ok(())
@@ -98,6 +98,22 @@ pub(crate) fn copies(status: &ClusterStatus) -> usize {
         .filter(|group| !group.changing)
         .map(|group| group.voters.len());
     copies.max().unwrap_or(0)
+}
+
+/// The number of shards that a node knows of.
+pub(crate) fn shard_count(status: &ClusterStatus) -> usize {
+    status
+        .groups
+        .iter()
+        .filter(|group| group.shard.is_some())
+        .count()
+}
+
+/// The number of shards that the cluster is to have, while it has fewer.
+pub(crate) fn unreached_target(overview: &ClusterOverview) -> Option<u16> {
+    overview
+        .target_shards
+        .filter(|target| usize::from(*target) > shard_count(&overview.report.status))
 }
 
 pub(crate) fn is_up(member: &MemberStatus) -> bool {
@@ -261,8 +277,11 @@ fn summary(overview: &ClusterOverview) -> String {
         0 => String::new(),
         _ => format!(" ({away} NOT UP)"),
     };
+    let resharding = unreached_target(overview).map_or_else(String::new, |target| {
+        format!("\nresharding: {} of {target} shards", shard_count(status))
+    });
     format!(
-        "cluster {}: {} members{away}, {} groups, {health}\nas {me} sees it, which is {}",
+        "cluster {}: {} members{away}, {} groups, {health}\nas {me} sees it, which is {}{resharding}",
         escape::message(cluster),
         status.members.len(),
         status.groups.len(),

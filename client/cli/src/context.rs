@@ -1,8 +1,14 @@
 //! The client and the output format, shared by all commands.
 
+use std::{cell::OnceCell, time::Duration};
+
+use tokio::time::timeout;
 use trandb_client::{Client, RetryPolicy};
 
 use crate::{credentials::Credentials, failure::Failure, global::Global};
+
+/// The longest time for which a finished command waits for its acknowledgements.
+const ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) struct Context {
     pub(crate) client: Client,
@@ -25,5 +31,33 @@ impl Context {
             credentials,
             json: global.json,
         })
+    }
+}
+
+/// A context that is created on first use, since some commands create the files that the credentials name.
+pub(crate) struct LazyContext<'a> {
+    global: &'a Global,
+    context: OnceCell<Context>,
+}
+
+impl<'a> LazyContext<'a> {
+    pub(crate) fn new(global: &'a Global) -> Self {
+        let context = OnceCell::new();
+        Self { global, context }
+    }
+
+    pub(crate) fn get(&self) -> Result<&Context, Failure> {
+        if let Some(context) = self.context.get() {
+            return Ok(context);
+        }
+        let context = Context::new(self.global)?;
+        Ok(self.context.get_or_init(|| context))
+    }
+
+    /// Acknowledges the outcomes of the command's writes. If that fails, they expire.
+    pub(crate) async fn close(self) {
+        if let Some(Context { client, .. }) = self.context.into_inner() {
+            let _ = timeout(ACKNOWLEDGE_TIMEOUT, client.acknowledge_outcomes()).await;
+        }
     }
 }

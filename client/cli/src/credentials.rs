@@ -42,6 +42,21 @@ pub(crate) struct Credentials {
 }
 
 impl CredentialFlags {
+    /// Creates the credentials for another database.
+    pub(crate) fn of_files(
+        token_file: Option<PathBuf>,
+        ca_cert: Option<PathBuf>,
+        client_cert: Option<PathBuf>,
+    ) -> Self {
+        Self {
+            token: None,
+            token_file,
+            ca_cert,
+            client_cert,
+            client_key: None,
+        }
+    }
+
     pub(crate) fn load(&self) -> Result<Credentials, Failure> {
         let key = read(self.client_key.as_deref())?.unwrap_or_default();
         Ok(Credentials {
@@ -49,6 +64,28 @@ impl CredentialFlags {
             authorities: read(self.ca_cert.as_deref())?,
             identity: read(self.client_cert.as_deref())?.map(|chain| (chain, key)),
         })
+    }
+
+    /// Whether the flags name a certificate.
+    pub(crate) fn has_tls(&self) -> bool {
+        self.ca_cert.is_some() || self.client_cert.is_some()
+    }
+
+    /// Gives another process of this program the same credentials. The token's file may be a pipe, so it gets the
+    /// `loaded` token.
+    pub(crate) fn pass_on(&self, loaded: &Credentials, process: &mut std::process::Command) {
+        let files = [
+            ("TRANDB_CA_CERT", &self.ca_cert),
+            ("TRANDB_CLIENT_CERT", &self.client_cert),
+            ("TRANDB_CLIENT_KEY", &self.client_key),
+        ];
+        process.envs(
+            files
+                .into_iter()
+                .filter_map(|(name, file)| Some((name, file.as_ref()?))),
+        );
+        process.envs(loaded.token.iter().map(|token| ("TRANDB_TOKEN", token)));
+        process.env_remove("TRANDB_TOKEN_FILE");
     }
 
     /// The flag `--token` comes first, then the file, then the variable.

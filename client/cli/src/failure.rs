@@ -42,6 +42,10 @@ pub(crate) enum Exit {
     Anomaly,
     /// `verify` has no verdict.
     Undecided,
+    /// `lock` or `elect` may have lost its key.
+    LockLost,
+    /// The exit code of a command that this program has run. Nothing is reported.
+    OfCommand(u8),
 }
 
 impl Exit {
@@ -56,6 +60,8 @@ impl Exit {
             Self::Local => 7,
             Self::NotAtomic => 8,
             Self::Unhealthy => 9,
+            Self::LockLost => 10,
+            Self::OfCommand(code) => code,
             Self::Interrupted => 130,
             Self::PipeClosed => 141,
         }
@@ -76,6 +82,8 @@ impl Exit {
             Self::Unhealthy => "unhealthy",
             Self::Anomaly => "anomaly",
             Self::Undecided => "undecided",
+            Self::LockLost => "lock_lost",
+            Self::OfCommand(_) => "command_failed",
         }
     }
 }
@@ -146,7 +154,9 @@ impl Failure {
                 | Exit::NotAtomic
                 | Exit::Unhealthy
                 | Exit::Anomaly
-                | Exit::Undecided => None,
+                | Exit::Undecided
+                | Exit::LockLost
+                | Exit::OfCommand(_) => None,
             },
             line: None,
         }
@@ -249,7 +259,7 @@ impl Failure {
 
     /// Reports the failure on standard error. Errors of standard error are ignored.
     pub(crate) fn report(&self, as_json: bool) {
-        if self.exit == Exit::PipeClosed {
+        if matches!(self.exit, Exit::PipeClosed | Exit::OfCommand(_)) {
             return;
         }
         let text = if as_json {
@@ -358,6 +368,19 @@ impl From<trandb_client::Error> for Failure {
                 .problem()
                 .map(|problem| ServerError::new(problem.clone(), error.check_failures())),
             ..Self::new(exit, error.to_string())
+        }
+    }
+}
+
+impl From<trandb_archive::Error> for Failure {
+    fn from(error: trandb_archive::Error) -> Self {
+        use trandb_archive::Error;
+        match error {
+            Error::Database(error) => error.into(),
+            Error::Target(error) => Self::from(error).with_hint("that request went to the mirror"),
+            Error::Io { ref source, .. } => Self::local(error.to_string(), source),
+            Error::InUse(_) => Self::new(Exit::Conflict, error.to_string()),
+            error => Self::new(Exit::Refused, error.to_string()),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use clap::Args;
+use clap::{Args, error::ErrorKind};
 use trandb_client::Endpoint;
 
 use crate::{credentials::CredentialFlags, times::time_limit};
@@ -10,7 +10,9 @@ use crate::{credentials::CredentialFlags, times::time_limit};
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Options of all commands")]
 pub(crate) struct Global {
-    /// URL of the server; with several, separated by commas, the next is used when one fails
+    /// URL or HOST:PORT of the server; with several, separated by commas, the next is used when one fails
+    ///
+    /// HOST:PORT means https with --ca-cert or --client-cert, and http without them.
     #[arg(
         long = "endpoint",
         global = true,
@@ -45,4 +47,29 @@ pub(crate) struct Global {
 
     #[command(flatten)]
     pub(crate) credentials: CredentialFlags,
+}
+
+/// Parses the values of `flag`. Each is a URL, or `host:port`, which uses TLS if the `credentials` have a certificate.
+pub(crate) fn parse_endpoints(
+    flag: &str,
+    urls: &[String],
+    credentials: &CredentialFlags,
+) -> Result<Vec<Endpoint>, clap::Error> {
+    let parse = |url: &String| {
+        let has_port = url
+            .rsplit_once(':')
+            .is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+        let scheme = if url.contains("://") || !has_port {
+            ""
+        } else if credentials.has_tls() {
+            "https://"
+        } else {
+            "http://"
+        };
+        format!("{scheme}{url}").parse().map_err(|error| {
+            let message = format!("invalid value for '{flag} <URL>': {error}");
+            clap::Error::raw(ErrorKind::ValueValidation, message)
+        })
+    };
+    urls.iter().map(parse).collect()
 }

@@ -34,8 +34,10 @@ impl Formatter for Visible {
         writer: &mut W,
         fragment: &str,
     ) -> io::Result<()> {
-        // The fast path for nearly every fragment, base64 of megabytes included.
-        if fragment.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
+        // The fast path for nearly every fragment, base64 of megabytes included. Without an early exit it is
+        // vectorized.
+        let is_plain = |all, byte| all & matches!(byte, b' '..=b'~');
+        if fragment.bytes().fold(true, is_plain) {
             return writer.write_all(fragment.as_bytes());
         }
         let mut written = 0;

@@ -83,6 +83,18 @@ pub(crate) struct Put {
     /// Do not print the new version
     #[arg(long, short)]
     quiet: bool,
+
+    #[command(flatten)]
+    id: WriteId,
+}
+
+#[derive(Debug, Args)]
+struct WriteId {
+    /// Send the write without an id: the server keeps no outcome, and a lost response ends in exit code 6
+    ///
+    /// With an id a write is retried after a lost response, also at the next endpoint, and happens once.
+    #[arg(long)]
+    no_id: bool,
 }
 
 #[derive(Debug, Args)]
@@ -106,6 +118,9 @@ pub(crate) struct Delete {
     /// Delete only if the key has this version
     #[arg(long, value_name = "VERSION")]
     if_version: Option<Version>,
+
+    #[command(flatten)]
+    id: WriteId,
 }
 
 #[derive(Debug, Args)]
@@ -174,6 +189,9 @@ pub(crate) async fn put(context: &Context, put: Put) -> Result<(), Failure> {
     let value = value_of(put.value, put.file.as_deref())
         .map_err(|failure| failure.with_outcome(Outcome::NotCommitted))?;
     let mut write = context.client.put(&put.key, value);
+    if !put.id.no_id {
+        write = write.idempotent();
+    }
     if let Some(ttl) = put.ttl {
         write = write.ttl(ttl.into());
     }
@@ -245,7 +263,10 @@ pub(crate) async fn delete(context: &Context, delete: &Delete) -> Result<(), Fai
         )
         .await;
     };
-    let write = context.client.delete(key);
+    let mut write = context.client.delete(key);
+    if !delete.id.no_id {
+        write = write.idempotent();
+    }
     match delete.if_version {
         Some(version) => write.if_version(version).await?,
         None => write.await?,

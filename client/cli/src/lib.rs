@@ -10,7 +10,7 @@
 //! - No control character of a key, a value or a server reaches a terminal, except with `--raw`.
 //! - Memory is bounded: a few pages of keys, and about 64 MiB of values with their lines.
 //!
-//! This is a library only for its tests and fuzzers. Rust programs use `trandb-client`.
+//! This is a library only for its tests, fuzzers and packages. Rust programs use `trandb-client`.
 //!
 //! Tests: beside each module; `tests/it`, which runs the binary against a small server of its own;
 //! and the fuzz target `import_lines`.
@@ -20,6 +20,7 @@ mod backup;
 mod bank;
 mod certs;
 mod cluster;
+mod completions;
 mod concurrency;
 mod context;
 mod credentials;
@@ -28,22 +29,29 @@ mod escape;
 mod export;
 pub mod export_format;
 mod failure;
+mod following;
 mod global;
 mod import;
 pub mod input;
 mod interrupt;
 mod json;
 mod keys;
+mod lock;
+mod mirror;
 mod output;
 mod print;
 mod progress;
 mod ranges;
+mod replicas;
+mod reshard;
 mod server;
 mod session;
+mod shell;
 mod shrink;
 mod slow;
 mod snapshot;
 mod source;
+mod supervisor;
 mod text;
 mod times;
 mod token;
@@ -54,12 +62,19 @@ mod watch;
 
 use std::process::ExitCode;
 
+use clap::CommandFactory as _;
+
 pub use crate::failure::Failure;
 use crate::{
     args::{Arguments, Cluster, Command},
-    context::Context,
+    context::LazyContext,
     global::Global,
 };
+
+/// Returns the definition of the command line, from which completions and manual pages are generated.
+pub fn command() -> clap::Command {
+    Arguments::command()
+}
 
 /// Runs the command with the arguments of the process, and reports a failure on standard error.
 pub fn main() -> ExitCode {
@@ -79,46 +94,60 @@ fn run(global: &Global, command: Command) -> Result<(), Failure> {
         .build()
         .map_err(|error| Failure::local("cannot start", &error))?;
     let result = runtime.block_on(async {
-        // Lazy, since some commands create the files that the credentials name.
-        let context = || Context::new(global);
-        match command {
-            Command::Get(get) => keys::get(&context()?, &get).await,
-            Command::Put(put) => keys::put(&context()?, put).await,
-            Command::Delete(delete) => keys::delete(&context()?, &delete).await,
-            Command::List(list) => keys::list(&context()?, &list).await,
-            Command::GetMany(options) => ranges::get_many(&context()?, options).await,
-            Command::Count(options) => ranges::count(&context()?, options).await,
-            Command::Add(options) => updates::add(&context()?, options).await,
-            Command::Append(options) => updates::append(&context()?, options).await,
-            Command::Max(options) => updates::max(&context()?, options).await,
-            Command::Ttl(options) => updates::ttl(&context()?, options).await,
-            Command::Watch(options) => watch::watch(&context()?, options).await,
-            Command::Snapshot(command) => snapshot::run(&context()?, command).await,
-            Command::Session(command) => session::run(&context()?, command).await,
-            Command::Export(options) => export::export(&context()?, &options).await,
-            Command::Import(options) => import::import(&context()?, &options).await,
-            Command::Backup(options) => backup::run(global, &options).await,
-            Command::Restore(options) => backup::restore(&context()?, &options).await,
-            Command::Txn(options) => txn::txn(&context()?, &options).await,
-            Command::Bank(options) => bank::bank(&context()?, &options).await,
-            Command::Cluster(Cluster::Status) => cluster::status(&context()?).await,
-            Command::Cluster(Cluster::Members) => cluster::members(&context()?).await,
-            Command::Cluster(Cluster::Remove(remove)) => {
-                cluster::remove(&context()?, &remove).await
-            }
-            Command::Cluster(Cluster::Shrink(to)) => shrink::shrink(&context()?, global, &to).await,
-            Command::Cluster(Cluster::Recover(dead)) => cluster::recover(&context()?, &dead).await,
-            Command::Cluster(Cluster::Transfer(to)) => cluster::transfer(&context()?, &to).await,
-            Command::Doctor(options) => doctor::doctor(global, &options).await,
-            Command::Verify(options) => verify::verify(global, &options).await,
-            Command::Slow(options) => slow::run(&context()?, &options).await,
-            Command::Token(command) => token::run(command, global.json),
-            Command::Certs(options) => certs::run(&options, global.json),
-            Command::Limits => server::limits(&context()?).await,
-            Command::Status => server::status(&context()?).await,
-        }
+        let context = LazyContext::new(global);
+        let result = dispatch(&context, global, command).await;
+        context.close().await;
+        result
     });
     // A DNS lookup may still run in a thread.
     runtime.shutdown_background();
     result
+}
+
+async fn dispatch(
+    context: &LazyContext<'_>,
+    global: &Global,
+    command: Command,
+) -> Result<(), Failure> {
+    match command {
+        Command::Get(get) => keys::get(context.get()?, &get).await,
+        Command::Put(put) => keys::put(context.get()?, put).await,
+        Command::Delete(delete) => keys::delete(context.get()?, &delete).await,
+        Command::List(list) => keys::list(context.get()?, &list).await,
+        Command::GetMany(options) => ranges::get_many(context.get()?, options).await,
+        Command::Count(options) => ranges::count(context.get()?, options).await,
+        Command::Add(options) => updates::add(context.get()?, options).await,
+        Command::Append(options) => updates::append(context.get()?, options).await,
+        Command::Max(options) => updates::max(context.get()?, options).await,
+        Command::Ttl(options) => updates::ttl(context.get()?, options).await,
+        Command::Watch(options) => watch::watch(context.get()?, options).await,
+        Command::Snapshot(command) => snapshot::run(context.get()?, command).await,
+        Command::Session(command) => session::run(context.get()?, command).await,
+        Command::Lock(options) => lock::lock(context.get()?, options).await,
+        Command::Elect(options) => lock::elect(context.get()?, options).await,
+        Command::Export(options) => export::export(context.get()?, &options).await,
+        Command::Import(options) => import::import(context.get()?, &options).await,
+        Command::Backup(options) => backup::run(global, &options).await,
+        Command::Restore(options) => backup::restore(context.get()?, &options).await,
+        Command::Mirror(options) => mirror::run(context.get()?, global, &options).await,
+        Command::Txn(options) => txn::txn(context.get()?, &options).await,
+        Command::Bank(options) => bank::bank(context.get()?, &options).await,
+        Command::Cluster(Cluster::Status) => cluster::status(context.get()?).await,
+        Command::Cluster(Cluster::Members) => cluster::members(context.get()?).await,
+        Command::Cluster(Cluster::Remove(remove)) => cluster::remove(context.get()?, &remove).await,
+        Command::Cluster(Cluster::Shrink(to)) => shrink::shrink(context.get()?, global, &to).await,
+        Command::Cluster(Cluster::Replicas(to)) => replicas::set(context.get()?, &to).await,
+        Command::Cluster(Cluster::Reshard(to)) => reshard::reshard(context.get()?, &to).await,
+        Command::Cluster(Cluster::Recover(dead)) => cluster::recover(context.get()?, &dead).await,
+        Command::Cluster(Cluster::Transfer(to)) => cluster::transfer(context.get()?, &to).await,
+        Command::Doctor(options) => doctor::doctor(global, &options).await,
+        Command::Verify(options) => verify::verify(global, &options).await,
+        Command::Slow(options) => slow::run(context.get()?, &options).await,
+        Command::Token(command) => token::run(command, global.json),
+        Command::Certs(options) => certs::run(&options, global.json),
+        Command::Shell(options) => shell::run(context.get()?, global, self::command(), &options),
+        Command::Completions(options) => completions::print(self::command(), &options),
+        Command::Limits => server::limits(context.get()?).await,
+        Command::Status => server::status(context.get()?).await,
+    }
 }

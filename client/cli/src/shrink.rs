@@ -10,10 +10,12 @@ use std::time::Duration;
 use clap::Args;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
-use trandb_client::cluster::{ClusterStatus, GroupStatus, MemberStatus, ReplicaRole};
+use trandb_client::cluster::{
+    ClusterOverview, ClusterStatus, GroupStatus, MemberStatus, ReplicaRole,
+};
 
 use crate::{
-    cluster::{copies, done, is_up},
+    cluster::{copies, done, is_up, unreached_target},
     context::Context,
     escape,
     failure::{Exit, Failure},
@@ -42,11 +44,14 @@ pub(crate) async fn shrink(
 ) -> Result<(), Failure> {
     let Shrink { keep, wait } = options;
     let began = Instant::now();
-    let status = ready_status(context, *wait).await?;
+    let overview = ready_overview(context, *wait).await?;
+    let status = &overview.report.status;
     let members = status.members.iter();
     let (kept, surplus): (Vec<_>, Vec<_>) = members.partition(|member| keep.contains(&member.name));
     if !surplus.is_empty() {
-        check_kept(keep, &kept, copies(&status))?;
+        // Some shards may still have the replicas from before a change of their number.
+        let copies = copies(status).min(overview.replicas.map_or(usize::MAX, usize::from));
+        check_kept(keep, &kept, copies)?;
     }
     let sessions = kept.iter().map(|member| connect(global, member));
     let sessions = sessions.collect::<Result<Vec<_>, _>>()?;
@@ -69,7 +74,7 @@ pub(crate) async fn shrink(
         sleep(POLL_INTERVAL).await;
     }
     let (removed, left) = (surplus.len(), kept.len());
-    let text = if was_recovered(&sessions, &status).await {
+    let text = if was_recovered(&sessions, status).await {
         format!(
             "{removed} removed, {left} members remain. A shard was recovered meanwhile, and may have lost writes"
         )
@@ -90,16 +95,17 @@ async fn was_recovered(members: &[Context], before: &ClusterStatus) -> bool {
 }
 
 /// Returns the view of a ready node. Nodes are briefly unready while voters change.
-async fn ready_status(context: &Context, wait: Duration) -> Result<ClusterStatus, Failure> {
+async fn ready_overview(context: &Context, wait: Duration) -> Result<ClusterOverview, Failure> {
     let began = Instant::now();
     loop {
-        let status = context.client.cluster().await?;
+        let overview = context.client.cluster_overview().await?;
+        let status = &overview.report.status;
         if !status.clustered {
             let what = "the server runs alone: name a node of a cluster with --endpoint";
             return Err(Failure::new(Exit::Refused, what));
         }
         if status.ready {
-            return Ok(status);
+            return Ok(overview);
         }
         if began.elapsed() >= wait {
             let what = "the responding node is not ready: see `trandb cluster status`";
@@ -114,7 +120,7 @@ fn check_kept(names: &[String], kept: &[&MemberStatus], copies: usize) -> Result
     for name in names {
         let (exit, problem) = match kept.iter().find(|member| member.name == *name) {
             None => (Exit::Refused, "is no member: see `trandb cluster members`"),
-            Some(member) if !is_up(member) => (Exit::RetryLater, "is down: start it first"),
+            Some(member) if !is_up(member) => (Exit::RetryLater, "is not up: start it first"),
             Some(_) => continue,
         };
         let name = escape::message(name);
@@ -147,8 +153,25 @@ fn connect(global: &Global, member: &MemberStatus) -> Result<Context, Failure> {
 /// Whether the leader of each group reports only kept voters. Other nodes may report the planned
 /// voters instead of the actual ones.
 async fn has_settled(members: &[Context], keep: &[String]) -> bool {
-    let views = join_all(members.iter().map(|member| member.client.cluster())).await;
-    let views: Vec<ClusterStatus> = views.into_iter().flatten().collect();
+    let views = join_all(
+        members
+            .iter()
+            .map(|member| member.client.cluster_overview()),
+    )
+    .await;
+    // No view shows the group that a resharding is filling.
+    if views
+        .iter()
+        .flatten()
+        .any(|view| unreached_target(view).is_some())
+    {
+        return false;
+    }
+    let views: Vec<ClusterStatus> = views
+        .into_iter()
+        .flatten()
+        .map(|view| view.report.status)
+        .collect();
     let groups = || {
         let views = views.iter();
         views.flat_map(|view| view.groups.iter().map(move |group| (view, group)))

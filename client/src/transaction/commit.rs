@@ -17,7 +17,7 @@ use trandb_common::{
 };
 
 use crate::{
-    Client, Entry, Error, InvalidKey, Key, RangePage, TransactionStatus,
+    Check, Client, Entry, Error, InvalidKey, Key, RangePage, TransactionStatus,
     effect::Effect,
     error::Kind,
     request::{build_request, parse_key, read_request},
@@ -211,11 +211,53 @@ impl Client {
         predicates: &Predicates,
     ) -> Result<Committed, Error> {
         let id = self.new_id();
-        let committed = self.send_commit(id, operations, predicates).await?;
-        self.sender
-            .pending_acks
-            .add(id, predicates.home(operations));
-        Ok(committed)
+        let result = self.send_commit(id, operations, predicates).await;
+        self.acknowledge_later(id, predicates.home(operations), &result);
+        result
+    }
+
+    /// Queues the acknowledgement of a write that has left an outcome at the server.
+    pub(crate) fn acknowledge_later<A>(
+        &self,
+        id: TransactionId,
+        home: Key,
+        result: &Result<A, Error>,
+    ) {
+        if result.as_ref().err().is_none_or(Error::is_conflict) {
+            self.sender.pending_acks.add(id, home);
+        }
+    }
+
+    /// Lets the server forget the outcomes of this client's commits and [idempotent](crate::Put::idempotent) writes.
+    ///
+    /// Each commit acknowledges earlier outcomes by itself, and the client remembers the latest 1,024 for that. Call
+    /// this before a short program ends, or regularly if it makes many idempotent writes and few commits. After an
+    /// error the outcomes stay for their ten minutes.
+    pub async fn acknowledge_outcomes(&self) -> Result<(), Error> {
+        loop {
+            let batch = self.sender.pending_acks.take();
+            let Some(written) = batch.iter().filter_map(|it| Key::new(&it.key).ok()).max() else {
+                return Ok(());
+            };
+            // A transaction needs an operation. This check takes no lock, and a token that may write a key may check
+            // its extension.
+            let key = Key::new(&format!("{written}\0")).unwrap_or(written);
+            let operations = TransactionOps {
+                checks: vec![Check { key, version: None }],
+                ..TransactionOps::default()
+            };
+            let mut request =
+                self.transaction_request(None, &operations, &Predicates::default(), Effect::Read)?;
+            request.acknowledged = batch.into_iter().collect();
+            let request = post_request(&request, Effect::Read)?;
+            match self
+                .send(None, Effect::Read, request, response::parse_commit)
+                .await
+            {
+                Err(error) if !error.is_conflict() => return Err(error),
+                _ => {}
+            }
+        }
     }
 
     async fn send_commit(
@@ -229,21 +271,38 @@ impl Client {
         request.acknowledged = self.sender.pending_acks.take().into_iter().collect();
         let request = post_request(&request, effect)?;
         let reads = (operations.reads.as_slice(), predicates.range_reads.len());
+        let read = |response: &Response<Bytes>| read_committed(response, Some(reads));
+        // A repeated response lacks its reads if they were too large to be retained.
+        let read_again = |response: &Response<Bytes>| read_committed(response, None);
+        let home = predicates.home(operations);
+        self.send_with_id(id, &home, request, read, read_again)
+            .await
+    }
+
+    /// Sends a write that carries `id`, and resolves an unknown outcome. `read_again` reads the response after that.
+    pub(crate) async fn send_with_id<A>(
+        &self,
+        id: TransactionId,
+        home: &Key,
+        request: Request<Bytes>,
+        read: impl Fn(&Response<Bytes>) -> Result<A, AttemptError>,
+        read_again: impl Fn(&Response<Bytes>) -> Result<A, AttemptError>,
+    ) -> Result<A, Error> {
         let read = |response: &Response<Bytes>| {
             if response.extensions().get::<FollowsOpenAttempt>().is_some() {
                 self.sender.pending_acks.withhold(id);
             }
-            read_committed(response, Some(reads))
+            read(response)
         };
-        let home = predicates.home(operations);
-        match self.send(Some(&home), effect, request.clone(), read).await {
+        match self
+            .send(Some(home), Effect::IdempotentWrite, request.clone(), read)
+            .await
+        {
             Err(error) => {
                 if error.outcome() == Outcome::Unknown {
                     self.sender.pending_acks.withhold(id);
                 }
-                // A repeated response lacks its reads if they were too large to be retained.
-                let again = |response: &Response<Bytes>| read_committed(response, None);
-                self.resolve_outcome(id, error, request, again).await
+                self.resolve_outcome(id, error, request, read_again).await
             }
             sent => sent,
         }
@@ -332,7 +391,7 @@ impl Client {
     ///
     /// `request` is the one that failed with `error`. It is sent once more if the transaction was
     /// committed.
-    pub(crate) async fn resolve_outcome<A>(
+    async fn resolve_outcome<A>(
         &self,
         id: TransactionId,
         error: Error,

@@ -46,15 +46,14 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// Sends `request`, and returns the connection with the cursor of its first event. That is empty if the
-    /// request `is_initial`.
+    /// Sends `request`, and returns the connection with its first event. That has no id if the request `is_initial`.
     pub(super) async fn open(
         sender: &Sender,
         endpoint: &Endpoint,
         mut request: Request<Bytes>,
         is_initial: bool,
         deadline: Instant,
-    ) -> Result<(Self, String), AttemptError> {
+    ) -> Result<(Self, Sse), AttemptError> {
         if let Some(authorization) = &sender.authorization {
             request
                 .headers_mut()
@@ -98,10 +97,10 @@ impl Connection {
             };
             if is_initial {
                 connection.await_present_keys().await?;
-                return Ok((connection, String::new()));
+                return Ok((connection, Sse::default()));
             }
-            let ready = connection.next().await?;
-            Ok((connection, ready.cursor))
+            let ready = connection.next_with_id().await?;
+            Ok((connection, ready))
         };
         let after = sender
             .try_timeout
@@ -161,6 +160,18 @@ impl Connection {
         }
     }
 
+    /// Returns the next event that has an id. Others are skipped, unless they have changes.
+    pub(super) async fn next_with_id(&mut self) -> Result<Sse, Kind> {
+        loop {
+            let event = self.next_raw().await?;
+            match (&event.id, &event.event, &event.data) {
+                (Some(_), ..) => return Ok(event),
+                (None, None, Some(_)) => return Err(invalid_event("has an event without an id")),
+                _ => {}
+            }
+        }
+    }
+
     /// Returns the next event as it was sent. The event `lost` and the end of the stream are errors.
     async fn next_raw(&mut self) -> Result<Sse, Kind> {
         let next = self.events.next().await;
@@ -205,7 +216,7 @@ fn bounded(body: BodyStream, pending_bytes: Arc<AtomicUsize>) -> BodyStream {
     chunks.boxed()
 }
 
-fn parse_data<T: DeserializeOwned>(data: &str) -> Result<T, Kind> {
+pub(super) fn parse_data<T: DeserializeOwned>(data: &str) -> Result<T, Kind> {
     serde_json::from_str(data).map_err(|error| Kind::InvalidResponse {
         status: StatusCode::OK,
         reason: "has an event that is not valid JSON",

@@ -1,6 +1,7 @@
 //! Streams of committed changes, which resume by themselves.
 
 mod connection;
+mod full;
 
 use std::{
     fmt,
@@ -18,6 +19,7 @@ use tokio::time::{Instant, sleep};
 use trandb_common::path;
 
 use self::connection::Connection;
+pub use self::full::{FullWatch, FullWatchEvent};
 use crate::{Change, Client, Error, effect::Effect, error::may_retry, request::read_request};
 
 /// Delay before a broken watch connects again.
@@ -155,8 +157,8 @@ impl Watch {
         self.is_initial && self.cursor.as_deref().is_none_or(str::is_empty)
     }
 
-    /// Tries the endpoints in turn until one has sent its first event.
-    async fn connect(&mut self) -> Result<Connection, Error> {
+    /// Tries the endpoints in turn until one has sent its first event. Returns the data of that event too.
+    async fn connect(&mut self) -> Result<(Connection, Option<String>), Error> {
         let sender = &self.client.sender;
         let is_initial = self.needs_present_keys();
         let start = match &self.cursor {
@@ -176,9 +178,9 @@ impl Watch {
             attempts += 1;
             let opened = Connection::open(sender, endpoint, request.clone(), is_initial, deadline);
             let failure = match opened.await {
-                Ok((connection, cursor)) => {
-                    self.cursor = Some(cursor);
-                    return Ok(connection);
+                Ok((connection, ready)) => {
+                    self.cursor = Some(ready.id.unwrap_or_default());
+                    return Ok((connection, ready.data));
                 }
                 Err(failure) => failure,
             };
@@ -205,7 +207,7 @@ impl Watch {
             let Some(open) = connection else {
                 let doublings = self.beginnings.min(RESTART_DOUBLINGS_MAX);
                 sleep(RECONNECT_DELAY * (1 << doublings)).await;
-                *connection = Some(self.connect().await?);
+                *connection = Some(self.connect().await?.0);
                 continue;
             };
             match open.next().await {
@@ -236,7 +238,7 @@ impl IntoFuture for Watch {
             if let Some(reason) = self.refusal {
                 return Err(Error::configuration(reason, None));
             }
-            let connection = Some(self.connect().await?);
+            let connection = Some(self.connect().await?.0);
             let cursor = self.cursor.clone().unwrap_or_default();
             let events = stream::unfold(Some((self, connection)), |state| async move {
                 let (mut watch, mut connection) = state?;

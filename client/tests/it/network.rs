@@ -6,6 +6,7 @@ use std::{error::Error as StdError, time::Duration};
 
 use bytes::Bytes;
 use proptest::{prelude::*, strategy::ValueTree, test_runner::TestRunner};
+#[cfg(target_os = "linux")]
 use tokio::net::{TcpSocket, TcpStream};
 use trandb_client::{Client, Error, Key, Outcome, Problem, RetryPolicy};
 use trandb_common::{ErrorCode, limits::ANSWER_BYTES_MAX, path};

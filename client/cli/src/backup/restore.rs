@@ -3,47 +3,80 @@
 //! A block is thus restored completely or not at all, and its first key tells which. So a resumed restore
 //! needs no record of its progress.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use tokio::task::{JoinError, JoinSet};
+use trandb_archive::{Archive, Time};
 use trandb_backup::Block;
 use trandb_client::{Client, Mutation, TransactionOps, predicate::Predicates};
 
-use super::file::{BackupFile, verify};
+use super::{
+    origin::Origin,
+    repair::{Newer, repair},
+};
 use crate::{
     context::Context,
     failure::{Exit, Failure},
     interrupt::Interrupt,
+    times::moment,
 };
 
-/// The number of transactions in flight. Each has at most about 5 MiB.
+/// The number of transactions in flight. Each has at most 16 MiB.
 const CONCURRENCY: usize = 4;
 
 #[derive(Debug, Args)]
 pub(crate) struct Restore {
-    /// File to read, or - for standard input
+    /// File to read, - for standard input, or the directory of `trandb backup --follow`
     file: PathBuf,
-    /// Continue an interrupted restore of the same backup
+    /// The moment to restore from a directory: 2030-01-31T12:00:00Z, with another offset, or '5m ago' [default: its last]
+    #[arg(long, value_name = "TIME", value_parser = moment)]
+    at: Option<Time>,
+    /// Continue an interrupted restore of the same backup and moment
     #[arg(long)]
     resume: bool,
+    /// Restore only the keys with this prefix, into a database that is in use
+    #[arg(long, conflicts_with = "resume")]
+    prefix: Option<String>,
+    /// With --prefix: write only the missing keys, and keep those that have changed or are new
+    #[arg(long, requires = "prefix")]
+    if_absent: bool,
+    /// With --prefix: also overwrite the keys that have changed, and delete those that are new
+    #[arg(long, requires = "prefix", conflicts_with = "if_absent")]
+    replace: bool,
 }
 
 pub(crate) async fn restore(context: &Context, options: &Restore) -> Result<(), Failure> {
     let client = &context.client;
-    let mut file = BackupFile::open(&options.file)?;
+    if options.resume && options.at.is_none() && options.file.is_dir() {
+        let what = "the last moment of a directory moves on: name that of the interrupted restore with --at";
+        return Err(Failure::new(Exit::Refused, what));
+    }
+    let mut file = Origin::open(&options.file, options.at)?;
+    if options.at.is_none() && options.file.is_dir() {
+        refuse_after_gap(&options.file)?;
+    }
+    if let Some(prefix) = &options.prefix {
+        let newer = match (options.if_absent, options.replace) {
+            (true, _) => Newer::Keep,
+            (_, true) => Newer::Replace,
+            _ => Newer::Refuse,
+        };
+        return repair(context, file, prefix, newer).await;
+    }
     if !options.resume
         && let Some(listed) = client.list("").limit(1).await?.keys.first()
     {
         let message = format!("the database is not empty: it has the key {:?}", listed.key);
         return Err(Failure::new(Exit::Conflict, message).with_hint(
-            "restore into an empty one, or continue an interrupted restore with --resume",
+            "restore into an empty one, repair a part with --prefix, or continue an interrupted restore with --resume",
         ));
     }
-    // A pipe cannot be read twice. Its damage shows when the restore reaches it.
-    if options.file.as_os_str() != "-" && options.file.is_file() {
-        verify(&options.file)?;
-    }
+    file.verify(&options.file)?;
+    let resume = match &file {
+        Origin::Moment(moment, _) => format!("--resume --at {}", moment.time()),
+        Origin::File(_) => "--resume".to_owned(),
+    };
     let mut in_flight = JoinSet::new();
     let mut result = send_blocks(client, &mut file, options.resume, &mut in_flight).await;
     while let Some(written) = in_flight.join_next().await {
@@ -53,14 +86,30 @@ pub(crate) async fn restore(context: &Context, options: &Restore) -> Result<(), 
         .and_then(|()| file.finish())
         .map_err(|failure| match failure.exit {
             Exit::Conflict => failure,
-            _ => failure.with_hint("the restore is incomplete: --resume continues it"),
+            _ => failure.with_hint(format!("the restore is incomplete: {resume} continues it")),
         })?;
     summary.say("restored", context.json)
 }
 
+/// After a gap the database may have lost its data, so that the last moment is not the one that the user wants.
+fn refuse_after_gap(directory: &Path) -> Result<(), Failure> {
+    let archive = Archive::new(directory);
+    let Some((before, after)) = archive.last_gap()? else {
+        return Ok(());
+    };
+    let last = archive.moment(None)?.time();
+    let what = format!(
+        "changes are missing between {before} and {after}: the database may have lost data then"
+    );
+    let hint = format!(
+        "choose --at {before} for the last moment before the gap, or --at {last} for the last of all"
+    );
+    Err(Failure::new(Exit::Refused, what).with_hint(hint))
+}
+
 async fn send_blocks(
     client: &Client,
-    file: &mut BackupFile,
+    file: &mut Origin,
     resume: bool,
     in_flight: &mut JoinSet<Result<(), Failure>>,
 ) -> Result<(), Failure> {

@@ -17,7 +17,7 @@ const TIME_MS_MAX: u64 = 253_402_300_799_999;
 #[derive(Serialize)]
 pub(super) struct Summary {
     keys: u64,
-    taken_at: String,
+    pub(super) taken_at: String,
     #[serde(flatten)]
     totals: Totals,
 }

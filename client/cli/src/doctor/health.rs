@@ -9,6 +9,7 @@ use super::{
     finding::{Check, Report, counted, listed},
     survey::{Node, Survey},
 };
+use crate::cluster::{copies, shard_count};
 
 // The page and the alert rules have the same thresholds.
 const FULL_PERCENT: u64 = 90;
@@ -71,6 +72,10 @@ const SHARDS_DECLINED: Check = Check::problem(
     "shards_declined",
     "Add a node, raise --memory-limit, or delete keys.",
 );
+const TOO_FEW_SHARDS: Check = Check::warning(
+    "too_few_shards",
+    "Double the shards with `trandb cluster reshard`, so that more nodes can share the data.",
+);
 const REMOVED_VOTER_DOWN: Check = Check::problem(
     "removed_voter_down",
     "Start it again if a shard has no leader. If it is gone for good: `trandb cluster recover --help`.",
@@ -95,6 +100,7 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
     members(survey, report);
     node_problems(survey, report);
     groups(survey, report);
+    shards(survey, report);
     transactions(survey, report);
     for node in &survey.nodes {
         if !node.ready {
@@ -117,9 +123,9 @@ fn members(survey: &Survey, report: &mut Report) {
     for (member, cause) in &survey.unreached {
         let (check, detail) = match member.state {
             MemberState::Up => (NODE_UNREACHABLE, cause.as_str()),
-            MemberState::Silent => (NODE_DOWN, "down, unresponsive"),
-            MemberState::Dead => (NODE_DOWN, "down, declared dead"),
-            MemberState::Left => (NODE_DOWN, "down, stopped as planned"),
+            MemberState::Silent => (NODE_DOWN, "SILENT: it does not respond"),
+            MemberState::Dead => (NODE_DOWN, "DEAD: it has been silent for --dead-after"),
+            MemberState::Left => (NODE_DOWN, "LEFT: it has stopped as planned"),
         };
         report.add_at(&member.name, check, detail);
     }
@@ -186,6 +192,37 @@ fn groups(survey: &Survey, report: &mut Report) {
         if lag > LAG_ENTRIES_MAX {
             let detail = format!("a replica is {lag} log entries behind");
             report.add_at(&node.name, LAGGING, detail);
+        }
+    }
+}
+
+/// Reports shards that are too few for the nodes, or so large that a further node would relieve no other one.
+fn shards(survey: &Survey, report: &mut Report) {
+    let (shards, members) = (shard_count(&survey.cluster), survey.cluster.members.len());
+    if shards == 0 || survey.nodes.iter().any(|node| node.is_resharding) {
+        return;
+    }
+    // With fewer than three replicas, more of those come first.
+    let used = shards * copies(&survey.cluster).max(3);
+    if used < members {
+        let detail = format!(
+            "{} can use only {used} of the {members} nodes",
+            counted(shards, "shard")
+        );
+        report.add(TOO_FEW_SHARDS, detail);
+    }
+    for node in &survey.nodes {
+        let limit = node.metrics.get("stored_max_bytes").unwrap_or(u64::MAX);
+        if node
+            .metrics
+            .samples("shard_stored_bytes")
+            .any(|(_, bytes)| bytes > limit / 2)
+        {
+            report.add_at(
+                &node.name,
+                TOO_FEW_SHARDS,
+                "one shard takes more than half of the memory limit",
+            );
         }
     }
 }

@@ -15,6 +15,7 @@ use trandb_client::{
 
 use super::metrics::Metrics;
 use crate::{
+    cluster::unreached_target,
     credentials::Credentials,
     failure::{Exit, Failure},
     global::Global,
@@ -42,6 +43,7 @@ pub(super) struct Node {
     /// The member's name, or the endpoint of a server that is no member.
     pub(super) name: String,
     pub(super) ready: bool,
+    pub(super) is_resharding: bool,
     pub(super) cluster: ClusterStatus,
     /// The problems that it sees at all nodes.
     pub(super) problems: Vec<NodeProblem>,
@@ -144,6 +146,7 @@ impl Node {
             .retries(retries);
         let client = credentials.apply(builder).build()?;
         let overview = client.cluster_overview().await?;
+        let is_resharding = unreached_target(&overview).is_some();
         let cluster = overview.report.status;
         let ready = client.is_ready().await?;
         let metrics = Metrics(client.metrics().await?);
@@ -154,6 +157,7 @@ impl Node {
         Ok(Self {
             name: member.map_or_else(|| endpoint.to_string(), |member| member.name.clone()),
             ready,
+            is_resharding,
             cluster,
             problems: overview.problems,
             metrics,

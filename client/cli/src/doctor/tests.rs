@@ -53,6 +53,7 @@ fn healthy() -> Survey {
     let node = |n| Node {
         name: format!("n{n}"),
         ready: true,
+        is_resharding: false,
         cluster: view(n),
         problems: Vec::new(),
         metrics: Metrics(METRICS.to_owned()),
@@ -110,6 +111,8 @@ fn gauges_are_reported_beyond_their_thresholds() {
         ("stored_max_bytes 808", "memory_limit_too_high"),
         ("disk_free_bytes 100", ""),
         ("disk_free_bytes 99", "disk_nearly_full"),
+        ("shard_stored_bytes{shard=\"0\"} 375", ""),
+        ("shard_stored_bytes{shard=\"0\"} 376", "too_few_shards"),
         ("disk_full 1", "disk_full"),
         ("disk_stalled 1", "disk_stalled"),
         ("connections 91", "connections_nearly_full"),
@@ -367,5 +370,18 @@ fn bundle_has_each_node_and_no_key() {
         "diagnostics.json",
     ] {
         assert!(files.contains(&format!("trandb-doctor/3-n3/{file}")));
+    }
+}
+
+#[test]
+fn node_without_a_replica_calls_for_more_shards() {
+    for (is_resharding, expected) in [(false, "too_few_shards"), (true, "")] {
+        finds(expected, |survey| {
+            let mut fourth = survey.cluster.members[0].clone();
+            fourth.zone = "z4".into();
+            fourth.node = 4;
+            survey.cluster.members.push(fourth);
+            survey.nodes[0].is_resharding = is_resharding;
+        });
     }
 }

@@ -37,6 +37,11 @@ impl Lines {
         })
     }
 
+    /// Whether the output is a file that appears, or is replaced, at the end.
+    pub(super) fn replaces_file(&self) -> bool {
+        self.replaced.is_some()
+    }
+
     pub(super) fn write(
         &mut self,
         key: Key,

@@ -31,6 +31,9 @@ use crate::{
 /// The longest wait for the end of the snapshot.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The life of the snapshot of an export to a file. A snapshot cannot be renewed, and outlasts a killed export.
+const FILE_SNAPSHOT_TTL: Duration = Duration::from_hours(1);
+
 /// The exit code of a process that SIGTERM ended.
 const TERMINATED: i32 = 143;
 
@@ -69,7 +72,7 @@ pub(crate) async fn export(context: &Context, options: &Export) -> Result<(), Fa
     let mut lines = Lines::open(options.output.as_deref())?;
     let mut interrupt = Interrupt::listen()?;
     // Ctrl-C does not cancel the opening: a snapshot with an unknown id could not be closed.
-    let origin = Origin::open(&context.client, options).await;
+    let origin = Origin::open(&context.client, options, snapshot_ttl(&lines)).await;
     let origin = origin.map_err(|failure| lines.fail(failure))?;
     let result = tokio::select! {
         biased;
@@ -102,16 +105,24 @@ pub(crate) async fn export(context: &Context, options: &Export) -> Result<(), Fa
     summary.say(context.json)
 }
 
+fn snapshot_ttl(lines: &Lines) -> Duration {
+    if lines.replaces_file() {
+        FILE_SNAPSHOT_TTL
+    } else {
+        // The reader of a pipe may take hours.
+        SNAPSHOT_TTL_MAX
+    }
+}
+
 impl Origin {
-    async fn open(client: &Client, options: &Export) -> Result<Self, Failure> {
+    async fn open(client: &Client, options: &Export, ttl: Duration) -> Result<Self, Failure> {
         if let Some(id) = options.snapshot {
             return Ok(Self::Given(client.snapshot_by_id(id)));
         }
         if options.no_snapshot {
             return Ok(Self::Present("--no-snapshot is set"));
         }
-        // A snapshot cannot be renewed, and the reader of the output may take hours.
-        match client.snapshot(&options.prefix, SNAPSHOT_TTL_MAX).await {
+        match client.snapshot(&options.prefix, ttl).await {
             Ok(snapshot) => {
                 close_on_sigterm(snapshot.clone());
                 Ok(Self::Own(snapshot))
@@ -136,6 +147,9 @@ impl Origin {
             Ok(()) => Ok(0),
             Err(failure) if failure.reason() == Some(Reason::SnapshotLost) => Err(failure
                 .with_hint("export again when there are fewer writes, or with --no-snapshot")),
+            Err(failure) if failure.reason() == Some(Reason::SnapshotEnded) => {
+                Err(failure.with_hint("`trandb export --snapshot ID` reads that snapshot"))
+            }
             Err(failure) => Err(failure),
         }
     }

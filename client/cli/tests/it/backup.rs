@@ -102,7 +102,8 @@ fn restore_writes_each_block_in_one_transaction() {
         assert_eq!(fake.entries(), expected);
         let requests = fake.requests();
         let commits = requests.iter().filter(|line| line.starts_with("POST"));
-        assert_eq!(commits.count(), count);
+        let acknowledgements = usize::from(count > 0);
+        assert_eq!(commits.count(), count + acknowledgements);
     }
 }
 
@@ -210,7 +211,9 @@ async fn backup_is_saved_from_the_first_node_that_has_one() {
 
     let piped = trandb_at(&endpoints, &["backup", "-"]);
     assert_eq!((piped.code, &piped.stdout), (Some(0), &bytes));
-    trandb_at(&endpoints, &["backup", "/dev/full"]).fails_with(7);
+    if cfg!(target_os = "linux") {
+        trandb_at(&endpoints, &["backup", "/dev/full"]).fails_with(7);
+    }
 
     let file = File::with(b"earlier");
     // The usual umask would take a bit of this mode.

@@ -86,12 +86,26 @@ fn no_server_exits_with_5() {
 
 #[test]
 fn write_without_an_answer_exits_with_6() {
-    let stderr = trandb_at(&server_that_hangs_up(), &["put", "a", "1"]).fails_with(6);
-    assert!(stderr.contains("unknown"), "{stderr}");
-    let stderr = trandb_at(&server_that_hangs_up(), &["delete", "a"]).fails_with(6);
-    assert!(stderr.contains("unknown"), "{stderr}");
+    for arguments in [
+        &["put", "a", "1", "--retries=1"][..],
+        &["delete", "a", "--retries=1"],
+    ] {
+        let stderr = trandb_at(&server_that_hangs_up(), arguments).fails_with(6);
+        assert!(stderr.contains("unknown"), "{stderr}");
+    }
     let fake = refusing("PUT", ErrorCode::OutcomeUnknown);
-    trandb_at(&fake.url(), &["put", "a", "1"]).fails_with(6);
+    trandb_at(&fake.url(), &["put", "a", "1", "--no-id"]).fails_with(6);
+}
+
+#[test]
+fn write_that_was_aborted_by_its_id_exits_with_5() {
+    let fake = refusing("PUT", ErrorCode::OutcomeUnknown);
+    trandb_at(&fake.url(), &["put", "a", "1", "--retries=0"]).fails_with(5);
+    assert!(
+        fake.requests()[1].contains("/abort"),
+        "{:?}",
+        fake.requests()
+    );
 }
 
 #[test]
@@ -101,7 +115,7 @@ fn proxy_errors_leave_writes_unknown() {
         let page = ResponseTemplate::new(502).set_body_raw("<h1>bad gateway</h1>", "text/html");
         fake.answer(method, "a", page);
     }
-    trandb_at(&fake.url(), &["put", "a", "1"]).fails_with(6);
+    trandb_at(&fake.url(), &["put", "a", "1", "--no-id"]).fails_with(6);
     trandb_at(&fake.url(), &["get", "a", "--retries", "0"]).fails_with(5);
 }
 

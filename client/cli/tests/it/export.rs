@@ -128,6 +128,17 @@ fn only_a_lack_of_snapshots_gives_up_the_one_moment() {
 }
 
 #[test]
+fn snapshot_lasts_an_hour_for_a_file_and_a_day_for_a_pipe() {
+    let fake = Fake::start();
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let to_file = ["export", "--output", file.path().to_str().expect("UTF-8")];
+    for (arguments, ttl) in [(&to_file[..], 3_600), (&["export"], 86_400)] {
+        assert_eq!(trandb_at(&fake.url(), arguments).code, Some(0));
+        assert_eq!(fake.snapshot_request()["ttl"], ttl);
+    }
+}
+
+#[test]
 fn lost_snapshot_keeps_the_old_file_and_is_closed() {
     let (fake, id) = (Fake::start(), "0".repeat(32));
     let opened = serde_json::json!({ "snapshot": id, "watch": "w", "ttl": 60 });

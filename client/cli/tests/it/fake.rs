@@ -47,6 +47,8 @@ struct State {
     transactions: u64,
     /// Method, path and query of all requests.
     requests: Vec<String>,
+    /// The body of the latest request that opens a snapshot.
+    snapshot_request: Vec<u8>,
 }
 
 impl Fake {
@@ -106,6 +108,11 @@ impl Fake {
 
     pub(crate) fn requests(&self) -> Vec<String> {
         self.state().requests.clone()
+    }
+
+    /// The options with which the latest snapshot was requested.
+    pub(crate) fn snapshot_request(&self) -> serde_json::Value {
+        serde_json::from_slice(&self.state().snapshot_request).expect("JSON")
     }
 
     /// The number of values that were written.
@@ -184,6 +191,9 @@ impl State {
         let path = request.url.path();
         let query = request.url.query().unwrap_or_default();
         self.requests.push(format!("{method} {path} {query}"));
+        if path == "/snapshots" {
+            self.snapshot_request.clone_from(&request.body);
+        }
         if let Some(instead) = self.instead_of_paths.get(path) {
             return instead.clone();
         }

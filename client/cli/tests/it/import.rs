@@ -40,7 +40,8 @@ fn every_line_is_written_once() {
     );
     assert_eq!(ran.ok(), "");
     assert_eq!(fake.entries().len(), 2000);
-    assert_eq!((fake.writes(), fake.requests().len()), (2000, 2));
+    // Two transactions, and the acknowledgement of the last outcomes.
+    assert_eq!((fake.writes(), fake.requests().len()), (2000, 3));
     assert_eq!(fake.value("k/1234").as_deref(), Some(&b"1234"[..]));
 }
 

@@ -114,7 +114,7 @@ fn a_listing_goes_through_all_pages_in_order() {
 
 /// A key outside of the prefix.
 fn fake_other(fake: &Fake) {
-    trandb_at(&fake.url(), &["put", "other", "1"]).ok();
+    trandb_at(&fake.url(), &["put", "other", "1", "--no-id"]).ok();
 }
 
 #[test]

@@ -89,6 +89,7 @@ fn only_the_owner_can_read_a_new_file() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "only Linux has /dev/full")]
 fn full_disk_exits_with_7() {
     let fake = Fake::with([("a", &b"1"[..])]);
     let full = || {
@@ -140,6 +141,7 @@ fn full_disk_exits_with_7() {
 
 /// A device or a pipe is written to directly.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "only Linux has /dev/full")]
 fn full_device_reports_export_progress() {
     let names: Vec<String> = (0..2_000).map(|i| format!("{i:0>100}")).collect();
     let fake = Fake::with(names.iter().map(|name| (name.as_str(), &b"v"[..])));

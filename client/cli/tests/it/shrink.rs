@@ -74,7 +74,7 @@ fn unsafe_shrink_removes_nothing() {
     for (keep, code, reason) in [
         ("n2,n9", 4, "n9 is no member"),
         ("n2,n2", 4, "2 copies"),
-        ("n2,n3", 5, "n3 is down"),
+        ("n2,n3", 5, "n3 is not up"),
     ] {
         let stderr = trandb_at(&fake.url(), &shrink(keep)).fails_with(code);
         assert!(stderr.contains(reason), "{stderr}");

@@ -8,7 +8,7 @@ use crate::{
 #[test]
 fn help_lists_every_exit_code() {
     let help = trandb(&["--help"]).ok();
-    for code in [0, 1, 2, 3, 4, 5, 6, 7, 130, 141] {
+    for code in [0, 1, 2, 3, 4, 5, 6, 7, 10, 130, 141] {
         let row = format!("\n{code:>5}  ");
         assert!(help.contains(&row), "{code} is missing in:\n{help}");
     }
@@ -38,6 +38,9 @@ fn illegal_arguments_send_nothing() {
         (&["status", "--timeout", "10"], "looks like 500ms"),
         (&["status", "--timeout", "0s"], "must not be zero"),
         (&["status", "--retries", "-1"], "unexpected argument"),
+        (&["lock", "a"], "required"),
+        (&["elect", "a", "--", "true"], "required"),
+        (&["elect", "a", "v", "--follow"], "cannot be used"),
         (&["serve"], "unrecognized subcommand"),
         (&[], "Usage"),
     ];
@@ -45,7 +48,7 @@ fn illegal_arguments_send_nothing() {
         let stderr = trandb_at(&fake.url(), arguments).fails_with(2);
         assert!(stderr.contains(why), "{arguments:?}: {stderr}");
     }
-    let stderr = trandb_at("127.0.0.1:8080", &["status"]).fails_with(2);
+    let stderr = trandb_at("localhost", &["status"]).fails_with(2);
     assert!(stderr.contains("neither http://"), "{stderr}");
     assert_eq!(fake.requests(), [""; 0]);
 }
@@ -81,4 +84,36 @@ fn values_may_begin_with_a_dash() {
     trandb_at(&fake.url(), &["put", "--", "-key", "-value"]).ok();
     assert_eq!(fake.value("negative").as_deref(), Some(&b"-5"[..]));
     assert_eq!(fake.value("-key").as_deref(), Some(&b"-value"[..]));
+}
+
+#[test]
+fn host_and_port_mean_http_unless_a_certificate_is_named() {
+    let fake = Fake::with([("a", &b"1"[..])]);
+    let address = fake.url().replace("http://", "");
+    assert_eq!(trandb_at(&address, &["get", "a"]).ok(), "1");
+
+    let folder = tempfile::tempdir().expect("a folder");
+    let folder = folder.path().display().to_string();
+    trandb(&["certs", &folder]).ok();
+    let authority = format!("--ca-cert={folder}/ca.pem");
+    let stderr = trandb_at(&address, &["get", "a", "--retries=0", &authority]).fails_with(5);
+    assert!(stderr.contains("does not speak TLS"), "{stderr}");
+    assert_eq!(fake.requests().len(), 1);
+}
+
+#[test]
+fn bash_completes_commands_and_flags() {
+    let script = trandb(&["completions", "bash"]).ok();
+    let complete = |words: &str| {
+        let call = format!(
+            "{script}\nCOMP_WORDS=({words}); COMP_CWORD=$((${{#COMP_WORDS[@]}} - 1))
+            _trandb trandb \"${{COMP_WORDS[COMP_CWORD]}}\" \"${{COMP_WORDS[COMP_CWORD - 1]}}\"; echo \"${{COMPREPLY[*]}}\""
+        );
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        std::fs::write(&file, call).expect("written");
+        let output = std::process::Command::new("bash").arg(file.path()).output();
+        Ran::from(output.expect("bash")).ok()
+    };
+    assert_eq!(complete("trandb ele"), "elect\n");
+    assert_eq!(complete("trandb put --if-a"), "--if-absent\n");
 }

@@ -1,0 +1,109 @@
+//! Files that only their owner can read, and that get their names when they are complete.
+
+use std::{
+    fs::{self, DirBuilder, File, OpenOptions},
+    io::{self, Read as _, Write as _},
+    os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
+    panic,
+    path::{Path, PathBuf},
+};
+
+use tokio::task::spawn_blocking;
+
+use crate::error::Error;
+
+const READ_BYTES: u64 = 256 * 1024;
+
+/// Runs work that blocks for the disk, outside of the runtime's workers.
+pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    match spawn_blocking(work)
+        .await
+        .map_err(tokio::task::JoinError::try_into_panic)
+    {
+        Ok(result) => result,
+        Err(Ok(payload)) => panic::resume_unwind(payload),
+        // The runtime is shutting down.
+        Err(Err(_)) => std::future::pending().await,
+    }
+}
+
+/// Creates a directory with its parents, durably.
+pub(crate) fn create_directory(path: &Path) -> Result<(), Error> {
+    let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
+    created
+        .and_then(|()| sync_parent(path))
+        .map_err(Error::at(path))
+}
+
+/// Opens a file for writing, and creates it if it is missing.
+pub(crate) fn open_private(path: &Path) -> Result<File, Error> {
+    let mut options = OpenOptions::new();
+    let options = options.append(true).create(true).mode(0o600);
+    options.open(path).map_err(Error::at(path))
+}
+
+/// Returns the names in a directory that are UTF-8.
+pub(crate) fn names_in(directory: &Path) -> Result<Vec<String>, Error> {
+    let entries = fs::read_dir(directory).and_then(Iterator::collect::<io::Result<Vec<_>>>);
+    let entries = entries.map_err(Error::at(directory))?.into_iter();
+    Ok(entries
+        .filter_map(|entry| entry.file_name().into_string().ok())
+        .collect())
+}
+
+/// Returns the next bytes of a file; none at its end.
+pub(crate) fn read_some(file: &File, path: &Path) -> Result<Vec<u8>, Error> {
+    let mut bytes = Vec::new();
+    let read = file.take(READ_BYTES).read_to_end(&mut bytes);
+    read.map(|_| bytes).map_err(Error::at(path))
+}
+
+/// The name of a file until it is complete: its own with a dot before it.
+pub(crate) fn hidden(path: &Path) -> PathBuf {
+    let name = path.file_name().unwrap_or_default().display();
+    path.with_file_name(format!(".{name}"))
+}
+
+fn sync_parent(path: &Path) -> io::Result<()> {
+    let absolute = std::path::absolute(path)?;
+    absolute
+        .parent()
+        .map_or(Ok(()), |parent| File::open(parent)?.sync_all())
+}
+
+/// A file that grows under its [`hidden`] name.
+#[derive(Debug)]
+pub(crate) struct GrowingFile {
+    file: File,
+    path: PathBuf,
+}
+
+impl GrowingFile {
+    /// Continues the file after its first `length` bytes. `path` is its final name.
+    pub(crate) fn open(path: PathBuf, length: u64) -> Result<Self, Error> {
+        let file = open_private(&hidden(&path))?;
+        let opened = file.set_len(length).and_then(|()| sync_parent(&path));
+        opened.map_err(Error::at(hidden(&path)))?;
+        Ok(Self { file, path })
+    }
+
+    pub(crate) fn append(&mut self, bytes: &[u8]) -> Result<(), Error> {
+        self.file
+            .write_all(bytes)
+            .map_err(Error::at(hidden(&self.path)))
+    }
+
+    pub(crate) fn sync(&self) -> Result<(), Error> {
+        self.file.sync_data().map_err(Error::at(hidden(&self.path)))
+    }
+
+    /// Appends the last bytes, and gives the file its name.
+    pub(crate) fn publish(mut self, last: &[u8]) -> Result<(), Error> {
+        self.append(last)?;
+        self.sync()?;
+        let renamed = fs::rename(hidden(&self.path), &self.path);
+        renamed
+            .and_then(|()| sync_parent(&self.path))
+            .map_err(Error::at(&self.path))
+    }
+}

@@ -1,0 +1,204 @@
+//! Archives that are written without a server: moments, gaps, damage and pruning.
+
+use std::{collections::BTreeMap, fs, time::Duration};
+
+use tempfile::TempDir;
+use trandb_backup::{
+    Encoder,
+    changes::{Batch, Change, Position, Transaction},
+};
+use trandb_common::{Key, Ttl, Value};
+
+use crate::{
+    Archive, Error, Period, Time,
+    chain::Chain,
+    files::{create_directory, hidden},
+    segment_writer::SegmentWriter,
+};
+
+fn key(name: &str) -> Key {
+    Key::new(name).unwrap()
+}
+
+fn put(text: &str, deadline: Option<u64>) -> Change {
+    Change::Put(Value::try_from(text).unwrap(), deadline)
+}
+
+fn position(time: u64) -> Position {
+    let cursor = format!("at {time}");
+    Position { cursor, time }
+}
+
+/// A batch with one transaction, which ends a millisecond later.
+fn batch(time: u64, changes: &[(&str, Change)]) -> Batch {
+    let changes = changes
+        .iter()
+        .map(|(name, change)| (key(name), change.clone()))
+        .collect();
+    Batch {
+        transactions: vec![Transaction { time, changes }],
+        end: position(time + 1),
+    }
+}
+
+/// Writes a chain whose base has `a`, and `b` for 100 s. Each batch gets a segment, and the last one stays open.
+fn chain(folder: &TempDir, begin: u64, batches: Vec<Batch>) -> Chain {
+    let chain = Chain::new(folder.path(), Time(begin));
+    create_directory(&chain.path).unwrap();
+    let value = || Value::try_from("base").unwrap();
+    let (mut encoder, mut base) = Encoder::begin(begin);
+    base.extend(encoder.block(vec![
+        (key("a"), value(), None),
+        (key("b"), value(), Ttl::try_from(100).ok()),
+    ]));
+    fs::write(chain.base(), [base, encoder.end()].concat()).unwrap();
+    let mut writer = SegmentWriter::new(chain.clone(), 1, position(begin));
+    for batch in batches {
+        writer.seal().unwrap();
+        writer.append(vec![batch]).unwrap();
+    }
+    chain
+}
+
+fn story(folder: &TempDir) -> Chain {
+    let batches = vec![
+        batch(
+            11_000,
+            &[("a", put("new", Some(20_000))), ("c", put("c", None))],
+        ),
+        batch(
+            12_000,
+            &[
+                ("a", Change::Deadline(None)),
+                ("b", Change::Deadline(Some(15_000))),
+            ],
+        ),
+        batch(13_000, &[("b", Change::Delete), ("c", Change::Delete)]),
+    ];
+    chain(folder, 10_000, batches)
+}
+
+/// The keys at a time, as in `a=new(9) b=base`.
+fn keys_at(folder: &TempDir, at: Option<u64>) -> Result<String, Error> {
+    let mut keys = BTreeMap::new();
+    for block in Archive::new(folder.path()).moment(at.map(Time))? {
+        for (key, value, ttl) in block? {
+            let ttl = ttl.map(|ttl| format!("({ttl})")).unwrap_or_default();
+            let text = format!("{key}={}{ttl}", str::from_utf8(value.as_bytes()).unwrap());
+            assert_eq!(keys.insert(key, text), None);
+        }
+    }
+    Ok(keys.into_values().collect::<Vec<_>>().join(" "))
+}
+
+#[test]
+fn moment_has_the_transactions_up_to_its_time() {
+    let folder = tempfile::tempdir().unwrap();
+    story(&folder);
+    for (at, expected) in [
+        (Some(10_000), "a=base b=base(100)"),
+        (Some(10_999), "a=base b=base(100)"),
+        (Some(11_000), "a=new(9) b=base(99) c=c"),
+        (Some(12_000), "a=new b=base(3) c=c"),
+        (Some(13_000), "a=new"),
+        (None, "a=new"),
+    ] {
+        assert_eq!(keys_at(&folder, at).unwrap(), expected, "{at:?}");
+    }
+}
+
+#[test]
+fn time_outside_of_all_chains_is_refused_with_its_neighbours() {
+    let folder = tempfile::tempdir().unwrap();
+    story(&folder);
+    chain(&folder, 20_000, vec![batch(21_000, &[])]);
+    let refusal = |at| keys_at(&folder, Some(at)).unwrap_err().to_string();
+    assert!(refusal(9_999).ends_with("the first moment is 1970-01-01T00:00:10.000Z"));
+    assert!(
+        refusal(13_002).ends_with("between 1970-01-01T00:00:13.001Z and 1970-01-01T00:00:20.000Z")
+    );
+    assert!(refusal(21_002).ends_with("the last moment is 1970-01-01T00:00:21.001Z"));
+    let last_gap = || Archive::new(folder.path()).last_gap().unwrap();
+    assert_eq!(last_gap(), Some((Time(13_001), Time(20_000))));
+
+    chain(&folder, 20_500, vec![batch(30_000, &[])]);
+    let period = |first, last| Period {
+        first: Time(first),
+        last: Time(last),
+    };
+    let periods = Archive::new(folder.path()).verify().unwrap();
+    assert_eq!(periods, [period(10_000, 13_001), period(20_000, 30_001)]);
+    assert_eq!(last_gap(), None);
+}
+
+#[test]
+fn missing_swapped_or_damaged_file_is_never_skipped() {
+    let defects: [fn(&Chain); 5] = [
+        |chain| fs::remove_file(chain.segment(1)).unwrap(),
+        |chain| fs::remove_file(chain.segment(2)).unwrap(),
+        |chain| {
+            fs::copy(chain.segment(1), chain.segment(2)).unwrap();
+        },
+        |chain| {
+            fs::copy(chain.segment(2), chain.segment(1)).unwrap();
+        },
+        |chain| {
+            let bytes = fs::read(chain.segment(2)).unwrap();
+            fs::write(chain.segment(2), &bytes[..bytes.len() - 1]).unwrap();
+        },
+    ];
+    for (number, defect) in defects.into_iter().enumerate() {
+        let folder = tempfile::tempdir().unwrap();
+        defect(&story(&folder));
+        let error = keys_at(&folder, None).unwrap_err();
+        assert!(
+            matches!(error, Error::Missing(_) | Error::Invalid { .. }),
+            "{number}: {error}"
+        );
+        assert!(Archive::new(folder.path()).verify().is_err(), "{number}");
+    }
+}
+
+#[test]
+fn open_segment_is_continued_wherever_it_was_torn() {
+    let whole = {
+        let folder = tempfile::tempdir().unwrap();
+        fs::read(hidden(&story(&folder).segment(3))).unwrap()
+    };
+    for length in (0..whole.len()).step_by(7) {
+        let folder = tempfile::tempdir().unwrap();
+        let chain = story(&folder);
+        fs::write(hidden(&chain.segment(3)), &whole[..length]).unwrap();
+        assert_eq!(
+            keys_at(&folder, None).unwrap(),
+            "a=new b=base(3) c=c",
+            "{length}"
+        );
+
+        let (number, end) = (chain.seal().unwrap(), chain.end().unwrap().unwrap());
+        assert_eq!(end, position(12_001));
+        let mut writer = SegmentWriter::new(chain, number, end);
+        writer
+            .append(vec![batch(14_000, &[("b", Change::Delete)])])
+            .unwrap();
+        assert_eq!(keys_at(&folder, None).unwrap(), "a=new c=c", "{length}");
+    }
+}
+
+#[test]
+fn pruning_keeps_all_moments_of_its_time_and_the_newest_chain() {
+    let folder = tempfile::tempdir().unwrap();
+    story(&folder);
+    chain(&folder, 20_000, vec![batch(21_000, &[])]);
+    fs::remove_file(chain(&folder, 30_000, Vec::new()).base()).unwrap();
+    fs::write(folder.path().join("notes"), "").unwrap();
+    let prune = |now| {
+        Archive::new(folder.path())
+            .prune(Time(now), Duration::from_secs(10))
+            .unwrap()
+    };
+    assert_eq!(prune(23_001), []);
+    assert_eq!(prune(23_002), [Time(10_000)]);
+    assert_eq!(prune(99_000), []);
+    assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 2);
+}
