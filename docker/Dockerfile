@@ -1,7 +1,8 @@
 # The image of TranDB: the server and the `trandb` command, as static binaries on an empty file system.
 #
 #   docker build -t trandb -f docker/Dockerfile .      compiles inside Docker (fetches rust and crates)
-#   just image                                         compiles on this machine (stage `prebuilt`)
+#   just image                                         compiles on this machine (stage `prebuilt`), if it runs Linux
+#   docker/dist/image ARCHIVE TAG                      takes the binaries of an archive of `just dist` (likewise)
 #
 # Valid for BuildKit and for the classic builder. The classic builder runs every stage above the one
 # asked for, hence the order: `prebuilt` must not wait for `build`, and must succeed without a binary.

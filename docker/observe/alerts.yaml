@@ -137,6 +137,15 @@ groups:
           summary: "{{ $labels.job }} has no backup of the last two intervals."
           description: "The log of the node with --backup-dir names the cause."
 
+      # One process follows for the whole database: a node with --backup-follow, or `trandb backup --follow`.
+      - alert: TranDBChangesNotSaved
+        expr: time() - max by (namespace, job) (trandb_backup_followed_timestamp_seconds) > 60
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} has changes that are not saved for a restore."
+          description: "The log of the follower names the cause. After ten minutes the backups have a gap."
+
       - alert: TranDBConnectionsNearlyFull
         expr: trandb_connections / trandb_connections_max > 0.9
         for: 5m

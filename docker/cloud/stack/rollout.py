@@ -10,8 +10,11 @@ from .user_data import NODE_KEY
 
 # The longest wait of one step: see runtime/rollout.
 STEP_MINUTES = 14
-# The function can run these two commands on a host, and nothing else.
-COMMANDS = "^(status|cluster shrink --wait 1m --keep [n0-9,]+)$"
+# The function can run these four commands on a host, and nothing else.
+COMMANDS = (
+    "^(status|cluster replicas [3579] --yes --wait 1m|cluster shrink --wait 1m --keep [n0-9,]+"
+    "|cluster reshard [0-9]+ --(detach|wait 1m))$"
+)
 
 
 class Rollout(Construct):

@@ -13,8 +13,8 @@ from .rollout import Rollout
 from .settings import Settings
 from .shared import Shared
 
-# A change of these would replace the network, keep a node from starting, or have no effect.
-FIXED = ["replicas", "shards", "architecture", "cidr", "vpc", "subnets", "zones"]
+# A change of these would replace the network, keep a node from starting, or have no effect. Shards may double.
+FIXED = ["shards", "architecture", "cidr", "vpc", "subnets", "zones"]
 
 
 class TranDb(Stack):
@@ -24,20 +24,28 @@ class TranDb(Stack):
         rollout = Rollout(self, shared)
 
         fixed = {key: json.dumps(getattr(settings, key)) for key in FIXED}
-        shared.network.node.add_dependency(rollout.step(self, "Fixed", Settings=fixed))
+        first = rollout.step(self, "Fixed", Settings=fixed)
+        shared.network.node.add_dependency(first)
         if regions := settings.required_regions:
             shared.network.node.add_dependency(rollout.step(self, "Region", Regions=regions))
 
         ami = settings.ami or self._first_ami(settings, rollout)
 
         # This step comes before the nodes, so that the rollback of a failed growth runs it, too.
-        previous = rollout.step(self, "Members", Host=f"n1.{settings.domain}", Names=settings.node_names)
+        previous = rollout.step(
+            self, "Members", Host=f"n1.{settings.domain}", Names=settings.node_names, Replicas=str(settings.replicas)
+        )
         previous.node.add_dependency(shared.network, Drain(self, shared))
         for index in range(settings.nodes):
             previous = Node(self, shared, rollout, index, ami, after=previous).ready
 
+        shards = rollout.step(
+            self, "Shards", Host=f"n1.{settings.domain}", Shards=str(settings.shards), Fixed=first.ref
+        )
+        shards.node.add_dependency(previous)
+
         alarms = Alarms(self, settings)
-        alarms.node.add_dependency(previous)
+        alarms.node.add_dependency(shards)
 
         outputs = {
             "Endpoint": settings.url("db"),

@@ -112,6 +112,14 @@ def test_pods_stay_until_hook_succeeds():
     assert release.spec()["replicas"] == 5
 
 
+def test_other_number_of_replicas_runs_the_hook():
+    release = Release()
+    with pytest.raises(HelmError, match="pre-upgrade"):
+        release.upgrade("--timeout=1s", nodes=5, replicasPerShard=5)
+    (replicas,) = release.spec("job/trandb-shrink")["template"]["spec"]["initContainers"]
+    assert replicas["args"][:3] == ["cluster", "replicas", "5"]
+
+
 def test_removed_node_needs_new_volume():
     release = Release()
     release.create("PersistentVolumeClaim", "data-trandb-4", release.spec()["volumeClaimTemplates"][0]["spec"])
@@ -121,9 +129,19 @@ def test_removed_node_needs_new_volume():
     release.upgrade(nodes=5)
 
 
-def test_shards_are_fixed():
-    with pytest.raises(HelmError, match="shards is fixed at 4"):
-        Release().upgrade(shards=8)
+@pytest.mark.parametrize("shards", [2, 6, 12])
+def test_shards_can_only_be_doubled(shards):
+    with pytest.raises(HelmError, match="shards began at 4"):
+        Release().upgrade(shards=shards)
+
+
+def test_hook_doubles_the_shards_until_it_has_succeeded():
+    release = Release()
+    for _ in range(2):
+        with pytest.raises(HelmError, match="post-upgrade"):
+            release.upgrade("--timeout=1s", shards=16)
+        (reshard,) = release.spec("job/trandb-reshard")["template"]["spec"]["containers"]
+        assert reshard["args"] == ["cluster", "reshard", "16", "--detach"]
 
 
 def test_broken_update_is_undone_without_second_stop(controller: None) -> None:

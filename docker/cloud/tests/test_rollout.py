@@ -77,6 +77,17 @@ def test_failed_shrink_fails_deployment(aws, monkeypatch):
     assert "n2 is down" in response["Reason"]
 
 
+def test_replicas_change_before_the_nodes_do(monkeypatch):
+    commands = []
+    monkeypatch.setattr(steps, "find_instance", lambda _: INSTANCE)
+    monkeypatch.setattr(steps, "trandb", lambda _instance, arguments, _deadline: commands.append(arguments))
+    small, large = {"Names": ["n1"], "Replicas": "3"}, {"Names": ["n1", "n2"], "Replicas": "5"}
+    for old, new in ((small, large), (large, small), ({"Names": ["n1"]}, small), (small, small)):
+        assert send("Update", "Members", new, OldResourceProperties=old)["Status"] == "SUCCESS"
+    assert [" ".join(command.split()[1:3]) for command in commands] == ["replicas 5", "replicas 3", "shrink --wait"]
+    assert all(re.match(COMMANDS, command) for command in commands)
+
+
 def test_other_steps_need_no_cluster():
     responses = [
         send("Create", "Ready", READY),
@@ -87,12 +98,37 @@ def test_other_steps_need_no_cluster():
 
 
 def test_refused_change_can_roll_back():
-    four, eight = ({"Settings": {"shards": count}} for count in "48")
+    four, six = ({"Settings": {"shards": count}} for count in "46")
     id = send("Create", "Fixed", four)["PhysicalResourceId"]
-    refused = send("Update", "Fixed", eight, OldResourceProperties=four, PhysicalResourceId=id)
+    refused = send("Update", "Fixed", six, OldResourceProperties=four, PhysicalResourceId=id)
     assert (refused["Status"], refused["PhysicalResourceId"]) == ("FAILED", id)
-    assert "shards is fixed at 4" in refused["Reason"]
-    assert send("Update", "Fixed", four, OldResourceProperties=eight, PhysicalResourceId=id)["Status"] == "SUCCESS"
+    assert "shards began at 4" in refused["Reason"]
+    assert send("Update", "Fixed", four, OldResourceProperties=six, PhysicalResourceId=id)["Status"] == "SUCCESS"
+
+
+@pytest.mark.parametrize(
+    ("key", "value", "status"),
+    [("shards", "16", "SUCCESS"), ("shards", "12", "FAILED"), ("shards", "2", "FAILED"), ("zones", "8", "FAILED")],
+)
+def test_only_shards_may_double(key, value, status):
+    id = send("Create", "Fixed", {"Settings": {key: "4"}})["PhysicalResourceId"]
+    assert send("Update", "Fixed", {"Settings": {key: value}}, PhysicalResourceId=id)["Status"] == status
+
+
+def test_shards_double_but_stay_in_a_rollback(monkeypatch):
+    commands = []
+    monkeypatch.setattr(steps, "find_instance", lambda _: INSTANCE)
+    monkeypatch.setattr(steps, "trandb", lambda _instance, arguments, _deadline: commands.append(arguments))
+    four, eight, sixteen = ({"Shards": count, "Fixed": '{"shards": "4"}'} for count in ("4", "8", "16"))
+    responses = [
+        send("Create", "Shards", four),
+        send("Create", "Shards", eight),
+        send("Update", "Shards", sixteen, OldResourceProperties=eight),
+        send("Update", "Shards", eight, OldResourceProperties=sixteen),
+    ]
+    assert {response["Status"] for response in responses} == {"SUCCESS"}
+    assert commands == [f"cluster reshard {count} --{how}" for count in (8, 16) for how in ("detach", "wait 1m")]
+    assert all(re.match(COMMANDS, command) for command in commands)
 
 
 def test_only_last_wait_fails(aws: dict[str, Stubber], monkeypatch: pytest.MonkeyPatch) -> None:

@@ -7,8 +7,9 @@ imagePullSecrets: []
 
 # Number of pods. Change it with `helm upgrade`: `kubectl scale` moves no data.
 nodes: 3
-# Both are fixed by the first installation.
+# 3, 5, 7 or 9, and at most as many as nodes.
 replicasPerShard: 3
+# It can only be doubled: 4, 8, 16 and so on.
 shards: 4
 
 # always, everysec or never: see docs/operating/durability.md.
@@ -79,8 +80,9 @@ tls:
 # and `metrics-token` (for the ServiceMonitor).
 tokensSecret: ""
 
-# The hook that moves all data off the pods that an upgrade or a rollback deletes.
-# `enabled` also covers the hook that refuses a rollback while a pod below the highest is not ready.
+# The hook that changes the replicas, and moves all data off the pods that an upgrade or a rollback deletes.
+# `enabled` also covers the hook that doubles the shards, and the one that refuses a rollback while a pod below the
+# highest is not ready.
 shrinkHook:
   enabled: true
   waitMinutes: 30

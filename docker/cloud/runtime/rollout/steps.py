@@ -3,10 +3,11 @@
 Fixed       refuses a change of the settings that are fixed. It also lets a failed first deployment be repeated.
 Region      refuses an image or a secret that the hosts cannot reach.
 Ami         keeps the first AMI that it is given.
-Members     moves the data off the nodes that the deployment deletes.
+Members     changes the number of replicas, and moves the data off the nodes that the deployment deletes.
 Registered  waits until ECS knows a host. The host then has its volume.
 Loading     waits like Ready, but leaves a timeout to the next step.
 Ready       waits until a node has caught up, before the next one stops.
+Shards      doubles the shards, once all nodes run.
 """
 
 import json
@@ -55,9 +56,10 @@ def run_step(event: Json, deadline: float) -> None:
             check_fixed(json.loads(physical_id(event)), new["Settings"])
         case "Custom::Region":
             check_regions(new["Regions"])
-        case "Custom::Members" if set(old["Names"]) - set(new["Names"]):
-            shrink = f"cluster shrink --wait 1m --keep {','.join(new['Names'])}"
-            wait(lambda: trandb(find_instance(new), shrink, deadline), deadline)
+        case "Custom::Members":
+            change_members(old, new, deadline)
+        case "Custom::Shards" if must_reshard(event):
+            reshard(new, deadline)
         case "Custom::Registered":
             wait(lambda: check_registered(find_instance(new)), deadline)
         case "Custom::Loading":
@@ -65,6 +67,34 @@ def run_step(event: Json, deadline: float) -> None:
                 run_step(event | {"ResourceType": "Custom::Ready"}, deadline)
         case "Custom::Ready" if event["RequestType"] in new.get("WaitOn", []):
             wait(lambda: trandb(find_instance(new), "status", deadline), deadline)
+
+
+def change_members(old: Json, new: Json, deadline: float) -> None:
+    """Fewer replicas come first: a cluster keeps at least one node for each. More follow as their nodes join."""
+
+    def run(arguments: str) -> None:
+        wait(lambda: trandb(find_instance(new), arguments, deadline), deadline)
+
+    # The stack of an earlier release lacks the property, and its hosts lack the command.
+    if "Replicas" in old and "Replicas" in new and old["Replicas"] != new["Replicas"]:
+        run(f"cluster replicas {new['Replicas']} --yes --wait 1m")
+    if set(old["Names"]) - set(new["Names"]):
+        run(f"cluster shrink --wait 1m --keep {','.join(new['Names'])}")
+
+
+def must_reshard(event: Json) -> bool:
+    """Shards cannot merge, so a rollback leaves them. An earlier release's stack creates this step in an update."""
+    new = event["ResourceProperties"]
+    before = event.get("OldResourceProperties", {}).get("Shards", 0)
+    return int(new["Shards"]) > max(int(before), int(json.loads(new["Fixed"])["shards"]))
+
+
+def reshard(new: Json, deadline: float) -> None:
+    """The alarms of the new shards follow this step. Splits that outlast it are no reason for a rollback."""
+    command = f"cluster reshard {new['Shards']}"
+    wait(lambda: trandb(find_instance(new), f"{command} --detach", deadline), deadline)
+    with suppress(TimeoutError):
+        wait(lambda: trandb(find_instance(new), f"{command} --wait 1m", deadline), deadline)
 
 
 def physical_id(event: Json) -> str:
@@ -80,8 +110,16 @@ def physical_id(event: Json) -> str:
 
 def check_fixed(first: Json, settings: Json) -> None:
     for key, value in first.items():
-        if settings.get(key, value) != value:
+        wanted: Any = settings.get(key, value)
+        if key == "shards":
+            check_doubled(int(value), int(wanted))
+        elif wanted != value:
             raise ValueError(f"{key} is fixed at {value}: to change it, restore a backup into a new stack")
+
+
+def check_doubled(first: int, shards: int) -> None:
+    if shards % first or (shards // first).bit_count() != 1:
+        raise ValueError(f"shards began at {first}, and can only be doubled: {2 * first}, {4 * first} and so on")
 
 
 def check_regions(regions: Json) -> None:

@@ -33,19 +33,24 @@ class Aws:
             )
         # A synthesis under load would add to the clients' waits.
         self.templates = {
-            count: synthesize(nodes=count, image=IMAGE, **(SECURE if credentials else {})) for count in (3, 5)
+            size: synthesize(
+                nodes=size[0], replicas=size[1], shards=size[2], image=IMAGE, **(SECURE if credentials else {})
+            )
+            for size in ((3, 3, 4), (5, 3, 4), (5, 5, 8), (3, 3, 8))
         }
 
-    def deploy(self, count):
-        old, self.template = self.template, self.templates[count]
+    def deploy(self, count, replicas=3, shards=4):
+        old, self.template = self.template, self.templates[count, replicas, shards]
         self.client = Client(self.template.one("TargetGroup")["Port"], files=self.credentials)
         if old:
             kept = old.resources.keys() & self.template.resources.keys()
-            assert [
+            changed = [
                 id
                 for id in kept
                 if old.resources[id].get("Properties") != self.template.resources[id].get("Properties")
-            ] == ["Members"]
+            ]
+            # Scaling alone restarts no node.
+            assert changed == ["Members"] or old.one("Members")["Replicas"] != str(replicas)
             self._step("Update", "Members", OldResourceProperties=old.one("Members"))
         before, self.nodes = self.nodes, {}
         domain = self.template.one("PrivateDnsNamespace")["Name"]
@@ -60,6 +65,10 @@ class Aws:
                 self._step("Create", "Ready", node(host))
         if surplus := before.keys() - self.nodes.keys():
             self.lose(surplus)
+        if old:
+            first = json.dumps(self.templates[3, 3, 4].one("Fixed")["Settings"])
+            properties = self.template.one("Shards") | {"Fixed": first}
+            self._step("Update", "Shards", ResourceProperties=properties, OldResourceProperties=old.one("Shards"))
 
     def start(self, hosts):
         group = self.template.one("TargetGroup")

@@ -30,8 +30,10 @@ class Kubernetes:
         self.nodes = {}
         self.targets = set()
 
-    def deploy(self, count):
-        self.objects = render(nodes=count, **BACKUP, **(HARDENED if self.credentials else {}))
+    def deploy(self, count, replicas=3, shards=4):
+        self.objects = render(
+            nodes=count, replicasPerShard=replicas, shards=shards, **BACKUP, **(HARDENED if self.credentials else {})
+        )
         workload = self.objects["StatefulSet/trandb"]["spec"]
         pod = workload["template"]["spec"]
         (self.server,) = pod["containers"]
@@ -44,10 +46,13 @@ class Kubernetes:
             host = f"{name}.{workload['serviceName']}.shop.svc.cluster.local"
             container = self._container(name, pod, self.server, workload["volumeClaimTemplates"])
             self.nodes[host] = replace(container, dns_names=[host, "trandb.shop.svc"])
+        if before:
+            assert self._hook_succeeds("Job/trandb-shrink")
         if surplus := before.keys() - self.nodes.keys():
-            self.network.run_job(self._job("Job/trandb-shrink"))
             self.lose(surplus)
         self.start(self.nodes.keys() - before.keys())
+        if before:
+            assert self._hook_succeeds("Job/trandb-reshard")
 
     def start(self, hosts):
         for host in hosts:
@@ -78,15 +83,16 @@ class Kubernetes:
         _, second, highest = self.nodes
         for host in (second, highest):
             self.lose([host])
-            assert self._permits_rollback() == (host == highest)
+            assert self._hook_succeeds(ROLLBACK_HOOK) == (host == highest)
             self.start([host])
 
-    def _permits_rollback(self) -> bool:
-        job = self.objects[ROLLBACK_HOOK]
+    def _hook_succeeds(self, name: str) -> bool:
+        """Runs the job of a hook as often as Kubernetes would."""
+        job = self.objects[name]
         pod = pod_template(job)["spec"]
         for _ in range(1 + job["spec"]["backoffLimit"]):
             with suppress(subprocess.CalledProcessError):
-                for spec in pod["initContainers"] + pod["containers"]:
+                for spec in pod.get("initContainers", []) + pod["containers"]:
                     self.network.run_job(self._container("job", pod, spec, claims=[]))
                 return True
         return False

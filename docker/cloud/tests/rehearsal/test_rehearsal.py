@@ -8,6 +8,7 @@ from contextlib import closing
 
 import pytest
 
+from ..waiting import wait_until
 from .aws import Aws
 from .clients import Client, Load
 from .containers import IMAGE, Network, docker
@@ -38,6 +39,15 @@ def members(platform):
     for host in platform.nodes:
         platform.client.wait_for(host, "/readyz")
     return {member["node"] for member in json.loads(platform.client.send(max(platform.nodes), "/cluster"))["members"]}
+
+
+def groups(platform):
+    view = json.loads(platform.client.send(min(platform.nodes), "/cluster"))
+    return [group for group in view["groups"] if group["shard"] is not None]
+
+
+def replicas(platform):
+    return {len(group["voters"]) for group in groups(platform)}
 
 
 def check_access_is_enforced(platform, credentials):
@@ -76,10 +86,15 @@ def test_acknowledged_writes_survive(kind, access, network, tmp_path, capsys):
         with load.phase("from 3 to 5 nodes"):
             platform.deploy(5)
         assert len(members(platform)) == 5
+        with load.phase("from 3 to 5 replicas, and from 4 to 8 shards"):
+            platform.deploy(5, replicas=5, shards=8)
+            wait_until(lambda: len(groups(platform)) == 8, "eight shards")
+        wait_until(lambda: replicas(platform) == {5}, "five replicas of each shard")
         # The surplus nodes are killed as soon as the template permits it.
-        with load.phase("from 5 to 3 nodes"):
-            platform.deploy(3)
+        with load.phase("from 5 to 3 nodes and replicas"):
+            platform.deploy(3, shards=8)
         assert members(platform) == founders
+        assert json.loads(platform.client.send(min(platform.nodes), "/cluster"))["replicas"] == 3
     assert not load.acknowledged.items() - contents(platform).items()
 
     platform.back_up()

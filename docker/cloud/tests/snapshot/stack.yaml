@@ -40,7 +40,7 @@ Resources:
       ServiceTimeout: '960'
       ServiceToken:
         Fn::GetAtt: [RolloutFunctionCFD0C0C1, Arn]
-      Settings: {architecture: '"x86_64"', cidr: '"10.80.0.0/20"', replicas: '3', shards: '4', subnets: '[]', vpc: '""', zones: '[]'}
+      Settings: {architecture: '"x86_64"', cidr: '"10.80.0.0/20"', shards: '4', subnets: '[]', vpc: '""', zones: '[]'}
     Type: Custom::Fixed
     UpdateReplacePolicy: Delete
   Members:
@@ -61,6 +61,7 @@ Resources:
     Properties:
       Host: n1.trandb.internal
       Names: [n1, n2, n3]
+      Replicas: '3'
       ServiceTimeout: '960'
       ServiceToken:
         Fn::GetAtt: [RolloutFunctionCFD0C0C1, Arn]
@@ -77,7 +78,8 @@ Resources:
             timeoutSeconds: '120'
           name: trandb
         parameters:
-          arguments: {allowedPattern: '^(status|cluster shrink --wait 1m --keep [n0-9,]+)$', type: String}
+          arguments: {allowedPattern: '^(status|cluster replicas [3579] --yes --wait 1m|cluster shrink --wait 1m --keep [n0-9,]+|cluster
+              reshard [0-9]+ --(detach|wait 1m))$', type: String}
         schemaVersion: '2.2'
       DocumentType: Command
     Type: AWS::SSM::Document
@@ -160,6 +162,18 @@ Resources:
       Roles:
       - {Ref: RolloutRole81FEF9BF}
     Type: AWS::IAM::Policy
+  Shards:
+    DeletionPolicy: Delete
+    DependsOn: [n3Ready233C4C64]
+    Properties:
+      Fixed: {Ref: Fixed}
+      Host: n1.trandb.internal
+      ServiceTimeout: '960'
+      ServiceToken:
+        Fn::GetAtt: [RolloutFunctionCFD0C0C1, Arn]
+      Shards: '4'
+    Type: Custom::Shards
+    UpdateReplacePolicy: Delete
   SharedBackups04FD67D0:
     DeletionPolicy: RetainExceptOnCreate
     Properties:

@@ -57,6 +57,12 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- lookup "apps/v1" "StatefulSet" .Release.Namespace (include "trandb.name" .) | dig "metadata" "annotations" dict | toYaml -}}
 {{- end }}
 
+{{/* The number of shards at the first installation. */}}
+{{- define "trandb.foundingShards" -}}
+{{- $installed := include "trandb.installed" . | fromYaml }}
+{{- get $installed "trandb/foundingShards" | default (get $installed "trandb/shards") | default .Values.shards }}
+{{- end }}
+
 {{/* Settings of all pods. Service links are off: they would add variables such as TRANDB_PORT. */}}
 {{- define "trandb.pod" -}}
 automountServiceAccountToken: false

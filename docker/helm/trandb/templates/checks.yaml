@@ -11,11 +11,19 @@
 {{- end }}
 
 {{- with $installed := include "trandb.installed" . | fromYaml }}
-{{- range $key := list "shards" "replicasPerShard" }}
-{{- $fixed := int (get $installed (print "trandb/" $key)) }}
-{{- if ne $fixed (int (get $.Values $key)) }}
-{{- fail (printf "%s is fixed at %d: to change it, restore a backup into a new release" $key $fixed) }}
+{{- $founding := int (include "trandb.foundingShards" $) }}
+{{- $doubled := list }}
+{{- range list 1 2 4 8 16 32 64 128 256 512 1024 }}
+{{- $doubled = append $doubled (int (mul . $founding)) }}
 {{- end }}
+{{- if not (has (int $.Values.shards) $doubled) }}
+{{- fail (printf "shards began at %d, and can only be doubled: %d, %d and so on" $founding (mul 2 $founding) (mul 4 $founding)) }}
+{{- end }}
+{{- if and (not $.Values.shrinkHook.enabled) (lt (int (get $installed "trandb/shards")) (int $.Values.shards)) }}
+{{- fail "a hook changes shards: set shrinkHook.enabled" }}
+{{- end }}
+{{- if and (not $.Values.shrinkHook.enabled) (ne (int (get $installed "trandb/replicasPerShard")) (int $.Values.replicasPerShard)) }}
+{{- fail "a hook changes replicasPerShard: set shrinkHook.enabled" }}
 {{- end }}
 {{- range untilStep (int (get $installed "trandb/nodes")) $nodes 1 }}
 {{- $claim := printf "data-%s-%d" (include "trandb.name" $) . }}

@@ -10,6 +10,7 @@ metadata:
     trandb/nodes: {{ quote .Values.nodes }}
     trandb/replicasPerShard: {{ quote .Values.replicasPerShard }}
     trandb/shards: {{ quote .Values.shards }}
+    trandb/foundingShards: {{ include "trandb.foundingShards" . | quote }}
 spec:
   replicas: {{ .Values.nodes }}
   serviceName: {{ $name }}-nodes

@@ -1,0 +1,60 @@
+"""The files of each architecture, as they are published."""
+
+import re
+import struct
+import tarfile
+
+import pytest
+
+from conftest import ARCHITECTURES, DIST, PROGRAMS, archive, package, run
+
+ELF_MACHINES = {"amd64": 62, "arm64": 183}
+PT_INTERP = 3
+
+each_architecture = pytest.mark.parametrize("architecture", ARCHITECTURES)
+
+
+def read(architecture, name):
+    path = archive(architecture)
+    with tarfile.open(path) as files:
+        return files.extractfile(f"{path.name.removesuffix('.tar.gz')}/{name}").read()
+
+
+def test_checksums_cover_every_file():
+    checked = run("env", f"--chdir={DIST}", "LC_ALL=C", "sha256sum", "--check", "SHA256SUMS").stdout.splitlines()
+    files = [path.name for it in ARCHITECTURES for path in (archive(it), package(it))]
+    assert sorted(checked) == sorted(f"{name}: OK" for name in files)
+
+
+@each_architecture
+def test_programs_are_static_and_the_same_in_both_files(architecture, tmp_path):
+    run("tar", "--extract", "--strip-components=1", "--file", archive(architecture), "--directory", tmp_path)
+    run("dpkg-deb", "--extract", package(architecture), tmp_path)
+    for program in PROGRAMS:
+        elf = (tmp_path / "bin" / program).read_bytes()
+        machine, _, _, offset, _, _, _, size, count = struct.unpack_from("<HIQQQIHHH", elf, 18)
+        assert machine == ELF_MACHINES[architecture]
+        assert PT_INTERP not in [struct.unpack_from("<I", elf, offset + i * size)[0] for i in range(count)]
+        is_same = elf == (tmp_path / "usr/bin" / program).read_bytes()
+        assert is_same, program
+
+
+@each_architecture
+def test_archive_belongs_to_root_and_is_readable(architecture):
+    with tarfile.open(archive(architecture)) as files:
+        assert {(file.uid, file.gid, file.mode) for file in files} == {(0, 0, 0o644), (0, 0, 0o755)}
+
+
+@each_architecture
+def test_notices_have_the_linked_crates_only(architecture):
+    notices = read(architecture, "share/doc/trandb/THIRD-PARTY-NOTICES").decode()
+    crates = set(re.findall(r"^([\w-]+) \d\S*: ", notices, re.MULTILINE))
+    assert {"openraft", "ring", "rustls", "indicatif"} <= crates
+    assert not {"proptest", "serde_derive", "trandb-engine", "clap_mangen"} & crates
+    assert "Tokio Contributors" in notices
+    assert b"LESSER GENERAL PUBLIC LICENSE" in read(architecture, "share/doc/trandb/LICENSE-GLIBC")
+
+
+@each_architecture
+def test_lintian_has_no_objection(architecture):
+    run("lintian", "--fail-on=error,warning", package(architecture))
