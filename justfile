@@ -11,7 +11,10 @@ first_release := "f0f30a5"
 last_release := "77a65ac"
 previous := target_dir / "previous"
 cloud_tools := absolute_path(target_dir / "cloud")
+dist_tools := absolute_path(target_dir / "dist-tools")
 in_cloud := "cd docker/cloud && export AWS_EC2_METADATA_DISABLED=true PATH=" + quote(cloud_tools / "python/bin:" + cloud_tools / "kubernetes/bin") + ":$PATH &&"
+javascript_tools := absolute_path(target_dir / "javascript")
+in_javascript := "cd client/javascript && export DENO_NO_UPDATE_CHECK=1 DENO_DIR=" + quote(javascript_tools / "cache") + " PATH=" + quote(javascript_tools / "bin") + ":$PATH &&"
 
 _list:
     @just --list --unsorted
@@ -93,7 +96,7 @@ _build-release-image COMMIT: (_release-source COMMIT)
 
 _release-source COMMIT:
     rm -rf {{ previous }}/source && mkdir -p {{ previous }}/source
-    git archive {{ COMMIT }} | tar -x --touch -C {{ previous }}/source
+    git archive {{ COMMIT }} | tar -xm -C {{ previous }}/source
 
 # Let schemathesis test a server against /openapi.json; another SEED draws other requests
 contract SEED="1" EXAMPLES="50":
@@ -102,7 +105,10 @@ contract SEED="1" EXAMPLES="50":
         --ignored --nocapture schemathesis
 
 # Test the page, clients of watches, `trandb doctor`, alerts and dashboard on real servers (needs Chromium, Node.js, Prometheus)
-monitoring-test *ARGUMENTS: && (_monitoring-test ARGUMENTS)
+monitoring-test *ARGUMENTS: _programs (_monitoring-test ARGUMENTS)
+
+# Builds the server and the command for tests in other languages
+_programs:
     # With a test, so that the dependencies have the features of `cargo test` and are not built again.
     cargo build --workspace --bin trandb-server --bin trandb --test readme
 
@@ -115,7 +121,64 @@ _monitoring-test *ARGUMENTS:
     "$environment/bin/pip" install --quiet --disable-pip-version-check --only-binary :all: --requirement requirements.txt
     # The excluded files are older than this check.
     "$environment/bin/ruff" check --no-cache --exclude conftest.py,pictures.py,servers.py,test_access.py,test_doctor.py,test_keys.py,test_overview.py,test_prometheus.py
+    (cd ../../server/src/http/page && DENO_NO_UPDATE_CHECK=1 DENO_DIR="$environment/deno" "$environment/bin/deno" lint --ignore=api.js,chart.js,health.js,main.js,metrics.js,overview.js,text.js)
     "$environment/bin/python" -B -m pytest -p no:cacheprovider {{ ARGUMENTS }}
+
+# Compiles the JavaScript client into client/javascript/dist
+_javascript-client: _javascript-tools
+    {{ in_javascript }} node scripts/build.mjs
+
+# Check and test the JavaScript client against real servers (needs Node.js with npm); ARGUMENTS go to `node --test`
+javascript-test *ARGUMENTS: _programs
+    just _javascript-test "$@"
+
+_javascript-test *ARGUMENTS: _javascript-tools
+    {{ in_javascript }} deno fmt --check --quiet && deno lint --quiet && deno check --quiet src
+    {{ in_javascript }} node scripts/build.mjs --check
+    {{ in_javascript }} node --test --test-reporter spec "$@" tests/*.test.mjs
+
+_javascript-tools:
+    [ -x {{ quote(javascript_tools / "bin/pip") }} ] || python3 -m venv {{ quote(javascript_tools) }}
+    {{ in_javascript }} pip install --quiet --disable-pip-version-check --only-binary :all: --requirement requirements.txt
+
+# Check and test the Python client against real servers; ARGUMENTS go to pytest
+python-test *ARGUMENTS: _programs
+    just _python-test "$@"
+
+_python-test *ARGUMENTS: _python-client
+    #!/usr/bin/env bash
+    set -euo pipefail
+    environment=$(realpath {{ target_dir }})/python-client
+    cd client/python
+    "$environment/bin/ruff" format --no-cache --check
+    "$environment/bin/ruff" check --no-cache
+    "$environment/bin/mypy" --cache-dir "$environment/mypy"
+    "$environment/bin/python" -B -m pytest "$@"
+
+# Creates the environment of the Python client, in which the package follows its source
+_python-client:
+    #!/usr/bin/env bash
+    set -euo pipefail
+    environment=$(mkdir -p {{ target_dir }} && realpath {{ target_dir }})/python-client
+    cd client/python
+    settings=$(pwd && cat requirements.txt pyproject.toml)
+    [ "$(cat "$environment/installed" 2>/dev/null)" != "$settings" ] || exit 0
+    [ -x "$environment/bin/pip" ] || python3 -m venv "$environment"
+    install=("$environment/bin/pip" install --quiet --disable-pip-version-check)
+    "${install[@]}" --only-binary :all: --requirement requirements.txt
+    "${install[@]}" --no-deps --no-build-isolation --editable .
+    echo "$settings" > "$environment/installed"
+
+# Generate a Python client from /openapi.json, and call each of its operations
+openapi-test: _programs (_python-tools "openapi" "--requirement integration-tests/openapi/requirements.txt")
+    {{ dist_tools }}/openapi/bin/ruff check --no-cache integration-tests/openapi
+    PATH={{ dist_tools }}/openapi/bin:$PATH TRANDB_SERVER={{ absolute_path(target_dir / "debug/trandb-server") }} \
+        python -B -m pytest -p no:cacheprovider --quiet integration-tests/openapi
+
+# Judge the histories of the Rust, Python and JavaScript clients under faults (needs Python and Node.js)
+clients-proof SEED="1": _python-client _javascript-client
+    cargo build --workspace --bin trandb-server --test drivers
+    TRANDB_SEED={{ SEED }} cargo test --workspace --test drivers -- --include-ignored --show-output --test-threads 2
 
 # Run `trandb verify` against etcd and Redis (needs etcd-server and redis-server)
 verify-others:
@@ -196,7 +259,7 @@ fuzz RUNS="10000": _fuzz-targets
     # New inputs are dropped: a run that began with them would draw others.
     found=$(mktemp -d)
     trap 'rm -rf "$found"' EXIT
-    cargo fuzz list | xargs -P "$(nproc)" -I TARGET \
+    cargo fuzz list | xargs -P "$(getconf _NPROCESSORS_ONLN)" -I TARGET \
         just _fuzz-target TARGET "$found/TARGET" -runs={{ RUNS }} -seed=1
 
 _fuzz-targets:
@@ -219,11 +282,11 @@ planted *ARGUMENTS:
     cargo build --workspace --bin trandb-planted --test whole_numbers
     {{ target_dir }}/debug/trandb-planted "$@"
 
-# Measure against the goals that need nothing installed; `just bench transactions`, `checker`, `cluster`, `disk`, `access`, `keys`, `ranges`
+# Measure against the goals that need nothing installed; `just bench transactions`, `transfers`, `checker`, `cluster`, `disk`, `access`, `keys`, `ranges`
 bench *FLAGS: _bench-build
     {{ target_dir }}/release/trandb-bench "$@"
 
-# Measure against Redis, memcached, nginx, webdis and etcd, as far as they are installed; `cluster`: three nodes against etcd's
+# Measure against Redis, Valkey, memcached, nginx, webdis and etcd, as far as they are installed; `cluster`: three nodes against etcd's
 bench-peers *FLAGS: _bench-build
     {{ target_dir }}/release/trandb-bench peers "$@"
 
@@ -234,13 +297,90 @@ _bench-build:
     cargo build --release -p trandb-bench
 
 # Build the image `trandb` from static binaries made on this machine (needs Docker)
+[linux]
 image: _static-binary
     install -m 755 {{ target_dir }}/{{ host }}/release/{trandb-server,trandb} docker/context/
     docker build --target prebuilt -t trandb -t trandb:test -f docker/Dockerfile .
 
-_static-binary:
+# Build the image `trandb`; Docker compiles its Linux binaries (needs the internet)
+[macos]
+image:
+    docker build -t trandb -t trandb:test -f docker/Dockerfile .
+
+_static-binary TARGET=host *FLAGS:
     RUSTFLAGS="-C target-feature=+crt-static" \
-        cargo build --release --locked -p trandb-server -p trandb-cli --target {{ host }}
+        cargo build --release --locked -p trandb-server -p trandb-cli --target "$@"
+
+# Build archives and Debian packages for Linux into target/dist (needs Debian or Ubuntu); `just dist amd64`: only these
+dist *ARCHITECTURES="amd64 arm64":
+    #!/usr/bin/env bash
+    set -euo pipefail
+    .ci/install-packages debhelper
+    rm -rf {{ target_dir }}/dist && mkdir -p {{ target_dir }}/dist
+    for architecture in {{ ARCHITECTURES }}; do
+        case $architecture in
+            amd64) cpu=x86_64 ;;
+            arm64) cpu=aarch64 ;;
+            *) echo "The architectures are amd64 and arm64, not $architecture." >&2 && exit 2 ;;
+        esac
+        just _static-programs "$architecture" "$cpu"
+        just _static-binary {{ host }} -p trandb-dist --bin trandb-dist
+        docker/dist/pack "$architecture" "{{ target_dir }}/$cpu-unknown-linux-gnu/release" \
+            {{ target_dir }}/{{ host }}/release/trandb-dist {{ target_dir }}/dist
+    done
+    cd {{ target_dir }}/dist
+    sha256sum trandb* | tee SHA256SUMS
+
+# Builds the three programs for Linux, with a cross compiler if this machine has another CPU
+_static-programs ARCHITECTURE CPU:
+    #!/usr/bin/env bash
+    set -euo pipefail
+    target={{ CPU }}-unknown-linux-gnu linker=()
+    if [ $target != {{ host }} ]; then
+        .ci/install-packages gcc-{{ replace(CPU, "_", "-") }}-linux-gnu libc6-dev-{{ ARCHITECTURE }}-cross
+        just _rust-target $target
+        linker=(--config "target.$target.linker='{{ CPU }}-linux-gnu-gcc'")
+    fi
+    just _static-binary $target -p trandb-checker "${linker[@]}"
+
+_rust-target TARGET:
+    [ -d "$(rustc --print target-libdir --target {{ TARGET }})" ] || rustup target add {{ TARGET }}
+
+# Build the files of `just dist`, and install them in clean containers (needs Docker and root)
+dist-test *ARCHITECTURES="amd64 arm64": (dist ARCHITECTURES) _dist-test
+
+_dist-test *ARGUMENTS: (_python-tools "dist-test" "--requirement docker/dist/tests/requirements.txt")
+    .ci/install-packages lintian mmdebstrap
+    docker/dist/tests/base-image
+    {{ dist_tools }}/dist-test/bin/ruff check --no-cache docker/dist/tests
+    TRANDB_DIST={{ absolute_path(target_dir / "dist") }} \
+        {{ dist_tools }}/dist-test/bin/python -B -m pytest -p no:cacheprovider --quiet docker/dist/tests "$@"
+
+# Run the contract against the server for arm64, under qemu-user
+arm64-test: (_static-programs "arm64" "aarch64")
+    .ci/install-packages qemu-user
+    TRANDB_ARM64_SERVER={{ absolute_path(target_dir / "aarch64-unknown-linux-gnu/release/trandb-server") }} \
+        cargo test --workspace --test contract -- --ignored arm64::
+
+# Check on Linux that all crates and tests compile for macOS; FLAGS go to `cargo check`
+macos-check *FLAGS: (_rust-target "aarch64-apple-darwin") (_python-tools "zig" "cargo-zigbuild==0.24.0 ziglang==0.17.0")
+    # zig compiles the parts in C.
+    PATH={{ dist_tools }}/zig/bin:$PATH \
+        cargo-zigbuild check --workspace --all-targets --locked --target aarch64-apple-darwin "$@"
+
+# Check the release workflow and its scripts (needs micromamba, or actionlint and shellcheck)
+workflow-check:
+    #!/usr/bin/env bash
+    set -euo pipefail
+    PATH={{ dist_tools }}/linters/bin:$PATH
+    hash actionlint shellcheck 2>/dev/null || micromamba create --quiet --yes --prefix {{ dist_tools }}/linters \
+        --override-channels --channel conda-forge actionlint=1.7.12 shellcheck=0.11.0
+    actionlint
+    shellcheck .ci/install-packages docker/dist/{image,pack,tests/base-image}
+
+_python-tools NAME PINS:
+    [ -x {{ dist_tools }}/{{ NAME }}/bin/pip ] || python3 -m venv {{ dist_tools }}/{{ NAME }}
+    {{ dist_tools }}/{{ NAME }}/bin/pip install --quiet --disable-pip-version-check --only-binary :all: --no-compile {{ PINS }}
 
 # Check the AWS stack and the Helm chart; FLAGS go to pytest
 cloud-test *FLAGS: _cloud-tools

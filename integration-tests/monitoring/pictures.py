@@ -45,19 +45,26 @@ def test_pictures(servers, browser):
     n1, n2, n3 = servers.cluster("--memory-limit", "256MiB", on_disk=True)
     for number in range(48):
         n1.put(f"video/{number}", bytes(1 << 20))
+    config = {"name": "shop", "owner_id": 2**64 - 1, "regions": ["eu", "us"], "limits": {"cart": 50, "strict": True}}
+    n1.put("config", json.dumps(config).encode(), {"TTL": "9000"})
+    n1.put("leader", b"worker-2", {"TTL": "600"})
+    n1.put_all([f"order/2026/{number}" for number in range(1200)], "paid")
     stop = threading.Event()
     clients = servers.stack.enter_context(ThreadPoolExecutor(5))
     servers.stack.callback(stop.set)
     for _ in range(5):
         clients.submit(send_requests, n1, stop)
     page = browser.new_page(viewport={"width": 1200, "height": 600}, device_scale_factor=1.5)
+    time.sleep(62)
     page.goto(n1.url)
-    page.wait_for_timeout(63_000)
+    expect(page.locator("#requests dd").first).not_to_have_text("–")
+    page.wait_for_timeout(1500)
     page.screenshot(path=IMAGES / "page.png", full_page=True)
 
     page.get_by_role("link", name="Keys").click()
-    page.locator("#key-list button").nth(2).click()
-    expect(page.get_by_label("Value")).to_be_focused()
+    page.get_by_role("link", name="config").click()
+    expect(page.locator("#json")).to_be_focused()
+    expect(page.locator("#totals")).to_contain_text("keys")
     page.screenshot(path=IMAGES / "page-keys.png", full_page=True)
 
     page.get_by_role("link", name="Overview").click()

@@ -56,8 +56,17 @@ class Node:
     def key_url(self, key):
         return f"{self.url}/keys/{urllib.parse.quote(key, safe='')}"
 
-    def put(self, key, value):
-        assert http("PUT", self.key_url(key), value)[0] == 200
+    def put(self, key, value, headers=None):
+        assert http("PUT", self.key_url(key), value, headers)[0] == 200
+
+    def put_all(self, keys, text):
+        """Writes many keys, a thousand in each transaction."""
+        for first in range(0, len(keys), 1000):
+            body = json.dumps({"writes": [{"op": "put", "key": key, "text": text} for key in keys[first : first + 1000]]})
+            assert http("POST", f"{self.url}/transactions", body.encode(), {"Content-Type": "application/json"})[0] == 200
+
+    def activity(self):
+        return json.loads(http("GET", f"{self.url}/activity")[1])
 
     def get(self, key):
         status, body = http("GET", self.key_url(key))
@@ -102,6 +111,11 @@ class Servers:
     def start(self, *flags):
         address = self.address()
         return Node(self.spawn(BINARIES / "trandb-server", "--listen", address, *flags), address)
+
+    def restart(self, node):
+        """Starts a killed node again, with its flags."""
+        node.process = self.spawn(*node.process.args)
+        node.wait_until_ready()
 
     def single(self, *flags):
         node = self.start(*flags)

@@ -21,7 +21,8 @@ def sign_in(page, token):
 
 def create_key(page, key):
     page.get_by_role("button", name="New key").click()
-    page.keyboard.type(f"{key}\n")
+    page.locator("#key").fill(key)
+    page.keyboard.press("Enter")
 
 
 def record_password_dialogs(page):
@@ -61,7 +62,7 @@ def test_page_has_its_tokens_rights(servers, page):
     expect(page.locator("#verdict")).to_contain_text("The token was refused.")
     sign_in(page, token)
     create_key(page, "mine/a")
-    expect(page.locator("#key-list code")).to_have_text(["mine/a"])
+    expect(page.locator("#key-list code")).to_have_text(["a"])
     create_key(page, "theirs/a")
     expect(page.locator("#editor-note.problem")).to_contain_text("token")
     assert page.evaluate("[Object.values(sessionStorage), localStorage.length, document.cookie]") == [[token], 0, ""]

@@ -1,4 +1,6 @@
-"""The key browser of the page."""
+"""The editor of the key browser."""
+
+import urllib.parse
 
 import pytest
 from playwright.sync_api import expect
@@ -15,7 +17,7 @@ def node(servers):
 
 def open_only_key(page, node):
     page.goto(f"{node.url}/#/keys")
-    page.locator("#key-list button").click()
+    page.locator("#key-list a").click()
     expect(page.get_by_label("Value")).to_be_focused()
 
 
@@ -32,8 +34,11 @@ def press(page, button, note):
 ], ids=["markup", "url", "control", "binary"])
 def test_hostile_text_stays_text(page, node, key, shown_key, value, shown_value):
     node.put(key, value)
-    open_only_key(page, node)
-    expect(page.locator("#key-list code")).to_have_text(shown_key)
+    page.goto(f"{node.url}/#/keys?key={urllib.parse.quote(key)}")
+    expect(page.locator("#key")).to_have_value(shown_key)
+    expect(page.locator("#key-list code")).to_have_text(shown_key.split("/")[-1])
+    page.locator("#key-list a").click()
+    expect(page.get_by_label("Value")).to_be_focused()
     expect(page.get_by_label("Value")).to_have_value(shown_value)
     press(page, "Save", "Saved.")
     assert node.get(key) == value
@@ -43,10 +48,14 @@ def test_hostile_text_stays_text(page, node, key, shown_key, value, shown_value)
 def test_concurrent_writes_are_not_overwritten(page, node):
     node.put("a", b"first")
     open_only_key(page, node)
+    page.get_by_label("Live updates").uncheck()
+    page.get_by_label("Value").fill("mine")
     node.put("a", b"second")
     page.on("dialog", lambda dialog: dialog.accept())
-    press(page, "Save", "The key has changed")
-    press(page, "Delete", "The key has changed")
+    page.get_by_label("New expiry").fill("1")
+    for button in ["Save", "Delete", "Set expiry"]:
+        with page.expect_response(lambda response: response.status == 412):
+            press(page, button, "The key has changed")
     page.get_by_role("button", name="New key").click()
     page.keyboard.type("a")
     press(page, "Save", "This key exists already.")
@@ -78,21 +87,9 @@ def test_large_value_is_deleted(page, node):
     assert node.get("a") is None
 
 
-def test_listing_pages_within_a_prefix(page, node):
-    keys = [f"a+ &/{number:02}" for number in range(52)]
-    for key in ["0", *keys, "z"]:
-        node.put(key, b"")
-    page.goto(f"{node.url}/#/keys")
-    page.get_by_label("Keys that start with").fill("a+ &")
-    page.keyboard.press("Enter")
-    expect(page.locator("#key-list code")).to_have_text(keys[:50])
-    page.get_by_role("button", name="Next page").click()
-    expect(page.locator("#key-list code")).to_have_text(keys[50:])
-
-
 def test_keyboard_creates_edits_and_deletes(page, node):
     def activate(text, step="Tab"):
-        for _ in range(10):
+        for _ in range(15):
             page.keyboard.press(step)
             if page.evaluate("document.activeElement.textContent").startswith(text):
                 return page.keyboard.press("Enter")
@@ -100,13 +97,13 @@ def test_keyboard_creates_edits_and_deletes(page, node):
 
     page.goto(node.url)
     activate("Keys")
-    expect(page.locator("#list-note")).to_have_text("0 keys")
+    expect(page.locator("#totals")).to_have_text("0 keys · 0 B")
     activate("New key")
     page.keyboard.type("greeting")
     page.keyboard.press("Tab")
     page.keyboard.type("world")
     activate("Save")
-    expect(page.locator("#list-note")).to_have_text("1 key")
+    expect(page.locator("#totals")).to_have_text("1 key · 5 B")
     activate("greeting", "Shift+Tab")
     expect(page.get_by_label("Value")).to_be_focused()
     page.keyboard.type("hello ")

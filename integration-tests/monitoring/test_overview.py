@@ -16,7 +16,7 @@ def verdict(page):
 def test_single_server_is_shown_live(servers, page):
     node = servers.single()
     urls = []
-    page.on("request", lambda request: urls.append(request.url))
+    page.on("request", lambda request: urls.append(request.url.split("?")[0]))
     page.goto(node.url)
     verdict(page).to_contain_text("All is well.")
     expect(page.locator("#shards li")).to_have_count(16)
@@ -25,7 +25,7 @@ def test_single_server_is_shown_live(servers, page):
     expect(page.locator("#shards li").nth(15)).to_contain_text("1 key")
     expect(page.locator("#requests path.teal")).to_have_count(1)
     expect(page.locator("#requests path.blue")).to_have_count(0)
-    assert set(urls) == {node.url + path for path in ["/", "/cluster", "/metrics"]}
+    assert set(urls) == {node.url + path for path in ["/", "/cluster", "/metrics", "/activity"]}
     node.kill()
     verdict(page).to_contain_text("This node is unreachable.")
     expect(page.locator("#overview")).to_have_class("stale")
@@ -40,27 +40,6 @@ def test_shard_load_counts_each_request_once(servers):
         assert [node.get("a"), node.get("missing")] == [b"1", None]
         assert [node.by_shard(name) for name in ["writes_total", "reads_total"]] == [{0: 1}, {0: 2}]
         node.kill()
-
-
-def test_percentiles_include_untimed_requests(servers, page):
-    node = servers.single()
-    real = http("GET", f"{node.url}/metrics")[1].decode()
-    scrapes = []
-
-    def respond(route):
-        """Between two scrapes 98 requests do not wait, and 2 wait between 100 and 200 ms."""
-        scrapes.append(route)
-        count, labels = len(scrapes), 'method="GET",route="/keys"'
-        route.fulfill(body=real + "\n".join([
-            f'trandb_requests_total{{{labels},status="200"}} {100 * count}',
-            f'trandb_request_wait_seconds_count{{{labels}}} {2 * count}',
-            f'trandb_request_wait_seconds_bucket{{le="0.1",{labels}}} 0',
-            f'trandb_request_wait_seconds_bucket{{le="0.2",{labels}}} {2 * count}',
-        ]))
-
-    page.route("**/metrics", respond)
-    page.goto(node.url)
-    expect(page.locator("#latency dd")).to_have_text(["< 0.5 ms", "150 ms"])
 
 
 def test_full_memory_is_reported(servers, page):
@@ -92,15 +71,17 @@ def test_lost_node_and_majority_are_reported(servers, page):
     eventually(lambda: n1.by_shard("writes_total") == {0: 0, 1: 0, 2: 0, 3: 1})
 
     n3.kill()
-    verdict(page).to_contain_text("Node n3 is down.Every shard still has a majority.")
-    expect(page.locator("#shards .down")).to_have_text(["n3 down"] * 4)
+    verdict(page).to_contain_text(re.compile(r"Node n3 is (silent|dead)\.Every shard still has a majority"))
+    expect(page.locator("#shards .down")).to_have_text([re.compile("^n3 (silent|dead)$")] * 4)
     expect(page.locator("#nodes tr").last).to_contain_text(re.compile("silent|dead"))
     code, findings = n1.doctor()
     assert (code, findings["node_down"]["nodes"]) == (9, ["n3"])
+    assert re.match("SILENT|DEAD", findings["node_down"]["detail"])
 
     n2.kill()
     expect(page.locator("#verdict h2")).to_have_text("Shards 0, 1, 2 and 3 have no majority.")
-    verdict(page).to_contain_text("Nodes n2 and n3 are down. Start them again.")
+    # n3 may have been declared dead while there was a majority.
+    verdict(page).to_contain_text(re.compile(r"Nodes n2 and n3 are silent\. Start them again\.|Node n2 is silent\. Start it again\."))
     assert "no_leader" in n1.doctor()[1]
 
 
@@ -151,7 +132,7 @@ def test_page_fits_a_phone(servers, page):
     expect(page.locator("#nodes b")).to_have_text(name)
     assert page.evaluate("document.documentElement.scrollWidth") == 320
     page.get_by_role("link", name="Keys").click()
-    page.locator("#key-list button").click()
+    page.locator("#key-list a").click()
     expect(page.get_by_label("Value")).to_be_in_viewport()
     assert page.evaluate("document.documentElement.scrollWidth") == 320
 

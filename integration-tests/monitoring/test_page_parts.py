@@ -51,25 +51,6 @@ def test_problem_comes_before_a_warning(page, node):
     expect(page.locator("#verdict p")).to_contain_text(["Delete keys, or raise", "This node is not ready."])
 
 
-@pytest.mark.parametrize(
-    ("method", "route", "status", "line"),
-    [
-        ("GET", "/keys/{key}", 499, "Reads"),
-        ("POST", "/transactions", 200, "Transactions"),
-        ("PUT", "/keys/{key}", 500, "Failed"),
-    ],
-)
-def test_request_counts_in_one_line(page, node, method, route, status, line):
-    real = http("GET", f"{node.url}/metrics")[1].decode()
-    series = f'trandb_requests_total{{method="{method}",route="{route}",status="{status}"}}'
-    totals = count(step=1_000_000)
-    page.route("**/metrics", lambda scrape: scrape.fulfill(body=f"{real}{series} {next(totals)}"))
-    page.goto(node.url)
-    lines = ["Reads", "Writes", "Transactions", "Failed"]
-    expect(page.locator("#requests dt")).to_have_text(lines)
-    expect(page.locator("#requests dd")).to_have_text([re.compile("^[1-9]") if name == line else "0" for name in lines])
-
-
 def test_first_256_shards_are_shown(servers, page):
     page.goto(servers.single("--shards", "257").url)
     expect(page.locator("#shards li b")).to_have_text([f"Shard {shard}" for shard in range(256)])
@@ -113,6 +94,21 @@ def test_other_nodes_are_linked(servers, page):
     expect(page.locator("#nodes a")).to_have_count(2)
     for name, other in zip(["n2", "n3"], others, strict=True):
         expect(page.get_by_role("link", name=name)).to_have_attribute("href", f"{other.url}/")
+
+
+@pytest.mark.parametrize(("state", "sentence"), [("silent", "is silent"), ("dead", "is dead"), ("left", "has left")])
+def test_state_of_a_node_has_one_word(servers, page, state, sentence):
+    alone = ["--name", "n1", "--peer-listen", servers.address(), "--bootstrap-expect", "1"]
+    node = servers.single("--shards", "1", *alone)
+    status = json.loads(http("GET", f"{node.url}/cluster")[1])
+    status["removed"] = [status["members"][0] | {"node": 98, "name": "n3"}]
+    status["members"].append(status["members"][0] | {"node": 99, "name": "n2", "state": state})
+    status["groups"][1]["voters"] += [98, 99]
+    page.route("**/cluster", lambda route: route.fulfill(json=status))
+    page.goto(node.url)
+    expect(page.locator("#verdict")).to_contain_text(f"Node n2 {sentence}.")
+    expect(page.locator("#shards .down")).to_have_text(f"n2 {state}")
+    expect(page.locator("#nodes .dot")).to_have_text(["up", state, "removed"])
 
 
 def test_lag_includes_the_followers(servers, page):

@@ -34,7 +34,7 @@ def test_dashboard_shows_only_the_chosen_database():
 
 
 def test_every_query_returns_real_data(servers, peer_tls):
-    nodes = servers.cluster(*peer_tls, on_disk=True)
+    nodes = servers.cluster(*peer_tls, "--backup-dir", servers.folder / "backups", "--backup-follow", "1h", on_disk=True)
     config = servers.folder / "prometheus.yaml"
     job = {"job_name": "trandb", "scrape_interval": "1s", "static_configs": [{"targets": [node.address for node in nodes]}]}
     config.write_text(json.dumps({"scrape_configs": [job]}))

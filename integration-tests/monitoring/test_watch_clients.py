@@ -2,6 +2,7 @@
 
 import json
 import re
+import shutil
 import signal
 import subprocess
 import threading
@@ -210,3 +211,23 @@ def test_browser_holds_many_watches_under_tls(servers, page):
     wait_for(page, "counts.ready == 50")
     assert page.evaluate("fetch('/keys/k', { method: 'PUT' }).then(response => response.status)") == 200
     wait_for(page, "counts.message == 50")
+
+
+def test_the_javascript_client_runs_in_a_browser(servers, page, origin, tmp_path):
+    shutil.copytree(ROOT / "client/javascript/dist", tmp_path / "site/trandb")
+    node = servers.single("--cors-origin", origin)
+    program = """async url => {
+        const { Client } = await import("/trandb/index.js");
+        const client = new Client(url, { timeoutMs: 60000 });
+        const watch = await client.watch("user/");
+        await client.withLock("lock", (lock) => client.transaction(async (tx) => {
+            tx.requireLock(lock);
+            tx.put("user/1", `${await client.add("n", 41) + 1n}`);
+        }));
+        const { changes } = (await watch.next()).value;
+        const { version } = await client.get("user/1");
+        await client.close();
+        return [changes[0].text, changes[0].version === version];
+    }"""
+    assert page.evaluate(program, node.url) == ["42", True]
+    assert node.get("lock") is None

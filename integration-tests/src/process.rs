@@ -51,12 +51,16 @@ impl ServerProcess {
 
     /// Like [`start`](Self::start), with any binary.
     pub fn start_binary(binary: &Path, flags: &[&str]) -> Self {
+        Self::start_command(command_without_trandb_variables(binary), flags)
+    }
+
+    /// Like [`start`](Self::start), with any command that takes the server's flags, such as an emulator.
+    pub fn start_command(mut command: Command, flags: &[&str]) -> Self {
         let listen: &[&str] = if flags.contains(&"--listen") {
             &[]
         } else {
             &["--listen", "127.0.0.1:0"]
         };
-        let mut command = command_without_trandb_variables(binary);
         command
             .args(listen)
             .args(["--log-format", "json"])

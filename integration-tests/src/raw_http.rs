@@ -3,7 +3,7 @@
 //! Unlike an HTTP client, it sends invalid requests unchanged and shows the whole response.
 //! Responses must have a `Content-Length`, as all of TranDB's do.
 
-use std::{io, net::SocketAddr, str};
+use std::{io, net::SocketAddr, str, sync::Once};
 
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -211,6 +211,11 @@ pub struct Connection {
 impl Connection {
     /// Connects, with Nagle's algorithm disabled.
     pub async fn open(address: SocketAddr) -> Self {
+        // Some tests open more connections than the 256 files that macOS allows by default.
+        static LIMIT_RAISED: Once = Once::new();
+        LIMIT_RAISED.call_once(|| {
+            rlimit::increase_nofile_limit(4_096).expect("a limit of open files");
+        });
         let stream = timeout(TEST_TIMEOUT, TcpStream::connect(address))
             .await
             .expect("a connection in time")

@@ -50,8 +50,10 @@ impl Crate {
         loop {
             match *tokens {
                 [] => break,
+                // The file of a module with a `path` belongs to another crate.
                 ["#", "[", "cfg", "(", "test", ..]
-                | ["#", "[", "cfg", "(", "all", "(", "test", ..] => drop(take_item(tokens)),
+                | ["#", "[", "cfg", "(", "all", "(", "test", ..]
+                | ["#", "[", "path", ..] => drop(take_item(tokens)),
                 ["mod", name, "{", ..] => {
                     children.extend(self.parse(&child(name), file, &mut &take_item(tokens)[3..]));
                 }

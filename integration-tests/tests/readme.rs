@@ -173,9 +173,9 @@ fn unknown_outcome_commands_print_what_it_says() {
 }
 
 #[test]
-fn snapshot_and_session_commands_print_what_they_say() {
-    for page in ["docs/building/snapshots.md", "docs/building/sessions.md"] {
-        let examples = examples(&read_page(page));
+fn snapshot_session_and_lock_commands_print_what_they_say() {
+    for page in ["snapshots", "sessions", "command"] {
+        let examples = examples(&read_page(&format!("docs/building/{page}.md")));
         assert!(examples.len() > 3, "{examples:?}");
         let server = ServerProcess::start(&[]);
         let folder = tempfile::tempdir().expect("a folder");

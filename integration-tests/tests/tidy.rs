@@ -25,6 +25,7 @@ const RANKS: &[(&str, u32)] = &[
     ("trandb-cluster", 3),
     ("trandb-local", 3),
     ("trandb-telemetry", 3),
+    ("trandb-archive", 3),
     ("trandb-verify", 3),
     ("trandb-testcontainers", 3),
     ("trandb-security", 4),
@@ -32,12 +33,14 @@ const RANKS: &[(&str, u32)] = &[
     ("trandb-cli", 4),
     ("trandb-http", 5),
     ("trandb-config", 6),
-    ("trandb-server", 7),
-    ("trandb-bench", 8),
-    ("trandb-container-faults", 8),
-    ("trandb-planted", 8),
-    ("trandb-integration-tests", 8),
-    ("trandb-soak", 9),
+    ("trandb-dist", 7),
+    ("trandb-startup", 7),
+    ("trandb-server", 8),
+    ("trandb-bench", 9),
+    ("trandb-container-faults", 9),
+    ("trandb-planted", 9),
+    ("trandb-integration-tests", 9),
+    ("trandb-soak", 10),
 ];
 
 /// The folders at the top. A crate may only depend on crates of its own folder or an earlier one.

@@ -10,7 +10,7 @@ use serde::Serialize;
 use trandb_processes::usage::machine_cpu_time;
 
 use crate::{
-    load::{self, Load, LoopMode},
+    load::{self, Load, LoadResult, LoopMode},
     protocol::Codec,
     servers::Server,
     stats::{Goal, Quartiles, Verdict},
@@ -92,41 +92,64 @@ pub struct Window {
     /// Share of the requests with status 503.
     #[serde(rename = "put_off")]
     pub unavailable_share: f64,
+    /// Attempts per successful request, if the load repeats requests after conflicts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub attempts: Option<f64>,
 }
 
 /// Measures one window.
 pub(crate) fn measure_window(side: &Side<'_>) -> anyhow::Result<Window> {
-    let server = side.server;
-    let (machine_before, server_before) = (machine_cpu_time()?, server.cpu_time()?);
-    let start = Instant::now();
-    let result = load::run(server.targets(), side.codec, &side.load)?;
+    let meter = WindowMeter::start(side.server)?;
+    let result = load::run(side.server.targets(), side.codec, &side.load)?;
     let result = if side.allows_unavailable {
         result.ensure_success_or_unavailable()?
     } else {
         result.ensure_success()?
     };
-    let elapsed = start.elapsed().as_secs_f64();
-    let server_cpu = server
-        .cpu_time()?
-        .saturating_sub(server_before)
-        .as_secs_f64();
-    let machine = machine_cpu_time()?
-        .saturating_sub(machine_before)
-        .as_secs_f64();
-    let other_cpu = machine - server_cpu - result.generator_cpu.as_secs_f64();
-    let latency_us = |quantile| result.latency.value_at_quantile(quantile) as f64 / 1e3;
-    Ok(Window {
-        per_second: result.per_second(),
-        cpu_us: server_cpu * 1e6 / result.succeeded as f64,
-        server_share: server_cpu / elapsed,
-        generator_share: result.generator_share(),
-        other_cores: other_cpu.max(0.0) / elapsed,
-        p50_us: latency_us(0.5),
-        p99_us: latency_us(0.99),
-        p999_us: latency_us(0.999),
-        unavailable_share: result.unavailable as f64
-            / (result.succeeded + result.unavailable) as f64,
-    })
+    meter.finish(&result)
+}
+
+/// Measures the CPU time of a server and of the machine during a window.
+pub(crate) struct WindowMeter<'a> {
+    server: &'a Server,
+    machine_before: Duration,
+    server_before: Duration,
+    start: Instant,
+}
+
+impl<'a> WindowMeter<'a> {
+    /// Starts a window.
+    pub(crate) fn start(server: &'a Server) -> anyhow::Result<Self> {
+        Ok(Self {
+            server,
+            machine_before: machine_cpu_time()?,
+            server_before: server.cpu_time()?,
+            start: Instant::now(),
+        })
+    }
+
+    /// Ends the window. `result` is that of its load.
+    pub(crate) fn finish(self, result: &LoadResult) -> anyhow::Result<Window> {
+        let elapsed = self.start.elapsed().as_secs_f64();
+        let server_cpu = self.server.cpu_time()?.saturating_sub(self.server_before);
+        let server_cpu = server_cpu.as_secs_f64();
+        let machine = machine_cpu_time()?.saturating_sub(self.machine_before);
+        let other_cpu = machine.as_secs_f64() - server_cpu - result.generator_cpu.as_secs_f64();
+        let latency_us = |quantile| result.latency.value_at_quantile(quantile) as f64 / 1e3;
+        Ok(Window {
+            per_second: result.per_second(),
+            cpu_us: server_cpu * 1e6 / result.succeeded as f64,
+            server_share: server_cpu / elapsed,
+            generator_share: result.generator_share(),
+            other_cores: other_cpu.max(0.0) / elapsed,
+            p50_us: latency_us(0.5),
+            p99_us: latency_us(0.99),
+            p999_us: latency_us(0.999),
+            unavailable_share: result.unavailable as f64
+                / (result.succeeded + result.unavailable) as f64,
+            attempts: None,
+        })
+    }
 }
 
 impl Window {
@@ -146,6 +169,8 @@ impl Window {
             p99_us: median(|w| w.p99_us)?,
             p999_us: median(|w| w.p999_us)?,
             unavailable_share: median(|w| w.unavailable_share)?,
+            attempts: Quartiles::from_samples(windows.iter().filter_map(|w| w.attempts))
+                .map(|quartiles| quartiles.median),
         })
     }
 
@@ -316,6 +341,7 @@ mod tests {
             p99_us: 1.0,
             p999_us: 1.0,
             unavailable_share: 0.0,
+            attempts: None,
         };
         per_second.iter().map(window).collect()
     }

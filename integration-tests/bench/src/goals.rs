@@ -55,14 +55,14 @@ pub fn measure_standalone(
             &mut report,
             settings,
             &name,
-            Goal::None,
+            Goal::AtLeast(1.2),
             [&trandb, &plain],
             load,
         )?;
     }
     drop((trandb, plain));
     transactions::measure_goals(launcher, settings, &mut report)?;
-    shards::compare_in_process(default_shards()?, SHARDS_VS_ONE_LOCK, settings, &mut report)?;
+    shards::compare_in_process(default_shards()?, settings, &mut report)?;
     count_instructions(launcher, settings, &mut report)?;
     Ok(report)
 }
@@ -71,9 +71,6 @@ pub fn measure_standalone(
 // so that every regression has to be justified or removed.
 const GET_INSTRUCTIONS: Goal = Goal::AtMost(4_220.0);
 const PUT_INSTRUCTIONS: Goal = Goal::AtMost(5_170.0);
-
-/// Not reached on every machine: the cost of a contended lock varies tenfold between machines.
-const SHARDS_VS_ONE_LOCK: Goal = Goal::AtLeast(50.0);
 
 /// Compares two servers under the same load and adds the result to the report, unless the settings
 /// skip it.
@@ -210,10 +207,11 @@ pub fn measure_peers(launcher: &ServerLauncher, settings: &Settings) -> anyhow::
         trandb,
         report: &mut report,
     };
-    comparisons.redis()?;
-    comparisons.compare_get_and_put(Peer::Memcached)?;
+    comparisons.redis(Peer::Redis)?;
+    comparisons.redis(Peer::Valkey)?;
+    comparisons.compare_get_and_put(Peer::Memcached, [0.9, 0.8].map(Goal::AtLeast))?;
     comparisons.nginx()?;
-    comparisons.compare_get_and_put(Peer::Webdis)?;
+    comparisons.compare_get_and_put(Peer::Webdis, [Goal::None; 2])?;
     comparisons.etcd()?;
     drop(comparisons);
     compare_memory(launcher, settings, &mut report)?;
@@ -259,8 +257,9 @@ impl PeerComparisons<'_> {
         self.settings.load(Mix::puts(self.settings.keys), 1)
     }
 
-    fn redis(&mut self) -> anyhow::Result<()> {
-        let Some(redis) = self.start(Peer::Redis)? else {
+    /// Compares with Redis, or with a fork of it.
+    fn redis(&mut self, peer: Peer) -> anyhow::Result<()> {
+        let Some(redis) = self.start(peer)? else {
             return Ok(());
         };
         self.settings.fill(&redis)?;
@@ -271,7 +270,7 @@ impl PeerComparisons<'_> {
             &name,
             &redis,
             self.gets(PIPELINE_DEPTH),
-            Goal::AtLeast(0.45),
+            Goal::AtLeast(0.85),
         )
     }
 
@@ -279,17 +278,20 @@ impl PeerComparisons<'_> {
         let Some(nginx) = self.start(Peer::Nginx)? else {
             return Ok(());
         };
-        self.compare("GET", &nginx, self.gets(1), Goal::AtLeast(0.90))
+        self.compare("GET", &nginx, self.gets(1), Goal::AtLeast(0.95))
     }
 
-    /// Compares GET and PUT with a server for which there are no goals.
-    fn compare_get_and_put(&mut self, peer: Peer) -> anyhow::Result<()> {
+    fn compare_get_and_put(
+        &mut self,
+        peer: Peer,
+        [get_goal, put_goal]: [Goal; 2],
+    ) -> anyhow::Result<()> {
         let Some(server) = self.start(peer)? else {
             return Ok(());
         };
         self.settings.fill(&server)?;
-        self.compare("GET", &server, self.gets(1), Goal::None)?;
-        self.compare("PUT", &server, self.puts(), Goal::None)
+        self.compare("GET", &server, self.gets(1), get_goal)?;
+        self.compare("PUT", &server, self.puts(), put_goal)
     }
 
     /// Compares GET and PUT with etcd.
@@ -310,25 +312,27 @@ impl PeerComparisons<'_> {
     }
 }
 
-/// Compares the memory per key with that of Redis.
+/// Compares the memory per key with that of Redis and of Valkey.
 fn compare_memory(
     launcher: &ServerLauncher,
     settings: &Settings,
     report: &mut Report,
 ) -> anyhow::Result<()> {
-    let name = "bytes per key vs redis-server";
-    if settings.skips(name) {
-        return Ok(());
+    for (peer, ratio_max) in [(Peer::Redis, 0.72), (Peer::Valkey, 0.78)] {
+        let name = format!("bytes per key vs {}", peer.program_and_package().0);
+        if settings.skips(&name) {
+            continue;
+        }
+        let Some(server) = launcher.peer(peer)? else {
+            continue;
+        };
+        let theirs = bytes_per_key(&server, settings)?;
+        drop(server);
+        let ours = bytes_per_key(&launcher.trandb(&[])?, settings)?;
+        let note = format!("{ours:.0} / {theirs:.0} bytes of resident memory");
+        let figure = Quartiles::exact(ours / theirs);
+        report.add(Row::new(&name, Goal::AtMost(ratio_max), figure, Some(note)));
     }
-    let Some(redis) = launcher.peer(Peer::Redis)? else {
-        return Ok(());
-    };
-    let theirs = bytes_per_key(&redis, settings)?;
-    drop(redis);
-    let ours = bytes_per_key(&launcher.trandb(&[])?, settings)?;
-    let note = format!("{ours:.0} / {theirs:.0} bytes of resident memory");
-    let figure = Quartiles::exact(ours / theirs);
-    report.add(Row::new(name, Goal::AtMost(0.72), figure, Some(note)));
     Ok(())
 }
 

@@ -6,8 +6,8 @@
 //! - [`workload`], [`protocol`] and [`load`] define, encode and send requests.
 //! - [`process`], [`servers`] and [`baseline`] start the measured servers.
 //! - [`compare`], [`stats`] and [`report`] turn measurements into ratios and verdicts.
-//! - [`goals`], [`transactions`], [`cluster`], [`disk`], [`access`], [`keys`], [`ranges`], [`shards`],
-//!   [`instructions`] and [`checker`] are the benchmarks.
+//! - [`goals`], [`transactions`], [`transfers`], [`cluster`], [`disk`], [`access`], [`keys`], [`ranges`],
+//!   [`shards`], [`instructions`] and [`checker`] are the benchmarks.
 
 #![expect(
     clippy::cast_precision_loss,
@@ -31,5 +31,8 @@ pub mod report;
 pub mod servers;
 pub mod shards;
 pub mod stats;
+#[cfg_attr(not(target_os = "linux"), path = "system_unsupported.rs")]
+mod system;
 pub mod transactions;
+pub mod transfers;
 pub mod workload;

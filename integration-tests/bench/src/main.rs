@@ -19,7 +19,7 @@ use trandb_bench::{
     ranges,
     report::{LoadReport, Report},
     servers::ServerLauncher,
-    shards, transactions,
+    shards, transactions, transfers,
     workload::{KeyOrder, Mix},
 };
 
@@ -41,9 +41,11 @@ enum Command {
     /// TranDB is compared with minimal servers in axum and hyper. With valgrind, the instructions
     /// per request are counted as well.
     Goals(MeasureArguments),
-    /// Compare with Redis, memcached, nginx, webdis and etcd, as far as they are installed
+    /// Compare with Redis, Valkey, memcached, nginx, webdis and etcd, as far as they are installed
     ///
     /// Debian packages: redis-server memcached nginx-light webdis etcd-server
+    ///
+    /// conda-forge package: valkey-server
     #[command(args_conflicts_with_subcommands = true)]
     Peers {
         #[command(subcommand)]
@@ -94,6 +96,18 @@ enum Command {
     /// Covers keys in one shard and in several, 0, 1 and 50 % hot transactions, JSON and CBOR, and
     /// the memory for outcomes of transactions with ids.
     Transactions(MeasureArguments),
+    /// Compare transfers between accounts with etcd: three nodes each, on disk
+    ///
+    /// Each row has its own numbers of accounts and clients, regardless of --connections, --keys and
+    /// --value-size. A quick look: --pairs 2 --window-ms 400
+    ///
+    /// Debian package: etcd-server
+    Transfers {
+        #[command(flatten)]
+        transfers: transfers::Arguments,
+        #[command(flatten)]
+        measure: MeasureArguments,
+    },
     /// Measure the history checkers on recorded and on generated histories
     ///
     /// If Go and the module of Porcupine are installed, Porcupine is measured as well.
@@ -150,6 +164,14 @@ enum ClusterCommand {
         #[arg(long, default_value_t = 1_024)]
         #[arg(value_parser = clap::value_parser!(u32).range(1..=4_194_304))]
         held_value_size: u32,
+        #[command(flatten)]
+        measure: MeasureArguments,
+    },
+    /// Double the shards under load, and measure throughput, latency and time
+    Resharding {
+        /// Number of keys; one more cluster has ten times as many, unless --only excludes it
+        #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..=10_000_000))]
+        held_keys: u64,
         #[command(flatten)]
         measure: MeasureArguments,
     },
@@ -268,6 +290,12 @@ fn run(command: Command) -> anyhow::Result<bool> {
         }),
         Command::Shards(arguments) => measure(arguments, shards::measure),
         Command::Transactions(arguments) => measure(arguments, transactions::measure),
+        Command::Transfers {
+            transfers,
+            measure: arguments,
+        } => measure(arguments, |launcher, settings| {
+            transfers::measure(launcher, settings, &transfers)
+        }),
     }
 }
 
@@ -291,6 +319,12 @@ fn measure_cluster(arguments: ClusterArguments) -> anyhow::Result<bool> {
             };
             cluster::replacement(launcher, settings, data_size)
         }),
+        Some(ClusterCommand::Resharding {
+            held_keys,
+            measure: arguments,
+        }) => measure(arguments, |launcher, settings| {
+            cluster::resharding(launcher, settings, held_keys)
+        }),
     }
 }
 
@@ -298,6 +332,7 @@ fn measure(
     arguments: MeasureArguments,
     benchmark: impl FnOnce(&ServerLauncher, &Settings) -> anyhow::Result<Report>,
 ) -> anyhow::Result<bool> {
+    anyhow::ensure!(cfg!(target_os = "linux"), "the benchmarks need Linux");
     process::kill_children_on_signals()?;
     let settings = Settings {
         pairs: arguments.pairs.into(),

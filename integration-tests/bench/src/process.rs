@@ -13,11 +13,10 @@ use std::{
 };
 
 use anyhow::{Context, bail};
-use nix::{
-    sched::{CpuSet, sched_setaffinity},
-    sys::signal::kill,
-};
+use nix::sys::signal::kill;
 use trandb_processes::{ChildProcess, Pid, Signal, read_log, redirect_output, usage};
+
+use crate::system;
 
 /// Core of the measured servers.
 pub const SERVER_CORE: usize = 0;
@@ -83,17 +82,12 @@ pub fn has_two_cores() -> bool {
 }
 
 /// Pins the calling thread to `cores`. Threads and processes that it starts later inherit this. Has
-/// no effect on a machine with one core.
+/// no effect on a machine with one core, or on another system than Linux.
 pub fn pin(cores: &[usize]) -> anyhow::Result<()> {
-    if !has_two_cores() {
+    if !has_two_cores() || !cfg!(target_os = "linux") {
         return Ok(());
     }
-    let mut set = CpuSet::new();
-    for &core in cores {
-        set.set(core)?;
-    }
-    sched_setaffinity(Pid::from_raw(0), &set)
-        .with_context(|| format!("cannot pin the thread to cores {cores:?}"))
+    system::set_affinity(cores).with_context(|| format!("cannot pin the thread to cores {cores:?}"))
 }
 
 /// Starts a thread that waits for SIGINT or SIGTERM, then kills all children, deletes every
@@ -331,7 +325,9 @@ mod tests {
             let process = Process::start("sleep", command, address).unwrap();
             let pid = process.child.pid();
             assert!(children().contains(&pid));
-            assert!(process.resident_bytes().unwrap() > 0);
+            if cfg!(target_os = "linux") {
+                assert!(process.resident_bytes().unwrap() > 0);
+            }
             std::panic::panic_any(pid);
         })
         .join()

@@ -17,6 +17,9 @@ use crate::{
 pub struct Report {
     /// The settings of the run.
     pub settings: Settings,
+    /// Description of the load, if the connections, keys and values of `settings` do not apply.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub workload: Option<String>,
     /// Duration of a window in milliseconds.
     pub window_ms: u64,
     /// Whether server and generator each had their own core.
@@ -34,6 +37,7 @@ impl Report {
         Self {
             window_ms: u64::try_from(settings.window.as_millis()).unwrap_or(u64::MAX),
             settings,
+            workload: None,
             pinned: crate::process::has_two_cores(),
             rows: Vec::new(),
             skipped: Vec::new(),
@@ -60,7 +64,7 @@ impl Report {
     /// Records that the measurements of a peer are skipped, because it is not installed.
     pub fn add_missing(&mut self, peer: Peer) {
         let (program, package) = peer.program_and_package();
-        self.add_skipped(format!("{program} is not installed (Debian: {package})"));
+        self.add_skipped(format!("{program} is not installed ({package})"));
     }
 
     /// Like [`Peer::find`], but records a missing program.
@@ -80,7 +84,7 @@ impl Report {
     /// Formats the rows as a table, followed by notes.
     pub fn to_text(&self) -> String {
         let mut table = Table::new();
-        table.load_preset(ASCII_MARKDOWN).set_header([
+        let mut header = vec![
             "measured",
             "goal",
             "median",
@@ -92,9 +96,12 @@ impl Report {
             "p99 µs",
             "p99.9 µs",
             "generator busy",
-        ]);
+        ];
+        let has_attempts = self.windows().any(|window| window.attempts.is_some());
+        header.extend(has_attempts.then_some("attempts/request"));
+        table.load_preset(ASCII_MARKDOWN).set_header(header);
         for row in &self.rows {
-            table.add_row([
+            let mut cells = vec![
                 row.name.clone(),
                 row.goal.to_string(),
                 format_value(row.figure.median),
@@ -110,29 +117,38 @@ impl Report {
                 format_pair(row, |w| format!("{:.0}", w.p99_us)),
                 format_pair(row, |w| format!("{:.0}", w.p999_us)),
                 format_pair(row, |w| format!("{:.0} %", w.generator_share * 100.0)),
-            ]);
+            ];
+            if has_attempts {
+                cells.push(format_pair(row, |w| {
+                    format!("{:.2}", w.attempts.unwrap_or(1.0))
+                }));
+            }
+            table.add_row(cells);
         }
         format!("{table}\n{}", self.notes())
     }
 
+    fn windows(&self) -> impl Iterator<Item = &Window> {
+        let sides = self.rows.iter().flat_map(|row| [&row.ours, &row.peer]);
+        sides.flatten()
+    }
+
     fn notes(&self) -> String {
         let settings = &self.settings;
+        let workload = self.workload.clone().unwrap_or_else(|| {
+            format!(
+                "{} connections, {} keys, {}-byte values",
+                settings.connections, settings.keys, settings.value_size
+            )
+        });
         let mut lines = vec![format!(
-            "\n{} connections, {} keys, {}-byte values, {} pairs of windows of {} ms. \
+            "\n{workload}; {} pairs of windows of {} ms. \
              Values before a slash are those of the measured server, values after it those of the \
              server that it is compared with.",
-            settings.connections,
-            settings.keys,
-            settings.value_size,
-            settings.pairs,
-            self.window_ms
+            settings.pairs, self.window_ms
         )];
-        let windows = self
-            .rows
-            .iter()
-            .flat_map(|row| [&row.ours, &row.peer])
-            .flatten();
-        if let Some(cores) = windows.map(|window| window.other_cores).reduce(f64::max) {
+        let other_cores = self.windows().map(|window| window.other_cores);
+        if let Some(cores) = other_cores.reduce(f64::max) {
             lines.push(format!("Other processes used up to {cores:.2} cores."));
         }
         if !self.pinned {

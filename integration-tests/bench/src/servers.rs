@@ -29,6 +29,8 @@ use crate::{
 pub enum Peer {
     /// An in-memory key-value store.
     Redis,
+    /// A fork of Redis.
+    Valkey,
     /// An in-memory cache.
     Memcached,
     /// A web server, with a constant response.
@@ -40,21 +42,22 @@ pub enum Peer {
 }
 
 impl Peer {
-    /// Returns the name of the program and of its Debian package.
+    /// Returns the name of the program, and where to get its package.
     pub fn program_and_package(self) -> (&'static str, &'static str) {
         match self {
-            Self::Redis => ("redis-server", "redis-server"),
-            Self::Memcached => ("memcached", "memcached"),
-            Self::Nginx => ("nginx", "nginx-light"),
-            Self::Webdis => ("webdis", "webdis"),
-            Self::Etcd => ("etcd", "etcd-server"),
+            Self::Redis => ("redis-server", "Debian: redis-server"),
+            Self::Valkey => ("valkey-server", "conda-forge: valkey-server"),
+            Self::Memcached => ("memcached", "Debian: memcached"),
+            Self::Nginx => ("nginx", "Debian: nginx-light"),
+            Self::Webdis => ("webdis", "Debian: webdis"),
+            Self::Etcd => ("etcd", "Debian: etcd-server"),
         }
     }
 
     /// Returns the protocol of the server.
     pub fn protocol(self) -> Protocol {
         match self {
-            Self::Redis => Protocol::Redis,
+            Self::Redis | Self::Valkey => Protocol::Redis,
             Self::Memcached => Protocol::Memcached,
             Self::Nginx => Protocol::Constant,
             Self::Webdis => Protocol::Webdis,
@@ -250,7 +253,9 @@ impl ServerLauncher {
         let mut backend = Vec::new();
         let mut command = Command::new(program);
         match peer {
-            Peer::Redis => add_redis_arguments(&mut command, address, self.scratch.path()),
+            Peer::Redis | Peer::Valkey => {
+                add_redis_arguments(&mut command, address, self.scratch.path());
+            }
             Peer::Memcached => add_memcached_arguments(&mut command, address),
             Peer::Nginx => {
                 let file = self.write("nginx.conf", &nginx_config(address, self.scratch.path()))?;

@@ -83,10 +83,10 @@ pub fn default_shards() -> anyhow::Result<NonZeroU16> {
         .shards())
 }
 
-/// Compares `count` shards with a single lock, both in this process.
+/// Compares `count` shards with a single lock, both in this process. There is no goal, since the
+/// cost of a contended lock varies tenfold between machines.
 pub fn compare_in_process(
     count: NonZeroU16,
-    goal: Goal,
     settings: &Settings,
     report: &mut Report,
 ) -> anyhow::Result<()> {
@@ -115,7 +115,7 @@ pub fn compare_in_process(
         |rates: Vec<f64>| Quartiles::from_samples(rates).map_or(f64::NAN, |rates| rates.median);
     let (ours, theirs) = (median(ours) / 1e6, median(theirs) / 1e6);
     let note = format!("{ours:.2} / {theirs:.2} million operations/s");
-    report.add(Row::new(&name, goal, figure, Some(note)));
+    report.add(Row::new(&name, Goal::None, figure, Some(note)));
     Ok(())
 }
 
@@ -124,7 +124,7 @@ pub fn compare_in_process(
 pub fn measure(launcher: &ServerLauncher, settings: &Settings) -> anyhow::Result<Report> {
     let mut report = Report::new(settings.clone());
     for count in SHARD_COUNTS.into_iter().filter_map(NonZeroU16::new) {
-        compare_in_process(count, Goal::None, settings, &mut report)?;
+        compare_in_process(count, settings, &mut report)?;
     }
     let default = launcher.trandb(&[])?;
     settings.fill(&default)?;
@@ -288,7 +288,7 @@ mod tests {
     fn stores_are_compared() {
         let mut report = Report::new(settings());
         let count = NonZeroU16::new(4).unwrap();
-        compare_in_process(count, Goal::None, &settings(), &mut report).unwrap();
+        compare_in_process(count, &settings(), &mut report).unwrap();
         assert_eq!(report.rows.len(), 1);
         assert!(report.rows[0].figure.median > 0.0, "{report:?}");
     }

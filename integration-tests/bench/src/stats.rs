@@ -51,6 +51,9 @@ impl Quartiles {
 }
 
 /// The required range of a measurement.
+///
+/// Most goals are floors that detect a regression. A floor lies below the figure in
+/// `docs/reference/performance.md`, since ratios differ between machines.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Goal {

@@ -35,6 +35,7 @@ pub(crate) const PROGRAM_TESTS: &str = "bin:";
 /// Only code that users run is patched.
 const PRODUCT_DIRS: &[&str] = &[
     "client/src/",
+    "client/archive/src/",
     "client/cli/src/",
     "client/verify/src/",
     "common/src/",
@@ -49,6 +50,7 @@ const PRODUCT_DIRS: &[&str] = &[
     "server/http/src/",
     "server/local/src/",
     "server/security/src/",
+    "server/startup/src/",
     "server/storage/src/",
     "server/telemetry/src/",
     "server/trace/src/",

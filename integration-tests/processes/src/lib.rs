@@ -6,6 +6,7 @@
 mod child;
 mod command;
 mod ports;
+#[cfg_attr(not(target_os = "linux"), path = "usage_unsupported.rs")]
 pub mod usage;
 
 pub use child::ChildProcess;

@@ -1,7 +1,11 @@
 //! Administration of simulated nodes. A test outside of the simulated processes cannot await
 //! anything, so a task in each process carries out its requests.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::BTreeMap,
+    num::{NonZeroU8, NonZeroU16},
+    time::Duration,
+};
 
 use tokio::{sync::mpsc, time::Instant};
 use trandb_engine::ShardId;
@@ -27,6 +31,10 @@ pub enum AdminAction {
         /// The host.
         host: usize,
     },
+    /// Sets the number of replicas of each shard.
+    SetReplicas(NonZeroU8),
+    /// Doubles the founding shards this many times.
+    Reshard(usize),
     /// Drops applied entries from the logs of the node's replicas.
     CompactLogs,
     /// Advances the node's cluster time.
@@ -90,6 +98,14 @@ async fn run_admin_actions(
                 }
                 AdminAction::Remove { host } => {
                     node.remove_member(&host_name(host), deadline).await
+                }
+                AdminAction::SetReplicas(replicas) => node.set_replicas(replicas, deadline).await,
+                AdminAction::Reshard(doublings) => {
+                    let count = node
+                        .map()
+                        .and_then(|map| map.layout().doublings().nth(doublings));
+                    node.reshard(count.unwrap_or(NonZeroU16::MIN), deadline)
+                        .await
                 }
                 AdminAction::CompactLogs => {
                     node.compact_logs().await;

@@ -1,6 +1,6 @@
 //! Faults of a simulated network and its processes, as data. Hosts count from 1.
 
-use std::{iter, time::Duration};
+use std::{iter, num::NonZeroU8, time::Duration};
 
 use fastrand::Rng;
 use serde::{Deserialize, Serialize};
@@ -130,6 +130,20 @@ pub enum Fault {
         /// The downtime in milliseconds.
         back_ms: u64,
     },
+    /// Asks a node to change the number of replicas.
+    SetReplicas {
+        /// The node's host.
+        host: usize,
+        /// The new number.
+        replicas: NonZeroU8,
+    },
+    /// Asks a node to double the shards.
+    Reshard {
+        /// The node's host.
+        host: usize,
+        /// The number of doublings since the founding.
+        doublings: usize,
+    },
 }
 
 /// The part of a fault that concerns processes, which the test carries out.
@@ -159,6 +173,20 @@ pub enum ProcessFault {
         host: usize,
         /// The downtime in milliseconds.
         back_ms: u64,
+    },
+    /// Ask a node to change the number of replicas.
+    SetReplicas {
+        /// The node's host.
+        host: usize,
+        /// The new number.
+        replicas: NonZeroU8,
+    },
+    /// Ask a node to double the shards.
+    Reshard {
+        /// The node's host.
+        host: usize,
+        /// The number of doublings since the founding.
+        doublings: usize,
     },
 }
 
@@ -215,6 +243,12 @@ impl Fault {
             }
             Self::Stop { host, back_ms } => return Some(ProcessFault::Stop { host, back_ms }),
             Self::Remove { host, back_ms } => return Some(ProcessFault::Remove { host, back_ms }),
+            Self::SetReplicas { host, replicas } => {
+                return Some(ProcessFault::SetReplicas { host, replicas });
+            }
+            Self::Reshard { host, doublings } => {
+                return Some(ProcessFault::Reshard { host, doublings });
+            }
             Self::TransferLeader => return Some(ProcessFault::TransferLeader),
             Self::CompactLogs => return Some(ProcessFault::CompactLogs),
             Self::Partition { a, b } => sim.partition(host_name(a), host_name(b)),
@@ -368,6 +402,17 @@ impl Fault {
     /// Log compaction on all nodes.
     pub const COMPACT_LOGS: FaultKind = |_, _| Self::CompactLogs;
 
+    /// Changes to three, four or five replicas, each of which survives a crash.
+    pub const SET_REPLICAS: FaultKind = |rng, hosts| Self::SetReplicas {
+        host: rng.usize(1..=hosts),
+        replicas: NonZeroU8::MIN.saturating_add(rng.u8(2..=4)),
+    };
+
+    /// One doubling of the shards, and sometimes two.
+    pub const RESHARD: FaultKind = |rng, hosts| Self::Reshard {
+        host: rng.usize(1..=hosts),
+        doublings: 1 + usize::from(rng.u8(..4) == 0),
+    };
     /// Removals of members. The cluster needs more nodes than replicas.
     pub const REMOVE: FaultKind = |rng, hosts| Self::Remove {
         host: rng.usize(1..=hosts),

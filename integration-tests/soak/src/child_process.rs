@@ -86,6 +86,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "reads Linux's /proc")]
     fn timeout_kills_the_process_group() {
         let script = "sleep 1000 & echo $!; wait";
         let (end, output) = shell(script, Duration::from_secs(2));

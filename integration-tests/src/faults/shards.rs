@@ -288,6 +288,33 @@ impl FaultInjector {
         );
         result
     }
+
+    /// Runs `execute`, which sends `command`, under the faults.
+    async fn disturb<R: fmt::Debug>(
+        &self,
+        shard: ShardId,
+        command: &Command,
+        execute: impl Future<Output = Result<R, ShardError>>,
+    ) -> Result<R, ShardError> {
+        self.maybe_pause().await;
+        self.maybe_crash_coordinator(command).await;
+        if only_advances_clock(command) {
+            return execute.await;
+        }
+        let reply = if self.has_lock_round_crashed(command) || self.draw_unavailable() {
+            Err(ShardError::Unavailable)
+        } else {
+            match self.draw_loss(command) {
+                None => execute.await,
+                Some(Loss::RequestLost) => Err(ShardError::Unknown),
+                Some(Loss::ResponseLost) => execute.await.and(Err(ShardError::Unknown)),
+            }
+        };
+        let reply = self.log_result(shard, format_args!("{}", CommandSummary(command)), reply);
+        self.maybe_crash_coordinator(command).await;
+        self.maybe_pause().await;
+        reply
+    }
 }
 
 impl<S: Shards> Hook<S> for FaultInjector {
@@ -316,25 +343,20 @@ impl<S: Shards> Hook<S> for FaultInjector {
         command: &Command,
         deadline: Instant,
     ) -> Result<Reply, ShardError> {
-        self.maybe_pause().await;
-        self.maybe_crash_coordinator(command).await;
-        if only_advances_clock(command) {
-            return inner.execute(shard, command, deadline).await;
-        }
         let execute = inner.execute(shard, command, deadline);
-        let reply = if self.has_lock_round_crashed(command) || self.draw_unavailable() {
-            Err(ShardError::Unavailable)
-        } else {
-            match self.draw_loss(command) {
-                None => execute.await,
-                Some(Loss::RequestLost) => Err(ShardError::Unknown),
-                Some(Loss::ResponseLost) => execute.await.and(Err(ShardError::Unknown)),
-            }
-        };
-        let reply = self.log_result(shard, format_args!("{}", CommandSummary(command)), reply);
-        self.maybe_crash_coordinator(command).await;
-        self.maybe_pause().await;
-        reply
+        self.disturb(shard, command, execute).await
+    }
+
+    async fn execute_gated(
+        &self,
+        inner: &Arc<S>,
+        shard: ShardId,
+        command: &Command,
+        wait: Duration,
+        deadline: Instant,
+    ) -> Result<Option<Reply>, ShardError> {
+        let execute = inner.execute_gated(shard, command, wait, deadline);
+        self.disturb(shard, command, execute).await
     }
 
     fn try_read(&self, inner: &S, shard: ShardId, key: &Key) -> Option<ReadReply> {
@@ -445,11 +467,12 @@ impl fmt::Display for CommandSummary<'_> {
             Command::Backup(backup) => write!(f, "backup {:?}", backup.step),
             Command::View(view) => write!(f, "view {:?}: {:?}", view.view, view.step),
             Command::Session(step) => write!(f, "session {}: {:?}", step.session, step.step),
+            Command::Split(_) => f.write_str("split"),
             Command::Write(write) => write!(f, "{:?}", write.mutation),
             Command::Expire { keys, .. } => write!(f, "expire {keys:?}"),
-            Command::LogChanges { .. } | Command::LogChangesAndDeadlines { .. } => {
-                f.write_str("log changes")
-            }
+            Command::LogChanges { .. }
+            | Command::LogFullChanges { .. }
+            | Command::LogChangesAndDeadlines { .. } => f.write_str("log changes"),
             Command::Stamped(_, command)
             | Command::Steady(_, command)
             | Command::Extended(_, command) => CommandSummary(command).fmt(f),

@@ -95,6 +95,14 @@ impl ClusterPlan {
         }
         let times = (rng.u64(..1_000), plan.faults_end_ms);
         plan.faults = draw_faults(&mut rng, hosts, times, &kinds);
+        if hosts > 3 {
+            let mut rng = seed.rng("replicas");
+            for _ in 0..rng.u8(..4) {
+                let change = Fault::SET_REPLICAS(&mut rng, hosts);
+                plan.faults.push((rng.u64(..plan.faults_end_ms), change));
+            }
+            plan.faults.sort_by_key(|(at, _)| *at);
+        }
         if rng.bool() {
             let failpoints = 0..rng.u64(1..4);
             plan.failpoints = failpoints
@@ -105,7 +113,28 @@ impl ClusterPlan {
             let clocks = (0..2 * hosts).map(|_| rng.u64(..CLOCK_OFFSET_MS_MAX));
             plan.clock_offsets_ms = clocks.collect();
         }
+        if seed.rng("resharding").bool() {
+            plan.add_resharding(seed);
+        }
         plan
+    }
+
+    /// Doubles the shards early in the faults, with up to two failpoints in the splits.
+    pub fn add_resharding(&mut self, seed: Seed) {
+        let mut rng = seed.rng("splits");
+        let at = rng.u64(..self.faults_end_ms / 3);
+        self.faults
+            .push((at, Fault::RESHARD(&mut rng, self.initial_hosts)));
+        self.faults.sort_by_key(|(at, _)| *at);
+        for _ in 0..rng.u8(..3) {
+            let stage = *rng
+                .choice(CommitStage::OF_SPLIT)
+                .unwrap_or(&CommitStage::ParentFrozen);
+            self.failpoints.push(Failpoint {
+                stage,
+                ..draw_failpoint(&mut rng, at + 1)
+            });
+        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! Faults at a given stage of a two-phase commit, of a lock round, or of the end of a session.
+//! Faults at a given stage of a two-phase commit, of a lock round, of the end of a session, or of a split.
 
 use serde::{Deserialize, Serialize};
 
@@ -29,6 +29,21 @@ pub enum CommitStage {
     SessionKeysListed,
     /// The keys of a session are deleted. Its shard still has it.
     BeforeSessionRemoval,
+    /// The group of a child has a leader, and nothing else. The leader of the parent counts as the coordinator of a
+    /// split.
+    ChildFounded,
+    /// The parent has begun a run.
+    SplitBegun,
+    /// The child is empty for that run.
+    ChildCleared,
+    /// The child has some pages.
+    ChildCopying,
+    /// The parent has frozen the moving keys.
+    ParentFrozen,
+    /// The child has all pages. The parent has not decided.
+    ChildComplete,
+    /// The parent has decided, and still has the moved keys.
+    SplitDecided,
 }
 
 impl CommitStage {
@@ -38,6 +53,17 @@ impl CommitStage {
         Self::BeforeCommit,
         Self::AfterCommit,
         Self::Finalized,
+    ];
+
+    /// The stages of a split.
+    pub const OF_SPLIT: &[Self] = &[
+        Self::ChildFounded,
+        Self::SplitBegun,
+        Self::ChildCleared,
+        Self::ChildCopying,
+        Self::ParentFrozen,
+        Self::ChildComplete,
+        Self::SplitDecided,
     ];
 
     /// The stages of a lock round.

@@ -96,7 +96,7 @@ impl Setup {
         if swarm.draw_enabled() {
             // Between a quarter of the required memory and slightly more than all of it.
             let keys = schedule.keys().len() as u64;
-            let needed = all.min(largest * keys) + 150 * keys;
+            let needed = all.min(largest * keys) + 70 * keys;
             setup.memory_bytes_max = rng.u64(needed / 4..=needed + 1);
         }
         if swarm.draw_enabled() {

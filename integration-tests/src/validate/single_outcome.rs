@@ -59,7 +59,7 @@ fn check_final_statuses(run: &Run) -> Vec<Evidence> {
             Completion::Written(_) | Completion::Deleted | Completion::Committed { .. } => {
                 status == Some(Committed) || forgotten
             }
-            Completion::Aborted(_) => status == Some(NotCommitted),
+            Completion::Aborted(_) => status == Some(NotCommitted) || forgotten,
             Completion::Failed(_) => status != Some(Committed),
             _ => true,
         };

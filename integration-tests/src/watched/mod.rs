@@ -8,6 +8,7 @@
 mod batches;
 mod calls;
 mod exchange;
+mod full;
 mod model;
 pub mod ranges;
 pub mod sessions;
@@ -24,7 +25,7 @@ use std::{
 use fastrand::Rng;
 use futures_util::{
     StreamExt as _,
-    future::{join_all, join3},
+    future::{OptionFuture, join_all, join4},
 };
 use tokio::time::{Instant, sleep, timeout};
 use trandb_client::{Change, Client, ClientBuilder, Error, WatchStream};
@@ -116,6 +117,10 @@ pub(crate) async fn run<D: Backend>(
             .map(|watcher| persistently(|| watcher.watch(PREFIX).into_future())),
     )
     .await;
+    let has_full_watch = seed.rng("full watch").bool();
+    let full_watcher = client("full watcher", 10);
+    let full_watch = OptionFuture::from(has_full_watch.then(|| full::begin(&full_watcher)));
+    let full_watch = full_watch.await.flatten();
     let caller = |number| {
         Caller::new(
             client(&format!("writer {number}"), 3),
@@ -132,17 +137,23 @@ pub(crate) async fn run<D: Backend>(
         history
     };
     let batch_clients = ["batch writer", "batch reader"].map(|name| client(name, 3));
-    let (history, seen, batches) = join3(
+    let (history, seen, arrivals, batches) = join4(
         write,
         join_all(streams.into_iter().map(|stream| follow(stream, timeline))),
+        OptionFuture::from(full_watch.map(|watch| full::follow(watch, timeline))),
         batches::run(batch_clients, seed.rng("batches"), tally),
     )
     .await;
     persistently(|| watchers[0].list(PREFIX).delete_all()).await;
     persistently(|| watchers[0].delete(END_KEY).into_future()).await;
     batches?;
-    seen.into_iter()
-        .try_for_each(|events| model::check(&history, &events?, endpoints.len() > 1, tally))
+    let check = |events: &[Event]| model::check(&history, events, endpoints.len() > 1, tally);
+    let seen = seen.into_iter().collect::<Result<Vec<_>, _>>()?;
+    seen.iter().try_for_each(|events| check(events))?;
+    arrivals.map_or(Ok(()), |arrivals| {
+        tally.count("full watch");
+        check(&full::to_events(arrivals?, &seen[0])?)
+    })
 }
 
 /// Creates a client that loses `loss_percent` of its requests, responses and chunks.

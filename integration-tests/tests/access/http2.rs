@@ -12,8 +12,12 @@ use rustls::{
     ClientConfig, RootCertStore,
     pki_types::{CertificateDer, pem::PemObject as _},
 };
-use tokio::{net::TcpStream, task::JoinHandle, time::timeout};
-use tokio_rustls::TlsConnector;
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::TcpStream,
+    time::timeout,
+};
+use tokio_rustls::{TlsConnector, client::TlsStream};
 use trandb_common::limits::VALUE_BYTES_MAX;
 use trandb_integration_tests::{TEST_TIMEOUT, eventually, process::ServerProcess};
 use trandb_processes::Signal;
@@ -22,36 +26,38 @@ use crate::secrets::{Secrets, TLS};
 
 struct Http2Client {
     sender: SendRequest<Bytes>,
-    connection: JoinHandle<Result<(), h2::Error>>,
+}
+
+async fn connect_tls(secrets: &Secrets, server: &ServerProcess) -> TlsStream<TcpStream> {
+    let mut roots = RootCertStore::empty();
+    let authority = CertificateDer::from_pem_slice(secrets.read("ca.pem").as_bytes());
+    roots.add(authority.expect("PEM")).expect("an authority");
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let mut config = ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .expect("supported")
+        .with_root_certificates(roots)
+        .with_no_client_auth();
+    config.alpn_protocols = vec![b"h2".into(), b"http/1.1".into()];
+    let socket = TcpStream::connect(server.address()).await.expect("open");
+    let stream = TlsConnector::from(Arc::new(config))
+        .connect(server.address().ip().into(), socket)
+        .await
+        .expect("trusted");
+    assert_eq!(stream.get_ref().1.alpn_protocol(), Some(&b"h2"[..]));
+    stream
 }
 
 impl Http2Client {
     async fn connect(secrets: &Secrets, server: &ServerProcess) -> Self {
-        let mut roots = RootCertStore::empty();
-        let authority = CertificateDer::from_pem_slice(secrets.read("ca.pem").as_bytes());
-        roots.add(authority.expect("PEM")).expect("an authority");
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let mut config = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .expect("supported")
-            .with_root_certificates(roots)
-            .with_no_client_auth();
-        config.alpn_protocols = vec![b"h2".into(), b"http/1.1".into()];
-        let socket = TcpStream::connect(server.address()).await.expect("open");
-        let stream = TlsConnector::from(Arc::new(config))
-            .connect(server.address().ip().into(), socket)
-            .await
-            .expect("trusted");
-        assert_eq!(stream.get_ref().1.alpn_protocol(), Some(&b"h2"[..]));
+        let stream = connect_tls(secrets, server).await;
         // One stalled stream then leaves room for the others.
         let handshake = Builder::new()
             .initial_connection_window_size(1 << 20)
             .handshake(stream);
         let (sender, connection) = handshake.await.expect("HTTP/2");
-        Self {
-            sender,
-            connection: tokio::spawn(connection),
-        }
+        tokio::spawn(connection);
+        Self { sender }
     }
 
     /// Sends a body without a declared length, and returns the response before its body is read.
@@ -217,15 +223,27 @@ async fn closed_window_ends_only_its_stream() {
     while next_chunk(&mut unread).await.expect("a reset").is_ok() {}
 }
 
+/// With raw frames: a library would answer the GOAWAY, and might find the socket closed by then.
 #[tokio::test]
 async fn idle_connection_is_closed() {
-    let (_server, client) = start("--header-timeout 2s").await;
-    assert_eq!(client.send("GET", "/count", b"").await.0, 200);
-    let ended = timeout(TEST_TIMEOUT, client.connection).await;
-    ended
-        .expect("in time")
-        .expect("no panic")
-        .expect("a GOAWAY");
+    const PREFACE_AND_SETTINGS: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+    const FRAME_HEAD_BYTES: usize = 9;
+    const GOAWAY: u8 = 7;
+    let secrets = Secrets::new();
+    let server = secrets.start(&format!("{TLS} --header-timeout 2s"));
+    let mut stream = connect_tls(&secrets, &server).await;
+    stream.write_all(PREFACE_AND_SETTINGS).await.expect("sent");
+    stream.flush().await.expect("sent");
+    let mut received = Vec::new();
+    let end = timeout(TEST_TIMEOUT, stream.read_to_end(&mut received)).await;
+    // The socket may close without the last record of TLS.
+    drop(end.expect("the server closes the connection"));
+    let (mut rest, mut types) = (&received[..], Vec::new());
+    while let [0, high, low, frame_type, ..] = *rest {
+        types.push(frame_type);
+        rest = &rest[FRAME_HEAD_BYTES + usize::from(u16::from_be_bytes([high, low]))..];
+    }
+    assert!(types.contains(&GOAWAY), "{types:?}");
 }
 
 #[tokio::test]

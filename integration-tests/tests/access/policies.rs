@@ -140,6 +140,8 @@ async fn each_route_needs_its_rights() {
         (&abort, "", key_users),
         ("GET /backup", "", ""),
         ("POST /cluster/transfer", "", ""),
+        ("POST /cluster/replicas", "", ""),
+        ("POST /cluster/reshard", "", ""),
     ] {
         let mut admitted = Vec::new();
         for name in ["none", "other", "read", "write", "both", "everything"] {

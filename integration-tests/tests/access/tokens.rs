@@ -109,7 +109,9 @@ async fn every_other_route_needs_admin() {
     for (path, methods) in paths {
         let expected = match path.as_str() {
             "/" | "/livez" | "/readyz" => [true; 3],
-            "/metrics" | "/cluster" | "/limits" | "/openapi.json" => [false, true, true],
+            "/metrics" | "/activity" | "/cluster" | "/limits" | "/openapi.json" => {
+                [false, true, true]
+            }
             path => [
                 false,
                 false,

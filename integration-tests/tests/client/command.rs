@@ -1,6 +1,8 @@
 //! The data commands of `trandb` against the real server: expiry, updates, ranges, and their exit codes.
 
+mod locks;
 mod moments;
+mod shell;
 
 use std::{fs, io::Write as _, process::Stdio};
 
@@ -8,8 +10,10 @@ use tempfile::NamedTempFile;
 use trandb_client::Key;
 use trandb_engine::AttemptId;
 use trandb_integration_tests::{
+    eventually,
     in_process::LoopbackServer,
     process::{ProcessOutput, ServerProcess, run_cli},
+    raw_http::{Request, send_request},
 };
 use trandb_server::TestServer;
 
@@ -261,6 +265,60 @@ fn updates_happen_once_or_report_the_doubt() {
     assert_eq!(shell.code("append n x"), Some(6));
     assert_eq!(shell.ok("append n y"), "-1xy");
     assert_eq!(shell.code("add n"), Some(4));
+}
+
+#[test]
+fn put_and_delete_happen_once_after_a_lost_response() {
+    let shell = Shell::with(["a"]);
+    shell.0.inject("cut");
+    let version = shell.ok("put k 1 --if-absent");
+    shell.0.inject("outcome=unknown");
+    shell.ok(&format!("delete k --if-version {version}"));
+    assert_eq!(shell.code("get k"), Some(1));
+    shell.0.inject("cut");
+    assert_eq!(shell.code("put k 1 --no-id"), Some(6));
+}
+
+#[tokio::test]
+async fn finished_commands_leave_no_outcomes() {
+    let server = ServerProcess::start(&[]);
+    for (command, code) in [
+        ("put k 1", 0),
+        ("put k 1 --if-absent", 3),
+        ("add k", 0),
+        ("delete k", 0),
+    ] {
+        let arguments: Vec<_> = command.split(' ').collect();
+        assert_eq!(
+            run_cli(server.address(), &arguments, Stdio::null()).code,
+            Some(code)
+        );
+    }
+    eventually("the outcomes are dropped", async || {
+        let metrics = send_request(server.address(), &Request::get("/metrics")).await;
+        metrics.text().contains("\ntrandb_stored_bytes 0\n")
+    })
+    .await;
+}
+
+#[test]
+fn keys_are_deleted_from_a_full_memory() {
+    let server = TestServer::builder().memory_limit(5 << 20).start();
+    let shell = Shell(server.expect("a server"));
+    let put = |number: usize, bytes| {
+        shell
+            .feed(&format!("put k{number} --file -"), &"v".repeat(bytes))
+            .code
+    };
+    let mut keys = 0;
+    for bytes in [1_000_000, 100_000, 10_000, 1_000, 0] {
+        keys += (keys..keys + 30)
+            .take_while(|number| put(*number, bytes) == Some(0))
+            .count();
+    }
+    assert_eq!(put(keys, 0), Some(4));
+    shell.ok("delete k0");
+    assert_eq!(put(keys, 1_000), Some(0));
 }
 
 #[test]

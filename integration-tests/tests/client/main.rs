@@ -1,5 +1,6 @@
 //! The Rust client and the command against the real server, in process and over HTTP.
 
+mod archives;
 mod command;
 mod elections;
 mod expiry;

@@ -137,6 +137,8 @@ async fn leadership_transfers_and_rejects_invalid_requests() {
         ("/cluster/transfer?to=n9", 404, "member_not_found"),
         ("/cluster/transfer?to=n1&shard=99", 400, "invalid_query"),
         ("/cluster/transfer?shard=0", 400, "invalid_query"),
+        ("/cluster/replicas?count=0", 400, "invalid_query"),
+        ("/cluster/replicas?count=10", 400, "invalid_query"),
         ("/cluster/remove?member=n9", 404, "member_not_found"),
         ("/cluster/remove?name=n1", 400, "invalid_query"),
     ] {

@@ -31,6 +31,7 @@ async fn fill(cluster: &ProcessCluster) {
 /// Neither the sender nor the receiver holds a whole snapshot in memory besides its state. In a
 /// container with a memory limit, replacing a node must not kill the others.
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads memory from Linux's /proc")]
 async fn replacing_a_node_needs_little_memory() {
     let mut cluster = ProcessCluster::start_with(3, &["--shards", "1"]).await;
     fill(&cluster).await;

@@ -14,6 +14,8 @@ compile_error!("without --cfg tokio_unstable a seed does not repeat its run: jus
 #[cfg(simulation)]
 mod determinism;
 #[cfg(simulation)]
+mod resharding;
+#[cfg(simulation)]
 mod scenarios;
 #[cfg(simulation)]
 mod seeds;

@@ -30,7 +30,7 @@ fn assert_legal(test: &str, workload: &str, faults: &[&str], plan: impl Fn(Seed)
     assert_legal_scenarios(test, faults, draw);
 }
 
-fn assert_legal_scenarios(
+pub(crate) fn assert_legal_scenarios(
     test: &str,
     faults: &[impl AsRef<str> + Debug],
     draw: impl Fn(Seed) -> Scenario,

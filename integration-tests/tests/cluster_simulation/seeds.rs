@@ -176,6 +176,8 @@ fn assert_all_faults_occurred(counts: &Counts) {
         "Loss",
         "TransferLeader",
         "CompactLogs",
+        "SetReplicas",
+        "Reshard",
     ] {
         assert!(counts.faults.contains_key(name), "no {name}:\n{counts}");
     }

@@ -2,10 +2,7 @@
 
 use reqwest::StatusCode;
 use serde_json::Value;
-use trandb_integration_tests::{
-    contract::{self, Target, assert_recorded},
-    process::ServerProcess,
-};
+use trandb_integration_tests::contract::{self, Target, assert_recorded};
 
 use crate::node::Node;
 
@@ -20,10 +17,13 @@ async fn image_matches_recorded_responses() {
     }
 }
 
-/// Covers the binary without Docker's network in between.
+/// Covers the binary without Docker's network in between. Only Linux can run that binary.
+#[cfg(target_os = "linux")]
 #[tokio::test]
 #[ignore = "needs the image's binary: just integration-test"]
 async fn release_binary_matches_recorded_responses() {
+    use trandb_integration_tests::process::ServerProcess;
+
     for script in contract::scripts() {
         let process = ServerProcess::start_release(script.flags);
         let run = contract::run_script(&script, &Target::Socket(process.address())).await;

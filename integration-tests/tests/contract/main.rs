@@ -4,6 +4,7 @@
 //! (`tests/containers`). After an intended change, update the snapshots with `INSTA_UPDATE=always`
 //! and review the difference.
 
+mod arm64;
 mod error_codes;
 mod internal_state;
 mod metrics;

@@ -120,7 +120,7 @@ fn assert_described(response: &Response, described: &Value, about: &str) {
     let content = &described["content"][essence];
     assert!(!content.is_null(), "{essence} is not described: {about}");
     if essence == "application/problem+json" {
-        let narrowed = &content["schema"]["allOf"][1];
+        let narrowed = &content["schema"];
         let problem: Value = serde_json::from_slice(&response.body).expect("JSON");
         let codes = narrowed["properties"]["code"]["enum"].as_array();
         assert!(

@@ -49,25 +49,29 @@ async fn unusable_directories_are_refused() {
     let folder = folder.path().to_str().expect("UTF-8");
     let message = refusal(&["--data-dir", folder]).await;
     assert!(message.contains("not empty"), "{message}");
-    // Even root cannot create files there.
-    let message = refusal(&["--data-dir", "/proc/self/trandb"]).await;
-    assert!(message.contains("/proc/self"), "{message}");
+    if cfg!(target_os = "linux") {
+        // Even root cannot create files there.
+        let message = refusal(&["--data-dir", "/proc/self/trandb"]).await;
+        assert!(message.contains("/proc/self"), "{message}");
+    }
 }
 
 #[tokio::test]
-async fn cluster_node_refuses_a_servers_directory() {
+async fn servers_directory_is_converted_only_to_found_its_own_cluster() {
     let mut server = DurableServer::start(&[]);
     server.stop().await;
-    let directory = server.directory().to_str().expect("UTF-8");
-    let node = [
-        "--name=n1",
-        "--bootstrap-expect=1",
-        "--advertise=n1:8080",
-        "--data-dir",
-        directory,
-    ];
-    let message = refusal(&node).await;
-    assert!(message.contains("belongs to a single server"), "{message}");
+    let directory = format!("--data-dir={}", server.directory().display());
+    let node = ["--name=n1", "--advertise=n1:8080", &directory];
+    for (flags, remedy) in [
+        (&["--peers=127.0.0.1:1"][..], "add --bootstrap-expect 1"),
+        (&["--bootstrap-expect=1", "--shards=4"], "omit --shards"),
+    ] {
+        let message = refusal(&[&node, flags].concat()).await;
+        assert!(message.contains("belongs to a single server"), "{message}");
+        assert!(message.contains(remedy), "{message}");
+    }
+    let format = std::fs::read_to_string(server.directory().join("FORMAT")).expect("a file");
+    assert!(!format.contains("entries"), "{format}");
 }
 
 #[tokio::test]

@@ -36,6 +36,7 @@ async fn write_keys(process: &ServerProcess, numbers: std::ops::Range<usize>) {
 /// A separate allocation takes about 300 bytes in total. The limit allows for tables that grow by
 /// doubling.
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads memory from Linux's /proc")]
 async fn small_values_do_not_retain_buffers() {
     const WARM_UP: usize = 10_000;
     const KEYS: usize = 100_000;
@@ -55,6 +56,7 @@ async fn small_values_do_not_retain_buffers() {
 
 /// Responses that wait for a slow reader must not be copied or buffered without a limit.
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads memory from Linux's /proc")]
 async fn stalled_reader_does_not_grow_memory() {
     const ANSWERS: usize = 300;
     const VALUE: usize = 1 << 20;

@@ -194,7 +194,7 @@ const CASES: &[Case] = &[
         "bank",
         "lost-update",
         &["wrong-total"],
-        8,
+        9,
     ),
     case(
         Bug::CommitDropped,

@@ -1,8 +1,8 @@
 //! Conditions and ranges in transactions: random scenarios, and stores with bugs that the model must name.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use trandb_common::{KeyRange, predicate::Predicates};
 use trandb_database::{
     Shards,
@@ -86,6 +86,11 @@ impl<S: Shards> Hook<S> for Bug {
         match (self, query) {
             (Self::RangesUnconfirmed, Query::ConfirmRanges { .. }) => {
                 Ok(QueryReply::Confirm(Ok(())))
+            }
+            // Writes must fall between the observations of two shards.
+            (Self::RangesUnconfirmed, Query::ObserveRanges { .. }) if shard == ShardId(0) => {
+                sleep(Duration::from_millis(20)).await;
+                inner.query(shard, query, deadline).await
             }
             _ => inner.query(shard, query, deadline).await,
         }

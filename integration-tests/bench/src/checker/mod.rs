@@ -9,9 +9,9 @@ mod recorded;
 
 use std::path::PathBuf;
 
-use anyhow::Context;
 use clap::Args;
 use serde::Serialize;
+use trandb_processes::{Pid, usage};
 
 /// The arguments of the command `checker`.
 #[derive(Args)]
@@ -71,9 +71,5 @@ pub fn run(arguments: &Arguments) -> anyhow::Result<bool> {
 
 /// Returns the peak resident memory of this process in MiB.
 fn peak_mib() -> anyhow::Result<u64> {
-    let status = procfs::process::Process::myself()?.status()?;
-    Ok(status
-        .vmhwm
-        .context("the kernel does not report the peak memory")?
-        / 1024)
+    Ok(usage::peak_resident_bytes(Pid::this())? >> 20)
 }

@@ -1,4 +1,4 @@
-//! A cluster of three etcd nodes. Clients connect to its leader.
+//! A cluster of three etcd nodes. By default clients connect to its leader.
 //!
 //! By default the data is never synced to disk, so that the comparison shows the cost of consensus.
 
@@ -31,6 +31,8 @@ pub(super) struct EtcdCluster {
     peers: Vec<SocketAddr>,
     directory: PathBuf,
     syncs: bool,
+    /// Whether clients are distributed over all nodes.
+    clients_anywhere: bool,
 }
 
 impl EtcdCluster {
@@ -43,6 +45,7 @@ impl EtcdCluster {
             peers,
             directory: directory.to_owned(),
             syncs: false,
+            clients_anywhere: false,
         }
     }
 
@@ -50,6 +53,14 @@ impl EtcdCluster {
     pub(super) fn with_syncs(self) -> Self {
         Self {
             syncs: true,
+            ..self
+        }
+    }
+
+    /// Distributes clients over all nodes.
+    pub(super) fn with_clients_anywhere(self) -> Self {
+        Self {
+            clients_anywhere: true,
             ..self
         }
     }
@@ -64,7 +75,12 @@ impl EtcdCluster {
         });
         let processes = processes.collect::<anyhow::Result<Vec<_>>>()?;
         let leader = self.wait_for_leader()?;
-        Server::new(NAME, processes, vec![leader], Protocol::EtcdGrpc)
+        let addresses = if self.clients_anywhere {
+            self.clients.clone()
+        } else {
+            vec![leader]
+        };
+        Server::new(NAME, processes, addresses, Protocol::EtcdGrpc)
     }
 
     fn command(&self, program: &Path, number: usize) -> Command {

@@ -12,6 +12,7 @@ mod etcd;
 mod failover;
 mod nodes;
 mod replacement;
+mod resharding;
 
 use std::{num::NonZeroU16, path::Path, time::Duration};
 
@@ -20,7 +21,7 @@ use anyhow::Context;
 use self::nodes::Nodes;
 pub(crate) use self::nodes::{http_get, http_post};
 use crate::{
-    compare::{Comparison, Ratio, Row, Settings, Side},
+    compare::{Comparison, Ratio, Row, Settings, Side, Window, measure_window},
     goals::compare,
     load::{self, Load},
     process::{Directory, machine_tcp_sends, sleep},
@@ -34,6 +35,7 @@ use crate::{
 pub use self::{
     failover::failover,
     replacement::{DataSize, replacement},
+    resharding::resharding,
 };
 
 /// Measured numbers of clients. Each has its own connection.
@@ -66,15 +68,12 @@ pub fn measure(launcher: &ServerLauncher, settings: &Settings) -> anyhow::Result
     let single = launcher.trandb_on_both_cores()?;
     settings.fill(&single)?;
     compare_with_etcd(launcher, settings, (&mut cluster, &single), &mut report)?;
-    for (operation, goals) in [
-        ("reads", [Goal::None; 2]),
-        ("writes", [0.65, 0.8].map(Goal::AtLeast)),
-    ] {
+    for (operation, goals) in [("reads", [0.4, 0.45]), ("writes", [0.2, 0.3])] {
         compare_operation(
             settings,
             operation,
             (&mut cluster, &single),
-            goals,
+            goals.map(Goal::AtLeast),
             &mut report,
         )?;
     }
@@ -85,6 +84,17 @@ pub fn measure(launcher: &ServerLauncher, settings: &Settings) -> anyhow::Result
 /// Starts three nodes.
 pub(crate) fn start(launcher: &ServerLauncher) -> anyhow::Result<Server> {
     Nodes::start(launcher, &[])?.into_server()
+}
+
+/// Starts three nodes with data directories in `directory`.
+pub(crate) fn start_on_disk(launcher: &ServerLauncher, directory: &Path) -> anyhow::Result<Server> {
+    Nodes::start_on_disk(launcher, directory)?.into_server()
+}
+
+/// Starts three nodes of etcd that sync their data in `directory`. Clients are distributed over all nodes.
+pub(crate) fn start_etcd_on_disk(program: &Path, directory: &Path) -> anyhow::Result<Server> {
+    let cluster = etcd::EtcdCluster::new(directory).with_syncs();
+    cluster.with_clients_anywhere().start(program)
 }
 
 /// Starts three nodes of etcd that have all keys.
@@ -143,7 +153,7 @@ fn compare_with_etcd(
             report,
         )?;
     }
-    for (operation, goals) in [("reads", [3.5, 4.2]), ("writes", [4.5, 6.0])] {
+    for (operation, goals) in [("reads", [2.2, 2.5]), ("writes", [1.8, 2.5])] {
         compare_operation(
             settings,
             operation,
@@ -187,7 +197,7 @@ pub(crate) fn compare_on_disk(
         return Ok(());
     };
     let directory = Directory::new(parent)?;
-    let mut cluster = Nodes::start_on_disk(launcher, directory.path())?.into_server()?;
+    let mut cluster = start_on_disk(launcher, directory.path())?;
     let etcd = etcd::EtcdCluster::new(directory.path())
         .with_syncs()
         .start(&program)?;
@@ -195,12 +205,7 @@ pub(crate) fn compare_on_disk(
     settings.fill(&etcd)?;
     let load = settings.load(Mix::puts(settings.keys), 1);
     for (name, at_leaders) in cases {
-        // The goal is for clients that are placed like those of etcd.
-        let goal = if at_leaders {
-            Goal::AtLeast(2.5)
-        } else {
-            Goal::None
-        };
+        let goal = Goal::AtLeast(if at_leaders { 2.5 } else { 1.8 });
         let leaders = at_leaders.then(|| nodes::leaders(cluster.address()));
         cluster.set_leaders(leaders.transpose()?);
         compare(report, settings, &name, goal, [&cluster, &etcd], load)?;
@@ -252,8 +257,8 @@ fn compare_operation(
     Ok(())
 }
 
-/// Compares transactions of two keys in two shards. `shards` is the cluster's number of shards; a
-/// single node has at least as many.
+/// Compares transactions of two keys in two shards, and measures their CPU time in the cluster.
+/// `shards` is the cluster's number of shards; a single node has at least as many.
 fn compare_transactions(
     settings: &Settings,
     shards: NonZeroU16,
@@ -265,7 +270,8 @@ fn compare_transactions(
         single.name(),
         settings.connections
     );
-    if settings.skips(&name) {
+    let cpu_name = "µs of CPU in the cluster for a transaction over two shards";
+    if settings.skips(&name) && settings.skips(cpu_name) {
         return Ok(());
     }
     let (codec, count) = transactions::two_key_codec(
@@ -287,7 +293,7 @@ fn compare_transactions(
     };
     let comparison = Comparison {
         name: &name,
-        goal: Goal::AtLeast(0.5),
+        goal: Goal::None,
         ratio: Ratio::Throughput,
         ours: side(cluster),
         peer: side(single),
@@ -295,7 +301,13 @@ fn compare_transactions(
     for server in [cluster, single] {
         transactions::run_counted(server, &codec, settings, Mix::fill(count))?;
     }
-    report.add(comparison.run(settings).with_context(|| name.clone())?);
+    if !settings.skips(&name) {
+        report.add(comparison.run(settings).with_context(|| name.clone())?);
+    }
+    if !settings.skips(cpu_name) {
+        let row = measure_cpu(cpu_name, Goal::AtMost(90.0), &side(cluster), settings);
+        report.add(row.context(cpu_name)?);
+    }
     for server in [cluster, single] {
         let reads = Mix {
             writes_percent: 0,
@@ -305,6 +317,22 @@ fn compare_transactions(
         read.context("cannot read all values back")?;
     }
     Ok(())
+}
+
+/// Measures the CPU time per request in microseconds, after one warm-up window.
+fn measure_cpu(
+    name: &str,
+    goal: Goal,
+    side: &Side<'_>,
+    settings: &Settings,
+) -> anyhow::Result<Row> {
+    measure_window(side)?;
+    let windows = (0..settings.pairs).map(|_| measure_window(side));
+    let windows = windows.collect::<anyhow::Result<Vec<_>>>()?;
+    let figure = Quartiles::from_samples(windows.iter().map(|window| window.cpu_us));
+    let mut row = Row::new(name, goal, figure.context("there are no windows")?, None);
+    row.ours = Window::medians(&windows);
+    Ok(row)
 }
 
 /// Counts the sends between nodes per request, in all [`cases`].

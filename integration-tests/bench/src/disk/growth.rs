@@ -12,13 +12,11 @@
 
 use std::{
     collections::BTreeSet,
-    fs::File,
     path::Path,
     time::{Duration, Instant},
 };
 
 use anyhow::Context;
-use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 
 use super::{
     backup, monitor,
@@ -29,6 +27,7 @@ use crate::{
     report::Report,
     servers::{Server, ServerLauncher},
     stats::{Goal, Quartiles},
+    system,
     workload::KEY_BYTES,
 };
 
@@ -37,6 +36,10 @@ const OVERWRITES: usize = 2;
 
 /// The goal for disk use applies from this amount of data. Below it, the minimum log dominates.
 const DISK_GOAL_MIN_BYTES: f64 = 128.0 * MIB;
+
+/// The goal for the longest request applies up to this number of keys. In a longer run, pauses of
+/// the machine dominate.
+const LATENCY_GOAL_MAX_KEYS: u64 = 1_000_000;
 
 const MIB: f64 = 1024.0 * 1024.0;
 
@@ -160,8 +163,7 @@ fn evict_from_page_cache(path: &Path) -> anyhow::Result<()> {
             .read_dir()?
             .try_for_each(|entry| evict_from_page_cache(&entry?.path()));
     }
-    let advice = PosixFadviseAdvice::POSIX_FADV_DONTNEED;
-    Ok(posix_fadvise(File::open(path)?, 0, 0, advice)?)
+    system::evict_file(path)
 }
 
 /// The measurements of one number of keys.
@@ -204,7 +206,12 @@ impl GrowthRun<'_> {
     fn measure_overwrites(&mut self, server: &Server, directory: &Path) -> anyhow::Result<()> {
         server.take_peak_resident_bytes()?;
         let (longest, activity) = monitor::observe(directory, || self.overwrite(server));
-        self.add(LATENCY, Goal::AtMost(22.0), longest?.as_secs_f64() * 1e3);
+        let goal = if self.settings.keys > LATENCY_GOAL_MAX_KEYS {
+            Goal::None
+        } else {
+            Goal::AtMost(22.0)
+        };
+        self.add(LATENCY, goal, longest?.as_secs_f64() * 1e3);
         self.add_peak_memory(OVERWRITE_MEMORY, server)?;
 
         let raw_bytes = self.settings.keys as f64 * (KEY_BYTES + self.settings.value_size) as f64;

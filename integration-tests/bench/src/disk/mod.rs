@@ -21,6 +21,7 @@ use crate::{
     report::Report,
     servers::{Peer, ServerLauncher},
     stats::{Goal, Quartiles},
+    system,
     workload::Mix,
 };
 
@@ -64,7 +65,7 @@ pub fn measure(
 ) -> anyhow::Result<Report> {
     let parent = &match &arguments.dir {
         Some(directory) => resolve_on_disk(directory)?,
-        None => resolve_on_disk(&std::env::current_exe()?.with_file_name(""))?,
+        None => default_directory()?,
     };
     let settings = &Settings {
         connections: CLIENTS,
@@ -92,18 +93,18 @@ pub fn measure(
     Ok(report)
 }
 
+/// Returns the directory of this program. Fails if its file system is in memory.
+pub(crate) fn default_directory() -> anyhow::Result<PathBuf> {
+    resolve_on_disk(&std::env::current_exe()?.with_file_name(""))
+}
+
 /// Returns the canonical path of `directory`. Fails if its file system is in memory.
 fn resolve_on_disk(directory: &Path) -> anyhow::Result<PathBuf> {
     let path = directory
         .canonicalize()
         .with_context(|| format!("cannot open {}", directory.display()))?;
-    let mount = procfs::process::Process::myself()?
-        .mountinfo()?
-        .into_iter()
-        .filter(|mount| path.starts_with(&mount.mount_point))
-        .max_by_key(|mount| mount.mount_point.as_os_str().len());
     ensure!(
-        mount.is_none_or(|mount| !matches!(mount.fs_type.as_str(), "tmpfs" | "ramfs")),
+        !system::is_in_memory(&path)?,
         "{} is in memory, where a sync costs nothing: set --dir to a directory on a disk",
         path.display()
     );

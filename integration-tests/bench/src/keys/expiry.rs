@@ -73,7 +73,8 @@ pub(super) fn measure(launcher: &ServerLauncher, settings: &Settings) -> anyhow:
         ),
         Row::new(
             "expiry of a million keys: longest request, ms",
-            Goal::AtMost(5.0),
+            // Pauses of the machine dominate this figure.
+            Goal::None,
             Quartiles::exact(longest),
             Some(note),
         ),

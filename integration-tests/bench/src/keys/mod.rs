@@ -1,6 +1,7 @@
-//! The costs of expiry, of additions to a hot key, and of watchers.
+//! The costs of expiry, of additions to a hot key, of watchers, and of a follower.
 
 mod expiry;
+mod follower;
 mod watchers;
 
 use crate::{
@@ -17,10 +18,11 @@ type Measurement = fn(&ServerLauncher, &Settings) -> anyhow::Result<Vec<Row>>;
 
 /// Runs all measurements.
 pub fn measure(launcher: &ServerLauncher, settings: &Settings) -> anyhow::Result<Report> {
-    const ALL: [(&str, Measurement); 4] = [
+    const ALL: [(&str, Measurement); 5] = [
         ("hot key", hot_key),
         ("latency", watchers::latency),
         ("watchers", watchers::cost),
+        ("follower", follower::cost),
         ("expiry", expiry::measure),
     ];
     rlimit::increase_nofile_limit(u64::MAX)?;

@@ -4,13 +4,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use mio::{Events, Poll, Token};
-use nix::sys::resource::{UsageWho, getrusage};
+use nix::sys::{resource::getrusage, time::TimeValLike as _};
 
 use super::{
     DRAIN_TIMEOUT, DURATION_MAX, Load, LoadResult, LoopMode, Targets, connection::Connection,
     result::Counters, schedule::Schedule,
 };
-use crate::{protocol::Codec, workload::Requests};
+use crate::{protocol::Codec, system::THREAD_USAGE, workload::Requests};
 
 /// Time before the next request of an open loop during which the generator spins. Timers are not
 /// precise enough.
@@ -85,12 +85,10 @@ pub fn run<'a>(
     })
 }
 
-fn thread_cpu_time() -> anyhow::Result<Duration> {
-    let usage = getrusage(UsageWho::RUSAGE_THREAD)?;
-    let microseconds = [usage.user_time(), usage.system_time()]
-        .iter()
-        .map(|time| time.tv_sec() * 1_000_000 + time.tv_usec())
-        .sum::<i64>();
+/// Returns the CPU time used by the calling thread.
+pub(crate) fn thread_cpu_time() -> anyhow::Result<Duration> {
+    let usage = getrusage(THREAD_USAGE)?;
+    let microseconds = (usage.user_time() + usage.system_time()).num_microseconds();
     Ok(Duration::from_micros(u64::try_from(microseconds)?))
 }
 

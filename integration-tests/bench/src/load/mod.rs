@@ -29,6 +29,7 @@ use std::{net::SocketAddr, num::NonZeroU16, slice, time::Duration};
 
 use trandb_common::Key;
 
+pub(crate) use self::generator::thread_cpu_time;
 pub use self::{generator::run, result::LoadResult};
 use crate::workload::{Mix, key_text};
 

@@ -5,16 +5,19 @@
 //! Invariants:
 //!
 //! - Encoding copies prepared bytes and does not allocate, apart from growing the output buffer.
-//!   The codecs for etcd are the exception.
+//!   The codecs for etcd and for transfers are the exception.
 //! - Decoding consumes only complete responses. So the result does not depend on how the stream is
 //!   split into reads.
 
 mod etcd_grpc;
 mod etcd_json;
+mod grpc;
 mod http;
 mod memcached;
+mod protobuf;
 mod redis;
 pub mod transactions;
+pub(crate) mod transfers;
 
 use std::sync::Arc;
 
@@ -113,7 +116,7 @@ pub enum Protocol {
     TrandbTraced,
     /// HTTP GET of `/` with a constant response of 128 bytes, without writes
     Constant,
-    /// RESP, the protocol of Redis: GET and SET
+    /// RESP, the protocol of Redis and Valkey: GET and SET
     Redis,
     /// The text protocol of memcached: get and set
     Memcached,

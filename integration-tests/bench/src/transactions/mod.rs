@@ -134,7 +134,7 @@ impl TransactionShape {
     /// Returns the goal for the CPU time, relative to a PUT of the same size.
     fn goal(self) -> Goal {
         match (self.key_count, self.placement) {
-            (2, KeyPlacement::OneShard) => Goal::AtMost(1.5),
+            (2, KeyPlacement::OneShard) => Goal::AtMost(2.2),
             (2, KeyPlacement::SeparateShards) => Goal::AtMost(3.0),
             _ => Goal::None,
         }

@@ -76,10 +76,10 @@ impl AtomicCommitment {
     }
 
     /// Checks a decision that a participant was told. No earlier reply may show it: the coordinator
-    /// may have read it from the home's record.
+    /// may have read it from the home's record, or have given up before its `Commit`.
     fn check_finalized(&mut self, attempt: AttemptId, decision: Decision) -> Result<(), String> {
-        match self.attempts.get(&attempt) {
-            Some(decided) if *decided != decision => Err(format!(
+        match *self.attempts.entry(attempt).or_insert(decision) {
+            decided if decided != decision => Err(format!(
                 "a participant carries out {decision:?} for {attempt:?}, but its home has decided {decided:?}"
             )),
             _ => Ok(()),

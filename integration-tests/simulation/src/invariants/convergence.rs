@@ -88,6 +88,10 @@ pub fn find_divergence<'a, N: Network>(
     if let Some(divergence) = find_membership_divergence(nodes.clone(), hosts) {
         return Some(divergence);
     }
+    let mut maps = nodes.clone().filter_map(|(_, node)| node.map());
+    if let Some(child) = maps.find_map(|map| Some(map.next_child()?.0)) {
+        return Some(format!("shard {child} has not split off"));
+    }
     let mut version = None;
     let mut first: BTreeMap<ShardId, Option<u64>> = BTreeMap::new();
     for (host, node, status) in statuses(nodes) {
@@ -99,6 +103,11 @@ pub fn find_divergence<'a, N: Network>(
         }
         let held = status.groups.iter().filter(|group| group.role.is_some());
         for shard in held.filter_map(|group| group.shard) {
+            if let Some(Some(stage)) = node.replica(shard, |_, shard| shard.split_stage()) {
+                return Some(format!(
+                    "the split of shard {shard} is still {stage:?} at host {host}"
+                ));
+            }
             let digest = node.replica(shard, |_, shard| shard.digest());
             if *first.entry(shard).or_insert(digest) != digest {
                 return Some(format!("host {host} has another state of {shard}"));

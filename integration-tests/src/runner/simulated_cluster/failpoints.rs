@@ -1,20 +1,21 @@
-//! Failpoints in the two-phase commits, lock rounds and ends of sessions of a simulated cluster.
+//! Failpoints in the two-phase commits, lock rounds, ends of sessions and splits of a simulated cluster.
 //!
 //! A coordinator that reaches the configured [`CommitStage`] pauses until the action has
-//! been carried out. If it survives, it continues.
+//! been carried out. If it survives, it continues. A split does not pause: its stages are seen between two ticks.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep};
+use trandb_cluster::group::Role;
 use trandb_common::limits::LOCK_WAIT_MAX;
 use trandb_database::{Shards, hook::Hook, shards::ShardError};
 use trandb_engine::{
     AttemptId, Command, Mutation, Query, QueryReply, Reply, SessionQuery, SessionState,
-    SessionStep, ShardId, ViewStep,
+    SessionStep, ShardId, Split, SplitStage, ViewStep,
 };
 use trandb_simulation::{SharedState, spawn};
 
-use super::state::SharedCluster;
+use super::state::{ClusterState, SharedCluster};
 use crate::scenario::{CommitStage, TransactionKind};
 
 /// The failpoints of one process.
@@ -60,6 +61,43 @@ fn stage_after(command: &Command, reply: Option<&Reply>) -> Option<CommitStage> 
     })
 }
 
+/// Triggers the failpoints of the stages that the present split has reached at its leaders.
+pub(super) fn reach_split_stages(cluster: &mut ClusterState) {
+    if !cluster
+        .armed_failpoints
+        .iter()
+        .any(|one| CommitStage::OF_SPLIT.contains(&one.stage))
+    {
+        return;
+    }
+    let at_leader = |shard| {
+        cluster.nodes().find_map(|(host, node)| {
+            node.replica(shard, |status, state| {
+                (status.role == Role::Leader).then(|| (host, state.split_stage()))
+            })?
+        })
+    };
+    let map = cluster.nodes().find_map(|(_, node)| node.map());
+    let Some(Split { parent, child }) = map.map(|map| map.layout().next_split()) else {
+        return;
+    };
+    let (Some((host, of_parent)), Some((_, of_child))) =
+        (at_leader(parent.shard), at_leader(child.shard))
+    else {
+        return;
+    };
+    let (stage, shard) = match (of_parent, of_child) {
+        (Some(SplitStage::Decided), _) => (CommitStage::SplitDecided, parent),
+        (_, Some(SplitStage::Complete)) => (CommitStage::ChildComplete, child),
+        (Some(SplitStage::Frozen), _) => (CommitStage::ParentFrozen, parent),
+        (_, Some(SplitStage::Copying)) => (CommitStage::ChildCopying, child),
+        (_, Some(SplitStage::Cleared)) => (CommitStage::ChildCleared, child),
+        (Some(_), _) => (CommitStage::SplitBegun, parent),
+        (None, _) => (CommitStage::ChildFounded, child),
+    };
+    drop(cluster.pause_at_failpoint(stage, None, host, shard.shard));
+}
+
 impl Failpoints {
     /// The kind of the command's transaction. A finalize has that of the commands before it.
     fn kind_of(&self, command: &Command) -> Option<TransactionKind> {
@@ -89,6 +127,38 @@ impl Failpoints {
         Some(kind)
     }
 
+    /// Waits for the action of a failpoint at `stage`. Returns the delay of a repeat, if the action is one.
+    async fn pause(
+        &self,
+        stage: CommitStage,
+        shard: ShardId,
+        command: &Command,
+    ) -> Option<Duration> {
+        let kind = self.kind_of(command);
+        let waiting = self
+            .cluster
+            .lock()
+            .pause_at_failpoint(stage, kind, self.host, shard)?;
+        // The sender is dropped when the run ends.
+        waiting.await.ok()?
+    }
+
+    /// Checks the reply to a command, and reaches the stage after it.
+    async fn follow<S: Shards>(
+        &self,
+        inner: &Arc<S>,
+        shard: ShardId,
+        command: &Command,
+        reply: Option<&Reply>,
+    ) {
+        if let Some(reply) = reply {
+            self.cluster.lock().check_reply(shard, command, reply);
+        }
+        if let Some(stage) = stage_after(command, reply) {
+            self.reach_stage(inner, stage, shard, command).await;
+        }
+    }
+
     async fn reach_stage<S: Shards>(
         &self,
         inner: &Arc<S>,
@@ -96,14 +166,7 @@ impl Failpoints {
         shard: ShardId,
         command: &Command,
     ) {
-        let kind = self.kind_of(command);
-        let waiting = self
-            .cluster
-            .lock()
-            .pause_at_failpoint(stage, kind, self.host, shard);
-        let Some(waiting) = waiting else { return };
-        // The sender is dropped when the run ends.
-        let Ok(Some(after)) = waiting.await else {
+        let Some(after) = self.pause(stage, shard, command).await else {
             return;
         };
         let (inner, cluster) = (Arc::clone(inner), self.cluster.clone());
@@ -130,11 +193,27 @@ impl<S: Shards> Hook<S> for Failpoints {
             self.reach_stage(inner, stage, shard, command).await;
         }
         let reply = inner.execute(shard, command, deadline).await;
-        if let Ok(reply) = &reply {
-            self.cluster.lock().check_reply(shard, command, reply);
+        self.follow(inner, shard, command, reply.as_ref().ok())
+            .await;
+        reply
+    }
+
+    /// A command that is turned away has no copy anywhere, so only one that has passed is repeated.
+    async fn execute_gated(
+        &self,
+        inner: &Arc<S>,
+        shard: ShardId,
+        command: &Command,
+        wait: Duration,
+        deadline: Instant,
+    ) -> Result<Option<Reply>, ShardError> {
+        if let Some(stage) = stage_before(command) {
+            self.pause(stage, shard, command).await;
         }
-        if let Some(stage) = stage_after(command, reply.as_ref().ok()) {
-            self.reach_stage(inner, stage, shard, command).await;
+        let reply = inner.execute_gated(shard, command, wait, deadline).await;
+        if !matches!(reply, Ok(None)) {
+            let applied = reply.as_ref().ok().and_then(Option::as_ref);
+            self.follow(inner, shard, command, applied).await;
         }
         reply
     }

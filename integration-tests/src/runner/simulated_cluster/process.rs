@@ -25,7 +25,7 @@ use trandb_cluster::{
     replicated::ReplicatedShards,
 };
 use trandb_database::{Database, Shards, hook::Hooked, transactions::TransactionContext};
-use trandb_engine::LogTime;
+use trandb_engine::{LogTime, Query, QueryReply};
 use trandb_http::Phase;
 use trandb_server::App;
 use trandb_simulation::{
@@ -258,7 +258,10 @@ async fn run_process(
         without_faults(&shards),
         transaction_context(incarnation, 1, &context, &node),
     );
-    spawn(async move { resolver.run_maintenance().await });
+    let shared = cluster.clone();
+    spawn(async move {
+        tokio::join!(biased; resolver.run_maintenance(), end_abandoned_snapshots(&resolver, &shared));
+    });
     let database = Database::new(shards, transaction_context(incarnation, 0, &context, &node));
     let app = App::new(database, http_settings(&scenario.setup));
     let (request, queue) = mpsc::unbounded_channel();
@@ -285,6 +288,28 @@ async fn run_process(
         cluster.removed.push(host);
     }
     Ok(())
+}
+
+/// Ends the snapshots for which a resharding would wait ten minutes after the last client.
+async fn end_abandoned_snapshots<S: Shards>(database: &Database<S>, cluster: &SharedCluster) {
+    loop {
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        let shards = database.shards();
+        for shard in shards
+            .layout()
+            .shards()
+            .filter(|_| cluster.lock().has_no_clients)
+        {
+            if let Some(QueryReply::Leftovers(Some(readers))) =
+                shards.peek(shard, &Query::Leftovers)
+            {
+                for reader in readers {
+                    // The next round tries again.
+                    let _ = database.snapshots().end(reader.0.into()).await;
+                }
+            }
+        }
+    }
 }
 
 /// Stops the process after its node was removed, like the binary.

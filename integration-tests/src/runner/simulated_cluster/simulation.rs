@@ -19,6 +19,7 @@ use trandb_simulation::{
 };
 
 use super::{
+    failpoints::reach_split_stages,
     process::{self, ProcessBackend, RunContext, endpoint},
     state::{PausedCoordinator, Resume, SharedCluster},
 };
@@ -191,6 +192,7 @@ impl Simulation<'_> {
             "the clients did not finish",
             |run| (!run.clients.lock().are_done).then(String::new),
         )?;
+        self.wait_for_resharding()?;
         self.wait_for_convergence("the nodes did not converge after the faults had ended")?;
         self.context.faults_ended.store(true, Ordering::Relaxed);
         self.enter_phase(Phase::FaultsEnded);
@@ -223,12 +225,31 @@ impl Simulation<'_> {
         self.context.instrumentation.trace.log("run", what);
     }
 
+    fn wait_for_resharding(&mut self) -> Result<(), String> {
+        self.cluster.lock().has_no_clients = true;
+        self.run_until(
+            self.now() + CONVERGENCE_TIMEOUT,
+            "the resharding did not end",
+            |run| {
+                let cluster = run.cluster.lock();
+                cluster.nodes().find_map(|(host, node)| {
+                    let map = node.map()?;
+                    let stage = map
+                        .placed_shards()
+                        .find_map(|shard| node.replica(shard, |_, it| it.split_stage())?);
+                    (stage.is_some() || map.next_child().is_some())
+                        .then(|| format!("host {host}: {stage:?}"))
+                })
+            },
+        )
+    }
+
     /// Waits until all nodes are ready and equal, and every transaction is resolved.
     fn wait_for_convergence(&mut self, message: &str) -> Result<(), String> {
         self.run_until(self.now() + CONVERGENCE_TIMEOUT, message, |run| {
             let cluster = run.cluster.lock();
             let left = cluster.nodes().find_map(|(host, node)| {
-                let mut shards = (0..run.context.scenario.setup.shards).map(ShardId);
+                let mut shards = node.map()?.layout().shards();
                 shards.find_map(|shard| {
                     let left = node.replica(shard, |_, state| find_unresolved(state))??;
                     Some(format!("host {host}, shard {}: {left}", shard.0))
@@ -243,6 +264,7 @@ impl Simulation<'_> {
         self.hosts.step()?;
         let now = u64::try_from(self.now().as_millis()).unwrap_or(u64::MAX);
         self.clock.store(now, Ordering::Relaxed);
+        reach_split_stages(&mut self.cluster.lock());
         self.run_fault_actions();
         let now = self.now();
         for (_, resume) in self.resume_at.extract_if(.., |(until, _)| *until <= now) {
@@ -318,6 +340,16 @@ impl Simulation<'_> {
             Some(ProcessFault::TransferLeader) => self.transfer_leaders(),
             Some(ProcessFault::CompactLogs) => self.compact_logs(),
             Some(ProcessFault::Remove { host, back_ms }) => self.remove(host, back_ms),
+            Some(ProcessFault::Reshard { host, doublings }) => {
+                self.cluster
+                    .lock()
+                    .admin
+                    .send(host, AdminAction::Reshard(doublings));
+            }
+            Some(ProcessFault::SetReplicas { host, replicas }) => {
+                let action = AdminAction::SetReplicas(replicas);
+                self.cluster.lock().admin.send(host, action);
+            }
             None => {}
         }
     }
@@ -325,7 +357,8 @@ impl Simulation<'_> {
     /// Transfers the leadership of each shard that has a leader.
     fn transfer_leaders(&self) {
         let cluster = self.cluster.lock();
-        for shard in (0..self.context.scenario.setup.shards).map(ShardId) {
+        let maps = cluster.nodes().filter_map(|(_, node)| node.map());
+        for shard in maps.take(1).flat_map(|map| map.placed_shards()) {
             cluster
                 .admin
                 .transfer_leader(shard, &replica_hosts(cluster.nodes(), shard));

@@ -61,6 +61,8 @@ pub(super) struct ClusterState {
     pub(super) paused_coordinators: Vec<PausedCoordinator>,
     /// Hosts whose nodes were removed and have exited.
     pub(super) removed: Vec<usize>,
+    /// Whether the clients have ended, so that all open snapshots are abandoned.
+    pub(super) has_no_clients: bool,
     atomic_commitment: AtomicCommitment,
     /// First violation found in the replies of the shards.
     pub(super) violation: Option<String>,

@@ -110,10 +110,13 @@ impl<D: Backend> Connection<'_, D> {
                 timeout(RESPONSE_TIMEOUT, response).await.ok()?.ok()
             }
         });
+        let is_repeat = record.completed.is_some();
         for response in join_all(exchanges).await.into_iter().flatten() {
             let body: Json = serde_json::from_slice(response.body()).expect("JSON");
             match response.status() {
                 StatusCode::OK => record.commits.push(body),
+                // A repeat names the checks that fail at its own time, which is after the record's interval.
+                StatusCode::CONFLICT if is_repeat => record.conflicts.push(json!({ "failed": [] })),
                 StatusCode::CONFLICT => record.conflicts.push(body),
                 StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT => {
                     // Another copy with the same id may still commit.

@@ -3,7 +3,7 @@
 //! The simulator's time is the real one. A promise counts from the moment at which its request was sent.
 //! Leaders count with their monotonic clocks, so under drift a promise lasts as long as on the fastest clock.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use trandb_cluster::ids::Epoch;
 use trandb_common::{Key, Version};
@@ -38,26 +38,21 @@ pub(crate) struct Promise {
 
 /// The promises of a run.
 #[derive(Debug, Default)]
-pub(crate) struct Promises(BTreeMap<ShardId, Vec<Promise>>);
+pub(crate) struct Promises(Vec<Promise>);
 
 impl Promises {
     pub(crate) fn add(&mut self, promise: Promise) {
-        self.0.entry(promise.shard).or_default().push(promise);
+        self.0.push(promise);
     }
 
-    /// The shards with any promise.
-    pub(crate) fn shards(&self) -> impl Iterator<Item = ShardId> {
-        self.0.keys().copied()
-    }
-
-    /// Checks that a replica keeps all promises whose writes it has applied.
+    /// Checks that a replica keeps all promises whose writes it has applied or inherited.
     pub(crate) fn check(
         &self,
         (id, epoch): (ShardId, Epoch),
         shard: &Shard,
         now: Duration,
     ) -> Result<(), String> {
-        let promises = self.0.get(&id).into_iter().flatten();
+        let promises = self.0.iter().filter(|promise| promise.binds(id, shard));
         let mut binding = promises.filter(|promise| {
             let Version { counter, .. } = promise.version;
             now + PRECISION < promise.until
@@ -74,6 +69,18 @@ impl Promises {
 }
 
 impl Promise {
+    /// Whether the shard has made the promise, or has split off since, and still has its key.
+    fn binds(&self, id: ShardId, shard: &Shard) -> bool {
+        let Some(share) = shard.share() else {
+            return id == self.shard;
+        };
+        let key = match &self.kept {
+            Kept::Lock(key) => key.clone(),
+            Kept::Outcome(_) => Key::new(TRANSACTED).expect("legal"),
+        };
+        id >= self.shard && key.shard(share.modulus) == id.0
+    }
+
     fn is_kept_by(&self, shard: &Shard) -> bool {
         match &self.kept {
             Kept::Lock(key) => matches!(

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};
 use trandb_cluster::node::{ListQuery, Node, Router};
 use trandb_common::{Key, Value};
-use trandb_engine::{Command, Condition, ReadReply, Reply, ShardId, route};
+use trandb_engine::{Command, Condition, ReadReply, Refusal, Reply, ShardId, route};
 use trandb_simulation::SimulatedNetwork;
 
 use super::{plan::NodesPlan, world::Shared};
@@ -55,7 +55,7 @@ impl Client {
             value: value.clone(),
             condition: Condition::default(),
         };
-        let shard = route(&key, router.shard_count());
+        let shard = route(&key, router.layout());
         let deadline = Instant::now() + CLIENT_TIMEOUT;
         let written = router.execute(shard, &command, deadline).await;
         let now = turmoil::sim_elapsed().unwrap_or_default();
@@ -80,6 +80,10 @@ impl Client {
                 world.last_written.insert(self.host, now);
                 world.history.acknowledged(&key, &value, version, floor);
             }
+            // A split has frozen or moved the key.
+            Ok(Reply::Locked(_) | Reply::Refused(Refusal::Moved)) => {
+                world.history.refused(&key, &value)
+            }
             Ok(other) => panic!("unexpected reply to an unconditional write: {other:?}"),
             Err(error) if error.changed_nothing() => {
                 world
@@ -99,13 +103,14 @@ impl Client {
 
     async fn read(&mut self, router: &Router<SimulatedNetwork>, key: Key) {
         let floor = self.world.lock().history.begin_read(&key);
-        let shard = route(&key, router.shard_count());
+        let shard = route(&key, router.layout());
         let read = router
             .read(shard, &key, Instant::now() + CLIENT_TIMEOUT)
             .await;
         let mut world = self.world.lock();
         let process = self.process;
         match read {
+            Ok(_) if route(&key, router.layout()) != shard => {}
             Ok(ReadReply::Done(found)) => {
                 let version = found.as_ref().map(|found| found.version);
                 world
@@ -124,10 +129,11 @@ impl Client {
 
     /// Lists all keys of a shard.
     async fn list(&mut self, router: &Router<SimulatedNetwork>) {
-        let shard = ShardId(self.rng.u16(..router.shard_count().get()));
+        let layout = router.layout();
+        let shard = ShardId(self.rng.u16(..layout.count().get()));
         let floors: Vec<(Key, u64)> = {
             let world = self.world.lock();
-            let here = |key: &&Key| route(key, router.shard_count()) == shard;
+            let here = |key: &&Key| route(key, layout) == shard;
             let keys = world.history.keys().filter(here);
             keys.map(|key| (key.clone(), world.history.floor(key)))
                 .collect()
@@ -144,6 +150,9 @@ impl Client {
             world.record_refusal(self.host);
             return;
         };
+        if router.layout() != layout {
+            return;
+        }
         world.counts.listed += 1;
         let process = self.process;
         let rows = listed.len();

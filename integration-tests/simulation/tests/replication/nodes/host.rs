@@ -24,6 +24,7 @@ use trandb_storage::disk::{Disk as _, SimulatedDisk};
 
 use super::{
     client::{CLIENT_TIMEOUT, Client},
+    conversion::convert,
     operator,
     plan::NodesPlan,
     timed_client::TimedClient,
@@ -119,6 +120,18 @@ async fn load_disk(
     loop {
         let new = (process, SimulatedDisk::new(seed));
         let (first, disk) = world.lock().disks.entry(host).or_insert(new).clone();
+        if disks.is_converted
+            && host == 1
+            && !std::mem::replace(&mut world.lock().is_converted, true)
+        {
+            let mut world = world.lock();
+            convert(
+                &disk,
+                &config(host, process, plan, &world),
+                plan,
+                &mut world.history,
+            );
+        }
         disk.crash();
         let cut_at = disks
             .cut_at_operation
@@ -321,7 +334,7 @@ async fn recover_and_verify(
     let router = node.joined().await.ok_or("the node has stopped")?;
     for key in (0..plan.keys).map(|number| format!("k{number}")) {
         let key = Key::new(&key).expect("legal");
-        let shard = route(&key, router.shard_count());
+        let shard = route(&key, router.layout());
         let read = router
             .read(shard, &key, Instant::now() + CLIENT_TIMEOUT)
             .await;

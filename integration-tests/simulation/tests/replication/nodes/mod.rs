@@ -3,12 +3,14 @@
 
 mod client;
 mod clocks;
+mod conversion;
 mod disasters;
 mod disks;
 mod host;
 mod membership;
 mod operator;
 mod plan;
+mod resharding;
 mod run;
 mod scale;
 mod scenarios;

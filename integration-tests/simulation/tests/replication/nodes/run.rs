@@ -11,10 +11,10 @@ use trandb_cluster::{
     cluster_map::{ClusterMap, MemberState},
     node::NodeStatus,
 };
-use trandb_engine::{ReadReply, ShardId, route};
+use trandb_engine::{Layout, ReadReply, ShardId, route};
 use trandb_simulation::{
-    Driver, Fault, Hosts, Invariants, ProcessFault, find_divergence, find_membership_divergence,
-    host_name, replica_hosts,
+    AdminAction, Driver, Fault, Hosts, Invariants, ProcessFault, find_divergence,
+    find_membership_divergence, host_name, replica_hosts,
 };
 
 use super::{
@@ -178,7 +178,14 @@ impl Run<'_> {
             let world = run.world.lock();
             find_divergence(world.members(), run.expected(&world))
         })?;
-        check_converged(&self.world.lock(), self.plan.shards)
+        let mut world = self.world.lock();
+        let layout = world
+            .members()
+            .find_map(|(_, node)| node.map())
+            .map(|map| map.layout());
+        let layout = layout.ok_or("no member is left")?;
+        world.counts.splits = usize::from(layout.count().get() - layout.founding().get());
+        check_converged(&world, layout)
     }
 
     /// The expected number of members at the end.
@@ -297,6 +304,12 @@ impl Run<'_> {
                     .transfer_leader(ShardId(0), &replicas);
             }
             Some(ProcessFault::CompactLogs) => self.compact_logs(),
+            Some(ProcessFault::Reshard { host, doublings }) => {
+                self.world
+                    .lock()
+                    .admin
+                    .send(host, AdminAction::Reshard(doublings));
+            }
             Some(other) => panic!("unsupported fault: {other:?}"),
             None => {}
         }
@@ -345,7 +358,8 @@ impl Run<'_> {
 /// Checks all replicas against the promises of their shards.
 fn check_promises(world: &World, now: Duration) -> Result<(), String> {
     for (host, node) in world.nodes() {
-        for shard in world.promises.shards() {
+        let replicas = node.progress().into_iter().flatten();
+        for shard in replicas.filter_map(|replica| replica.group.shard()) {
             let checked = node.replica(shard, |status, state| {
                 world.promises.check((shard, status.epoch), state, now)
             });
@@ -358,11 +372,10 @@ fn check_promises(world: &World, now: Duration) -> Result<(), String> {
 }
 
 /// Checks equal nodes: each key has the last version that a client has seen, or a later one.
-fn check_converged(world: &World, shards: u16) -> Result<(), String> {
-    let count = std::num::NonZeroU16::new(shards).expect("some");
+fn check_converged(world: &World, layout: Layout) -> Result<(), String> {
     for (host, node) in world.members() {
         for key in world.history.keys() {
-            let shard = route(key, count);
+            let shard = route(key, layout);
             let holds = |status: &NodeStatus| {
                 let mut groups = status.groups.iter();
                 groups.any(|group| group.shard == Some(shard) && group.role.is_some())

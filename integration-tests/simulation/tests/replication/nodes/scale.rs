@@ -232,13 +232,13 @@ fn cost_by_nodes_and_shards() {
     println!("                 s        s      sends/s      bytes/s      sends   bytes");
     for (hosts, shards) in [
         (3, 4),
-        (3, 16),
         (3, 64),
-        (5, 16),
-        (10, 16),
-        (10, 64),
-        (20, 64),
-        (30, 64),
+        (3, 256),
+        (8, 16),
+        (16, 64),
+        (32, 128),
+        (64, 64),
+        (64, 256),
     ] {
         let figures = measure(hosts, shards, false);
         println!(

@@ -63,7 +63,7 @@ impl TimedClient {
             condition: Condition::absent(),
             now: self.clock.now(),
         }));
-        let shard = route(&key, self.router.shard_count());
+        let shard = route(&key, self.router.layout());
         let Reply::Written(version) = self.execute(shard, &command).await? else {
             return None;
         };
@@ -77,12 +77,12 @@ impl TimedClient {
 
     async fn commit(&mut self, sent: Duration) -> Option<Promise> {
         let key = Key::new(TRANSACTED).expect("legal");
-        let (shard, id) = (route(&key, self.router.shard_count()), self.rng.u128(..));
+        let (shard, id) = (route(&key, self.router.layout()), self.rng.u128(..));
         let now = self.clock.now();
         let command = Command::Commit(Box::new(Commit {
             transaction: TransactionId(id),
             retain_outcome: true,
-            digest: Digest::NONE,
+            digest: Digest([1; 32]),
             attempt: AttemptId(id),
             home: shard,
             expires: now.after(CLIENT_TIMEOUT),

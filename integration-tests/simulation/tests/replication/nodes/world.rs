@@ -48,6 +48,8 @@ pub(crate) struct NodeCounts {
     pub(crate) locks: usize,
     /// Transactions whose outcomes were retained.
     pub(crate) outcomes: usize,
+    /// Shards that have split.
+    pub(crate) splits: usize,
 }
 
 impl NodeCounts {
@@ -68,6 +70,7 @@ impl NodeCounts {
         self.returned += other.returned;
         self.locks += other.locks;
         self.outcomes += other.outcomes;
+        self.splits += other.splits;
     }
 
     /// The number of client requests that have ended, whatever their result.
@@ -106,6 +109,8 @@ pub(crate) struct PendingRecovery {
 
 #[derive(Default)]
 pub(crate) struct World {
+    /// Whether host 1 has got the disk of a single server.
+    pub(crate) is_converted: bool,
     /// The live processes by host, each with its number, or with that of the first one on its disk.
     pub(crate) nodes: BTreeMap<usize, (u64, Node<SimulatedNetwork>)>,
     pub(crate) admin: AdminQueues,

@@ -1,0 +1,191 @@
+//! `trandb lock` and `trandb elect`.
+
+use std::{
+    io::{BufRead as _, BufReader, Lines},
+    process::{ChildStdout, Stdio},
+    thread,
+    time::Duration,
+};
+
+use trandb_integration_tests::{
+    TEST_TIMEOUT,
+    process::{ProcessOutput, cli_command, run_cli},
+};
+use trandb_processes::{ChildProcess, Signal, profile_dir};
+
+use super::{Shell, json};
+
+/// Works until it is ended, in a child of the shell. That child keeps the output open.
+const ENDLESS: &str = "echo working; sleep 300; echo late";
+
+/// A command that runs beside the test.
+struct Background {
+    process: ChildProcess,
+    lines: Lines<BufReader<ChildStdout>>,
+}
+
+impl Background {
+    fn start(shell: &Shell, arguments: &[&str]) -> Self {
+        let mut command = cli_command(shell.0.address());
+        command
+            .args(arguments)
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped());
+        let mut process = ChildProcess::spawn(&mut command).expect("the command");
+        let lines = BufReader::new(process.take_pipes().0.expect("piped")).lines();
+        Self { process, lines }
+    }
+
+    fn line(&mut self) -> Option<String> {
+        self.lines.next().transpose().expect("text")
+    }
+
+    fn signal(&self, signal: Signal) {
+        self.process.signal(signal).expect("our own child");
+    }
+
+    fn code(&mut self) -> Option<i32> {
+        let status = self.process.wait_timeout(TEST_TIMEOUT);
+        status.expect("our own child").expect("in time").code()
+    }
+}
+
+/// Runs `script` under the lock `l`. Its `$0` is the command `trandb`.
+fn locked(shell: &Shell, options: &[&str], script: &str) -> ProcessOutput {
+    let program = profile_dir().join("trandb").display().to_string();
+    let arguments = [
+        &["lock", "l"],
+        options,
+        &["--", "sh", "-c", script, &program],
+    ]
+    .concat();
+    run_cli(shell.0.address(), &arguments, Stdio::null())
+}
+
+#[test]
+fn commands_under_a_lock_run_one_by_one() {
+    let shell = Shell::with(["n"]);
+    let script = r#"n=$("$0" get n) && sleep 0.1 && "$0" put -q n $((n + 1)) && echo $n $TRANDB_FENCING_TOKEN"#;
+    let run = || {
+        let ran = locked(&shell, &["--ttl=1m"], script);
+        let (turn, token) = ran.stdout.trim().split_once(' ').expect(&ran.stderr);
+        (
+            turn.parse::<u8>().expect(turn),
+            token.parse::<u128>().expect(token),
+        )
+    };
+    let mut turns = thread::scope(|scope| {
+        [(); 4]
+            .map(|()| scope.spawn(run))
+            .map(|it| it.join().expect("no panic"))
+    });
+    turns.sort_unstable();
+    assert_eq!(turns.map(|(turn, _)| turn), [1, 2, 3, 4]);
+    assert!(
+        turns.is_sorted_by(|earlier, later| earlier.1 < later.1),
+        "{turns:?}"
+    );
+    assert_eq!(shell.ok("list"), "n");
+}
+
+#[test]
+fn lock_is_released_however_the_command_ends() {
+    let shell = Shell::with(["a"]);
+    for (script, code) in [("exit 42", 42), ("kill -9 $$", 137)] {
+        let ran = locked(&shell, &["--no-wait"], script);
+        assert_eq!((ran.code, ran.stderr.as_str()), (Some(code), ""));
+    }
+    assert_eq!(shell.code("lock l --no-wait -- no/such/program"), Some(7));
+    assert_eq!(shell.code("get l"), Some(1));
+}
+
+#[test]
+fn version_of_the_lock_guards_a_transaction() {
+    let shell = Shell::with(["a"]);
+    let guarded = r#"printf 'check l %s\nput k 1' $TRANDB_LOCK_VERSION | "$0" txn"#;
+    assert_eq!(locked(&shell, &["--ttl=1m"], guarded).code, Some(0));
+    let late = format!(r#""$0" delete l; {guarded}"#);
+    assert_eq!(locked(&shell, &["--ttl=1m"], &late).code, Some(3));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn lock_of_the_library_excludes_the_command() {
+    let shell = Shell::with(["a"]);
+    let client = shell.0.client();
+    let lock = client
+        .lock("l", Duration::from_hours(1))
+        .await
+        .expect("free");
+    for option in ["--no-wait", "--wait=200ms"] {
+        let ran = locked(&shell, &[option], "echo ran");
+        assert_eq!((ran.code, ran.stdout.as_str()), (Some(3), ""), "{ran:?}");
+    }
+    assert!(lock.release().await.expect("released"));
+    assert_eq!(locked(&shell, &["--no-wait"], "echo ran").stdout, "ran\n");
+}
+
+#[test]
+fn lost_lock_ends_the_command_and_its_children() {
+    for traps in ["", "trap '' TERM;"] {
+        let shell = Shell::with(["a"]);
+        let script = format!("{traps} {ENDLESS}");
+        let mut holder = Background::start(
+            &shell,
+            &[
+                "lock",
+                "l",
+                "--ttl=6",
+                "--kill-after=100ms",
+                "--",
+                "sh",
+                "-c",
+                &script,
+            ],
+        );
+        assert_eq!(holder.line().as_deref(), Some("working"));
+        shell.ok("put l thief");
+        assert_eq!(holder.code(), Some(10));
+        assert_eq!(holder.line(), None);
+        assert_eq!(shell.ok("get l"), "thief");
+    }
+}
+
+#[test]
+fn signal_reaches_the_command() {
+    let shell = Shell::with(["a"]);
+    let mut holder = Background::start(
+        &shell,
+        &["lock", "l", "--ttl=1h", "--", "sh", "-c", ENDLESS],
+    );
+    assert_eq!(holder.line().as_deref(), Some("working"));
+    holder.signal(Signal::SIGTERM);
+    assert_eq!(holder.code(), Some(128 + 15));
+    assert_eq!(shell.code("get l"), Some(1));
+}
+
+#[test]
+fn next_candidate_follows_a_leader_that_resigns() {
+    let shell = Shell::with(["a"]);
+    assert_eq!(shell.code("elect e"), Some(1));
+    let mut observer = Background::start(&shell, &["elect", "e", "--follow"]);
+    assert_eq!(observer.line().as_deref(), Some(""));
+    let mut first = Background::start(&shell, &["elect", "e", "one", "--ttl=1h"]);
+    let token = first.line().expect("elected");
+    assert_eq!(observer.line().as_deref(), Some("one"));
+    let mut second = Background::start(&shell, &["elect", "e", "two", "--ttl=1h"]);
+    let leader = json(&shell.ok("elect e --json"));
+    assert_eq!(
+        (&leader["text"], &leader["fencing_token"]),
+        (&"one".into(), &token.as_str().into())
+    );
+
+    first.signal(Signal::SIGINT);
+    assert_eq!(first.code(), Some(0));
+    let number = |token: String| token.parse::<u128>().expect("a number");
+    assert!(number(second.line().expect("elected")) > number(token));
+    let next = observer
+        .line()
+        .filter(|line| !line.is_empty())
+        .or_else(|| observer.line());
+    assert_eq!(next.as_deref(), Some("two"));
+}

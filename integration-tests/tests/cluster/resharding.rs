@@ -1,0 +1,29 @@
+//! `trandb cluster reshard` on real nodes.
+
+use trandb_integration_tests::cluster::ProcessCluster;
+
+use crate::{availability::cluster_status, moments::cli, writers::BackgroundWriters};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn shards_double_twice_while_a_node_dies() {
+    let mut cluster = ProcessCluster::start_on_disk(3, &["--shards=2"]).await;
+    let (writers, address) = (BackgroundWriters::start(&cluster), cluster.address(1));
+    assert!(cli(address, "cluster reshard 6", 3).contains("choose one of 2,4,8,16"));
+    cli(address, "cluster reshard 8 --detach", 0);
+    cluster.kill(0);
+    assert!(cli(address, "cluster reshard 8", 0).contains("the cluster has 8 shards"));
+    writers.wait_for_progress().await;
+
+    // The node returns with the founding number in its flags.
+    cluster.ensure_ready().await;
+    let added = cluster.add().await;
+    let status = cluster_status(&cluster, added).await;
+    assert_eq!(
+        (
+            &status["target_shards"],
+            status["groups"].as_array().map(Vec::len)
+        ),
+        (&8.into(), Some(9))
+    );
+    writers.stop_and_verify(&cluster).await;
+}

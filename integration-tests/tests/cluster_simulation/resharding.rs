@@ -1,0 +1,124 @@
+//! Doublings of the shards under load, with a fault at each stage of a split.
+
+use trandb_integration_tests::{
+    runner::simulated_cluster::adapt_scenario,
+    scenario::{ClusterPlan, CommitStage, Failpoint, FaultAction, Scenario},
+    seed::Seed,
+    watched, workloads,
+};
+use trandb_simulation::Fault;
+
+use crate::scenarios::assert_legal_scenarios;
+
+/// Three nodes whose shards double while the clients run.
+fn doubling(failpoints: Vec<Failpoint>) -> ClusterPlan {
+    ClusterPlan {
+        faults: vec![
+            (
+                200,
+                Fault::Reshard {
+                    host: 1,
+                    doublings: 1,
+                },
+            ),
+            (3_000, Fault::Heal),
+        ],
+        failpoints,
+        faults_end_ms: 4_000,
+        ..ClusterPlan::fault_free(3)
+    }
+}
+
+/// Runs each workload with a doubling, until `action` has hit each stage.
+fn assert_survives(test: &str, action: FaultAction) {
+    let faults: Vec<_> = CommitStage::OF_SPLIT
+        .iter()
+        .map(|stage| format!("{stage:?} {action:?}"))
+        .collect();
+    assert_legal_scenarios(test, &faults, |seed| {
+        let mut rng = seed.rng("failpoint");
+        let stage = *rng.choice(CommitStage::OF_SPLIT).expect("a stage");
+        let failpoint = Failpoint {
+            armed_ms: 0,
+            stage,
+            kind: None,
+            action,
+            delay_ms: rng.u64(100..1_500),
+        };
+        let scenario = match rng.u8(..6) {
+            0 => watched::scenario(seed),
+            1 => watched::ranges::scenario(seed),
+            2 => watched::sessions::scenario(seed),
+            _ => Scenario::for_workload(rng.choice(workloads::ALL).expect("a workload"), seed),
+        };
+        adapt_scenario(scenario, doubling(vec![failpoint]))
+    });
+}
+
+#[test]
+fn split_survives_a_crash_of_its_driver_at_each_stage() {
+    assert_survives(
+        "resharding::split_survives_a_crash_of_its_driver_at_each_stage",
+        FaultAction::CrashCoordinator,
+    );
+}
+
+#[test]
+fn split_survives_a_crash_of_the_leader_at_each_stage() {
+    assert_survives(
+        "resharding::split_survives_a_crash_of_the_leader_at_each_stage",
+        FaultAction::CrashLeader,
+    );
+}
+
+/// The driver comes back with the commands of its run, after another one has taken over.
+#[test]
+fn split_survives_late_commands_of_each_stage() {
+    assert_survives(
+        "resharding::split_survives_late_commands_of_each_stage",
+        FaultAction::HoldCoordinatorMessages,
+    );
+}
+
+/// Doubles twice on five nodes, most of which hold no replica of a given shard and learn of its split late.
+fn assert_legal_with_stale_nodes(test: &str, scenario: impl Fn(Seed) -> Scenario) {
+    assert_legal_scenarios(test, &["Reshard"], |seed| {
+        let slow = Fault::Slow {
+            host: seed.rng("slow").usize(1..=5),
+            latency_ms: 40,
+        };
+        let plan = ClusterPlan {
+            faults: vec![
+                (
+                    0,
+                    Fault::Reshard {
+                        host: 1,
+                        doublings: 2,
+                    },
+                ),
+                (0, slow),
+            ],
+            faults_end_ms: 5_000,
+            ..ClusterPlan::fault_free(5)
+        };
+        adapt_scenario(scenario(seed), plan)
+    });
+}
+
+macro_rules! with_stale_nodes {
+    ($($test:ident: $scenario:expr,)*) => {$(
+        #[test]
+        fn $test() {
+            assert_legal_with_stale_nodes(concat!("resharding::", stringify!($test)), $scenario);
+        }
+    )*};
+}
+
+with_stale_nodes! {
+    listings_miss_no_child: |seed| Scenario::for_workload(workloads::by_name("put-delete-list"), seed),
+    transactions_stay_serializable: |seed| Scenario::for_workload(workloads::by_name("list-append"), seed),
+    watchers_lose_nothing: watched::scenario,
+    ranges_have_no_phantoms: watched::ranges::scenario,
+    snapshots_keep_their_moment: watched::ranges::snapshots::scenario,
+    sessions_keep_their_keys: watched::sessions::scenario,
+}
