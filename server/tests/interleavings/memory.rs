@@ -1,6 +1,6 @@
 //! The memory counter matches the stored content and respects the limit.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, num::NonZeroU16, sync::Arc};
 
 use shuttle::future::{JoinHandle, block_on, spawn};
 use trandb_database::Error;
@@ -63,9 +63,10 @@ fn growth_max() -> u64 {
 
 #[test]
 fn test_keys_cover_both_shards() {
-    let shards: std::collections::BTreeSet<_> = KEYS
+    let count = NonZeroU16::new(SHARDS).expect("not 0");
+    let shards: BTreeSet<_> = KEYS
         .iter()
-        .map(|name| trandb_engine::route(&key(name), SHARDS.try_into().expect("not 0")))
+        .map(|name| trandb_engine::route(&key(name), count))
         .collect();
     assert_eq!(shards.len(), usize::from(SHARDS));
 }
