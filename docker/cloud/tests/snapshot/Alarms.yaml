@@ -1,5 +1,5 @@
 AlarmsDiskPercentC4880F23:
-  DependsOn: [n3Ready233C4C64]
+  DependsOn: [Shards]
   Properties:
     AlarmActions:
     - {Ref: AlarmsTopic3A2DFEBA}
@@ -17,7 +17,7 @@ AlarmsDiskPercentC4880F23:
     Threshold: 80
   Type: AWS::CloudWatch::Alarm
 AlarmsDivergedShards93985F45:
-  DependsOn: [n3Ready233C4C64]
+  DependsOn: [Shards]
   Properties:
     AlarmActions:
     - {Ref: AlarmsTopic3A2DFEBA}
@@ -35,7 +35,7 @@ AlarmsDivergedShards93985F45:
     Threshold: 0
   Type: AWS::CloudWatch::Alarm
 AlarmsMembersDown94E28F61:
-  DependsOn: [n3Ready233C4C64]
+  DependsOn: [Shards]
   Properties:
     AlarmActions:
     - {Ref: AlarmsTopic3A2DFEBA}
@@ -53,7 +53,7 @@ AlarmsMembersDown94E28F61:
     Threshold: 0
   Type: AWS::CloudWatch::Alarm
 AlarmsMemoryPercent4AB6DF08:
-  DependsOn: [n3Ready233C4C64]
+  DependsOn: [Shards]
   Properties:
     AlarmActions:
     - {Ref: AlarmsTopic3A2DFEBA}
@@ -71,7 +71,7 @@ AlarmsMemoryPercent4AB6DF08:
     Threshold: 80
   Type: AWS::CloudWatch::Alarm
 AlarmsNoBackup5604F97A:
-  DependsOn: [n3Ready233C4C64]
+  DependsOn: [Shards]
   Properties:
     AlarmActions:
     - {Ref: AlarmsTopic3A2DFEBA}
@@ -91,7 +91,7 @@ AlarmsNoBackup5604F97A:
     TreatMissingData: breaching
   Type: AWS::CloudWatch::Alarm
 AlarmsNoMajority06DC66B89:
-  DependsOn: [n3Ready233C4C64]
+  DependsOn: [Shards]
   Properties:
     AlarmActions:
     - {Ref: AlarmsTopic3A2DFEBA}
@@ -111,7 +111,7 @@ AlarmsNoMajority06DC66B89:
     TreatMissingData: breaching
   Type: AWS::CloudWatch::Alarm
 AlarmsNoMajority1B118C2C7:
-  DependsOn: [n3Ready233C4C64]
+  DependsOn: [Shards]
   Properties:
     AlarmActions:
     - {Ref: AlarmsTopic3A2DFEBA}
@@ -131,7 +131,7 @@ AlarmsNoMajority1B118C2C7:
     TreatMissingData: breaching
   Type: AWS::CloudWatch::Alarm
 AlarmsNoMajority2777145A7:
-  DependsOn: [n3Ready233C4C64]
+  DependsOn: [Shards]
   Properties:
     AlarmActions:
     - {Ref: AlarmsTopic3A2DFEBA}
@@ -151,7 +151,7 @@ AlarmsNoMajority2777145A7:
     TreatMissingData: breaching
   Type: AWS::CloudWatch::Alarm
 AlarmsNoMajority3A483F0D1:
-  DependsOn: [n3Ready233C4C64]
+  DependsOn: [Shards]
   Properties:
     AlarmActions:
     - {Ref: AlarmsTopic3A2DFEBA}
@@ -171,7 +171,7 @@ AlarmsNoMajority3A483F0D1:
     TreatMissingData: breaching
   Type: AWS::CloudWatch::Alarm
 AlarmsNoMajoritymembers9AA3D99B:
-  DependsOn: [n3Ready233C4C64]
+  DependsOn: [Shards]
   Properties:
     AlarmActions:
     - {Ref: AlarmsTopic3A2DFEBA}
@@ -191,10 +191,10 @@ AlarmsNoMajoritymembers9AA3D99B:
     TreatMissingData: breaching
   Type: AWS::CloudWatch::Alarm
 AlarmsTopic3A2DFEBA:
-  DependsOn: [n3Ready233C4C64]
+  DependsOn: [Shards]
   Type: AWS::SNS::Topic
 AlarmsTopicPolicyED3A875E:
-  DependsOn: [n3Ready233C4C64]
+  DependsOn: [Shards]
   Properties:
     PolicyDocument:
       Statement:
@@ -218,7 +218,7 @@ AlarmsTopicPolicyED3A875E:
     - {Ref: AlarmsTopic3A2DFEBA}
   Type: AWS::SNS::TopicPolicy
 AlarmsTransactionsInDoubt996F1734:
-  DependsOn: [n3Ready233C4C64]
+  DependsOn: [Shards]
   Properties:
     AlarmActions:
     - {Ref: AlarmsTopic3A2DFEBA}
