@@ -3,18 +3,15 @@
 use std::{
     collections::BTreeMap,
     num::{NonZeroU8, NonZeroU16},
-    ops::Range,
+    ops::RangeInclusive,
     sync::{
         Arc, Mutex, PoisonError,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicUsize, Ordering},
     },
     time::Duration,
 };
 
-use tokio::{
-    sync::mpsc,
-    time::{Instant, sleep},
-};
+use tokio::{sync::mpsc, time::Instant};
 use trandb_cluster::{
     bootstrap::ClusterConfig,
     cluster_map::NodeInfo,
@@ -34,15 +31,24 @@ const FOUNDERS: usize = 3;
 /// The size of the written values.
 const VALUE_BYTES: usize = 100;
 
-/// The number of sequential writes, and then of reads. Each goes through the next node.
-const REQUESTS: usize = 500;
+/// The number of requests that each node sends, one after the other.
+const REQUESTS: usize = 200;
+
+/// The time in which leaders are balanced and retired replicas are deleted.
+const SETTLING: Duration = Duration::from_secs(30);
 
 /// The duration of the measurement without load.
 const IDLE: Duration = Duration::from_secs(5);
 
-/// The nodes by host, each with a channel for the numbers of its requests. A node must send within
-/// its own runtime, where simulated time passes correctly.
-type Nodes = Arc<Mutex<BTreeMap<usize, (Node<SimulatedNetwork>, mpsc::UnboundedSender<usize>)>>>;
+/// The nodes by host, each with a channel for its loads. A node must send within its own runtime, where simulated time
+/// passes correctly.
+type Nodes = Arc<Mutex<BTreeMap<usize, (Node<SimulatedNetwork>, mpsc::UnboundedSender<Load>)>>>;
+
+#[derive(Clone, Copy)]
+enum Load {
+    Reads,
+    Writes,
+}
 
 fn config(host: usize, shards: u16, read_lease: bool) -> Config {
     let rng = Mutex::new(fastrand::Rng::with_seed(host as u64));
@@ -81,155 +87,179 @@ fn config(host: usize, shards: u16, read_lease: bool) -> Config {
     }
 }
 
-struct Figures {
-    founded: Duration,
-    grown: Duration,
-    idle_sends: f64,
-    idle_bytes: f64,
-    sends_a_write: f64,
-    bytes_a_write: f64,
-    sends_a_read: f64,
+/// What all nodes have sent to each other within some time.
+struct Traffic {
+    sends: f64,
+    bytes: f64,
+    seconds: f64,
 }
 
-#[allow(clippy::cast_precision_loss)] // Figures for people.
-fn measure(hosts: usize, shards: u16, read_lease: bool) -> Figures {
-    let nodes = Nodes::default();
-    let mut sim = network(1).build();
-    let joins = Arc::new(AtomicU64::new(0));
-    let answered = Arc::new(AtomicU64::new(0));
-    for host in 1..=hosts {
-        let (nodes, joins) = (Arc::clone(&nodes), Arc::clone(&joins));
-        let answered = Arc::clone(&answered);
-        sim.host(host_name(host), move || {
-            let (nodes, joins) = (Arc::clone(&nodes), Arc::clone(&joins));
-            let answered = Arc::clone(&answered);
+struct Cluster {
+    sim: turmoil::Sim<'static>,
+    nodes: Nodes,
+    hosts: usize,
+    /// The number of nodes that are sending their load.
+    busy: Arc<AtomicUsize>,
+}
+
+impl Cluster {
+    /// Founds a cluster, lets the other nodes join, and waits until it has settled.
+    fn start(hosts: usize, shards: u16, read_lease: bool) -> Self {
+        let mut cluster = Self {
+            sim: network(1).build(),
+            nodes: Nodes::default(),
+            hosts,
+            busy: Arc::default(),
+        };
+        for (first, last) in [(1, FOUNDERS), (FOUNDERS + 1, hosts)] {
+            for host in first..=last {
+                cluster.add_node(host, shards, read_lease);
+            }
+            cluster.wait_for_agreement(last);
+        }
+        cluster.run_for(SETTLING);
+        cluster
+    }
+
+    fn add_node(&mut self, host: usize, shards: u16, read_lease: bool) {
+        let (nodes, busy) = (Arc::clone(&self.nodes), Arc::clone(&self.busy));
+        self.sim.host(host_name(host), move || {
+            let (nodes, busy) = (Arc::clone(&nodes), Arc::clone(&busy));
             let live = async move {
-                while host > FOUNDERS && joins.load(Ordering::Relaxed) == 0 {
-                    sleep(Duration::from_millis(10)).await;
-                }
                 let listener = SimulatedListener::bind().await?;
                 let node = start_node(None, config(host, shards, read_lease), listener)?;
-                let (asked, mut numbers) = mpsc::unbounded_channel();
+                let (sender, mut loads) = mpsc::unbounded_channel();
                 nodes
                     .lock()
                     .unwrap_or_else(PoisonError::into_inner)
-                    .insert(host, (node.clone(), asked));
+                    .insert(host, (node.clone(), sender));
                 let router = node.joined().await.expect("the node runs");
-                while let Some(number) = numbers.recv().await {
-                    request(&router, number).await;
-                    answered.fetch_add(1, Ordering::Relaxed);
+                while let Some(load) = loads.recv().await {
+                    for number in 0..REQUESTS {
+                        request(&router, load, host * REQUESTS + number).await;
+                    }
+                    busy.fetch_sub(1, Ordering::Relaxed);
                 }
                 Ok(())
             };
             with_seed(host as u64, live)
         });
     }
-    let until_equal = |sim: &mut turmoil::Sim<'_>, expected: usize| {
-        let began = sim.elapsed();
+
+    fn wait_for_agreement(&mut self, hosts: usize) {
+        let deadline = self.sim.elapsed() + Duration::from_mins(10);
         loop {
-            for _ in 0..20 {
-                let _ = sim.step().expect("no process fails");
-            }
-            let nodes = nodes.lock().unwrap_or_else(PoisonError::into_inner);
+            self.run_for(Duration::from_millis(200));
+            let nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
             let all = nodes.iter().map(|(host, (node, _))| (*host, node));
-            match find_divergence(all, expected) {
-                None => return sim.elapsed().saturating_sub(began),
-                Some(divergence) => assert!(
-                    sim.elapsed().saturating_sub(began) < Duration::from_mins(10),
-                    "{hosts} nodes do not agree: {divergence}"
-                ),
-            }
+            let Some(divergence) = find_divergence(all, hosts) else {
+                return;
+            };
+            assert!(
+                self.sim.elapsed() < deadline,
+                "{hosts} nodes do not agree: {divergence}"
+            );
         }
-    };
-    let founded = until_equal(&mut sim, FOUNDERS);
-    joins.store(1, Ordering::Relaxed);
-    let grown = until_equal(&mut sim, hosts);
-    let run = |sim: &mut turmoil::Sim<'_>, time: Duration| {
-        let end = sim.elapsed() + time;
-        while sim.elapsed() < end {
-            let _ = sim.step().expect("no process fails");
+    }
+
+    #[allow(clippy::cast_precision_loss)] // Figures for people.
+    fn run_until(&mut self, is_done: impl Fn(&Self) -> bool) -> Traffic {
+        let (before, began) = (sent_totals(), self.sim.elapsed());
+        while !is_done(self) {
+            let _ = self.sim.step().expect("no process fails");
         }
-    };
-    // Wait until leaders are balanced and retired replicas are deleted.
-    run(&mut sim, Duration::from_secs(10 + u64::from(shards)));
-    let before = sent_totals();
-    run(&mut sim, IDLE);
-    let idle = (sent_totals().0 - before.0, sent_totals().1 - before.1);
-    // Returns the sends and bytes of each request, without those of an idle cluster.
-    let mut send = |numbers: Range<usize>| {
-        let (before, began) = (sent_totals(), sim.elapsed());
-        for number in numbers {
-            let host = 1 + number % hosts;
-            let nodes = nodes.lock().unwrap_or_else(PoisonError::into_inner).clone();
-            nodes[&host].1.send(number).expect("the node runs");
-            while answered.load(Ordering::Relaxed) <= number as u64 {
-                let _ = sim.step().expect("no process fails");
-            }
+        Traffic {
+            sends: (sent_totals().0 - before.0) as f64,
+            bytes: (sent_totals().1 - before.1) as f64,
+            seconds: self.sim.elapsed().saturating_sub(began).as_secs_f64(),
         }
-        let busy = (sent_totals().0 - before.0, sent_totals().1 - before.1);
-        let share = (sim.elapsed().saturating_sub(began)).as_secs_f64() / IDLE.as_secs_f64();
-        let of_one = |busy: u64, idle: u64| (busy as f64 - idle as f64 * share) / REQUESTS as f64;
-        (of_one(busy.0, idle.0), of_one(busy.1, idle.1))
-    };
-    let (sends_a_write, bytes_a_write) = send(0..REQUESTS);
-    let (sends_a_read, _) = send(REQUESTS..2 * REQUESTS);
-    nodes.lock().unwrap_or_else(PoisonError::into_inner).clear();
-    let each = |count: u64| count as f64 / IDLE.as_secs_f64() / hosts as f64;
-    Figures {
-        founded,
-        grown,
-        idle_sends: each(idle.0),
-        idle_bytes: each(idle.1),
-        sends_a_write,
-        bytes_a_write,
-        sends_a_read,
+    }
+
+    fn run_for(&mut self, time: Duration) -> Traffic {
+        let end = self.sim.elapsed() + time;
+        self.run_until(|cluster| cluster.sim.elapsed() >= end)
+    }
+
+    /// Lets the nodes of `hosts` send `load` at the same time.
+    fn run_load(&mut self, hosts: RangeInclusive<usize>, load: Load) -> Traffic {
+        for host in hosts {
+            self.busy.fetch_add(1, Ordering::Relaxed);
+            let nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
+            nodes[&host].1.send(load).expect("the node runs");
+        }
+        self.run_until(|cluster| cluster.busy.load(Ordering::Relaxed) == 0)
+    }
+
+    /// Returns the sends of a read without those of an idle cluster. The nodes take turns, so reads share no send.
+    #[allow(clippy::cast_precision_loss)] // Small counts.
+    fn sends_per_read(&mut self) -> f64 {
+        let idle = self.run_for(IDLE);
+        let hosts = self.hosts;
+        let loads = (1..=hosts).map(|host| self.run_load(host..=host, Load::Reads));
+        let sends: f64 = loads
+            .map(|load| load.sends - idle.sends * load.seconds / idle.seconds)
+            .sum();
+        sends / (hosts * REQUESTS) as f64
     }
 }
 
-async fn request(router: &Router<SimulatedNetwork>, number: usize) {
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        let mut nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
+        nodes.clear();
+    }
+}
+
+async fn request(router: &Router<SimulatedNetwork>, load: Load, number: usize) {
     let key = Key::new(&format!("key {number}")).expect("legal");
     let shard = route(&key, router.shard_count());
     let deadline = Instant::now() + Duration::from_secs(10);
-    if number >= REQUESTS {
-        let _ = router.read(shard, &key, deadline).await.expect("no faults");
-        return;
+    match load {
+        Load::Reads => {
+            let _ = router.read(shard, &key, deadline).await.expect("no faults");
+        }
+        Load::Writes => {
+            let command = Command::Put {
+                key,
+                value: Value::try_from(vec![b'x'; VALUE_BYTES]).expect("legal"),
+                condition: Condition::default(),
+            };
+            let reply = router.execute(shard, &command, deadline).await;
+            let _ = reply.expect("no faults");
+        }
     }
-    let command = Command::Put {
-        key,
-        value: Value::try_from(vec![b'x'; VALUE_BYTES]).expect("legal"),
-        condition: Condition::default(),
-    };
-    let reply = router.execute(shard, &command, deadline).await;
-    let _ = reply.expect("no faults");
 }
 
 /// A read takes 4 sends at the leader and 2 at a follower. With a confirmation after the forwarding it would take
 /// 6 there.
 #[test]
 fn forwarded_read_takes_one_round_trip() {
-    let sends = measure(3, 1, false).sends_a_read;
+    let sends = Cluster::start(3, 1, false).sends_per_read();
     assert!((2.0..3.0).contains(&sends), "{sends}");
 }
 
 /// A read takes no send at the leader and 2 at a follower.
 #[test]
 fn leased_read_asks_no_voter() {
-    let sends = measure(3, 1, true).sends_a_read;
+    let sends = Cluster::start(3, 1, true).sends_per_read();
     assert!((1.0..1.5).contains(&sends), "{sends}");
 }
 
 /// Under a lease no heartbeat is skipped.
 #[test]
 fn quiet_groups_skip_heartbeats() {
-    let [quiet, leased] = [false, true].map(|read_lease| measure(3, 1, read_lease).idle_sends);
+    let [quiet, leased] =
+        [false, true].map(|read_lease| Cluster::start(3, 1, read_lease).run_for(IDLE).sends);
     assert!(quiet < 0.75 * leased, "{quiet}, {leased}");
 }
 
+/// All nodes write at the same time, and every send counts. One writer would not do: with many nodes its sends are
+/// fewer than the variation of the idle ones.
 #[test]
 #[ignore = "measures for some minutes, see docs/reference/performance.md"]
+#[allow(clippy::cast_precision_loss)] // Figures for people.
 fn cost_by_nodes_and_shards() {
-    println!("nodes  shards  founded  grown  an idle node:              a write:");
-    println!("                 s        s      sends/s      bytes/s      sends   bytes");
+    println!("\nnodes  shards  per write: sends  bytes  an idle node: sends/s  bytes/s");
     for (hosts, shards) in [
         (3, 4),
         (3, 64),
@@ -240,15 +270,16 @@ fn cost_by_nodes_and_shards() {
         (64, 64),
         (64, 256),
     ] {
-        let figures = measure(hosts, shards, false);
+        let mut cluster = Cluster::start(hosts, shards, false);
+        let idle = cluster.run_for(IDLE);
+        let load = cluster.run_load(1..=hosts, Load::Writes);
+        let (writes, node_seconds) = ((hosts * REQUESTS) as f64, hosts as f64 * idle.seconds);
         println!(
-            "{hosts:5}  {shards:6}  {:7.2}  {:5.1}  {:7.0}  {:11.0}  {:9.1}  {:6.0}",
-            figures.founded.as_secs_f64(),
-            figures.grown.as_secs_f64(),
-            figures.idle_sends,
-            figures.idle_bytes,
-            figures.sends_a_write,
-            figures.bytes_a_write,
+            "{hosts:5}  {shards:6}  {:16.1}  {:5.0}  {:21.0}  {:7.0}",
+            load.sends / writes,
+            load.bytes / writes,
+            idle.sends / node_seconds,
+            idle.bytes / node_seconds,
         );
     }
 }
