@@ -32,6 +32,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Time for one command.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The length of a pause, relative to the page or sweep before it. Splits thus take a fifth of the time.
+const PAUSE_PER_WORK: u32 = 4;
+
 /// What the loops share.
 struct Resharder<N: Network> {
     groups: Arc<Groups>,
@@ -87,12 +90,10 @@ impl<N: Network> Resharder<N> {
     }
 }
 
-/// Pauses for as long as the work since `began` has taken, so that clients keep most of the cluster's time.
+/// Pauses after the work since `began`, so that clients keep most of the cluster's time.
 async fn give_way(began: Instant) {
-    tokio::time::sleep(
-        began
-            .elapsed()
-            .clamp(Duration::from_millis(1), POLL_INTERVAL),
-    )
-    .await;
+    let work = began
+        .elapsed()
+        .clamp(Duration::from_millis(1), POLL_INTERVAL);
+    tokio::time::sleep(PAUSE_PER_WORK * work).await;
 }
