@@ -256,7 +256,7 @@ fn quiet_groups_skip_heartbeats() {
 /// All nodes write at the same time, and every send counts. One writer would not do: with many nodes its sends are
 /// fewer than the variation of the idle ones.
 #[test]
-#[ignore = "measures for some minutes, see docs/reference/performance.md"]
+#[ignore = "measures for a quarter of an hour, see docs/reference/performance.md"]
 #[allow(clippy::cast_precision_loss)] // Figures for people.
 fn cost_by_nodes_and_shards() {
     println!("\nnodes  shards  per write: sends  bytes  an idle node: sends/s  bytes/s");
