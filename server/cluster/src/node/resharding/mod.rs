@@ -32,7 +32,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Time for one command.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The length of a pause, relative to the page or sweep before it. Splits thus take a fifth of the time.
+/// The length of a pause, relative to the page or sweep before it. A split thus works for a fifth of its duration.
 const PAUSE_PER_WORK: u32 = 4;
 
 /// What the loops share.
