@@ -21,7 +21,7 @@ const HEAP_KEY_BYTES: u64 = 16;
 /// much as the atomic counter of a shared value.
 const PACKED_BYTES_MAX: usize = 255;
 /// Memory of a packed entry beside its key and value, in bytes: its slot (13), padding (up to 3), and its share of the
-/// hash index (6 to 15) and the sorted keys (4 to 8).
+/// hash index (6 to 15) and the sorted keys (4 to 8). The second table during a resize of the index is not counted.
 const PACKED_ENTRY_BYTES: u64 = 32;
 
 /// Additional memory of an entry that expires, in bytes.

@@ -6,10 +6,8 @@
 //!
 //! The expiring entries occupy the first slots, so only they need a place in `deadlines`.
 
-use std::{cmp::Ordering, hash::BuildHasher as _};
+use std::cmp::Ordering;
 
-use foldhash::fast::FixedState;
-use hashbrown::HashTable;
 use trandb_common::{Key, Value};
 
 use crate::{
@@ -17,7 +15,8 @@ use crate::{
     deadlines::Deadlines,
     entry::{BeforeImage, Entry, SlotNumber},
     generations::Generations,
-    slots::{FindSlot, Slots},
+    hash_index::HashIndex,
+    slots::Slots,
     sorted_keys::SortedKeys,
     undo_log::{SnapshotHandle, UndoLog},
 };
@@ -27,9 +26,8 @@ use crate::{
 pub(crate) struct KeyMap {
     slots: Slots,
     deadlines: Deadlines,
-    index: HashTable<SlotNumber>,
+    index: HashIndex,
     sorted_keys: SortedKeys,
-    hasher: FixedState,
     undo_log: UndoLog<Key, BeforeImage>,
     /// A second undo log, so that snapshots go on during a backup.
     backup: Option<(SnapshotHandle, UndoLog<Key, BeforeImage>)>,
@@ -43,9 +41,8 @@ impl KeyMap {
         Self {
             slots: Slots::default(),
             deadlines: Deadlines::default(),
-            index: HashTable::new(),
+            index: HashIndex::new(&Slots::default(), seed),
             sorted_keys: SortedKeys::default(),
-            hasher: FixedState::with_seed(seed),
             undo_log: UndoLog::default(),
             backup: None,
             generations: Generations::default(),
@@ -61,20 +58,15 @@ impl KeyMap {
         self.slots.packing_savings()
     }
 
-    fn hash(&self, key: &[u8]) -> u64 {
-        self.hasher.hash_one(key)
-    }
-
-    fn find_hashed(&self, hash: u64, key: &Key) -> Option<SlotNumber> {
-        self.index
-            .find(hash, |&n| self.slots.key(n) == key.as_bytes())
-            .copied()
+    #[inline]
+    fn find(&self, key: &Key) -> Option<SlotNumber> {
+        let key = key.as_bytes();
+        self.index.find(self.index.hash(key), key, &self.slots)
     }
 
     #[inline]
     pub(crate) fn get(&self, key: &Key) -> Option<Entry<'_>> {
-        self.find_hashed(self.hash(key.as_bytes()), key)
-            .map(|slot| self.entry(slot))
+        self.find(key).map(|slot| self.entry(slot))
     }
 
     fn entry(&self, slot: SlotNumber) -> Entry<'_> {
@@ -121,20 +113,12 @@ impl KeyMap {
 
     fn swap_slots(&mut self, one: SlotNumber, other: SlotNumber) {
         self.sorted_keys.swap(one, other, &self.slots);
-        let both = [one, other];
-        let hashes = both.map(|slot| self.hash(self.slots.key(slot)));
-        let indexed = self
-            .index
-            .get_disjoint_mut(hashes, |which, &slot| slot == both[which]);
-        let [first, second] = indexed.map(|slot| slot.expect("every slot is indexed"));
-        std::mem::swap(first, second);
-        self.slots.swap(one, other);
+        self.index.swap(one, other, &mut self.slots);
     }
 
     /// Reads the start, the middle and the end of the entry that most likely has `key`.
     pub(crate) fn prefetch(&self, key: &Key) {
-        let likely = self.index.find(self.hash(key.as_bytes()), |_| true);
-        if let Some(&slot) = likely {
+        if let Some(slot) = self.index.guess(key.as_bytes()) {
             let Entry { counter, value, .. } = self.slots.get(slot);
             let middle = value.get(value.len() / 2);
             std::hint::black_box((counter, middle.copied(), value.last().copied()));
@@ -150,26 +134,23 @@ impl KeyMap {
         deadline: Option<LogTime>,
         replaced: impl FnOnce(&[u8]),
     ) {
-        let hash = self.hash(key.as_bytes());
-        let found = self.find_hashed(hash, key);
+        let hash = self.index.hash(key.as_bytes());
+        let found = self.index.find(hash, key.as_bytes(), &self.slots);
         self.record_change(key, found);
         let slot = if let Some(slot) = found {
             replaced(self.slots.get(slot).value);
-            let find_slot = slot_finder(&self.index, &self.hasher);
+            let find_slot = self.index.slot_finder();
             self.slots.set(slot, key, value, counter, find_slot);
             slot
         } else {
-            if self.index.len() == self.index.capacity() {
-                self.rebuild_index(self.len_with_room());
-            }
             let slot = SlotNumber::new(self.slots.len());
             self.slots.push(key, value, counter);
-            self.index
-                .insert_unique(hash, slot, |&n| self.hasher.hash_one(self.slots.key(n)));
+            self.index.insert(hash, slot, &self.slots);
             self.sorted_keys.insert(slot, &self.slots);
             slot
         };
         self.set_deadline(slot, deadline);
+        self.index.advance_resize(&self.slots);
     }
 
     /// Removes the entry of `key`, and returns whether there was one. Shows it to `removed`.
@@ -194,8 +175,7 @@ impl KeyMap {
         record: impl FnOnce(&mut Self, &Key, Option<SlotNumber>),
         removed: impl FnOnce(Entry<'_>),
     ) -> bool {
-        let hash = self.hash(key.as_bytes());
-        let Some(found) = self.find_hashed(hash, key) else {
+        let Some(found) = self.find(key) else {
             return false;
         };
         record(self, key, Some(found));
@@ -204,20 +184,12 @@ impl KeyMap {
         self.sorted_keys.remove(key.as_bytes(), &self.slots);
 
         let last = SlotNumber::new(self.slots.len() - 1);
-        let moved_hash = (freed != last).then(|| {
+        if freed != last {
             let moved = self.slots.key(last);
             self.sorted_keys.relocate(moved, freed, &self.slots);
-            self.hasher.hash_one(moved)
-        });
-        self.slots
-            .swap_remove(freed, slot_finder(&self.index, &self.hasher));
-        let indexed = self.index.find_entry(hash, |&n| n == freed);
-        indexed.expect("every slot is indexed").remove();
-        if let Some(hash) = moved_hash {
-            let indexed = self.index.find_mut(hash, |&n| n == last);
-            *indexed.expect("every slot is indexed") = freed;
         }
-        self.shrink();
+        self.index.swap_remove(freed, &mut self.slots);
+        self.index.advance_resize(&self.slots);
         true
     }
 
@@ -243,7 +215,7 @@ impl KeyMap {
 
     /// Records the before-image of `key` for backups and views ahead of its change, with another deadline.
     pub(crate) fn record_for_readers(&mut self, key: &Key, deadline: Option<LogTime>) {
-        let found = self.find_hashed(self.hash(key.as_bytes()), key);
+        let found = self.find(key);
         let before = found.map(|slot| self.slots.get(slot).with_deadline(deadline));
         if let Some((_, log)) = &mut self.backup {
             log.record(key, || before.map(BeforeImage::from));
@@ -258,33 +230,6 @@ impl KeyMap {
 
     pub(crate) fn generations_mut(&mut self) -> &mut Generations {
         &mut self.generations
-    }
-
-    /// Halves the tables once less than a third of the index is used. The memory limit counts only the entries, so the
-    /// tables must follow them.
-    fn shrink(&mut self) {
-        const SMALL: usize = 1024;
-        let buckets = self.index.num_buckets();
-        if buckets > SMALL && self.len() < buckets / 3 {
-            self.slots.shrink_to(self.len_with_room());
-            self.rebuild_index(self.len_with_room());
-        }
-    }
-
-    /// The capacity of a rebuilt index. It leaves more than a third of the buckets used, so the next delete does not
-    /// shrink it again.
-    fn len_with_room(&self) -> usize {
-        self.len() + self.len() / 4 + 1
-    }
-
-    /// Replaces the index by one with room for `capacity` slots. The table's own resize would visit the slots in
-    /// random order, and miss the cache twice for each.
-    fn rebuild_index(&mut self, capacity: usize) {
-        self.index = HashTable::with_capacity(capacity);
-        let hash = |slot: &SlotNumber| self.hasher.hash_one(self.slots.key(*slot));
-        for slot in (0..self.slots.len()).map(SlotNumber::new) {
-            self.index.insert_unique(hash(&slot), slot, hash);
-        }
     }
 
     /// The entries after the text `from`, in byte order. An entry equal to `from` is included if
@@ -380,13 +325,6 @@ impl KeyMap {
     }
 }
 
-fn slot_finder(index: &HashTable<SlotNumber>, hasher: &FixedState) -> impl FindSlot {
-    |slots: &Slots, key: &[u8]| {
-        let found = index.find(hasher.hash_one(key), |&n| slots.key(n) == key);
-        *found.expect("every slot is indexed")
-    }
-}
-
 /// Builds a map from ascending keys. The hash index is built once, at the end.
 #[derive(Debug, Default)]
 pub(crate) struct KeyMapBuilder {
@@ -418,14 +356,13 @@ impl KeyMapBuilder {
 
     /// Returns the map. See [`KeyMap::new`] for the `seed`.
     pub(crate) fn build(self, seed: u64) -> KeyMap {
-        let mut map = KeyMap {
+        KeyMap {
+            index: HashIndex::new(&self.slots, seed),
             slots: self.slots,
             deadlines: self.deadlines,
             sorted_keys: self.sorted_keys,
             ..KeyMap::new(seed)
-        };
-        map.rebuild_index(map.len());
-        map
+        }
     }
 }
 
@@ -513,10 +450,10 @@ mod tests {
         for i in 0..20_000 {
             insert(&mut map, &key(&i.to_string()), &value(""), 0, None);
         }
-        let mut sizes = vec![map.index.num_buckets()];
+        let mut sizes = vec![map.index.buckets()];
         for i in 0..20_000 {
             assert!(remove(&mut map, &key(&i.to_string())).is_some());
-            let buckets = map.index.num_buckets();
+            let buckets = map.index.buckets();
             assert!(buckets <= 1024 || map.len() >= buckets / 3, "{i}");
             sizes.push(buckets);
         }

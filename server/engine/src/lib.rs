@@ -85,6 +85,7 @@ mod extension;
 mod failed_predicate;
 mod gate;
 mod generations;
+mod hash_index;
 mod key_map;
 mod layout;
 mod listing;

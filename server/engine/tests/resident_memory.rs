@@ -7,8 +7,12 @@ use std::{env, fs, ops::Range, process};
 use trandb_common::{Key, Value};
 use trandb_engine::{Command, Condition, LogTime, Mutation, Shard, TimedWrite};
 
-/// The number of keys with which the hash index has just doubled, and is emptiest.
-const KEYS_AFTER_GROWTH: usize = 114_688 + 1;
+/// The number of keys with which the hash index is full.
+const KEYS_BEFORE_GROWTH: usize = 114_688;
+/// The number of keys with which the hash index has just finished doubling, and is emptiest.
+const KEYS_AFTER_GROWTH: usize = KEYS_BEFORE_GROWTH + 1_850;
+/// A number of keys with which the hash index has both of its tables.
+const KEYS_DURING_GROWTH: usize = KEYS_BEFORE_GROWTH + 1_000;
 
 /// The variable that tells a child process its case.
 const CASE: &str = "RESIDENT_MEMORY_CASE";
@@ -100,7 +104,8 @@ fn count_is_within_a_tenth_of_the_resident_memory() {
     };
     for (entries, count) in [
         (Entries::new(16, 128..129), KEYS_AFTER_GROWTH),
-        (Entries::new(16, 128..129), KEYS_AFTER_GROWTH - 1),
+        (Entries::new(16, 128..129), KEYS_BEFORE_GROWTH),
+        (Entries::new(16, 128..129), KEYS_DURING_GROWTH),
         (expiring, KEYS_AFTER_GROWTH),
         (Entries::new(100, 0..156), KEYS_AFTER_GROWTH),
         (Entries::new(16, 240..1_000), KEYS_AFTER_GROWTH / 4 + 1),
