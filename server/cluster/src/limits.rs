@@ -107,7 +107,10 @@ pub const LOG_PINNED_BYTES_MAX: usize = 48 * 1024 * 1024;
 pub const LOG_COMPACT_AT_BYTES: usize = 16 * 1024 * 1024;
 
 /// Size of the applied entries that compaction retains for replicas with a small lag, in bytes.
-pub const LOG_RETAIN_BYTES: usize = 8 * 1024 * 1024;
+///
+/// It is close to [`LOG_COMPACT_AT_BYTES`], so that each compaction is short. Freeing a MiB of small
+/// commands takes some milliseconds, and all replicas of a group do so at the same moment.
+pub const LOG_RETAIN_BYTES: usize = 15 * 1024 * 1024;
 
 const _: () = assert!(
     LOG_RETAIN_BYTES < LOG_COMPACT_AT_BYTES

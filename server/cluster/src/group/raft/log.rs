@@ -285,9 +285,13 @@ impl<S: StateMachine> Log<S> {
     pub(super) fn purge_through(&self, last: LogId) {
         let mut inner = self.lock();
         let dropped = inner.count_before(last.index() + 1);
-        let kept = inner.entries.split_off(dropped);
-        let dropped = std::mem::replace(&mut inner.entries, kept);
+        let dropped = inner.entries.drain(..dropped).collect();
         inner.subtract_bytes(&dropped);
+        // Pins may have made the log much longer than usual.
+        let kept = inner.entries.len();
+        if inner.entries.capacity() > 4 * kept {
+            inner.entries.shrink_to(2 * kept);
+        }
         // An installed snapshot may lie beyond the end of the log.
         inner.purged = inner.purged.max(Some(last));
     }
