@@ -28,7 +28,10 @@ const WINDOW: Duration = Duration::from_millis(500);
 const PLAIN_WINDOWS: usize = 10;
 
 /// The doublings of the smaller cluster.
-const DOUBLINGS: usize = 5;
+const DOUBLINGS: usize = 3;
+
+/// The connections that write all keys first, and read them last. Many of them make large batches.
+const FILL_CONNECTIONS: usize = 900;
 
 const DOUBLING_TIMEOUT: Duration = Duration::from_mins(20);
 
@@ -109,11 +112,24 @@ fn double(launcher: &ServerLauncher, settings: &Settings, keys: u64) -> anyhow::
         Protocol::Trandb.codec(settings.value_size),
     );
     let run = |load: Load| load::run(addresses.as_slice(), &*codec, &load)?.ensure_success();
-    let fill = Load {
-        duration: load::DURATION_MAX,
-        ..settings.load(Mix::fill(keys), 16)
+    let visit_all_keys = |writes_percent| {
+        let mix = Mix {
+            writes_percent,
+            ..Mix::fill(keys)
+        };
+        let visited = run(Load {
+            connections: FILL_CONNECTIONS,
+            duration: load::DURATION_MAX,
+            ..settings.load(mix, 1)
+        })?
+        .succeeded;
+        ensure!(
+            visited == keys,
+            "the time is up after {visited} of {keys} keys"
+        );
+        Ok(())
     };
-    run(fill)?;
+    visit_all_keys(100).context("cannot write all keys")?;
     let mut seed = 0;
     let mut window = || {
         seed += 1;
@@ -152,14 +168,7 @@ fn double(launcher: &ServerLauncher, settings: &Settings, keys: u64) -> anyhow::
         throughput: per_second(&during) / per_second(before),
         longest_ms: [before, &during].map(longest_ms),
     };
-    run(Load {
-        mix: Mix {
-            writes_percent: 0,
-            ..fill.mix
-        },
-        ..fill
-    })
-    .context("cannot read all values back")?;
+    visit_all_keys(0).context("cannot read all values back")?;
     Ok(doubling)
 }
 
