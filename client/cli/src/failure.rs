@@ -377,12 +377,44 @@ impl From<trandb_archive::Error> for Failure {
         use trandb_archive::Error;
         match error {
             Error::Database(error) => error.into(),
-            Error::Target(error) => Self::from(error).with_hint("that request went to the mirror"),
+            Error::Target(error) => Self {
+                hint: Some(target_hint(&error)),
+                ..error.into()
+            },
             Error::Io { ref source, .. } => Self::local(error.to_string(), source),
             Error::InUse(_) => Self::new(Exit::Conflict, error.to_string()),
             error => Self::new(Exit::Refused, error.to_string()),
         }
     }
+}
+
+/// The advice for a follower or a mirror that cannot connect, and will try again.
+pub(crate) fn reconnect_hint(error: &trandb_archive::Error) -> Option<String> {
+    use trandb_archive::Error;
+    match error {
+        Error::Database(error) if error.is_connect() => hint(error),
+        Error::Target(error) if error.is_connect() => Some(target_hint(error)),
+        _ => None,
+    }
+}
+
+/// The advice for an error of a mirror's target, which has flags of its own.
+fn target_hint(error: &trandb_client::Error) -> String {
+    const ORIGIN: &str = "that request went to the mirror";
+    const TARGET_FLAGS: [(&str, &str); 5] = [
+        ("--endpoint or TRANDB_ENDPOINT", "--to"),
+        ("--endpoint", "--to"),
+        ("TRANDB_TOKEN or --token-file", "--to-token-file"),
+        ("--ca-cert", "--to-ca-cert"),
+        ("--client-cert", "--to-client-cert"),
+    ];
+    let Some(mut hint) = hint(error) else {
+        return ORIGIN.to_owned();
+    };
+    for (of_source, of_target) in TARGET_FLAGS {
+        hint = hint.replace(of_source, of_target);
+    }
+    format!("{hint}; {ORIGIN}")
 }
 
 fn causes(error: &dyn StdError) -> Option<String> {

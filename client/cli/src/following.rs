@@ -14,7 +14,7 @@ use trandb_archive::{Error, Time};
 
 use crate::{
     escape,
-    failure::{Exit, Failure},
+    failure::{Exit, Failure, reconnect_hint},
     interrupt::Interrupt,
     progress,
     times::time_limit,
@@ -62,6 +62,17 @@ fn is_due(last: &mut Option<Instant>, interval: Duration) -> bool {
         *last = Some(Instant::now());
     }
     is_due
+}
+
+fn retry_message(error: &Error, delay: Duration) -> String {
+    let first: &dyn std::error::Error = error;
+    let causes = std::iter::successors(Some(first), |error| error.source());
+    let causes: Vec<_> = causes.map(ToString::to_string).collect();
+    let message = format!("{}; trying again in {delay:?}", causes.join(": "));
+    match reconnect_hint(error) {
+        Some(hint) => format!("{message} (hint: {hint})"),
+        None => message,
+    }
 }
 
 impl<'a> Lag<'a> {
@@ -147,13 +158,7 @@ impl<'a> Lag<'a> {
                 } else {
                     RETRY_DELAY_MAX.min(2 * delay)
                 };
-                let causes =
-                    std::iter::successors(Some(&error as &dyn std::error::Error), |error| {
-                        error.source()
-                    });
-                let causes: Vec<_> = causes.map(ToString::to_string).collect();
-                let message = format!("{}; trying again in {delay:?}", causes.join(": "));
-                self.say("retry", &message);
+                self.say("retry", &retry_message(&error, delay));
                 self.state().said_at = None;
                 sleep(delay).await;
             }

@@ -3,6 +3,7 @@
 mod browsers;
 mod certificates;
 mod connections;
+mod following;
 mod handshakes;
 mod http2;
 mod inputs;

@@ -1,0 +1,131 @@
+//! The commands `mirror` and `backup --follow`, with servers that have TLS and tokens.
+
+use std::{net::SocketAddr, path::Path, process::Stdio};
+
+use trandb_archive::{Archive, Time};
+use trandb_integration_tests::{
+    TEST_TIMEOUT, eventually,
+    process::{ProcessOutput, ServerProcess, cli_command, run_cli},
+};
+use trandb_processes::{ChildProcess, Signal, redirect_output};
+
+use crate::secrets::{Secrets, TLS, borrow, token};
+
+/// A plain server, which is the default endpoint of all commands, and a secured one.
+struct Servers {
+    plain: ServerProcess,
+    secured: ServerProcess,
+    secrets: Secrets,
+}
+
+impl Servers {
+    fn start() -> Self {
+        let secrets = Secrets::new();
+        secrets.write("admin", &token("admin"));
+        Self {
+            plain: ServerProcess::start(&[]),
+            secured: secrets.start(&format!("{TLS} --tokens @tokens")),
+            secrets,
+        }
+    }
+
+    /// Adds the flags that send `command` to the secured server.
+    fn at_secured(&self, command: &str) -> String {
+        let address = self.secured.address();
+        format!("{command} --endpoint https://{address} --ca-cert @ca.pem --token-file @admin")
+    }
+
+    fn run(&self, command: &str) -> ProcessOutput {
+        let flags = self.secrets.flags(command);
+        run_cli(self.plain.address(), &borrow(&flags), Stdio::null())
+    }
+
+    #[track_caller]
+    fn ok(&self, command: &str) -> String {
+        let ran = self.run(command);
+        assert_eq!(ran.code, Some(0), "{command}: {ran:?}");
+        ran.stdout.trim_end().to_owned()
+    }
+
+    /// Starts a command, and waits until it has printed `expected`.
+    async fn spawn(&self, command: &str, expected: &str) -> ChildProcess {
+        let mut process = cli_command(self.plain.address());
+        process.args(self.secrets.flags(command));
+        let log = self.secrets.flags("@log").remove(0);
+        redirect_output(&mut process, Path::new(&log)).expect("a file");
+        let child = ChildProcess::spawn(&mut process).expect("the command");
+        eventually(expected, async || {
+            self.secrets.read("log").contains(expected)
+        })
+        .await;
+        child
+    }
+}
+
+fn exit_code(mut process: ChildProcess) -> Option<i32> {
+    let status = process.wait_timeout(TEST_TIMEOUT);
+    status.expect("our own child").expect("in time").code()
+}
+
+fn mirror_to(target: SocketAddr, flags: &str) -> String {
+    format!("mirror --to https://{target} {flags}")
+}
+
+#[tokio::test]
+async fn mirror_names_the_flags_that_its_target_needs() {
+    let servers = Servers::start();
+    let target = servers.secured.address();
+    // The target must not get the token of the source.
+    let refused = servers.run(&mirror_to(
+        target,
+        "--to-ca-cert @ca.pem --token-file @admin",
+    ));
+    assert_eq!(refused.code, Some(4), "{refused:?}");
+    assert!(
+        refused.stderr.contains("hint: --to-token-file"),
+        "{refused:?}"
+    );
+
+    let untrusted = mirror_to(target, "--to-ca-cert @peer-ca.pem --retries 0");
+    servers.spawn(&untrusted, "hint: --to-ca-cert").await;
+}
+
+#[tokio::test]
+async fn mirror_runs_until_its_target_is_promoted() {
+    let servers = Servers::start();
+    servers.ok("put copied 1");
+    let flags = "--to-ca-cert @ca.pem --to-token-file @admin";
+    let command = mirror_to(servers.secured.address(), flags);
+    let mirror = servers.spawn(&command, "holds the source").await;
+    servers.ok("put followed 2");
+    eventually("the write is mirrored", async || {
+        servers.run(&servers.at_secured("get followed")).code == Some(0)
+    })
+    .await;
+    servers.ok(&servers.at_secured("mirror status"));
+
+    servers.ok(&servers.at_secured("mirror promote"));
+    assert_eq!(exit_code(mirror), Some(4));
+    assert_eq!(servers.ok(&servers.at_secured("list")), "copied\nfollowed");
+}
+
+#[tokio::test]
+async fn follower_continues_after_its_death() {
+    let servers = Servers::start();
+    servers.ok(&servers.at_secured("put copied 1"));
+    let follow = servers.at_secured("backup --follow @backups");
+    servers.spawn(&follow, "saved all changes").await.kill();
+    servers.ok(&servers.at_secured("put missed 2"));
+    let written = Time(Time::now().0 + 250);
+
+    let follower = servers.spawn(&follow, "continuing with").await;
+    let archive = Archive::new(Path::new(&servers.secrets.flags("@backups")[0]));
+    eventually("the write is saved", async || {
+        archive.moment(Some(written)).is_ok()
+    })
+    .await;
+    follower.signal(Signal::SIGINT).expect("our own child");
+    assert_eq!(exit_code(follower), Some(130));
+    servers.ok("restore @backups");
+    assert_eq!(servers.ok("list"), "copied\nmissed");
+}
