@@ -39,6 +39,10 @@ const CONVERGENCE_TIMEOUT: Duration = Duration::from_mins(1);
 /// Time limit for the clients. All of their calls have timeouts.
 const CLIENTS_TIMEOUT: Duration = Duration::from_mins(20);
 
+/// The longest time for which the faults of shard requests outlast those of hosts and links. Some clients repeat a
+/// transaction until it commits. Under these faults, a transaction over a dozen shards may never do so.
+const SHARD_FAULTS_OVERTIME_MAX: Duration = Duration::from_mins(2);
+
 /// Ticks between two checks for convergence, which take longer than a tick.
 const POLL_TICKS: usize = 10;
 
@@ -187,11 +191,7 @@ impl Simulation<'_> {
         self.log(format_args!("peace"));
         self.hosts.heal_all();
         self.cluster.lock().armed_failpoints.clear();
-        self.run_until(
-            self.now() + CLIENTS_TIMEOUT,
-            "the clients did not finish",
-            |run| (!run.clients.lock().are_done).then(String::new),
-        )?;
+        self.wait_for_clients()?;
         self.wait_for_resharding()?;
         self.wait_for_convergence("the nodes did not converge after the faults had ended")?;
         self.context.faults_ended.store(true, Ordering::Relaxed);
@@ -223,6 +223,20 @@ impl Simulation<'_> {
 
     fn log(&self, what: fmt::Arguments<'_>) {
         self.context.instrumentation.trace.log("run", what);
+    }
+
+    fn wait_for_clients(&mut self) -> Result<(), String> {
+        let shard_faults_end = self.now() + SHARD_FAULTS_OVERTIME_MAX;
+        self.run_until(
+            self.now() + CLIENTS_TIMEOUT,
+            "the clients did not finish",
+            |run| {
+                if run.now() >= shard_faults_end {
+                    run.context.faults_ended.store(true, Ordering::Relaxed);
+                }
+                (!run.clients.lock().are_done).then(String::new)
+            },
+        )
     }
 
     fn wait_for_resharding(&mut self) -> Result<(), String> {
