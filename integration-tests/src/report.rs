@@ -182,7 +182,7 @@ pub fn replay_command(test: &str, seed: Seed) -> String {
 
 /// Returns the command that runs a test with an environment variable.
 fn test_command(test: &str, variable: &str) -> String {
-    if cfg!(simulation) {
+    if trandb_database::task::is_simulated() {
         return format!("{variable} just cluster-sim 1 {test}");
     }
     let (binary, test) = test.split_once(' ').unwrap_or(("simulation", test));

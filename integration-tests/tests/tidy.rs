@@ -249,7 +249,7 @@ fn server_crate_is_thin() {
     );
 }
 
-/// The scheduler requires `--cfg shuttle`. Features alone must not enable it.
+/// No crate may turn the feature `shuttle` on for the others.
 #[test]
 fn server_excludes_the_test_scheduler() {
     let reached = dependencies_of("trandb-server");
@@ -257,7 +257,10 @@ fn server_excludes_the_test_scheduler() {
         .into_iter()
         .filter(|name| name.starts_with("shuttle") || name == "loom")
         .collect();
-    assert_no_violations(&schedulers, "keep it under [target.'cfg(shuttle)']");
+    assert_no_violations(
+        &schedulers,
+        "leave the feature `shuttle` to `just interleavings`",
+    );
 }
 
 #[test]

@@ -1,13 +1,12 @@
 //! `trandb-server`: a single in-memory server, or one node of a cluster.
 
-#[cfg(not(shuttle))]
 mod run;
 
-#[cfg(not(shuttle))]
+const _: () = assert!(
+    !trandb_database::sync::IS_SCHEDULED,
+    "the feature `shuttle` is for `just interleavings` alone"
+);
+
 fn main() -> std::process::ExitCode {
     run::main()
 }
-
-/// Under shuttle only the library is tested.
-#[cfg(shuttle)]
-fn main() {}

@@ -1,6 +1,5 @@
 //! The crates below this one, for programs that depend on `trandb-server` alone. These paths stay as they are.
 
-#[cfg(not(shuttle))]
 pub use trandb_cluster::replicated;
 pub use trandb_config::Config;
 pub use trandb_database::{

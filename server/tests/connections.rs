@@ -1,5 +1,4 @@
 //! Connections to the real handlers: their shutdown, unread bodies, and writes that wait for the disk.
-#![cfg(not(shuttle))]
 
 use std::{num::NonZeroU16, sync::Arc, time::Duration};
 

@@ -1,5 +1,4 @@
 //! A single server whose disk is full or stalled, or loses its power.
-#![cfg(not(shuttle))]
 
 use std::{num::NonZeroU16, pin::pin, sync::Arc, time::Duration};
 

@@ -48,7 +48,7 @@ pub struct AdminQueues(BTreeMap<usize, mpsc::UnboundedSender<AdminAction>>);
 impl AdminQueues {
     /// Opens the queue of a host, and spawns the task that serves it. The process of that host must
     /// be the caller.
-    pub fn open(&mut self, host: usize, node: &Node<SimulatedNetwork>) {
+    pub fn open(&mut self, host: usize, node: &Node) {
         let (queue, actions) = mpsc::unbounded_channel();
         self.0.insert(host, queue);
         spawn(run_admin_actions(node.clone(), actions));
@@ -83,10 +83,7 @@ impl AdminQueues {
 }
 
 /// Runs each action once. An action may fail, for example without a leader.
-async fn run_admin_actions(
-    node: Node<SimulatedNetwork>,
-    mut actions: mpsc::UnboundedReceiver<AdminAction>,
-) {
+async fn run_admin_actions(node: Node, mut actions: mpsc::UnboundedReceiver<AdminAction>) {
     while let Some(action) = actions.recv().await {
         let node = node.clone();
         spawn(async move {

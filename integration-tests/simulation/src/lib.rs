@@ -1,24 +1,16 @@
-//! Deterministic simulation of clusters. The crate is empty without `--cfg simulation`
-//! (`just cluster-sim`), which lets nodes draw their random numbers from a seed.
+//! Deterministic simulation of clusters.
 //!
-//! `Hosts` starts and crashes processes in a network in which everything follows from a seed, and
-//! `start_node` starts a node in such a process. `Fault` disturbs links, clocks and processes, and
+//! `Hosts` starts and crashes processes in a network in which everything follows from a seed. A node
+//! joins it through `SimulatedNetwork`. `Fault` disturbs links, clocks and processes, and
 //! `AdminQueues` carries an operator's requests. A test is the `Driver`: `Invariants` checks all
 //! nodes after every tick, and `for_each_seed` runs many seeds.
-
-#![cfg(simulation)]
 
 use std::{
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 
-use openraft_rt::deterministic_rng::DeterministicRng;
-use openraft_rt_tokio::TokioRuntime;
-use trandb_cluster::{
-    node::{Config, InvalidConfig, Node, StoredNode},
-    task,
-};
+use trandb_cluster::task;
 use turmoil::Builder;
 
 mod admin;
@@ -46,6 +38,7 @@ pub use invariants::{
 };
 pub use seeds::{env_number, for_each_seed};
 pub use shared_state::SharedState;
+pub use task::{spawn, with_seed};
 
 /// The step of simulated time.
 pub const TICK: Duration = Duration::from_millis(2);
@@ -84,6 +77,7 @@ fn align_task_ids() {
 
 /// Builds a network in which everything follows from `seed`. A process can run one at a time.
 pub fn network(seed: u64) -> Builder {
+    task::simulate();
     align_task_ids();
     let mut builder = Builder::new();
     builder
@@ -96,33 +90,8 @@ pub fn network(seed: u64) -> Builder {
     builder
 }
 
-/// Runs a simulated process whose random numbers, and those of its tasks, follow from `seed`.
-pub async fn with_seed<T>(seed: u64, process: impl Future<Output = T>) -> T {
-    DeterministicRng::<TokioRuntime>::scope(seed, process).await
-}
-
-/// Spawns a task like `tokio::spawn`, with random numbers from its own seed. It needs
-/// [`with_seed`].
-pub fn spawn(task: impl Future<Output = ()> + Send + 'static) {
-    task::spawn(task);
-}
-
 /// Returns a source of non-zero numbers for [`Config::random`].
 pub fn random_source(rng: fastrand::Rng) -> Arc<dyn Fn() -> u128 + Send + Sync> {
     let rng = Mutex::new(rng);
     Arc::new(move || rng.lock().unwrap_or_else(PoisonError::into_inner).u128(1..))
-}
-
-/// Starts a node in the simulated network. The generic code of nodes is compiled here once instead
-/// of in each test binary, which saves minutes.
-///
-/// # Errors
-///
-/// The same as [`Node::start`].
-pub fn start_node(
-    stored: Option<StoredNode>,
-    config: Config,
-    listener: SimulatedListener,
-) -> Result<Node<SimulatedNetwork>, InvalidConfig> {
-    Node::start_from(stored, config, SimulatedNetwork, listener)
 }

@@ -4,14 +4,12 @@
 //! - [`simulated`]: a single thread in virtual time. Runs are deterministic.
 //! - [`sockets`]: several threads, real sockets and real time.
 //! - [`real_cluster`]: processes or containers, one of which fails.
-//! - `simulated_cluster`: nodes in a simulated network (`--cfg simulation`). Runs are
-//!   deterministic.
+//! - [`simulated_cluster`]: nodes in a simulated network. Runs are deterministic.
 
 pub mod real_cluster;
 mod run;
 mod service;
 pub mod simulated;
-#[cfg(simulation)]
 pub mod simulated_cluster;
 pub mod sockets;
 

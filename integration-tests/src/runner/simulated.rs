@@ -68,10 +68,9 @@ pub(super) fn catch_panics<T>(run: impl FnOnce() -> T) -> Result<T, String> {
                 let noted = panics.as_mut();
                 noted.map(|panics| panics.push(panic.to_string())).is_some()
             });
-            // `cfg(simulation)` marks builds for simulated clusters. There the hook prints too: a
-            // panic in a simulated node usually aborts the test process, and the recorded ones are
-            // lost.
-            if !noted || cfg!(simulation) {
+            // In a simulated cluster the hook prints too: a panic in a simulated node usually aborts
+            // the test process, and the recorded ones are lost.
+            if !noted || trandb_database::task::is_simulated() {
                 previous_hook(panic);
             }
         }));

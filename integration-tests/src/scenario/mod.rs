@@ -4,9 +4,7 @@
 //! Inputs vary as much as faults: each scenario draws its own number of clients, keys and shards,
 //! the sizes of values, and the limits of the server.
 
-#[cfg(simulation)]
 mod cluster_plan;
-#[cfg(simulation)]
 mod failpoint;
 mod shrink;
 
@@ -16,7 +14,6 @@ use fastrand::Rng;
 use serde::{Deserialize, Serialize};
 
 pub use self::shrink::{ScenarioTree, shrink, strategy};
-#[cfg(simulation)]
 pub use self::{
     cluster_plan::ClusterPlan,
     failpoint::{CommitStage, Failpoint, FaultAction, TransactionKind},
@@ -47,7 +44,6 @@ pub struct Scenario {
     /// Settings of the server.
     pub setup: Setup,
     /// Size and faults of a simulated cluster. `None` in other runners.
-    #[cfg(simulation)]
     #[serde(default)]
     pub cluster_plan: Option<ClusterPlan>,
 }
@@ -152,7 +148,6 @@ impl Scenario {
             shard_faults,
             lock_contention,
             setup,
-            #[cfg(simulation)]
             cluster_plan: None,
         }
     }
@@ -207,7 +202,6 @@ impl fmt::Display for Scenario {
         for lock in &self.lock_contention {
             writeln!(f, "{lock}")?;
         }
-        #[cfg(simulation)]
         if let Some(plan) = &self.cluster_plan {
             plan.fmt(f)?;
         }

@@ -78,7 +78,6 @@ pub struct ScenarioTree {
 /// A way to make a scenario smaller. Large reductions come first.
 #[derive(Debug, Clone, Copy)]
 enum Edit {
-    #[cfg(simulation)]
     ClusterPlan(super::cluster_plan::PlanEdit),
     Client(usize),
     AllNetworkFaults,
@@ -176,7 +175,6 @@ impl ValueTree for ScenarioTree {
 fn edits(scenario: &Scenario) -> Vec<Edit> {
     let clients = &scenario.schedule.clients;
     let mut edits = Vec::new();
-    #[cfg(simulation)]
     if let Some(plan) = &scenario.cluster_plan {
         edits.extend(plan.edits().into_iter().map(Edit::ClusterPlan));
     }
@@ -231,7 +229,6 @@ fn apply(scenario: &Scenario, edit: Edit) -> Option<Scenario> {
     let mut smaller = scenario.clone();
     let clients = &mut smaller.schedule.clients;
     match edit {
-        #[cfg(simulation)]
         Edit::ClusterPlan(edit) => {
             smaller.cluster_plan = smaller.cluster_plan.map(|plan| plan.without(edit))
         }

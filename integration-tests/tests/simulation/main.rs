@@ -2,9 +2,6 @@
 //!
 //! `TRANDB_SEEDS` sets the number of seeds, and `TRANDB_SEED` selects one (`docs/internals/testing.md`).
 
-// With `--cfg simulation`, `--test simulation` selects the tests of `cluster`.
-#![cfg(not(simulation))]
-
 mod assumptions;
 mod detects_bugs;
 mod determinism;

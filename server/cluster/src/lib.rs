@@ -14,8 +14,6 @@ pub mod limits;
 pub mod node;
 pub mod node_health;
 pub mod peer;
-// Under shuttle `Shards` has deadlines of another type.
-#[cfg(not(shuttle))]
 pub mod replicated;
 pub mod transport;
 

@@ -24,16 +24,13 @@ use trandb_database::{
 use trandb_engine::{Command, Layout, LogTime, Query, QueryReply, ReadReply, Reply, ShardId};
 use trandb_storage::JournalStats;
 
-use crate::{
-    node::{Node, RequestError, Router},
-    peer::network::{Network, Tcp},
-};
+use crate::node::{Node, RequestError, Router};
 
 /// The shards of a cluster, accessed through one of its nodes.
-pub struct ReplicatedShards<N: Network = Tcp> {
-    node: Node<N>,
+pub struct ReplicatedShards {
+    node: Node,
     founding: NonZeroU16,
-    router: Arc<OnceLock<Router<N>>>,
+    router: Arc<OnceLock<Router>>,
 }
 
 /// The cluster has begun with a different number of shards than this node expects.
@@ -48,9 +45,9 @@ pub struct ShardCountMismatch {
     pub theirs: NonZeroU16,
 }
 
-impl<N: Network> ReplicatedShards<N> {
+impl ReplicatedShards {
     /// Creates the shards of the cluster that `node` joins. The cluster must have begun with `founding` shards.
-    pub fn new(node: Node<N>, founding: NonZeroU16) -> Self {
+    pub fn new(node: Node, founding: NonZeroU16) -> Self {
         Self {
             node,
             founding,
@@ -64,7 +61,7 @@ impl<N: Network> ReplicatedShards<N> {
     /// # Errors
     ///
     /// Fails if the number of shards differs: keys would be routed to the wrong shards.
-    pub fn open(&self) -> impl Future<Output = Result<bool, ShardCountMismatch>> + Send + use<N> {
+    pub fn open(&self) -> impl Future<Output = Result<bool, ShardCountMismatch>> + Send + use<> {
         let (node, ours) = (self.node.clone(), self.founding);
         let router = Arc::clone(&self.router);
         async move {
@@ -79,11 +76,11 @@ impl<N: Network> ReplicatedShards<N> {
         }
     }
 
-    fn router(&self) -> Result<&Router<N>, ShardError> {
+    fn router(&self) -> Result<&Router, ShardError> {
         self.router.get().ok_or(ShardError::Unavailable)
     }
 
-    fn joined_node(&self) -> Result<&Node<N>, AdminError> {
+    fn joined_node(&self) -> Result<&Node, AdminError> {
         let is_open = self.router.get().is_some();
         is_open.then_some(&self.node).ok_or(AdminError::Unknown)
     }
@@ -109,7 +106,7 @@ const ELECTION_ALLOWANCE: Duration = Duration::from_secs(2);
 /// group.
 const RECOVERY_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 
-impl<N: Network> Shards for ReplicatedShards<N> {
+impl Shards for ReplicatedShards {
     const IS_REPLICATED: bool = true;
 
     fn count(&self) -> NonZeroU16 {
@@ -220,7 +217,7 @@ impl<N: Network> Shards for ReplicatedShards<N> {
     }
 }
 
-impl<N: Network> ClusterAdmin for ReplicatedShards<N> {
+impl ClusterAdmin for ReplicatedShards {
     fn remove_member<'a>(
         &'a self,
         name: &'a str,

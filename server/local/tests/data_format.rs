@@ -2,7 +2,6 @@
 //!
 //! `data_format/1` was written by [`write_directory`]. It is never written again: a new format gets
 //! a new folder (`TRANDB_RECORD_FORMAT=2 cargo test --workspace --test data_format`).
-#![cfg(not(shuttle))]
 
 use std::{
     env, fs,

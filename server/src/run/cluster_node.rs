@@ -71,7 +71,7 @@ struct Process<'a> {
     config: &'a Config,
     limits: ByteLimits,
     layers: &'a Layers,
-    node: &'a Node<PeerNetwork>,
+    node: &'a Node,
     name: &'a str,
     directory: Option<&'a Path>,
 }

@@ -1,5 +1,4 @@
 //! A single server's directory becomes that of a cluster's first node, whenever the power is cut.
-#![cfg(not(any(shuttle, simulation)))]
 
 use std::{
     num::{NonZeroU8, NonZeroU16},

@@ -7,20 +7,19 @@ use trandb_cluster::{
     group::Role,
     ids::NodeId,
     node::{GroupStatus, Node, NodeStatus},
-    peer::network::Network,
 };
 use trandb_engine::ShardId;
 
-fn statuses<'a, N: Network>(
-    nodes: impl Iterator<Item = (usize, &'a Node<N>)>,
-) -> impl Iterator<Item = (usize, &'a Node<N>, NodeStatus)> {
+fn statuses<'a>(
+    nodes: impl Iterator<Item = (usize, &'a Node)>,
+) -> impl Iterator<Item = (usize, &'a Node, NodeStatus)> {
     nodes.filter_map(|(host, node)| Some((host, node, node.status()?)))
 }
 
 /// The hosts of the shard's voters, the leader first. The leader of the latest term counts; without
 /// a leader the list is empty.
-pub fn replica_hosts<'a, N: Network>(
-    nodes: impl Iterator<Item = (usize, &'a Node<N>)>,
+pub fn replica_hosts<'a>(
+    nodes: impl Iterator<Item = (usize, &'a Node)>,
     shard: ShardId,
 ) -> Vec<usize> {
     let all: Vec<(usize, NodeStatus)> = statuses(nodes)
@@ -45,8 +44,8 @@ pub fn replica_hosts<'a, N: Network>(
 
 /// Finds a member that is missing or not ready, or a group without its desired voters. Returns
 /// `None` if `hosts` nodes agree.
-pub fn find_membership_divergence<'a, N: Network>(
-    nodes: impl Iterator<Item = (usize, &'a Node<N>)> + Clone,
+pub fn find_membership_divergence<'a>(
+    nodes: impl Iterator<Item = (usize, &'a Node)> + Clone,
     hosts: usize,
 ) -> Option<String> {
     let maps = nodes.clone().filter_map(|(_, node)| node.map());
@@ -81,8 +80,8 @@ pub fn find_membership_divergence<'a, N: Network>(
 
 /// Finds a difference between nodes or replicas. Returns `None` if `hosts` nodes are ready and the
 /// replicas of each shard are equal.
-pub fn find_divergence<'a, N: Network>(
-    nodes: impl Iterator<Item = (usize, &'a Node<N>)> + Clone,
+pub fn find_divergence<'a>(
+    nodes: impl Iterator<Item = (usize, &'a Node)> + Clone,
     hosts: usize,
 ) -> Option<String> {
     if let Some(divergence) = find_membership_divergence(nodes.clone(), hosts) {

@@ -23,7 +23,6 @@ use trandb_cluster::{
     group::{LogPosition, Progress, Role, Status},
     ids::{Epoch, NodeId},
     node::{GroupStatus, Node},
-    peer::network::Network,
 };
 use trandb_engine::{Shard, ShardId};
 
@@ -92,9 +91,9 @@ impl Invariants {
     /// # Errors
     ///
     /// An invariant is violated.
-    pub fn check_tick<'a, N: Network>(
+    pub fn check_tick<'a>(
         &mut self,
-        nodes: impl Iterator<Item = (usize, u64, &'a Node<N>)>,
+        nodes: impl Iterator<Item = (usize, u64, &'a Node)>,
         mut check: impl FnMut(NodeId, &Shard) -> Result<(), String>,
     ) -> Result<TickReport, String> {
         let mut report = TickReport::default();
@@ -135,9 +134,9 @@ impl Invariants {
     }
 
     /// Checks the ids of all live nodes, and the leaders and voters of their groups.
-    fn check_configuration<N: Network>(
+    fn check_configuration(
         &mut self,
-        nodes: &[(usize, u64, &Node<N>)],
+        nodes: &[(usize, u64, &Node)],
         report: &mut TickReport,
     ) -> Result<(), String> {
         for &(host, process, node) in nodes {
@@ -163,11 +162,11 @@ impl Invariants {
     }
 
     /// Checks the voters of a group that `leader` leads. `nodes` are all live ones.
-    fn check_voters<N: Network>(
+    fn check_voters(
         &mut self,
-        leader: &Node<N>,
+        leader: &Node,
         group: &GroupStatus,
-        nodes: &[(usize, u64, &Node<N>)],
+        nodes: &[(usize, u64, &Node)],
     ) -> Result<(), String> {
         let replicas = nodes
             .iter()

@@ -30,7 +30,7 @@ use trandb_http::Phase;
 use trandb_server::App;
 use trandb_simulation::{
     SharedState, SimulatedListener, SimulatedNetwork, host_name, peer_address, random_source,
-    spawn, start_node, with_seed,
+    spawn, with_seed,
 };
 
 use super::{
@@ -211,7 +211,7 @@ fn transaction_context(
     incarnation: u64,
     service: u64,
     context: &RunContext,
-    node: &Node<SimulatedNetwork>,
+    node: &Node,
 ) -> TransactionContext {
     let unique = context.scenario.setup.epoch ^ (4 * incarnation + service);
     TransactionContext::with_clock(unique, node.clock())
@@ -229,7 +229,11 @@ async fn run_process(
         ..
     } = &*context;
     let listener = SimulatedListener::bind().await?;
-    let node = start_node(None, node_config(host, incarnation, &context), listener)?;
+    let node = Node::start(
+        node_config(host, incarnation, &context),
+        SimulatedNetwork,
+        listener,
+    )?;
     let replicated = ReplicatedShards::new(node.clone(), shard_count(scenario));
     let open = replicated.open();
     spawn(async move {
@@ -313,11 +317,7 @@ async fn end_abandoned_snapshots<S: Shards>(database: &Database<S>, cluster: &Sh
 }
 
 /// Stops the process after its node was removed, like the binary.
-async fn stop_when_removed(
-    node: Node<SimulatedNetwork>,
-    stop: Arc<Notify>,
-    was_removed: Arc<AtomicBool>,
-) {
+async fn stop_when_removed(node: Node, stop: Arc<Notify>, was_removed: Arc<AtomicBool>) {
     if node.exit_reason().await == ExitReason::Removed {
         was_removed.store(true, Ordering::Relaxed);
         stop.notify_one();

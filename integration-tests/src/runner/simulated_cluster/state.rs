@@ -44,7 +44,7 @@ pub(super) type Resume = oneshot::Sender<Option<Duration>>;
 /// A running process.
 pub(super) struct Process {
     pub(super) incarnation: u64,
-    pub(super) node: Node<SimulatedNetwork>,
+    pub(super) node: Node,
     pub(super) requests: mpsc::UnboundedSender<QueuedRequest>,
     pub(super) stop: Arc<Notify>,
 }
@@ -70,7 +70,7 @@ pub(super) struct ClusterState {
 
 impl ClusterState {
     /// Returns the running nodes by host.
-    pub(super) fn nodes(&self) -> impl Iterator<Item = (usize, &Node<SimulatedNetwork>)> + Clone {
+    pub(super) fn nodes(&self) -> impl Iterator<Item = (usize, &Node)> + Clone {
         let processes = self.processes.iter();
         processes.map(|(host, process)| (*host, &process.node))
     }

@@ -54,7 +54,6 @@ mod status;
 
 pub use crate::codec::InvalidRecord;
 pub use error::{ChangeError, ProposeError, ReadError};
-#[cfg(simulation)]
 pub use raft::Progress;
 pub use raft::{
     GroupStore, Leadership, RaftGroup, Replay, ReplayError, ReplicaState, Settings, SlotState,

@@ -32,7 +32,7 @@ use crate::{
     ids::{Epoch, NodeId},
     limits::{LEADER_TRANSFER_TIMEOUT, MEMBERS_PROPOSE_TIMEOUT},
     node_health::MemoryUsage,
-    peer::{Peers, network::Network},
+    peer::Peers,
     transport::Address,
 };
 
@@ -41,14 +41,14 @@ const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Runs operator commands, here or at the leader of the group that they concern.
 #[derive(Clone)]
-pub(super) struct Admin<N: Network> {
+pub(super) struct Admin {
     pub(super) groups: Arc<Groups>,
-    pub(super) peers: Arc<Peers<N>>,
+    pub(super) peers: Arc<Peers>,
     pub(super) peer_health: watch::Receiver<PeerHealth>,
     pub(super) local_shards: Arc<LocalReplicas>,
 }
 
-impl<N: Network> Admin<N> {
+impl Admin {
     /// Removes the member `name` from the cluster.
     pub(super) async fn remove_member(
         &self,

@@ -91,7 +91,7 @@ impl AdmissionControl {
     }
 }
 
-#[cfg(all(test, not(simulation)))]
+#[cfg(test)]
 mod tests {
     use std::time::Duration;
 

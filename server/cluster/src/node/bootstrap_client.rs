@@ -12,24 +12,24 @@ use crate::{
     ids::{ClusterId, GroupId, NodeId},
     limits::{PEER_REQUEST_TIMEOUT, REACHABILITY_TIMEOUT},
     node_health::NodeHealth,
-    peer::{Peers, network::Network},
+    peer::Peers,
     transport::{Address, Request, Transport as _},
 };
 
 use super::{disk::NodeDisk, peer_request::NODE_EPOCH};
 
 /// Sends bootstrap requests as the current incarnation of this node.
-pub(super) struct BootstrapClient<N: Network> {
+pub(super) struct BootstrapClient {
     pub(super) info: NodeInfo,
-    peers: Arc<Peers<N>>,
+    peers: Arc<Peers>,
     bootstrapper: Mutex<Bootstrapper>,
     disk: Option<Arc<NodeDisk>>,
 }
 
-impl<N: Network> BootstrapClient<N> {
+impl BootstrapClient {
     pub(super) fn new(
         info: NodeInfo,
-        peers: Arc<Peers<N>>,
+        peers: Arc<Peers>,
         bootstrapper: Bootstrapper,
         disk: Option<Arc<NodeDisk>>,
     ) -> Self {

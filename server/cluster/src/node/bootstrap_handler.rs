@@ -16,19 +16,18 @@ use crate::{
     ids::ClusterId,
     limits::PEER_REQUEST_TIMEOUT,
     node_health::NodeHealth,
-    peer::network::Network,
     transport::Refusal,
 };
 
 /// Answers bootstrap requests.
-pub(super) struct BootstrapHandler<N: Network> {
-    pub(super) client: Arc<BootstrapClient<N>>,
+pub(super) struct BootstrapHandler {
+    pub(super) client: Arc<BootstrapClient>,
     pub(super) clock: Clock,
     pub(super) health: Arc<LocalHealth>,
     pub(super) offered_version: ProtocolVersion,
 }
 
-impl<N: Network> BootstrapHandler<N> {
+impl BootstrapHandler {
     /// Answers a request. `groups` is `None` until this node is a member.
     pub(super) async fn handle(
         &self,

@@ -16,7 +16,7 @@ use std::{
 use crate::{
     group::{Group as _, LogPosition, RaftGroup, StateMachine},
     ids::{Epoch, GroupId},
-    peer::{Peers, network::Network},
+    peer::Peers,
 };
 
 use super::{
@@ -28,16 +28,16 @@ use super::{
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Waits until all replicas have caught up, and then marks this node as up in the cluster map.
-pub(super) struct CatchUp<N: Network> {
+pub(super) struct CatchUp {
     pub(super) groups: Arc<Groups>,
-    pub(super) peers: Arc<Peers<N>>,
+    pub(super) peers: Arc<Peers>,
     pub(super) lifecycle: Arc<Lifecycle>,
     pub(super) is_done: Arc<AtomicBool>,
 }
 
 type LogEnds = BTreeMap<(GroupId, Epoch), LogPosition>;
 
-impl<N: Network> CatchUp<N> {
+impl CatchUp {
     pub(super) async fn run(self) {
         let mut targets = LogEnds::new();
         while self.lifecycle.next_round(POLL_INTERVAL).await {

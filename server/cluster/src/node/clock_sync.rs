@@ -16,10 +16,7 @@ use super::{
     lifecycle::Lifecycle,
     peer_request::{self, PeerRequest},
 };
-use crate::{
-    cluster_map::ClusterMap,
-    peer::{Peers, network::Network},
-};
+use crate::{cluster_map::ClusterMap, peer::Peers};
 
 /// Time between two rounds.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
@@ -32,14 +29,14 @@ const FIRST_SYNC_INTERVAL: Duration = Duration::from_millis(50);
 const PEERS_PER_ROUND: usize = 2;
 
 /// Asks other members for their time until the node stops.
-pub(super) struct ClockSync<N: Network> {
+pub(super) struct ClockSync {
     pub(super) groups: Arc<Groups>,
-    pub(super) peers: Arc<Peers<N>>,
+    pub(super) peers: Arc<Peers>,
     pub(super) lifecycle: Arc<Lifecycle>,
     pub(super) clock: Clock,
 }
 
-impl<N: Network> ClockSync<N> {
+impl ClockSync {
     pub(super) async fn run(self) {
         for round in 0.. {
             let interval = if round < FIRST_ROUNDS {

@@ -18,7 +18,7 @@ use trandb_engine::ShardId;
 
 use crate::{
     ids::{Epoch, GroupId},
-    peer::{Peers, network::Network},
+    peer::Peers,
 };
 
 use super::{
@@ -41,15 +41,15 @@ pub(super) struct Fingerprints {
 }
 
 /// Compares the replicas of all shards until the node stops.
-pub(super) struct ConsistencyCheck<N: Network> {
+pub(super) struct ConsistencyCheck {
     pub(super) groups: Arc<Groups>,
-    pub(super) peers: Arc<Peers<N>>,
+    pub(super) peers: Arc<Peers>,
     pub(super) lifecycle: Arc<Lifecycle>,
     /// Shards whose replicas differed in the last comparison.
     pub(super) diverged: watch::Sender<BTreeSet<ShardId>>,
 }
 
-impl<N: Network> ConsistencyCheck<N> {
+impl ConsistencyCheck {
     pub(super) async fn run(self) {
         while self.lifecycle.next_round(COMPARE_INTERVAL).await {
             let others = self.groups.other_nodes();

@@ -16,7 +16,7 @@ use crate::{
     cluster_map::ClusterMap,
     ids::NodeId,
     limits::PEER_REQUEST_TIMEOUT,
-    peer::{MemberId, Peers, network::Network},
+    peer::{MemberId, Peers},
 };
 
 use super::{bootstrap_client::BootstrapClient, lifecycle::ExitReason, peer_request::PeerRequest};
@@ -44,9 +44,9 @@ pub(super) fn suggests_eviction(me: MemberId, response: &BootstrapResponse) -> b
 }
 
 /// Fetches the cluster maps of the nodes at `addresses`, and returns the newest.
-pub(super) async fn fetch_newest_map<N: Network>(
-    client: &BootstrapClient<N>,
-    peers: &Peers<N>,
+pub(super) async fn fetch_newest_map(
+    client: &BootstrapClient,
+    peers: &Peers,
     addresses: impl IntoIterator<Item = String>,
 ) -> Option<ClusterMap> {
     let fetches = addresses.into_iter().map(async |addr| {

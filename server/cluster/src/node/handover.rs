@@ -9,7 +9,7 @@ use crate::{
     group::{Group as _, ProposeError, RaftGroup, Role, StateMachine},
     ids::NodeId,
     limits::{DRAIN_TIMEOUT, HANDOVER_TIMEOUT, PEER_REQUEST_TIMEOUT},
-    peer::{Peers, network::Network},
+    peer::Peers,
 };
 
 use super::{
@@ -21,14 +21,14 @@ use super::{
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Announces that this node leaves, and hands over its leaderships.
-pub(super) async fn leave<N: Network>(groups: &Groups, peers: &Peers<N>, deadline: Instant) {
+pub(super) async fn leave(groups: &Groups, peers: &Peers, deadline: Instant) {
     announce_leave(groups, peers, deadline).await;
     let _ = timeout(HANDOVER_TIMEOUT, hand_over_leadership(groups)).await;
 }
 
 /// Writes to the cluster map that this node leaves, so that the others need not detect it. Does
 /// nothing without a leader of the members group.
-async fn announce_leave<N: Network>(groups: &Groups, peers: &Peers<N>, deadline: Instant) {
+async fn announce_leave(groups: &Groups, peers: &Peers, deadline: Instant) {
     let deadline = deadline.min(Instant::now() + DRAIN_TIMEOUT);
     let leave = MapCommand::Leave { node: groups.node };
     let left = groups.members_group().propose(leave, deadline).await;
@@ -43,7 +43,7 @@ async fn announce_leave<N: Network>(groups: &Groups, peers: &Peers<N>, deadline:
 }
 
 /// Writes to the cluster map that this node is up again. Returns whether that has happened.
-pub(super) async fn announce_return<N: Network>(groups: &Groups, peers: &Peers<N>) -> bool {
+pub(super) async fn announce_return(groups: &Groups, peers: &Peers) -> bool {
     let (node, info) = (groups.node, groups.info.clone());
     let Some(leader) = groups.members_group().other_leader() else {
         return groups

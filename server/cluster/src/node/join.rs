@@ -21,16 +21,15 @@ use crate::{
     cluster_map::Registration,
     ids::{ClusterId, NodeId},
     limits::REGISTER_ATTEMPTS_MAX,
-    peer::network::Network,
 };
 
 /// Time between two rounds of requests.
 const ROUND_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Finds the cluster of this node, or bootstraps one.
-pub(super) struct Joiner<N: Network> {
+pub(super) struct Joiner {
     pub(super) config: Config,
-    pub(super) client: Arc<BootstrapClient<N>>,
+    pub(super) client: Arc<BootstrapClient>,
     pub(super) clock: Clock,
     pub(super) lifecycle: Arc<Lifecycle>,
     /// The peer addresses in the cluster map of the data directory. They are asked beside the seeds.
@@ -46,7 +45,7 @@ pub(super) struct Joined {
     pub(super) responders: Vec<String>,
 }
 
-impl<N: Network> Joiner<N> {
+impl Joiner {
     /// Runs until this node is a member. Returns `None` if the node stops before.
     pub(super) async fn run(&self) -> Option<Joined> {
         let commitment = self.client.bootstrapper().commitment();

@@ -4,10 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use tokio::time::Instant;
 
-use crate::{
-    bootstrap::{BootstrapResponse, JOIN_ONLY, UnjoinedNode, discovered_clusters},
-    peer::network::Network,
-};
+use crate::bootstrap::{BootstrapResponse, JOIN_ONLY, UnjoinedNode, discovered_clusters};
 
 use super::bootstrap_client::BootstrapClient;
 
@@ -33,9 +30,9 @@ impl JoinProgress {
     }
 
     /// Logs the obstacles that the responses of a round show, if it is time to.
-    pub(super) async fn log<N: Network>(
+    pub(super) async fn log(
         &mut self,
-        client: &BootstrapClient<N>,
+        client: &BootstrapClient,
         bootstrap_expect: usize,
         responses: &Responses,
     ) {
@@ -78,10 +75,7 @@ fn log_other_clusters(responses: &Responses) {
     }
 }
 
-async fn log_unreachable<N: Network>(
-    client: &BootstrapClient<N>,
-    unjoined: impl Iterator<Item = &UnjoinedNode>,
-) {
+async fn log_unreachable(client: &BootstrapClient, unjoined: impl Iterator<Item = &UnjoinedNode>) {
     let members = unjoined.map(|node| &node.member);
     for member in client.unreachable_members(members).await {
         let (name, at) = (&member.info.name, &member.info.peer_addr);
@@ -95,12 +89,7 @@ async fn log_unreachable<N: Network>(
 }
 
 /// Logs a setting of the node at `at` with which no cluster can start.
-fn log_conflict<N: Network>(
-    client: &BootstrapClient<N>,
-    bootstrap_expect: usize,
-    at: &str,
-    node: &UnjoinedNode,
-) {
+fn log_conflict(client: &BootstrapClient, bootstrap_expect: usize, at: &str, node: &UnjoinedNode) {
     let name = &client.info.name;
     let is_same_name = node.member.info.name == *name;
     let both_found = node.bootstrap_expect != JOIN_ONLY && bootstrap_expect != JOIN_ONLY;

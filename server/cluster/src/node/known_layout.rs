@@ -30,7 +30,7 @@ impl KnownLayout {
     }
 
     /// Makes this a node that has not heard of any split yet.
-    #[cfg(all(test, not(simulation)))]
+    #[cfg(test)]
     pub(super) fn forget_splits(&self) {
         self.count
             .store(self.founding.count().get(), Ordering::SeqCst);

@@ -21,7 +21,7 @@ use crate::{
     cluster_map::ClusterMap,
     codec::decode,
     limits::READ_ATTEMPT_TIMEOUT,
-    peer::{Peers, network::Network},
+    peer::Peers,
     transport::{Address, Transport as _, TransportError},
 };
 
@@ -30,14 +30,14 @@ use crate::{
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// Sends requests to the leaders of their shards, on this node or on another one.
-pub(super) struct LeaderClient<N: Network> {
+pub(super) struct LeaderClient {
     pub(super) groups: Arc<Groups>,
     pub(super) local_shards: Arc<LocalReplicas>,
-    pub(super) peers: Arc<Peers<N>>,
+    pub(super) peers: Arc<Peers>,
     pub(super) lifecycle: Arc<Lifecycle>,
 }
 
-impl<N: Network> LeaderClient<N> {
+impl LeaderClient {
     /// The cluster's version of the protocol, as far as this node knows.
     pub(super) fn protocol(&self) -> ProtocolVersion {
         self.groups.map(ClusterMap::protocol)

@@ -52,24 +52,24 @@ use crate::{
     },
     ids::{Epoch, NodeId},
     limits::MEMBERSHIP_CHANGES_MAX,
-    peer::{MemberId, Peers, network::Network},
+    peer::{MemberId, Peers},
 };
 
 /// A member of a cluster.
-pub(super) struct Member<N: Network> {
+pub(super) struct Member {
     pub(super) groups: Arc<Groups>,
     pub(super) local_shards: Arc<LocalReplicas>,
-    pub(super) router: Router<N>,
-    pub(super) admin: Admin<N>,
+    pub(super) router: Router,
+    pub(super) admin: Admin,
     pub(super) status: Arc<StatusReporter>,
     pub(super) creations: CreationSender,
 }
 
 /// Starts a node that has joined its cluster.
-pub(super) struct MemberBuilder<N: Network> {
+pub(super) struct MemberBuilder {
     pub(super) config: Config,
-    pub(super) client: Arc<BootstrapClient<N>>,
-    pub(super) peers: Arc<Peers<N>>,
+    pub(super) client: Arc<BootstrapClient>,
+    pub(super) peers: Arc<Peers>,
     pub(super) lifecycle: Arc<Lifecycle>,
     pub(super) clock: Clock,
     pub(super) health: Arc<LocalHealth>,
@@ -79,7 +79,7 @@ pub(super) struct MemberBuilder<N: Network> {
     pub(super) history: AddressHistory,
 }
 
-impl<N: Network> MemberBuilder<N> {
+impl MemberBuilder {
     /// Starts the replicas and loops of the member `node`, in the cluster that was created from
     /// `plan`. `stored` has its groups if it has restarted with its data.
     ///
@@ -91,7 +91,7 @@ impl<N: Network> MemberBuilder<N> {
         plan: BootstrapPlan,
         node: NodeId,
         stored: Option<StoredGroups>,
-    ) -> Result<Member<N>, ChangeError> {
+    ) -> Result<Member, ChangeError> {
         let has_restarted = stored.is_some();
         let stored = stored.unwrap_or_else(|| StoredGroups::new(&plan, &self.config.settings));
         if node == NodeId(1) && !has_restarted {
@@ -157,7 +157,7 @@ impl<N: Network> MemberBuilder<N> {
         }
     }
 
-    fn spawn_snapshot_scheduler(&self, groups: &Arc<Groups>, factory: &ReplicaFactory<N>) {
+    fn spawn_snapshot_scheduler(&self, groups: &Arc<Groups>, factory: &ReplicaFactory) {
         if let Some(disk) = &self.disk {
             let memory = Arc::clone(&self.health.memory);
             disk.journal()
@@ -191,9 +191,9 @@ impl<N: Network> MemberBuilder<N> {
         &self,
         me: MemberId,
         groups: Arc<Groups>,
-        factory: Arc<ReplicaFactory<N>>,
+        factory: Arc<ReplicaFactory>,
         has_caught_up: Arc<AtomicBool>,
-    ) -> Member<N> {
+    ) -> Member {
         let read_index = self.spawn_read_index(&groups);
         let creations = self.spawn_replica_creator(&groups, &factory);
         let (peer_health_sender, peer_health) = watch::channel(PeerHealth::default());
@@ -255,7 +255,7 @@ impl<N: Network> MemberBuilder<N> {
 
     async fn start_groups(
         &self,
-        factory: &ReplicaFactory<N>,
+        factory: &ReplicaFactory,
         node: NodeId,
         stored: StoredGroups,
     ) -> Result<Groups, ChangeError> {
@@ -324,7 +324,7 @@ impl<N: Network> MemberBuilder<N> {
     fn spawn_replica_creator(
         &self,
         groups: &Arc<Groups>,
-        factory: &Arc<ReplicaFactory<N>>,
+        factory: &Arc<ReplicaFactory>,
     ) -> CreationSender {
         let (creations, queue) = replica_creation::channel();
         let creator = ReplicaCreator {
@@ -401,7 +401,7 @@ impl<N: Network> MemberBuilder<N> {
     }
 
     /// Spawns the loops that watch, retire and recover replicas.
-    fn spawn_replica_loops(&self, groups: &Arc<Groups>, factory: Arc<ReplicaFactory<N>>) {
+    fn spawn_replica_loops(&self, groups: &Arc<Groups>, factory: Arc<ReplicaFactory>) {
         let watchdog = ReplicaWatchdog {
             groups: Arc::clone(groups),
             peers: Arc::clone(&self.peers),

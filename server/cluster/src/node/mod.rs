@@ -54,7 +54,7 @@ use crate::{
     node_health::MemoryUsage,
     peer::{
         Identity, Listener, MemberId, Peers,
-        network::{Accept, Network, Tcp},
+        network::{Accept, Network},
     },
 };
 
@@ -113,7 +113,7 @@ mod router;
 mod shard_request;
 mod snapshot_scheduler;
 mod status;
-#[cfg(all(test, not(simulation)))]
+#[cfg(test)]
 mod tests;
 mod upgrade;
 
@@ -142,24 +142,28 @@ use room::IncomingShards;
 
 /// One process of a cluster. It runs until [`stop`](Self::stop). Clones are the same node.
 #[derive(Clone)]
-pub struct Node<N: Network = Tcp> {
-    peers: Arc<Peers<N>>,
+pub struct Node {
+    peers: Arc<Peers>,
     clock: Clock,
     health: Arc<LocalHealth>,
     lifecycle: Arc<Lifecycle>,
     disk: Option<Arc<NodeDisk>>,
     /// Set when the node joins its cluster.
-    member: Arc<OnceLock<Member<N>>>,
+    member: Arc<OnceLock<Member>>,
 }
 
-impl<N: Network> Node<N> {
+impl Node {
     /// Starts a node in memory. It listens for peers and joins its cluster in the background. Needs a Tokio
     /// runtime.
     ///
     /// # Errors
     ///
     /// The configuration is invalid.
-    pub fn start<A: Accept>(config: Config, network: N, accept: A) -> Result<Self, InvalidConfig> {
+    pub fn start(
+        config: Config,
+        network: impl Network,
+        accept: impl Accept,
+    ) -> Result<Self, InvalidConfig> {
         Self::start_from(None, config, network, accept)
     }
 
@@ -168,11 +172,25 @@ impl<N: Network> Node<N> {
     /// # Errors
     ///
     /// The configuration is invalid.
-    pub fn start_from<A: Accept>(
+    pub fn start_from(
         stored: Option<StoredNode>,
         config: Config,
-        network: N,
-        accept: A,
+        network: impl Network,
+        accept: impl Accept,
+    ) -> Result<Self, InvalidConfig> {
+        let identity = Identity::unassigned();
+        let peers = Peers::new(network, identity.clone());
+        let listener = Listener::new(accept, identity.clone());
+        Self::start_connected(stored, config, identity, peers, listener)
+    }
+
+    /// The part of the start that is the same for all networks. It is not generic, so that callers compile no node.
+    fn start_connected(
+        stored: Option<StoredNode>,
+        config: Config,
+        identity: Identity,
+        peers: Peers,
+        listener: Listener,
     ) -> Result<Self, InvalidConfig> {
         config.check()?;
         let (disk, commitment, groups, history) = match stored {
@@ -189,9 +207,8 @@ impl<N: Network> Node<N> {
                 AddressHistory::new(config.info.peer_addr.clone()),
             ),
         };
-        let identity = Identity::unassigned();
         let node = Self {
-            peers: Arc::new(Peers::new(network, identity.clone())),
+            peers: Arc::new(peers),
             clock: Clock::unset(),
             health: Arc::new(LocalHealth {
                 journal: disk.as_ref().map(|disk| Arc::clone(disk.journal())),
@@ -229,7 +246,6 @@ impl<N: Network> Node<N> {
         }
         let (info, peers) = (config.info.clone(), Arc::clone(&node.peers));
         let client = Arc::new(BootstrapClient::new(info, peers, bootstrapper, disk));
-        let listener = Listener::new(accept, identity.clone());
         task::spawn(
             node.clone()
                 .serve(listener, Arc::clone(&client), config.cluster.protocol),
@@ -246,10 +262,10 @@ impl<N: Network> Node<N> {
     }
 
     /// Answers the requests of other nodes until this one closes.
-    async fn serve<A: Accept>(
+    async fn serve(
         self,
-        listener: Listener<A>,
-        client: Arc<BootstrapClient<N>>,
+        listener: Listener,
+        client: Arc<BootstrapClient>,
         offered_version: ProtocolVersion,
     ) {
         let handler = RequestHandler {
@@ -273,7 +289,7 @@ impl<N: Network> Node<N> {
     /// Joins a cluster and starts to take part in it.
     async fn join(
         self,
-        joiner: Joiner<N>,
+        joiner: Joiner,
         identity: Identity,
         stored: Option<StoredGroups>,
         history: AddressHistory,
@@ -325,7 +341,7 @@ impl<N: Network> Node<N> {
 
     /// Waits until the node is a member of a cluster. Returns `None` if it stops before. Requests
     /// to the router may still have to wait for leaders.
-    pub async fn joined(&self) -> Option<Router<N>> {
+    pub async fn joined(&self) -> Option<Router> {
         let phase = self.lifecycle.reached(Phase::Member).await;
         let member = self.member.get().filter(|_| phase == Phase::Member)?;
         Some(member.router.clone())
@@ -479,7 +495,6 @@ impl<N: Network> Node<N> {
     }
 
     /// Reads the replica of a shard, for tests.
-    #[cfg(simulation)]
     pub fn replica<R>(
         &self,
         shard: ShardId,
@@ -491,7 +506,6 @@ impl<N: Network> Node<N> {
     }
 
     /// Progress of each replica; `None` until the node joins.
-    #[cfg(simulation)]
     pub fn progress(&self) -> Option<Vec<crate::group::Progress>> {
         let groups = self.groups()?;
         let members_group = std::iter::once(groups.members_group().progress());
@@ -500,7 +514,6 @@ impl<N: Network> Node<N> {
     }
 
     /// Purges all applied entries from the logs of all shards.
-    #[cfg(simulation)]
     pub async fn compact_logs(&self) {
         let groups = self.groups().into_iter();
         for replica in groups.flat_map(Groups::replicas) {
@@ -510,13 +523,11 @@ impl<N: Network> Node<N> {
     }
 
     /// The cluster map as this node knows it.
-    #[cfg(simulation)]
     pub fn map(&self) -> Option<crate::cluster_map::ClusterMap> {
         Some(self.groups()?.map(Clone::clone))
     }
 
     /// The revision of that map.
-    #[cfg(simulation)]
     pub fn map_revision(&self) -> Option<(crate::ids::Epoch, u64)> {
         Some(self.groups()?.map(crate::cluster_map::ClusterMap::revision))
     }

@@ -15,7 +15,7 @@ use crate::{
     group::LogPosition,
     ids::{Epoch, GroupId, NodeId},
     limits::PEER_REQUEST_TIMEOUT,
-    peer::{Peers, network::Network},
+    peer::Peers,
     transport::{Address, Request, Transport as _},
 };
 
@@ -130,8 +130,8 @@ impl PeerRequest {
 
 /// Sends a request to another member and decodes the response. Returns `None` if none arrives
 /// before `deadline`.
-pub(super) async fn send<N: Network, R: DeserializeOwned>(
-    peers: &Peers<N>,
+pub(super) async fn send<R: DeserializeOwned>(
+    peers: &Peers,
     to: &Address,
     request: &PeerRequest,
     deadline: Instant,
@@ -142,8 +142,8 @@ pub(super) async fn send<N: Network, R: DeserializeOwned>(
 
 /// Sends a request to several members at once. Returns the responses that arrive within
 /// [`PEER_REQUEST_TIMEOUT`].
-pub(super) async fn send_to_all<N: Network, R: DeserializeOwned>(
-    peers: &Peers<N>,
+pub(super) async fn send_to_all<R: DeserializeOwned>(
+    peers: &Peers,
     to: &[Address],
     request: &PeerRequest,
 ) -> Vec<(NodeId, R)> {

@@ -33,7 +33,7 @@ use crate::{
     group::Group as _,
     ids::NodeId,
     node_health::{HealthReport, NodeHealth},
-    peer::{MemberId, Peers, network::Network},
+    peer::{MemberId, Peers},
     transport::Address,
 };
 
@@ -41,13 +41,13 @@ use crate::{
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Probes all other nodes until this one stops, or is evicted and no longer needed.
-pub(super) struct Prober<N: Network> {
+pub(super) struct Prober {
     pub(super) me: MemberId,
     /// The peer addresses that this node was started with.
     pub(super) seeds: Vec<String>,
     pub(super) groups: Arc<Groups>,
-    pub(super) peers: Arc<Peers<N>>,
-    pub(super) client: Arc<BootstrapClient<N>>,
+    pub(super) peers: Arc<Peers>,
+    pub(super) client: Arc<BootstrapClient>,
     pub(super) lifecycle: Arc<Lifecycle>,
     pub(super) clock: Clock,
     pub(super) local_health: Arc<LocalHealth>,
@@ -77,7 +77,7 @@ impl Probe {
     }
 }
 
-impl<N: Network> Prober<N> {
+impl Prober {
     pub(super) async fn run(mut self) {
         while self.lifecycle.next_round(PROBE_INTERVAL).await {
             let probes = self.probe(self.groups.other_nodes()).await;

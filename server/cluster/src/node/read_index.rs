@@ -41,7 +41,7 @@ use crate::{
     group::{Leadership, ReadError, Voter},
     ids::NodeId,
     limits::{READ_INDEX_OVERLAP_AFTER, READ_INDEX_READS_MAX, READ_INDEX_TIMEOUT},
-    peer::{Peers, network::Network},
+    peer::Peers,
     transport::Address,
 };
 
@@ -79,13 +79,13 @@ pub(super) async fn barrier(
 }
 
 /// Confirms the leadership of this node for waiting reads, until the node closes.
-pub(super) struct ReadIndex<N: Network> {
+pub(super) struct ReadIndex {
     pub(super) groups: Arc<Groups>,
-    pub(super) peers: Arc<Peers<N>>,
+    pub(super) peers: Arc<Peers>,
     pub(super) lifecycle: Arc<Lifecycle>,
 }
 
-impl<N: Network> ReadIndex<N> {
+impl ReadIndex {
     pub(super) async fn run(self, mut queue: mpsc::Receiver<PendingRead>) {
         let mut reads = Vec::new();
         loop {
@@ -167,7 +167,7 @@ impl ReadIndexBatch {
         claims
     }
 
-    async fn run<N: Network>(mut self, peers: Arc<Peers<N>>) {
+    async fn run(mut self, peers: Arc<Peers>) {
         let deadline = Instant::now() + READ_INDEX_TIMEOUT;
         let claims = self.claims().into_iter();
         let mut responses: FuturesUnordered<_> = claims
@@ -246,8 +246,8 @@ pub(super) fn confirmed_claim(
 }
 
 /// Returns the shards whose claims `voter` confirms.
-async fn request_confirmation<N: Network>(
-    peers: &Peers<N>,
+async fn request_confirmation(
+    peers: &Peers,
     voter: Address,
     claims: Vec<LeadershipClaim>,
     deadline: Instant,
@@ -269,7 +269,7 @@ pub(super) fn confirm_claims(
     confirmed.map(|claim| claim.shard).collect()
 }
 
-#[cfg(all(test, not(simulation)))]
+#[cfg(test)]
 mod tests {
     use std::time::Duration;
 

@@ -25,7 +25,7 @@ use crate::{
     cluster_map::{ClusterMap, MapCommand, NodeInfo},
     ids::NodeId,
     limits::{MEMBERS_PROPOSE_TIMEOUT, PEER_REQUEST_TIMEOUT},
-    peer::{AddressBook, Peers, network::Network},
+    peer::{AddressBook, Peers},
     transport::{Address, Refusal, TransportError},
 };
 
@@ -42,17 +42,17 @@ use super::{
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Keeps this node's address in the cluster map, until the node stops or turns out to be a copy.
-pub(super) struct Relocation<N: Network> {
+pub(super) struct Relocation {
     pub(super) groups: Arc<Groups>,
-    pub(super) peers: Arc<Peers<N>>,
-    pub(super) client: Arc<BootstrapClient<N>>,
+    pub(super) peers: Arc<Peers>,
+    pub(super) client: Arc<BootstrapClient>,
     pub(super) lifecycle: Arc<Lifecycle>,
     pub(super) disk: Arc<NodeDisk>,
     pub(super) seeds: Vec<String>,
     pub(super) history: AddressHistory,
 }
 
-impl<N: Network> Relocation<N> {
+impl Relocation {
     pub(super) async fn run(self) {
         let Some(reason) = self.keep_address_listed().await else {
             return;
@@ -164,8 +164,8 @@ pub(super) fn has_moved_on(map: &ClusterMap, me: NodeId, history: &AddressHistor
 ///
 /// [`Refusal::SameNode`] if the node still answers at another address, and [`Refusal::Busy`] while another
 /// announcement in its name holds.
-pub(super) async fn accept_address<N: Network>(
-    client: &BootstrapClient<N>,
+pub(super) async fn accept_address(
+    client: &BootstrapClient,
     groups: &Groups,
     from: NodeId,
     info: &NodeInfo,

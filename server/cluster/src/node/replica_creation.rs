@@ -13,7 +13,6 @@ use crate::{
     group::{LogPosition, RaftGroup, ReplicaId, target_created},
     ids::Epoch,
     limits::PENDING_CREATIONS_MAX,
-    peer::network::Network,
     transport::{Refusal, Request},
 };
 
@@ -72,13 +71,13 @@ pub(super) async fn find_or_create_replica(
 }
 
 /// Creates the requested replicas, one after another.
-pub(super) struct ReplicaCreator<N: Network> {
+pub(super) struct ReplicaCreator {
     pub(super) groups: Arc<Groups>,
-    pub(super) factory: Arc<ReplicaFactory<N>>,
+    pub(super) factory: Arc<ReplicaFactory>,
     pub(super) lifecycle: Arc<Lifecycle>,
 }
 
-impl<N: Network> ReplicaCreator<N> {
+impl ReplicaCreator {
     /// Runs until all senders of the queue are dropped.
     pub(super) async fn run(self, mut queue: mpsc::Receiver<CreationRequest>) {
         while let Some(creation) = queue.recv().await {

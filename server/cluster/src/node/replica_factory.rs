@@ -11,17 +11,17 @@ use crate::{
         SnapshotPermits, StateLifecycle, StateMachine,
     },
     ids::{Epoch, GroupId, NodeId},
-    peer::{Peers, network::Network},
+    peer::Peers,
 };
 
 use super::{known_layout::KnownLayout, memory::LocalMemory, replica::Replica};
 
 /// Starts the replicas of a member.
-pub(super) struct ReplicaFactory<N: Network> {
+pub(super) struct ReplicaFactory {
     /// The plan that the cluster was created from.
     pub(super) plan: BootstrapPlan,
     pub(super) settings: Settings,
-    pub(super) peers: Arc<Peers<N>>,
+    pub(super) peers: Arc<Peers>,
     pub(super) memory: Arc<LocalMemory>,
     pub(super) layout: Arc<KnownLayout>,
     /// Limits the snapshots of all shards together. The members group has its own permits: its state
@@ -31,7 +31,7 @@ pub(super) struct ReplicaFactory<N: Network> {
     pub(super) stores: Vec<Arc<GroupStore>>,
 }
 
-impl<N: Network> ReplicaFactory<N> {
+impl ReplicaFactory {
     /// The stream of a group on disk, if there is one.
     pub(super) fn store(&self, group: GroupId) -> Option<&Arc<GroupStore>> {
         self.stores.get(usize::from(group.0))

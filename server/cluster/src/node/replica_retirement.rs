@@ -35,7 +35,7 @@ use crate::{
     group::{Group as _, RaftGroup, ReadError, ReplicaId, StateMachine},
     ids::{Epoch, NodeId},
     limits::PEER_REQUEST_TIMEOUT,
-    peer::{Peers, network::Network},
+    peer::Peers,
     transport::Address,
 };
 
@@ -43,13 +43,13 @@ use crate::{
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Retires replicas until the node stops.
-pub(super) struct ReplicaRetirement<N: Network> {
+pub(super) struct ReplicaRetirement {
     pub(super) groups: Arc<Groups>,
-    pub(super) peers: Arc<Peers<N>>,
+    pub(super) peers: Arc<Peers>,
     pub(super) lifecycle: Arc<Lifecycle>,
 }
 
-impl<N: Network> ReplicaRetirement<N> {
+impl ReplicaRetirement {
     pub(super) async fn run(self) {
         loop {
             sleep_coalesced(POLL_INTERVAL).await;
@@ -93,7 +93,7 @@ impl<N: Network> ReplicaRetirement<N> {
 
 /// Whether no group needs this evicted node any more: it holds no shard and is no member of the
 /// members group. If it exited earlier, its groups could lack its votes forever.
-pub(super) async fn may_exit<N: Network>(groups: &Groups, peers: &Peers<N>) -> bool {
+pub(super) async fn may_exit(groups: &Groups, peers: &Peers) -> bool {
     if groups.replicas().next().is_some() {
         return false;
     }
@@ -103,8 +103,8 @@ pub(super) async fn may_exit<N: Network>(groups: &Groups, peers: &Peers<N>) -> b
 
 /// Returns the epoch in which the group has removed this node's replica, or `None` if it is still a
 /// member or no leader answers. One of the `candidates` leads the group or knows its leader.
-async fn removal_epoch<N: Network>(
-    peers: &Peers<N>,
+async fn removal_epoch(
+    peers: &Peers,
     candidates: impl IntoIterator<Item = Address>,
     query: MembershipQuery,
 ) -> Option<Epoch> {
@@ -122,8 +122,8 @@ async fn removal_epoch<N: Network>(
     None
 }
 
-async fn query_membership<N: Network>(
-    peers: &Peers<N>,
+async fn query_membership(
+    peers: &Peers,
     to: &Address,
     query: MembershipQuery,
 ) -> Option<MembershipCheck> {

@@ -16,23 +16,20 @@ use super::{
     names::group_list,
     recovery::is_led_elsewhere,
 };
-use crate::{
-    ids::GroupId,
-    peer::{Peers, network::Network},
-};
+use crate::{ids::GroupId, peer::Peers};
 
 /// Time between two checks. A replica must have failed at two of them: by then the current leader
 /// has applied everything that this replica had.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Watches for failed replicas until the node stops or must exit.
-pub(super) struct ReplicaWatchdog<N: Network> {
+pub(super) struct ReplicaWatchdog {
     pub(super) groups: Arc<Groups>,
-    pub(super) peers: Arc<Peers<N>>,
+    pub(super) peers: Arc<Peers>,
     pub(super) lifecycle: Arc<Lifecycle>,
 }
 
-impl<N: Network> ReplicaWatchdog<N> {
+impl ReplicaWatchdog {
     pub(super) async fn run(self) {
         let mut failed_before = BTreeMap::new();
         loop {

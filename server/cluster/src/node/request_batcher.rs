@@ -28,7 +28,6 @@ use super::{
 use crate::{
     group::StateMachine as _,
     limits::{BATCH_BYTES, BATCH_DEADLINE_SPREAD, BATCH_QUEUE_MAX},
-    peer::network::Network,
 };
 
 type Responder = oneshot::Sender<Result<ShardResponse, RequestError>>;
@@ -47,7 +46,7 @@ pub(super) trait Leaders: Send + Sync + 'static {
     ) -> impl Future<Output = Result<ShardResponse, RequestError>> + Send;
 }
 
-impl<N: Network> Leaders for LeaderClient<N> {
+impl Leaders for LeaderClient {
     fn protocol(&self) -> ProtocolVersion {
         Self::protocol(self)
     }
@@ -279,10 +278,10 @@ fn split(batch: ShardRequest) -> impl Iterator<Item = ShardRequest> {
     requests.into_iter()
 }
 
-#[cfg(all(test, not(simulation)))]
+#[cfg(test)]
 mod model_tests;
 
-#[cfg(all(test, not(simulation)))]
+#[cfg(test)]
 mod tests {
     use std::time::Duration;
 

@@ -16,7 +16,6 @@ use crate::{
     codec::{decode, encode},
     group::{Group as _, target_created},
     ids::{GroupId, NodeId},
-    peer::network::Network,
     transport::{Handler, Refusal, Request},
 };
 
@@ -37,13 +36,13 @@ use super::{
 };
 
 /// Answers the requests of other nodes.
-pub(super) struct RequestHandler<N: Network> {
-    pub(super) bootstrap: BootstrapHandler<N>,
+pub(super) struct RequestHandler {
+    pub(super) bootstrap: BootstrapHandler,
     /// Set when this node joins its cluster.
-    pub(super) member: Arc<OnceLock<Member<N>>>,
+    pub(super) member: Arc<OnceLock<Member>>,
 }
 
-impl<N: Network> Handler for RequestHandler<N> {
+impl Handler for RequestHandler {
     async fn handle(&self, from: NodeId, request: Request) -> Result<Bytes, Refusal> {
         let member = self.member.get();
         if request.group == GroupId::BOOTSTRAP {
@@ -71,9 +70,9 @@ impl<N: Network> Handler for RequestHandler<N> {
 
 /// Boxes the futures of rare requests: otherwise each client request would take as much memory as
 /// the largest of them.
-async fn handle_peer_request<N: Network>(
-    member: &Member<N>,
-    client: &BootstrapClient<N>,
+async fn handle_peer_request(
+    member: &Member,
+    client: &BootstrapClient,
     from: NodeId,
     request: Request,
 ) -> Result<Bytes, Refusal> {

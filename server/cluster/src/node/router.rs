@@ -21,10 +21,7 @@ use super::{
     request_batcher::{self, RequestBatcher},
     shard_request::{RequestError, ShardRequest, ShardResponse},
 };
-use crate::{
-    group::{Group as _, RaftGroup},
-    peer::network::{Network, Tcp},
-};
+use crate::group::{Group as _, RaftGroup};
 
 /// Time between two polls for the locks or changes of a shard that this node has no replica of.
 const REMOTE_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -33,14 +30,14 @@ const REMOTE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 ///
 /// Dropping a returned future abandons the response. A command may then still be applied, as a whole.
 #[derive(Clone)]
-pub struct Router<N: Network = Tcp> {
+pub struct Router {
     pub(super) groups: Arc<Groups>,
-    leaders: Arc<LeaderClient<N>>,
+    leaders: Arc<LeaderClient>,
     batcher: RequestBatcher,
 }
 
-impl<N: Network> Router<N> {
-    pub(super) fn new(leaders: LeaderClient<N>) -> Self {
+impl Router {
+    pub(super) fn new(leaders: LeaderClient) -> Self {
         let leaders = Arc::new(leaders);
         Self {
             groups: Arc::clone(&leaders.groups),
@@ -179,12 +176,12 @@ impl<N: Network> Router<N> {
     ///
     /// Without a replica of the shard here it only waits for a short time. An isolated replica
     /// never notifies, so callers need a deadline.
-    pub fn lock_released(&self, shard: ShardId) -> impl Future<Output = ()> + Send + use<N> {
+    pub fn lock_released(&self, shard: ShardId) -> impl Future<Output = ()> + Send + use<> {
         self.notified(shard, Replica::lock_released)
     }
 
     /// Like [`lock_released`](Self::lock_released), for new records in the change log of `shard`.
-    pub fn changes_logged(&self, shard: ShardId) -> impl Future<Output = ()> + Send + use<N> {
+    pub fn changes_logged(&self, shard: ShardId) -> impl Future<Output = ()> + Send + use<> {
         self.notified(shard, Replica::changes_logged)
     }
 
@@ -192,7 +189,7 @@ impl<N: Network> Router<N> {
         &self,
         shard: ShardId,
         notifier: fn(&Replica) -> Option<Arc<Notify>>,
-    ) -> impl Future<Output = ()> + Send + use<N> {
+    ) -> impl Future<Output = ()> + Send + use<> {
         // `Notified` receives each `notify_waiters` after its creation, even before the first poll.
         let replica = self.groups.replica(shard).filter(RaftGroup::is_member);
         let notified: Option<OwnedNotified> =

@@ -8,14 +8,14 @@ use super::{groups::Groups, recovery::has_removed_voter};
 use crate::{
     cluster_map::{ClusterMap, MapCommand},
     ids::NodeId,
-    peer::{Peers, network::Network},
+    peer::Peers,
 };
 
 /// Raises the version to the lowest of `offers`, if this node leads the members group and all members
 /// have made one. A removed node may run an earlier release, and would exit: the version waits while one votes.
-pub(super) async fn raise_protocol<N: Network>(
+pub(super) async fn raise_protocol(
     groups: &Groups,
-    peers: &Peers<N>,
+    peers: &Peers,
     offers: &BTreeMap<NodeId, ProtocolVersion>,
 ) {
     let Some(&to) = offers.values().min() else {

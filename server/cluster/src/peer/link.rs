@@ -38,7 +38,7 @@ use super::{
     AddressBook, MemberId,
     frame::Message,
     handshake,
-    network::Network,
+    network::{BoxedStream, DynNetwork},
     outbox::Outbox,
     stream::{CloseReason, Reader, WriterAction, write_batches, write_message},
 };
@@ -326,8 +326,8 @@ impl Drop for Call {
 }
 
 /// Connects to a node and sends the calls of a link.
-pub(super) struct LinkTask<N> {
-    pub(super) network: N,
+pub(super) struct LinkTask {
+    pub(super) network: Arc<dyn DynNetwork>,
     pub(super) me: MemberId,
     pub(super) to: Address,
     pub(super) addresses: Arc<AddressBook>,
@@ -335,7 +335,7 @@ pub(super) struct LinkTask<N> {
 }
 
 /// Closes the link and fails its calls when the task ends, for whatever reason.
-impl<N> Drop for LinkTask<N> {
+impl Drop for LinkTask {
     fn drop(&mut self) {
         let mut state = self.link.state();
         state.closed = true;
@@ -345,7 +345,7 @@ impl<N> Drop for LinkTask<N> {
     }
 }
 
-impl<N: Network> LinkTask<N> {
+impl LinkTask {
     /// The name of the peer, if it is known.
     fn member(&self) -> Option<String> {
         self.addresses.name(self.to.node)
@@ -419,9 +419,9 @@ impl<N: Network> LinkTask<N> {
 
     async fn connect(
         &self,
-    ) -> Result<(Reader<ReadHalf<N::Stream>>, WriteHalf<N::Stream>), TransportError> {
+    ) -> Result<(Reader<ReadHalf<BoxedStream>>, WriteHalf<BoxedStream>), TransportError> {
         let unreachable = TransportError::Unreachable;
-        let stream = timeout(CONNECT_TIMEOUT, self.network.connect(&self.to.addr))
+        let stream = timeout(CONNECT_TIMEOUT, self.network.connect_boxed(&self.to.addr))
             .await
             .map_err(|_| unreachable("no connection in time".to_owned()))?
             .map_err(|error| unreachable(error.to_string()))?;
@@ -453,7 +453,7 @@ impl<N: Network> LinkTask<N> {
     async fn run_connection(
         &self,
         mut reader: Reader<impl AsyncRead + Unpin>,
-        writer: WriteHalf<N::Stream>,
+        writer: WriteHalf<BoxedStream>,
     ) -> bool {
         let addr = &self.to.addr;
         debug!(member = self.member(), addr, "connected to a peer");

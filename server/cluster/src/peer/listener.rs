@@ -20,7 +20,7 @@ use super::{
     Identity,
     frame::{Message, VERSION},
     handshake::{self, PeerKind},
-    network::{Accept, Stream},
+    network::{Accept, BoxedStream, DynAccept},
     outbox::Outbox,
     stream::{CloseReason, Reader, WriterAction, write_batches, write_message},
 };
@@ -41,15 +41,18 @@ const REFUSAL_WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Accepts connections of peers and passes their requests to a [`Handler`].
 #[derive(Debug)]
-pub struct Listener<A> {
-    accept: A,
+pub struct Listener {
+    accept: Box<dyn DynAccept>,
     identity: Identity,
 }
 
-impl<A: Accept> Listener<A> {
+impl Listener {
     /// Creates a listener for the node that `identity` names, now or later.
-    pub fn new(accept: A, identity: Identity) -> Self {
-        Self { accept, identity }
+    pub fn new(accept: impl Accept, identity: Identity) -> Self {
+        Self {
+            accept: Box::new(accept),
+            identity,
+        }
     }
 
     /// Serves requests until `stop` is ready. Then refuses new requests and waits at most `drain`
@@ -74,7 +77,7 @@ impl<A: Accept> Listener<A> {
                     }
                     continue;
                 }
-                accepted = self.accept.accept() => accepted,
+                accepted = self.accept.accept_boxed() => accepted,
             };
             match accepted {
                 Ok((stream, from)) if connections.len() < INCOMING_CONNECTIONS_MAX => {
@@ -115,7 +118,7 @@ fn log_end(from: SocketAddr, end: &CloseReason, next_warning: &mut Instant) {
 }
 
 async fn serve_stream<H: Handler>(
-    stream: impl Stream,
+    stream: BoxedStream,
     identity: Identity,
     handler: Arc<H>,
     stopped: watch::Receiver<bool>,

@@ -1,7 +1,11 @@
 //! The network that carries the connections: TCP or a simulation.
+//!
+//! A node boxes its network and its streams. So nodes have no type parameter, and this crate compiles their code once
+//! for all programs and tests. The cost is one indirect call for each read and write of a connection.
 
-use std::{io, net::SocketAddr};
+use std::{fmt, io, net::SocketAddr};
 
+use futures_util::future::BoxFuture;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
@@ -13,7 +17,7 @@ pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Stream for S {}
 
 /// Opens connections.
-pub trait Network: Clone + Send + Sync + 'static {
+pub trait Network: Send + Sync + 'static {
     /// One end of a connection.
     type Stream: Stream;
 
@@ -29,6 +33,46 @@ pub trait Accept: Send + 'static {
     /// Returns the next connection and its remote address. Cancel safe: dropping the future loses
     /// no connection.
     fn accept(&mut self) -> impl Future<Output = io::Result<(Self::Stream, SocketAddr)>> + Send;
+}
+
+/// A stream of any network.
+pub(crate) type BoxedStream = Box<dyn Stream>;
+
+/// A [`Network`] as a trait object.
+pub(crate) trait DynNetwork: Send + Sync {
+    fn connect_boxed<'a>(&'a self, addr: &'a str) -> BoxFuture<'a, io::Result<BoxedStream>>;
+}
+
+impl<N: Network> DynNetwork for N {
+    fn connect_boxed<'a>(&'a self, addr: &'a str) -> BoxFuture<'a, io::Result<BoxedStream>> {
+        Box::pin(async { Ok(Box::new(self.connect(addr).await?) as BoxedStream) })
+    }
+}
+
+impl fmt::Debug for dyn DynNetwork {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Network")
+    }
+}
+
+/// An [`Accept`] as a trait object.
+pub(crate) trait DynAccept: Send {
+    fn accept_boxed(&mut self) -> BoxFuture<'_, io::Result<(BoxedStream, SocketAddr)>>;
+}
+
+impl<A: Accept> DynAccept for A {
+    fn accept_boxed(&mut self) -> BoxFuture<'_, io::Result<(BoxedStream, SocketAddr)>> {
+        Box::pin(async {
+            let (stream, from) = self.accept().await?;
+            Ok((Box::new(stream) as BoxedStream, from))
+        })
+    }
+}
+
+impl fmt::Debug for dyn DynAccept {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Accept")
+    }
 }
 
 /// TCP with `TCP_NODELAY`, so that small messages are not delayed.

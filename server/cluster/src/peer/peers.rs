@@ -15,7 +15,7 @@ use trandb_common::limits::PEER_BODY_BYTES_MAX;
 use super::{
     AddressBook, Identity, MemberId,
     link::{BeginError, Call, Link, LinkTask},
-    network::{Network, Tcp},
+    network::{DynNetwork, Network},
 };
 use crate::{
     limits::PEERS_MAX,
@@ -28,8 +28,8 @@ use crate::{
 /// Needs a Tokio runtime. Dropping this closes the connections at once; see
 /// [`shut_down`](Self::shut_down).
 #[derive(Debug)]
-pub struct Peers<N: Network = Tcp> {
-    network: N,
+pub struct Peers {
+    network: Arc<dyn DynNetwork>,
     identity: Identity,
     addresses: Arc<AddressBook>,
     links: Mutex<Links>,
@@ -45,11 +45,11 @@ struct Links {
     shutting_down: bool,
 }
 
-impl<N: Network> Peers<N> {
+impl Peers {
     /// Creates a transport for the node that `identity` names, now or later.
-    pub fn new(network: N, identity: Identity) -> Self {
+    pub fn new(network: impl Network, identity: Identity) -> Self {
         Self {
-            network,
+            network: Arc::new(network),
             identity,
             addresses: Arc::default(),
             links: Mutex::default(),
@@ -143,7 +143,7 @@ impl<N: Network> Peers<N> {
         }
         let link = Arc::new(Link::new());
         let task = LinkTask {
-            network: self.network.clone(),
+            network: Arc::clone(&self.network),
             me: links.me,
             to: to.clone(),
             addresses: Arc::clone(&self.addresses),
@@ -155,7 +155,7 @@ impl<N: Network> Peers<N> {
     }
 }
 
-impl<N: Network> Transport for Peers<N> {
+impl Transport for Peers {
     async fn call(
         &self,
         to: &Address,

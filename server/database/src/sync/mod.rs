@@ -2,9 +2,9 @@
 //! [`Notify`], [`AtomicU64`], [`Instant`] and [`timeout_at`].
 //!
 //! In ordinary builds they are those of tokio and the standard library, re-exported unchanged. With
-//! `--cfg shuttle`, which only `just interleavings` sets, every use of one is a scheduling point of
-//! shuttle. The code can then be tested under many reproducible schedules. This is a cfg rather
-//! than a feature, so that no dependency and no `--all-features` can enable it.
+//! the feature `shuttle`, which only `just interleavings` sets, every use of one is a scheduling point
+//! of shuttle. The code can then be tested under many reproducible schedules. The server does not
+//! compile with that feature.
 //!
 //! # Why shuttle, and what runs under it
 //!
@@ -22,24 +22,27 @@
 //! counters here are single words and guard no other data. Nor can they find races inside tokio, or
 //! in the engine, which has no shared state.
 
-#[cfg(shuttle)]
+#[cfg(feature = "shuttle")]
 mod scheduled;
 
-#[cfg(shuttle)]
+/// Whether shuttle schedules these primitives. They then work only inside its tests.
+pub const IS_SCHEDULED: bool = cfg!(feature = "shuttle");
+
+#[cfg(feature = "shuttle")]
 pub use self::scheduled::{
     AtomicU64, Elapsed, Instant, LOCK_SPIN_TRIES, Notify, RwLock, RwLockReadGuard,
     RwLockWriteGuard, advance, timeout_at,
 };
 
-#[cfg(not(shuttle))]
+#[cfg(not(feature = "shuttle"))]
 pub use std::sync::atomic::AtomicU64;
 
 /// The number of attempts to get a lock before waiting for it. They take about half a microsecond,
 /// as long as a command.
-#[cfg(not(shuttle))]
+#[cfg(not(feature = "shuttle"))]
 pub const LOCK_SPIN_TRIES: u32 = 64;
 
-#[cfg(not(shuttle))]
+#[cfg(not(feature = "shuttle"))]
 pub use tokio::{
     sync::{Notify, RwLock, RwLockReadGuard, RwLockWriteGuard},
     time::{Instant, timeout_at},

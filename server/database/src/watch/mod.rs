@@ -14,13 +14,13 @@
 mod event;
 mod feed;
 mod filter;
-#[cfg(all(test, not(shuttle), not(simulation)))]
+#[cfg(test)]
 mod filter_tests;
 mod full_watcher;
 mod logs;
-#[cfg(all(test, not(shuttle), not(simulation)))]
+#[cfg(test)]
 mod one_shard;
-#[cfg(all(test, not(shuttle), not(simulation)))]
+#[cfg(test)]
 mod pacing_tests;
 mod selection;
 mod topics;

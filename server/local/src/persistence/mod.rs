@@ -19,7 +19,7 @@ mod recovery;
 mod snapshots;
 mod sync_waiters;
 mod tail;
-#[cfg(all(test, not(shuttle)))]
+#[cfg(test)]
 mod tests;
 
 use std::{cell::RefCell, fmt, sync::Arc};

@@ -17,7 +17,7 @@ pub(super) struct Client {
     pub(super) host: usize,
     pub(super) process: u64,
     pub(super) number: u64,
-    pub(super) node: Node<SimulatedNetwork>,
+    pub(super) node: Node,
     pub(super) rng: fastrand::Rng,
     pub(super) written: u64,
     pub(super) plan: Arc<NodesPlan>,
@@ -25,7 +25,7 @@ pub(super) struct Client {
 }
 
 impl Client {
-    pub(super) async fn run(mut self, router: Router<SimulatedNetwork>) {
+    pub(super) async fn run(mut self, router: Router) {
         loop {
             let pause = self.rng.u64(..2 * self.plan.pause_ms);
             sleep(Duration::from_millis(pause)).await;
@@ -43,7 +43,7 @@ impl Client {
         }
     }
 
-    async fn put(&mut self, router: &Router<SimulatedNetwork>, key: Key) {
+    async fn put(&mut self, router: &Router, key: Key) {
         self.written += 1;
         let (process, number, written) = (self.process, self.number, self.written);
         let filling = "x".repeat(self.rng.usize(..self.plan.value_bytes));
@@ -101,7 +101,7 @@ impl Client {
         }
     }
 
-    async fn read(&mut self, router: &Router<SimulatedNetwork>, key: Key) {
+    async fn read(&mut self, router: &Router, key: Key) {
         let floor = self.world.lock().history.begin_read(&key);
         let shard = route(&key, router.layout());
         let read = router
@@ -128,7 +128,7 @@ impl Client {
     }
 
     /// Lists all keys of a shard.
-    async fn list(&mut self, router: &Router<SimulatedNetwork>) {
+    async fn list(&mut self, router: &Router) {
         let layout = router.layout();
         let shard = ShardId(self.rng.u16(..layout.count().get()));
         let floors: Vec<(Key, u64)> = {

@@ -17,8 +17,7 @@ use trandb_cluster::{
 use trandb_common::Key;
 use trandb_engine::{LogTime, ReadReply, route};
 use trandb_simulation::{
-    SimulatedListener, SimulatedNetwork, host_name, load_node, random_source, spawn, start_node,
-    with_seed,
+    SimulatedListener, SimulatedNetwork, host_name, load_node, random_source, spawn, with_seed,
 };
 use trandb_storage::disk::{Disk as _, SimulatedDisk};
 
@@ -180,7 +179,7 @@ async fn run_process(
     let listener = SimulatedListener::bind_at(port).await?;
     let (first_process, stored) = load_disk(host, process, &plan, &world).await?;
     let config = config(host, process, &plan, &world.lock());
-    let node = start_node(stored, config, listener)?;
+    let node = Node::start_from(stored, config, SimulatedNetwork, listener)?;
     {
         let mut world = world.lock();
         world.nodes.insert(host, (first_process, node.clone()));
@@ -254,7 +253,7 @@ async fn run_process(
 /// Spawns the clients of a process. They begin when its node has joined.
 fn spawn_clients(
     (host, process): (usize, u64),
-    node: &Node<SimulatedNetwork>,
+    node: &Node,
     plan: &Arc<NodesPlan>,
     world: &Shared,
 ) {
@@ -297,12 +296,7 @@ fn spawn_clients(
 }
 
 /// Recovers the cluster whenever this node is its only survivor.
-async fn recover_when_survivor(
-    host: usize,
-    node: Node<SimulatedNetwork>,
-    plan: Arc<NodesPlan>,
-    world: Shared,
-) {
+async fn recover_when_survivor(host: usize, node: Node, plan: Arc<NodesPlan>, world: Shared) {
     loop {
         sleep(Duration::from_millis(500)).await;
         let is_left = |left: &mut usize| *left == host;
@@ -315,11 +309,7 @@ async fn recover_when_survivor(
     }
 }
 
-async fn recover_and_verify(
-    node: &Node<SimulatedNetwork>,
-    plan: &NodesPlan,
-    world: &Shared,
-) -> Result<(), String> {
+async fn recover_and_verify(node: &Node, plan: &NodesPlan, world: &Shared) -> Result<(), String> {
     let me = node.status().map(|status| status.me.node);
     let others = node.status().map_or_else(Vec::new, |status| status.members);
     let others = others.into_iter().filter(|member| Some(member.node) != me);

@@ -10,7 +10,7 @@ use trandb_simulation::{SimulatedNetwork, host_name};
 use super::world::Shared;
 
 /// Repeats each recovery that is meant for `host` until it succeeds.
-pub(super) async fn run(host: usize, node: Node<SimulatedNetwork>, world: Shared) {
+pub(super) async fn run(host: usize, node: Node, world: Shared) {
     loop {
         sleep(Duration::from_millis(500)).await;
         let pending = world.lock().recovery.clone();

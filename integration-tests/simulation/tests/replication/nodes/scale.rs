@@ -22,7 +22,7 @@ use trandb_common::{Key, Value};
 use trandb_engine::{Command, Condition, LogTime, route};
 use trandb_simulation::{
     SimulatedListener, SimulatedNetwork, find_divergence, host_name, network, peer_address,
-    sent_totals, start_node, with_seed,
+    sent_totals, with_seed,
 };
 
 /// The number of initial members; the other nodes join.
@@ -42,7 +42,7 @@ const IDLE: Duration = Duration::from_secs(5);
 
 /// The nodes by host, each with a channel for its loads. A node must send within its own runtime, where simulated time
 /// passes correctly.
-type Nodes = Arc<Mutex<BTreeMap<usize, (Node<SimulatedNetwork>, mpsc::UnboundedSender<Load>)>>>;
+type Nodes = Arc<Mutex<BTreeMap<usize, (Node, mpsc::UnboundedSender<Load>)>>>;
 
 #[derive(Clone, Copy)]
 enum Load {
@@ -127,7 +127,8 @@ impl Cluster {
             let (nodes, busy) = (Arc::clone(&nodes), Arc::clone(&busy));
             let live = async move {
                 let listener = SimulatedListener::bind().await?;
-                let node = start_node(None, config(host, shards, read_lease), listener)?;
+                let node =
+                    Node::start(config(host, shards, read_lease), SimulatedNetwork, listener)?;
                 let (sender, mut loads) = mpsc::unbounded_channel();
                 nodes
                     .lock()
@@ -210,7 +211,7 @@ impl Drop for Cluster {
     }
 }
 
-async fn request(router: &Router<SimulatedNetwork>, load: Load, number: usize) {
+async fn request(router: &Router, load: Load, number: usize) {
     let key = Key::new(&format!("key {number}")).expect("legal");
     let shard = route(&key, router.shard_count());
     let deadline = Instant::now() + Duration::from_secs(10);

@@ -22,7 +22,7 @@ pub(super) struct TimedClient {
     pub(super) clock: Clock,
     /// Any node may come to lead a shard, and then counts its time.
     pub(super) fastest_clock: ClockRate,
-    pub(super) router: Router<SimulatedNetwork>,
+    pub(super) router: Router,
     pub(super) world: Shared,
 }
 

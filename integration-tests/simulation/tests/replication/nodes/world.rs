@@ -112,7 +112,7 @@ pub(crate) struct World {
     /// Whether host 1 has got the disk of a single server.
     pub(crate) is_converted: bool,
     /// The live processes by host, each with its number, or with that of the first one on its disk.
-    pub(crate) nodes: BTreeMap<usize, (u64, Node<SimulatedNetwork>)>,
+    pub(crate) nodes: BTreeMap<usize, (u64, Node)>,
     pub(crate) admin: AdminQueues,
     pub(crate) processes_started: u64,
     /// The disks by host, each with the number of its first process.
@@ -156,7 +156,7 @@ impl World {
     }
 
     /// The live nodes by host.
-    pub(crate) fn nodes(&self) -> impl Iterator<Item = (usize, &Node<SimulatedNetwork>)> + Clone {
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = (usize, &Node)> + Clone {
         self.nodes.iter().map(|(host, (_, node))| (*host, node))
     }
 
@@ -170,7 +170,7 @@ impl World {
     }
 
     /// Live nodes that are members in the newest map, or have not joined yet.
-    pub(crate) fn members(&self) -> impl Iterator<Item = (usize, &Node<SimulatedNetwork>)> + Clone {
+    pub(crate) fn members(&self) -> impl Iterator<Item = (usize, &Node)> + Clone {
         let statuses = self.nodes().filter_map(|(_, node)| node.status());
         let newest = statuses.max_by_key(map_revision);
         let members = newest.map_or_else(Vec::new, |newest| newest.members);

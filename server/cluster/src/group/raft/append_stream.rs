@@ -120,7 +120,7 @@ async fn next_request<S: StateMachine>(
     Some(request)
 }
 
-#[cfg(all(test, not(simulation)))]
+#[cfg(test)]
 mod tests {
     use std::sync::{Arc, Mutex};
 

@@ -559,5 +559,5 @@ impl<S: StateMachine> RaftLogStorage<TypeConfig<S>> for Log<S> {
     }
 }
 
-#[cfg(all(test, not(simulation)))]
+#[cfg(test)]
 mod tests;

@@ -17,7 +17,7 @@ use std::{
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use openraft::{
-    AsyncRuntime as _, EntryPayload, LogIdOptionExt as _, ServerState,
+    EntryPayload, LogIdOptionExt as _, ServerState,
     async_runtime::WatchReceiver as _,
     errors::{ForwardToLeader, RaftError},
 };
@@ -25,6 +25,7 @@ use tokio::{
     sync::{Mutex, Notify, mpsc, oneshot},
     time::{Instant, timeout_at},
 };
+use trandb_database::task;
 use trandb_storage::SnapshotError;
 
 use crate::{
@@ -38,16 +39,9 @@ use super::{
 };
 
 use self::{
-    leader_contact::LeaderContact,
-    lease::Lease,
-    log::Log,
-    network::ReplicaClientFactory,
-    proposal_batcher::ProposalBatcher,
-    read_barrier::BarrierWaiter,
-    replica_client::LocalReplica,
-    snapshot_receiver::IncomingSnapshot,
-    state_machine_store::StateMachineStore,
-    types::{Runtime, TypeConfig},
+    leader_contact::LeaderContact, lease::Lease, log::Log, network::ReplicaClientFactory,
+    proposal_batcher::ProposalBatcher, read_barrier::BarrierWaiter, replica_client::LocalReplica,
+    snapshot_receiver::IncomingSnapshot, state_machine_store::StateMachineStore, types::TypeConfig,
 };
 
 mod append_stream;
@@ -68,6 +62,7 @@ mod replica_client;
 mod replica_state;
 mod rpc;
 mod rpc_handler;
+mod runtime;
 mod settings;
 mod snapshot_permits;
 mod snapshot_receiver;
@@ -88,7 +83,6 @@ pub use leadership::{Leadership, Voter};
 pub use replica_state::ReplicaState;
 pub use settings::Settings;
 pub use snapshot_permits::SnapshotPermits;
-#[cfg(simulation)]
 pub use status::Progress;
 
 type Raft<S> = openraft::Raft<TypeConfig<S>, StateMachineStore<S>>;
@@ -113,7 +107,6 @@ struct Inner<S: StateMachine> {
     epoch: Epoch,
     id: ReplicaId,
     /// The term with which the replica has started. The metrics have 0 until their first report.
-    #[cfg(simulation)]
     initial_term: u64,
     raft: Raft<S>,
     log: Log<S>,
@@ -253,7 +246,6 @@ impl<S: StateMachine> RaftGroup<S> {
             snapshot_chunk_bytes: settings.snapshot_chunk_bytes,
             lease: Arc::clone(&lease),
         }));
-        #[cfg(simulation)]
         let initial_term = log.term();
         let raft = Raft::<S>::new(id, Arc::new(config), network, log.clone(), machine.clone());
         let raft = raft.await.map_err(|error| refused(&error))?;
@@ -262,7 +254,6 @@ impl<S: StateMachine> RaftGroup<S> {
             group,
             epoch,
             id,
-            #[cfg(simulation)]
             initial_term,
             proposals: ProposalBatcher::spawn(raft.clone(), Arc::clone(log.urgency())),
             raft,
@@ -280,13 +271,13 @@ impl<S: StateMachine> RaftGroup<S> {
             install_lock: Arc::default(),
             shut_down: AtomicBool::new(false),
         });
-        Runtime::spawn(batcher);
-        Runtime::spawn(pacemaker::run(Arc::downgrade(&inner), settings.clone()));
-        Runtime::spawn(maintenance::compact_log_when_due(Arc::clone(&inner)));
-        Runtime::spawn(snapshot_receiver::drop_stalled_snapshots(Arc::clone(
+        task::spawn(batcher);
+        task::spawn(pacemaker::run(Arc::downgrade(&inner), settings.clone()));
+        task::spawn(maintenance::compact_log_when_due(Arc::clone(&inner)));
+        task::spawn(snapshot_receiver::drop_stalled_snapshots(Arc::clone(
             &inner,
         )));
-        Runtime::spawn(maintenance::complete_joint_changes(Arc::clone(&inner)));
+        task::spawn(maintenance::complete_joint_changes(Arc::clone(&inner)));
         Ok(Self {
             inner,
             read_barriers,

@@ -10,16 +10,17 @@
 use std::{iter, sync::Arc, time::Duration};
 
 use futures_util::StreamExt as _;
-use openraft::{AsyncRuntime as _, base::BoxStream, errors::Fatal, raft::WriteResult};
+use openraft::{base::BoxStream, errors::Fatal, raft::WriteResult};
 use tokio::{
     sync::{mpsc, oneshot},
     task::yield_now,
     time::{sleep, timeout},
 };
+use trandb_database::task;
 
 use super::{
     Raft,
-    types::{Proposal, Runtime, TypeConfig},
+    types::{Proposal, TypeConfig},
     urgency::Urgency,
 };
 use crate::group::StateMachine;
@@ -65,7 +66,7 @@ impl<S: StateMachine> ProposalBatcher<S> {
     /// Creates a batcher with its task, which ends when the batcher is dropped.
     pub(super) fn spawn(raft: impl BatchWriter<S>, urgency: Arc<Urgency>) -> Self {
         let (sender, queue) = mpsc::channel(PROPOSALS_MAX);
-        Runtime::spawn(run::<S>(raft, queue, urgency));
+        task::spawn(run::<S>(raft, queue, urgency));
         Self(sender)
     }
 
@@ -99,7 +100,7 @@ async fn run<S: StateMachine>(
         let Ok(results) = raft.write_batch(proposals).await else {
             return;
         };
-        let responded = Runtime::spawn(respond::<S>(results, responders));
+        let responded = task::spawn_boxed(Box::pin(respond::<S>(results, responders)));
         let _ = timeout(IN_FLIGHT_WAIT_MAX, responded).await;
     }
 }
@@ -136,7 +137,7 @@ async fn respond<S: StateMachine>(mut results: Results<S>, responders: Vec<Respo
     }
 }
 
-#[cfg(all(test, not(simulation)))]
+#[cfg(test)]
 mod tests {
     use std::sync::Mutex;
 

@@ -74,7 +74,7 @@ pub(super) async fn handle_rpc<S: StateMachine>(
     Ok(response)
 }
 
-#[cfg(all(test, not(simulation)))]
+#[cfg(test)]
 mod tests {
     use std::time::Duration;
 

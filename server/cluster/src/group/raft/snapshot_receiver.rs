@@ -184,7 +184,7 @@ pub(super) async fn drop_stalled_snapshots<S: StateMachine>(inner: Arc<Inner<S>>
     }
 }
 
-#[cfg(all(test, not(simulation)))]
+#[cfg(test)]
 pub(super) mod tests {
     use openraft::{EntryPayload, raft::AppendEntriesRequest};
     use trandb_common::{Key, Value};

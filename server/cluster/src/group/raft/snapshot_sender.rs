@@ -146,7 +146,7 @@ impl<S: StateMachine> Drop for EndSnapshotOnDrop<'_, S> {
     }
 }
 
-#[cfg(all(test, not(simulation)))]
+#[cfg(test)]
 mod tests {
     use std::{
         convert::Infallible,

@@ -1,24 +1,18 @@
 //! A replica's view of its group.
 
 use openraft::{Instant as _, ServerState, async_runtime::WatchReceiver as _};
+use trandb_database::task;
 
-#[cfg(simulation)]
 use crate::{
-    group::LogPosition,
+    group::{LogPosition, Membership, ReplicaId, Role, StateMachine, Status},
     ids::{Epoch, GroupId},
-};
-use crate::{
-    group::{Membership, ReplicaId, Role, StateMachine, Status},
     limits::LEADER_CONTACT_TIMEOUT,
 };
 
-use super::{Inner, types::position};
-#[cfg(simulation)]
-use super::{RaftGroup, state_machine_store::AppliedState};
+use super::{Inner, RaftGroup, state_machine_store::AppliedState, types::position};
 
 /// The progress of a replica, for tests. They compare it after every tick, for which a full
 /// [`Status`] is too slow.
-#[cfg(simulation)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Progress {
     /// The group.
@@ -39,7 +33,6 @@ pub struct Progress {
     pub last_applied: Option<LogPosition>,
 }
 
-#[cfg(simulation)]
 impl<S: StateMachine> RaftGroup<S> {
     /// The progress of this replica, for tests.
     pub fn progress(&self) -> Progress {
@@ -123,5 +116,5 @@ impl<S: StateMachine> Inner<S> {
 
 /// Whether this is called from outside the simulated runtime, where no time passes.
 fn is_outside_runtime() -> bool {
-    cfg!(simulation) && tokio::runtime::Handle::try_current().is_err()
+    task::is_simulated() && tokio::runtime::Handle::try_current().is_err()
 }

@@ -11,14 +11,8 @@ use openraft::{
 };
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::runtime::Runtime;
 use crate::group::{LogPosition, ReplicaId, StateMachine};
-
-/// The async runtime. In the simulator its random numbers come from a seed.
-#[cfg(not(simulation))]
-pub(super) type Runtime = openraft_rt_tokio::TokioRuntime;
-#[cfg(simulation)]
-pub(super) type Runtime =
-    openraft_rt::deterministic_rng::DeterministicRng<openraft_rt_tokio::TokioRuntime>;
 
 /// The openraft types for the state machine `S`. Uses Raft's standard mode of one leader per term.
 pub(super) struct TypeConfig<S>(PhantomData<fn() -> S>);

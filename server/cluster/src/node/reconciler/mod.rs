@@ -30,7 +30,7 @@ use crate::{
     ids::{GroupId, NodeId},
     limits::{MEMBERSHIP_CHANGE_TIMEOUT, PEER_REQUEST_TIMEOUT},
     node_health::DiskCondition,
-    peer::{Peers, network::Network},
+    peer::Peers,
     transport::Address,
 };
 
@@ -55,17 +55,17 @@ const TRANSFER_DELAY: Duration = Duration::from_secs(3);
 const BAD_DISK_DELAY: Duration = Duration::from_millis(1_500);
 
 /// Changes the membership of the groups that this node leads, until the node stops.
-pub(super) struct Reconciler<N: Network> {
+pub(super) struct Reconciler {
     pub(super) groups: Arc<Groups>,
     pub(super) lifecycle: Arc<Lifecycle>,
-    pub(super) peers: Arc<Peers<N>>,
+    pub(super) peers: Arc<Peers>,
     pub(super) local_health: Arc<LocalHealth>,
     pub(super) peer_health: watch::Receiver<PeerHealth>,
     /// Limits how many groups change at the same time.
     pub(super) change_permits: Semaphore,
 }
 
-impl<N: Network> Reconciler<N> {
+impl Reconciler {
     /// Spawns a task for the members group and one for each shard.
     pub(super) fn spawn(self) {
         let reconciler = Arc::new(self);

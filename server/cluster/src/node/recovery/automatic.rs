@@ -6,7 +6,7 @@ use crate::{
     cluster_map::{MapCommand, MapReply},
     ids::GroupId,
     node::{config::RecoveryMode, groups::Groups, lifecycle::Lifecycle, names::group_list},
-    peer::{Peers, network::Network},
+    peer::Peers,
 };
 
 use super::{
@@ -18,14 +18,14 @@ use super::{
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Recovers shards without an operator, if this node leads the members group and the mode allows it.
-pub(in crate::node) struct AutomaticRecovery<N: Network> {
+pub(in crate::node) struct AutomaticRecovery {
     pub(in crate::node) groups: Arc<Groups>,
-    pub(in crate::node) peers: Arc<Peers<N>>,
+    pub(in crate::node) peers: Arc<Peers>,
     pub(in crate::node) lifecycle: Arc<Lifecycle>,
     pub(in crate::node) mode: RecoveryMode,
 }
 
-impl<N: Network> AutomaticRecovery<N> {
+impl AutomaticRecovery {
     pub(in crate::node) async fn run(self) {
         let may_abstain = self.groups.members_group().store().is_some();
         if self.mode == RecoveryMode::Manual && !may_abstain {

@@ -20,7 +20,6 @@ use crate::{
         replica_factory::ReplicaFactory,
         replica_slot::{Fence, ReplicaSlot},
     },
-    peer::network::Network,
 };
 
 /// Time between two checks for a new epoch.
@@ -51,13 +50,13 @@ pub(in crate::node) async fn begin_members_epoch(groups: &Groups, epoch: Epoch) 
 }
 
 /// Moves the replicas of this node to the current epochs of their groups, until the node stops.
-pub(in crate::node) struct EpochFollower<N: Network> {
+pub(in crate::node) struct EpochFollower {
     pub(in crate::node) groups: Arc<Groups>,
-    pub(in crate::node) factory: Arc<ReplicaFactory<N>>,
+    pub(in crate::node) factory: Arc<ReplicaFactory>,
     pub(in crate::node) lifecycle: Arc<Lifecycle>,
 }
 
-impl<N: Network> EpochFollower<N> {
+impl EpochFollower {
     pub(in crate::node) async fn run(self) {
         while self.lifecycle.next_round(POLL_INTERVAL).await {
             self.groups.follow_map();

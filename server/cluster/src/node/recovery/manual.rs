@@ -28,7 +28,7 @@ use crate::{
         groups::Groups,
         peer_request::{self, PeerRequest},
     },
-    peer::{Peers, network::Network},
+    peer::Peers,
 };
 
 /// Time between two checks for a leader of the members group, or for the answer of a new member.
@@ -51,8 +51,8 @@ pub struct RecoveredGroup {
 }
 
 /// Recovers every group that needs it: first the members group, then the shards.
-pub(in crate::node) async fn recover<N: Network>(
-    admin: &Admin<N>,
+pub(in crate::node) async fn recover(
+    admin: &Admin,
     dead: &[String],
     may_start_empty: &[ShardId],
     deadline: Instant,
@@ -111,10 +111,10 @@ fn is_new_member(groups: &Groups, members: &BTreeSet<NodeId>, error: &AdminError
     })
 }
 
-struct ManualRecovery<'a, N: Network> {
+struct ManualRecovery<'a> {
     groups: &'a Groups,
-    peers: &'a Peers<N>,
-    admin: &'a Admin<N>,
+    peers: &'a Peers,
+    admin: &'a Admin,
     /// Members that the operator has declared dead.
     dead: BTreeSet<NodeId>,
     /// Shards whose keys the operator gives up, if no replica is left.
@@ -123,7 +123,7 @@ struct ManualRecovery<'a, N: Network> {
     recovered: Vec<RecoveredGroup>,
 }
 
-impl<N: Network> ManualRecovery<'_, N> {
+impl ManualRecovery<'_> {
     async fn recover_members_group(
         &mut self,
         summaries: &BTreeMap<NodeId, Vec<ReplicaSummary>>,

@@ -9,7 +9,7 @@ use crate::{
         groups::Groups,
         peer_request::{self, PeerRequest},
     },
-    peer::{Peers, network::Network},
+    peer::Peers,
 };
 
 use super::quorum_loss::ReplicaSummary;
@@ -53,9 +53,9 @@ pub(in crate::node) fn replica_summaries(groups: &Groups) -> Vec<ReplicaSummary>
 }
 
 /// Collects the summaries of all nodes that answer, this node included.
-pub(super) async fn collect_summaries<N: Network>(
+pub(super) async fn collect_summaries(
     groups: &Groups,
-    peers: &Peers<N>,
+    peers: &Peers,
 ) -> BTreeMap<NodeId, Vec<ReplicaSummary>> {
     let others = groups.other_holders();
     let summaries = peer_request::send_to_all(peers, &others, &PeerRequest::ReplicaSummaries);
@@ -76,9 +76,9 @@ pub(super) fn summaries_of_group(
 }
 
 /// Whether another node leads the group with a majority.
-pub(in crate::node) async fn is_led_elsewhere<N: Network>(
+pub(in crate::node) async fn is_led_elsewhere(
     groups: &Groups,
-    peers: &Peers<N>,
+    peers: &Peers,
     group: GroupId,
 ) -> bool {
     let summaries = collect_summaries(groups, peers).await;
@@ -88,10 +88,7 @@ pub(in crate::node) async fn is_led_elsewhere<N: Network>(
 }
 
 /// Whether any replica knows a voter that is no member, nor the predecessor of one.
-pub(in crate::node) async fn has_removed_voter<N: Network>(
-    groups: &Groups,
-    peers: &Peers<N>,
-) -> bool {
+pub(in crate::node) async fn has_removed_voter(groups: &Groups, peers: &Peers) -> bool {
     let summaries = collect_summaries(groups, peers).await;
     let replicas = summaries.values().flatten();
     let mut voters = replicas.flat_map(|replica| replica.voters.iter().flatten());
@@ -101,9 +98,9 @@ pub(in crate::node) async fn has_removed_voter<N: Network>(
 }
 
 /// Fetches the end of the log of each group that a responding node leads, in each epoch.
-pub(in crate::node) async fn leaders_log_ends<N: Network>(
+pub(in crate::node) async fn leaders_log_ends(
     groups: &Groups,
-    peers: &Peers<N>,
+    peers: &Peers,
 ) -> BTreeMap<(GroupId, Epoch), LogPosition> {
     let mut ends = BTreeMap::new();
     for replicas in collect_summaries(groups, peers).await.into_values() {

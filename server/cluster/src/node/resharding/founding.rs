@@ -11,10 +11,9 @@ use super::{POLL_INTERVAL, Resharder};
 use crate::{
     group::{Group as _, ReplicaId},
     ids::{Epoch, NodeId},
-    peer::network::Network,
 };
 
-impl<N: Network> Resharder<N> {
+impl Resharder {
     pub(super) async fn found_children(&self) {
         while self.next_round(POLL_INTERVAL).await {
             let next = self.groups.map(|map| {

@@ -24,7 +24,7 @@ use super::{
     admin::Admin, groups::Groups, replica::Replica, replica_factory::ReplicaFactory,
     router::Router, shard_request::ShardResponse,
 };
-use crate::{group::RaftGroup, peer::network::Network};
+use crate::group::RaftGroup;
 
 /// Time between two searches for work.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -36,19 +36,19 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(2);
 const PAUSE_PER_WORK: u32 = 4;
 
 /// What the loops share.
-struct Resharder<N: Network> {
+struct Resharder {
     groups: Arc<Groups>,
-    admin: Admin<N>,
-    router: Router<N>,
-    factory: Arc<ReplicaFactory<N>>,
+    admin: Admin,
+    router: Router,
+    factory: Arc<ReplicaFactory>,
     random: Arc<dyn Fn() -> u128 + Send + Sync>,
 }
 
 /// Spawns the loops, which run until the node stops.
-pub(super) fn spawn<N: Network>(
-    admin: Admin<N>,
-    router: Router<N>,
-    factory: Arc<ReplicaFactory<N>>,
+pub(super) fn spawn(
+    admin: Admin,
+    router: Router,
+    factory: Arc<ReplicaFactory>,
     random: Arc<dyn Fn() -> u128 + Send + Sync>,
 ) {
     let groups = Arc::clone(&admin.groups);
@@ -64,7 +64,7 @@ pub(super) fn spawn<N: Network>(
     });
 }
 
-impl<N: Network> Resharder<N> {
+impl Resharder {
     /// Waits for the next round. Returns `false` if the node stops.
     async fn next_round(&self, interval: Duration) -> bool {
         self.admin.local_shards.lifecycle.next_round(interval).await

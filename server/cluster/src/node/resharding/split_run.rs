@@ -12,7 +12,6 @@ use super::{COMMAND_TIMEOUT, POLL_INTERVAL, Resharder, give_way};
 use crate::{
     group::RaftGroup,
     node::{replica::Replica, shard_request::RequestError},
-    peer::network::Network,
 };
 
 /// The first and the longest wait of a freeze for the prepared transactions. Writers of the moving keys wait meanwhile.
@@ -46,8 +45,8 @@ enum Stop {
     NoRoom,
 }
 
-struct Run<'a, N: Network> {
-    resharder: &'a Resharder<N>,
+struct Run<'a> {
+    resharder: &'a Resharder,
     parent: RaftGroup<Replica>,
     split: Split,
     attempt: AttemptId,
@@ -55,7 +54,7 @@ struct Run<'a, N: Network> {
     pending: Option<SplitPage>,
 }
 
-impl<N: Network> Resharder<N> {
+impl Resharder {
     pub(super) async fn split_shards(&self) {
         while self.next_round(POLL_INTERVAL).await {
             let Some(layout) = self
@@ -108,7 +107,7 @@ impl<N: Network> Resharder<N> {
     }
 }
 
-impl<N: Network> Run<'_, N> {
+impl Run<'_> {
     async fn run(mut self) {
         let (shard, child, began) = (
             self.split.parent.shard,

@@ -8,10 +8,9 @@ use crate::{
     cluster_map::ClusterMap,
     group::{Group as _, RaftGroup},
     node::{admin_command::AdminCommand, replica::Replica},
-    peer::network::Network,
 };
 
-impl<N: Network> Resharder<N> {
+impl Resharder {
     pub(super) async fn keep_up(&self) {
         let mut has_more = false;
         while has_more || self.next_round(POLL_INTERVAL).await {

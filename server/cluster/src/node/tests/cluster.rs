@@ -53,7 +53,7 @@ pub(super) struct Machine {
 }
 
 struct Process {
-    node: Node<Port>,
+    node: Node,
     port: Port,
     disk_writer: Option<JoinHandle<()>>,
 }
@@ -268,7 +268,7 @@ impl Cluster {
 
     /// Waits until all running nodes are ready, and all groups have the voters and leaders of the map.
     pub(super) async fn settle(&self) {
-        let is_settled = |node: &Node<Port>| {
+        let is_settled = |node: &Node| {
             let Some((status, groups)) = node.status().zip(node.groups()) else {
                 return false;
             };
@@ -286,7 +286,7 @@ impl Cluster {
         .await;
     }
 
-    pub(super) fn node(&self, at: usize) -> &Node<Port> {
+    pub(super) fn node(&self, at: usize) -> &Node {
         let process = self.machines[at].process.as_ref();
         &process.expect("a running node").node
     }
@@ -295,7 +295,7 @@ impl Cluster {
         self.machines[at].disk.as_ref().expect("a disk")
     }
 
-    pub(super) fn router(&self, at: usize) -> &Router<Port> {
+    pub(super) fn router(&self, at: usize) -> &Router {
         &self.node(at).member.get().expect("a member").router
     }
 

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::replicated::ReplicatedShards;
 
-pub(super) type NodeDatabase = Database<ReplicatedShards<Port>>;
+pub(super) type NodeDatabase = Database<ReplicatedShards>;
 
 /// The database of a node, whose maintenance runs until this is dropped.
 pub(super) struct Served {

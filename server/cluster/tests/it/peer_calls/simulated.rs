@@ -51,7 +51,7 @@ fn server(node: u64) -> Address {
     address(node, format!("server:{PORT}"))
 }
 
-fn peers(node: u64) -> Peers<SimulatedNetwork> {
+fn peers(node: u64) -> Peers {
     Peers::new(SimulatedNetwork::default(), identity(node))
 }
 

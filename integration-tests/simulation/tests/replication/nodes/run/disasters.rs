@@ -100,7 +100,7 @@ impl Run<'_> {
             return false;
         };
         let others = || world.nodes().filter(|(other, _)| *other != host);
-        let map_version = |node: &Node<SimulatedNetwork>| Some(node.status()?.map_version);
+        let map_version = |node: &Node| Some(node.status()?.map_version);
         let has_map = others().any(|(other, node)| {
             self.members.contains(&other) && map_version(node) >= map_version(victim)
         });

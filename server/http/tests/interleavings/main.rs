@@ -3,7 +3,7 @@
 //!
 //! They test [`Database`](trandb_database::Database) over
 //! [`LocalShards`](trandb_local::LocalShards), with tokio's own primitives. `server/database/src/sync`
-//! describes the method and its limits. They are compiled only with `--cfg shuttle`:
+//! describes the method and its limits. They are compiled only with the feature `shuttle`:
 //!
 //! ```text
 //! just interleavings                               every scenario, under the schedules of seed 1
@@ -21,7 +21,6 @@
 //! | the memory counter matches the content and respects the limit | `memory.rs` |
 //! | bytes in flight respect their limit, and rejected ones take no room | `in_flight.rs` |
 //! | the listing of a shard is a snapshot | `listing.rs` |
-#![cfg(shuttle)]
 
 mod explore;
 mod harness;
