@@ -250,11 +250,6 @@ impl Connection {
         self.expect_response(false).await
     }
 
-    /// Reads the response to a HEAD request, which has no body.
-    pub async fn read_head_response(&mut self) -> Response {
-        self.expect_response(true).await
-    }
-
     async fn expect_response(&mut self, to_head: bool) -> Response {
         match self.try_read_response(to_head).await {
             Ok(Some(response)) => response,

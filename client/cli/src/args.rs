@@ -8,15 +8,17 @@
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand, builder::Resettable};
 
 use crate::{
-    backup, bank,
-    certs::Certs,
-    cluster, completions, doctor, export,
-    global::{Global, parse_endpoints},
-    import, keys, lock, mirror, ranges, replicas, reshard, session, shell, shrink,
-    slow::Slow,
-    snapshot,
-    token::TokenCommand,
-    txn, updates, verify, watch,
+    commands::{
+        backup, bank,
+        certs::Certs,
+        cluster::{self, replicas, reshard, shrink},
+        completions, doctor, export, import, keys, lock, mirror, ranges, session, shell,
+        slow::Slow,
+        snapshot,
+        token::TokenCommand,
+        txn, updates, verify, watch,
+    },
+    options::global::{Global, parse_endpoints},
 };
 
 const AFTER_HELP: &str = "\

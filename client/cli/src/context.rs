@@ -5,7 +5,10 @@ use std::{cell::OnceCell, time::Duration};
 use tokio::time::timeout;
 use trandb_client::{Client, RetryPolicy};
 
-use crate::{credentials::Credentials, failure::Failure, global::Global};
+use crate::{
+    failure::Failure,
+    options::{credentials::Credentials, global::Global},
+};
 
 /// The longest time for which a finished command waits for its acknowledgements.
 const ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(1);

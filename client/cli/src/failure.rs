@@ -15,7 +15,7 @@ use serde::Serialize;
 use trandb_client::{CheckFailure, Key, Problem, Reason, SessionId};
 use trandb_common::ErrorCode;
 
-use crate::{escape, json, progress::format_key_count};
+use crate::io::{escape, json, progress::format_key_count};
 
 /// The exit code of a failure. Success is 0, and clap exits with 2. `--help` has the table for
 /// users.

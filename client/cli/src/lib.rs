@@ -16,59 +16,30 @@
 //! and the fuzz target `import_lines`.
 
 mod args;
-mod backup;
-mod bank;
-mod certs;
-mod cluster;
-mod completions;
-mod concurrency;
+mod commands;
 mod context;
-mod credentials;
-mod doctor;
-mod escape;
-mod export;
-pub mod export_format;
 mod failure;
-mod following;
-mod global;
-mod import;
-pub mod input;
-mod interrupt;
-mod json;
-mod keys;
-mod lock;
-mod mirror;
-mod output;
-mod print;
-mod progress;
-mod ranges;
-mod replicas;
-mod reshard;
-mod server;
-mod session;
-mod shell;
-mod shrink;
-mod slow;
-mod snapshot;
-mod source;
-mod supervisor;
-mod text;
-mod times;
-mod token;
-mod txn;
-mod updates;
-mod verify;
-mod watch;
+mod io;
+mod options;
 
 use std::process::ExitCode;
 
 use clap::CommandFactory as _;
 
-pub use crate::failure::Failure;
 use crate::{
     args::{Arguments, Cluster, Command},
+    commands::{
+        backup, bank, certs,
+        cluster::{self, replicas, reshard, shrink},
+        completions, doctor, export, import, keys, lock, mirror, ranges, server, session, shell,
+        slow, snapshot, token, txn, updates, verify, watch,
+    },
     context::LazyContext,
-    global::Global,
+    options::global::Global,
+};
+pub use crate::{
+    failure::Failure,
+    io::{export_format, input},
 };
 
 /// Returns the definition of the command line, from which completions and manual pages are generated.

@@ -62,7 +62,7 @@ impl Injector<'_> {
     async fn inject(&self, fault: &Fault) -> anyhow::Result<()> {
         let deployment = self.deployment;
         match *fault {
-            Fault::Kill(ref hosts) => {
+            Fault::Crash(ref hosts) => {
                 all(hosts.iter().map(|&host| deployment.kill(host))).await?;
                 self.start_later(hosts).await
             }

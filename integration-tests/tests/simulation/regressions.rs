@@ -57,6 +57,7 @@ fn assert_legal(steps: Vec<Step>) {
             clients: vec![client],
         },
         shard_faults: ShardFaults::default(),
+        cluster_plan: None,
         lock_contention: Vec::new(),
         setup: Setup::unlimited(1, 1),
     });

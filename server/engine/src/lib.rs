@@ -22,6 +22,17 @@
 //! cluster. The same commands in the same order give the same replies and the same state, byte for
 //! byte.
 //!
+//! # Folders
+//!
+//! | folder | holds |
+//! |---|---|
+//! | `shard` | the shard: what each command and query does |
+//! | `commands` | its commands, queries and replies |
+//! | `store` | the data structures for its keys |
+//! | `transactions` | two-phase commit |
+//! | `contention` | locks, and the ways to wait for them |
+//! | `changes` | change logs, and their one order |
+//!
 //! # Invariants
 //!
 //! The code cites them by number.
@@ -70,92 +81,67 @@
 //!
 //! [versions]: trandb_common::Version
 
-mod attempts;
-mod batch;
-mod change_log;
-mod change_merger;
-mod command;
-mod condition;
-mod coordinator;
-mod deadlines;
-mod decisions;
-mod encoded;
-mod entry;
-mod extension;
-mod failed_predicate;
-mod gate;
-mod generations;
-mod hash_index;
-mod key_map;
+mod changes;
+mod commands;
+mod contention;
 mod layout;
-mod listing;
-mod lock_queue;
-mod locks;
 mod log_time;
-mod observation;
-mod optimistic_read;
-mod outcomes;
-mod precheck;
-mod protocol;
-mod query;
-mod range;
-mod resolver;
-
-mod reply;
-mod session;
-mod session_tables;
 mod shard;
-mod slab;
-mod slots;
-mod sorted_keys;
-mod split;
-mod transaction;
-mod undo_log;
-mod view;
-mod waiter;
+mod store;
+mod transactions;
 
-pub use change_log::{ChangePage, ChangeRecord, KeyChange};
-pub use change_merger::{ChangeMerger, Cursor, CursorExpired, LinkedRecords, MergedRecord};
-pub use command::{
-    Backup, BackupStep, Batch, Command, Commit, Finalize, FinalizedPart, Forget, Prepare, Resolve,
-    ResolveScope, TimedWrite,
+pub use changes::{
+    change_log::{ChangePage, ChangeRecord, KeyChange},
+    change_merger::{ChangeMerger, Cursor, CursorExpired, LinkedRecords, MergedRecord},
 };
-pub use condition::{Condition, Tags};
-pub use coordinator::Coordinator;
-pub use decisions::Decisions;
-pub use entry::VersionedValue;
-pub use extension::{Details, Extension, PartResults};
-pub use failed_predicate::FailedPredicate;
-pub use gate::{Gate, GateRequest, Proposal, Verdict};
+pub use commands::{
+    command::{
+        Backup, BackupStep, Batch, Command, Commit, Finalize, FinalizedPart, Forget, Prepare,
+        Resolve, ResolveScope, TimedWrite,
+    },
+    condition::{Condition, Tags},
+    extension::{Extension, PartResults, ReplyExtension},
+    failed_predicate::FailedPredicate,
+    listing::{ListQuery, ListedEntry},
+    observation::{Observation, RangeObservation, Unsettled},
+    query::{Prefixes, Query, QueryReply, Unresolved},
+    reply::{
+        Decision, HomeDecision, InDoubtAttempt, PartVersions, ReadReply, Refusal, Reply,
+        TransactionStatus, UnfinalizedCommit,
+    },
+    session::{SessionCommand, SessionQuery, SessionReply, SessionState, SessionStep},
+    split::{SplitCommand, SplitPage, SplitStage},
+    view::{ViewCommand, ViewError, ViewRead, ViewReply, ViewStep},
+};
+pub use contention::{
+    gate::{Gate, GateRequest, Proposal, Verdict},
+    lock_queue::{Blocker, LockMode, LockRequest, Ticket},
+    locks::{AttemptId, LockTable},
+    policy::{
+        AttemptPlan, Backoff, ContentionPolicy, Forecast, Lane, Mechanisms, QUEUE_AFTER_TRIES,
+    },
+    precheck::Precheck,
+    waiter::Waiter,
+};
 pub use layout::{Layout, ShardId, Share, Split, route};
-pub use listing::{ListQuery, ListedEntry};
-pub use lock_queue::{Blocker, LockMode, LockRequest, Ticket};
-pub use locks::{AttemptId, LockTable};
 pub use log_time::{LogTime, Stamp};
-pub use observation::{Observation, RangeObservation, Unsettled};
-pub use optimistic_read::OptimisticRead;
-pub use precheck::Precheck;
-pub use protocol::{
-    Call, Effect, Input, NotCommittedReason, SendFailure, Step, Transaction, TransactionOutcome,
-};
-pub use query::{Prefixes, Query, QueryReply, Unresolved};
-pub use range::{Page, RangePart, RangeResults, RangeRow, RangeSum};
-pub use reply::{
-    Decision, HomeDecision, InDoubtAttempt, PartVersions, ReadReply, Refusal, Reply,
-    TransactionStatus, UnfinalizedCommit,
-};
-pub use resolver::Resolver;
-
-pub use session::{SessionCommand, SessionQuery, SessionReply, SessionState, SessionStep};
 pub use shard::{BackupPage, InvalidSnapshot, Shard, SnapshotCursor, SnapshotRestorer};
-pub use split::{SplitCommand, SplitPage, SplitStage};
+pub use store::entry::VersionedValue;
 pub use trandb_common::{
     InvalidTransaction, Mutation, MutationError, TransactionId, TransactionOps, Ttl, Update,
     transaction::Check, wire::transaction::FailedCheck,
 };
-pub use transaction::{Digest, ValidTransaction};
-pub use view::{ViewCommand, ViewError, ViewRead, ViewReply, ViewStep};
-pub use waiter::Waiter;
+pub use transactions::{
+    coordinator::Coordinator,
+    decisions::Decisions,
+    effects::{
+        Call, Effect, Input, NotCommittedReason, SendFailure, Step, Transaction, TransactionOutcome,
+    },
+    optimistic_read::OptimisticRead,
+    range::{Page, RangePart, RangeResults, RangeRow, RangeSum},
+    resolver::Resolver,
+    transaction::{Digest, ValidTransaction},
+};
 
 /// Another name of [`ValidTransaction`].
 #[deprecated = "use `ValidTransaction`"]

@@ -23,13 +23,14 @@ use trandb_common::{Key, Value, Version, limits};
 use crate::{
     AttemptId, Batch, Command, Condition, Extension, KeyChange, LockTable, LogTime, Mutation,
     ReadReply, Reply, ShardId, Stamp, VersionedValue,
-    attempts::Attempts,
-    change_log::{ChangeLog, RecordKind},
-    entry::{Entry, entry_bytes},
-    key_map::KeyMap,
-    lock_queue::LockQueue,
-    outcomes::Outcomes,
-    session_tables::{SessionDeadlines, SessionMembers},
+    changes::change_log::{ChangeLog, RecordKind},
+    contention::lock_queue::LockQueue,
+    store::{
+        entry::{Entry, entry_bytes},
+        key_map::KeyMap,
+        session_tables::{SessionDeadlines, SessionMembers},
+    },
+    transactions::{attempts::Attempts, outcomes::Outcomes},
 };
 
 mod backup;
@@ -409,7 +410,7 @@ impl Shard {
     ///
     /// A transaction within this shard then leaves no record unless its outcome must be retained.
     /// The record would be most of the transaction's cost.
-    pub fn apply_unlogged(&mut self, command: &Command) -> Reply {
+    pub fn apply_without_outcome(&mut self, command: &Command) -> Reply {
         match command {
             Command::Commit(commit) if !commit.retain_outcome && commit.participants.is_empty() => {
                 self.advance_clock(commit.now);
@@ -425,7 +426,7 @@ impl Shard {
                 _ => self.apply(command),
             },
             Command::Stamped(stamp, command) => {
-                self.apply_stamped(*stamp, command, Self::apply_unlogged)
+                self.apply_stamped(*stamp, command, Self::apply_without_outcome)
             }
             _ => self.apply(command),
         }

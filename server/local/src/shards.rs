@@ -314,7 +314,7 @@ impl Shards for LocalShards {
         command: &Command,
         deadline: Instant,
     ) -> Result<Reply, ShardError> {
-        // Not `apply_unlogged`: the caller may have given up meanwhile, and ask for the outcome
+        // Not `apply_without_outcome`: the caller may have given up meanwhile, and ask for the outcome
         // later.
         let space = self.reserve(command).await?;
         let mut exclusive = self.write_lock(shard, deadline).await?;

@@ -44,7 +44,3 @@ pub use journal::{
     Reservation, SnapshotWriter,
 };
 pub use snapshot::SnapshotReader;
-
-/// Another name of [`JournalDriver`].
-#[deprecated = "use `JournalDriver`"]
-pub type Drive = JournalDriver;

@@ -11,11 +11,6 @@ impl DataDir {
     /// The property that only a node of a cluster sets: whether all its log entries are synced.
     pub const NODE_PROPERTY: &str = "entries";
 
-    /// Whether a single server has used the directory.
-    pub fn belongs_to_single_server(&self) -> bool {
-        self.property(Self::SINGLE_SERVER_PROPERTY).is_some()
-    }
-
     /// Whether a node of a cluster has used the directory.
     pub fn belongs_to_node(&self) -> bool {
         self.property(Self::NODE_PROPERTY).is_some()

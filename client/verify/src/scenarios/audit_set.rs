@@ -5,7 +5,7 @@
 
 use super::{
     Checked,
-    session::{READ_KEYS_MAX, Session, narrow},
+    requester::{READ_KEYS_MAX, Requester, narrow},
 };
 use crate::{Check, Entry, Error, Write, history::Record};
 
@@ -37,30 +37,30 @@ struct Key {
 }
 
 struct AuditSet<'a> {
-    session: Session<'a>,
+    requester: Requester<'a>,
     task: usize,
     keys: Vec<Key>,
 }
 
-pub(super) async fn run(session: Session<'_>, task: usize) -> Checked {
-    let context = session.context;
+pub(super) async fn run(requester: Requester<'_>, task: usize) -> Checked {
+    let context = requester.context;
     let mut set = AuditSet {
-        session,
+        requester,
         task,
         keys: Vec::new(),
     };
     loop {
         set.step().await?;
         let length = context.options.duration.max(context.clock.now().elapsed);
-        set.session.slow_down(length / OPERATIONS);
-        if !set.session.next_turn().await {
+        set.requester.slow_down(length / OPERATIONS);
+        if !set.requester.next_turn().await {
             break;
         }
     }
-    set.session.wait_for_end().await;
+    set.requester.wait_for_end().await;
     for start in (0..set.keys.len()).step_by(READ_KEYS_MAX) {
         let names = set.names(start, READ_KEYS_MAX);
-        let (read, entries) = set.session.read_surely(&names).await;
+        let (read, entries) = set.requester.read_surely(&names).await;
         set.judge(start, &read, &entries)?;
     }
     Ok(())
@@ -72,10 +72,10 @@ impl AuditSet<'_> {
             self.create(None, 3).await;
             return Ok(());
         }
-        let index = self.session.rng.usize(..self.keys.len());
+        let index = self.requester.rng.usize(..self.keys.len());
         let key = &self.keys[index];
         let is_untouched = key.state == State::Written && key.writes.len() == 1;
-        match self.session.rng.u8(..10) {
+        match self.requester.rng.u8(..10) {
             0 | 1 if is_untouched => self.delete(index).await,
             2 if is_untouched => {
                 let failing = Check::unchanged(key.name.clone(), None);
@@ -96,7 +96,7 @@ impl AuditSet<'_> {
         }
         let puts = indexes.map(|index| Write::put(format!("{}/{index}", self.task), index));
         let puts: Vec<_> = puts.collect();
-        let reply = self.session.commit(check, &puts).await;
+        let reply = self.requester.commit(check, &puts).await;
         let state = match reply.result {
             Ok(()) => State::Written,
             Err(Error::Unknown(_)) => State::Unknown,
@@ -112,7 +112,7 @@ impl AuditSet<'_> {
     async fn delete(&mut self, index: usize) {
         let key = &mut self.keys[index];
         let delete = Write::delete(key.name.clone());
-        let reply = self.session.commit(None, &[delete]).await;
+        let reply = self.requester.commit(None, &[delete]).await;
         match reply.result {
             Ok(()) => key.state = State::Deleted,
             Err(Error::Unknown(_)) => key.state = State::Unknown,
@@ -124,7 +124,7 @@ impl AuditSet<'_> {
     /// Reads a few keys, which finds a large loss long before the end.
     async fn sample(&mut self, start: usize) -> Checked {
         let names = self.names(start, READ_KEYS_MAX / 5);
-        let reply = self.session.read(&names).await;
+        let reply = self.requester.read(&names).await;
         self.judge(start, &reply.record, &reply.result.unwrap_or_default())
     }
 
@@ -145,7 +145,7 @@ impl AuditSet<'_> {
                     ("garbage-read", "has a value that was never written")
                 }
                 (State::Written, Some(_)) => {
-                    self.session.mark_exercised();
+                    self.requester.mark_exercised();
                     continue;
                 }
                 _ => continue,
@@ -153,7 +153,7 @@ impl AuditSet<'_> {
             let read = narrow(read, &key.name, entry.as_ref());
             let steps: Vec<_> = key.writes.iter().chain([&read]).collect();
             let sentence = format!("the key {} {event}", key.name);
-            return Err(self.session.anomaly(name, sentence, &steps));
+            return Err(self.requester.anomaly(name, sentence, &steps));
         }
         Ok(())
     }

@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 
 use super::{
     Checked,
-    session::{Reply, Session},
+    requester::{Reply, Requester},
 };
 use crate::{Anomaly, Condition, Error, Mutation, Results, Transaction, Write, history::Record};
 
@@ -21,7 +21,7 @@ const ACCOUNTS: usize = 3;
 const OPENING_BALANCE: i64 = 10;
 
 struct Trial<'s, 'a> {
-    session: &'s mut Session<'a>,
+    requester: &'s mut Requester<'a>,
     /// The accounts, and last a key that only the tests of conditions write.
     names: Vec<String>,
     balances: [i64; ACCOUNTS],
@@ -36,23 +36,23 @@ struct Transfer {
     reply: Reply<Results>,
 }
 
-pub(super) async fn run(mut session: Session<'_>) -> Checked {
-    let mut rivals = session.rivals(RIVALS);
+pub(super) async fn run(mut requester: Requester<'_>) -> Checked {
+    let mut rivals = requester.rivals(RIVALS);
     for number in 0_u64.. {
         let names: Vec<_> = (0..=ACCOUNTS).map(|n| format!("{number}/k{n}")).collect();
         let accounts = names[..ACCOUNTS].iter().cloned();
         let puts = accounts.map(|name| Write::put(name, OPENING_BALANCE));
-        if let Some((proof, ())) = session.commit(None, &puts.collect::<Vec<_>>()).await.ok() {
+        if let Some((proof, ())) = requester.commit(None, &puts.collect::<Vec<_>>()).await.ok() {
             let mut trial = Trial {
-                session: &mut session,
+                requester: &mut requester,
                 names: names.clone(),
                 balances: [OPENING_BALANCE; ACCOUNTS],
                 proof,
             };
             trial.run(&mut rivals).await?;
         }
-        session.discard(&names).await;
-        if !session.next_trial().await {
+        requester.discard(&names).await;
+        if !requester.next_trial().await {
             break;
         }
     }
@@ -60,7 +60,7 @@ pub(super) async fn run(mut session: Session<'_>) -> Checked {
 }
 
 impl Trial<'_, '_> {
-    async fn run(&mut self, rivals: &mut [Session<'_>]) -> Checked {
+    async fn run(&mut self, rivals: &mut [Requester<'_>]) -> Checked {
         for _ in 0..WAVES {
             let transfers = rivals.iter_mut().map(|rival| transfer(rival, &self.names));
             let transfers = join_all(transfers).await;
@@ -72,7 +72,7 @@ impl Trial<'_, '_> {
                 break;
             }
             self.test_condition().await?;
-            if !self.session.next_turn().await {
+            if !self.requester.next_turn().await {
                 break;
             }
         }
@@ -110,12 +110,12 @@ impl Trial<'_, '_> {
             let applied = possible.iter().map(|&before| transfer.apply(before));
             if transfer.reply.result.is_ok() {
                 possible = applied.collect();
-                self.session.mark_exercised();
+                self.requester.mark_exercised();
             } else if transfer.reply.is_unknown() {
                 possible.extend(applied.collect::<Vec<_>>());
             }
         }
-        let (read, entries) = self.session.read_surely(&self.names[..ACCOUNTS]).await;
+        let (read, entries) = self.requester.read_surely(&self.names[..ACCOUNTS]).await;
         let values = entries.iter().flatten();
         let found: Vec<i64> = values.filter_map(|it| it.value.parse().ok()).collect();
         let Some(&balances) = possible.iter().find(|balances| found == **balances) else {
@@ -132,7 +132,7 @@ impl Trial<'_, '_> {
 
     /// Commits under a condition that just holds, or just fails.
     async fn test_condition(&mut self) -> Checked {
-        let rng = &mut self.session.rng;
+        let rng = &mut self.requester.rng;
         let (account, holds) = (rng.usize(..ACCOUNTS), rng.bool());
         let (name, balance) = (self.names[account].clone(), self.balances[account]);
         let miss = i64::from(!holds);
@@ -145,7 +145,7 @@ impl Trial<'_, '_> {
         };
         let put = Mutation::Put(self.names[ACCOUNTS].clone(), "1".to_owned());
         let transaction = Transaction::new([condition], [put]);
-        let Reply { record, result } = self.session.transact(transaction).await;
+        let Reply { record, result } = self.requester.transact(transaction).await;
         let sentence = match (result, holds) {
             (Ok(_), false) => "a transaction has committed, although its condition was false",
             (Err(Error::Conflict), true) => {
@@ -155,7 +155,7 @@ impl Trial<'_, '_> {
         };
         let steps = [&self.proof, &record];
         Err(self
-            .session
+            .requester
             .anomaly("wrong-condition", sentence.to_owned(), &steps))
     }
 
@@ -171,15 +171,15 @@ impl Trial<'_, '_> {
             .into_iter()
             .chain(transfers)
             .chain([offending]);
-        self.session
+        self.requester
             .anomaly(name, sentence, &steps.collect::<Vec<_>>())
     }
 }
 
-async fn transfer(session: &mut Session<'_>, names: &[String]) -> Transfer {
-    let from = session.rng.usize(..ACCOUNTS);
-    let to = (from + session.rng.usize(1..ACCOUNTS)) % ACCOUNTS;
-    let amount = session.rng.i64(1..=OPENING_BALANCE);
+async fn transfer(requester: &mut Requester<'_>, names: &[String]) -> Transfer {
+    let from = requester.rng.usize(..ACCOUNTS);
+    let to = (from + requester.rng.usize(1..ACCOUNTS)) % ACCOUNTS;
+    let amount = requester.rng.i64(1..=OPENING_BALANCE);
     let is_covered = Condition::AtLeast(names[from].clone(), amount);
     let additions = [(from, -amount), (to, amount)];
     let additions =
@@ -189,7 +189,7 @@ async fn transfer(session: &mut Session<'_>, names: &[String]) -> Transfer {
         from,
         to,
         amount,
-        reply: session.transact(transaction).await,
+        reply: requester.transact(transaction).await,
     }
 }
 

@@ -10,8 +10,9 @@ use futures_util::future::join;
 use tokio::time::sleep;
 
 use super::{
-    Checked, is_within_ttl, seconds_between,
-    session::{Reply, Session},
+    Checked, is_within_ttl,
+    requester::{Reply, Requester},
+    seconds_between,
 };
 use crate::{Condition, Entry, Error, Mutation, Transaction, Write, history::Record};
 
@@ -38,9 +39,9 @@ const FINAL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const PERIOD_MIN: Duration = Duration::from_millis(20);
 
 struct Task<'a> {
-    owner: Session<'a>,
+    owner: Requester<'a>,
     /// The client that closes a session while its owner goes on.
-    closer: Session<'a>,
+    closer: Requester<'a>,
     ttl: Duration,
     /// The lock that all sessions of the task take.
     lock: String,
@@ -67,11 +68,11 @@ struct Trial<'t, 'a> {
     end: Option<Record>,
 }
 
-pub(super) async fn run(mut session: Session<'_>, number: usize) -> Checked {
+pub(super) async fn run(mut requester: Requester<'_>, number: usize) -> Checked {
     session.slow_down(PERIOD_MIN);
     let mut task = Task {
-        closer: session.partner(),
-        owner: session,
+        closer: requester.partner(),
+        owner: requester,
         ttl: [LONG_TTL, SHORT_TTL][number],
         lock: format!("{number}/lock"),
         fence: None,

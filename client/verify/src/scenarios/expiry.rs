@@ -8,8 +8,9 @@ use std::{collections::VecDeque, time::Duration};
 use tokio::time::sleep;
 
 use super::{
-    Checked, is_within_ttl, seconds_between,
-    session::{Session, narrow},
+    Checked, is_within_ttl,
+    requester::{Requester, narrow},
+    seconds_between,
 };
 use crate::history::Record;
 
@@ -33,15 +34,15 @@ const FINAL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const EXPIRED_MAX: usize = 32;
 
 struct Task<'a> {
-    session: Session<'a>,
+    requester: Requester<'a>,
     ttl: Duration,
     /// The latest expired keys, each with the first read that missed it.
     expired: VecDeque<(String, Record)>,
 }
 
-pub(super) async fn run(session: Session<'_>, number: usize) -> Checked {
+pub(super) async fn run(requester: Requester<'_>, number: usize) -> Checked {
     let mut task = Task {
-        session,
+        requester,
         ttl: Duration::from_secs(SECONDS[number]),
         expired: VecDeque::new(),
     };
@@ -50,11 +51,11 @@ pub(super) async fn run(session: Session<'_>, number: usize) -> Checked {
         if let Some(write) = task.write(&name).await {
             task.follow(name, &write).await?;
         }
-        if !task.session.next_trial().await {
+        if !task.requester.next_trial().await {
             break;
         }
     }
-    task.session.wait_for_end().await;
+    task.requester.wait_for_end().await;
     task.read_expired().await
 }
 
@@ -62,28 +63,28 @@ impl Task<'_> {
     /// Returns the write if it was acknowledged. Any other key expires unobserved.
     async fn write(&mut self, name: &str) -> Option<Record> {
         // The deadline of a replaced value must not hit its successor.
-        if self.ttl > SHORT_TTL && self.session.rng.bool() {
-            let replaced = self.session.put_expiring(None, name, 0, SHORT_TTL).await;
+        if self.ttl > SHORT_TTL && self.requester.rng.bool() {
+            let replaced = self.requester.put_expiring(None, name, 0, SHORT_TTL).await;
             replaced.result.ok()?;
         }
-        let reply = self.session.put_expiring(None, name, 1, self.ttl).await;
+        let reply = self.requester.put_expiring(None, name, 1, self.ttl).await;
         reply.result.is_ok().then_some(reply.record)
     }
 
     /// Reads a key until it is gone.
     async fn follow(&mut self, name: String, write: &Record) -> Checked {
-        let context = self.session.context;
+        let context = self.requester.context;
         let (mut calm, mut previous) = (Duration::ZERO, write.ret.elapsed);
         loop {
-            let is_running = self.session.next_turn().await;
+            let is_running = self.requester.next_turn().await;
             if !is_running {
-                self.session.wait_for_end().await;
+                self.requester.wait_for_end().await;
                 sleep(FINAL_POLL_INTERVAL).await;
-            } else if self.session.rng.u8(..4) == 0 {
+            } else if self.requester.rng.u8(..4) == 0 {
                 self.read_expired().await?;
             }
             let start = context.clock.now().elapsed;
-            let (read, entry) = self.session.get_surely(&name).await;
+            let (read, entry) = self.requester.get_surely(&name).await;
             if entry.is_none() {
                 return self.judge_absence(name, write, read).await;
             }
@@ -95,7 +96,9 @@ impl Task<'_> {
             previous = start;
             if calm > self.ttl + LATENESS_MAX {
                 let sentence = self.sentence("was still there", write, &read);
-                return Err(self.session.anomaly("no-expiry", sentence, &[write, &read]));
+                return Err(self
+                    .requester
+                    .anomaly("no-expiry", sentence, &[write, &read]));
             }
             if !is_running && self.ttl > SHORT_TTL {
                 return Ok(());
@@ -107,10 +110,10 @@ impl Task<'_> {
         if is_within_ttl(write, self.ttl, &read) {
             let sentence = self.sentence("was gone", write, &read);
             return Err(self
-                .session
+                .requester
                 .anomaly("early-expiry", sentence, &[write, &read]));
         }
-        self.session.mark_exercised();
+        self.requester.mark_exercised();
         if self.expired.len() == EXPIRED_MAX {
             self.expired.pop_front();
         }
@@ -123,12 +126,12 @@ impl Task<'_> {
         if names.is_empty() {
             return Ok(());
         }
-        let (read, entries) = self.session.read_surely(&names).await;
+        let (read, entries) = self.requester.read_surely(&names).await;
         for ((name, miss), entry) in self.expired.iter().zip(&entries) {
             if entry.is_some() {
                 let sentence = format!("the key {name} has returned after its expiry");
                 let steps = [miss, &narrow(&read, name, entry.as_ref())];
-                return Err(self.session.anomaly("returned-key", sentence, &steps));
+                return Err(self.requester.anomaly("returned-key", sentence, &steps));
             }
         }
         Ok(())

@@ -7,7 +7,7 @@ use futures_util::future::join;
 
 use super::{
     Checked,
-    session::{Reply, Session},
+    requester::{Reply, Requester},
 };
 use crate::{Error, history::Record};
 
@@ -39,89 +39,93 @@ struct Addition {
     proof: Option<Record>,
 }
 
-pub(super) async fn run(mut session: Session<'_>, task: usize) -> Checked {
-    session.slow_down(PERIOD_MIN);
-    let mut partner = session.partner();
+pub(super) async fn run(mut requester: Requester<'_>, task: usize) -> Checked {
+    requester.slow_down(PERIOD_MIN);
+    let mut partner = requester.partner();
     let mut kept = Vec::<Addition>::new();
     for number in 0_u64.. {
-        if kept.is_empty() || session.rng.u8(..3) == 0 {
-            let mut addition = Addition::new(&mut session, format!("{task}/{number}"));
-            addition.begin(&mut session, &mut partner).await?;
-            addition.repeat(&mut session).await?;
+        if kept.is_empty() || requester.rng.u8(..3) == 0 {
+            let mut addition = Addition::new(&mut requester, format!("{task}/{number}"));
+            addition.begin(&mut requester, &mut partner).await?;
+            addition.repeat(&mut requester).await?;
             kept.push(addition);
         } else {
-            let index = session.rng.usize(..kept.len());
-            kept[index].repeat(&mut session).await?;
+            let index = requester.rng.usize(..kept.len());
+            kept[index].repeat(&mut requester).await?;
         }
         if kept.len() > KEPT_MAX {
-            let is_old = session.context.clock.now().elapsed > kept[0].start + AGE_MAX;
+            let is_old = requester.context.clock.now().elapsed > kept[0].start + AGE_MAX;
             let dropped = kept.remove(if is_old { 0 } else { KEPT_MAX / 2 });
-            session.discard(&[dropped.name]).await;
+            requester.discard(&[dropped.name]).await;
         }
-        if !session.next_trial().await {
+        if !requester.next_trial().await {
             break;
         }
     }
-    session.wait_for_end().await;
+    requester.wait_for_end().await;
     for addition in &mut kept {
-        addition.repeat(&mut session).await?;
+        addition.repeat(&mut requester).await?;
     }
     Ok(())
 }
 
 impl Addition {
-    fn new(session: &mut Session<'_>, name: String) -> Self {
+    fn new(requester: &mut Requester<'_>, name: String) -> Self {
         Self {
             // Not from the seed: the store remembers the ids of an earlier run.
             id: fastrand::u64(..),
             name,
-            amount: session.rng.i64(1..=9),
-            start: session.context.clock.now().elapsed,
+            amount: requester.rng.i64(1..=9),
+            start: requester.context.clock.now().elapsed,
             copies: Vec::new(),
             proof: None,
         }
     }
 
     /// Sends one copy, or two at once.
-    async fn begin(&mut self, session: &mut Session<'_>, partner: &mut Session<'_>) -> Checked {
-        if session.rng.bool() {
-            let reply = session.add_once(self.id, &self.name, self.amount).await;
-            return self.judge_copy(session, reply);
+    async fn begin(
+        &mut self,
+        requester: &mut Requester<'_>,
+        partner: &mut Requester<'_>,
+    ) -> Checked {
+        if requester.rng.bool() {
+            let reply = requester.add_once(self.id, &self.name, self.amount).await;
+            return self.judge_copy(requester, reply);
         }
-        let first = session.add_once(self.id, &self.name, self.amount);
+        let first = requester.add_once(self.id, &self.name, self.amount);
         let second = partner.add_once(self.id, &self.name, self.amount);
         let (first, second) = join(first, second).await;
-        self.judge_copy(session, first)?;
-        self.judge_copy(session, second)
+        self.judge_copy(requester, first)?;
+        self.judge_copy(requester, second)
     }
 
     /// Sends another copy, and reads the counter.
-    async fn repeat(&mut self, session: &mut Session<'_>) -> Checked {
-        let reply = session.add_once(self.id, &self.name, self.amount).await;
+    async fn repeat(&mut self, requester: &mut Requester<'_>) -> Checked {
+        let reply = requester.add_once(self.id, &self.name, self.amount).await;
         let is_repeated = reply.result.is_ok() && !self.copies.is_empty();
-        self.judge_copy(session, reply)?;
-        let (read, entry) = session.get_surely(&self.name).await;
+        self.judge_copy(requester, reply)?;
+        let (read, entry) = requester.get_surely(&self.name).await;
         if is_repeated {
-            session.mark_exercised();
+            requester.mark_exercised();
         }
         match (entry, &self.proof) {
             (Some(_), _) if self.copies.is_empty() => {
                 let sentence = format!("{} has a value, but each addition has failed", self.name);
-                Err(session.anomaly("failed-addition", sentence, &[&read]))
+                Err(requester.anomaly("failed-addition", sentence, &[&read]))
             }
-            (Some(entry), _) => self.judge_sum(session, &entry.value, read),
+            (Some(entry), _) => self.judge_sum(requester, &entry.value, read),
             (None, Some(proof)) => {
                 let sentence = format!("the addition to {} is lost", self.name);
-                Err(session.anomaly("lost-addition", sentence, &[proof, &read]))
+                Err(requester.anomaly("lost-addition", sentence, &[proof, &read]))
             }
             (None, None) => Ok(()),
         }
     }
 
-    fn judge_copy(&mut self, session: &Session<'_>, reply: Reply<i64>) -> Checked {
+    fn judge_copy(&mut self, requester: &Requester<'_>, reply: Reply<i64>) -> Checked {
         let Reply { record, result } = reply;
         match result {
-            Ok(sum) => self.judge_sum(session, &sum.to_string(), record.clone())?,
+            Ok(sum) => self.judge_sum(requester, &sum.to_string(), record.clone())?,
             Err(Error::Unknown(_)) => {}
             Err(Error::Conflict | Error::Failed(_) | Error::Refused(_)) => return Ok(()),
         }
@@ -130,12 +134,12 @@ impl Addition {
         Ok(())
     }
 
-    fn judge_sum(&mut self, session: &Session<'_>, sum: &str, record: Record) -> Checked {
+    fn judge_sum(&mut self, requester: &Requester<'_>, sum: &str, record: Record) -> Checked {
         if sum != self.amount.to_string() && record.ret.elapsed < self.start + RETENTION {
             let (amount, name) = (self.amount, &self.name);
             let sentence = format!("one addition of {amount} has brought {name} to {sum}");
             let steps: Vec<_> = self.copies.iter().chain([&record]).collect();
-            return Err(session.anomaly("repeated-addition", sentence, &steps));
+            return Err(requester.anomaly("repeated-addition", sentence, &steps));
         }
         self.proof.get_or_insert(record);
         Ok(())

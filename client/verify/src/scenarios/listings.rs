@@ -6,7 +6,7 @@
 
 use super::{
     Checked,
-    session::{Reply, Session},
+    requester::{Reply, Requester},
 };
 use crate::{Write, history::Record};
 
@@ -16,27 +16,27 @@ pub(super) const TASKS: usize = 2;
 const KEYS: usize = 8;
 
 struct Trial<'s, 'a> {
-    session: &'s mut Session<'a>,
+    requester: &'s mut Requester<'a>,
     prefix: String,
     names: Vec<String>,
     /// The acknowledged writes so far.
     writes: Vec<Record>,
 }
 
-pub(super) async fn run(mut session: Session<'_>, task: usize) -> Checked {
+pub(super) async fn run(mut requester: Requester<'_>, task: usize) -> Checked {
     for number in 0_u64.. {
         let prefix = format!("{task}/{number}/");
         let mut trial = Trial {
-            session: &mut session,
+            requester: &mut requester,
             names: (0..KEYS).map(|key| format!("{prefix}k{key}")).collect(),
             prefix,
             writes: Vec::new(),
         };
         if !trial.run().await? {
             let names = trial.names;
-            session.discard(&names).await;
+            requester.discard(&names).await;
         }
-        if !session.next_trial().await {
+        if !requester.next_trial().await {
             break;
         }
     }
@@ -51,26 +51,26 @@ impl Trial<'_, '_> {
             .iter()
             .map(|name| Write::put(name.clone(), 1))
             .collect();
-        let reply = self.session.commit(None, &puts).await;
+        let reply = self.requester.commit(None, &puts).await;
         if !self.acknowledge(reply) {
             return Ok(false);
         }
-        if self.session.rng.bool() {
+        if self.requester.rng.bool() {
             self.expect(&present).await?;
         }
-        if self.session.rng.u8(..3) == 0 {
+        if self.requester.rng.u8(..3) == 0 {
             let deletes: Vec<_> = present.drain(..KEYS / 2).map(Write::delete).collect();
-            let reply = self.session.commit(None, &deletes).await;
+            let reply = self.requester.commit(None, &deletes).await;
             if !self.acknowledge(reply) {
                 return Ok(false);
             }
             self.expect(&present).await?;
         }
-        let reply = self.session.delete_prefix(&self.prefix).await;
+        let reply = self.requester.delete_prefix(&self.prefix).await;
         if !self.acknowledge(reply) {
             return Ok(false);
         }
-        if self.session.rng.bool() {
+        if self.requester.rng.bool() {
             self.expect(&[]).await?;
         }
         self.expect_deleted().await.map(|()| true)
@@ -82,23 +82,23 @@ impl Trial<'_, '_> {
             return false;
         }
         self.writes.push(reply.record);
-        if self.session.rng.bool() {
-            self.session.keep_node();
+        if self.requester.rng.bool() {
+            self.requester.keep_node();
         }
         true
     }
 
     /// Lists or counts the prefix.
     async fn expect(&mut self, present: &[String]) -> Checked {
-        let (name, record, is_right) = if self.session.rng.bool() {
-            let Reply { record, result } = self.session.list(&self.prefix).await;
+        let (name, record, is_right) = if self.requester.rng.bool() {
+            let Reply { record, result } = self.requester.list(&self.prefix).await;
             (
                 "wrong-listing",
                 record,
                 result.map(|names| names == present),
             )
         } else {
-            let Reply { record, result } = self.session.count(&self.prefix).await;
+            let Reply { record, result } = self.requester.count(&self.prefix).await;
             (
                 "wrong-count",
                 record,
@@ -115,8 +115,8 @@ impl Trial<'_, '_> {
 
     /// Reads the keys themselves, since a listing may share the mistake of the deletion.
     async fn expect_deleted(&mut self) -> Checked {
-        let (read, entries) = self.session.read_surely(&self.names).await;
-        self.session.mark_exercised();
+        let (read, entries) = self.requester.read_surely(&self.names).await;
+        self.requester.mark_exercised();
         let left = entries.iter().flatten().count();
         if left > 0 {
             let sentence = format!("{left} keys have outlived the deletion of {}", self.prefix);
@@ -127,6 +127,6 @@ impl Trial<'_, '_> {
 
     fn fail(&self, name: &str, sentence: String, read: &Record) -> Checked {
         let steps: Vec<_> = self.writes.iter().chain([read]).collect();
-        Err(self.session.anomaly(name, sentence, &steps))
+        Err(self.requester.anomaly(name, sentence, &steps))
     }
 }

@@ -13,8 +13,9 @@ use std::time::Duration;
 use futures_util::future::join;
 
 use super::{
-    Checked, is_within_ttl, seconds_between,
-    session::{Reply, Session},
+    Checked, is_within_ttl,
+    requester::{Reply, Requester},
+    seconds_between,
 };
 use crate::{Anomaly, Check, Entry, Error, Write, history::Record};
 
@@ -38,8 +39,8 @@ struct Lease {
 }
 
 struct Lock<'a> {
-    session: Session<'a>,
-    rival: Session<'a>,
+    requester: Requester<'a>,
+    rival: Requester<'a>,
     name: String,
     ttl: Duration,
     lease: Option<Lease>,
@@ -48,12 +49,12 @@ struct Lock<'a> {
     writes: u64,
 }
 
-pub(super) async fn run(mut session: Session<'_>, task: usize) -> Checked {
+pub(super) async fn run(mut requester: Requester<'_>, task: usize) -> Checked {
     let is_renewed = task < RENEWED.len();
     let seconds = [RENEWED, ABANDONED].concat()[task];
     let mut lock = Lock {
-        rival: session.partner(),
-        session,
+        rival: requester.partner(),
+        requester,
         name: format!("{task}-{seconds}s"),
         ttl: Duration::from_secs(seconds),
         lease: None,
@@ -62,18 +63,18 @@ pub(super) async fn run(mut session: Session<'_>, task: usize) -> Checked {
     };
     loop {
         lock.step(is_renewed).await?;
-        if !lock.session.next_trial().await {
+        if !lock.requester.next_trial().await {
             break;
         }
     }
-    lock.session.wait_for_end().await;
-    let (read, entry) = lock.session.get_surely(&lock.name).await;
+    lock.requester.wait_for_end().await;
+    let (read, entry) = lock.requester.get_surely(&lock.name).await;
     lock.judge_read(&read, entry.as_ref())
 }
 
 impl Lock<'_> {
     async fn step(&mut self, is_renewed: bool) -> Checked {
-        let now = self.session.context.clock.now().elapsed;
+        let now = self.requester.context.clock.now().elapsed;
         let Some(lease) = &self.lease else {
             return self.recover().await;
         };
@@ -85,7 +86,7 @@ impl Lock<'_> {
             return self.race().await;
         }
         let version = lease.version.clone();
-        match self.session.rng.u8(..100) {
+        match self.requester.rng.u8(..100) {
             0..45 if is_renewed => self.renew(version).await,
             45..50 if is_renewed => self.release(version).await,
             50..55 => self.use_replaced_version().await,
@@ -95,7 +96,7 @@ impl Lock<'_> {
 
     /// Gets a lease on a lock in an unknown state.
     async fn recover(&mut self) -> Checked {
-        let Reply { record, result } = self.session.read(std::slice::from_ref(&self.name)).await;
+        let Reply { record, result } = self.requester.read(std::slice::from_ref(&self.name)).await;
         let Ok(mut entries) = result else {
             return Ok(());
         };
@@ -126,7 +127,7 @@ impl Lock<'_> {
         );
         let (name, ttl) = (&self.name, self.ttl);
         let first = self
-            .session
+            .requester
             .put_expiring(check.clone(), name, values[0], ttl);
         let second = self.rival.put_expiring(check, name, values[1], ttl);
         let (first, second) = join(first, second).await;
@@ -153,7 +154,7 @@ impl Lock<'_> {
     async fn renew(&mut self, version: String) -> Checked {
         let (check, value) = (Some(self.check(Some(version))), self.next_value());
         let reply = self
-            .session
+            .requester
             .put_expiring(check, &self.name, value, self.ttl);
         let Reply { record, result } = reply.await;
         match result {
@@ -193,12 +194,12 @@ impl Lock<'_> {
         }
         let sentence = format!("the lock {} was released by a replaced version", self.name);
         let steps = [&former.write, &renewal, &record];
-        Err(self.session.anomaly("stale-release", sentence, &steps))
+        Err(self.requester.anomaly("stale-release", sentence, &steps))
     }
 
     async fn delete(&mut self, version: String) -> Reply<()> {
         let (check, delete) = (self.check(Some(version)), Write::delete(self.name.clone()));
-        self.session.commit(Some(check), &[delete]).await
+        self.requester.commit(Some(check), &[delete]).await
     }
 
     /// Returns the lease of a successful acquisition.
@@ -210,7 +211,7 @@ impl Lock<'_> {
             }
             (Ok(version), None) => Ok(Some(Lease::new(record, version))),
             (Err(Error::Conflict), Some(_)) => {
-                self.session.mark_exercised();
+                self.requester.mark_exercised();
                 Ok(None)
             }
             (Err(_), _) => Ok(None),
@@ -248,7 +249,7 @@ impl Lock<'_> {
     fn anomaly(&self, name: &str, event: &str, write: &Record, later: &Record) -> Box<Anomaly> {
         let (ttl, seconds) = (self.ttl.as_secs(), seconds_between(write, later));
         let sentence = format!("a lock of {ttl} s {event} after {seconds:.1} s");
-        self.session.anomaly(name, sentence, &[write, later])
+        self.requester.anomaly(name, sentence, &[write, later])
     }
 
     fn check(&self, version: Option<String>) -> Check {

@@ -14,9 +14,9 @@ mod locks;
 mod mirror;
 mod ranges;
 mod repetitions;
+mod requester;
 mod requests;
 mod router;
-mod session;
 mod snapshots;
 
 use std::{collections::BTreeSet, time::Duration};
@@ -25,14 +25,14 @@ use fastrand::Rng;
 use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use tokio_util::sync::CancellationToken;
 
-use self::{router::Router, session::Session};
+use self::{requester::Requester, router::Router};
 use crate::{Anomaly, WorkloadKind, context::Context, history::Record, lock};
 
 /// The result of a check. The first anomaly ends its task.
 type Checked<T = ()> = Result<T, Box<Anomaly>>;
 
-/// A task of a scenario, from its session and its number.
-type Task = for<'a> fn(Session<'a>, usize) -> BoxFuture<'a, Checked>;
+/// A task of a scenario, from its requester and its number.
+type Task = for<'a> fn(Requester<'a>, usize) -> BoxFuture<'a, Checked>;
 
 /// The tolerance for a store that rounds times.
 const ROUNDING: Duration = Duration::from_millis(100);
@@ -57,8 +57,8 @@ pub(crate) async fn run(
         };
         let period = period * u32::try_from(count).unwrap_or(u32::MAX) / kind.shares();
         for number in 0..count {
-            let session = Session::new(context, &router, kind, number, period, seeds.fork());
-            running.push(supervise(context, kind, task(session, number), give_up));
+            let requester = Requester::new(context, &router, kind, number, period, seeds.fork());
+            running.push(supervise(context, kind, task(requester, number), give_up));
         }
     }
     while running.next().await.is_some() {}

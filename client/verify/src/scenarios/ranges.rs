@@ -16,7 +16,7 @@ use trandb_checker::{
 
 use super::{
     Checked,
-    session::{Reply, Session},
+    requester::{Reply, Requester},
 };
 use crate::{
     Condition, Mutation, Page, Results, Transaction,
@@ -41,7 +41,7 @@ const CHECK_TIME_MAX: Duration = Duration::from_mins(1);
 
 /// The requests of one client in a trial.
 struct Client<'s, 'a> {
-    session: &'s mut Session<'a>,
+    requester: &'s mut Requester<'a>,
     /// The prefix of the trial.
     prefix: &'s str,
     number: usize,
@@ -54,24 +54,24 @@ struct Client<'s, 'a> {
     overbooked: Option<(u64, String)>,
 }
 
-pub(super) async fn run(mut session: Session<'_>) -> Checked {
-    let mut rivals = session.rivals(RIVALS);
+pub(super) async fn run(mut requester: Requester<'_>) -> Checked {
+    let mut rivals = requester.rivals(RIVALS);
     for trial in 0_u64.. {
         let prefix = format!("{trial}/");
         let mut clients = Vec::new();
-        for (number, session) in rivals.iter_mut().enumerate() {
-            clients.push(Client::new(session, &prefix, number));
+        for (number, requester) in rivals.iter_mut().enumerate() {
+            clients.push(Client::new(requester, &prefix, number));
         }
         for _ in 0..WAVES {
-            let day = format!("{prefix}{}", DAYS[session.rng.usize(..DAYS.len())]);
+            let day = format!("{prefix}{}", DAYS[requester.rng.usize(..DAYS.len())]);
             join_all(clients.iter_mut().map(|client| client.step(&day))).await;
             let unknown: usize = clients.iter().map(|client| client.unknown).sum();
-            if unknown >= UNKNOWN_MAX || !session.next_turn().await {
+            if unknown >= UNKNOWN_MAX || !requester.next_turn().await {
                 break;
             }
         }
         while clients[0].read(&prefix).await.is_none() {
-            session.back_off().await;
+            requester.back_off().await;
         }
         let (mut records, mut names, mut overbooked) = (Vec::new(), Vec::new(), None);
         for client in clients {
@@ -79,11 +79,11 @@ pub(super) async fn run(mut session: Session<'_>) -> Checked {
             names.extend(client.names);
             overbooked = overbooked.or(client.overbooked);
         }
-        judge(&session, History::new(records), overbooked).await?;
+        judge(&requester, History::new(records), overbooked).await?;
         if !names.is_empty() {
-            session.discard(&names).await;
+            requester.discard(&names).await;
         }
-        if !session.next_trial().await {
+        if !requester.next_trial().await {
             break;
         }
     }
@@ -91,9 +91,9 @@ pub(super) async fn run(mut session: Session<'_>) -> Checked {
 }
 
 impl<'s, 'a> Client<'s, 'a> {
-    fn new(session: &'s mut Session<'a>, prefix: &'s str, number: usize) -> Self {
+    fn new(requester: &'s mut Requester<'a>, prefix: &'s str, number: usize) -> Self {
         Self {
-            session,
+            requester,
             prefix,
             number,
             records: Vec::new(),
@@ -105,7 +105,7 @@ impl<'s, 'a> Client<'s, 'a> {
 
     /// Sends a random operation of one or two requests.
     async fn step(&mut self, day: &str) {
-        match self.session.rng.u8(..16) {
+        match self.requester.rng.u8(..16) {
             0..=6 => self.read_and_change(day).await,
             7..=10 => {
                 let has_room = Condition::CountAtMost(day.to_owned(), LIMIT as u64 - 1);
@@ -145,10 +145,10 @@ impl<'s, 'a> Client<'s, 'a> {
     /// Deletes a day. The same transaction may read it before, and book it afterwards.
     async fn clear(&mut self, day: &str) {
         let mut clear = Transaction::new([], [Mutation::DeleteRange(day.to_owned())]);
-        if self.session.rng.bool() {
+        if self.requester.rng.bool() {
             clear.range_reads.push(day.to_owned());
         }
-        if self.session.rng.bool() {
+        if self.requester.rng.bool() {
             clear.mutations.push(self.booking(day));
         }
         self.commit(clear, None).await;
@@ -162,7 +162,7 @@ impl<'s, 'a> Client<'s, 'a> {
     }
 
     async fn read(&mut self, range: &str) -> Option<Page> {
-        let Reply { record, result } = self.session.read_range(range).await;
+        let Reply { record, result } = self.requester.read_range(range).await;
         // A failed read proves nothing.
         let page = result.ok()?;
         self.count_bookings(&record, &page);
@@ -173,7 +173,7 @@ impl<'s, 'a> Client<'s, 'a> {
 
     /// Commits a transaction. `checked` is the range whose version it checks, as it was read.
     async fn commit(&mut self, transaction: Transaction, checked: Option<(&str, &Page)>) {
-        let reply = self.session.transact(transaction.clone()).await;
+        let reply = self.requester.transact(transaction.clone()).await;
         self.unknown += usize::from(reply.is_unknown());
         let Results { pages, .. } = reply.result.unwrap_or_default();
         for page in &pages {
@@ -234,7 +234,7 @@ fn write(mutation: &Mutation) -> Value {
 }
 
 async fn judge(
-    session: &Session<'_>,
+    requester: &Requester<'_>,
     history: History,
     overbooked: Option<(u64, String)>,
 ) -> Checked {
@@ -242,20 +242,20 @@ async fn judge(
     let (verdict, history) = checked.unwrap_or_else(|error| resume_unwind(error.into_panic()));
     let mut operations = history.records.iter().map(|record| &record.operation);
     if operations.any(|operation| operation.is_write && operation.result.is_ok()) {
-        session.mark_exercised();
+        requester.mark_exercised();
     }
     let evidence = match verdict {
         Ok(Verdict::Ok) => None,
         Ok(Verdict::Illegal(evidence)) => evidence.into_iter().min_by_key(|it| it.operations.len()),
         Ok(Verdict::Unknown(reason)) | Err(reason) => {
-            lock(&session.context.findings).add_undecided(&format!(
+            lock(&requester.context.findings).add_undecided(&format!(
                 "the checker has no verdict on the workload ranges: {reason}"
             ));
             None
         }
     };
     let evidence = evidence.or_else(|| overbooked.map(|found| overbooking(&history, found)));
-    evidence.map_or(Ok(()), |found| Err(session.anomaly_in(&history, &found)))
+    evidence.map_or(Ok(()), |found| Err(requester.anomaly_in(&history, &found)))
 }
 
 fn check(history: &History) -> Result<Verdict, String> {

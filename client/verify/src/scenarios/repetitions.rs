@@ -8,7 +8,7 @@ use futures_util::future::join;
 
 use super::{
     Checked,
-    session::{Reply, Session},
+    requester::{Reply, Requester},
 };
 use crate::{Condition, Error, Mutation, Results, Transaction, Write, history::Record};
 
@@ -35,47 +35,48 @@ struct Claim {
     first: Option<(Record, Results)>,
 }
 
-pub(super) async fn run(mut session: Session<'_>) -> Checked {
-    session.slow_down(PERIOD_MIN);
-    let mut partner = session.partner();
+pub(super) async fn run(mut requester: Requester<'_>) -> Checked {
+    requester.slow_down(PERIOD_MIN);
+    let mut partner = requester.partner();
     let mut kept = Vec::<Claim>::new();
     for number in 0_u64.. {
-        if kept.is_empty() || session.rng.u8(..3) == 0 {
-            kept.extend(begin(&mut session, &mut partner, number).await?);
+        if kept.is_empty() || requester.rng.u8(..3) == 0 {
+            kept.extend(begin(&mut requester, &mut partner, number).await?);
         }
-        if let Some(index) = session.rng.choice(0..kept.len()) {
-            kept[index].repeat(&mut session).await?;
+        if let Some(index) = requester.rng.choice(0..kept.len()) {
+            kept[index].repeat(&mut requester).await?;
         }
         if kept.len() > KEPT_MAX {
-            let is_old = session.context.clock.now().elapsed > kept[0].start() + AGE_MAX;
+            let is_old = requester.context.clock.now().elapsed > kept[0].start() + AGE_MAX;
             kept.remove(if is_old { 0 } else { KEPT_MAX / 2 });
         }
-        if !session.next_trial().await {
+        if !requester.next_trial().await {
             break;
         }
     }
-    session.wait_for_end().await;
+    requester.wait_for_end().await;
     for claim in &mut kept {
-        claim.repeat(&mut session).await?;
+        claim.repeat(&mut requester).await?;
     }
     Ok(())
 }
 
 /// Writes jobs, claims them, and deletes all keys. Returns the claim if it has committed.
 async fn begin(
-    session: &mut Session<'_>,
-    partner: &mut Session<'_>,
+    requester: &mut Requester<'_>,
+    partner: &mut Requester<'_>,
     number: u64,
 ) -> Checked<Option<Claim>> {
     let (range, counter) = (format!("{number}/job/"), format!("{number}/claims"));
-    let jobs = (0..session.rng.usize(1..=JOBS_MAX)).map(|n| (format!("{range}{n}"), n.to_string()));
+    let jobs =
+        (0..requester.rng.usize(1..=JOBS_MAX)).map(|n| (format!("{range}{n}"), n.to_string()));
     let jobs: Vec<_> = jobs.collect();
     let puts = jobs.iter().map(|(name, n)| Write::put(name.clone(), n));
     let mut names: Vec<_> = jobs.iter().map(|(name, _)| name.clone()).collect();
     names.push(counter.clone());
 
     let mut committed = None;
-    if let Some((setup, ())) = session.commit(None, &puts.collect::<Vec<_>>()).await.ok() {
+    if let Some((setup, ())) = requester.commit(None, &puts.collect::<Vec<_>>()).await.ok() {
         let transaction = Transaction {
             // Not from the seed: the store remembers the ids of an earlier run.
             id: Some(fastrand::u64(..)),
@@ -90,17 +91,17 @@ async fn begin(
             setup,
             first: None,
         };
-        let (first, second) = if session.rng.bool() {
-            join(session.transact(copies.0), partner.transact(copies.1)).await
+        let (first, second) = if requester.rng.bool() {
+            join(requester.transact(copies.0), partner.transact(copies.1)).await
         } else {
-            let first = session.transact(copies.0).await;
+            let first = requester.transact(copies.0).await;
             (first, partner.transact(copies.1).await)
         };
-        claim.judge(session, first)?;
-        claim.judge(session, second)?;
+        claim.judge(requester, first)?;
+        claim.judge(requester, second)?;
         committed = claim.first.is_some().then_some(claim);
     }
-    session.discard(&names).await;
+    requester.discard(&names).await;
     Ok(committed)
 }
 
@@ -109,19 +110,19 @@ impl Claim {
         self.setup.call.elapsed
     }
 
-    async fn repeat(&mut self, session: &mut Session<'_>) -> Checked {
+    async fn repeat(&mut self, requester: &mut Requester<'_>) -> Checked {
         // After the retention a copy may run again, and would leave a key behind.
-        if session.context.clock.now().elapsed > self.start() + RETENTION {
+        if requester.context.clock.now().elapsed > self.start() + RETENTION {
             return Ok(());
         }
-        let reply = session.transact(self.transaction.clone()).await;
+        let reply = requester.transact(self.transaction.clone()).await;
         if reply.result.is_ok() {
-            session.mark_exercised();
+            requester.mark_exercised();
         }
-        self.judge(session, reply)
+        self.judge(requester, reply)
     }
 
-    fn judge(&mut self, session: &Session<'_>, reply: Reply<Results>) -> Checked {
+    fn judge(&mut self, requester: &Requester<'_>, reply: Reply<Results>) -> Checked {
         let Reply { record, result } = reply;
         let (name, sentence) = match (result, &self.first) {
             _ if record.ret.elapsed > self.start() + RETENTION => return Ok(()),
@@ -154,7 +155,7 @@ impl Claim {
         };
         let first = self.first.as_ref().map(|(first, _)| first);
         let steps = [&self.setup].into_iter().chain(first).chain([&record]);
-        Err(session.anomaly(name, sentence.to_owned(), &steps.collect::<Vec<_>>()))
+        Err(requester.anomaly(name, sentence.to_owned(), &steps.collect::<Vec<_>>()))
     }
 
     fn is_right(&self, results: &Results) -> bool {

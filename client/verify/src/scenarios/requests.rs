@@ -5,13 +5,13 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::StreamExt as _;
 
-use super::session::{Reply, Session};
+use super::requester::{Reply, Requester};
 use crate::{Error, Page, Results, Snapshot, Store, Transaction, Write};
 
 /// Events with changes that one request collects. No trial has so many writes.
 const EVENTS_MAX: usize = 100;
 
-impl Session<'_> {
+impl Requester<'_> {
     pub(super) async fn read_range(&mut self, prefix: &str) -> Reply<Page> {
         let (root, range) = (self.key(""), self.key(prefix));
         let request = async move |store: Arc<dyn Store>| {

@@ -8,7 +8,7 @@ use std::{cmp::Ordering, collections::BTreeMap, time::Duration};
 
 use futures_util::future::join;
 
-use super::{Checked, session::Session};
+use super::{Checked, requester::Requester};
 use crate::{Error, Snapshot, Write, history::Record};
 
 /// Keys in a trial: enough to span several shards.
@@ -39,7 +39,7 @@ struct Commit {
 }
 
 struct Writer<'s, 'a> {
-    session: &'s mut Session<'a>,
+    requester: &'s mut Requester<'a>,
     names: &'s [String],
     commits: Vec<Commit>,
     /// Whether the last commit has an unknown outcome. No other commit follows then.
@@ -47,21 +47,21 @@ struct Writer<'s, 'a> {
 }
 
 struct Trial<'s, 'a> {
-    reader: &'s mut Session<'a>,
+    reader: &'s mut Requester<'a>,
     writer: Writer<'s, 'a>,
     prefix: &'s str,
 }
 
-pub(super) async fn run(mut session: Session<'_>) -> Checked {
-    session.slow_down(PERIOD_MIN);
-    let mut partner = session.partner();
+pub(super) async fn run(mut requester: Requester<'_>) -> Checked {
+    requester.slow_down(PERIOD_MIN);
+    let mut partner = requester.partner();
     for number in 0_u64.. {
         let prefix = format!("{number}/");
         let names: Vec<_> = (0..KEYS).map(|key| format!("{prefix}k{key}")).collect();
         let mut trial = Trial {
-            reader: &mut session,
+            reader: &mut requester,
             writer: Writer {
-                session: &mut partner,
+                requester: &mut partner,
                 names: &names,
                 commits: Vec::new(),
                 is_stuck: false,
@@ -69,8 +69,8 @@ pub(super) async fn run(mut session: Session<'_>) -> Checked {
             prefix: &prefix,
         };
         trial.run().await?;
-        session.discard(&names).await;
-        if !session.next_trial().await {
+        requester.discard(&names).await;
+        if !requester.next_trial().await {
             break;
         }
     }
@@ -89,7 +89,7 @@ impl Writer<'_, '_> {
     /// Commits `count` times. Each commit puts a key, and puts or deletes up to two others.
     async fn write_some(&mut self, count: usize) {
         for _ in 0..count {
-            let (rng, number) = (&mut self.session.rng, self.commits.len());
+            let (rng, number) = (&mut self.requester.rng, self.commits.len());
             let mut names = self.names.to_vec();
             rng.shuffle(&mut names);
             names.truncate(rng.usize(1..=CHANGES_MAX));
@@ -112,7 +112,7 @@ impl Writer<'_, '_> {
             return false;
         }
         writes.sort_by(|one, two| one.key.cmp(&two.key));
-        let reply = self.session.commit(None, &writes).await;
+        let reply = self.requester.commit(None, &writes).await;
         self.is_stuck = reply.is_unknown();
         if reply.result.is_ok() || self.is_stuck {
             let last = self.commits.last();

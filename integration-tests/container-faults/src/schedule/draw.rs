@@ -108,7 +108,7 @@ impl Planner<'_> {
         let majority = self.idle.split_off((self.members.len() - 1) / 2);
         let rest = std::mem::take(&mut self.idle);
         if self.settings.storage == Storage::Synced {
-            self.add(0..1, 14..16, Fault::Kill(majority.clone()));
+            self.add(0..1, 14..16, Fault::Crash(majority.clone()));
         } else {
             for &host in &majority {
                 self.add(0..1, 14..16, Fault::Stop(host));
@@ -170,11 +170,11 @@ impl Planner<'_> {
         let fault = match self.rng.u8(..10) {
             0 | 1 if settings.storage == Storage::Synced && !self.idle.is_empty() => {
                 let surviving = self.rng.usize(..self.idle.len());
-                Fault::Kill(self.idle.split_off(surviving))
+                Fault::Crash(self.idle.split_off(surviving))
             }
             0 | 1 if self.may_lose_data => {
                 self.may_lose_data = false;
-                Fault::Kill(vec![self.idle.pop()?])
+                Fault::Crash(vec![self.idle.pop()?])
             }
             2 if settings.has_disk() || std::mem::take(&mut self.may_lose_data) => {
                 Fault::Stop(self.idle.pop()?)

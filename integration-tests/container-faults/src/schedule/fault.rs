@@ -10,7 +10,7 @@ pub(crate) struct HostId(pub(crate) usize);
 #[derive(Debug, Clone)]
 pub(crate) enum Fault {
     /// SIGKILL, and a restart.
-    Kill(Vec<HostId>),
+    Crash(Vec<HostId>),
     /// SIGTERM, and a restart.
     Stop(HostId),
     /// The process is frozen, and thawed.
@@ -55,7 +55,7 @@ pub(crate) enum Cut {
 impl Fault {
     /// The values of [`kind`](Self::kind).
     pub(crate) const KINDS: [&str; 15] = [
-        "kill",
+        "crash",
         "stop",
         "pause",
         "partition",
@@ -74,7 +74,7 @@ impl Fault {
 
     pub(crate) fn kind(&self) -> &'static str {
         match self {
-            Self::Kill(_) => "kill",
+            Self::Crash(_) => "crash",
             Self::Stop(_) => "stop",
             Self::Pause(_) => "pause",
             Self::Partition { cut, .. } => match cut {
@@ -106,7 +106,7 @@ impl fmt::Display for Fault {
             | Self::LoseVolume(host)
             | Self::Grow(host)
             | Self::Shrink(host) => write!(f, " {host}"),
-            Self::Kill(hosts) | Self::Move(hosts) | Self::Return(hosts) | Self::Upgrade(hosts) => {
+            Self::Crash(hosts) | Self::Move(hosts) | Self::Return(hosts) | Self::Upgrade(hosts) => {
                 write!(f, " {}", HostList(hosts))
             }
             Self::Partition { from, to, .. } => {

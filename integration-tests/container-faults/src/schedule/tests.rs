@@ -18,7 +18,7 @@ fn waves(schedule: &Schedule) -> impl Iterator<Item = &Wave> {
 /// Returns the hosts whose process the fault starts, ends or pauses, and whether they lose data by it.
 fn effect(fault: &Fault, storage: Storage) -> (Vec<HostId>, bool) {
     match fault {
-        Fault::Kill(hosts) => (hosts.clone(), storage != Storage::Synced),
+        Fault::Crash(hosts) => (hosts.clone(), storage != Storage::Synced),
         Fault::Stop(host) => (vec![*host], storage == Storage::Memory),
         Fault::Move(hosts) => (hosts.clone(), storage == Storage::Memory),
         Fault::LoseVolume(host) | Fault::Replace { dead: host, .. } => (vec![*host], true),

@@ -20,19 +20,21 @@
 //! - A node is ready only while every shard has a leader and a majority of voters whose disks respond. A
 //!   node with a bad disk hands its leaderships over.
 //!
-//! # Files
+//! # Folders
 //!
-//! ```text
-//! Node ──> join ──> member, which starts          request_handler <── other nodes
-//!            for callers    router ──> local_shards ──> admission, read_index, gate_queue
-//!                           admin, status ──> problems
-//!            in background  prober ──> failure_detector, peer_health, liveness, departures,
-//!                                      eviction, upgrade
-//!                           gatekeeper, reconciler, recovery, consistency, event_log
-//!                           replica_creation, replica_retirement, replica_watchdog, resharding
-//!            with a disk    catch_up, relocation, snapshot_scheduler
-//! all share groups, known_layout, lifecycle, peer_request, local_health ──> memory, room
-//! ```
+//! A `Node` joins its cluster, and `member.rs` then starts all that follows. `request_handler.rs` answers other nodes.
+//!
+//! | folder | holds |
+//! |---|---|
+//! | `requests` | the way of a read or write to its shard's leader, and into the log |
+//! | `replicas` | this node's replicas, from their creation to their retirement |
+//! | `membership` | joining, moving, upgrading and leaving; an operator's commands |
+//! | `health` | probes, failure detection, memory, and the status |
+//! | `reconciler` | moves each group's members towards the cluster map |
+//! | `resharding` | doubles the shards |
+//! | `recovery` | restarts groups that have lost their majority |
+//! | `disk` | the data directory |
+//! | `event_log` | logs the cluster's events |
 //!
 //! Tests: beside each module. `tests` has whole nodes in the situations of the manual, and
 //! `integration-tests/simulation/tests` under random faults.
@@ -58,87 +60,49 @@ use crate::{
     },
 };
 
-mod admin;
-mod admin_command;
-mod admission;
-mod bootstrap_client;
-mod bootstrap_handler;
-mod catch_up;
-mod clock_sync;
 mod config;
-mod consistency;
-mod departures;
 mod disk;
 mod event_log;
-mod eviction;
-mod failure_detector;
-mod gate_queue;
-mod gatekeeper;
-mod groups;
-mod handover;
-mod join;
-mod join_progress;
-mod known_layout;
-mod leader_client;
+mod health;
 mod lifecycle;
-mod liveness;
-mod local_health;
-mod local_shards;
 #[cfg(test)]
 mod loopback_cluster;
 mod member;
-mod memory;
+mod membership;
 mod names;
-mod pace;
-mod peer_health;
 mod peer_request;
-mod prober;
-mod problems;
-mod read_index;
 mod reconciler;
 mod recovery;
-mod relocation;
-mod replica;
-mod replica_creation;
-mod replica_factory;
-mod replica_retirement;
-mod replica_slot;
-mod replica_watchdog;
-mod report;
-mod request_batcher;
+mod replicas;
 mod request_handler;
+mod requests;
 mod resharding;
-mod room;
-mod router;
-mod shard_request;
-mod snapshot_scheduler;
-mod status;
 #[cfg(test)]
 mod tests;
-mod upgrade;
 
 pub use config::{Config, InvalidConfig, RecoveryMode};
 pub use disk::{FirstNode, LoadError, StoredNode};
+pub use health::{
+    problems::{NodeProblem, ProblemKind},
+    status::{GroupStatus, MemberStatus, NodeStatus},
+};
 pub use lifecycle::ExitReason;
-pub use problems::{NodeProblem, ProblemKind};
 pub use recovery::RecoveredGroup;
-pub use router::Router;
-pub use shard_request::RequestError;
-pub use status::{GroupStatus, MemberStatus, NodeStatus};
+pub use requests::{router::Router, shard_request::RequestError};
 pub use trandb_database::cluster_admin::AdminError;
 pub use trandb_engine::ListQuery;
 
-use bootstrap_client::BootstrapClient;
-use bootstrap_handler::BootstrapHandler;
 use disk::{AddressHistory, NodeDisk, StoredGroups};
-use groups::Groups;
-use join::{Joined, Joiner};
+use health::{local_health::LocalHealth, memory::LocalMemory};
 use lifecycle::{Lifecycle, Phase};
-use local_health::LocalHealth;
 use member::{Member, MemberBuilder};
-use memory::LocalMemory;
+use membership::{
+    bootstrap_client::BootstrapClient,
+    bootstrap_handler::BootstrapHandler,
+    join::{Joined, Joiner},
+};
+use replicas::{groups::Groups, incoming_shards::IncomingShards};
 use request_handler::RequestHandler;
-use room::IncomingShards;
 
 /// One process of a cluster. It runs until [`stop`](Self::stop). Clones are the same node.
 #[derive(Clone)]

@@ -9,6 +9,10 @@ use tokio::time::Instant;
 use trandb_engine::ShardId;
 use trandb_trace::Span;
 
+use super::{
+    membership::admin_command::AdminCommand,
+    requests::shard_request::{RouteResult, ShardRequest},
+};
 use crate::{
     cluster_map::NodeInfo,
     codec::{decode, encode},
@@ -17,11 +21,6 @@ use crate::{
     limits::PEER_REQUEST_TIMEOUT,
     peer::Peers,
     transport::{Address, Request, Transport as _},
-};
-
-use super::{
-    admin_command::AdminCommand,
-    shard_request::{RouteResult, ShardRequest},
 };
 
 /// The epoch in the envelope of requests that belong to no group.
@@ -50,7 +49,7 @@ pub(super) enum PeerRequest {
     /// Restarts the members group in this epoch with the receiver as its only voter. The response is
     /// whether that happened.
     BeginMembersEpoch(Epoch),
-    /// Announces that the sender has restarted with its data, maybe at [another address](super::relocation). The
+    /// Announces that the sender has restarted with its data, maybe at [another address](super::membership::relocation). The
     /// response is whether the cluster map says so.
     Return(NodeInfo),
     /// The response is a [`TracedResult`].
@@ -59,7 +58,7 @@ pub(super) enum PeerRequest {
     Time,
     /// A read, with a claim of the receiver that the sender's vote confirms. The response is a `RouteResult`.
     ConfirmingRead(ForwardedRequest, LeadershipClaim),
-    /// Asks for the [room](super::room) for a shard of this many bytes. The response is whether it is reserved.
+    /// Asks for the [room](super::replicas::incoming_shards) for a shard of this many bytes. The response is whether it is reserved.
     ReserveMemory(ShardId, u64),
 }
 

@@ -11,28 +11,30 @@ use tokio::time::Instant;
 use trandb_common::limits::PEER_BODY_BYTES_MAX;
 use trandb_trace::Recorder;
 
+use super::{
+    member::Member,
+    membership::{
+        bootstrap_client::BootstrapClient, bootstrap_handler::BootstrapHandler,
+        relocation::accept_address,
+    },
+    peer_request::{ForwardedRequest, NODE_EPOCH, PeerRequest, TracedResult},
+    recovery::{begin_members_epoch, replica_summaries},
+    replicas::{
+        consistency::fingerprints, creation::find_or_create_replica, retirement::check_membership,
+        slot::Lookup,
+    },
+    requests::{
+        local_replicas::LocalReplicas,
+        read_index::{Confirmation, confirm_claims},
+        shard_request::{RequestError, RouteError, RouteResult, ShardRequest},
+    },
+};
 use crate::{
     cluster_map::{ClusterMap, MapCommand},
     codec::{decode, encode},
     group::{Group as _, target_created},
     ids::{GroupId, NodeId},
     transport::{Handler, Refusal, Request},
-};
-
-use super::{
-    bootstrap_client::BootstrapClient,
-    bootstrap_handler::BootstrapHandler,
-    consistency::fingerprints,
-    local_shards::LocalReplicas,
-    member::Member,
-    peer_request::{ForwardedRequest, NODE_EPOCH, PeerRequest, TracedResult},
-    read_index::{Confirmation, confirm_claims},
-    recovery::{begin_members_epoch, replica_summaries},
-    relocation::accept_address,
-    replica_creation::find_or_create_replica,
-    replica_retirement::check_membership,
-    replica_slot::Lookup,
-    shard_request::{RequestError, RouteError, RouteResult, ShardRequest},
 };
 
 /// Answers the requests of other nodes.

@@ -4,7 +4,7 @@
 //!
 //! 1. `Lock` blocks new writes. It is granted once all prepared writes are finalized.
 //! 2. When all shards have granted it, no entry changes anywhere and no transaction is half applied.
-//! 3. `Read` starts an [undo log](crate::undo_log) and releases the lock. It fails if the lock was lost.
+//! 3. `Read` starts an [undo log](crate::store::undo_log) and releases the lock. It fails if the lock was lost.
 //!
 //! Prepared attempts cannot wait for the backup in turn: a locked home answers `Busy`, which aborts them.
 //! A running backup is replicated state. The view is not, so a replica that starts from a snapshot lacks it.

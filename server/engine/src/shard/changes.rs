@@ -1,16 +1,15 @@
-//! Writes a shard's [change log](crate::change_log).
+//! Writes a shard's [change log](crate::changes::change_log).
 
 use trandb_common::{
     Key, Value, Version,
     limits::{TRANSACTION_BYTES_MAX, WATCH_VALUE_BYTES_MAX},
 };
 
+use super::Shard;
 use crate::{
     ChangeRecord, Command, KeyChange, LogTime, Mutation, Reply, Stamp,
-    change_log::{ChangeLog, RecordKind},
+    changes::change_log::{ChangeLog, RecordKind},
 };
-
-use super::Shard;
 
 /// The change log may take this fraction of the budget for outcomes, in addition to it.
 const BUDGET_DIVISOR: u64 = 4;

@@ -11,24 +11,24 @@ use std::sync::Arc;
 
 use trandb_common::{limits::RETAINED_RESULT_BYTES_MAX, mutation::INTEGER_BYTES_MAX};
 
-use crate::{
-    AttemptId, Commit, Details, Digest, Extension, FailedCheck, FailedPredicate, FinalizedPart,
-    Forget, HomeDecision, LogTime, PartResults, PartVersions, Refusal, Reply, Resolve,
-    ResolveScope, TransactionId, TransactionStatus, UnfinalizedCommit, VersionedValue,
-    change_log::RecordKind,
-    command::read_bytes,
-    extension::results_bytes,
-    outcomes::{Lifetime, NewCommit, record_bytes},
-    range::{self, RangePart, RangeSum},
-};
-
 use super::{Shard, take_per_shard};
+use crate::{
+    AttemptId, Commit, Digest, Extension, FailedCheck, FailedPredicate, FinalizedPart, Forget,
+    HomeDecision, LogTime, PartResults, PartVersions, Refusal, Reply, ReplyExtension, Resolve,
+    ResolveScope, TransactionId, TransactionStatus, UnfinalizedCommit, VersionedValue,
+    changes::change_log::RecordKind,
+    commands::{command::read_bytes, extension::results_bytes},
+    transactions::{
+        outcomes::{Lifetime, NewCommit, record_bytes},
+        range::{self, RangePart, RangeSum},
+    },
+};
 
 /// Whether a `Commit` records its outcome.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum RecordOutcome {
     Yes,
-    /// No query or retry can follow: see [`Shard::apply_unlogged`].
+    /// No query or retry can follow: see [`Shard::apply_without_outcome`].
     No,
 }
 
@@ -93,7 +93,7 @@ impl Shard {
             );
         }
         let aborted = Reply::Decided(Box::new(HomeDecision::Aborted { failed }));
-        aborted.with(Details::Failed(unmet))
+        aborted.with(ReplyExtension::Failed(unmet))
     }
 
     /// The reply for an earlier decision, if there is one.
@@ -124,7 +124,7 @@ impl Shard {
                     .results(transaction)
                     .filter(|_| digest.is_some())
                 {
-                    Some(results) => reply.with(Details::Retained(Arc::clone(results))),
+                    Some(results) => reply.with(ReplyExtension::Retained(Arc::clone(results))),
                     None => reply,
                 }
             }
@@ -200,7 +200,7 @@ impl Shard {
             versions,
             reads: Some(reads),
         }));
-        committed.with(Details::Ranges(ranges))
+        committed.with(ReplyExtension::Ranges(ranges))
     }
 
     /// Returns the home's parts of the ranges, the sums of all shards, and the predicates that fail.

@@ -2,18 +2,21 @@
 
 use trandb_common::{Key, limits};
 
+use super::Shard;
 use crate::{
     Command, Extension, Mutation, SessionStep, TransactionOps, Update,
-    attempts::{FINALIZED_BYTES, predicate_lock_bytes, prepared_bytes},
-    entry::{
-        DEADLINE_BYTES, ENTRY_BYTES_MAX, entry_bytes, stored_bytes, written_bytes,
-        written_value_bytes,
+    store::{
+        entry::{
+            DEADLINE_BYTES, ENTRY_BYTES_MAX, entry_bytes, stored_bytes, written_bytes,
+            written_value_bytes,
+        },
+        session_tables::{SESSION_BYTES, member_bytes},
     },
-    outcomes::record_bytes,
-    session_tables::{SESSION_BYTES, member_bytes},
+    transactions::{
+        attempts::{FINALIZED_BYTES, predicate_lock_bytes, prepared_bytes},
+        outcomes::record_bytes,
+    },
 };
-
-use super::Shard;
 
 impl Shard {
     /// The estimated memory of the entries, the prepared attempts with their locks, the lock queue, the

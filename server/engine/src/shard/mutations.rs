@@ -6,12 +6,12 @@
 
 use trandb_common::{Key, Value, Version, limits::TRANSACTION_BYTES_MAX};
 
+use super::Shard;
 use crate::{
     AttemptId, KeyChange, LogTime, Mutation, MutationError, Refusal, Reply, TimedWrite,
-    TransactionOps, VersionedValue, change_log::RecordKind, command::read_bytes, entry::Entry,
+    TransactionOps, VersionedValue, changes::change_log::RecordKind, commands::command::read_bytes,
+    store::entry::Entry,
 };
-
-use super::Shard;
 
 /// The entry that a write leaves.
 pub(super) struct NewEntry {

@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 
 use trandb_common::{Key, Version, limits::TRANSACTION_BYTES_MAX};
 
+use super::Shard;
 use crate::{
     AttemptId, Check, Decision, Decisions, LogTime, Observation, Query, QueryReply, TransactionOps,
-    Unsettled, VersionedValue, command::read_bytes,
+    Unsettled, VersionedValue, commands::command::read_bytes,
 };
-
-use super::Shard;
 
 /// The values of committed writes that are not applied yet.
 type EarlyValues<'a> = BTreeMap<&'a Key, VersionedValue>;

@@ -13,15 +13,14 @@
 
 use trandb_common::{Key, Version, predicate::Predicates};
 
-use crate::{
-    AttemptId, Blocker, Check, Decision, Details, Extension, FailedCheck, Finalize, InDoubtAttempt,
-    LockMode, LockRequest, LogTime, Prepare, Refusal, Reply, TransactionOps,
-    attempts::{Prepared, predicate_lock_bytes, prepared_bytes},
-    change_log::RecordKind,
-    command::{failed_check, read_bytes},
-};
-
 use super::{Shard, take_per_shard};
+use crate::{
+    AttemptId, Blocker, Check, Decision, Extension, FailedCheck, Finalize, InDoubtAttempt,
+    LockMode, LockRequest, LogTime, Prepare, Refusal, Reply, ReplyExtension, TransactionOps,
+    changes::change_log::RecordKind,
+    commands::command::{failed_check, read_bytes},
+    transactions::attempts::{Prepared, predicate_lock_bytes, prepared_bytes},
+};
 
 impl Shard {
     pub(super) fn prepare(&mut self, prepare: &Prepare, extension: Option<&Extension>) -> Reply {
@@ -50,7 +49,7 @@ impl Shard {
         let failed = self.failed_checks(&part.checks);
         let unmet = predicates.map_or_else(Vec::new, |all| self.failed_conditions(all));
         if !(failed.is_empty() && unmet.is_empty()) {
-            return Reply::VoteNo { failed }.with(Details::Failed(unmet));
+            return Reply::VoteNo { failed }.with(ReplyExtension::Failed(unmet));
         }
         // I14. After the checks: a transaction that fails them need not wait.
         let (queue, own) = (
@@ -92,7 +91,7 @@ impl Shard {
             reads,
             first_version,
         };
-        Ok(vote.with(Details::Ranges(ranges)))
+        Ok(vote.with(ReplyExtension::Ranges(ranges)))
     }
 
     /// Locks the keys and ranges of a yes vote, and takes the versions of its writes. The keys must be free and the

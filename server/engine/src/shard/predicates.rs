@@ -14,11 +14,10 @@ use trandb_common::{
 
 use super::Shard;
 use crate::{
-    AttemptId, Details, Extension, FailedPredicate, LogTime, Mutation, RangeObservation, Refusal,
-    Reply, TransactionOps, Unsettled,
-    entry::Entry,
-    generations::in_order,
-    range::{self, RangePart, RangeSum, entry_hash, row_bytes},
+    AttemptId, Extension, FailedPredicate, LogTime, Mutation, RangeObservation, Refusal, Reply,
+    ReplyExtension, TransactionOps, Unsettled,
+    store::{entry::Entry, generations::in_order},
+    transactions::range::{self, RangePart, RangeSum, entry_hash, row_bytes},
 };
 
 impl Shard {
@@ -231,7 +230,7 @@ impl Shard {
         let bytes = written.max(bytes + range::read_bytes(predicates, sums));
         let refusal = Reply::Refused(Refusal::TooMuchRead { bytes });
         match range::oversized(predicates, sums) {
-            Some(index) => Err(refusal.with(Details::TooManyKeys(index))),
+            Some(index) => Err(refusal.with(ReplyExtension::TooManyKeys(index))),
             None if bytes > TRANSACTION_BYTES_MAX as u64 => Err(refusal),
             None => Ok(()),
         }

@@ -6,9 +6,9 @@ use super::Shard;
 use crate::{
     ChangePage, ChangeRecord, Decisions, ListQuery, ListedEntry, LogTime, Mutation, Query,
     QueryReply, Stamp, Unresolved,
-    change_log::{PAGE_BYTES, RecordKind},
-    entry::Entry,
-    locks::Lock,
+    changes::change_log::{PAGE_BYTES, RecordKind},
+    contention::locks::Lock,
+    store::entry::Entry,
 };
 
 impl Shard {

@@ -1,4 +1,4 @@
-//! A shard's part of [sessions](crate::session): the steps of its own ones, and the keys that join and leave any.
+//! A shard's part of [sessions](crate::commands::session): the steps of its own ones, and the keys that join and leave any.
 //!
 //! A transaction that requires a session holds a shared lock on the session's key until it is decided. Nobody learns of
 //! the session's end while such a lock exists. So no transaction commits under a session that was seen to have ended.
@@ -14,7 +14,7 @@ use trandb_common::{
 use super::Shard;
 use crate::{
     AttemptId, Check, LogTime, Mutation, Refusal, Reply, SessionCommand, SessionQuery,
-    SessionReply, SessionState, SessionStep, entry::Entry,
+    SessionReply, SessionState, SessionStep, store::entry::Entry,
 };
 
 impl Shard {

@@ -14,7 +14,7 @@
 //!
 //! A snapshot shows the shard at the moment it began, although its chunks are produced one by one
 //! while the shard continues to change. Entries and outcomes, possibly millions, are not copied:
-//! the shard records their changes in an [undo log](crate::undo_log). All other items are copied at
+//! the shard records their changes in an [undo log](crate::store::undo_log). All other items are copied at
 //! the start. Neither side ever holds more than one chunk in memory.
 //!
 //! Equal shards have equal chunks (I8). Damaged, missing and reordered chunks are refused, and so
@@ -27,20 +27,22 @@ use serde::{Deserialize, Serialize};
 use trandb_common::{Key, KeyRange, SessionId, TransactionId, Value};
 use twox_hash::XxHash3_64;
 
+use super::{Shard, backup::RunningBackup, split::Splits, views::View};
 use crate::{
     AttemptId, ChangeRecord, LockRequest, LockTable, LogTime, PartResults, Stamp, Ticket,
     VersionedValue,
-    attempts::Prepared,
-    change_log::ChangeLog,
-    entry::{Entry, entry_bytes},
-    key_map::KeyMapBuilder,
-    lock_queue::ReservedRange,
-    locks::Lock,
-    outcomes::{Outcomes, Record},
-    undo_log::SnapshotHandle,
+    changes::change_log::ChangeLog,
+    contention::{lock_queue::ReservedRange, locks::Lock},
+    store::{
+        entry::{Entry, entry_bytes},
+        key_map::KeyMapBuilder,
+        undo_log::SnapshotHandle,
+    },
+    transactions::{
+        attempts::Prepared,
+        outcomes::{Outcomes, Record},
+    },
 };
-
-use super::{Shard, backup::RunningBackup, split::Splits, views::View};
 
 const MAGIC: &[u8] = b"trandb shard 2";
 const CHECKSUM_BYTES: usize = 8;

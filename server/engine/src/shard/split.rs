@@ -1,4 +1,4 @@
-//! A parent's part of a [split](crate::split): its run, its freeze, the decision and the leftovers.
+//! A parent's part of a [split](crate::commands::split): its run, its freeze, the decision and the leftovers.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -8,7 +8,7 @@ use trandb_common::{Key, Version};
 use super::{Shard, uncount};
 use crate::{
     AttemptId, LogTime, Refusal, Reply, Share, Split, SplitCommand, SplitStage,
-    change_log::RecordKind, entry::Entry,
+    changes::change_log::RecordKind, store::entry::Entry,
 };
 
 /// The age up to which a snapshot delays the sweep of leftovers, and the longest delay by a backup. A snapshot that was

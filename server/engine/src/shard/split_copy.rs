@@ -1,4 +1,4 @@
-//! The pages of a [split](crate::split): one replica of the parent reads them, and the child imports them.
+//! The pages of a [split](crate::commands::split): one replica of the parent reads them, and the child imports them.
 //!
 //! The reading replica scans its entries in byte order, and notes each moving key that changes behind the scan. Then it
 //! sends the present state of the noted items until none is left. These notes are not replicated: a run ends with its
@@ -17,11 +17,13 @@ use super::{
 };
 use crate::{
     AttemptId, ChangeRecord, Command, Reply, Share, SplitPage, Stamp, TransactionId,
-    change_log::{ChangeLog, RecordKind},
-    entry::{DEADLINE_BYTES, entry_bytes},
-    session_tables::{SESSION_BYTES, member_bytes},
-    split::{Handover, MovedEntry, MovedOutcome},
-    undo_log::MemorySize as _,
+    changes::change_log::{ChangeLog, RecordKind},
+    commands::split::{Handover, MovedEntry, MovedOutcome},
+    store::{
+        entry::{DEADLINE_BYTES, entry_bytes},
+        session_tables::{SESSION_BYTES, member_bytes},
+        undo_log::MemorySize as _,
+    },
 };
 
 /// The size at which a page ends, in bytes of memory. Its last item may exceed it.
@@ -242,7 +244,7 @@ impl Shard {
         for transaction in outcomes.copied().collect::<Vec<_>>() {
             self.outcomes.remove(transaction);
         }
-        self.sessions = crate::session_tables::SessionDeadlines::default();
+        self.sessions = crate::store::session_tables::SessionDeadlines::default();
         let is_empty = self.is_empty() && self.outcomes.records().is_empty();
         Some(if is_empty {
             Reply::Ack

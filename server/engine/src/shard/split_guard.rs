@@ -1,4 +1,4 @@
-//! Keeps commands away from keys that a [split](crate::split) has frozen or moved (I22).
+//! Keeps commands away from keys that a [split](crate::commands::split) has frozen or moved (I22).
 //!
 //! | command | frozen | sent with a layout from before the split |
 //! |---|---|---|

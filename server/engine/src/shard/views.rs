@@ -1,6 +1,6 @@
-//! A shard's part of a lock round, and the reads of its [views](crate::view).
+//! A shard's part of a lock round, and the reads of its [views](crate::commands::view).
 //!
-//! The locks and the list of open views are replicated state. The [before-images](crate::generations) are not.
+//! The locks and the list of open views are replicated state. The [before-images](crate::store::generations) are not.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -13,7 +13,9 @@ use trandb_common::{
 use super::Shard;
 use crate::{
     AttemptId, ListedEntry, LogTime, RangeRow, Refusal, Reply, Ticket, ViewCommand, ViewError,
-    ViewRead, ViewReply, ViewStep, entry::Entry, generations::Changes, range::share_of_view_page,
+    ViewRead, ViewReply, ViewStep,
+    store::{entry::Entry, generations::Changes},
+    transactions::range::share_of_view_page,
 };
 
 /// The before-images may take this fraction of the budget for outcomes, in addition to it.

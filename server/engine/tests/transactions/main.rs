@@ -22,4 +22,4 @@ mod resolver;
 mod scripts;
 mod simulation;
 mod snapshot;
-mod unlogged;
+mod without_outcome;

@@ -61,7 +61,7 @@ impl fmt::Debug for ShardLog {
 pub(crate) enum ApplyMode {
     /// [`Shard::apply`].
     Full,
-    /// [`Shard::apply_unlogged`].
+    /// [`Shard::apply_without_outcome`].
     WithoutOutcome,
 }
 
@@ -69,7 +69,7 @@ impl ApplyMode {
     pub(crate) fn apply(self, shard: &mut Shard, command: &Command) -> Reply {
         match self {
             Self::Full => shard.apply(command),
-            Self::WithoutOutcome => shard.apply_unlogged(command),
+            Self::WithoutOutcome => shard.apply_without_outcome(command),
         }
     }
 }

@@ -24,7 +24,7 @@ pub(super) enum Record<C = Command> {
     },
     /// A command for [`Shard::apply`].
     Command(C),
-    /// A command for [`Shard::apply_unlogged`].
+    /// A command for [`Shard::apply_without_outcome`].
     WithoutOutcome(C),
 }
 
@@ -94,7 +94,7 @@ impl Record {
                 let _ = shard.apply(command);
             }
             (Self::WithoutOutcome(command), Some(shard)) => {
-                let _ = shard.apply_unlogged(command);
+                let _ = shard.apply_without_outcome(command);
             }
             (Self::Command(_) | Self::WithoutOutcome(_), None) => {
                 return Err(InvalidRecord::Malformed);

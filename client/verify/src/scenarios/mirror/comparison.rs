@@ -19,7 +19,7 @@ use crate::{
     lock,
     scenarios::{
         Checked,
-        session::{READ_KEYS_MAX, Session, narrow},
+        requester::{READ_KEYS_MAX, Requester, narrow},
     },
 };
 
@@ -53,16 +53,16 @@ struct Suspicion {
 type Pending = BTreeMap<(String, usize), Option<Suspicion>>;
 
 pub(super) struct Comparison<'a> {
-    session: Session<'a>,
+    requester: Requester<'a>,
     mirrors: &'a [Mutex<Mirror>],
     /// The latest marker that was sent.
     marker: u64,
 }
 
 impl<'a> Comparison<'a> {
-    pub(super) fn new(session: Session<'a>, mirrors: &'a [Mutex<Mirror>]) -> Self {
+    pub(super) fn new(requester: Requester<'a>, mirrors: &'a [Mutex<Mirror>]) -> Self {
         Self {
-            session,
+            requester,
             mirrors,
             marker: 0,
         }
@@ -71,7 +71,7 @@ impl<'a> Comparison<'a> {
     pub(super) async fn run(mut self, mut finished: mpsc::Receiver<Generation>) -> Checked {
         while let Some(generation) = finished.recv().await {
             self.compare(&generation).await?;
-            self.session.discard(&generation.lasting_names()).await;
+            self.requester.discard(&generation.lasting_names()).await;
         }
         Ok(())
     }
@@ -87,7 +87,7 @@ impl<'a> Comparison<'a> {
             let mut names: Vec<_> = pending.keys().map(|(name, _)| name.clone()).collect();
             names.dedup();
             for names in names.chunks(READ_KEYS_MAX) {
-                let (read, entries) = self.session.read_surely(names).await;
+                let (read, entries) = self.requester.read_surely(names).await;
                 for (name, stored) in names.iter().zip(&entries) {
                     if let Some(follower) = self.judge(&mut pending, name, stored.as_ref()) {
                         let read = narrow(&read, name, stored.as_ref());
@@ -104,7 +104,7 @@ impl<'a> Comparison<'a> {
             if pause == MARKER_INTERVAL {
                 self.marker += 1;
                 let marker = Write::put(MARKER.to_owned(), self.marker);
-                self.session.commit(None, &[marker]).await;
+                self.requester.commit(None, &[marker]).await;
             }
             sleep(pause).await;
             pause = MARKER_INTERVAL.min(2 * pause);
@@ -115,11 +115,11 @@ impl<'a> Comparison<'a> {
     async fn names(&mut self, generation: &Generation) -> BTreeSet<String> {
         let mut names: BTreeSet<_> = generation.writes.keys().cloned().collect();
         loop {
-            if let Ok(listed) = self.session.list("").await.result {
+            if let Ok(listed) = self.requester.list("").await.result {
                 names.extend(listed);
                 break;
             }
-            self.session.back_off().await;
+            self.requester.back_off().await;
         }
         for mirror in self.mirrors {
             names.extend(lock(mirror).values.iter().flat_map(BTreeMap::keys).cloned());
@@ -143,7 +143,7 @@ impl<'a> Comparison<'a> {
             if values.get(name) == stored.map(|entry| &entry.value) {
                 pending.remove(&id);
                 if stored.is_some() {
-                    self.session.mark_exercised();
+                    self.requester.mark_exercised();
                 }
                 continue;
             }
@@ -152,7 +152,7 @@ impl<'a> Comparison<'a> {
                 mirrored: values.get(name).cloned(),
                 starts: mirror.starts,
             };
-            let is_calm = !self.session.context.is_disturbed();
+            let is_calm = !self.requester.context.is_disturbed();
             let known = slot
                 .take()
                 .filter(|known| is_calm && known.difference == difference);
@@ -181,7 +181,7 @@ impl<'a> Comparison<'a> {
     ) -> Box<Anomaly> {
         let mirror = lock(&self.mirrors[follower]);
         let value = mirror.values.as_ref().and_then(|values| values.get(name));
-        let clock = &self.session.context.clock;
+        let clock = &self.requester.context.clock;
         let copy = Record {
             actor: Actor::Watcher {
                 number: follower,
@@ -203,6 +203,6 @@ impl<'a> Comparison<'a> {
         );
         let write = generation.writes.get(name);
         let steps: Vec<_> = write.into_iter().chain([read, &copy]).collect();
-        self.session.anomaly("diverged-mirror", sentence, &steps)
+        self.requester.anomaly("diverged-mirror", sentence, &steps)
     }
 }

@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 use super::MARKER;
 use crate::{
     Error, Node, Watch, Write, lock,
-    scenarios::session::{LISTED_MAX, READ_KEYS_MAX},
+    scenarios::requester::{LISTED_MAX, READ_KEYS_MAX},
 };
 
 /// The silence after which a follower tries another node.

@@ -15,7 +15,7 @@ use futures_util::{
 use tokio::sync::mpsc;
 
 use self::{comparison::Comparison, follower::Follower};
-use super::{Checked, session::Session};
+use super::{Checked, requester::Requester};
 use crate::{Node, Write, history::Record};
 
 /// The name of a key with growing values. Its events show that a watch is alive.
@@ -49,18 +49,18 @@ impl Generation {
     }
 }
 
-pub(super) async fn run(mut session: Session<'_>) -> Checked {
+pub(super) async fn run(mut requester: Requester<'_>) -> Checked {
     let mirrors = [Mutex::default(), Mutex::default()];
     let [steady, restless] = [0, 1].map(|number| Follower {
-        nodes: session.context.nodes,
-        prefix: session.key(""),
+        nodes: requester.context.nodes,
+        prefix: requester.key(""),
         mirror: &mirrors[number],
         is_restless: number == 1,
-        rng: session.rng.fork(),
+        rng: requester.rng.fork(),
     });
-    let comparison = Comparison::new(session.partner(), &mirrors);
+    let comparison = Comparison::new(requester.partner(), &mirrors);
     let (finished, receiver) = mpsc::channel(WAITING_MAX);
-    let writer = write(&mut session, finished).map(Ok);
+    let writer = write(&mut requester, finished).map(Ok);
     tokio::select! {
         biased;
         (never, _) = join(steady.run(), restless.run()) => match never {},
@@ -69,16 +69,16 @@ pub(super) async fn run(mut session: Session<'_>) -> Checked {
 }
 
 /// Writes generations until the load ends.
-async fn write(session: &mut Session<'_>, finished: mpsc::Sender<Generation>) {
+async fn write(requester: &mut Requester<'_>, finished: mpsc::Sender<Generation>) {
     let new = |number| Generation {
         number,
         writes: BTreeMap::new(),
     };
     let (mut generation, mut writes) = (new(0), 0);
     for value in 0.. {
-        write_once(session, &mut generation, value).await;
+        write_once(requester, &mut generation, value).await;
         writes += 1;
-        if !session.next_turn().await {
+        if !requester.next_turn().await {
             break;
         }
         if writes >= WRITES
@@ -89,24 +89,28 @@ async fn write(session: &mut Session<'_>, finished: mpsc::Sender<Generation>) {
             writes = 0;
         }
     }
-    session.wait_for_end().await;
+    requester.wait_for_end().await;
     finished.send(generation).await.ok();
 }
 
-async fn write_once(session: &mut Session<'_>, generation: &mut Generation, value: u64) {
-    let choice = if value == 0 { 9 } else { session.rng.u8(..10) };
-    if choice == 0 && session.context.nodes.iter().all(Node::can_expire) {
+async fn write_once(requester: &mut Requester<'_>, generation: &mut Generation, value: u64) {
+    let choice = if value == 0 {
+        9
+    } else {
+        requester.rng.u8(..10)
+    };
+    if choice == 0 && requester.context.nodes.iter().all(Node::can_expire) {
         let name = format!(
             "{}/e{}",
             generation.number,
-            session.rng.usize(..EXPIRING_KEYS)
+            requester.rng.usize(..EXPIRING_KEYS)
         );
-        let reply = session.put_expiring(None, &name, value, TTL).await;
+        let reply = requester.put_expiring(None, &name, value, TTL).await;
         generation.writes.insert(name, reply.record);
         return;
     }
     let mut names = generation.lasting_names();
-    session.rng.shuffle(&mut names);
+    requester.rng.shuffle(&mut names);
     names.truncate(if choice < 7 { 1 } else { 3 });
     let writes = names.iter().cloned().enumerate().map(|(index, name)| {
         if index == 1 || choice == 1 || choice == 2 {
@@ -116,7 +120,7 @@ async fn write_once(session: &mut Session<'_>, generation: &mut Generation, valu
         }
     });
     let writes: Vec<_> = writes.collect();
-    let record = session.commit(None, &writes).await.record;
+    let record = requester.commit(None, &writes).await.record;
     for name in names {
         generation.writes.insert(name, record.clone());
     }

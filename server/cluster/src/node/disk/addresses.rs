@@ -1,4 +1,4 @@
-//! The peer addresses that a data directory remembers, for [relocation](crate::node::relocation).
+//! The peer addresses that a data directory remembers, for [relocation](crate::node::membership::relocation).
 
 use std::{collections::BTreeMap, io};
 

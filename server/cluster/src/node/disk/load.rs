@@ -5,6 +5,9 @@ use std::{num::NonZeroU16, sync::Arc};
 use trandb_engine::ShardId;
 use trandb_storage::{DataDir, Fsync, Journal, JournalOptions, OpenError, Recovery, StreamId};
 
+use super::{
+    AddressHistory, COMMITMENT_STREAM, ENTRIES, NodeDisk, SYNCED, UNSYNCED, addresses::REFUSED_AT,
+};
 use crate::{
     bootstrap::Commitment,
     cluster_map::{BootstrapPlan, ClusterMap},
@@ -12,11 +15,7 @@ use crate::{
     group::{GroupStore, Replay, ReplayError, Settings, SlotState},
     ids::GroupId,
     limits::SHARDS_MAX,
-    node::{config::Config, replica::Replica},
-};
-
-use super::{
-    AddressHistory, COMMITMENT_STREAM, ENTRIES, NodeDisk, SYNCED, UNSYNCED, addresses::REFUSED_AT,
+    node::{config::Config, replicas::replica::Replica},
 };
 
 /// The reason why a node cannot use its data directory.

@@ -2,16 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::{Line, name};
 use crate::{
     ids::{GroupId, NodeId},
     node::{
+        health::{
+            problems::ProblemKind,
+            status::{GroupStatus, NodeStatus},
+        },
         names::group_list,
-        problems::ProblemKind,
-        status::{GroupStatus, NodeStatus},
     },
 };
-
-use super::{Line, name};
 
 /// The rounds after which an unavailable group without enough voters has lost its majority.
 const LOST_AFTER_ROUNDS: u32 = 3;

@@ -2,12 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use super::Line;
 use crate::{
     cluster_map::MemberState,
-    node::status::{MemberStatus, NodeStatus},
+    node::health::status::{MemberStatus, NodeStatus},
 };
-
-use super::Line;
 
 /// The members by name, as they were logged.
 #[derive(Debug, Default)]

@@ -11,13 +11,12 @@ use std::{
 
 use tracing::{info, warn};
 
-use crate::ids::{GroupId, NodeId};
-
 use super::{
+    health::status::{NodeStatus, StatusReporter},
     lifecycle::Lifecycle,
     names::group_list,
-    status::{NodeStatus, StatusReporter},
 };
+use crate::ids::{GroupId, NodeId};
 
 mod majorities;
 mod members;

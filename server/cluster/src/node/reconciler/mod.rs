@@ -5,7 +5,7 @@
 //! over first, and its successor removes it. [`next_step`] decides each change.
 //!
 //! A leader whose disk hangs or is full hands over before anything else. A node gets a replica only after it
-//! has reserved the [room](super::room) for it.
+//! has reserved the [room](super::replicas::incoming_shards) for it.
 //!
 //! Tests: `next_step`; `integration-tests/simulation/tests`, with nodes that crash in between.
 
@@ -18,11 +18,10 @@ use tokio::{
 use trandb_database::{protocol, task};
 
 use super::{
-    groups::Groups,
+    health::{local_health::LocalHealth, peer_health::PeerHealth},
     lifecycle::Lifecycle,
-    local_health::LocalHealth,
-    peer_health::PeerHealth,
     peer_request::{self, PeerRequest},
+    replicas::groups::Groups,
 };
 use crate::{
     cluster_map::ClusterMap,

@@ -2,16 +2,17 @@
 
 use std::{sync::Arc, time::Duration};
 
-use crate::{
-    cluster_map::{MapCommand, MapReply},
-    ids::GroupId,
-    node::{config::RecoveryMode, groups::Groups, lifecycle::Lifecycle, names::group_list},
-    peer::Peers,
-};
-
 use super::{
     quorum_loss::plan_automatic_recovery,
     summaries::{collect_summaries, summaries_of_group},
+};
+use crate::{
+    cluster_map::{MapCommand, MapReply},
+    ids::GroupId,
+    node::{
+        config::RecoveryMode, lifecycle::Lifecycle, names::group_list, replicas::groups::Groups,
+    },
+    peer::Peers,
 };
 
 /// Time between two checks for shards that lost their quorum.

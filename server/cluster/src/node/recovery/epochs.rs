@@ -13,12 +13,14 @@ use crate::{
     ids::{Epoch, GroupId, NodeId},
     limits::PEER_REQUEST_TIMEOUT,
     node::{
-        groups::Groups,
         lifecycle::Lifecycle,
         names::group_list,
-        replica::{Replica, delete_replica},
-        replica_factory::ReplicaFactory,
-        replica_slot::{Fence, ReplicaSlot},
+        replicas::{
+            factory::ReplicaFactory,
+            groups::Groups,
+            replica::{Replica, delete_replica},
+            slot::{Fence, ReplicaSlot},
+        },
     },
 };
 

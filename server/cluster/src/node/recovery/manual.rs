@@ -23,10 +23,9 @@ use crate::{
     ids::{Epoch, GroupId, NodeId},
     limits::{LEADER_CONTACT_TIMEOUT, PEER_REQUEST_TIMEOUT},
     node::{
-        admin::Admin,
-        admin_command::AdminCommand,
-        groups::Groups,
+        membership::{admin::Admin, admin_command::AdminCommand},
         peer_request::{self, PeerRequest},
+        replicas::groups::Groups,
     },
     peer::Peers,
 };

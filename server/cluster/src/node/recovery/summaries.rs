@@ -2,17 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use super::quorum_loss::ReplicaSummary;
 use crate::{
     group::{Group as _, LogPosition, RaftGroup, Role, StateMachine},
     ids::{Epoch, GroupId, NodeId},
     node::{
-        groups::Groups,
         peer_request::{self, PeerRequest},
+        replicas::groups::Groups,
     },
     peer::Peers,
 };
-
-use super::quorum_loss::ReplicaSummary;
 
 impl ReplicaSummary {
     fn empty(epoch: Epoch) -> Self {

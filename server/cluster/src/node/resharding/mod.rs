@@ -21,8 +21,9 @@ use trandb_database::task;
 use trandb_engine::{Command, Reply, SplitCommand};
 
 use super::{
-    admin::Admin, groups::Groups, replica::Replica, replica_factory::ReplicaFactory,
-    router::Router, shard_request::ShardResponse,
+    membership::admin::Admin,
+    replicas::{factory::ReplicaFactory, groups::Groups, replica::Replica},
+    requests::{router::Router, shard_request::ShardResponse},
 };
 use crate::group::RaftGroup;
 

@@ -11,7 +11,7 @@ use trandb_engine::{
 use super::{COMMAND_TIMEOUT, POLL_INTERVAL, Resharder, give_way};
 use crate::{
     group::RaftGroup,
-    node::{replica::Replica, shard_request::RequestError},
+    node::{replicas::replica::Replica, requests::shard_request::RequestError},
 };
 
 /// The first and the longest wait of a freeze for the prepared transactions. Writers of the moving keys wait meanwhile.

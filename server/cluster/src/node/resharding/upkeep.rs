@@ -7,7 +7,7 @@ use super::{COMMAND_TIMEOUT, POLL_INTERVAL, Resharder, give_way};
 use crate::{
     cluster_map::ClusterMap,
     group::{Group as _, RaftGroup},
-    node::{admin_command::AdminCommand, replica::Replica},
+    node::{membership::admin_command::AdminCommand, replicas::replica::Replica},
 };
 
 impl Resharder {

@@ -23,7 +23,7 @@ use crate::{
     node::{
         ExitReason,
         peer_request::{ForwardedRequest, PeerRequest},
-        shard_request::ShardRequest,
+        requests::shard_request::ShardRequest,
     },
 };
 

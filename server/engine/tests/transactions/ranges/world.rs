@@ -9,9 +9,9 @@ use std::{
 
 use trandb_common::{Key, KeyRange, Version, limits::OUTCOME_BYTES_MAX};
 use trandb_engine::{
-    AttemptId, Call, Command, Condition, Coordinator, Details, Effect, HomeDecision, Input,
-    ListQuery, LogTime, Mutation, Observation, OptimisticRead, Query, QueryReply, RangeObservation,
-    ReadReply, Reply, Resolver, SessionQuery, SessionReply, Shard, ShardId, SnapshotRestorer,
+    AttemptId, Call, Command, Condition, Coordinator, Effect, HomeDecision, Input, ListQuery,
+    LogTime, Mutation, Observation, OptimisticRead, Query, QueryReply, RangeObservation, ReadReply,
+    Reply, ReplyExtension, Resolver, SessionQuery, SessionReply, Shard, ShardId, SnapshotRestorer,
     TimedWrite, Transaction, TransactionId, TransactionOutcome, ValidTransaction, route,
 };
 
@@ -265,7 +265,7 @@ impl World {
     fn judge_reply(&mut self, transaction: &Transaction, shard: ShardId, reply: &Reply) {
         let Transaction { id, body, .. } = transaction;
         if let Reply::Detailed(_, details) = reply
-            && let Details::Failed(unmet) = &**details
+            && let ReplyExtension::Failed(unmet) = &**details
         {
             self.contents.assert_unmet(body, unmet, &self.seen);
             self.sessions.record_failures(body, unmet);

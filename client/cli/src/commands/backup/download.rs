@@ -1,0 +1,107 @@
+//! Saves the stream of `GET /backup`, and verifies it on the way.
+//!
+//! The request bypasses the client library, which holds whole responses in memory.
+
+use std::{path::Path, time::Duration};
+
+use reqwest::{Client, Response};
+use trandb_backup::Decoder;
+use trandb_client::Endpoint;
+
+use super::summary::{Summary, count_block};
+use crate::{
+    context::Context,
+    failure::{Exit, Failure},
+    io::{interrupt::Interrupt, output::Output, progress::KeyProgress},
+    options::global::Global,
+};
+
+/// The shortest wait for the next bytes. The server waits for elections and for undecided transactions.
+const READ_TIMEOUT_MIN: Duration = Duration::from_secs(30);
+
+/// The longest error response that is read, in bytes.
+const PROBLEM_BYTES_MAX: u64 = 64 * 1024;
+
+/// Writes a backup to `path`, or to standard output.
+pub(super) async fn download(global: &Global, path: Option<&Path>) -> Result<Summary, Failure> {
+    let mut output = Output::open(path)?;
+    if output.is_terminal() {
+        let failure = Failure::new(
+            Exit::Refused,
+            "a backup is binary, and is not written to a terminal",
+        );
+        return Err(failure.with_hint("name a file, or pipe it into another command"));
+    }
+    let mut interrupt = Interrupt::listen()?;
+    let summary = tokio::select! {
+        () = interrupt.pressed() => return Err(Failure::new(Exit::Interrupted, "interrupted: no backup was saved")),
+        copied = async { copy(request_any(global).await?, &mut output).await } => copied?,
+    };
+    output.finish()?;
+    Ok(summary)
+}
+
+/// Asks one endpoint after another.
+async fn request_any(global: &Global) -> Result<Response, Failure> {
+    let client = Context::new(global)?
+        .credentials
+        .http_client(global.endpoint.iter().any(Endpoint::is_https))
+        .connect_timeout(global.timeout)
+        .read_timeout(global.timeout.max(READ_TIMEOUT_MIN))
+        .build()
+        .map_err(|error| Failure::internal(&error))?;
+    let (last, others) = global.endpoint.split_last().expect("there is a default");
+    for endpoint in others {
+        if let Ok(response) = request(&client, endpoint).await {
+            return Ok(response);
+        }
+    }
+    request(&client, last).await
+}
+
+async fn request(client: &Client, endpoint: &Endpoint) -> Result<Response, Failure> {
+    let failed = |error| Failure::from_connection(format!("no response from {endpoint}"), &error);
+    let response = client
+        .get(format!("{endpoint}/backup"))
+        .send()
+        .await
+        .map_err(failed)?;
+    let status = response.status();
+    if status.is_success() {
+        return Ok(response);
+    }
+    if status != 404
+        && response
+            .content_length()
+            .is_some_and(|bytes| bytes <= PROBLEM_BYTES_MAX)
+        && let Ok(problem) = serde_json::from_slice(&response.bytes().await.map_err(failed)?)
+    {
+        return Err(Failure::from_problem(problem));
+    }
+    let exit = if status.is_server_error() {
+        Exit::RetryLater
+    } else {
+        Exit::Refused
+    };
+    let failure = Failure::new(exit, format!("{endpoint}/backup has returned {status}"));
+    Err(failure.with_hint("is it a TranDB with backups? `trandb export` works with every release"))
+}
+
+async fn copy(mut response: Response, output: &mut Output) -> Result<Summary, Failure> {
+    let cut_off = |error| {
+        Failure::from_connection("the backup was cut off".to_owned(), &error)
+            .with_hint("take it again; the server's log may have the reason")
+    };
+    let invalid = |error| Failure::new(Exit::RetryLater, format!("the response {error}"));
+    let mut progress = KeyProgress::new(None, false);
+    let mut decoder = Decoder::default();
+    while let Some(bytes) = response.chunk().await.map_err(cut_off)? {
+        decoder.push(&bytes);
+        while let Some(block) = decoder.next_block().map_err(invalid)? {
+            count_block(&mut progress, &block);
+        }
+        output.write(&bytes)?;
+        progress.advance_bar(bytes.len() as u64);
+    }
+    Ok(Summary::new(&progress, decoder.finish().map_err(invalid)?))
+}

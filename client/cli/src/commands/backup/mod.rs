@@ -1,0 +1,85 @@
+//! The commands `backup`, `backup --follow`, `backup verify` and `restore`.
+//!
+//! Tests: `tests/it/backup.rs` and `integration-tests/tests/cluster/backups.rs`.
+
+mod download;
+mod file;
+mod follow;
+mod origin;
+mod repair;
+mod restore;
+mod summary;
+
+use std::{path::PathBuf, time::Duration};
+
+use clap::{Args, Subcommand};
+
+pub(crate) use self::restore::{Restore, restore};
+use super::following::Following;
+use crate::{
+    context::Context,
+    failure::Failure,
+    options::{global::Global, times::time_limit},
+};
+
+pub(crate) const AFTER_HELP: &str = "\
+Examples:
+  trandb backup monday.backup                the file appears when it is complete and verified
+  trandb backup - | aws s3 cp - s3://bucket/monday.backup
+  trandb backup verify monday.backup         needs no server
+  trandb backup --follow backups             runs until it is stopped, and saves every moment
+  trandb backup verify backups               prints the times that can be restored";
+
+pub(crate) const RESTORE_HELP: &str = "\
+Examples:
+  trandb restore monday.backup
+  trandb restore backups                     the last moment of `trandb backup --follow`
+  trandb restore backups --at 2030-01-31T12:00:00Z
+  trandb restore backups --at '5m ago' --prefix user/";
+
+#[derive(Debug, Args)]
+#[command(subcommand_negates_reqs = true, disable_help_subcommand = true)]
+pub(crate) struct Backup {
+    /// File to write, or - for standard output
+    #[arg(required_unless_present = "follow", conflicts_with_all = ["follow", "keep", "report_every", "metrics_file"])]
+    file: Option<PathBuf>,
+    /// Keep a backup and all changes after it in this directory, for `trandb restore --at`
+    #[arg(long, value_name = "DIRECTORY")]
+    follow: Option<PathBuf>,
+    /// With --follow: how long each moment can be restored; older files are deleted
+    #[arg(long, value_name = "TIME", value_parser = time_limit, default_value = "24h")]
+    keep: Duration,
+    #[command(flatten)]
+    following: Following,
+    #[command(subcommand)]
+    command: Option<BackupCommand>,
+}
+
+#[derive(Debug, Subcommand)]
+enum BackupCommand {
+    /// Check that a backup is complete and undamaged: exit code 0 or 4
+    Verify {
+        /// File to read, - for standard input, or the directory of --follow
+        file: PathBuf,
+    },
+}
+
+pub(crate) async fn run(global: &Global, options: &Backup) -> Result<(), Failure> {
+    if let Some(directory) = &options.follow {
+        let context = Context::new(global)?;
+        return follow::follow(&context, directory, options.keep, &options.following).await;
+    }
+    match &options.command {
+        Some(BackupCommand::Verify { file }) if file.is_dir() => follow::verify(file, global.json),
+        Some(BackupCommand::Verify { file }) => file::verify(file)?.say("verified", global.json),
+        None => {
+            let path = options
+                .file
+                .as_deref()
+                .filter(|path| path.as_os_str() != "-");
+            download::download(global, path)
+                .await?
+                .say("saved", global.json)
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! The last line of a command that has read a whole backup.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use serde::Serialize;
+use trandb_backup::Block;
+
+use crate::{
+    failure::Failure,
+    io::{
+        print::as_json,
+        progress::{self, KeyProgress, Totals},
+    },
+};
+
+/// The last millisecond of the year 9999, where RFC 3339 ends.
+const TIME_MS_MAX: u64 = 253_402_300_799_999;
+
+#[derive(Serialize)]
+pub(super) struct Summary {
+    keys: u64,
+    pub(super) taken_at: String,
+    #[serde(flatten)]
+    totals: Totals,
+}
+
+pub(super) fn count_block(progress: &mut KeyProgress, block: &Block) {
+    for (_, value, _) in block {
+        progress.count_key(value.len() as u64);
+    }
+}
+
+impl Summary {
+    /// Removes the progress bar, and takes over its counts.
+    pub(super) fn new(progress: &KeyProgress, taken_at_ms: u64) -> Self {
+        progress.clear();
+        let time = UNIX_EPOCH + Duration::from_millis(taken_at_ms.min(TIME_MS_MAX));
+        Self {
+            keys: progress.keys(),
+            taken_at: humantime::format_rfc3339_seconds(time).to_string(),
+            totals: progress.totals(),
+        }
+    }
+
+    pub(super) fn say(&self, verb: &str, json: bool) -> Result<(), Failure> {
+        let Self {
+            keys,
+            taken_at,
+            totals,
+        } = self;
+        let keys = progress::format_key_count(*keys);
+        let line = if json {
+            as_json(self)?
+        } else {
+            format!("{verb} {keys} as of {taken_at}: {totals}\n").into_bytes()
+        };
+        progress::say(&line);
+        Ok(())
+    }
+}

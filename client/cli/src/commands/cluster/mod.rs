@@ -1,0 +1,545 @@
+//! The commands for clusters. Each shows the view of the responding node.
+//!
+//! Tests: at the end of this file and in `tests/it/cluster.rs`.
+
+pub(crate) mod replicas;
+pub(crate) mod reshard;
+pub(crate) mod shrink;
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use comfy_table::{CellAlignment, Table, presets};
+use trandb_client::cluster::{
+    ClusterOverview, ClusterStatus, GroupStatus, MemberState, MemberStatus, ReplicaRole,
+};
+
+use crate::{
+    context::Context,
+    failure::{Exit, Failure},
+    io::{escape, output::Output, print::as_json},
+};
+
+#[derive(Debug, Args)]
+pub(crate) struct Remove {
+    /// The member's name
+    name: String,
+
+    /// Remove the member even if fewer copies of the data remain
+    #[arg(long)]
+    yes: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Transfer {
+    /// The new leader's name
+    to: String,
+
+    /// The shard; without it the group of the cluster map
+    #[arg(long, value_name = "NUMBER")]
+    shard: Option<u16>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Recover {
+    /// Names of the dead members that were not started again, or the numbers that an earlier
+    /// attempt named
+    #[arg(value_name = "DEAD")]
+    dead: Vec<String>,
+
+    /// Accept the loss of data that only the dead members had
+    #[arg(long)]
+    yes: bool,
+
+    /// Accept that these shards lose all their keys, if no replica of them is left
+    #[arg(long, value_name = "SHARDS", value_delimiter = ',')]
+    allow_empty: Vec<u16>,
+}
+
+/// Prints members, groups and problems. The exit code is 5 unless the responding node is ready, all
+/// members are up, and no node has a problem.
+pub(crate) async fn status(context: &Context) -> Result<(), Failure> {
+    let overview = context.client.cluster_overview().await?;
+    let status = &overview.report.status;
+    show(context, &overview, |overview| {
+        format!(
+            "{}\n\n{}\n{}{}",
+            summary(overview),
+            members_table(overview),
+            groups_table(overview),
+            problems(overview)
+        )
+    })?;
+    if let Some(problem) = overview.problems.first() {
+        let what = escape::message(&format!("{}: {}", problem.member, problem.detail));
+        return Err(Failure::new(Exit::RetryLater, what));
+    }
+    if !status.ready {
+        let what = "the responding node is not ready: it is not a voter yet, a group has no leader, or replicas differ";
+        let has_no_leader = |group: &GroupStatus| group.leader.is_none();
+        let is_lost = status.groups.iter().any(has_no_leader) && !status.members.iter().all(is_up);
+        let remedy = if is_lost {
+            ": restart the members that are not up; if they had the only copies, see \
+             `trandb cluster recover --help`"
+        } else {
+            ""
+        };
+        Err(Failure::new(Exit::RetryLater, format!("{what}{remedy}")))
+    } else if !status.members.iter().all(is_up) {
+        let what = "some members are not up";
+        Err(Failure::new(Exit::RetryLater, what))
+    } else {
+        Ok(())
+    }
+}
+
+/// The number of replicas of a shard.
+pub(crate) fn copies(status: &ClusterStatus) -> usize {
+    let shards = status.groups.iter().filter(|group| group.shard.is_some());
+    let copies = shards
+        .filter(|group| !group.changing)
+        .map(|group| group.voters.len());
+    copies.max().unwrap_or(0)
+}
+
+/// The number of shards that a node knows of.
+pub(crate) fn shard_count(status: &ClusterStatus) -> usize {
+    status
+        .groups
+        .iter()
+        .filter(|group| group.shard.is_some())
+        .count()
+}
+
+/// The number of shards that the cluster is to have, while it has fewer.
+pub(crate) fn unreached_target(overview: &ClusterOverview) -> Option<u16> {
+    overview
+        .target_shards
+        .filter(|target| usize::from(*target) > shard_count(&overview.report.status))
+}
+
+pub(crate) fn is_up(member: &MemberStatus) -> bool {
+    member.state == MemberState::Up
+}
+
+/// Prints the members.
+pub(crate) async fn members(context: &Context) -> Result<(), Failure> {
+    let overview = context.client.cluster_overview().await?;
+    let status = &overview.report.status;
+    if context.json {
+        let mut output = Output::stdout();
+        for member in &status.members {
+            output.write(&as_json(member)?)?;
+        }
+        return output.finish();
+    }
+    show(context, &overview, |overview| {
+        if status.members.is_empty() {
+            summary(overview) + "\n"
+        } else {
+            members_table(overview)
+        }
+    })
+}
+
+/// Removes a member. Requires `--yes` if fewer copies of the data would remain.
+pub(crate) async fn remove(context: &Context, remove: &Remove) -> Result<(), Failure> {
+    let Remove { name, yes } = remove;
+    let status = context.client.cluster().await?;
+    let copies = copies(&status);
+    let others = status.members.iter().filter(|member| member.name != *name);
+    let left = others.filter(|member| is_up(member)).count();
+    let is_member = status.members.iter().any(|member| member.name == *name);
+    if is_member && left < copies && !yes {
+        let what = format!(
+            "removing {} leaves {left} instead of {copies} copies of the data on live nodes: \
+             confirm with --yes",
+            escape::message(name)
+        );
+        return Err(Failure::new(Exit::Refused, what));
+    }
+    context.client.remove_member(name).await?;
+    let name = escape::message(name);
+    done(
+        context,
+        &format!("{name} is removed: `trandb cluster status` shows how its shards move"),
+    )
+}
+
+/// Transfers a leadership.
+pub(crate) async fn transfer(context: &Context, transfer: &Transfer) -> Result<(), Failure> {
+    let Transfer { to, shard } = transfer;
+    context.client.transfer(*shard, to).await?;
+    let group = shard.map_or_else(
+        || "the members".to_owned(),
+        |shard| format!("shard {shard}"),
+    );
+    done(context, &format!("{} leads {group}", escape::message(to)))
+}
+
+/// Recovers groups without a majority. Requires `--yes`, since data may be lost.
+pub(crate) async fn recover(context: &Context, recover: &Recover) -> Result<(), Failure> {
+    let Recover {
+        dead,
+        yes,
+        allow_empty,
+    } = recover;
+    let runs_alone = !context.client.cluster().await?.clustered;
+    if !yes && !runs_alone {
+        let dead: Vec<_> = dead.iter().map(|name| escape::message(name)).collect();
+        let what = if dead.is_empty() {
+            "each group without a majority continues from a surviving replica, and loses the \
+             writes that this replica lacks: confirm with --yes"
+                .to_owned()
+        } else {
+            format!(
+                "writes that only {} had will be lost, and a node that still runs may keep accepting \
+                 writes: confirm with --yes that these nodes are permanently dead",
+                dead.join(", ")
+            )
+        };
+        return Err(Failure::new(Exit::Refused, what));
+    }
+    let groups = context
+        .client
+        .recover_allowing_empty(dead, allow_empty)
+        .await?;
+    let overview = context.client.cluster_overview().await?;
+    let mut output = Output::stdout();
+    if context.json {
+        output.write(&as_json(&groups)?)?;
+        return output.finish();
+    }
+    if groups.is_empty() {
+        output.write(b"No group needs recovery: each has a leader, or can elect one.\n")?;
+    }
+    let names = Names::new(&overview);
+    for group in &groups {
+        let what = match group.shard {
+            Some(shard) => format!("shard {shard}"),
+            None => "the members' group".to_owned(),
+        };
+        let by = names.of(group.node);
+        let of = if group.empty {
+            "starts empty, since no replica was left, at"
+        } else {
+            "continues from its replica at"
+        };
+        let line = format!("{what} {of} {by}, in epoch {}\n", group.epoch);
+        output.write(line.as_bytes())?;
+    }
+    output.finish()
+}
+
+pub(crate) fn done(context: &Context, text: &str) -> Result<(), Failure> {
+    let mut output = Output::stdout();
+    if context.json {
+        output.write(&as_json(&serde_json::json!({ "done": true }))?)?;
+    } else {
+        output.write(format!("{text}\n").as_bytes())?;
+    }
+    output.finish()
+}
+
+fn show(
+    context: &Context,
+    overview: &ClusterOverview,
+    text: impl Fn(&ClusterOverview) -> String,
+) -> Result<(), Failure> {
+    let mut output = Output::stdout();
+    if context.json {
+        output.write(&as_json(overview)?)?;
+    } else if overview.report.status.clustered {
+        output.write(text(overview).as_bytes())?;
+    } else {
+        output.write(b"The server runs alone: it belongs to no cluster.\n")?;
+    }
+    output.finish()
+}
+
+/// The headline of the status.
+fn summary(overview: &ClusterOverview) -> String {
+    let (status, names) = (&overview.report.status, Names::new(overview));
+    let (Some(cluster), Some(node)) = (&status.cluster, status.node) else {
+        return "The responding node has not joined its cluster yet.".to_owned();
+    };
+    let me = names.of(node);
+    let trouble = status.groups.iter().filter(|group| !group.ready).count();
+    let health = match trouble {
+        0 if overview.problems.is_empty() => "all of them well".to_owned(),
+        0 => "with PROBLEMS".to_owned(),
+        _ => format!("{trouble} of them NOT WELL"),
+    };
+    let away = status
+        .members
+        .iter()
+        .filter(|member| !is_up(member))
+        .count();
+    let away = match away {
+        0 => String::new(),
+        _ => format!(" ({away} NOT UP)"),
+    };
+    let resharding = unreached_target(overview).map_or_else(String::new, |target| {
+        format!("\nresharding: {} of {target} shards", shard_count(status))
+    });
+    format!(
+        "cluster {}: {} members{away}, {} groups, {health}\nas {me} sees it, which is {}{resharding}",
+        escape::message(cluster),
+        status.members.len(),
+        status.groups.len(),
+        if status.ready { "ready" } else { "NOT READY" },
+    )
+}
+
+fn problems(overview: &ClusterOverview) -> String {
+    let problems = overview.problems.iter();
+    let lines = problems.map(|it| format!("{}: {}. {}", it.member, it.detail, it.remedy));
+    let lines: Vec<_> = lines.map(|line| escape::message(&line)).collect();
+    if lines.is_empty() {
+        return String::new();
+    }
+    format!("\n{}\n", lines.join("\n"))
+}
+
+fn members_table(overview: &ClusterOverview) -> String {
+    let mut members: Vec<&MemberStatus> = overview.report.status.members.iter().collect();
+    members.sort_by(|a, b| a.name.cmp(&b.name));
+    let rows = members.into_iter().chain(&overview.removed).map(|member| {
+        let is_removed = overview.removed.contains(member);
+        let state = match member.state {
+            MemberState::Up if is_removed => "REMOVED",
+            _ if is_removed => "REMOVED, SILENT",
+            MemberState::Up => "up",
+            MemberState::Silent => "SILENT",
+            MemberState::Left => "LEFT",
+            MemberState::Dead => "DEAD",
+        };
+        let text = |text: &str| match text {
+            "" => "-".to_owned(),
+            text => escape::message(text),
+        };
+        [
+            text(&member.name),
+            member.node.to_string(),
+            state.to_owned(),
+            member.leads.to_string(),
+            member.holds.to_string(),
+            text(&member.zone),
+            text(&member.address),
+            text(&member.peer_address),
+        ]
+    });
+    let head = [
+        "member", "node", "state", "leads", "holds", "zone", "clients", "peers",
+    ];
+    table(head, &[1, 3, 4], rows)
+}
+
+fn groups_table(overview: &ClusterOverview) -> String {
+    let names = Names::new(overview);
+    let rows = overview.report.status.groups.iter().map(|group| {
+        [
+            match group.shard {
+                Some(shard) => format!("shard {shard}"),
+                None => "members".to_owned(),
+            },
+            group
+                .leader
+                .map_or("NOBODY".to_owned(), |node| names.of(node)),
+            group.term.to_string(),
+            names.all(&group.voters),
+            behind(group, &names),
+            health(group, overview).to_owned(),
+        ]
+    });
+    let head = ["group", "leader", "term", "voters", "behind", "health"];
+    table(head, &[2], rows)
+}
+
+/// The lag of each replica, in entries. A leader knows the lag of all replicas, a follower its own.
+fn behind(group: &GroupStatus, names: &Names<'_>) -> String {
+    if group.role == ReplicaRole::None {
+        return "?".to_owned();
+    }
+    let others = group.lagging.iter().filter(|(_, lag)| **lag != Some(0));
+    let mut behind: Vec<_> = others
+        .map(|(node, lag)| match lag {
+            Some(lag) => format!("{} {lag}", names.of(*node)),
+            None => format!("{} all", names.of(*node)),
+        })
+        .collect();
+    if group.lag > 0 {
+        behind.insert(0, format!("itself {}", group.lag));
+    }
+    if behind.is_empty() {
+        behind.push("-".to_owned());
+    }
+    behind.join(", ")
+}
+
+fn health(group: &GroupStatus, overview: &ClusterOverview) -> &'static str {
+    let status = &overview.report.status;
+    let members = status.members.iter().chain(&overview.removed);
+    let voters: Vec<_> = members
+        .filter(|member| group.voters.contains(&member.node))
+        .collect();
+    let has = |kind: &str| {
+        let mut problems = overview
+            .problems
+            .iter()
+            .filter(|problem| problem.kind == kind);
+        problems.any(|problem| voters.iter().any(|voter| voter.name == problem.member))
+    };
+    match group {
+        GroupStatus { leader: None, .. } => "NO LEADER",
+        _ if has("disk_stalled") => "A DISK HANGS",
+        GroupStatus { shard: Some(_), .. } if has("disk_full") => "A DISK IS FULL",
+        GroupStatus { shard: Some(_), .. } if has("memory_full") => "MEMORY IS FULL",
+        GroupStatus {
+            role: ReplicaRole::None,
+            ..
+        } => "elsewhere",
+        GroupStatus { ready: true, .. } => "well",
+        GroupStatus { changing: true, .. } => "VOTERS CHANGE",
+        _ => "NOT A VOTER YET, OR NOT FOLLOWED",
+    }
+}
+
+/// The names of members and removed nodes.
+struct Names<'a>(BTreeMap<u64, &'a str>);
+
+impl<'a> Names<'a> {
+    fn new(overview: &'a ClusterOverview) -> Self {
+        let members = overview
+            .report
+            .status
+            .members
+            .iter()
+            .chain(&overview.removed);
+        Self(
+            members
+                .map(|member| (member.node, member.name.as_str()))
+                .collect(),
+        )
+    }
+
+    /// The name of `node`, or its number if the cluster has forgotten it.
+    fn of(&self, node: u64) -> String {
+        match self.0.get(&node) {
+            Some(name) => escape::message(name),
+            None => format!("(node {node})"),
+        }
+    }
+
+    fn all(&self, nodes: &[u64]) -> String {
+        let mut names: Vec<_> = nodes.iter().map(|node| self.of(*node)).collect();
+        names.sort_unstable();
+        names.join(" ")
+    }
+}
+
+/// Formats columns with a header. The columns in `numbers` are aligned to the right.
+pub(crate) fn table<const N: usize>(
+    head: [&str; N],
+    numbers: &[usize],
+    rows: impl Iterator<Item = [String; N]>,
+) -> String {
+    let mut table = Table::new();
+    table
+        .load_preset(presets::NOTHING)
+        .set_header(head)
+        .add_rows(rows);
+    for (at, column) in table.column_iter_mut().enumerate() {
+        column.set_padding((0, 2));
+        if numbers.contains(&at) {
+            column.set_cell_alignment(CellAlignment::Right);
+        }
+    }
+    let mut text = String::new();
+    for line in table.lines() {
+        text.push_str(line.trim_end());
+        text.push('\n');
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ClusterOverview, groups_table, members_table, problems, summary};
+
+    fn status(json: serde_json::Value) -> ClusterOverview {
+        serde_json::from_value(json).expect("as the server tells it")
+    }
+
+    fn member(name: &str, node: u64, state: &str) -> serde_json::Value {
+        serde_json::json!({
+            "name": name, "node": node, "address": format!("{name}:8080"),
+            "peer_address": format!("{name}:8081"), "zone": "", "state": state, "leads": node, "holds": 1,
+        })
+    }
+
+    fn in_trouble() -> ClusterOverview {
+        status(serde_json::json!({
+            "clustered": true, "ready": false, "cluster": "c0ffee", "node": 1, "map_version": 3,
+            "members": [member("n2", 2, "left"), member("n1", 1, "up"), member("n\u{1b}[2J", 13, "silent")],
+            "groups": [
+                {"shard": null, "epoch": 1, "role": "leader", "term": 3, "leader": 1,
+                 "voters": [1, 2, 13], "changing": false, "lag": 0,
+                 "lagging": {"1": 0, "2": 7, "13": null}, "ready": true},
+                {"shard": 0, "epoch": 1, "role": "follower", "term": 12, "leader": null,
+                 "voters": [1, 9], "changing": true, "lag": 4, "lagging": {}, "ready": false},
+            ],
+        }))
+    }
+
+    #[test]
+    fn problems_are_highlighted() {
+        let status = in_trouble();
+        assert_eq!(
+            summary(&status),
+            "cluster c0ffee: 3 members (2 NOT UP), 2 groups, 1 of them NOT WELL\nas n1 sees it, which is NOT READY"
+        );
+        assert_eq!(
+            members_table(&status),
+            "\
+member      node  state   leads  holds  zone  clients          peers
+n\\u{1b}[2J    13  SILENT     13      1  -     n\\u{1b}[2J:8080  n\\u{1b}[2J:8081
+n1             1  up          1      1  -     n1:8080          n1:8081
+n2             2  LEFT        2      1  -     n2:8080          n2:8081
+"
+        );
+        assert_eq!(
+            groups_table(&status),
+            "\
+group    leader  term  voters            behind                health
+members  n1         3  n1 n2 n\\u{1b}[2J  n2 7, n\\u{1b}[2J all  well
+shard 0  NOBODY    12  (node 9) n1       itself 4              NO LEADER
+"
+        );
+    }
+
+    #[test]
+    fn removed_nodes_and_their_problems_are_shown() {
+        let status = status(serde_json::json!({
+            "clustered": true, "ready": true, "cluster": "c0ffee", "node": 1, "map_version": 3,
+            "members": [member("n1", 1, "up")], "groups": [],
+            "removed": [member("n2", 2, "silent")],
+            "problems": [{"member": "n2", "kind": "removed_voter_down", "detail": "it is down", "remedy": "Start it."}],
+        }));
+        assert!(summary(&status).contains("1 members, 0 groups, with PROBLEMS"));
+        assert!(members_table(&status).contains("n2         2  REMOVED, SILENT"));
+        assert_eq!(problems(&status), "\nn2: it is down. Start it.\n");
+    }
+
+    #[test]
+    fn joining_node_is_reported() {
+        let status = status(serde_json::json!({
+            "clustered": true, "ready": false, "cluster": null, "node": null, "map_version": 0,
+            "members": [], "groups": [],
+        }));
+        assert_eq!(
+            summary(&status),
+            "The responding node has not joined its cluster yet."
+        );
+    }
+}

@@ -1,0 +1,345 @@
+//! Checks of the current state: members, shards, transactions, capacity and certificates.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use indicatif::HumanBytes;
+use trandb_client::cluster::{GroupStatus, MemberState, ReplicaRole};
+
+use super::{
+    finding::{Check, Report, counted, listed},
+    survey::{Node, Survey},
+};
+use crate::commands::cluster::{copies, shard_count};
+
+// The page and the alert rules have the same thresholds.
+const FULL_PERCENT: u64 = 90;
+const LAG_ENTRIES_MAX: u64 = 10_000;
+const CERTIFICATE_DAYS_MIN: u64 = 14;
+
+/// The age up to which an error in the log is reported.
+const RECENT_ERROR_MS: u64 = 15 * 60 * 1000;
+
+const NODE_DOWN: Check = Check::problem(
+    "node_down",
+    "Start the node again. If it is gone for good: `trandb cluster remove NAME`.",
+);
+const NODE_UNREACHABLE: Check = Check::problem(
+    "node_unreachable",
+    "Check the node and its --advertise, or name the addresses of all nodes in --endpoint.",
+);
+const NODE_CUT_OFF: Check = Check::problem(
+    "node_cut_off",
+    "Check the network between the nodes, their --peer-advertise, and their certificates.",
+);
+const SEVERAL_CLUSTERS: Check = Check::problem(
+    "several_clusters",
+    "Check --endpoint and --peers. Keep clients away from a cluster that was founded by mistake.",
+);
+const NOT_READY: Check = Check::problem(
+    "not_ready",
+    "A node is unready while it joins, shuts down or lacks a leader. Its log names the cause.",
+);
+const NO_LEADER: Check = Check::problem(
+    "no_leader",
+    "Start the missing nodes. Only if their data is lost: `trandb cluster recover --help`.",
+);
+const DIVERGED: Check = Check::problem(
+    "replicas_differ",
+    "This is a defect: report it with `trandb doctor --bundle`. See docs/operating/cluster.md for the repair.",
+);
+const LAGGING: Check = Check::warning(
+    "replica_lags",
+    "This is normal after a start. If it lasts, check the node's disk, CPU and network.",
+);
+const IN_DOUBT: Check = Check::problem(
+    "transactions_in_doubt",
+    "Restore the unavailable shards. The transactions are then resolved, and release their locks.",
+);
+const MEMORY_FULL: Check = Check::problem(
+    "memory_nearly_full",
+    "Writes fail at the limit. Delete keys, or raise --memory-limit.",
+);
+const DISK_STALLED: Check = Check::problem("disk_stalled", "Check the disk of --data-dir.");
+const DISK_FULL: Check = Check::problem(
+    "disk_full",
+    "Free space on the disk of --data-dir, enlarge it, or delete keys. Writes then go on.",
+);
+const DISK_NEARLY_FULL: Check = Check::problem(
+    "disk_nearly_full",
+    "Writes fail on a full disk. Free space on the disk of --data-dir, or enlarge it.",
+);
+const SHARDS_DECLINED: Check = Check::problem(
+    "shards_declined",
+    "Add a node, raise --memory-limit, or delete keys.",
+);
+const TOO_FEW_SHARDS: Check = Check::warning(
+    "too_few_shards",
+    "Double the shards with `trandb cluster reshard`, so that more nodes can share the data.",
+);
+const REMOVED_VOTER_DOWN: Check = Check::problem(
+    "removed_voter_down",
+    "Start it again if a shard has no leader. If it is gone for good: `trandb cluster recover --help`.",
+);
+const CONNECTIONS_FULL: Check = Check::problem(
+    "connections_nearly_full",
+    "Make clients reuse their connections, or raise --connections-max and `ulimit -n`.",
+);
+const RENEW: &str = "Replace the files of the certificate and its key. The server reloads them.";
+const CERTIFICATE_EXPIRED: Check = Check::problem("certificate_expired", RENEW);
+const CERTIFICATE_EXPIRING: Check = Check::warning("certificate_expiring", RENEW);
+const RELOAD_FAILING: Check = Check::problem(
+    "reload_failing",
+    "Repair the files, or the next start fails. The node's log names the fault.",
+);
+const RECENT_ERROR: Check = Check::warning(
+    "recent_error",
+    "Read the node's log. `trandb doctor --bundle` packs its latest lines.",
+);
+
+pub(super) fn check(survey: &Survey, report: &mut Report) {
+    members(survey, report);
+    node_problems(survey, report);
+    groups(survey, report);
+    shards(survey, report);
+    transactions(survey, report);
+    for node in &survey.nodes {
+        if !node.ready {
+            report.add_at(&node.name, NOT_READY, "not ready");
+        }
+        capacity(node, report);
+        certificates(node, survey.time_ms / 1000, report);
+        for (setting, failing) in node.metrics.samples("reload_failing") {
+            if failing > 0 {
+                let detail =
+                    format!("{setting}: a file is invalid, and its previous content is in use");
+                report.add_at(&node.name, RELOAD_FAILING, detail);
+            }
+        }
+    }
+    recent_errors(survey, report);
+}
+
+fn members(survey: &Survey, report: &mut Report) {
+    for (member, cause) in &survey.unreached {
+        let (check, detail) = match member.state {
+            MemberState::Up => (NODE_UNREACHABLE, cause.as_str()),
+            MemberState::Silent => (NODE_DOWN, "SILENT: it does not respond"),
+            MemberState::Dead => (NODE_DOWN, "DEAD: it has been silent for --dead-after"),
+            MemberState::Left => (NODE_DOWN, "LEFT: it has stopped as planned"),
+        };
+        report.add_at(&member.name, check, detail);
+    }
+    for observer in &survey.nodes {
+        for member in &observer.cluster.members {
+            let is_member = |node: &Node| node.cluster.node == Some(member.node);
+            let is_missed = matches!(member.state, MemberState::Silent | MemberState::Dead);
+            if is_missed && survey.nodes.iter().any(is_member) {
+                let detail = format!("no contact with {}, which is running", member.name);
+                report.add_at(&observer.name, NODE_CUT_OFF, detail);
+            }
+        }
+    }
+    let views = survey.nodes.iter().map(|node| &node.cluster);
+    let clusters: BTreeSet<_> = views.filter_map(|view| view.cluster.as_ref()).collect();
+    if clusters.len() > 1 {
+        let detail = format!("the nodes belong to the clusters {}", listed(clusters));
+        report.add(SEVERAL_CLUSTERS, detail);
+    }
+}
+
+/// Reports the problems that nodes see at each other. The metrics of a node that has responded show its
+/// disk and memory.
+fn node_problems(survey: &Survey, report: &mut Report) {
+    let seen = survey.nodes.iter().flat_map(|node| &node.problems);
+    let seen: BTreeMap<_, _> = seen
+        .map(|it| ((&it.member, it.kind.as_str()), &it.detail))
+        .collect();
+    for ((member, kind), detail) in seen {
+        let check = match kind {
+            "shards_declined" => SHARDS_DECLINED,
+            "removed_voter_down" => REMOVED_VOTER_DOWN,
+            _ if survey.nodes.iter().any(|node| node.name == *member) => continue,
+            "disk_stalled" => DISK_STALLED,
+            "disk_full" => DISK_FULL,
+            "memory_full" => MEMORY_FULL,
+            _ => continue,
+        };
+        report.add_at(member, check, detail.clone());
+    }
+}
+
+fn groups(survey: &Survey, report: &mut Report) {
+    let groups = survey.cluster.groups.iter();
+    let leaderless: Vec<_> = groups
+        .filter(|group| !has_leader(survey, group))
+        .map(group_name)
+        .collect();
+    if !leaderless.is_empty() {
+        report.add(NO_LEADER, format!("no leader for {}", listed(leaderless)));
+    }
+    for node in &survey.nodes {
+        for (shard, diverged) in node.metrics.samples("group_diverged") {
+            if diverged > 0 {
+                let detail = format!("the replicas of shard {shard} differ");
+                report.add_at(&node.name, DIVERGED, detail);
+            }
+        }
+        // Only a leader knows the entries that a replica has not received.
+        let views = survey.nodes.iter().flat_map(|other| &other.cluster.groups);
+        let missing = views.filter_map(|group| *group.lagging.get(&node.cluster.node?)?);
+        let unapplied = node.cluster.groups.iter().map(|group| group.lag);
+        let lag = missing.chain(unapplied).max().unwrap_or_default();
+        if lag > LAG_ENTRIES_MAX {
+            let detail = format!("a replica is {lag} log entries behind");
+            report.add_at(&node.name, LAGGING, detail);
+        }
+    }
+}
+
+/// Reports shards that are too few for the nodes, or so large that a further node would relieve no other one.
+fn shards(survey: &Survey, report: &mut Report) {
+    let (shards, members) = (shard_count(&survey.cluster), survey.cluster.members.len());
+    if shards == 0 || survey.nodes.iter().any(|node| node.is_resharding) {
+        return;
+    }
+    // With fewer than three replicas, more of those come first.
+    let used = shards * copies(&survey.cluster).max(3);
+    if used < members {
+        let detail = format!(
+            "{} can use only {used} of the {members} nodes",
+            counted(shards, "shard")
+        );
+        report.add(TOO_FEW_SHARDS, detail);
+    }
+    for node in &survey.nodes {
+        let limit = node.metrics.get("stored_max_bytes").unwrap_or(u64::MAX);
+        if node
+            .metrics
+            .samples("shard_stored_bytes")
+            .any(|(_, bytes)| bytes > limit / 2)
+        {
+            report.add_at(
+                &node.name,
+                TOO_FEW_SHARDS,
+                "one shard takes more than half of the memory limit",
+            );
+        }
+    }
+}
+
+/// A node without a replica may only guess the leader. If no replica has responded, the states of the
+/// voters decide too.
+fn has_leader(survey: &Survey, group: &GroupStatus) -> bool {
+    let views = survey.nodes.iter().flat_map(|node| &node.cluster.groups);
+    let mut replicas = views
+        .filter(|view| view.shard == group.shard && view.role != ReplicaRole::None)
+        .peekable();
+    if replicas.peek().is_some() {
+        return replicas.any(|replica| replica.leader.is_some());
+    }
+    let members = survey.cluster.members.iter();
+    let up = members
+        .filter(|member| member.state == MemberState::Up && group.voters.contains(&member.node));
+    group.leader.is_some() && up.count() * 2 > group.voters.len()
+}
+
+fn group_name(group: &GroupStatus) -> String {
+    match group.shard {
+        Some(shard) => format!("shard {shard}"),
+        None => "the cluster map".to_owned(),
+    }
+}
+
+fn transactions(survey: &Survey, report: &mut Report) {
+    let named = || survey.diagnosed().flat_map(|(_, node)| &node.in_doubt);
+    let ids: BTreeSet<_> = named().map(|transaction| &transaction.id).collect();
+    if ids.is_empty() {
+        // The metrics need no admin token.
+        for node in &survey.nodes {
+            let mut shards = node.metrics.samples("shard_transactions_in_doubt");
+            if shards.any(|(_, count)| count > 0) {
+                report.add_at(&node.name, IN_DOUBT, "transactions are in doubt");
+            }
+        }
+        return;
+    }
+    let shards: BTreeSet<_> = named().map(|transaction| transaction.shard).collect();
+    let homes: BTreeSet<_> = named().map(|transaction| transaction.home).collect();
+    let detail = format!(
+        "{} in doubt, with locks at shard {} and waiting for shard {}: {}",
+        counted(ids.len(), "transaction"),
+        listed(shards),
+        listed(homes),
+        listed(ids),
+    );
+    report.add(IN_DOUBT, detail);
+}
+
+fn capacity(node: &Node, report: &mut Report) {
+    let get = |name| node.metrics.get(name).unwrap_or_default();
+    let is_full = |used: u64, limit: u64| {
+        u128::from(used) * 100 > u128::from(limit) * u128::from(FULL_PERCENT)
+    };
+    let (used, limit) = (get("stored_bytes"), get("stored_max_bytes"));
+    if is_full(used, limit) {
+        let detail = format!(
+            "the data takes {} of {}",
+            HumanBytes(used),
+            HumanBytes(limit)
+        );
+        report.add_at(&node.name, MEMORY_FULL, detail);
+    }
+    let (free, size) = (get("disk_free_bytes"), get("disk_size_bytes"));
+    if get("disk_stalled") > 0 {
+        report.add_at(&node.name, DISK_STALLED, "a write or sync does not return");
+    }
+    if get("disk_full") > 0 {
+        report.add_at(
+            &node.name,
+            DISK_FULL,
+            "the disk is full, and values are refused",
+        );
+    } else if is_full(size.saturating_sub(free), size) {
+        let detail = format!(
+            "the disk has {} of {} free",
+            HumanBytes(free),
+            HumanBytes(size)
+        );
+        report.add_at(&node.name, DISK_NEARLY_FULL, detail);
+    }
+    let (open, limit) = (get("connections"), get("connections_max"));
+    if is_full(open, limit) {
+        let detail = format!("{open} of {limit} connections are open");
+        report.add_at(&node.name, CONNECTIONS_FULL, detail);
+    }
+}
+
+fn certificates(node: &Node, now_seconds: u64, report: &mut Report) {
+    const DAY_SECONDS: u64 = 24 * 60 * 60;
+    for (listener, expiry) in node
+        .metrics
+        .samples("tls_certificate_expiry_timestamp_seconds")
+    {
+        let (check, when) = match expiry.saturating_sub(now_seconds).div_ceil(DAY_SECONDS) {
+            0 => (CERTIFICATE_EXPIRED, "has expired".to_owned()),
+            1 => (CERTIFICATE_EXPIRING, "expires within a day".to_owned()),
+            days @ 2..=CERTIFICATE_DAYS_MIN => {
+                (CERTIFICATE_EXPIRING, format!("expires within {days} days"))
+            }
+            _ => continue,
+        };
+        let detail = format!("the certificate of the {listener} port {when}");
+        report.add_at(&node.name, check, detail);
+    }
+}
+
+fn recent_errors(survey: &Survey, report: &mut Report) {
+    for (node, diagnostics) in survey.diagnosed() {
+        if let Some(line) = diagnostics.log.iter().rfind(|line| line.level == "ERROR")
+            && diagnostics.time_ms.saturating_sub(line.time_ms) < RECENT_ERROR_MS
+        {
+            let detail = format!("an error was logged: {}", line.text);
+            report.add_at(&node.name, RECENT_ERROR, detail);
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! `trandb doctor`: finds faults and unwise settings, each with its remedy.
+//!
+//! `survey` asks every node. `health` and `settings` are pure checks of the responses.
+//!
+//! Tests: `tests.rs`, `tests/it/doctor.rs`, and `just monitoring-test` with real servers.
+
+mod bundle;
+mod finding;
+mod health;
+mod metrics;
+mod settings;
+mod survey;
+#[cfg(test)]
+mod tests;
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+use self::{
+    finding::{Report, Severity},
+    survey::Survey,
+};
+use crate::{
+    failure::{Exit, Failure},
+    io::{output::Output, print::as_json},
+    options::global::Global,
+};
+
+#[derive(Debug, Args)]
+pub(crate) struct Options {
+    /// Also pack the findings with each node's metrics, settings and recent log lines into a
+    /// .tar.gz file, without keys, values or secrets
+    #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = "trandb-doctor.tar.gz")]
+    bundle: Option<PathBuf>,
+
+    /// Fail on warnings, too
+    #[arg(long)]
+    strict: bool,
+}
+
+pub(crate) async fn doctor(global: &Global, options: &Options) -> Result<(), Failure> {
+    let survey = Survey::collect(global).await?;
+    let report = examine(&survey);
+    let mut output = Output::stdout();
+    if global.json {
+        output.write(&as_json(&report)?)?;
+    } else {
+        output.write(report.to_string().as_bytes())?;
+    }
+    if let Some(path) = &options.bundle {
+        bundle::write(path, &survey, &report)?;
+        if !global.json {
+            output.write(format!("bundle: {}\n", path.display()).as_bytes())?;
+        }
+    }
+    output.finish()?;
+    if report.count(Severity::Problem) > 0 {
+        Err(Failure::new(Exit::Unhealthy, "the database has problems"))
+    } else if options.strict && report.count(Severity::Warning) > 0 {
+        Err(Failure::new(Exit::Unhealthy, "--strict allows no warnings"))
+    } else {
+        Ok(())
+    }
+}
+
+fn examine(survey: &Survey) -> Report {
+    let mut report = Report::new(survey.nodes.iter().map(|node| node.name.clone()).collect());
+    health::check(survey, &mut report);
+    settings::check(survey, &mut report);
+    report
+}

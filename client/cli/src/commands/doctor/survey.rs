@@ -1,0 +1,183 @@
+//! Collects the state of all nodes.
+
+use std::{
+    ops::RangeInclusive,
+    time::{SystemTime, UNIX_EPOCH},
+};
+
+use futures_util::future::join_all;
+use trandb_client::{
+    Client, Endpoint, RetryPolicy,
+    cluster::{ClusterStatus, MemberStatus, NodeProblem},
+    diagnostics::Diagnostics,
+    slow::SlowRequests,
+};
+
+use super::metrics::Metrics;
+use crate::{
+    commands::cluster::unreached_target,
+    failure::{Exit, Failure},
+    options::{credentials::Credentials, global::Global},
+};
+
+/// The size of the largest cluster.
+const MEMBERS_MAX: usize = 64;
+
+/// The responses of all nodes.
+#[derive(Debug)]
+pub(super) struct Survey {
+    /// This machine's clock, in milliseconds since 1970.
+    pub(super) time_ms: u64,
+    /// The view of the first endpoint that has responded.
+    pub(super) cluster: ClusterStatus,
+    /// The nodes that have responded, ordered by name.
+    pub(super) nodes: Vec<Node>,
+    /// The other members, each with the cause.
+    pub(super) unreached: Vec<(MemberStatus, String)>,
+}
+
+/// The responses of one node.
+#[derive(Debug)]
+pub(super) struct Node {
+    /// The member's name, or the endpoint of a server that is no member.
+    pub(super) name: String,
+    pub(super) ready: bool,
+    pub(super) is_resharding: bool,
+    pub(super) cluster: ClusterStatus,
+    /// The problems that it sees at all nodes.
+    pub(super) problems: Vec<NodeProblem>,
+    pub(super) metrics: Metrics,
+    /// Fails without an admin token, and on older releases.
+    pub(super) diagnostics: Result<Diagnostics, String>,
+    /// This machine's clock before and after the request for diagnostics.
+    pub(super) asked_ms: RangeInclusive<u64>,
+    /// For the bundle.
+    pub(super) slow: Option<SlowRequests>,
+}
+
+impl Survey {
+    /// Asks the given endpoints, then the remaining members. Fails if no endpoint responds.
+    pub(super) async fn collect(global: &Global) -> Result<Self, Failure> {
+        let credentials = &global.credentials.load()?;
+        let mut nodes = Vec::<Node>::new();
+        let mut first = None;
+        let mut failure = Failure::new(Exit::Refused, "there is no endpoint");
+        let responses = join_all(
+            global
+                .endpoint
+                .iter()
+                .map(|at| Node::ask(global, credentials, at)),
+        )
+        .await;
+        for (endpoint, response) in global.endpoint.iter().zip(responses) {
+            match response {
+                Ok(node) if nodes.iter().any(|known| known.is_same_as(&node)) => {}
+                Ok(node) => {
+                    first.get_or_insert_with(|| (endpoint, node.cluster.clone()));
+                    nodes.push(node);
+                }
+                Err(error) => failure = error,
+            }
+        }
+        let (endpoint, cluster) = first.ok_or(failure)?;
+
+        let mut remaining: Vec<_> = cluster.members.iter().take(MEMBERS_MAX).collect();
+        remaining.retain(|member| nodes.iter().all(|node| node.name != member.name));
+        let requests = remaining
+            .iter()
+            .map(|member| ask_member(global, credentials, endpoint, member));
+        let mut unreached = Vec::new();
+        for (&member, response) in remaining.iter().zip(join_all(requests).await) {
+            match response {
+                Ok(node) => nodes.push(node),
+                Err(cause) => unreached.push((member.clone(), cause)),
+            }
+        }
+        nodes.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(Self {
+            time_ms: wall_clock(),
+            cluster,
+            nodes,
+            unreached,
+        })
+    }
+
+    /// Returns the nodes that have sent their diagnostics.
+    pub(super) fn diagnosed(&self) -> impl Iterator<Item = (&Node, &Diagnostics)> {
+        let nodes = self.nodes.iter();
+        nodes.filter_map(|node| Some((node, node.diagnostics.as_ref().ok()?)))
+    }
+}
+
+/// Asks a member at its advertised address, with the scheme of `first`.
+async fn ask_member(
+    global: &Global,
+    credentials: &Credentials,
+    first: &Endpoint,
+    member: &MemberStatus,
+) -> Result<Node, String> {
+    let first = first.to_string();
+    let scheme = first.split(':').next().unwrap_or_default();
+    let endpoint = format!("{scheme}://{}", member.address).parse::<Endpoint>();
+    let endpoint = endpoint.map_err(|error| error.to_string())?;
+    let node = Node::ask(global, credentials, &endpoint).await;
+    let mut node = node.map_err(|failure| failure.summary())?;
+    let is_joining = node.cluster.clustered && node.cluster.node.is_none();
+    if is_joining {
+        node.name.clone_from(&member.name);
+    } else if node.name != member.name {
+        return Err(format!("another server responds at {endpoint}"));
+    }
+    Ok(node)
+}
+
+impl Node {
+    async fn ask(
+        global: &Global,
+        credentials: &Credentials,
+        endpoint: &Endpoint,
+    ) -> Result<Self, Failure> {
+        // A dead node should not delay the report.
+        let retries = RetryPolicy::default().max_retries(global.retries.min(1));
+        let builder = Client::builder()
+            .endpoint(endpoint.to_string())
+            .timeout(global.timeout)
+            .retries(retries);
+        let client = credentials.apply(builder).build()?;
+        let overview = client.cluster_overview().await?;
+        let is_resharding = unreached_target(&overview).is_some();
+        let cluster = overview.report.status;
+        let ready = client.is_ready().await?;
+        let metrics = Metrics(client.metrics().await?);
+        let before = wall_clock();
+        let diagnostics = client.diagnostics().await;
+        let mut members = cluster.members.iter();
+        let member = members.find(|member| Some(member.node) == cluster.node);
+        Ok(Self {
+            name: member.map_or_else(|| endpoint.to_string(), |member| member.name.clone()),
+            ready,
+            is_resharding,
+            cluster,
+            problems: overview.problems,
+            metrics,
+            diagnostics: diagnostics.map_err(|error| error.to_string()),
+            asked_ms: before..=wall_clock(),
+            slow: client.slow_requests().await.ok(),
+        })
+    }
+
+    fn is_same_as(&self, other: &Self) -> bool {
+        self.name == other.name && self.cluster.cluster == other.cluster.cluster
+    }
+}
+
+/// Returns the time in milliseconds since 1970.
+fn wall_clock() -> u64 {
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "it is compared with the clocks of the nodes"
+    )]
+    let now = SystemTime::now();
+    let since = now.duration_since(UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,84 @@
+//! The output of an export, and its progress.
+
+use std::path::{Path, PathBuf};
+
+use trandb_client::{Key, Ttl};
+
+use crate::{
+    failure::Failure,
+    io::{
+        export_format,
+        output::Output,
+        progress::{KeyProgress, Totals, format_key_count},
+    },
+};
+
+pub(super) struct Lines {
+    output: Output,
+    /// The file that appears, or is replaced, at the end.
+    replaced: Option<PathBuf>,
+    progress: KeyProgress,
+    /// The last key written.
+    last: Option<Key>,
+    line: Vec<u8>,
+}
+
+impl Lines {
+    /// Opens the file at `path`, or standard output without a path.
+    pub(super) fn open(path: Option<&Path>) -> Result<Self, Failure> {
+        let output = Output::open(path)?;
+        Ok(Self {
+            replaced: path
+                .filter(|_| output.appears_at_the_end())
+                .map(Path::to_owned),
+            // On a terminal the lines are the progress.
+            progress: KeyProgress::new(None, output.is_terminal()),
+            output,
+            last: None,
+            line: Vec::new(),
+        })
+    }
+
+    /// Whether the output is a file that appears, or is replaced, at the end.
+    pub(super) fn replaces_file(&self) -> bool {
+        self.replaced.is_some()
+    }
+
+    pub(super) fn write(
+        &mut self,
+        key: Key,
+        value: &[u8],
+        ttl: Option<Ttl>,
+    ) -> Result<(), Failure> {
+        self.line.clear();
+        export_format::append(&mut self.line, &key, value, ttl)
+            .map_err(|error| Failure::internal(&error))?;
+        self.output.write(&self.line)?;
+        self.progress.count_key(value.len() as u64);
+        self.progress.advance_bar(value.len() as u64);
+        self.last = Some(key);
+        Ok(())
+    }
+
+    /// Completes the output. Returns the number of keys, and the totals.
+    pub(super) fn finish(self) -> Result<(u64, Totals), Failure> {
+        self.progress.clear();
+        self.output.finish()?;
+        Ok((self.progress.keys(), self.progress.totals()))
+    }
+
+    /// Removes the bar, and adds the state of the output to `failure`.
+    pub(super) fn fail(&self, failure: Failure) -> Failure {
+        self.progress.clear();
+        match (&self.replaced, &self.last) {
+            (Some(path), _) => failure.with_hint(format!("{} is left as it was", path.display())),
+            (None, Some(key)) => {
+                let keys = format_key_count(self.progress.keys());
+                failure.with_hint(format!(
+                    "{keys} exported, up to {key:?}: the output is incomplete"
+                ))
+            }
+            (None, None) => failure.with_hint("no key is exported"),
+        }
+    }
+}

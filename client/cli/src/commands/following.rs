@@ -1,0 +1,171 @@
+//! What `backup --follow` and `mirror` share: they run until Ctrl-C, outlast outages, and report their lag.
+
+use std::{
+    fs,
+    path::PathBuf,
+    sync::{Mutex, PoisonError},
+    time::Duration,
+};
+
+use clap::Args;
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+use trandb_archive::{Error, Time};
+
+use crate::{
+    failure::{Exit, Failure, reconnect_hint},
+    io::{escape, interrupt::Interrupt, progress},
+    options::times::time_limit,
+};
+
+/// The time until the next attempt. It doubles with each failure in a row.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
+
+/// The time between two writes of the file of metrics.
+const METRICS_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Args)]
+pub(crate) struct Following {
+    /// Time between two lines about the lag
+    #[arg(long, value_name = "TIME", value_parser = time_limit, default_value = "1m")]
+    report_every: Duration,
+
+    /// Keep the time that is reached as a metric in this file, for the textfile collector of Prometheus's node exporter
+    #[arg(long, value_name = "FILE")]
+    metrics_file: Option<PathBuf>,
+}
+
+/// Reports the progress of a command that follows a database.
+pub(crate) struct Lag<'a> {
+    options: &'a Following,
+    metric: &'static str,
+    /// The words before the time that is reached.
+    phrase: &'static str,
+    json: bool,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    reached: Time,
+    said_at: Option<Instant>,
+    written_at: Option<Instant>,
+}
+
+/// Returns whether `interval` has passed since `last`, and then begins the next one.
+fn is_due(last: &mut Option<Instant>, interval: Duration) -> bool {
+    let is_due = last.is_none_or(|last| last.elapsed() >= interval);
+    if is_due {
+        *last = Some(Instant::now());
+    }
+    is_due
+}
+
+fn retry_message(error: &Error, delay: Duration) -> String {
+    let first: &dyn std::error::Error = error;
+    let causes = std::iter::successors(Some(first), |error| error.source());
+    let causes: Vec<_> = causes.map(ToString::to_string).collect();
+    let message = format!("{}; trying again in {delay:?}", causes.join(": "));
+    match reconnect_hint(error) {
+        Some(hint) => format!("{message} (hint: {hint})"),
+        None => message,
+    }
+}
+
+impl<'a> Lag<'a> {
+    pub(crate) fn new(
+        options: &'a Following,
+        metric: &'static str,
+        phrase: &'static str,
+        json: bool,
+    ) -> Self {
+        Self {
+            options,
+            metric,
+            phrase,
+            json,
+            state: Mutex::default(),
+        }
+    }
+
+    fn state(&self) -> std::sync::MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Prints one line on standard error.
+    pub(crate) fn say(&self, event: &str, message: &str) {
+        let line = if self.json {
+            json!({ "event": event, "message": message }).to_string()
+        } else {
+            escape::message(message)
+        };
+        progress::say(format!("{line}\n").as_bytes());
+    }
+
+    /// Records that all changes up to `time` are copied.
+    pub(crate) fn reached(&self, time: Time) {
+        let mut state = self.state();
+        state.reached = time;
+        if is_due(&mut state.said_at, self.options.report_every) {
+            let lag = Time::now().since(time).as_secs_f64();
+            let line = if self.json {
+                json!({ "event": "reached", "time": time.to_string(), "lag_seconds": lag })
+                    .to_string()
+            } else {
+                format!("{} {time}, {lag:.1} s ago", self.phrase)
+            };
+            progress::say(format!("{line}\n").as_bytes());
+        }
+        if is_due(&mut state.written_at, METRICS_INTERVAL) {
+            // The stale metric raises its alert.
+            let _ = self.write_metric(time);
+        }
+    }
+
+    /// Replaces the file in one step, so that a scrape never sees a part of it.
+    fn write_metric(&self, time: Time) -> Result<(), Failure> {
+        let Some(path) = &self.options.metrics_file else {
+            return Ok(());
+        };
+        let (name, seconds) = (self.metric, Duration::from_millis(time.0).as_secs_f64());
+        let temporary = path.with_added_extension("new");
+        fs::write(
+            &temporary,
+            format!("# TYPE {name} gauge\n{name} {seconds}\n"),
+        )
+        .and_then(|()| fs::rename(&temporary, path))
+        .map_err(|error| Failure::local(format!("cannot write to {}", path.display()), &error))
+    }
+
+    /// Runs `attempt` again after each failure that may pass.
+    pub(crate) async fn repeat(&self, attempt: impl AsyncFn() -> Error) -> Result<(), Failure> {
+        self.write_metric(Time::default())?;
+        let mut interrupt = Interrupt::listen()?;
+        let attempts = async {
+            let mut delay = RETRY_DELAY;
+            loop {
+                let before = self.state().reached;
+                let error = attempt().await;
+                if !error.is_transient() {
+                    return Failure::from(error);
+                }
+                let has_advanced = self.state().reached > before;
+                delay = if has_advanced {
+                    RETRY_DELAY
+                } else {
+                    RETRY_DELAY_MAX.min(2 * delay)
+                };
+                self.say("retry", &retry_message(&error, delay));
+                self.state().said_at = None;
+                sleep(delay).await;
+            }
+        };
+        tokio::select! {
+            failure = attempts => Err(failure),
+            () = interrupt.pressed() => {
+                Err(Failure::new(Exit::Interrupted, "interrupted").with_hint("the same command continues here"))
+            }
+        }
+    }
+}

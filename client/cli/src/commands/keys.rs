@@ -1,0 +1,327 @@
+//! Commands for single keys and listings: get, put, delete, list.
+//!
+//! Tests: `tests/it`.
+
+use std::{
+    ffi::OsString,
+    io::Read,
+    path::{Path, PathBuf},
+};
+
+use clap::{ArgGroup, Args};
+use futures_util::StreamExt;
+use serde::Serialize;
+use trandb_client::{Entry, Error, Key, KeyInfo, SessionId, Ttl, Value, Version};
+use trandb_common::limits::{LIST_LIMIT_MAX, VALUE_BYTES_MAX};
+
+use super::{ranges, snapshot::Moment};
+use crate::{
+    context::Context,
+    failure::{Exit, Failure, Outcome},
+    io::{
+        escape,
+        output::Output,
+        print::{as_json, entry_as_json, show},
+        source::{Source, cannot_read},
+    },
+    options::times::parse_ttl,
+};
+
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("keys").required(true))]
+pub(crate) struct Get {
+    #[arg(group = "keys")]
+    key: Option<Key>,
+
+    /// Print all keys with this prefix and their values, like get-many; each page of up to 1,000 keys is of one moment
+    #[arg(long, group = "keys", conflicts_with_all = ["raw", "output"])]
+    prefix: Option<String>,
+
+    /// Print the bytes unchanged, even on a terminal
+    #[arg(long, conflicts_with_all = ["json", "output"])]
+    raw: bool,
+
+    /// Write the bytes to a file, which is replaced only when they are complete
+    #[arg(long, short, value_name = "FILE", conflicts_with = "json")]
+    output: Option<PathBuf>,
+
+    #[command(flatten)]
+    moment: Moment,
+}
+
+#[derive(Debug, Args)]
+#[command(
+    group = ArgGroup::new("source").required(true),
+    override_usage = "trandb put [OPTIONS] <KEY> <VALUE | --file <FILE>>"
+)]
+pub(crate) struct Put {
+    key: Key,
+
+    /// The value (`@FILE` is no file name here: see --file); after `--` it may begin with a dash
+    #[arg(group = "source", allow_negative_numbers = true)]
+    value: Option<OsString>,
+
+    /// Read the value from a file, or from standard input if it is `-`
+    #[arg(long, short, value_name = "FILE", group = "source")]
+    file: Option<PathBuf>,
+
+    /// Write only if the key has this version
+    #[arg(long, value_name = "VERSION", conflicts_with = "if_absent")]
+    if_version: Option<Version>,
+
+    /// Write only if the key has no value
+    #[arg(long)]
+    if_absent: bool,
+
+    /// Let the key expire after this time, such as 30, 90s or 2h; without it the key stays
+    #[arg(long, value_name = "TIME", value_parser = parse_ttl)]
+    ttl: Option<Ttl>,
+
+    /// Let the end of this session delete the key: exit code 3 if it has ended
+    #[arg(long, value_name = "ID", conflicts_with = "ttl")]
+    session: Option<SessionId>,
+
+    /// Do not print the new version
+    #[arg(long, short)]
+    quiet: bool,
+
+    #[command(flatten)]
+    id: WriteId,
+}
+
+#[derive(Debug, Args)]
+struct WriteId {
+    /// Send the write without an id: the server keeps no outcome, and a lost response ends in exit code 6
+    ///
+    /// With an id a write is retried after a lost response, also at the next endpoint, and happens once.
+    #[arg(long)]
+    no_id: bool,
+}
+
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("keys").required(true))]
+pub(crate) struct Delete {
+    #[arg(group = "keys")]
+    key: Option<Key>,
+
+    /// Delete all keys with this prefix, 1,000 at a time, and print their number
+    #[arg(long, group = "keys", conflicts_with = "if_version", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    prefix: Option<String>,
+
+    /// Delete all keys
+    #[arg(long, group = "keys", conflicts_with = "if_version")]
+    all: bool,
+
+    /// Only print the number of keys that --prefix or --all would delete
+    #[arg(long, conflicts_with = "key")]
+    dry_run: bool,
+
+    /// Delete only if the key has this version
+    #[arg(long, value_name = "VERSION")]
+    if_version: Option<Version>,
+
+    #[command(flatten)]
+    id: WriteId,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct List {
+    #[command(flatten)]
+    range: ranges::Range,
+
+    /// Begin with the greatest key
+    #[arg(long, short)]
+    reverse: bool,
+
+    /// Largest number of keys
+    #[arg(long, short = 'n', value_name = "COUNT",
+          value_parser = clap::value_parser!(u64).range(1..))]
+    limit: Option<u64>,
+
+    /// Print version, size in bytes and key, separated by tabs; --json adds the time to live
+    #[arg(long, short)]
+    long: bool,
+
+    /// Print keys unchanged, even on a terminal; only --json separates keys that contain newlines
+    #[arg(long, conflicts_with = "json")]
+    raw: bool,
+}
+
+pub(crate) async fn get(context: &Context, get: &Get) -> Result<(), Failure> {
+    let Some(key) = &get.key else {
+        let prefix = get.prefix.as_deref().unwrap_or_default();
+        return ranges::get(context, get.moment.list(context, prefix)).await;
+    };
+    let Some((entry, ttl)) = read(context, key, get.moment).await? else {
+        return Err(Failure::key_not_found(key));
+    };
+    let mut output = Output::open(get.output.as_deref())?;
+    if context.json {
+        output.write(&entry_as_json(key, &entry, ttl)?)?;
+    } else if output.is_terminal() && !get.raw {
+        show(&mut output, &entry.value)?;
+    } else {
+        output.write(&entry.value)?;
+    }
+    output.finish()
+}
+
+/// Reads a key. From a snapshot, the time to live is read only if it is printed.
+async fn read(
+    context: &Context,
+    key: &Key,
+    moment: Moment,
+) -> Result<Option<(Entry, Option<Ttl>)>, Error> {
+    let Some(snapshot) = moment.snapshot(context) else {
+        return context.client.get_with_ttl(key).await;
+    };
+    let entry = snapshot.get(key).await?;
+    let ttl = if context.json && entry.is_some() {
+        // A key is the first one with itself as the prefix.
+        let page = snapshot.list(key.as_str()).limit(1).page().await?;
+        page.keys.first().and_then(|listed| listed.ttl)
+    } else {
+        None
+    };
+    Ok(entry.map(|entry| (entry, ttl)))
+}
+
+pub(crate) async fn put(context: &Context, put: Put) -> Result<(), Failure> {
+    let value = value_of(put.value, put.file.as_deref())
+        .map_err(|failure| failure.with_outcome(Outcome::NotCommitted))?;
+    let mut write = context.client.put(&put.key, value);
+    if !put.id.no_id {
+        write = write.idempotent();
+    }
+    if let Some(ttl) = put.ttl {
+        write = write.ttl(ttl.into());
+    }
+    if let Some(session) = put.session {
+        write = write.session(session);
+    }
+    let version = match put.if_version {
+        Some(version) => write.if_version(version).await?,
+        None if put.if_absent => write.if_absent().await?,
+        None => write.await?,
+    };
+    if put.quiet {
+        return Ok(());
+    }
+    // The write has happened even if its output fails.
+    say_version(&put.key, version, context.json).map_err(|failure| {
+        let hint = format!("the value is written, as {version}");
+        failure.with_outcome(Outcome::Committed).with_hint(hint)
+    })
+}
+
+fn say_version(key: &Key, version: Version, as_json: bool) -> Result<(), Failure> {
+    #[derive(Serialize)]
+    struct Written<'a> {
+        key: &'a Key,
+        version: Version,
+    }
+    let mut output = Output::stdout();
+    if as_json {
+        output.write(&self::as_json(&Written { key, version })?)?;
+    } else {
+        output.write(format!("{version}\n").as_bytes())?;
+    }
+    output.finish()
+}
+
+pub(crate) fn value_of(argument: Option<OsString>, file: Option<&Path>) -> Result<Value, Failure> {
+    let bytes = match (argument, file) {
+        (Some(text), _) => text.into_encoded_bytes(),
+        (None, path) => {
+            let Source { file, name } = Source::open(path)?;
+            read_value(file, &name)?
+        }
+    };
+    Value::try_from(bytes).map_err(|error| Failure::new(Exit::Refused, error.to_string()))
+}
+
+/// Reads a value, at most one byte more than a value may have.
+pub(crate) fn read_value(source: impl Read, name: &str) -> Result<Vec<u8>, Failure> {
+    let mut bytes = Vec::new();
+    let read = source
+        .take(VALUE_BYTES_MAX as u64 + 1)
+        .read_to_end(&mut bytes)
+        .map_err(|error| cannot_read(name, &error))?;
+    if read > VALUE_BYTES_MAX {
+        let message =
+            format!("{name} has more than {VALUE_BYTES_MAX} bytes, the limit for a value");
+        return Err(Failure::new(Exit::Refused, message));
+    }
+    Ok(bytes)
+}
+
+pub(crate) async fn delete(context: &Context, delete: &Delete) -> Result<(), Failure> {
+    let Some(key) = &delete.key else {
+        return ranges::delete(
+            context,
+            delete.prefix.as_deref().unwrap_or_default(),
+            delete.dry_run,
+        )
+        .await;
+    };
+    let mut write = context.client.delete(key);
+    if !delete.id.no_id {
+        write = write.idempotent();
+    }
+    match delete.if_version {
+        Some(version) => write.if_version(version).await?,
+        None => write.await?,
+    }
+    Ok(())
+}
+
+pub(crate) async fn list(context: &Context, list: &List) -> Result<(), Failure> {
+    let limit = list.limit.and_then(|limit| usize::try_from(limit).ok());
+    let limit = limit.unwrap_or(usize::MAX);
+    let pages = list.range.select(context);
+    let pages = if list.reverse { pages.reverse() } else { pages };
+    let keys = pages.limit(limit.min(LIST_LIMIT_MAX)).stream_with_ttl();
+    let mut keys = keys.take(limit);
+
+    let mut output = Output::stdout();
+    let escaped = output.is_terminal() && !list.raw;
+    while let Some(listed) = keys.next().await {
+        let listed = listed?;
+        let row = if context.json {
+            as_json(&listed)?
+        } else {
+            row(&listed, list.long, escaped).into_bytes()
+        };
+        output.write(&row)?;
+    }
+    output.finish()
+}
+
+fn row(listed: &KeyInfo, long: bool, escaped: bool) -> String {
+    let key = if escaped {
+        &escape::line(listed.key.as_bytes())
+    } else {
+        listed.key.as_str()
+    };
+    if long {
+        format!("{}\t{}\t{key}\n", listed.version, listed.size)
+    } else {
+        format!("{key}\n")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+
+    use super::*;
+
+    #[test]
+    fn reading_stops_at_the_value_limit() {
+        let endless = io::repeat(0);
+        let error = read_value(endless, "x").expect_err("too large");
+        assert_eq!(error.exit, Exit::Refused);
+        let fits = io::repeat(0).take(VALUE_BYTES_MAX as u64);
+        assert_eq!(read_value(fits, "x").expect("fits").len(), VALUE_BYTES_MAX);
+    }
+}

@@ -1,0 +1,75 @@
+//! The commands that open and close snapshots, and the option that reads from one.
+
+use clap::{Args, Subcommand};
+use serde_json::json;
+use trandb_client::{List, Snapshot, SnapshotId, Ttl};
+
+use crate::{
+    context::Context,
+    failure::Failure,
+    io::print::{print, print_only_json},
+    options::times::parse_ttl,
+};
+
+pub(crate) const AFTER_HELP: &str = "\
+Example:
+  snapshot=$(trandb snapshot open acct/ --ttl 5m)
+  trandb count --snapshot $snapshot
+  trandb get acct/ada --snapshot $snapshot
+  trandb snapshot close $snapshot
+
+Exit code 4 of a read means that the snapshot has ended or is lost, or that the keys are outside of it.";
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum SnapshotCommand {
+    /// Open a snapshot, and print its id for --snapshot
+    ///
+    /// --json adds `watch`, the id for `trandb watch --after` that continues from the snapshot's moment.
+    Open {
+        /// Prefix of the keys
+        #[arg(default_value = "", hide_default_value = true)]
+        prefix: String,
+
+        /// The snapshot ends after this time, at most a day; it cannot be renewed
+        #[arg(long, value_name = "TIME", value_parser = parse_ttl, default_value = "60s")]
+        ttl: Ttl,
+    },
+    /// End a snapshot, and free its memory; one that has ended is no error
+    Close { id: SnapshotId },
+}
+
+/// The option `--snapshot` of reads.
+#[derive(Debug, Clone, Copy, Args)]
+pub(crate) struct Moment {
+    /// Read from this snapshot; without a prefix, all of its keys
+    #[arg(long, value_name = "ID")]
+    snapshot: Option<SnapshotId>,
+}
+
+impl Moment {
+    pub(crate) fn snapshot(self, context: &Context) -> Option<Snapshot> {
+        Some(context.client.snapshot_by_id(self.snapshot?))
+    }
+
+    pub(crate) fn list(self, context: &Context, prefix: &str) -> List {
+        match self.snapshot(context) {
+            Some(snapshot) => snapshot.list(prefix),
+            None => context.client.list(prefix),
+        }
+    }
+}
+
+pub(crate) async fn run(context: &Context, command: SnapshotCommand) -> Result<(), Failure> {
+    match command {
+        SnapshotCommand::Open { prefix, ttl } => {
+            let snapshot = context.client.snapshot(prefix, ttl.into()).await?;
+            let shown =
+                json!({ "snapshot": snapshot.id(), "watch": snapshot.cursor(), "ttl": ttl });
+            print(context, snapshot.id(), &shown)
+        }
+        SnapshotCommand::Close { id } => {
+            context.client.snapshot_by_id(id).close().await?;
+            print_only_json(context, &json!({ "snapshot": id, "closed": true }))
+        }
+    }
+}

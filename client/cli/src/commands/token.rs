@@ -1,0 +1,154 @@
+//! `trandb token new`: a token, and its line for the server's file.
+
+use std::{
+    fs::OpenOptions,
+    io::{self, Read as _, Write as _},
+    num::NonZeroU32,
+    path::{Path, PathBuf},
+    time::{Duration, SystemTime},
+};
+
+use clap::{Args, Subcommand};
+use serde_json::json;
+use trandb_access::{
+    TokenEntry, new_token, text_file,
+    token_file::{self, Expiry},
+};
+
+use crate::{
+    failure::Failure,
+    io::{escape, output::Output, print::as_json, progress},
+};
+
+const EXAMPLES: &str = "\
+Examples:
+  trandb token new --read users/ --write users/me/
+  token=$(trandb token new --name ops --admin --expires 90d --append tokens.jsonl)
+  trandb token new --name prometheus         no keys, only metrics and status";
+
+const LIFETIME_MAX: Duration = Duration::from_hours(100 * 366 * 24);
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum TokenCommand {
+    /// Print a new token, and its line for the server's --tokens; needs no server
+    ///
+    /// The line has only a hash, so the token cannot be shown again. Deleting the line revokes the token.
+    #[command(after_help = EXAMPLES)]
+    New(NewToken),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct NewToken {
+    /// Name in the audit log
+    #[arg(long, default_value = "unnamed")]
+    name: String,
+
+    /// May read and list keys with this prefix; '' is all keys; may be repeated
+    #[arg(long, value_name = "PREFIX", value_parser = prefix)]
+    read: Vec<String>,
+
+    /// May write and delete keys with this prefix, which does not include reading; may be repeated
+    #[arg(long, value_name = "PREFIX", value_parser = prefix)]
+    write: Vec<String>,
+
+    /// May do everything: all keys, backups, changes of the cluster
+    #[arg(long, conflicts_with_all = ["read", "write"])]
+    admin: bool,
+
+    /// Lifetime (90d) or end (2030-01-31 in UTC, 2030-01-31T12:00:00+01:00) [default: never]
+    #[arg(long, value_name = "TIME", value_parser = expiry)]
+    expires: Option<Expiry>,
+
+    /// Requests per second at each node; each 4 KiB of a body counts as one more [default: no limit]
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
+    rate: Option<u32>,
+
+    /// Append the line to this file, and print only the token
+    #[arg(long, value_name = "FILE")]
+    append: Option<PathBuf>,
+}
+
+fn prefix(text: &str) -> Result<String, &'static str> {
+    if text.ends_with('*') {
+        return Err("a prefix has no wildcard: users/ covers users/1, and '' covers all keys");
+    }
+    Ok(text.to_owned())
+}
+
+fn expiry(text: &str) -> Result<Expiry, &'static str> {
+    #[expect(clippy::disallowed_methods, reason = "a lifetime starts now")]
+    let now = SystemTime::now();
+    let expiry = match humantime::parse_duration(text) {
+        Ok(lifetime) if lifetime > LIFETIME_MAX => return Err("the longest lifetime is 100 years"),
+        Ok(lifetime) => Expiry(now + lifetime),
+        Err(_) => text
+            .to_owned()
+            .try_into()
+            .map_err(|_| "a time looks like 12h, 90d, 2030-01-31 or 2030-01-31T12:00:00+01:00")?,
+    };
+    (expiry.0 > now)
+        .then_some(expiry)
+        .ok_or("that time has passed")
+}
+
+pub(crate) fn run(TokenCommand::New(options): TokenCommand, json: bool) -> Result<(), Failure> {
+    let token = new_token().map_err(|error| Failure::internal(&error))?;
+    let entry = TokenEntry {
+        expires: options.expires,
+        read: options.read.into(),
+        write: options.write.into(),
+        admin: options.admin,
+        rate: options.rate.and_then(NonZeroU32::new),
+        ..TokenEntry::new(&options.name, &token)
+    };
+    let earlier = match &options.append {
+        Some(path) => append(path, &entry).map_err(|error| {
+            Failure::local(format!("cannot append to {}", path.display()), &error)
+        })?,
+        None => Vec::new(),
+    };
+    for warning in earlier
+        .iter()
+        .chain([&entry])
+        .flat_map(TokenEntry::warnings)
+    {
+        progress::say(format!("warning: {}\n", escape::message(&warning)).as_bytes());
+    }
+    let mut output = Output::stdout();
+    output.write(&if json {
+        as_json(&json!({ "token": token, "line": entry.to_string() }))?
+    } else if options.append.is_some() {
+        format!("{token}\n").into()
+    } else {
+        format!(
+            "The token, shown only now:\n{token}\n\nThe line for the file of --tokens:\n{entry}\n"
+        )
+        .into()
+    })?;
+    output.finish()
+}
+
+/// Appends to a valid file of tokens: the server would ignore an invalid one. Returns the earlier entries.
+fn append(path: &Path, entry: &TokenEntry) -> io::Result<Vec<TokenEntry>> {
+    // A pipe has no earlier lines, and reading it would wait forever.
+    if path.metadata().is_ok_and(|file| !file.is_file()) {
+        writeln!(OpenOptions::new().append(true).open(path)?, "{entry}")?;
+        return Ok(Vec::new());
+    }
+    let mut file = OpenOptions::new()
+        .read(true)
+        .append(true)
+        .create(true)
+        .open(path)?;
+    let earlier = token_file::parse(&text_file::read(path)?).map_err(io::Error::other)?;
+    let mut text = String::new();
+    file.read_to_string(&mut text)
+        .map_err(|_| io::Error::other("save it as UTF-8 first"))?;
+    let line_break = if text.is_empty() || text.ends_with('\n') {
+        ""
+    } else {
+        "\n"
+    };
+    file.write_all(format!("{line_break}{entry}\n").as_bytes())?;
+    Ok(earlier)
+}

@@ -1,0 +1,187 @@
+//! Commands that depend on a key's value: add, append, max, ttl.
+
+use std::{ffi::OsString, path::PathBuf};
+
+use clap::Args;
+use serde_json::json;
+use trandb_client::{Key, KeyUpdate, Ttl};
+
+use super::keys::value_of;
+use crate::{
+    context::Context,
+    failure::{Failure, Outcome},
+    io::{
+        export_format::Payload,
+        output::Output,
+        print::{self, as_json, print},
+    },
+    options::times::parse_ttl,
+};
+
+#[derive(Debug, Args)]
+struct Target {
+    key: Key,
+
+    /// Let the key expire after this time, unless it has an expiry
+    #[arg(long, value_name = "TIME", value_parser = parse_ttl)]
+    ttl: Option<Ttl>,
+
+    /// Do not print the new value
+    #[arg(long, short)]
+    quiet: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Add {
+    #[command(flatten)]
+    target: Target,
+
+    /// An integer, which may be negative
+    #[arg(default_value = "1", allow_negative_numbers = true)]
+    amount: i64,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Max {
+    #[command(flatten)]
+    target: Target,
+
+    /// The least value that the key will have
+    #[arg(allow_negative_numbers = true)]
+    number: i64,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Append {
+    #[command(flatten)]
+    target: Target,
+
+    /// The bytes to append
+    #[arg(required_unless_present = "file", allow_negative_numbers = true)]
+    value: Option<OsString>,
+
+    /// Read the bytes from a file, or from standard input if it is `-`
+    #[arg(long, short, value_name = "FILE", conflicts_with = "value")]
+    file: Option<PathBuf>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct TtlOptions {
+    key: Key,
+
+    /// The new time, such as 30, 90s or 2h; without it the remaining seconds are printed, or `none`
+    #[arg(value_parser = parse_ttl)]
+    time: Option<Ttl>,
+
+    /// Remove the expiry
+    #[arg(long, conflicts_with = "time")]
+    remove: bool,
+}
+
+impl Target {
+    /// Sends the update, and prints its result with `show`.
+    async fn send<T: Send + 'static>(
+        &self,
+        update: KeyUpdate<T>,
+        show: impl FnOnce(T) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let result = self
+            .ttl
+            .into_iter()
+            .map(Into::into)
+            .fold(update, KeyUpdate::ttl)
+            .await?;
+        if self.quiet {
+            return Ok(());
+        }
+        // The write has happened even if its output fails.
+        show(result).map_err(|failure| {
+            failure
+                .with_outcome(Outcome::Committed)
+                .with_hint("the value is written")
+        })
+    }
+
+    async fn send_integer(&self, context: &Context, update: KeyUpdate<i64>) -> Result<(), Failure> {
+        self.send(update.idempotent(), |number| {
+            print(
+                context,
+                number,
+                &json!({ "key": self.key, "number": number }),
+            )
+        })
+        .await
+    }
+}
+
+pub(crate) async fn add(context: &Context, Add { target, amount }: Add) -> Result<(), Failure> {
+    target
+        .send_integer(context, context.client.add(&target.key, amount))
+        .await
+}
+
+pub(crate) async fn max(context: &Context, Max { target, number }: Max) -> Result<(), Failure> {
+    target
+        .send_integer(context, context.client.set_if_greater(&target.key, number))
+        .await
+}
+
+pub(crate) async fn append(
+    context: &Context,
+    Append {
+        target,
+        value,
+        file,
+    }: Append,
+) -> Result<(), Failure> {
+    let suffix = value_of(value, file.as_deref())
+        .map_err(|failure| failure.with_outcome(Outcome::NotCommitted))?;
+    let update = context.client.append(&target.key, suffix);
+    target
+        .send(update, |value| {
+            show_value(context, &target.key, &value.unwrap_or_default())
+        })
+        .await
+}
+
+fn show_value(context: &Context, key: &Key, value: &[u8]) -> Result<(), Failure> {
+    #[derive(serde::Serialize)]
+    struct Shown<'a> {
+        key: &'a Key,
+        #[serde(flatten)]
+        payload: Payload<'a>,
+    }
+    let mut output = Output::stdout();
+    if context.json {
+        output.write(&as_json(&Shown {
+            key,
+            payload: Payload::of(value),
+        })?)?;
+    } else if output.is_terminal() {
+        print::show(&mut output, value)?;
+    } else {
+        output.write(value)?;
+    }
+    output.finish()
+}
+
+pub(crate) async fn ttl(
+    context: &Context,
+    TtlOptions { key, time, remove }: TtlOptions,
+) -> Result<(), Failure> {
+    let not_found = || Failure::key_not_found(&key);
+    let change = match time {
+        Some(ttl) => context.client.set_ttl(&key, ttl.into()),
+        None if remove => context.client.persist(&key),
+        None => {
+            let (_, ttl) = context
+                .client
+                .get_with_ttl(&key)
+                .await?
+                .ok_or_else(not_found)?;
+            let text = ttl.map_or_else(|| "none".to_owned(), |ttl| ttl.to_string());
+            return print(context, text, &json!({ "key": key, "ttl": ttl }));
+        }
+    };
+    change.await?.then_some(()).ok_or_else(not_found)
+}

@@ -1,0 +1,159 @@
+//! Finds the nodes of the system under test, and creates a client for each.
+
+use futures_util::future::join_all;
+use trandb_client::{
+    Client, ClientBuilder, Endpoint, RetryPolicy,
+    cluster::{ClusterStatus, MemberStatus},
+};
+use trandb_verify::{
+    Node,
+    stores::{Etcd, Redis, Trandb},
+};
+
+use super::System;
+use crate::{
+    context::Context,
+    failure::{Exit, Failure},
+    options::{credentials::Credentials, global::Global},
+};
+
+/// The size of the largest cluster.
+const MEMBERS_MAX: usize = 64;
+
+/// Returns the nodes, and a warning for each member that is left out.
+pub(super) async fn connect(
+    global: &Global,
+    system: System,
+) -> Result<(Vec<Node>, Vec<String>), Failure> {
+    match system {
+        System::Trandb => {
+            let credentials = global.credentials.load()?;
+            Discovery {
+                global,
+                credentials,
+            }
+            .nodes()
+            .await
+        }
+        System::Etcd => Ok((etcd(global)?, Vec::new())),
+        System::Redis => Ok((redis(global)?, Vec::new())),
+    }
+}
+
+fn etcd(global: &Global) -> Result<Vec<Node>, Failure> {
+    // The context checks the certificates, and sets up TLS for the process.
+    let credentials = Context::new(global)?.credentials.without_token();
+    let http = credentials
+        .http_client(global.endpoint.iter().any(Endpoint::is_https))
+        .build()
+        .map_err(|error| Failure::internal(&error))?;
+    let urls = global.endpoint.iter().map(Endpoint::to_string);
+    Ok(urls
+        .map(|url| Node::new(&url, Etcd::new(http.clone(), &url), global.timeout))
+        .collect())
+}
+
+fn redis(global: &Global) -> Result<Vec<Node>, Failure> {
+    let nodes = global.urls.iter().map(|url| {
+        let store = Redis::new(url).map_err(|error| {
+            Failure::new(Exit::Refused, format!("an endpoint is invalid: {error}"))
+                .with_hint("name each server in --endpoint, as redis://[:PASSWORD@]HOST[:PORT]")
+        })?;
+        Ok(Node::new(store.address(), store, global.timeout))
+    });
+    nodes.collect()
+}
+
+/// The search for all members of a TranDB cluster.
+struct Discovery<'a> {
+    global: &'a Global,
+    credentials: Credentials,
+}
+
+impl Discovery<'_> {
+    /// Returns the given endpoints, and the other members at their advertised addresses.
+    async fn nodes(&self) -> Result<(Vec<Node>, Vec<String>), Failure> {
+        let mut urls: Vec<_> = self
+            .global
+            .endpoint
+            .iter()
+            .map(Endpoint::to_string)
+            .collect();
+        let mut views = Vec::new();
+        let mut failure = Failure::new(Exit::Refused, "there is no endpoint");
+        for (url, view) in urls
+            .iter()
+            .zip(join_all(urls.iter().map(|url| self.view(url))).await)
+        {
+            match view {
+                Ok(view) => views.push((url.clone(), view)),
+                Err(error) => failure = error,
+            }
+        }
+        let (first, cluster) = views.first().ok_or(failure)?;
+        let scheme = first.split(':').next().unwrap_or_default();
+
+        let is_given = |member: &MemberStatus| {
+            urls.contains(&format!("{scheme}://{}", member.address))
+                || views.iter().any(|(_, view)| view.node == Some(member.node))
+        };
+        let others = cluster
+            .members
+            .iter()
+            .filter(|member| cluster.clustered && !is_given(member));
+        let others = others
+            .take(MEMBERS_MAX)
+            .map(|member| self.reach(scheme, member, cluster));
+        let mut warnings = Vec::new();
+        for reached in join_all(others).await {
+            match reached {
+                Ok(url) => urls.push(url),
+                Err(warning) => warnings.push(warning),
+            }
+        }
+        let nodes = urls.iter().map(|url| {
+            Ok(Node::new(
+                url,
+                Trandb::new(self.builder(url))?,
+                self.global.timeout,
+            ))
+        });
+        Ok((nodes.collect::<Result<_, Failure>>()?, warnings))
+    }
+
+    /// Returns the member's URL if a node of the same cluster responds there.
+    async fn reach(
+        &self,
+        scheme: &str,
+        member: &MemberStatus,
+        cluster: &ClusterStatus,
+    ) -> Result<String, String> {
+        let url = format!("{scheme}://{}", member.address);
+        let cause = match self.view(&url).await {
+            Ok(view) if view.cluster == cluster.cluster && view.node == Some(member.node) => {
+                return Ok(url);
+            }
+            Ok(_) => "another server responds there".to_owned(),
+            Err(failure) => failure.summary(),
+        };
+        let name = &member.name;
+        Err(format!(
+            "member {name} at {url} got no requests ({cause}); --endpoint can name its address"
+        ))
+    }
+
+    async fn view(&self, url: &str) -> Result<ClusterStatus, Failure> {
+        let client = self.builder(url).retries(RetryPolicy::none()).build()?;
+        Ok(client.cluster().await?)
+    }
+
+    fn builder(&self, url: &str) -> ClientBuilder {
+        let timeout = self.global.timeout;
+        self.credentials.apply(
+            Client::builder()
+                .endpoint(url)
+                .timeout(timeout)
+                .try_timeout(timeout),
+        )
+    }
+}

@@ -1,0 +1,145 @@
+//! The command that prints the changes of keys.
+
+use clap::Args;
+use futures_util::StreamExt as _;
+use serde::Serialize;
+use trandb_client::{Change, ChangeOp, Watch, WatchEvent, WatchEventKind};
+
+use crate::{
+    context::Context,
+    failure::{Exit, Failure},
+    io::{escape, interrupt::Interrupt, print::print},
+};
+
+#[derive(Debug, Args)]
+pub(crate) struct Options {
+    /// Prefix of the keys
+    #[arg(default_value = "", hide_default_value = true)]
+    prefix: String,
+
+    /// Watch only this key, instead of a prefix
+    #[arg(long, conflicts_with = "prefix")]
+    key: Option<String>,
+
+    /// Begin after this id instead of now
+    #[arg(long, value_name = "ID")]
+    after: Option<String>,
+
+    /// Print the present keys first, as puts, then the line `synced`, then the changes after their moment
+    ///
+    /// The line `reset` means that the present keys begin again after a failure: discard the earlier ones. With --json
+    /// each line has a `kind`: present, reset, synced or changes. --limit counts only the changes.
+    #[arg(long, conflicts_with_all = ["after", "print_id"])]
+    initial: bool,
+
+    /// End after this many writes or transactions
+    #[arg(long, short = 'n', value_name = "COUNT")]
+    limit: Option<u64>,
+
+    /// Only print the id of the present, for a later --after
+    #[arg(long, conflicts_with_all = ["after", "limit"])]
+    print_id: bool,
+}
+
+#[derive(Serialize)]
+struct Shown<'a> {
+    /// Only with `--initial`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    kind: Option<&'static str>,
+    changes: &'a [Change],
+    /// The present keys have no id.
+    #[serde(skip_serializing_if = "str::is_empty")]
+    id: &'a str,
+}
+
+pub(crate) async fn watch(context: &Context, options: Options) -> Result<(), Failure> {
+    let watch = match options.key {
+        Some(key) => context.client.watch_key(key),
+        None => context.client.watch(options.prefix),
+    };
+    let watch = if options.initial {
+        watch.initial()
+    } else {
+        watch
+    };
+    let mut events = options.after.into_iter().fold(watch, Watch::after).await?;
+    if options.print_id {
+        return print(
+            context,
+            events.cursor(),
+            &Shown {
+                kind: None,
+                changes: &[],
+                id: events.cursor(),
+            },
+        );
+    }
+    let (mut interrupt, mut printed) = (Interrupt::listen()?, 0);
+    let (mut has_begun, mut is_synced) = (false, !options.initial);
+    while !(is_synced && options.limit == Some(printed)) {
+        let event = tokio::select! {
+            biased;
+            () = interrupt.pressed() => None,
+            event = events.next() => event,
+        };
+        match event {
+            Some(Ok(event)) => {
+                // The first reset has nothing to discard.
+                if has_begun || event.kind != WatchEventKind::Reset {
+                    show(context, &event, options.initial)?;
+                }
+                has_begun = true;
+                is_synced |= event.kind == WatchEventKind::Synced;
+                printed += u64::from(event.kind == WatchEventKind::Changes);
+            }
+            Some(Err(error)) if error.is_retryable() => Failure::from(error)
+                .with_hint("the watch keeps trying")
+                .report(context.json),
+            Some(Err(error)) => return Err(error.into()),
+            None => {
+                let hint = match events.cursor() {
+                    "" => "the present keys are incomplete: begin again".to_owned(),
+                    cursor => format!("resume with --after {cursor}"),
+                };
+                return Err(Failure::new(Exit::Interrupted, "interrupted").with_hint(hint));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn show(context: &Context, event: &WatchEvent, is_initial: bool) -> Result<(), Failure> {
+    let lines = || {
+        event
+            .changes
+            .iter()
+            .map(line)
+            .collect::<Vec<_>>()
+            .join("\n")
+    };
+    let (kind, text) = match event.kind {
+        WatchEventKind::Reset => ("reset", "reset".to_owned()),
+        WatchEventKind::Synced => ("synced", "synced".to_owned()),
+        WatchEventKind::Present => ("present", lines()),
+        _ => ("changes", lines()),
+    };
+    let shown = Shown {
+        kind: is_initial.then_some(kind),
+        changes: &event.changes,
+        id: &event.cursor,
+    };
+    print(context, text, &shown)
+}
+
+fn line(change: &Change) -> String {
+    let key = escape::line(change.key.as_bytes());
+    match (change.op, change.value()) {
+        (ChangeOp::Put, Some(value)) => format!("put\t{key}\t{}", escape::line(&value)),
+        (ChangeOp::Put, None) => format!(
+            "put\t{key}\t\t{} bytes, not shown",
+            change.size.unwrap_or_default()
+        ),
+        (ChangeOp::Delete, _) => format!("delete\t{key}"),
+        (ChangeOp::Expire, _) => format!("expire\t{key}"),
+    }
+}

@@ -1,0 +1,75 @@
+//! Prints results as text or as JSON.
+
+use serde::Serialize;
+use trandb_client::{Entry, Key, Ttl, Version};
+
+use super::{escape, export_format::Payload, json, output::Output, progress};
+use crate::{context::Context, failure::Failure};
+
+/// Prints a result as a line of text, or as JSON.
+pub(crate) fn print(
+    context: &Context,
+    text: impl std::fmt::Display,
+    json: &impl Serialize,
+) -> Result<(), Failure> {
+    let mut output = Output::stdout();
+    output.write(&if context.json {
+        as_json(json)?
+    } else {
+        format!("{text}\n").into_bytes()
+    })?;
+    output.finish()
+}
+
+/// Prints the result of a command that is silent without `--json`.
+pub(crate) fn print_only_json(context: &Context, json: &impl Serialize) -> Result<(), Failure> {
+    if context.json {
+        print(context, "", json)?;
+    }
+    Ok(())
+}
+
+pub(crate) fn as_json(value: &impl Serialize) -> Result<Vec<u8>, Failure> {
+    json::to_line(value).map_err(|error| Failure::internal(&error))
+}
+
+pub(crate) fn entry_as_json(
+    key: &Key,
+    entry: &Entry,
+    ttl: Option<Ttl>,
+) -> Result<Vec<u8>, Failure> {
+    #[derive(Serialize)]
+    struct Shown<'a> {
+        key: &'a Key,
+        version: Version,
+        size: usize,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        ttl: Option<Ttl>,
+        #[serde(flatten)]
+        payload: Payload<'a>,
+    }
+    let shown = Shown {
+        key,
+        version: entry.version,
+        size: entry.value.len(),
+        ttl,
+        payload: Payload::of(&entry.value),
+    };
+    as_json(&shown)
+}
+
+/// Prints text unchanged and escapes other values. A message on standard error tells that a value
+/// is escaped, since its escapes could be the text of another one.
+pub(crate) fn show(output: &mut Output, value: &[u8]) -> Result<(), Failure> {
+    let line = match escape::plain_text(value) {
+        Some(text) if text.is_empty() || text.ends_with('\n') => text,
+        Some(text) => &format!("{text}\n"),
+        None => {
+            progress::say(
+                b"not plain text, shown escaped: --raw or --output FILE gives the bytes\n",
+            );
+            &format!("{}\n", escape::line(value))
+        }
+    };
+    output.write(line.as_bytes())
+}

@@ -1,0 +1,75 @@
+//! The options of all commands.
+
+use std::time::Duration;
+
+use clap::{Args, error::ErrorKind};
+use trandb_client::Endpoint;
+
+use super::{credentials::CredentialFlags, times::time_limit};
+
+#[derive(Debug, Clone, Args)]
+#[command(next_help_heading = "Options of all commands")]
+pub(crate) struct Global {
+    /// URL or HOST:PORT of the server; with several, separated by commas, the next is used when one fails
+    ///
+    /// HOST:PORT means https with --ca-cert or --client-cert, and http without them.
+    #[arg(
+        long = "endpoint",
+        global = true,
+        env = "TRANDB_ENDPOINT",
+        value_name = "URL",
+        value_delimiter = ',',
+        default_value = "http://127.0.0.1:8080"
+    )]
+    pub(crate) urls: Vec<String>,
+
+    /// The parsed `urls`.
+    #[arg(skip)]
+    pub(crate) endpoint: Vec<Endpoint>,
+
+    /// Longest time of each request, retries included
+    #[arg(
+        long,
+        global = true,
+        value_name = "TIME",
+        value_parser = time_limit,
+        default_value = "10s"
+    )]
+    pub(crate) timeout: Duration,
+
+    /// How often a request that certainly did not happen is retried, after growing delays
+    #[arg(long, global = true, value_name = "COUNT", default_value = "5")]
+    pub(crate) retries: u32,
+
+    /// Print results, and errors on standard error, as JSON: one object a line
+    #[arg(long, global = true)]
+    pub(crate) json: bool,
+
+    #[command(flatten)]
+    pub(crate) credentials: CredentialFlags,
+}
+
+/// Parses the values of `flag`. Each is a URL, or `host:port`, which uses TLS if the `credentials` have a certificate.
+pub(crate) fn parse_endpoints(
+    flag: &str,
+    urls: &[String],
+    credentials: &CredentialFlags,
+) -> Result<Vec<Endpoint>, clap::Error> {
+    let parse = |url: &String| {
+        let has_port = url
+            .rsplit_once(':')
+            .is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+        let scheme = if url.contains("://") || !has_port {
+            ""
+        } else if credentials.has_tls() {
+            "https://"
+        } else {
+            "http://"
+        };
+        format!("{scheme}{url}").parse().map_err(|error| {
+            let message = format!("invalid value for '{flag} <URL>': {error}");
+            clap::Error::raw(ErrorKind::ValueValidation, message)
+        })
+    };
+    urls.iter().map(parse).collect()
+}

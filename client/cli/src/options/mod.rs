@@ -1,0 +1,6 @@
+//! The options that several commands share.
+
+pub(super) mod concurrency;
+pub(super) mod credentials;
+pub(super) mod global;
+pub(super) mod times;

@@ -1,0 +1,71 @@
+//! Keeps this node's [clock](trandb_database::clock) within one message delay of the fastest one.
+//!
+//! A write takes a round trip to a majority, which is longer than that delay. So a write that begins after
+//! another one has ended gets the later stamp, whichever nodes lead their shards. The milliseconds of the probes
+//! are too coarse for that.
+
+use std::{sync::Arc, time::Duration};
+
+use futures_util::future::join_all;
+use tokio::time::Instant;
+use trandb_database::{clock::Clock, protocol};
+use trandb_engine::Stamp;
+
+use crate::{
+    cluster_map::ClusterMap,
+    node::{
+        lifecycle::Lifecycle,
+        peer_request::{self, PeerRequest},
+        replicas::groups::Groups,
+    },
+    peer::Peers,
+};
+
+/// Time between two rounds.
+const SYNC_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The rounds after a start, which follow each other quickly. The fastest response determines the precision.
+const FIRST_ROUNDS: usize = 10;
+const FIRST_SYNC_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The members that one round asks. Rounds take turns among them.
+const PEERS_PER_ROUND: usize = 2;
+
+/// Asks other members for their time until the node stops.
+pub(crate) struct ClockSync {
+    pub(crate) groups: Arc<Groups>,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) lifecycle: Arc<Lifecycle>,
+    pub(crate) clock: Clock,
+}
+
+impl ClockSync {
+    pub(crate) async fn run(self) {
+        for round in 0.. {
+            let interval = if round < FIRST_ROUNDS {
+                FIRST_SYNC_INTERVAL
+            } else {
+                SYNC_INTERVAL
+            };
+            if !self.lifecycle.next_round(interval).await {
+                return;
+            }
+            if self.groups.map(ClusterMap::protocol) >= protocol::KEY_FEATURES {
+                self.sync(round).await;
+            }
+        }
+    }
+
+    async fn sync(&self, round: usize) {
+        let members = self.groups.other_members();
+        let mut turns = members.chunks(PEERS_PER_ROUND);
+        let asked = turns.nth(round % turns.len().max(1)).unwrap_or_default();
+        let deadline = Instant::now() + SYNC_INTERVAL;
+        join_all(asked.iter().map(async |member| {
+            let time: Option<Stamp> =
+                peer_request::send(&self.peers, member, &PeerRequest::Time, deadline).await;
+            self.clock.advance_to(time.unwrap_or_default());
+        }))
+        .await;
+    }
+}

@@ -1,0 +1,77 @@
+//! The health of this node, as it reports it to others.
+
+use std::sync::Arc;
+
+use trandb_engine::ShardId;
+use trandb_storage::{DiskState, Journal};
+
+use super::memory::LocalMemory;
+use crate::{
+    cluster_map::ClusterMap,
+    group::{Group as _, RaftGroup, Role},
+    node::replicas::{groups::Groups, incoming_shards::IncomingShards},
+    node_health::{DiskCondition, HealthReport, LedShard},
+};
+
+/// The disk and the memory of this node.
+pub(crate) struct LocalHealth {
+    /// `None` without a data directory.
+    pub(crate) journal: Option<Arc<Journal>>,
+    pub(crate) memory: Arc<LocalMemory>,
+    pub(crate) incoming: IncomingShards,
+}
+
+impl LocalHealth {
+    /// The condition of the disk. A node without one counts as healthy.
+    pub(crate) fn disk(&self) -> DiskCondition {
+        match self.journal.as_ref().map(|journal| journal.disk_state()) {
+            None | Some(DiskState::Healthy) => DiskCondition::Healthy,
+            Some(DiskState::Full) => DiskCondition::Full,
+            Some(DiskState::Stalled) => DiskCondition::Stalled,
+        }
+    }
+
+    /// Whether the disk hangs.
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.disk() == DiskCondition::Stalled
+    }
+
+    /// Reserves memory for a shard of `bytes` that is to move here. Returns whether there was enough.
+    pub(crate) fn reserve_memory(&self, groups: &Groups, shard: ShardId, bytes: u64) -> bool {
+        let held = |shard| groups.replica_bytes(shard);
+        groups.slot(shard).is_some() && self.incoming.reserve((shard, bytes), &self.memory, held)
+    }
+
+    /// Releases the reserved memory that no move needs any more.
+    pub(crate) fn release_reservations(&self, groups: &Groups) {
+        self.incoming
+            .release(&self.memory, |shard| groups.replica_bytes(shard));
+    }
+
+    /// The report of the node with `groups`.
+    pub(crate) fn report(&self, groups: &Groups) -> HealthReport {
+        let leads = groups.shards().filter_map(|(shard, slot)| {
+            let status = slot
+                .current_replica()
+                .filter(RaftGroup::is_leader)?
+                .status();
+            let membership = status.membership;
+            let members = membership.members.keys().copied();
+            (status.role == Role::Leader && status.leader_is_active).then(|| LedShard {
+                shard,
+                epoch: status.epoch,
+                term: status.term,
+                learners: members.filter(|node| !membership.is_voter(*node)).collect(),
+                voters: membership.voters.clone(),
+            })
+        });
+        HealthReport {
+            node: groups.node,
+            map_revision: groups.map(ClusterMap::revision),
+            disk: self.disk(),
+            is_memory_full: self.memory.usage().is_full(),
+            leads: leads.collect(),
+            declined: self.incoming.declined(),
+        }
+    }
+}

@@ -1,0 +1,231 @@
+//! Prober: asks every other member and every departing node for its health, once a second.
+//!
+//! The results feed the [failure detector](super::failure_detector) and the [health of the
+//! peers](super::peer_health). The responses also carry the cluster's time, which keeps every
+//! [clock](trandb_database::clock) from falling behind, the [free memory](super::memory) of the responder, and the
+//! owner of this node's name, which tells of an [eviction](crate::node::membership::eviction).
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use futures_util::future::join_all;
+use tokio::{sync::watch, time::Instant};
+use trandb_database::{
+    clock::Clock,
+    protocol::{self, ProtocolVersion, SUPPORTED},
+};
+
+use super::{
+    failure_detector::FailureDetector, liveness, local_health::LocalHealth, memory::PeerMemory,
+    peer_health::PeerHealth,
+};
+use crate::{
+    bootstrap::{BootstrapRequest, BootstrapResponse},
+    cluster_map::ClusterMap,
+    group::Group as _,
+    ids::NodeId,
+    node::{
+        lifecycle::{ExitReason, Lifecycle},
+        membership::{
+            bootstrap_client::{BootstrapClient, member_health},
+            departures,
+            eviction::{fetch_newest_map, suggests_eviction},
+            upgrade,
+        },
+        replicas::{groups::Groups, retirement},
+    },
+    node_health::{HealthReport, NodeHealth},
+    peer::{MemberId, Peers},
+    transport::Address,
+};
+
+/// Time between two rounds of probes.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Probes all other nodes until this one stops, or is evicted and no longer needed.
+pub(crate) struct Prober {
+    pub(crate) me: MemberId,
+    /// The peer addresses that this node was started with.
+    pub(crate) seeds: Vec<String>,
+    pub(crate) groups: Arc<Groups>,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) client: Arc<BootstrapClient>,
+    pub(crate) lifecycle: Arc<Lifecycle>,
+    pub(crate) clock: Clock,
+    pub(crate) local_health: Arc<LocalHealth>,
+    pub(crate) peer_memory: Arc<PeerMemory>,
+    /// The responsive members whose disks are full.
+    pub(crate) full_disks: watch::Sender<BTreeSet<NodeId>>,
+    pub(crate) offered_version: ProtocolVersion,
+    pub(crate) detector: FailureDetector,
+    pub(crate) peer_health: watch::Sender<PeerHealth>,
+}
+
+/// The result of one probe.
+struct Probe {
+    to: Address,
+    /// The health of the process at that address, if it belongs to this cluster.
+    health: Option<NodeHealth>,
+    report: Option<HealthReport>,
+    suggests_eviction: bool,
+}
+
+impl Probe {
+    /// The health of the probed node, unless another one has taken its address.
+    fn own_health(&self) -> Option<NodeHealth> {
+        let is_other = |report: &HealthReport| report.node != self.to.node;
+        self.health
+            .filter(|_| !self.report.as_ref().is_some_and(is_other))
+    }
+}
+
+impl Prober {
+    pub(crate) async fn run(mut self) {
+        while self.lifecycle.next_round(PROBE_INTERVAL).await {
+            let probes = self.probe(self.groups.other_nodes()).await;
+            self.update_protocol(&probes).await;
+            let now = Instant::now();
+            self.record(now, &probes);
+            liveness::update_map(&self.groups, self.detector.liveness(now)).await;
+            self.retire_departed().await;
+            self.update_map(probes).await;
+            if let Some(reason) = self.groups.eviction()
+                && retirement::may_exit(&self.groups, &self.peers).await
+            {
+                self.lifecycle.request_exit(reason);
+                return;
+            }
+        }
+    }
+
+    async fn probe(&self, targets: Vec<Address>) -> Vec<Probe> {
+        let request = if self.groups.map(ClusterMap::protocol) >= protocol::HEALTH_REPORTS {
+            let name = self.groups.info.name.clone();
+            BootstrapRequest::Probe { name }
+        } else {
+            self.client.discover_request()
+        };
+        let probes = targets.into_iter().map(async |to| {
+            let (to, response) = match self.groups.addresses.locate(&to) {
+                Some(to) => {
+                    let response = self.client.send(&to.addr, &request).await;
+                    (to, response)
+                }
+                None => (to, None),
+            };
+            let (response, report) = match response {
+                Some(BootstrapResponse::Probed(response, report)) => {
+                    (Some(*response), Some(report))
+                }
+                response => (response, None),
+            };
+            let health = member_health(self.me.cluster, response.as_ref());
+            Probe {
+                to,
+                health,
+                report: report.filter(|_| health.is_some()),
+                suggests_eviction: response.is_some_and(|it| suggests_eviction(self.me, &it)),
+            }
+        });
+        join_all(probes).await
+    }
+
+    async fn update_protocol(&self, probes: &[Probe]) {
+        // The version may have risen while this node was downgraded.
+        let version = self.groups.map(ClusterMap::protocol);
+        if version > SUPPORTED.newest {
+            self.lifecycle
+                .request_exit(ExitReason::UnsupportedProtocol(version));
+        }
+        let offers = probes
+            .iter()
+            .filter_map(|probe| Some((probe.to.node, probe.own_health()?.offered_version)))
+            .chain([(self.me.node, self.offered_version)])
+            .collect();
+        upgrade::raise_protocol(&self.groups, &self.peers, &offers).await;
+    }
+
+    async fn retire_departed(&self) {
+        if self.groups.map(|map| !map.departing().is_empty()) {
+            let peers = self.peer_health.borrow().clone();
+            let own = self.local_health.report(&self.groups);
+            departures::retire_departed(&self.groups, &peers, &own).await;
+        }
+    }
+
+    /// Fetches the newest cluster map if the members group may no longer send its changes here.
+    async fn update_map(&self, mut probes: Vec<Probe>) {
+        let has_leader = self.groups.members_group().status().leader_is_active;
+        // Without a leader the map may name only members that are gone.
+        if !has_leader {
+            probes.extend(self.probe(self.seeds_outside_map()).await);
+        }
+        let revision = self.groups.map(ClusterMap::revision);
+        let is_cut_off = !has_leader || self.groups.is_evicted();
+        let has_news = |probe: &Probe| match &probe.report {
+            // A leader of an earlier epoch may still be active.
+            Some(report) => {
+                report.map_revision > revision
+                    && (is_cut_off || probe.suggests_eviction || report.map_revision.0 > revision.0)
+            }
+            None => probe.health.is_some() && (is_cut_off || probe.suggests_eviction),
+        };
+        let informants = probes.into_iter().filter(has_news);
+        let informants: Vec<_> = informants.map(|probe| probe.to.addr).collect();
+        if let Some(map) = fetch_newest_map(&self.client, &self.peers, informants).await {
+            self.groups.adopt_map(map);
+        }
+    }
+
+    fn seeds_outside_map(&self) -> Vec<Address> {
+        let nodes = self.groups.other_nodes();
+        let is_known = |addr: &String| {
+            *addr == self.groups.info.peer_addr || nodes.iter().any(|node| node.addr == *addr)
+        };
+        let unknown = self.seeds.iter().filter(|addr| !is_known(addr)).cloned();
+        let node = NodeId::NONE;
+        unknown.map(|addr| Address { node, addr }).collect()
+    }
+
+    /// Records one round of probes that ended at `now`.
+    fn record(&mut self, now: Instant, probes: &[Probe]) {
+        let health = || {
+            probes
+                .iter()
+                .map(|probe| (probe.to.node, probe.own_health()))
+        };
+        let answered = health().map(|(node, health)| (node, health.is_some()));
+        self.detector.record_round(now, answered);
+        let suspects = self.detector.suspects();
+        let memory = health().map(|(node, health)| (node, health.map(|health| health.memory)));
+        self.peer_memory.update(memory, &suspects);
+        self.local_health.release_reservations(&self.groups);
+        // The full disk of a removed node does not refuse the writes of its shards.
+        let members = self.groups.map(ClusterMap::node_ids);
+        let full = health().filter(|(node, health)| {
+            members.contains(node) && health.is_some_and(|health| health.disk_full)
+        });
+        self.full_disks
+            .send_replace(full.map(|(node, _)| node).collect());
+        for health in probes.iter().filter_map(|probe| probe.health) {
+            self.clock.advance_to(health.time);
+        }
+        self.record_reports(now, probes, suspects);
+    }
+
+    fn record_reports(&self, now: Instant, probes: &[Probe], suspects: BTreeSet<NodeId>) {
+        let probed = probes.iter().map(|probe| probe.to.node).collect();
+        let answered = || probes.iter().filter(|probe| probe.own_health().is_some());
+        let reports = answered()
+            .filter_map(|probe| probe.report.clone())
+            .collect();
+        self.peer_health
+            .send_modify(|health| health.record_round(now, &probed, suspects, reports));
+        let health = self.peer_health.borrow();
+        for (shard, slot) in self.groups.shards() {
+            let leader = health.leader(shard).map(|leader| leader.node);
+            if let Some(probe) = answered().find(|probe| Some(probe.to.node) == leader) {
+                slot.set_last_responder(Some(probe.to.clone()));
+            }
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! The view of a node in the types of the HTTP API.
+
+use trandb_common::wire::cluster as wire;
+
+use super::{
+    problems::NodeProblem,
+    status::{GroupStatus, MemberStatus, NodeStatus},
+};
+use crate::{cluster_map::MemberState, group::Role, ids::NodeId, node::recovery::RecoveredGroup};
+
+impl NodeStatus {
+    /// Returns the response of `GET /cluster`.
+    pub fn report(&self) -> wire::ClusterOverview {
+        let mut overview = wire::ClusterOverview::from(wire::ClusterReport {
+            status: cluster_status(self),
+            protocol_version: Some(self.protocol.0),
+            fingerprints: self.groups.iter().filter_map(shard_fingerprint).collect(),
+        });
+        overview.replicas = Some(self.replicas.get());
+        overview.target_shards = Some(self.target_shards.get());
+        let departing = self.departing.iter();
+        overview.removed = departing.map(|node| member_status(self, node)).collect();
+        let problems = self.problems.iter().map(|NodeProblem { member, kind }| {
+            wire::NodeProblem::new(member, kind.name(), kind.to_string(), kind.remedy())
+        });
+        overview.problems = problems.collect();
+        overview
+    }
+}
+
+impl From<RecoveredGroup> for wire::RecoveredGroup {
+    fn from(group: RecoveredGroup) -> Self {
+        Self {
+            shard: group.shard.map(|shard| shard.0),
+            epoch: group.epoch.0,
+            node: group.survivor.0,
+            empty: group.is_empty,
+        }
+    }
+}
+
+fn member_status(status: &NodeStatus, member: &MemberStatus) -> wire::MemberStatus {
+    let leads = |node| {
+        let groups = status.groups.iter();
+        groups.filter(|group| group.leader == Some(node)).count()
+    };
+    let holds = |node: NodeId| {
+        let shards = status.groups.iter().filter(|group| group.shard.is_some());
+        shards
+            .filter(|group| group.voters.iter().any(|voters| voters.contains(&node)))
+            .count()
+    };
+    wire::MemberStatus {
+        name: member.info.name.clone(),
+        node: member.node.0,
+        address: member.info.client_addr.clone(),
+        peer_address: member.info.peer_addr.clone(),
+        zone: member.info.zone.clone(),
+        holds: holds(member.node),
+        state: match member.state {
+            MemberState::Left => wire::MemberState::Left,
+            MemberState::Dead => wire::MemberState::Dead,
+            MemberState::Up if member.suspect => wire::MemberState::Silent,
+            MemberState::Up => wire::MemberState::Up,
+        },
+        leads: leads(member.node),
+    }
+}
+
+fn cluster_status(status: &NodeStatus) -> wire::ClusterStatus {
+    let members = status
+        .members
+        .iter()
+        .map(|member| member_status(status, member));
+    wire::ClusterStatus {
+        clustered: true,
+        ready: status.ready,
+        cluster: Some(status.me.cluster.to_string()),
+        node: Some(status.me.node.0),
+        map_version: status.map_version,
+        members: members.collect(),
+        groups: status.groups.iter().map(group_status).collect(),
+    }
+}
+
+fn shard_fingerprint(group: &GroupStatus) -> Option<wire::ShardFingerprint> {
+    let (index, fingerprint) = group.fingerprint?;
+    Some(wire::ShardFingerprint {
+        shard: group.shard?.0,
+        index,
+        fingerprint: format!("{fingerprint:016x}"),
+        diverged: group.diverged,
+    })
+}
+
+fn group_status(group: &GroupStatus) -> wire::GroupStatus {
+    let mut voters: Vec<_> = group.voters.iter().flatten().map(|node| node.0).collect();
+    voters.sort_unstable();
+    voters.dedup();
+    let lagging = group.lagging.iter();
+    wire::GroupStatus {
+        shard: group.shard.map(|shard| shard.0),
+        epoch: group.epoch.0,
+        role: match group.role {
+            None => wire::ReplicaRole::None,
+            Some(Role::Learner) => wire::ReplicaRole::Learner,
+            Some(Role::Follower) => wire::ReplicaRole::Follower,
+            Some(Role::Candidate) => wire::ReplicaRole::Candidate,
+            Some(Role::Leader) => wire::ReplicaRole::Leader,
+            Some(Role::Stopped) => wire::ReplicaRole::Stopped,
+        },
+        term: group.term,
+        leader: group.leader.map(|node| node.0),
+        voters,
+        changing: group.voters.len() > 1,
+        lag: group.lag,
+        lagging: lagging.map(|(node, lag)| (node.0, *lag)).collect(),
+        ready: group.ready,
+    }
+}

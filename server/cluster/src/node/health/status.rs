@@ -1,0 +1,377 @@
+//! Status of this node and its cluster, as the node knows it. It may be out of date.
+
+use std::{
+    collections::BTreeSet,
+    num::{NonZeroU8, NonZeroU16},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+use tokio::sync::watch;
+use trandb_database::protocol::{self, ProtocolVersion};
+use trandb_engine::ShardId;
+
+use super::{
+    local_health::LocalHealth,
+    peer_health::PeerHealth,
+    problems::{NodeProblem, ProblemKind, reported_problems},
+};
+use crate::{
+    cluster_map::{ClusterMap, MemberState, NodeInfo},
+    group::{Group as _, RaftGroup, Role, StateMachine, Status},
+    ids::{Epoch, GroupId, NodeId},
+    node::replicas::{groups::Groups, replica::Replica, slot::ReplicaSlot},
+    node_health::HealthReport,
+    peer::MemberId,
+};
+
+/// Status of a node and its cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NodeStatus {
+    /// The cluster and the id of this node.
+    pub me: MemberId,
+    /// Version of the cluster map. It grows with each change.
+    pub map_version: u64,
+    /// The cluster's version of the protocol.
+    pub protocol: ProtocolVersion,
+    /// The number of voters in each shard, if there are that many members.
+    pub replicas: NonZeroU8,
+    /// The number of shards that splits are to reach.
+    pub target_shards: NonZeroU16,
+    /// All members, ordered by name.
+    pub members: Vec<MemberStatus>,
+    /// The removed nodes that may still vote, lead and hold data.
+    pub departing: Vec<MemberStatus>,
+    /// The problems of all nodes, this one included.
+    pub problems: Vec<NodeProblem>,
+    /// The members group, then the shards.
+    pub groups: Vec<GroupStatus>,
+    /// Whether another node has taken this node's name, or it was removed. It should exit.
+    pub evicted: bool,
+    /// Whether this node's disk responds, each group is available, and those in which the node votes have no
+    /// change in progress. A new node is not ready until it votes wherever it should. Later it stays ready
+    /// while it receives more shards.
+    pub ready: bool,
+}
+
+/// Status of a member.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MemberStatus {
+    /// Its node id.
+    pub node: NodeId,
+    /// Its name, addresses and zone.
+    pub info: NodeInfo,
+    /// Its state in the cluster map.
+    pub state: MemberState,
+    /// Whether it missed this node's last probes. The API calls such a member silent.
+    pub suspect: bool,
+}
+
+/// Status of a group and of this node's replica.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GroupStatus {
+    /// The group.
+    pub group: GroupId,
+    /// The shard of the group; `None` for the members group.
+    pub shard: Option<ShardId>,
+    /// The group's epoch.
+    pub epoch: Epoch,
+    /// The role of the replica; `None` if the group is placed on other nodes.
+    pub role: Option<Role>,
+    /// The latest term that the replica knows.
+    pub term: u64,
+    /// The leader, if it was active recently. Without a replica here, the node that has reported to lead;
+    /// before version 7 of the protocol, a guess.
+    pub leader: Option<NodeId>,
+    /// The voters: one set, or two during a membership change.
+    pub voters: Vec<BTreeSet<NodeId>>,
+    /// Number of log entries that the replica has not applied.
+    pub lag: u64,
+    /// At the leader: the number of entries that each other replica lacks; `None` for all.
+    pub lagging: Vec<(NodeId, Option<u64>)>,
+    /// Whether two replicas of the shard had different states at the same log index.
+    pub diverged: bool,
+    /// The latest fingerprint of the replica, with its log index. Other replicas must have the same
+    /// fingerprint there.
+    pub fingerprint: Option<(u64, u64)>,
+    /// Whether the group has an active leader, and a majority of voters whose disks respond.
+    pub available: bool,
+    /// Whether the group is available and has no membership change in progress, the replica votes if it
+    /// should, and all replicas are equal.
+    pub ready: bool,
+}
+
+/// Reports the status of this node and its cluster.
+pub(crate) struct StatusReporter {
+    pub(crate) me: MemberId,
+    pub(crate) groups: Arc<Groups>,
+    pub(crate) local_health: Arc<LocalHealth>,
+    pub(crate) peer_health: watch::Receiver<PeerHealth>,
+    /// Shards whose replicas differ.
+    pub(crate) diverged: watch::Receiver<BTreeSet<ShardId>>,
+    /// Whether the node was ready at some time.
+    pub(crate) has_been_ready: AtomicBool,
+    /// Unset while a node that has restarted with its data catches up.
+    pub(crate) has_caught_up: Arc<AtomicBool>,
+}
+
+impl StatusReporter {
+    pub(crate) fn status(&self) -> NodeStatus {
+        let peers = self.peer_health.borrow();
+        let mut groups = self.group_statuses(&peers);
+        // The next child of a resharding serves nothing yet. Only a node that starts waits for its vote there.
+        let children = groups.split_off(
+            groups
+                .len()
+                .min(1 + usize::from(self.groups.layout.get().count().get())),
+        );
+        let has_children =
+            self.has_been_ready.load(Ordering::Relaxed) || children.iter().all(|child| child.ready);
+        let own = self.local_health.report(&self.groups);
+        let evicted = self.groups.eviction().is_some();
+        let ready = !evicted
+            && !self.local_health.is_stalled()
+            && self.has_caught_up.load(Ordering::Relaxed)
+            && has_children
+            && self.is_ready(&groups);
+        self.groups.map(|map| NodeStatus {
+            me: self.me,
+            map_version: map.version(),
+            protocol: map.protocol(),
+            replicas: map.replicas(),
+            target_shards: map.target_shard_count(),
+            members: member_statuses(map, &peers.suspects),
+            departing: departing_statuses(map, &peers.suspects),
+            problems: find_problems(map, &peers, &own, &groups),
+            evicted,
+            ready,
+            groups,
+        })
+    }
+
+    fn group_statuses(&self, peers: &PeerHealth) -> Vec<GroupStatus> {
+        let shards = self.groups.shards().map(|(shard, slot)| GroupStatus {
+            diverged: self.diverged.borrow().contains(&shard),
+            ..shard_status(&self.groups, peers, shard, slot)
+        });
+        let all = std::iter::once(members_group_status(&self.groups)).chain(shards);
+        all.map(|mut status| {
+            status.available &= self.can_commit(peers, &status.voters);
+            status.ready &= status.available && !status.diverged;
+            status
+        })
+        .collect()
+    }
+
+    /// Whether stalled disks leave a majority of each set of `voters`. A node with a stalled disk answers
+    /// heartbeats, so its leader stays active.
+    fn can_commit(&self, peers: &PeerHealth, voters: &[BTreeSet<NodeId>]) -> bool {
+        let is_stalled = |node: &NodeId| {
+            peers.is_stalled(*node) || *node == self.me.node && self.local_health.is_stalled()
+        };
+        let stores = |node: &&NodeId| !is_stalled(node) && !peers.suspects.contains(node);
+        voters.iter().all(|voters| {
+            !voters.iter().any(is_stalled)
+                || 2 * voters.iter().filter(stores).count() > voters.len()
+        })
+    }
+
+    /// Whether all groups are ready. Once they were, those in which this node has no vote only have to be
+    /// available.
+    fn is_ready(&self, groups: &[GroupStatus]) -> bool {
+        if groups.iter().all(|group| group.ready) {
+            self.has_been_ready.store(true, Ordering::Relaxed);
+            return true;
+        }
+        let votes = |group: &GroupStatus| {
+            let mut sets = group.voters.iter();
+            sets.any(|voters| voters.contains(&self.me.node))
+        };
+        self.has_been_ready.load(Ordering::Relaxed)
+            && groups
+                .iter()
+                .all(|group| group.ready || group.available && !votes(group))
+    }
+}
+
+fn member_statuses(map: &ClusterMap, suspects: &BTreeSet<NodeId>) -> Vec<MemberStatus> {
+    let members = map.members().values().map(|member| MemberStatus {
+        node: member.node,
+        info: member.info.clone(),
+        state: member.state,
+        suspect: suspects.contains(&member.node),
+    });
+    members.collect()
+}
+
+fn departing_statuses(map: &ClusterMap, suspects: &BTreeSet<NodeId>) -> Vec<MemberStatus> {
+    let departing = map.departing().iter().map(|(node, info)| MemberStatus {
+        node: *node,
+        info: info.clone(),
+        state: MemberState::Up,
+        suspect: suspects.contains(node),
+    });
+    departing.collect()
+}
+
+fn find_problems(
+    map: &ClusterMap,
+    peers: &PeerHealth,
+    own: &HealthReport,
+    groups: &[GroupStatus],
+) -> Vec<NodeProblem> {
+    let reports = peers.reports.values().chain([own]);
+    let reported =
+        reports.flat_map(|report| reported_problems(report).map(|kind| (report.node, kind)));
+    let votes = |node: &&NodeId| {
+        groups
+            .iter()
+            .flat_map(|group| &group.voters)
+            .any(|voters| voters.contains(node))
+    };
+    let down = map
+        .departing()
+        .keys()
+        .filter(|node| peers.suspects.contains(node))
+        .filter(votes);
+    let all = reported.chain(down.map(|node| (*node, ProblemKind::RemovedVoterDown)));
+    let mut problems: Vec<_> = all
+        .map(|(node, kind)| NodeProblem::new(map, node, kind))
+        .collect();
+    problems.sort_by(|a, b| a.member.cmp(&b.member));
+    problems
+}
+
+fn members_group_status(groups: &Groups) -> GroupStatus {
+    let should_vote = |map: &ClusterMap| map.members_placement().voters.contains(&groups.node);
+    let should_vote = groups.map(should_vote);
+    replica_status(GroupId::MEMBERS, &groups.members_group(), should_vote)
+}
+
+fn shard_status(
+    groups: &Groups,
+    peers: &PeerHealth,
+    shard: ShardId,
+    slot: &ReplicaSlot<Replica>,
+) -> GroupStatus {
+    let replica = slot.current_replica();
+    let local = replica.map(|replica| replica_status(GroupId::of_shard(shard), &replica, true));
+    let should_hold = groups.should_hold(shard);
+    let follows = |local: &GroupStatus| {
+        let mut voters = local.voters.iter();
+        local.available || should_hold && voters.any(|voters| voters.contains(&groups.node))
+    };
+    match local {
+        Some(local) if follows(&local) => local,
+        // The replica is arriving or leaving.
+        Some(local) => {
+            let remote = remote_status(groups, peers, shard, slot);
+            GroupStatus {
+                leader: remote.leader,
+                available: remote.available,
+                ..local
+            }
+        }
+        None => GroupStatus {
+            role: should_hold.then_some(Role::Learner),
+            ready: !should_hold,
+            ..remote_status(groups, peers, shard, slot)
+        },
+    }
+}
+
+/// The status of a shard as other nodes report it. Without reports it is a guess from the cluster map.
+fn remote_status(
+    groups: &Groups,
+    peers: &PeerHealth,
+    shard: ShardId,
+    slot: &ReplicaSlot<Replica>,
+) -> GroupStatus {
+    let (placement, version) = groups.map(|map| (map.placement(shard).cloned(), map.protocol()));
+    let epoch = placement.as_ref().map_or(Epoch::FIRST, |it| it.epoch);
+    // Before the leader adds this node, the map does not tell the actual voters.
+    let placement = placement.filter(|placement| !placement.voters.contains(&groups.node));
+    let has_reports = version >= protocol::HEALTH_REPORTS;
+    let reported = peers
+        .leader(shard)
+        .filter(|leader| leader.group.epoch >= epoch);
+    let leader = if has_reports {
+        reported.map(|leader| leader.node)
+    } else {
+        let responder = slot.last_responder().map(|responder| responder.node);
+        responder.or_else(|| Some(placement.as_ref()?.leader))
+    };
+    GroupStatus {
+        group: GroupId::of_shard(shard),
+        shard: Some(shard),
+        epoch,
+        role: None,
+        term: 0,
+        leader,
+        voters: match reported {
+            Some(leader) => leader.group.voters.clone(),
+            None => placement
+                .into_iter()
+                .map(|placement| placement.voters)
+                .collect(),
+        },
+        lag: 0,
+        lagging: Vec::new(),
+        diverged: false,
+        fingerprint: None,
+        available: leader.is_some() || !has_reports,
+        ready: true,
+    }
+}
+
+fn replica_status<S: StateMachine>(
+    group: GroupId,
+    replica: &RaftGroup<S>,
+    should_vote: bool,
+) -> GroupStatus {
+    let status = replica.status();
+    let applied = status.last_applied.map(|position| position.index);
+    // The number of entries after `index`. Indexes start at 0.
+    let lag = |index: Option<u64>| {
+        let entries = status.last_index.map_or(0, |last| last + 1);
+        entries.saturating_sub(index.map_or(0, |index| index + 1))
+    };
+    GroupStatus {
+        group,
+        shard: group.shard(),
+        epoch: status.epoch,
+        role: Some(status.role),
+        term: status.term,
+        leader: status.leader.filter(|_| status.leader_is_active),
+        lag: lag(applied),
+        lagging: status
+            .match_index
+            .iter()
+            .map(|(node, index)| (*node, index.map(|index| lag(Some(index)))))
+            .collect(),
+        diverged: false,
+        fingerprint: replica.fingerprints().first().copied(),
+        available: status.leader_is_active,
+        ready: is_ready(&status, should_vote),
+        voters: status.membership.voters,
+    }
+}
+
+/// Whether the group has an active leader, and a uniform, applied membership that contains the
+/// replica: as a voter if it should vote.
+fn is_ready(status: &Status, should_vote: bool) -> bool {
+    let membership = &status.membership;
+    let is_applied = membership.position.is_some_and(|position| {
+        status
+            .last_applied
+            .is_some_and(|applied| applied.index >= position.index)
+    });
+    let is_member = if should_vote {
+        membership.is_voter(status.node)
+    } else {
+        membership.members.contains_key(&status.node)
+    };
+    status.leader_is_active && is_member && !membership.is_joint() && is_applied
+}

@@ -1,0 +1,331 @@
+//! Operator commands: any node accepts them and finds the leader that runs them.
+
+use std::{
+    collections::BTreeMap,
+    num::{NonZeroU8, NonZeroU16},
+    sync::Arc,
+    time::Duration,
+};
+
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
+use trandb_database::{
+    cluster_admin::AdminError,
+    protocol::{REPLICA_CHANGES, SPLITS},
+};
+use trandb_engine::ShardId;
+
+use super::admin_command::{AdminCommand, AdminReply};
+use crate::{
+    cluster_map::{ClusterMap, MapCommand, MapReply},
+    group::{Group as _, ProposeError, RaftGroup, ReadError, Role, StateMachine},
+    ids::{Epoch, NodeId},
+    limits::{LEADER_TRANSFER_TIMEOUT, MEMBERS_PROPOSE_TIMEOUT},
+    node::{
+        health::peer_health::PeerHealth,
+        names::node_name,
+        peer_request::{self, PeerRequest},
+        replicas::{groups::Groups, slot::ReplicaSlot},
+        requests::local_replicas::LocalReplicas,
+    },
+    node_health::MemoryUsage,
+    peer::Peers,
+    transport::Address,
+};
+
+/// Time between two checks whether another node leads.
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Runs operator commands, here or at the leader of the group that they concern.
+#[derive(Clone)]
+pub(crate) struct Admin {
+    pub(crate) groups: Arc<Groups>,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) peer_health: watch::Receiver<PeerHealth>,
+    pub(crate) local_shards: Arc<LocalReplicas>,
+}
+
+impl Admin {
+    /// Removes the member `name` from the cluster.
+    pub(crate) async fn remove_member(
+        &self,
+        name: &str,
+        deadline: Instant,
+    ) -> Result<(), AdminError> {
+        let command = AdminCommand::RemoveMember(name.to_owned());
+        self.run_at_leader(&command, deadline).await
+    }
+
+    /// Makes the member `name` the leader of `shard`, or of the members group if `shard` is `None`.
+    pub(crate) async fn transfer_leadership(
+        &self,
+        shard: Option<ShardId>,
+        name: &str,
+        deadline: Instant,
+    ) -> Result<(), AdminError> {
+        if shard.is_some_and(|shard| self.groups.slot(shard).is_none()) {
+            return Err(AdminError::UnknownShard);
+        }
+        let to = self.groups.map(|map| member_named(map, name));
+        let to = to.ok_or(AdminError::UnknownMember)?;
+        let command = AdminCommand::TransferLeadership { shard, to };
+        self.run_at_leader(&command, deadline).await
+    }
+
+    /// Sets the number of replicas of each shard.
+    pub(crate) async fn set_replicas(
+        &self,
+        replicas: NonZeroU8,
+        deadline: Instant,
+    ) -> Result<(), AdminError> {
+        let (version, present) = self.groups.map(|map| (map.protocol(), map.replicas()));
+        if version < REPLICA_CHANGES {
+            let is_unchanged = (replicas == present).then_some(());
+            return is_unchanged.ok_or(AdminError::NeedsUpgrade(REPLICA_CHANGES));
+        }
+        let command = AdminCommand::SetReplicas(replicas);
+        self.run_at_leader(&command, deadline).await
+    }
+
+    /// Sets the number of shards that splits are to reach.
+    pub(crate) async fn reshard(
+        &self,
+        count: NonZeroU16,
+        deadline: Instant,
+    ) -> Result<(), AdminError> {
+        let (version, present) = self.groups.map(|map| (map.protocol(), map.shard_count()));
+        if version < SPLITS {
+            return (count == present)
+                .then_some(())
+                .ok_or(AdminError::NeedsUpgrade(SPLITS));
+        }
+        self.run_at_leader(&AdminCommand::Reshard(count), deadline)
+            .await
+    }
+
+    /// Sets the target of splits at the leader of the members group.
+    async fn set_shard_target(&self, count: NonZeroU16) -> AdminReply {
+        let map = match newest_map(&self.groups).await {
+            Ok(map) => map,
+            Err(not_leader) => return not_leader,
+        };
+        if !map.reachable_shard_counts().any(|it| it == count) {
+            let reachable = map.reachable_shard_counts().collect();
+            return AdminReply::Failed(AdminError::UnreachableShardCount(reachable));
+        }
+        let admission = &self.local_shards.admission;
+        let mut memory = admission.peer_memory.all();
+        memory.insert(self.groups.node, admission.local_memory.usage());
+        match find_short_of_memory(&map, count, &memory) {
+            Some(error) => AdminReply::Failed(error),
+            None => change_map(&self.groups, MapCommand::Reshard(count)).await,
+        }
+    }
+
+    /// Runs a command here, or at the leader that this node or another one names. Retries until the
+    /// deadline. Commands are idempotent, so a lost response does no harm.
+    pub(crate) async fn run_at_leader(
+        &self,
+        command: &AdminCommand,
+        deadline: Instant,
+    ) -> Result<(), AdminError> {
+        let mut others = Vec::new();
+        loop {
+            let mut reply = self.run_locally(command).await;
+            if matches!(reply, AdminReply::NotLeader(None)) {
+                if others.is_empty() {
+                    others = self.groups.other_nodes();
+                }
+                reply = AdminReply::NotLeader(others.pop());
+            }
+            // The first node may name a newer leader.
+            for _ in 0..2 {
+                let AdminReply::NotLeader(Some(to)) = &reply else {
+                    break;
+                };
+                if to.node == self.groups.node {
+                    break;
+                }
+                reply = self.send(to, command, deadline).await;
+            }
+            match reply {
+                AdminReply::Done => return Ok(()),
+                AdminReply::Failed(error) => return Err(error),
+                AdminReply::NotLeader(_) if Instant::now() >= deadline => {
+                    return Err(AdminError::Unknown);
+                }
+                AdminReply::NotLeader(_) => sleep(LEADER_POLL_INTERVAL).await,
+            }
+        }
+    }
+
+    async fn send(&self, to: &Address, command: &AdminCommand, deadline: Instant) -> AdminReply {
+        let request = PeerRequest::Admin(command.clone());
+        let reply = peer_request::send(&self.peers, to, &request, deadline).await;
+        reply.unwrap_or(AdminReply::NotLeader(None))
+    }
+
+    /// Runs a command if this node leads the group that it concerns.
+    pub(crate) async fn run_locally(&self, command: &AdminCommand) -> AdminReply {
+        let groups = &self.groups;
+        match command {
+            AdminCommand::RemoveMember(name) => remove_member(groups, name).await,
+            AdminCommand::SetReplicas(replicas) => {
+                change_map(groups, MapCommand::SetReplicas(*replicas)).await
+            }
+            AdminCommand::Reshard(count) => self.set_shard_target(*count).await,
+            AdminCommand::RecordShards(count) => {
+                change_map(groups, MapCommand::RecordShards(*count)).await
+            }
+            AdminCommand::RecoverShard {
+                shard,
+                epoch,
+                survivor,
+            } => recover_shard(groups, *shard, *epoch, *survivor).await,
+            AdminCommand::TransferLeadership { to, .. }
+                if self.peer_health.borrow().unfit().contains(to) =>
+            {
+                AdminReply::Failed(AdminError::CannotLead)
+            }
+            AdminCommand::TransferLeadership { shard: None, to } => {
+                transfer_leadership(&groups.members_group(), *to).await
+            }
+            AdminCommand::TransferLeadership {
+                shard: Some(shard),
+                to,
+            } => match groups.slot(*shard).map(ReplicaSlot::current_replica) {
+                Some(Some(group)) => transfer_leadership(&group, *to).await,
+                Some(None) => AdminReply::NotLeader(None),
+                None => AdminReply::Failed(AdminError::UnknownShard),
+            },
+        }
+    }
+}
+
+fn member_named(map: &ClusterMap, name: &str) -> Option<NodeId> {
+    map.members().get(name).map(|member| member.node)
+}
+
+/// Returns the map with all its changes, if this node leads the members group.
+async fn newest_map(groups: &Groups) -> Result<ClusterMap, AdminReply> {
+    let members_group = groups.members_group();
+    match members_group
+        .read_barrier(Instant::now() + MEMBERS_PROPOSE_TIMEOUT)
+        .await
+    {
+        Ok(()) => Ok(members_group.read_with(Clone::clone)),
+        Err(ReadError::NotLeader { leader }) => Err(AdminReply::NotLeader(leader)),
+        Err(_) => Err(AdminReply::NotLeader(None)),
+    }
+}
+
+/// Finds a member that would exceed its limit on the way to `target` shards. Keys are taken to be of equal size in all
+/// shards.
+#[expect(
+    clippy::cast_precision_loss,
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "an estimate"
+)]
+fn find_short_of_memory(
+    map: &ClusterMap,
+    target: NonZeroU16,
+    memory: &BTreeMap<NodeId, MemoryUsage>,
+) -> Option<AdminError> {
+    if target <= map.target_shard_count() {
+        return None;
+    }
+    let parts = map.data_parts(target);
+    let nodes = || {
+        parts
+            .iter()
+            .filter_map(|(node, parts)| Some((*node, *parts, memory.get(node)?)))
+    };
+    let (held, used): (Vec<_>, Vec<_>) = nodes()
+        .map(|(_, (held, _), usage)| (held, usage.used as f64))
+        .unzip();
+    let data_bytes = used.iter().sum::<f64>() / held.iter().sum::<f64>();
+    nodes().find_map(|(node, (_, peak), usage)| {
+        let (needed, limit) = ((peak * data_bytes) as u64, usage.limit);
+        (needed > limit).then(|| AdminError::LacksMemory {
+            member: node_name(map, node),
+            needed,
+            limit,
+        })
+    })
+}
+
+/// Removes a member at the leader of the members group, which resolves the name with the newest map.
+async fn remove_member(groups: &Groups, name: &str) -> AdminReply {
+    let map = match newest_map(groups).await {
+        Ok(map) => map,
+        Err(not_leader) => return not_leader,
+    };
+    let Some(node) = member_named(&map, name) else {
+        return AdminReply::Failed(AdminError::UnknownMember);
+    };
+    match groups.propose_map_change(MapCommand::Remove { node }).await {
+        Ok(MapReply::LastMember) => AdminReply::Failed(AdminError::LastMember),
+        Ok(MapReply::Removed) => AdminReply::Done,
+        Err(ProposeError::NotLeader { leader }) => AdminReply::NotLeader(leader),
+        // Another node may have taken the name meanwhile.
+        Ok(_) | Err(_) => AdminReply::NotLeader(None),
+    }
+}
+
+/// Changes the map at the leader of the members group.
+async fn change_map(groups: &Groups, change: MapCommand) -> AdminReply {
+    match groups.propose_map_change(change).await {
+        // The map has changed since the command was checked.
+        Ok(MapReply::Invalid) => AdminReply::NotLeader(None),
+        Ok(_) => AdminReply::Done,
+        Err(ProposeError::NotLeader { leader }) => AdminReply::NotLeader(leader),
+        Err(_) => AdminReply::NotLeader(None),
+    }
+}
+
+/// Begins a new epoch of a shard at the leader of the members group.
+async fn recover_shard(
+    groups: &Groups,
+    shard: ShardId,
+    epoch: Epoch,
+    survivor: NodeId,
+) -> AdminReply {
+    let recover = MapCommand::Recover {
+        shard,
+        epoch,
+        survivor,
+    };
+    match groups.propose_map_change(recover).await {
+        Ok(MapReply::Recovered) => AdminReply::Done,
+        Ok(MapReply::StaleEpoch(_)) => AdminReply::Failed(AdminError::AlreadyRecovered),
+        Err(ProposeError::NotLeader { leader }) => AdminReply::NotLeader(leader),
+        Ok(_) | Err(_) => AdminReply::NotLeader(None),
+    }
+}
+
+async fn transfer_leadership<S: StateMachine>(group: &RaftGroup<S>, to: NodeId) -> AdminReply {
+    let status = group.status();
+    if status.leader == Some(to) {
+        return AdminReply::Done;
+    }
+    if status.role != Role::Leader {
+        return AdminReply::NotLeader(group.leader());
+    }
+    if !status.can_lead(to) {
+        return AdminReply::Failed(AdminError::CannotLead);
+    }
+    if group.transfer_leadership(to).await.is_err() {
+        return AdminReply::NotLeader(None);
+    }
+    let until = Instant::now() + LEADER_TRANSFER_TIMEOUT;
+    while Instant::now() < until {
+        if group.status().leader == Some(to) {
+            return AdminReply::Done;
+        }
+        sleep(LEADER_POLL_INTERVAL).await;
+    }
+    AdminReply::Failed(AdminError::CannotLead)
+}

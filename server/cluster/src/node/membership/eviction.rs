@@ -1,0 +1,117 @@
+//! Eviction: another node has taken the name of this one, or an operator has removed it.
+//!
+//! The newest cluster map decides. An evicted node has to fetch that map, since its groups stop
+//! sending to it. It does so at its start, and whenever a probe response suggests an eviction. This
+//! happens to a removed node that starts again, to a process that was suspended for long, and to one of two
+//! processes with the same name.
+//!
+//! An evicted node serves no clients. It votes, leads and keeps its data until no group needs it,
+//! and then exits.
+
+use futures_util::future::join_all;
+use tokio::time::Instant;
+
+use super::bootstrap_client::BootstrapClient;
+use crate::{
+    bootstrap::BootstrapResponse,
+    cluster_map::ClusterMap,
+    ids::NodeId,
+    limits::PEER_REQUEST_TIMEOUT,
+    node::{lifecycle::ExitReason, peer_request::PeerRequest},
+    peer::{MemberId, Peers},
+};
+
+/// Returns why the node `me` called `name` is no member in `map`. Returns `None` if it is one, or if the
+/// map is older than its registration.
+pub(crate) fn find_eviction(map: &ClusterMap, me: NodeId, name: &str) -> Option<ExitReason> {
+    if map.last_node_id() < me || map.member(me).is_some() {
+        return None;
+    }
+    // Node ids only grow, so a higher id is a successor.
+    let successor = map.name_owner(name).filter(|owner| owner.node > me);
+    Some(successor.map_or(ExitReason::Removed, |owner| {
+        ExitReason::Superseded(owner.node)
+    }))
+}
+
+/// Whether a probe response says that `me` is no longer a member.
+pub(crate) fn suggests_eviction(me: MemberId, response: &BootstrapResponse) -> bool {
+    matches!(
+        response,
+        BootstrapResponse::Member { cluster, name_owner: Some(owner), owner_removed, .. }
+            if *cluster == me.cluster && (*owner > me.node || *owner_removed && *owner == me.node)
+    )
+}
+
+/// Fetches the cluster maps of the nodes at `addresses`, and returns the newest.
+pub(crate) async fn fetch_newest_map(
+    client: &BootstrapClient,
+    peers: &Peers,
+    addresses: impl IntoIterator<Item = String>,
+) -> Option<ClusterMap> {
+    let fetches = addresses.into_iter().map(async |addr| {
+        // A member that has restarted has another id than this node's map says.
+        let node = client.identify(addr).await?;
+        let deadline = Instant::now() + PEER_REQUEST_TIMEOUT;
+        let response = peers.call_at(&node, PeerRequest::ClusterMap.to_request(), deadline);
+        ClusterMap::decode(&response.await.ok()?).ok()
+    });
+    let maps = join_all(fetches).await.into_iter().flatten();
+    maps.max_by_key(ClusterMap::revision)
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{
+        bootstrap::IncarnationId,
+        cluster_map::{
+            MapCommand,
+            tests::{initial_map, register},
+        },
+        group::StateMachine as _,
+        ids::ClusterId,
+        node_health::NodeHealth,
+    };
+
+    use super::*;
+
+    #[test]
+    fn map_evicts_replaced_and_removed_nodes() {
+        let mut map = initial_map();
+        let _ = map.apply(&register(20, "b", 2));
+        let _ = map.apply(&MapCommand::Remove { node: NodeId(3) });
+        let eviction = |node, name| find_eviction(&map, NodeId(node), name);
+        assert_eq!(eviction(1, "a"), None);
+        assert_eq!(eviction(2, "b"), Some(ExitReason::Superseded(NodeId(4))));
+        assert_eq!(eviction(3, "c"), Some(ExitReason::Removed));
+        assert_eq!(eviction(5, "c"), None, "the map is older than the node");
+    }
+
+    #[test]
+    fn responses_suggest_an_eviction() {
+        let me = MemberId {
+            cluster: ClusterId(1),
+            node: NodeId(5),
+        };
+        let suggests = |cluster, owner: Option<u64>, owner_removed| {
+            let response = BootstrapResponse::Member {
+                incarnation: IncarnationId(1),
+                name: "b".to_owned(),
+                cluster: ClusterId(cluster),
+                name_owner: owner.map(NodeId),
+                owner_removed,
+                health: NodeHealth::default(),
+            };
+            suggests_eviction(me, &response)
+        };
+        assert!(!suggests(1, Some(5), false));
+        assert!(suggests(1, Some(5), true));
+        assert!(suggests(1, Some(6), false));
+        assert!(suggests(1, Some(6), true));
+        // These maps are older than the node's registration.
+        assert!(!suggests(1, Some(4), false));
+        assert!(!suggests(1, Some(4), true));
+        assert!(!suggests(1, None, false));
+        assert!(!suggests(2, Some(6), true));
+    }
+}

@@ -1,0 +1,89 @@
+//! Brings a node back that has restarted with its data. The node is not ready until then.
+//!
+//! A replica has caught up once it has applied the log that a leader had after the restart. The leader's
+//! term must not be behind the replica's own. That log contains every entry that the replica has ever
+//! helped to commit, so the replica may then end its [abstention](RaftGroup::abstains).
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use super::{groups::Groups, slot::ReplicaSlot};
+use crate::{
+    group::{Group as _, LogPosition, RaftGroup, StateMachine},
+    ids::{Epoch, GroupId},
+    node::{lifecycle::Lifecycle, membership::handover, recovery::leaders_log_ends},
+    peer::Peers,
+};
+
+/// Time between two checks.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Waits until all replicas have caught up, and then marks this node as up in the cluster map.
+pub(crate) struct CatchUp {
+    pub(crate) groups: Arc<Groups>,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) lifecycle: Arc<Lifecycle>,
+    pub(crate) is_done: Arc<AtomicBool>,
+}
+
+type LogEnds = BTreeMap<(GroupId, Epoch), LogPosition>;
+
+impl CatchUp {
+    pub(crate) async fn run(self) {
+        let mut targets = LogEnds::new();
+        while self.lifecycle.next_round(POLL_INTERVAL).await {
+            // A target stays within its term: under constant writes a moving one would never be reached.
+            for (group, end) in leaders_log_ends(&self.groups, &self.peers).await {
+                if targets
+                    .get(&group)
+                    .is_none_or(|target| target.term < end.term)
+                {
+                    targets.insert(group, end);
+                }
+            }
+            let mut all = check_slot(GroupId::MEMBERS, &self.groups.members_group, &targets).await;
+            for (shard, slot) in self.groups.shards() {
+                all &= check_slot(GroupId::of_shard(shard), slot, &targets).await;
+            }
+            if all
+                && !self.lifecycle.is_stopping()
+                && handover::announce_return(&self.groups, &self.peers).await
+            {
+                tracing::info!("this node has caught up");
+                self.is_done.store(true, Ordering::Relaxed);
+                return;
+            }
+        }
+    }
+}
+
+/// Returns whether the slot has no replica that lags. Ends the abstention of one that has caught up.
+async fn check_slot<S: StateMachine>(
+    group: GroupId,
+    slot: &ReplicaSlot<S>,
+    targets: &LogEnds,
+) -> bool {
+    let has_caught_up = |replica: &RaftGroup<S>| {
+        let status = replica.status();
+        let target = targets.get(&(group, status.epoch));
+        target.is_some_and(|target| {
+            target.term >= status.term && status.last_applied >= Some(*target)
+        })
+    };
+    let may_vote_again = |replica: &RaftGroup<S>| replica.abstains() && has_caught_up(replica);
+    if slot.replica().as_ref().is_some_and(may_vote_again) {
+        // Under the fence the replica is not deleted, so its record cannot follow the deletion.
+        let _fence = slot.fence().await;
+        if let Some(replica) = slot.replica().filter(may_vote_again) {
+            replica.end_abstention();
+        }
+    }
+    slot.replica()
+        .is_none_or(|replica| !replica.abstains() && has_caught_up(&replica))
+}

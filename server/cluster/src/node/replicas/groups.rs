@@ -1,0 +1,247 @@
+//! The replicas of a member: one of the members group, and those of its shards.
+
+use std::sync::{
+    Arc, PoisonError, RwLock,
+    atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
+};
+
+use tokio::time::Instant;
+use trandb_database::protocol::PACKED_SIZES;
+use trandb_engine::ShardId;
+
+use super::{known_layout::KnownLayout, replica::Replica, slot::ReplicaSlot};
+use crate::{
+    cluster_map::{ClusterMap, MapCommand, MapReply, NodeInfo},
+    group::{Group as _, ProposeError, RaftGroup},
+    ids::NodeId,
+    limits::{MEMBERS_PROPOSE_TIMEOUT, SHARDS_MAX},
+    node::{lifecycle::ExitReason, membership::eviction::find_eviction, names::node_name},
+    peer::{AddressBook, Listing},
+    transport::Address,
+};
+
+/// The replicas of a member.
+pub(crate) struct Groups {
+    /// The id of this node.
+    pub(crate) node: NodeId,
+    /// The name and addresses of this node.
+    pub(crate) info: NodeInfo,
+    /// The addresses of the other nodes. They follow the newest map.
+    pub(crate) addresses: Arc<AddressBook>,
+    pub(crate) members_group: ReplicaSlot<ClusterMap>,
+    /// The epoch of the members group that this node is asked to begin alone; 0 for none.
+    pub(crate) requested_members_epoch: AtomicU64,
+    pub(crate) layout: Arc<KnownLayout>,
+    /// A slot for each shard that the cluster may come to have.
+    shards: Box<[ReplicaSlot<Replica>]>,
+    /// The number of slots in use: those of the map's groups, and those that the disk had.
+    slot_count: AtomicUsize,
+    /// A map fetched from another node, newer than that of the members group's replica here. An
+    /// evicted node needs it, since it receives no more changes.
+    newer_map: RwLock<Option<ClusterMap>>,
+    /// Whether the newest map has evicted this node.
+    evicted: AtomicBool,
+}
+
+impl Groups {
+    /// Creates the groups of a node with its replica of the members group and the slots of all shards.
+    pub(crate) fn new(
+        node: NodeId,
+        info: NodeInfo,
+        addresses: Arc<AddressBook>,
+        members_group: RaftGroup<ClusterMap>,
+        mut shards: Vec<ReplicaSlot<Replica>>,
+        layout: Arc<KnownLayout>,
+    ) -> Self {
+        let slot_count = AtomicUsize::new(shards.len());
+        shards.resize_with(SHARDS_MAX.into(), ReplicaSlot::empty);
+        let groups = Self {
+            node,
+            info,
+            addresses,
+            requested_members_epoch: AtomicU64::new(0),
+            layout,
+            slot_count,
+            members_group: ReplicaSlot::with(members_group),
+            shards: shards.into(),
+            newer_map: RwLock::new(None),
+            evicted: AtomicBool::new(false),
+        };
+        groups.follow_map();
+        groups
+    }
+
+    pub(crate) fn members_group(&self) -> RaftGroup<ClusterMap> {
+        let replica = self.members_group.replica();
+        replica.expect("a member always has a replica of the members group")
+    }
+
+    fn slots(&self) -> &[ReplicaSlot<Replica>] {
+        &self.shards[..self.slot_count.load(Ordering::Acquire)]
+    }
+
+    /// The slots of all shards, in order. During a resharding the last one is that of the next child.
+    pub(crate) fn shards(&self) -> impl Iterator<Item = (ShardId, &ReplicaSlot<Replica>)> {
+        (0..).map(ShardId).zip(self.slots())
+    }
+
+    /// The slot of a shard; `None` if there is no such shard.
+    pub(crate) fn slot(&self, shard: ShardId) -> Option<&ReplicaSlot<Replica>> {
+        self.slots().get(usize::from(shard.0))
+    }
+
+    /// The replica of a shard, if this node holds one that is not outdated.
+    pub(crate) fn replica(&self, shard: ShardId) -> Option<RaftGroup<Replica>> {
+        self.slot(shard)?.current_replica()
+    }
+
+    /// The size of this node's replica of a shard, in bytes; 0 without one.
+    pub(crate) fn replica_bytes(&self, shard: ShardId) -> u64 {
+        let replica = self.slot(shard).and_then(ReplicaSlot::replica);
+        replica.map_or(0, |replica| replica.read_with(Replica::data_bytes))
+    }
+
+    /// The size that another node must reserve for a copy of a shard, in bytes. While the cluster may have nodes of
+    /// earlier releases, it is the larger size that those count.
+    pub(crate) fn bytes_to_reserve(&self, shard: ShardId) -> u64 {
+        let may_be_older = self.map(ClusterMap::protocol) < PACKED_SIZES;
+        let replica = self.replica(shard).filter(|_| may_be_older);
+        let savings = |replica: &Replica| replica.shard().packing_savings();
+        self.replica_bytes(shard) + replica.map_or(0, |replica| replica.read_with(savings))
+    }
+
+    /// All shard replicas of this node, outdated ones included.
+    pub(crate) fn replicas(&self) -> impl Iterator<Item = RaftGroup<Replica>> {
+        self.slots().iter().filter_map(ReplicaSlot::replica)
+    }
+
+    /// Reads the newest cluster map that this node has.
+    pub(crate) fn map<R>(&self, read: impl FnOnce(&ClusterMap) -> R) -> R {
+        // No code panics while it holds the lock.
+        let newer = self
+            .newer_map
+            .read()
+            .unwrap_or_else(PoisonError::into_inner);
+        self.members_group().read_with(|map| match &*newer {
+            Some(newer) if newer.revision() > map.revision() => read(newer),
+            _ => read(map),
+        })
+    }
+
+    /// Keeps `map` beside the members group's replica, unless a newer one is kept already.
+    pub(crate) fn adopt_map(&self, map: ClusterMap) {
+        {
+            let mut newer = self
+                .newer_map
+                .write()
+                .unwrap_or_else(PoisonError::into_inner);
+            if newer.as_ref().map(ClusterMap::revision) < Some(map.revision()) {
+                *newer = Some(map);
+            }
+        }
+        self.follow_map();
+    }
+
+    /// Takes all groups with their epochs, the addresses and this node's eviction from the newest map. Requests
+    /// check them without a look at the map.
+    pub(crate) fn follow_map(&self) {
+        self.map(|map| {
+            let listed = map.addresses().map(|Address { node, addr }| {
+                let name = node_name(map, node);
+                (node, Listing { name, addr })
+            });
+            self.addresses.set_listed(listed.collect());
+            self.members_group
+                .set_map_epoch(map.members_placement().epoch);
+            for (shard, slot) in map.placed_shards().zip(&self.shards) {
+                if let Some(placement) = map.placement(shard) {
+                    slot.set_map_epoch(placement.epoch);
+                }
+            }
+            self.slot_count
+                .fetch_max(map.placed_shards().len(), Ordering::Release);
+            self.layout.learn(map.shard_count().get());
+        });
+        let eviction = self.eviction();
+        let was_evicted = self.evicted.swap(eviction.is_some(), Ordering::Relaxed);
+        match eviction.filter(|_| !was_evicted) {
+            Some(ExitReason::Superseded(_)) => {
+                tracing::error!(
+                    name = self.info.name,
+                    "another node has taken this node's name"
+                );
+            }
+            Some(_) => tracing::warn!(
+                "this node was removed from the cluster: it serves no clients, and ends once no shard needs it"
+            ),
+            None => {}
+        }
+    }
+
+    /// Why this node is no member in the newest map.
+    pub(crate) fn eviction(&self) -> Option<ExitReason> {
+        self.map(|map| find_eviction(map, self.node, &self.info.name))
+    }
+
+    /// Whether another node has taken this node's name, or it was removed.
+    pub(crate) fn is_evicted(&self) -> bool {
+        self.evicted.load(Ordering::Relaxed)
+    }
+
+    /// Proposes a change of the cluster map. Fails unless this node leads the members group.
+    pub(crate) async fn propose_map_change(
+        &self,
+        command: MapCommand,
+    ) -> Result<MapReply, ProposeError> {
+        let deadline = Instant::now() + MEMBERS_PROPOSE_TIMEOUT;
+        let members_group = self.members_group.current_replica();
+        let members_group = members_group.ok_or(ProposeError::NotLeader { leader: None })?;
+        members_group.propose(command, deadline).await
+    }
+
+    /// Whether the newest map has another peer address for this node.
+    pub(crate) fn is_moving(&self) -> bool {
+        let is_other = |listed: &NodeInfo| listed.peer_addr != self.info.peer_addr;
+        self.map(|map| map.info(self.node).is_some_and(is_other))
+    }
+
+    /// Whether the cluster map places a replica of `shard` on this node.
+    pub(crate) fn should_hold(&self, shard: ShardId) -> bool {
+        self.map(|map| {
+            let placement = map.placement(shard);
+            placement.is_some_and(|placement| placement.voters.contains(&self.node))
+        })
+    }
+
+    /// The addresses of all other members and departing nodes.
+    pub(crate) fn other_nodes(&self) -> Vec<Address> {
+        let others = |map: &ClusterMap| map.addresses().filter(|to| to.node != self.node).collect();
+        self.map(others)
+    }
+
+    /// The addresses of all other nodes that may hold a replica: those of the map, and the members of the
+    /// groups here.
+    pub(crate) fn other_holders(&self) -> Vec<Address> {
+        let mut holders = self.members_group().status().membership.members;
+        for replica in self.replicas() {
+            holders.extend(replica.status().membership.members);
+        }
+        holders.extend(self.other_nodes().into_iter().map(|to| (to.node, to.addr)));
+        holders.remove(&self.node);
+        let holders = holders.into_iter();
+        holders.map(|(node, addr)| Address { node, addr }).collect()
+    }
+
+    /// The addresses of all other members.
+    pub(crate) fn other_members(&self) -> Vec<Address> {
+        self.map(|map| {
+            let others = map.members().iter();
+            let others = others.filter(|(name, _)| **name != self.info.name);
+            let others = others.map(|(_, member)| Address {
+                node: member.node,
+                addr: member.info.peer_addr.clone(),
+            });
+            others.collect()
+        })
+    }
+}

@@ -1,0 +1,315 @@
+//! The slot of a group at this node: it holds one replica at a time, or none.
+//!
+//! A leader that adds a replica to this node gives it an id that is new to the group. The first
+//! message to that id creates the replica. Messages to earlier ids are refused for good, so that no
+//! replica ever answers for a deleted one.
+//!
+//! A replica is *outdated* once the cluster map has a later epoch of its group. It then serves nothing and
+//! answers no other replica. It keeps its data, which a further recovery may need.
+
+use std::sync::{
+    PoisonError, RwLock, RwLockReadGuard,
+    atomic::{AtomicBool, AtomicU64, Ordering},
+};
+
+use tokio::sync::{Mutex, MutexGuard};
+
+use crate::{
+    group::{LogPosition, RaftGroup, SlotState, StateMachine},
+    ids::Epoch,
+    transport::{Address, Refusal},
+};
+
+/// The slot of a group at this node.
+pub(crate) struct ReplicaSlot<S: StateMachine> {
+    content: RwLock<Content<S>>,
+    /// While it is set, messages of other replicas are refused.
+    fenced: AtomicBool,
+    /// Held while the replica is replaced.
+    replacing: Mutex<()>,
+    /// The latest epoch in a message of another replica.
+    latest_peer_epoch: AtomicU64,
+    /// The group's epoch in the newest cluster map.
+    map_epoch: AtomicU64,
+    /// The node that last answered a request to the shard, or reported to lead it.
+    last_responder: RwLock<Option<Address>>,
+}
+
+struct Content<S: StateMachine> {
+    /// The epoch of the slot. Its replica takes part in no other one.
+    epoch: Epoch,
+    /// The creation of the latest replica in this epoch, even if it is deleted.
+    latest_created: Option<LogPosition>,
+    replica: Option<RaftGroup<S>>,
+}
+
+/// The replica that a message is addressed to.
+pub(crate) enum Lookup<S: StateMachine> {
+    /// The slot holds it.
+    Found(RaftGroup<S>),
+    /// It is later than every replica of the slot: a leader has just added it.
+    New,
+}
+
+impl<S: StateMachine> ReplicaSlot<S> {
+    /// Creates a slot without a replica, in the first epoch.
+    pub(crate) fn empty() -> Self {
+        Self {
+            content: RwLock::new(Content {
+                epoch: Epoch::FIRST,
+                latest_created: None,
+                replica: None,
+            }),
+            fenced: AtomicBool::new(false),
+            replacing: Mutex::default(),
+            latest_peer_epoch: AtomicU64::new(0),
+            map_epoch: AtomicU64::new(0),
+            last_responder: RwLock::new(None),
+        }
+    }
+
+    /// Creates a slot without a replica, as the disk has it.
+    pub(crate) fn vacant(stored: SlotState) -> Self {
+        Self {
+            content: RwLock::new(Content {
+                epoch: stored.epoch,
+                latest_created: stored.latest.map(|id| id.created),
+                replica: None,
+            }),
+            ..Self::empty()
+        }
+    }
+
+    /// Creates a slot that holds `replica`.
+    pub(crate) fn with(replica: RaftGroup<S>) -> Self {
+        let slot = Self::empty();
+        slot.set(replica.epoch(), Some(replica));
+        slot
+    }
+
+    /// Ignores poisoning: no code panics while it holds the lock.
+    fn content(&self) -> RwLockReadGuard<'_, Content<S>> {
+        self.content.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn set(&self, epoch: Epoch, replica: Option<RaftGroup<S>>) {
+        let mut content = self.content.write().unwrap_or_else(PoisonError::into_inner);
+        if epoch > content.epoch {
+            (content.epoch, content.latest_created) = (epoch, None);
+        }
+        let created = replica.as_ref().map(|replica| replica.id().created);
+        content.latest_created = content.latest_created.max(created);
+        content.replica = replica;
+    }
+
+    /// Whether the slot has never held a replica.
+    pub(crate) fn is_unused(&self) -> bool {
+        let content = self.content();
+        content.latest_created.is_none() && content.epoch.max(self.map_epoch()) == Epoch::FIRST
+    }
+
+    /// The replica, even if it is outdated.
+    pub(crate) fn replica(&self) -> Option<RaftGroup<S>> {
+        self.content().replica.clone()
+    }
+
+    /// The replica, unless it is outdated.
+    pub(crate) fn current_replica(&self) -> Option<RaftGroup<S>> {
+        let content = self.content();
+        let is_current = content.epoch >= self.map_epoch();
+        content.replica.clone().filter(|_| is_current)
+    }
+
+    fn map_epoch(&self) -> Epoch {
+        Epoch(self.map_epoch.load(Ordering::Relaxed))
+    }
+
+    /// Records the group's epoch in the newest cluster map.
+    pub(crate) fn set_map_epoch(&self, epoch: Epoch) {
+        self.map_epoch.store(epoch.0, Ordering::Relaxed);
+    }
+
+    /// The epoch of the slot.
+    pub(crate) fn epoch(&self) -> Epoch {
+        self.content().epoch
+    }
+
+    /// Finds the replica for a message of another one, sent in `epoch` to the replica `created`
+    /// here.
+    ///
+    /// # Errors
+    ///
+    /// The slot is fenced or outdated, is in another epoch, or has had a later replica.
+    pub(crate) fn look_up(&self, epoch: Epoch, created: LogPosition) -> Result<Lookup<S>, Refusal> {
+        self.latest_peer_epoch.fetch_max(epoch.0, Ordering::SeqCst);
+        if self.fenced.load(Ordering::SeqCst) {
+            return Err(Refusal::UnknownGroup);
+        }
+        self.find(epoch, created)
+    }
+
+    fn find(&self, epoch: Epoch, created: LogPosition) -> Result<Lookup<S>, Refusal> {
+        let content = self.content();
+        let here = content.epoch.max(self.map_epoch());
+        if epoch != content.epoch || epoch != here {
+            return Err(Refusal::WrongEpoch { here });
+        }
+        match &content.replica {
+            Some(replica) if replica.id().created == created => Ok(Lookup::Found(replica.clone())),
+            _ if Some(created) > content.latest_created => Ok(Lookup::New),
+            // The replica is deleted or was never here, and its id is not used again.
+            _ => Err(Refusal::UnknownGroup),
+        }
+    }
+
+    /// The latest epoch in a message of another replica.
+    pub(crate) fn latest_peer_epoch(&self) -> Epoch {
+        Epoch(self.latest_peer_epoch.load(Ordering::SeqCst))
+    }
+
+    /// Refuses messages of other replicas until the returned fence is dropped. Waits for a
+    /// replacement that is in progress, after which the slot may hold another replica.
+    pub(crate) async fn fence(&self) -> Fence<'_, S> {
+        let replacing = self.replacing.lock().await;
+        self.fenced.store(true, Ordering::SeqCst);
+        Fence {
+            slot: self,
+            _replacing: replacing,
+        }
+    }
+
+    /// The error that stopped the replica; `None` if it runs or is being replaced.
+    pub(crate) fn failure(&self) -> Option<String> {
+        // A replacement stops the old replica first, which is no failure.
+        let _replacing = self.replacing.try_lock().ok()?;
+        self.replica()?.stop_reason()
+    }
+
+    /// The node that last answered a request to the shard.
+    pub(crate) fn last_responder(&self) -> Option<Address> {
+        let responder = self
+            .last_responder
+            .read()
+            .unwrap_or_else(PoisonError::into_inner);
+        responder.clone()
+    }
+
+    pub(crate) fn set_last_responder(&self, node: Option<Address>) {
+        *self
+            .last_responder
+            .write()
+            .unwrap_or_else(PoisonError::into_inner) = node;
+    }
+}
+
+/// Keeps the slot from answering other replicas while its own is replaced.
+pub(crate) struct Fence<'a, S: StateMachine> {
+    slot: &'a ReplicaSlot<S>,
+    _replacing: MutexGuard<'a, ()>,
+}
+
+impl<S: StateMachine> Fence<'_, S> {
+    /// Finds the replica for a message like [`ReplicaSlot::look_up`], but ignores the fence.
+    pub(crate) fn addressee(
+        &self,
+        epoch: Epoch,
+        created: LogPosition,
+    ) -> Result<Lookup<S>, Refusal> {
+        self.slot.find(epoch, created)
+    }
+
+    /// Puts `replica` into the slot, and moves the slot to `epoch`.
+    pub(crate) fn replace(&self, epoch: Epoch, replica: Option<RaftGroup<S>>) {
+        self.slot.set(epoch, replica);
+    }
+}
+
+impl<S: StateMachine> Drop for Fence<'_, S> {
+    fn drop(&mut self) {
+        self.slot.fenced.store(false, Ordering::SeqCst);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use bytes::Bytes;
+    use tokio::time::Instant;
+    use trandb_engine::Shard;
+
+    use crate::{
+        group::{ReplicaId, Settings, SnapshotPermits},
+        ids::{GroupId, NodeId},
+        transport::{Request, Transport, TransportError},
+    };
+
+    use super::*;
+
+    struct Offline;
+
+    impl Transport for Offline {
+        async fn call(&self, _: &Address, _: Request, _: Instant) -> Result<Bytes, TransportError> {
+            Err(TransportError::Unreachable(String::new()))
+        }
+    }
+
+    fn created(index: u64) -> LogPosition {
+        LogPosition { term: 1, index }
+    }
+
+    async fn replica(epoch: u64, index: u64) -> RaftGroup<Shard> {
+        let id = ReplicaId {
+            node: NodeId(4),
+            created: created(index),
+        };
+        let (group, epoch) = (GroupId(1), Epoch(epoch));
+        let (state, permits) = (Shard::new(1), SnapshotPermits::default());
+        let settings = Settings::default();
+        let started = RaftGroup::start(
+            group,
+            epoch,
+            id,
+            state,
+            Arc::new(Offline),
+            permits,
+            &settings,
+        );
+        started.await.expect("legal settings")
+    }
+
+    fn found(slot: &ReplicaSlot<Shard>, epoch: u64, index: u64) -> &'static str {
+        match slot.look_up(Epoch(epoch), created(index)) {
+            Ok(Lookup::Found(_)) => "found",
+            Ok(Lookup::New) => "new",
+            Err(Refusal::UnknownGroup) => "unknown",
+            Err(_) => "other epoch",
+        }
+    }
+
+    #[tokio::test]
+    async fn deleted_replica_never_comes_back() {
+        let slot = ReplicaSlot::empty();
+        assert_eq!(found(&slot, 1, 3), "new");
+        let fence = slot.fence().await;
+        fence.replace(Epoch(1), Some(replica(1, 3).await));
+        assert_eq!(found(&slot, 1, 3), "unknown", "while it is fenced");
+        drop(fence);
+        assert_eq!(found(&slot, 1, 3), "found");
+        assert_eq!(found(&slot, 1, 2), "unknown");
+        assert_eq!(found(&slot, 1, 4), "new");
+        slot.fence().await.replace(Epoch(1), None);
+        assert_eq!(found(&slot, 1, 3), "unknown");
+        assert_eq!(found(&slot, 1, 4), "new");
+    }
+
+    #[tokio::test]
+    async fn new_epoch_has_replicas_of_its_own() {
+        let slot = ReplicaSlot::with(replica(1, 3).await);
+        assert_eq!(found(&slot, 2, 1), "other epoch");
+        assert_eq!(slot.latest_peer_epoch(), Epoch(2));
+        slot.fence().await.replace(Epoch(2), None);
+        assert_eq!(found(&slot, 1, 3), "other epoch");
+        assert_eq!(found(&slot, 2, 1), "new");
+    }
+}

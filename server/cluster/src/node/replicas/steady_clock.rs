@@ -1,0 +1,73 @@
+//! The steady clock of a shard: its leader counts the shard's [steady time](trandb_engine::Shard::steady_time).
+//!
+//! The [cluster's time](trandb_database::clock) may jump, so no time to live depends on it. A new leader continues the
+//! steady time of its log. It adds the time since it has applied the last command, and then follows its own
+//! monotonic clock. That command was proposed before it was applied, so the leader counts only time that
+//! has certainly passed. The time in which the leader was down, or lacked that command, does not count: keys
+//! then expire late.
+//!
+//! Tests: `integration-tests/simulation/tests` judges locks and outcomes against real time.
+
+use std::sync::{Mutex, PoisonError};
+
+use tokio::time::Instant;
+use trandb_engine::{Command, LogTime, Shard};
+
+use crate::{group::Leadership, ids::Epoch};
+
+/// The local part of a shard's steady time.
+#[derive(Debug)]
+pub(crate) struct SteadyClock {
+    /// When the last command with a time was applied, or the state was created.
+    applied_at: Instant,
+    /// The origin of the latest term in which this replica has led.
+    origin: Mutex<Option<Origin>>,
+}
+
+/// A steady time, and an instant at which the shard had reached it.
+#[derive(Debug, Clone, Copy)]
+struct Origin {
+    term: (Epoch, u64),
+    time: LogTime,
+    at: Instant,
+}
+
+/// Whether the effect of `command` may depend on time. A batch is not decoded for that.
+pub(crate) fn may_need_time(command: &Command) -> bool {
+    match command.unstamped() {
+        Command::Put { .. } | Command::Delete { .. } => false,
+        Command::Split(step) => step.time().is_some(),
+        _ => true,
+    }
+}
+
+impl SteadyClock {
+    pub(crate) fn new() -> Self {
+        Self {
+            applied_at: Instant::now(),
+            origin: Mutex::default(),
+        }
+    }
+
+    /// Records that `command` was applied just now.
+    pub(crate) fn record(&mut self, command: &Command) {
+        // A child takes the time of its parent from each page.
+        if may_need_time(command) || matches!(command.unstamped(), Command::Split(_)) {
+            self.applied_at = Instant::now();
+        }
+    }
+
+    /// The steady time for a command of `leadership`, which has applied all entries of earlier terms to `shard`.
+    pub(crate) fn steady_time(&self, shard: &Shard, leadership: &Leadership) -> LogTime {
+        let term = (leadership.epoch(), leadership.term());
+        // No code panics while it holds the lock.
+        let mut origin = self.origin.lock().unwrap_or_else(PoisonError::into_inner);
+        origin.take_if(|origin| origin.term != term);
+        let origin = origin.get_or_insert_with(|| Origin {
+            term,
+            time: shard.steady_time(),
+            at: self.applied_at,
+        });
+        origin.time.after(origin.at.elapsed())
+    }
+}

@@ -1,0 +1,108 @@
+//! Replica watchdog: makes this node exit when one of its replicas has failed.
+//!
+//! No other node notices such a failure: this one still answers, yet the group has one replica
+//! less. After a restart the node joins as a new one and gets a new replica.
+//!
+//! The node only exits if the group goes on elsewhere. An error that stops every replica, such as a
+//! command that none can apply, would otherwise take down all nodes and with them all other shards.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use trandb_database::task::sleep_coalesced;
+
+use super::groups::Groups;
+use crate::{
+    ids::GroupId,
+    node::{
+        lifecycle::{ExitReason, Lifecycle},
+        names::group_list,
+        recovery::is_led_elsewhere,
+    },
+    peer::Peers,
+};
+
+/// Time between two checks. A replica must have failed at two of them: by then the current leader
+/// has applied everything that this replica had.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Watches for failed replicas until the node stops or must exit.
+pub(crate) struct ReplicaWatchdog {
+    pub(crate) groups: Arc<Groups>,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) lifecycle: Arc<Lifecycle>,
+}
+
+impl ReplicaWatchdog {
+    pub(crate) async fn run(self) {
+        let mut failed_before = BTreeMap::new();
+        loop {
+            sleep_coalesced(POLL_INTERVAL).await;
+            let failed = failed_replicas(&self.groups);
+            // Checked afterwards: replicas that a stopping node shuts down have not failed.
+            if self.lifecycle.is_stopping() {
+                return;
+            }
+            let (old, new): (Vec<GroupId>, Vec<GroupId>) = failed
+                .keys()
+                .partition(|group| failed_before.contains_key(*group));
+            if let Some(error) = new.first().map(|first| &failed[first]) {
+                tracing::error!(groups = group_list(new), error, "a replica has failed");
+            }
+            for group in &old {
+                if is_led_elsewhere(&self.groups, &self.peers, *group).await {
+                    let reason = ExitReason::ReplicaFailed(*group);
+                    self.lifecycle.request_exit(reason);
+                    return;
+                }
+            }
+            failed_before = failed;
+        }
+    }
+}
+
+/// The groups whose replicas here have failed, each with its error.
+fn failed_replicas(groups: &Groups) -> BTreeMap<GroupId, String> {
+    let shards = groups.shards();
+    let shards = shards.map(|(shard, slot)| (GroupId::of_shard(shard), slot.failure()));
+    std::iter::once((GroupId::MEMBERS, groups.members_group.failure()))
+        .chain(shards)
+        .filter_map(|(group, error)| Some((group, error?)))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::timeout;
+    use trandb_engine::ShardId;
+
+    use crate::{group::Group as _, node::loopback_cluster::cluster};
+
+    use super::*;
+
+    /// Stops a replica without replacing it, as a failure does.
+    async fn stop_replica(groups: Option<&Groups>) {
+        let replica = groups.expect("a member").replica(ShardId(0));
+        replica.expect("an initial member's").shutdown().await;
+    }
+
+    #[tokio::test]
+    async fn node_exits_when_its_replica_fails() {
+        let nodes = cluster().await;
+        stop_replica(nodes[1].groups()).await;
+        let reason = timeout(Duration::from_mins(1), nodes[1].exit_reason()).await;
+        assert_eq!(reason, Ok(ExitReason::ReplicaFailed(GroupId(1))));
+    }
+
+    #[tokio::test]
+    async fn node_stays_when_all_replicas_failed() {
+        let nodes = cluster().await;
+        for node in &nodes {
+            stop_replica(node.groups()).await;
+        }
+        let reason = timeout(4 * POLL_INTERVAL, nodes[1].exit_reason()).await;
+        assert!(
+            reason.is_err(),
+            "{reason:?}: the other shards would be lost"
+        );
+    }
+}

@@ -1,0 +1,366 @@
+//! Combines the requests to a shard that arrive together.
+//!
+//! A batch is routed, forwarded, admitted, logged and answered like one request, so its members share these
+//! costs. No request waits for another one: a batch has the requests that were ready in one turn of the
+//! scheduler.
+//!
+//! A batch changes no result. Its members are sent again one by one if the leader has refused it for lack of
+//! space, which a delete among them does not need.
+
+use std::{collections::BTreeMap, iter, sync::Arc};
+
+use tokio::{
+    sync::{mpsc, oneshot},
+    task::yield_now,
+    time::Instant,
+};
+use trandb_common::Key;
+use trandb_database::{
+    protocol::{self, ProtocolVersion},
+    task,
+};
+use trandb_engine::{Batch, Command, Mutation, Reply, Shard, ShardId, TransactionOps, Update};
+
+use super::{
+    leader_client::LeaderClient,
+    shard_request::{RequestError, ShardRequest, ShardResponse},
+};
+use crate::{
+    group::StateMachine as _,
+    limits::{BATCH_BYTES, BATCH_DEADLINE_SPREAD, BATCH_QUEUE_MAX},
+};
+
+type Responder = oneshot::Sender<Result<ShardResponse, RequestError>>;
+
+/// The destination of the batches: a [`LeaderClient`], or a test's double of it.
+pub(crate) trait Leaders: Send + Sync + 'static {
+    /// See [`LeaderClient::protocol`].
+    fn protocol(&self) -> ProtocolVersion;
+
+    /// See [`LeaderClient::send_to_leader`].
+    fn send_to_leader(
+        &self,
+        shard: ShardId,
+        request: &ShardRequest,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<ShardResponse, RequestError>> + Send;
+}
+
+impl Leaders for LeaderClient {
+    fn protocol(&self) -> ProtocolVersion {
+        Self::protocol(self)
+    }
+
+    fn send_to_leader(
+        &self,
+        shard: ShardId,
+        request: &ShardRequest,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<ShardResponse, RequestError>> + Send {
+        Self::send_to_leader(self, shard, request, deadline)
+    }
+}
+
+/// The queue of a node's requests. Clones share it.
+#[derive(Clone)]
+pub(crate) struct RequestBatcher(mpsc::Sender<QueuedRequest>);
+
+struct QueuedRequest {
+    shard: ShardId,
+    request: ShardRequest,
+    deadline: Instant,
+    responder: Responder,
+}
+
+impl RequestBatcher {
+    /// Creates a batcher with its task, which ends when the batcher is dropped.
+    pub(crate) fn spawn(leaders: Arc<impl Leaders>) -> Self {
+        let (sender, queue) = mpsc::channel(BATCH_QUEUE_MAX);
+        task::spawn(run(leaders, queue));
+        Self(sender)
+    }
+
+    /// Sends a request that [may share a batch](may_share_batch).
+    pub(crate) fn send(
+        &self,
+        shard: ShardId,
+        request: ShardRequest,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<ShardResponse, RequestError>> + use<> {
+        let (responder, response) = oneshot::channel();
+        let lost = if request.is_command() {
+            RequestError::Unknown
+        } else {
+            RequestError::Unavailable
+        };
+        let queued = self.0.try_send(QueuedRequest {
+            shard,
+            request,
+            deadline,
+            responder,
+        });
+        let queued = queued.map_err(|_| RequestError::Overloaded);
+        async move {
+            queued?;
+            response.await.unwrap_or(Err(lost))
+        }
+    }
+}
+
+/// Whether a request is a read of one key, or a small command with a small reply.
+pub(crate) fn may_share_batch(request: &ShardRequest) -> bool {
+    let is_append = |write: &Mutation| matches!(write, Mutation::Update { update, .. } if matches!(update, Update::Append(_)));
+    let returns_values =
+        |part: &TransactionOps| !part.reads.is_empty() || part.writes.iter().any(is_append);
+    let ShardRequest::Execute(command) = request else {
+        return matches!(request, ShardRequest::Read(_));
+    };
+    let has_small_reply = match command.unstamped() {
+        _ if matches!(command, Command::Extended(one, _) if one.predicates.has_ranges()) => false,
+        Command::Put { .. }
+        | Command::Delete { .. }
+        | Command::Finalize(_)
+        | Command::Enqueue { .. }
+        | Command::Dequeue { .. }
+        | Command::Forget(_) => true,
+        Command::Write(write) => !is_append(&write.mutation),
+        Command::Prepare(prepare) => !returns_values(&prepare.part),
+        Command::Commit(commit) => !returns_values(&commit.part),
+        _ => false,
+    };
+    has_small_reply && Shard::command_bytes(command) <= BATCH_BYTES
+}
+
+async fn run(leaders: Arc<impl Leaders>, mut queue: mpsc::Receiver<QueuedRequest>) {
+    while let Some(first) = queue.recv().await {
+        // Requests that have arrived with the first one join its batch.
+        yield_now().await;
+        let requests = iter::once(first).chain(iter::from_fn(|| queue.try_recv().ok()));
+        let has_batches = leaders.protocol() >= protocol::BATCHES;
+        let mut open = BTreeMap::<(ShardId, bool), OpenBatch>::new();
+        for queued in requests.take(BATCH_QUEUE_MAX) {
+            let kind = (queued.shard, queued.request.is_command());
+            match open.get_mut(&kind) {
+                Some(batch) if has_batches && batch.accepts(&queued) => batch.push(queued),
+                _ => {
+                    if let Some(full) = open.insert(kind, OpenBatch::new(queued)) {
+                        full.spawn(&leaders);
+                    }
+                }
+            }
+        }
+        for batch in open.into_values() {
+            batch.spawn(&leaders);
+        }
+    }
+}
+
+/// Commands, or reads, for one shard.
+struct OpenBatch {
+    shard: ShardId,
+    /// The deadline of the first request.
+    deadline: Instant,
+    requests: Requests,
+    responders: Vec<Responder>,
+    /// The size of the requests.
+    bytes: usize,
+}
+
+impl OpenBatch {
+    fn new(first: QueuedRequest) -> Self {
+        let mut batch = Self {
+            shard: first.shard,
+            deadline: first.deadline,
+            requests: Requests::default(),
+            responders: Vec::new(),
+            bytes: 0,
+        };
+        batch.push(first);
+        batch
+    }
+
+    fn accepts(&self, queued: &QueuedRequest) -> bool {
+        let spread = queued.deadline.max(self.deadline) - queued.deadline.min(self.deadline);
+        self.bytes < BATCH_BYTES && spread <= BATCH_DEADLINE_SPREAD
+    }
+
+    fn push(&mut self, queued: QueuedRequest) {
+        self.bytes += self.requests.push(queued.request);
+        self.responders.push(queued.responder);
+    }
+
+    fn spawn(self, leaders: &Arc<impl Leaders>) {
+        task::spawn(self.send(Arc::clone(leaders)));
+    }
+
+    /// Sends the requests, and hands each response to its caller. Callers may have given up.
+    async fn send(self, leaders: Arc<impl Leaders>) {
+        let Self {
+            shard, deadline, ..
+        } = self;
+        let (count, request) = (self.responders.len(), self.requests.combine());
+        let result = leaders.send_to_leader(shard, &request, deadline).await;
+        let mut responders = self.responders.into_iter();
+        let mut respond = |result| drop(responders.next().map(|responder| responder.send(result)));
+        match result {
+            result if count == 1 => return respond(result),
+            Ok(ShardResponse::Executed(Reply::Batch(replies))) => {
+                return replies
+                    .into_iter()
+                    .map(ShardResponse::Executed)
+                    .map(Ok)
+                    .for_each(respond);
+            }
+            Ok(ShardResponse::ReadBatch(replies)) => {
+                replies
+                    .into_iter()
+                    .map(ShardResponse::Read)
+                    .map(Ok)
+                    .for_each(respond);
+            }
+            Err(RequestError::MemoryFull { .. } | RequestError::DiskFull) => {}
+            result => return iter::repeat_n(result, count).for_each(respond),
+        }
+        if responders.len() == 0 {
+            return;
+        }
+        // The rest has had no effect.
+        let answered = count - responders.len();
+        for (request, responder) in split(request).skip(answered).zip(responders) {
+            Self::new(QueuedRequest {
+                shard,
+                request,
+                deadline,
+                responder,
+            })
+            .spawn(&leaders);
+        }
+    }
+}
+
+/// The requests of a batch. One of the lists is empty.
+#[derive(Default)]
+struct Requests {
+    commands: Vec<Command>,
+    reads: Vec<Key>,
+}
+
+impl Requests {
+    /// Adds a request, and returns its size in bytes.
+    fn push(&mut self, request: ShardRequest) -> usize {
+        match request {
+            ShardRequest::Execute(command) => Shard::command_bytes(self.commands.push_mut(command)),
+            ShardRequest::Read(key) => self.reads.push_mut(key).as_bytes().len(),
+            other => unreachable!("{other:?} shares no batch"),
+        }
+    }
+
+    /// A single request stays as it is, so that every version of the protocol has it.
+    fn combine(mut self) -> ShardRequest {
+        match (self.commands.len(), self.reads.len()) {
+            (1, _) => ShardRequest::Execute(self.commands.remove(0)),
+            (_, 1) => ShardRequest::Read(self.reads.remove(0)),
+            (_, 0) => ShardRequest::Execute(Command::Batch(Batch::new(&self.commands))),
+            _ => ShardRequest::ReadBatch(self.reads),
+        }
+    }
+}
+
+/// Returns the requests that were [combined](Requests::combine).
+fn split(batch: ShardRequest) -> impl Iterator<Item = ShardRequest> {
+    let requests: Vec<_> = match batch {
+        ShardRequest::Execute(Command::Batch(batch)) => {
+            batch.commands().map(ShardRequest::Execute).collect()
+        }
+        ShardRequest::ReadBatch(keys) => keys.into_iter().map(ShardRequest::Read).collect(),
+        single => vec![single],
+    };
+    requests.into_iter()
+}
+
+#[cfg(test)]
+mod model_tests;
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use futures_util::future::join_all;
+    use trandb_common::Value;
+    use trandb_engine::{Condition, ReadReply};
+
+    use super::*;
+    use crate::node::{Router, loopback_cluster::cluster_with_memory};
+
+    const SHARD: ShardId = ShardId(0);
+
+    fn key(number: usize) -> Key {
+        Key::new(&number.to_string()).expect("legal")
+    }
+
+    fn put(number: usize, bytes: usize) -> Command {
+        Command::Put {
+            key: key(number),
+            value: Value::try_from(vec![7; bytes]).expect("legal"),
+            condition: Condition::default(),
+        }
+    }
+
+    /// Sends all commands in one turn of the scheduler.
+    async fn execute_all(
+        router: &Router,
+        commands: &[Command],
+    ) -> Vec<Result<Reply, RequestError>> {
+        let deadline = Instant::now() + Duration::from_mins(1);
+        join_all(
+            commands
+                .iter()
+                .map(|command| router.execute(SHARD, command, deadline)),
+        )
+        .await
+    }
+
+    /// The values exceed the size of one response, so the last reads are sent again.
+    #[tokio::test]
+    async fn each_request_gets_its_own_response() {
+        let size = |number| BATCH_BYTES / 8 + number;
+        for node in cluster_with_memory(u64::MAX).await {
+            let router = node.joined().await.expect("a member");
+            let puts: Vec<_> = (0..20).map(|number| put(number, size(number))).collect();
+            let written = execute_all(&router, &puts).await;
+            let deadline = Instant::now() + Duration::from_mins(1);
+            let reads =
+                (0..20).map(async |number| router.read(SHARD, &key(number), deadline).await);
+            for (number, read) in join_all(reads).await.into_iter().enumerate() {
+                let Ok(ReadReply::Done(Some(found))) = read else {
+                    panic!("{number}: {read:?}");
+                };
+                assert_eq!(found.value.len(), size(number));
+                assert_eq!(written[number], Ok(Reply::Written(found.version)));
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn refused_put_spares_its_batch() {
+        for node in cluster_with_memory(10_000).await {
+            let router = node.joined().await.expect("a member");
+            let delete = Command::Delete {
+                key: key(1),
+                condition: Condition::default(),
+            };
+            let results = execute_all(&router, &[put(0, 10), put(1, 20_000), delete]).await;
+            assert!(
+                matches!(
+                    results[..],
+                    [
+                        Ok(Reply::Written(_)),
+                        Err(RequestError::MemoryFull { .. }),
+                        Ok(Reply::Deleted)
+                    ]
+                ),
+                "{results:?}"
+            );
+        }
+    }
+}

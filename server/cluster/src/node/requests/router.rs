@@ -1,0 +1,235 @@
+//! Routes requests to the leaders of their shards.
+
+use std::{num::NonZeroU16, sync::Arc, time::Duration};
+
+use futures_util::future::Either;
+use tokio::{
+    sync::{Notify, futures::OwnedNotified},
+    time::{Instant, sleep},
+};
+use trandb_common::Key;
+use trandb_database::protocol::{self, ProtocolVersion};
+use trandb_engine::{
+    Command, Layout, ListQuery, ListedEntry, Query, QueryReply, ReadReply, Reply, Shard, ShardId,
+};
+use trandb_trace::{Instrument as _, Stage};
+
+use super::{
+    leader_client::LeaderClient,
+    request_batcher::{self, RequestBatcher},
+    shard_request::{RequestError, ShardRequest, ShardResponse},
+};
+use crate::{
+    group::{Group as _, RaftGroup},
+    node::replicas::{groups::Groups, replica::Replica},
+};
+
+/// Time between two polls for the locks or changes of a shard that this node has no replica of.
+const REMOTE_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Sends requests to any shard, whichever node leads it. Clones share their state.
+///
+/// Dropping a returned future abandons the response. A command may then still be applied, as a whole.
+#[derive(Clone)]
+pub struct Router {
+    pub(crate) groups: Arc<Groups>,
+    leaders: Arc<LeaderClient>,
+    batcher: RequestBatcher,
+}
+
+impl Router {
+    pub(crate) fn new(leaders: LeaderClient) -> Self {
+        let leaders = Arc::new(leaders);
+        Self {
+            groups: Arc::clone(&leaders.groups),
+            batcher: RequestBatcher::spawn(Arc::clone(&leaders)),
+            leaders,
+        }
+    }
+
+    /// The number of shards, as far as this node knows.
+    pub fn shard_count(&self) -> NonZeroU16 {
+        self.layout().count()
+    }
+
+    /// The layout, as far as this node knows. It has all splits of a shard before any reply of that shard.
+    pub fn layout(&self) -> Layout {
+        self.groups.layout.get()
+    }
+
+    /// Shows this node's replica of `shard` and its number of writes to `inspect`, for monitoring.
+    /// The replica may be out of date. Returns `None` if there is none.
+    pub fn inspect_replica<R>(
+        &self,
+        shard: ShardId,
+        inspect: impl FnOnce(&Shard, u64) -> R,
+    ) -> Option<R> {
+        let group = self.groups.replica(shard)?;
+        Some(group.read_with(|replica| inspect(replica.shard(), replica.writes())))
+    }
+
+    /// Reads `key` at `shard`. The read is linearizable.
+    ///
+    /// # Errors
+    ///
+    /// The error always [changed nothing](RequestError::changed_nothing).
+    pub async fn read(
+        &self,
+        shard: ShardId,
+        key: &Key,
+        deadline: Instant,
+    ) -> Result<ReadReply, RequestError> {
+        match self
+            .route(shard, ShardRequest::Read(key.clone()), deadline)
+            .await?
+        {
+            ShardResponse::Read(read) => Ok(read),
+            _ => Err(RequestError::Unavailable),
+        }
+    }
+
+    /// Executes `command` at `shard`, at most once.
+    ///
+    /// # Errors
+    ///
+    /// [`RequestError::changed_nothing`] says whether the command certainly has no effect.
+    pub async fn execute(
+        &self,
+        shard: ShardId,
+        command: &Command,
+        deadline: Instant,
+    ) -> Result<Reply, RequestError> {
+        let operation = ShardRequest::Execute(match command.clone() {
+            Command::Resolve(resolve) if self.protocol() < protocol::BUDGETED_ABORTS => {
+                Command::LegacyResolve(resolve)
+            }
+            command => command,
+        });
+        match self.route(shard, operation, deadline).await? {
+            ShardResponse::Executed(reply) => Ok(reply),
+            _ => Err(RequestError::Unknown),
+        }
+    }
+
+    /// Like [`execute`](Self::execute), through the leader's [gate](trandb_engine::Gate). Returns `None` if that has
+    /// turned the command away.
+    ///
+    /// # Errors
+    ///
+    /// See [`execute`](Self::execute).
+    pub async fn execute_gated(
+        &self,
+        shard: ShardId,
+        command: &Command,
+        wait: Duration,
+        deadline: Instant,
+    ) -> Result<Option<Reply>, RequestError> {
+        let command = command.clone();
+        let request = ShardRequest::ExecuteGated { command, wait };
+        match self.route(shard, request, deadline).await? {
+            ShardResponse::Executed(reply) => Ok(Some(reply)),
+            ShardResponse::TurnedAway => Ok(None),
+            _ => Err(RequestError::Unknown),
+        }
+    }
+
+    /// Lists keys of `shard`.
+    ///
+    /// # Errors
+    ///
+    /// See [`read`](Self::read).
+    pub async fn list(
+        &self,
+        shard: ShardId,
+        query: &ListQuery,
+        deadline: Instant,
+    ) -> Result<Vec<ListedEntry>, RequestError> {
+        let query = Query::List(query.clone());
+        match self.query(shard, &query, deadline).await? {
+            QueryReply::List(keys) => Ok(keys),
+            _ => Err(RequestError::Unavailable),
+        }
+    }
+
+    /// Answers a query from the current state of `shard`.
+    ///
+    /// # Errors
+    ///
+    /// See [`read`](Self::read).
+    pub async fn query(
+        &self,
+        shard: ShardId,
+        query: &Query,
+        deadline: Instant,
+    ) -> Result<QueryReply, RequestError> {
+        let request = ShardRequest::for_query(query.clone(), self.protocol());
+        let response = self.route(shard, request, deadline).await?;
+        response.into_query_reply().ok_or(RequestError::Unavailable)
+    }
+
+    /// The cluster's version of the protocol, as far as this node knows.
+    pub fn protocol(&self) -> ProtocolVersion {
+        self.leaders.protocol()
+    }
+
+    /// Waits until an attempt may have released locks of `shard`, counted from this call. All
+    /// waiters wake together, and each tries its lock again.
+    ///
+    /// Without a replica of the shard here it only waits for a short time. An isolated replica
+    /// never notifies, so callers need a deadline.
+    pub fn lock_released(&self, shard: ShardId) -> impl Future<Output = ()> + Send + use<> {
+        self.notified(shard, Replica::lock_released)
+    }
+
+    /// Like [`lock_released`](Self::lock_released), for new records in the change log of `shard`.
+    pub fn changes_logged(&self, shard: ShardId) -> impl Future<Output = ()> + Send + use<> {
+        self.notified(shard, Replica::changes_logged)
+    }
+
+    fn notified(
+        &self,
+        shard: ShardId,
+        notifier: fn(&Replica) -> Option<Arc<Notify>>,
+    ) -> impl Future<Output = ()> + Send + use<> {
+        // `Notified` receives each `notify_waiters` after its creation, even before the first poll.
+        let replica = self.groups.replica(shard).filter(RaftGroup::is_member);
+        let notified: Option<OwnedNotified> =
+            replica.and_then(|group| Some(group.read_with(notifier)?.notified_owned()));
+        match notified {
+            Some(notified) => Either::Left(notified),
+            None => Either::Right(async { sleep(REMOTE_POLL_INTERVAL).await }),
+        }
+    }
+
+    /// Whether this node believes that it leads `shard`. Background work for a shard, such as
+    /// resolving transactions, runs best at its leader.
+    pub fn is_leader_of(&self, shard: ShardId) -> bool {
+        let group = self.groups.replica(shard);
+        group.is_some_and(|group| group.is_leader())
+    }
+
+    async fn route(
+        &self,
+        shard: ShardId,
+        operation: ShardRequest,
+        deadline: Instant,
+    ) -> Result<ShardResponse, RequestError> {
+        // A traced request travels alone, since its spans must be its own.
+        // A batch would hide a request that the cluster's protocol lacks.
+        let is_spoken = || {
+            operation
+                .added_in()
+                .is_none_or(|version| version <= self.protocol())
+        };
+        if request_batcher::may_share_batch(&operation)
+            && !trandb_trace::is_recording()
+            && is_spoken()
+        {
+            return self.batcher.send(shard, operation, deadline).await;
+        }
+        // Boxed, so that a batched request does not reserve space for this future.
+        Box::pin(self.leaders.send_to_leader(shard, &operation, deadline))
+            .in_span(Stage::Shard(shard.0))
+            .await
+    }
+}

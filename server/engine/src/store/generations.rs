@@ -1,0 +1,253 @@
+//! The before-images of all [views](crate::commands::view) of a shard. Each is stored once, however many views need it.
+//!
+//! Every view starts a *generation*. The first change of a key goes into the newest generation whose prefix has the
+//! key. A view thus finds a key in the first generation, from its own on, that has an image of it. If there is none,
+//! the key is unchanged. A generation that ends hands its images down to the older ones.
+//!
+//! The generations are no part of a shard's state: no command depends on them, and a copied replica lacks them.
+
+use std::{
+    borrow::Borrow,
+    collections::{BTreeMap, VecDeque, btree_map},
+    iter,
+    ops::Bound::Included,
+};
+
+use trandb_common::{Key, KeyRange};
+
+use super::{
+    entry::{BeforeImage, Entry, entry_bytes},
+    undo_log::MemorySize as _,
+};
+use crate::AttemptId;
+
+/// The memory that an image takes beside that of its entry, in bytes: its share of a half-full map node.
+const IMAGE_BYTES: u64 = 96;
+
+/// A key that can be compared with the bounds of a range, which need not be keys.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct ImageKey(Key);
+
+impl Borrow<[u8]> for ImageKey {
+    fn borrow(&self) -> &[u8] {
+        self.0.as_bytes()
+    }
+}
+
+#[derive(Debug, Clone)]
+struct Generation {
+    view: AttemptId,
+    prefix: String,
+    /// The shard's latest version when the view opened.
+    counter: u64,
+    /// `None` for a key that was absent.
+    images: BTreeMap<ImageKey, Option<BeforeImage>>,
+}
+
+/// The generations of a shard, oldest first.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Generations {
+    all: VecDeque<Generation>,
+    bytes: u64,
+    budget: u64,
+}
+
+/// A changed key, with its entry at the moment of a view.
+pub(crate) type Image<'a> = (&'a Key, Option<Entry<'a>>);
+
+fn image_bytes(key: &Key, image: Option<&BeforeImage>) -> u64 {
+    IMAGE_BYTES + image.map_or_else(|| entry_bytes(key, 0), BeforeImage::bytes)
+}
+
+impl Generations {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    /// The memory of all images, in bytes.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Starts the generation of `view`. From now on all images together may take `budget` bytes.
+    pub(crate) fn begin(&mut self, view: AttemptId, prefix: String, counter: u64, budget: u64) {
+        self.budget = budget;
+        self.all.push_back(Generation {
+            view,
+            prefix,
+            counter,
+            images: BTreeMap::new(),
+        });
+    }
+
+    /// Ends the generation of `view`, if there is one.
+    pub(crate) fn end(&mut self, view: AttemptId) {
+        if let Some(index) = self.position(view) {
+            self.remove(index);
+        }
+    }
+
+    fn position(&self, view: AttemptId) -> Option<usize> {
+        self.all.iter().position(|one| one.view == view)
+    }
+
+    fn remove(&mut self, index: usize) {
+        let ended = self.all.remove(index).into_iter();
+        for (ImageKey(key), image) in ended.flat_map(|ended| ended.images) {
+            self.bytes -= image_bytes(&key, image.as_ref());
+            if let Some(heir) = self.newest_with(&key, index) {
+                self.insert(heir, key, || image);
+            }
+        }
+    }
+
+    /// The newest of the first `count` generations whose prefix has `key`.
+    fn newest_with(&self, key: &Key, count: usize) -> Option<usize> {
+        let mut older = self.all.range(..count);
+        older.rposition(|one| key.as_str().starts_with(&one.prefix))
+    }
+
+    /// Adds an image, unless the generation has an earlier one.
+    fn insert(&mut self, index: usize, key: Key, image: impl FnOnce() -> Option<BeforeImage>) {
+        if let btree_map::Entry::Vacant(vacant) = self.all[index].images.entry(ImageKey(key)) {
+            let image = image();
+            self.bytes += image_bytes(&vacant.key().0, image.as_ref());
+            vacant.insert(image);
+        }
+    }
+
+    /// Records the entry that `key` has before a change. Beyond the budget the oldest views lose their images.
+    pub(crate) fn record(&mut self, key: &Key, before: Option<Entry<'_>>) {
+        let Some(newest) = self.newest_with(key, self.all.len()) else {
+            return;
+        };
+        // The write of a later version has recorded the image already. Most writes of a busy key end here.
+        if before.is_some_and(|entry| entry.counter > self.all[newest].counter) {
+            return;
+        }
+        self.insert(newest, key.clone(), || before.map(BeforeImage::from));
+        while self.bytes > self.budget {
+            self.remove(0);
+        }
+    }
+
+    /// The changes since `view` opened; `None` if its images are gone.
+    pub(crate) fn since(&self, view: AttemptId) -> Option<Changes<'_>> {
+        let first = self.position(view)?;
+        Some(Changes { of: self, first })
+    }
+}
+
+/// The keys that have changed since a view opened.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Changes<'a> {
+    of: &'a Generations,
+    first: usize,
+}
+
+impl<'a> Changes<'a> {
+    fn generations(self) -> impl Iterator<Item = &'a Generation> {
+        self.of.all.range(self.first..)
+    }
+
+    /// The entry that `key` had in the view. `now` is its present one.
+    pub(crate) fn undo_key(self, key: &Key, now: Option<Entry<'a>>) -> Option<Entry<'a>> {
+        let image = self
+            .generations()
+            .find_map(|one| one.images.get(key.as_bytes()));
+        image.map_or(now, |image| image.as_ref().map(Entry::from))
+    }
+
+    /// The changed keys of `range`, in byte order or its reverse.
+    pub(crate) fn images(
+        self,
+        range: &'a KeyRange,
+        reverse: bool,
+    ) -> impl Iterator<Item = Image<'a>> {
+        let (lower, upper) = outer_bounds(range);
+        let of_generation = |one: &'a Generation| {
+            let images = one
+                .images
+                .range::<[u8], _>((Included(lower), Included(&upper[..])));
+            let images = images.filter(|(key, _)| range.contains(&key.0));
+            let images = images.map(|(key, image)| (&key.0, image.as_ref().map(Entry::from)));
+            let mut images = in_order(images, reverse).peekable();
+            images.peek().is_some().then_some(images)
+        };
+        let generations = self.generations().take_while(|_| *lower <= *upper);
+        let mut sources: Vec<_> = generations.filter_map(of_generation).collect();
+        iter::from_fn(move || {
+            let heads = sources
+                .iter_mut()
+                .filter_map(|source| source.peek().copied());
+            // Of equal keys the oldest generation wins.
+            let next = heads.reduce(|first, other| {
+                if precedes(other.0.as_bytes(), first.0.as_bytes(), reverse) {
+                    other
+                } else {
+                    first
+                }
+            })?;
+            for source in &mut sources {
+                let _ = source.next_if(|(key, _)| *key == next.0);
+            }
+            Some(next)
+        })
+    }
+
+    /// The entries that `range` had in the view, in byte order or its reverse. `now` has its present ones.
+    pub(crate) fn undo_range(
+        self,
+        range: &'a KeyRange,
+        reverse: bool,
+        now: impl DoubleEndedIterator<Item = Entry<'a>>,
+    ) -> impl Iterator<Item = Entry<'a>> {
+        let mut now = in_order(now, reverse).peekable();
+        let mut images = self.images(range, reverse).peekable();
+        iter::from_fn(move || {
+            loop {
+                let changed = images.peek().map(|(key, _)| key.as_bytes());
+                let unchanged = now
+                    .next_if(|entry| changed.is_none_or(|key| precedes(entry.key, key, reverse)));
+                if unchanged.is_some() {
+                    return unchanged;
+                }
+                let (key, image) = images.next()?;
+                let _ = now.next_if(|entry| entry.key == key.as_bytes());
+                if image.is_some() {
+                    return image;
+                }
+            }
+        })
+    }
+}
+
+/// Yields `items` from the front, or from the back.
+pub(crate) fn in_order<T>(
+    mut items: impl DoubleEndedIterator<Item = T>,
+    reverse: bool,
+) -> impl Iterator<Item = T> {
+    iter::from_fn(move || {
+        if reverse {
+            items.next_back()
+        } else {
+            items.next()
+        }
+    })
+}
+
+fn precedes(one: &[u8], other: &[u8], reverse: bool) -> bool {
+    if reverse { one > other } else { one < other }
+}
+
+/// Inclusive bounds that enclose `range`.
+fn outer_bounds(range: &KeyRange) -> (&[u8], Vec<u8>) {
+    let lower = range.start.iter().chain(&range.after).map(Key::as_bytes);
+    // UTF-8 never has this byte.
+    let after_prefix = [range.prefix.as_bytes(), &[0xff]].concat();
+    let upper = range.end.iter().chain(&range.last).map(Key::as_bytes);
+    (
+        lower.fold(range.prefix.as_bytes(), Ord::max),
+        upper.fold(&after_prefix[..], Ord::min).to_vec(),
+    )
+}

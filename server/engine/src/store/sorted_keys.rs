@@ -1,0 +1,246 @@
+//! The keys of a shard in byte order, at about six bytes per key.
+//!
+//! A list of small sorted blocks of slot numbers. The keys themselves stay in their slots. A lookup
+//! takes two binary searches, and an insertion moves at most one block. Overwriting an entry does
+//! not touch the list.
+//!
+//! A `BTreeMap` of the entries would make point reads pay for the order of listings: it reached a
+//! third of the throughput of a hash table and needed more memory per key.
+
+use std::cmp::Ordering;
+
+use super::{entry::SlotNumber, slots::Slots};
+
+/// The slots in a block before it is split: 2 KiB, the most that one insertion moves.
+const BLOCK_SLOTS_MAX: usize = 512;
+/// A block with fewer slots is merged with its successor if the result leaves room to grow.
+const BLOCK_SLOTS_MIN: usize = BLOCK_SLOTS_MAX / 4;
+
+/// Slot numbers sorted by key. No block is empty.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct SortedKeys {
+    blocks: Vec<Vec<SlotNumber>>,
+}
+
+/// A position in the list: the slot at `offset` of block `block`, or its insertion point.
+struct Position {
+    block: usize,
+    offset: usize,
+    occupied: bool,
+}
+
+impl SortedKeys {
+    fn find(&self, key: &[u8], slots: &Slots) -> Position {
+        let key_of = |slot: SlotNumber| slots.key(slot);
+        let next = self.blocks.partition_point(|block| key_of(block[0]) <= key);
+        let block = next.saturating_sub(1);
+        let found = match self.blocks.get(block) {
+            Some(slots) => slots.binary_search_by(|&slot| key_of(slot).cmp(key)),
+            None => Err(0),
+        };
+        let (Ok(offset) | Err(offset)) = found;
+        Position {
+            block,
+            offset,
+            occupied: found.is_ok(),
+        }
+    }
+
+    /// The end of the list, if `key` belongs there. The keys of a snapshot ascend, so they need no search.
+    fn find_end(&self, key: &[u8], slots: &Slots) -> Option<Position> {
+        let last_block = self.blocks.last()?;
+        (slots.key(*last_block.last()?) < key).then(|| Position {
+            block: self.blocks.len() - 1,
+            offset: last_block.len(),
+            occupied: false,
+        })
+    }
+
+    /// Adds `slot`, whose key must be new.
+    pub(crate) fn insert(&mut self, slot: SlotNumber, slots: &Slots) {
+        let key = slots.key(slot);
+        let position = self
+            .find_end(key, slots)
+            .unwrap_or_else(|| self.find(key, slots));
+        debug_assert!(!position.occupied, "the key already exists");
+        let Some(block) = self.blocks.get_mut(position.block) else {
+            self.blocks.push(vec![slot]);
+            return;
+        };
+        if block.len() < BLOCK_SLOTS_MAX {
+            block.insert(position.offset, slot);
+        } else {
+            self.split(position.block);
+            self.insert(slot, slots);
+        }
+    }
+
+    /// Splits a full block. Its allocation stays with the upper half, which ascending keys fill again. Shrinking it
+    /// would leave a hole that is just too small for the next block.
+    fn split(&mut self, block: usize) {
+        let lower = self.blocks[block].drain(..BLOCK_SLOTS_MAX / 2).collect();
+        self.blocks.insert(block, lower);
+    }
+
+    /// Removes the slot of `key`. The entry must still be in `slots`.
+    pub(crate) fn remove(&mut self, key: &[u8], slots: &Slots) {
+        let position = self.find(key, slots);
+        debug_assert!(position.occupied, "the key does not exist");
+        let block = &mut self.blocks[position.block];
+        block.remove(position.offset);
+        if block.is_empty() {
+            self.blocks.remove(position.block);
+        } else if block.len() < BLOCK_SLOTS_MIN {
+            self.merge_with_next(position.block);
+        }
+    }
+
+    /// Merges small neighbouring blocks, so that deleting most keys frees most memory.
+    fn merge_with_next(&mut self, block: usize) {
+        let fits = self
+            .blocks
+            .get(block + 1)
+            .is_some_and(|next| next.len() + self.blocks[block].len() <= BLOCK_SLOTS_MAX * 3 / 4);
+        if fits {
+            let next = self.blocks.remove(block + 1);
+            self.blocks[block].extend(next);
+        }
+    }
+
+    /// Records that the entry of `key` moves to the slot `to`. The key must still be in its old
+    /// slot.
+    pub(crate) fn relocate(&mut self, key: &[u8], to: SlotNumber, slots: &Slots) {
+        let position = self.find(key, slots);
+        debug_assert!(position.occupied, "the key does not exist");
+        self.blocks[position.block][position.offset] = to;
+    }
+
+    /// Records that two entries trade their slots. Both must still be in their old ones.
+    pub(crate) fn swap(&mut self, one: SlotNumber, other: SlotNumber, slots: &Slots) {
+        let positions = [one, other].map(|slot| self.find(slots.key(slot), slots));
+        for (position, to) in positions.into_iter().zip([other, one]) {
+            self.blocks[position.block][position.offset] = to;
+        }
+    }
+
+    /// The slots of a range, block by block. `locate` compares a key with the range.
+    pub(crate) fn range<'a>(
+        &'a self,
+        locate: impl Fn(&[u8]) -> Ordering,
+        slots: &Slots,
+    ) -> impl DoubleEndedIterator<Item = &'a [SlotNumber]> {
+        let boundary = |is_before: fn(Ordering) -> bool| {
+            let is_before = |slot: &SlotNumber| is_before(locate(slots.key(*slot)));
+            let block = self
+                .blocks
+                .partition_point(|block| is_before(&block[0]))
+                .saturating_sub(1);
+            (
+                block,
+                self.blocks
+                    .get(block)
+                    .map_or(0, |block| block.partition_point(is_before)),
+            )
+        };
+        let ((first, start), (last, end)) = (boundary(Ordering::is_lt), boundary(Ordering::is_le));
+        (first..self.blocks.len().min(last + 1)).map(move |index| {
+            let block = &self.blocks[index][..];
+            let block = if index == last { &block[..end] } else { block };
+            if index == first {
+                &block[start..]
+            } else {
+                block
+            }
+        })
+    }
+
+    /// The slots from the text `from` on, in byte order. A key equal to `from` is included if
+    /// `inclusive`.
+    pub(crate) fn iter_from<'a>(
+        &'a self,
+        from: &[u8],
+        inclusive: bool,
+        slots: &Slots,
+    ) -> impl Iterator<Item = SlotNumber> + 'a {
+        let position = self.find(from, slots);
+        let offset = position.offset + usize::from(position.occupied && !inclusive);
+        let first = self
+            .blocks
+            .get(position.block)
+            .map_or(&[][..], |block| &block[offset..]);
+        let rest = self.blocks.get(position.block + 1..).unwrap_or_default();
+        first.iter().chain(rest.iter().flatten()).copied()
+    }
+
+    #[cfg(test)]
+    pub(crate) fn block_count(&self) -> usize {
+        self.blocks.len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use trandb_common::{Key, Value};
+
+    use super::*;
+
+    /// Slots with ascending keys, and their sorted list.
+    fn ascending(count: u32) -> (SortedKeys, Slots) {
+        let (mut keys, mut slots) = (SortedKeys::default(), Slots::default());
+        for i in 0..count {
+            slots.push(
+                &Key::new(&format!("{i:04}")).expect("legal"),
+                &Value::default(),
+                0,
+            );
+            keys.insert(SlotNumber::new(slots.len() - 1), &slots);
+        }
+        (keys, slots)
+    }
+
+    fn lengths(keys: &SortedKeys) -> Vec<usize> {
+        keys.blocks.iter().map(Vec::len).collect()
+    }
+
+    #[test]
+    fn full_block_splits_into_halves() {
+        assert_eq!(lengths(&ascending(512).0), [512]);
+        assert_eq!(lengths(&ascending(513).0), [256, 257]);
+    }
+
+    /// The length at which the first of two blocks is merged with the second, which has `second`
+    /// slots.
+    fn merged_at(second: usize) -> usize {
+        let (mut keys, slots) = ascending(700);
+        let remove_from = |keys: &mut SortedKeys, block: usize| {
+            let last = *keys.blocks[block].last().expect("no block is empty");
+            keys.remove(slots.key(last), &slots);
+        };
+        while keys.blocks[1].len() > second {
+            remove_from(&mut keys, 1);
+        }
+        loop {
+            let first = keys.blocks[0].len() - 1;
+            remove_from(&mut keys, 0);
+            if keys.blocks.len() == 1 {
+                assert_eq!(lengths(&keys), [first + second], "nothing is lost");
+                let kept: Vec<_> = keys
+                    .iter_from(b"", true, &slots)
+                    .map(SlotNumber::index)
+                    .collect();
+                assert!(kept.is_sorted(), "{kept:?}");
+                return first;
+            }
+        }
+    }
+
+    /// A merged block can grow by a third before it is split again.
+    #[test]
+    fn short_block_merges_when_both_fit() {
+        assert_eq!(merged_at(129), 127, "a quarter of a block is not too short");
+        assert_eq!(merged_at(256), 127);
+        assert_eq!(merged_at(257), 127, "together three quarters of a block");
+        assert_eq!(merged_at(258), 126);
+        assert_eq!(merged_at(380), 4);
+    }
+}

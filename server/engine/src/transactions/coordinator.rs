@@ -1,0 +1,722 @@
+//! The coordinator: carries one transaction through two-phase commit.
+//!
+//! A pure state machine. [`Input`] reports an event with its time, [`Effect`] requests an action.
+//! The driver provides time, attempt ids, waiting and jitter. A coordinator may disappear after any
+//! step: a [`Resolver`](crate::Resolver) completes the attempts that it leaves prepared.
+//!
+//! | state | input | sent | next |
+//! |---|---|---|---|
+//! | – | [`start`](Coordinator::start), one shard | `Commit` | committing |
+//! | – | `start`, several shards | `Prepare` to all but the home | preparing |
+//! | preparing | last vote: all yes | `Commit` | committing |
+//! | preparing | last vote: at least one no | `Finalize` (abort); `Resolve` of the transaction | resolving |
+//! | preparing | last vote: a permanent refusal | `Resolve` of the transaction | resolving |
+//! | preparing | last vote: busy, with a client's id | `Finalize` (abort); `Resolve` of the attempt | resolving |
+//! | preparing | last vote: busy without one, or turned away | `Finalize` (abort); `RetryLater` | backing off |
+//! | preparing | last vote: otherwise; or `Timeout` | `Resolve` of the attempt | resolving |
+//! | committing | committed by this attempt | outcome; `Finalize` (commit) | finalizing |
+//! | committing | any other decision | outcome or `RetryLater`; `Finalize` (abort) | done, backing off |
+//! | committing | busy, one shard | `RetryLater` | backing off |
+//! | committing | turned away | `Finalize` (abort); `RetryLater` | backing off |
+//! | committing | expired | outcome or `RetryLater`; `Finalize` (abort) | done, backing off |
+//! | committing | too much was read, or a write does not apply | `Resolve` of the transaction | resolving |
+//! | committing | anything else, or `Timeout` | `Resolve` of the attempt | resolving |
+//! | resolving | committed by this attempt | outcome; `Finalize` (commit) | finalizing |
+//! | resolving | any other decision | outcome or `RetryLater`; `Finalize` (abort) | done, backing off |
+//! | resolving | no room for the abort of the transaction | `Resolve` of the attempt | resolving |
+//! | resolving | the home is splitting, or has split | `Resolve` of the attempt | resolving |
+//! | resolving | no decision available | outcome | done |
+//! | backing off | `Retry` | as `start` | as `start` |
+//! | backing off | `ChecksFailed` | outcome, or `Resolve` of the transaction | done, resolving |
+//! | backing off | `Timeout` | outcome, or `Resolve` of the attempt | done, resolving |
+//! | finalizing | last `Finalized` | `Forget` to the home | done |
+//!
+//! `RetryLater` is requested only before `Timeout`, and only if nothing of the attempt remains.
+//! Otherwise the client is answered at once.
+//!
+//! # Evidence for each outcome
+//!
+//! - **Committed**: the home has said so.
+//! - **Not committed** (I7): the home has recorded the abort, or no `Commit` of the attempt can
+//!   have entered the home's log. A proposal that was refused before it entered a log is not
+//!   committed and never will be ([`SendFailure::NotLogged`]).
+//! - **Unknown**: a `Commit` entered the log, its result was lost, and the home could not be asked
+//!   ([`SendFailure::Unknown`]).
+//!
+//! Once a `Commit` may be in the log, only the home's decision is finalized (I2). A coordinator that gives up
+//! then asks the home to record the abort first. Without a reply it leaves the attempt to a resolver.
+
+mod abort_reason;
+mod commands;
+mod results;
+
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use trandb_common::limits::{ATTEMPT_GRACE, TRANSACTION_BYTES_MAX};
+
+use self::{
+    abort_reason::AbortReason,
+    results::{Results, committed_outcome, parts_at_commit},
+};
+use crate::{
+    AttemptId, Call, Decision, Digest, Effect, FailedCheck, FailedPredicate, HomeDecision, Input,
+    Layout, LogTime, NotCommittedReason, PartVersions, Refusal, Reply, ReplyExtension, SendFailure,
+    ShardId, Step, Ticket, Transaction, TransactionOps, TransactionOutcome, ValidTransaction,
+    Waiter,
+    contention::gate::{COMMIT_WAIT_MAX, PREPARE_WAIT_MAX},
+};
+
+/// The operations on the keys of each shard.
+type Parts = BTreeMap<ShardId, Arc<TransactionOps>>;
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+enum State {
+    Preparing {
+        pending: BTreeSet<ShardId>,
+        votes: Vec<PartVersions>,
+        /// The most severe reason among the votes so far.
+        abort_reason: Option<AbortReason>,
+    },
+    Committing,
+    Resolving(AbortReason),
+    /// Waiting for `Retry`. With `keep_attempt` the same attempt continues.
+    BackingOff {
+        keep_attempt: bool,
+    },
+    Finalizing {
+        pending: BTreeSet<ShardId>,
+        finalized: Vec<ShardId>,
+    },
+    Done,
+}
+
+/// The coordinator of one transaction.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Coordinator {
+    transaction: Transaction,
+    digest: Digest,
+    home: ShardId,
+    shards: Layout,
+    parts: Parts,
+    /// The time from the start of an attempt to its expiry.
+    attempt_ttl: Duration,
+    /// The time of the first attempt: the transaction's age in lock queues.
+    started: LogTime,
+    /// The latest time seen in an input or a reply.
+    clock: LogTime,
+    attempt: AttemptId,
+    expires: LogTime,
+    state: State,
+    results: Results,
+    /// The participants that may hold locks of the attempt, and have not been sent a decision.
+    locked: BTreeSet<ShardId>,
+    /// Whether a `Commit` of the attempt may be in the home's log.
+    commit_in_log: bool,
+    /// Whether the client's timeout has passed.
+    timed_out: bool,
+}
+
+impl Coordinator {
+    /// Creates the coordinator of `transaction` among `shards` and returns its first effects.
+    ///
+    /// `attempt` must be unused. `timeout` starts at `now` and determines the expiry of the
+    /// attempt; the driver measures it and reports [`Input::Timeout`].
+    pub fn start(
+        transaction: Transaction,
+        shards: impl Into<Layout>,
+        attempt: AttemptId,
+        timeout: Duration,
+        now: LogTime,
+    ) -> (Self, Vec<Effect>) {
+        let mut coordinator = Self::paused(transaction, shards, attempt, timeout, now);
+        let effects = coordinator.begin_attempt(attempt, now);
+        (coordinator, effects)
+    }
+
+    /// Like [`start`](Self::start), but sends nothing yet: the coordinator is in the state after
+    /// [`Effect::RetryLater`].
+    pub fn paused(
+        transaction: Transaction,
+        shards: impl Into<Layout>,
+        attempt: AttemptId,
+        timeout: Duration,
+        now: LogTime,
+    ) -> Self {
+        let (shards, attempt_ttl) = (shards.into(), timeout.saturating_add(ATTEMPT_GRACE));
+        Self {
+            digest: transaction.digest(),
+            home: transaction.body.home(shards),
+            shards,
+            parts: transaction.body.parts(shards),
+            transaction,
+            attempt_ttl,
+            started: now,
+            clock: now,
+            attempt,
+            expires: now.after(attempt_ttl),
+            state: State::BackingOff {
+                keep_attempt: false,
+            },
+            results: Results::default(),
+            locked: BTreeSet::new(),
+            commit_in_log: false,
+            timed_out: false,
+        }
+    }
+
+    /// Handles `input` and returns the effects. Late and duplicate inputs, and those of earlier
+    /// attempts, change nothing.
+    pub fn step(&mut self, now: LogTime, input: Input) -> Vec<Effect> {
+        match input {
+            Input::Replied { call, .. } | Input::Failed { call, .. }
+                if call.attempt != self.attempt =>
+            {
+                Vec::new()
+            }
+            Input::Replied { call, reply } => self.on_reply(call, reply, now),
+            Input::Failed { call, failure } => self.on_failure(call, failure, now),
+            Input::Retry { attempt } => self.retry(attempt, now),
+            Input::ChecksFailed(failed) => self.on_failed_precheck(failed, now),
+            Input::Timeout => self.on_timeout(now),
+        }
+    }
+
+    /// Whether a single command to one shard suffices.
+    pub fn is_within_one_shard(&self) -> bool {
+        self.parts.len() == 1
+    }
+
+    /// The transaction's checks, reads and writes.
+    pub fn body(&self) -> &ValidTransaction {
+        &self.transaction.body
+    }
+
+    /// The longest wait of a command at the [gate](crate::Gate) of `shard`. It may wait if the attempt holds no
+    /// locks, or only in lower shards (I20).
+    pub fn gate_wait(&self, shard: ShardId) -> Duration {
+        if shard != self.home && self.parts.len() == 2 {
+            PREPARE_WAIT_MAX
+        } else if shard == self.home && self.participants().all(|other| other < shard) {
+            COMMIT_WAIT_MAX
+        } else {
+            Duration::ZERO
+        }
+    }
+
+    /// Makes the highest shard the home of the later attempts, so that their `Commit` may wait at its gate. Does
+    /// nothing during an attempt, or if a client may send the transaction again under its id.
+    pub fn choose_highest_home(&mut self) {
+        if self.is_between_attempts() && !self.transaction.retain_outcome {
+            self.transaction.body = self.transaction.body.clone().with_highest_home();
+            self.home = self.transaction.body.home(self.shards);
+        }
+    }
+
+    /// Sends the later attempts to the shards of `layout`. Does nothing during an attempt.
+    pub fn reroute(&mut self, layout: Layout) {
+        if self.is_between_attempts() && layout != self.shards {
+            let body = &self.transaction.body;
+            (self.shards, self.home, self.parts) = (layout, body.home(layout), body.parts(layout));
+        }
+    }
+
+    fn is_between_attempts(&self) -> bool {
+        self.state
+            == State::BackingOff {
+                keep_attempt: false,
+            }
+    }
+
+    /// Creates a waiter that gives the later attempts priority by the age of the transaction. `attempt` must be
+    /// unused.
+    pub fn waiter(&self, attempt: AttemptId) -> Waiter {
+        let ticket = Ticket {
+            since: self.started,
+            attempt,
+        };
+        Waiter::for_transaction(ticket, &self.transaction, self.shards)
+    }
+
+    /// Starts an attempt.
+    fn begin_attempt(&mut self, attempt: AttemptId, now: LogTime) -> Vec<Effect> {
+        self.clock = self.clock.max(now);
+        self.attempt = attempt;
+        self.expires = self.clock.after(self.attempt_ttl);
+        self.commit_in_log = false;
+        self.results = Results::default();
+        let others: BTreeSet<_> = self.participants().collect();
+        if others.is_empty() {
+            return self.send_commit(Vec::new(), now);
+        }
+        let effects = others
+            .iter()
+            .map(|shard| self.send_prepare(*shard, now))
+            .collect();
+        self.locked.clone_from(&others);
+        self.state = State::Preparing {
+            pending: others,
+            votes: Vec::new(),
+            abort_reason: None,
+        };
+        effects
+    }
+
+    /// All shards of the transaction except the home.
+    fn participants(&self) -> impl Iterator<Item = ShardId> {
+        let all = self.parts.keys().copied();
+        all.filter(|shard| *shard != self.home)
+    }
+
+    fn on_reply(&mut self, call: Call, reply: Reply, now: LogTime) -> Vec<Effect> {
+        match (call.step, &mut self.state) {
+            (Step::Prepare, State::Preparing { pending, .. }) if pending.contains(&call.shard) => {
+                pending.remove(&call.shard);
+                self.on_vote(call.shard, reply, now)
+            }
+            (Step::Commit, State::Committing) => {
+                self.commit_in_log = true;
+                self.on_commit_reply(reply, now)
+            }
+            (step, State::Resolving(reason)) if step == reason.step() => {
+                let reason = reason.clone();
+                self.on_resolve_reply(reason, reply, now)
+            }
+            (Step::Finalize, State::Finalizing { pending, finalized })
+                if pending.contains(&call.shard) =>
+            {
+                pending.remove(&call.shard);
+                if reply == Reply::Finalized {
+                    finalized.push(call.shard);
+                }
+                self.maybe_forget(now)
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    fn on_failure(&mut self, call: Call, failure: SendFailure, now: LogTime) -> Vec<Effect> {
+        match (call.step, &mut self.state) {
+            (Step::Prepare, State::Preparing { pending, .. }) if pending.contains(&call.shard) => {
+                pending.remove(&call.shard);
+                if failure != SendFailure::Unknown {
+                    self.locked.remove(&call.shard);
+                }
+                self.record_no_vote(failure.into(), now)
+            }
+            (Step::Commit, State::Committing) => {
+                self.commit_in_log |= failure == SendFailure::Unknown;
+                if self.is_within_one_shard() && failure == SendFailure::TurnedAway {
+                    self.state = State::BackingOff { keep_attempt: true };
+                    return vec![Effect::RetryLater { holder: None }];
+                }
+                if self.is_within_one_shard() && !self.commit_in_log {
+                    return self.finish(
+                        TransactionOutcome::NotCommitted(failure.reason()),
+                        Vec::new(),
+                    );
+                }
+                self.give_up(failure.into(), now)
+            }
+            (step, State::Resolving(reason)) if step == reason.step() => {
+                let reason = reason.clone();
+                self.finish_undecided(&reason, failure.reason())
+            }
+            (Step::Finalize, State::Finalizing { pending, .. }) => {
+                pending.remove(&call.shard);
+                self.maybe_forget(now)
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    /// Handles a participant's reply to `Prepare`.
+    fn on_vote(&mut self, shard: ShardId, reply: Reply, now: LogTime) -> Vec<Effect> {
+        let (reply, details) = reply.split();
+        if matches!(reply, Reply::VoteNo { .. } | Reply::Busy { .. }) {
+            self.locked.remove(&shard);
+        }
+        match reply {
+            Reply::VoteYes {
+                reads,
+                first_version,
+            } => {
+                self.results.add(shard, reads, details);
+                if let State::Preparing { votes, .. } = &mut self.state {
+                    votes.push(PartVersions {
+                        shard,
+                        first_version,
+                    });
+                }
+                self.count_votes(now)
+            }
+            Reply::VoteNo { failed } => {
+                self.record_no_vote(AbortReason::Conflict(failed, unmet(details)), now)
+            }
+            Reply::Busy { holder } => {
+                self.record_no_vote(AbortReason::Busy(Some((shard, holder))), now)
+            }
+            // One participant alone exceeds the limit. The total is reported after the last vote.
+            Reply::Refused(Refusal::TooMuchRead { bytes }) if details.is_none() => {
+                self.results.read_bytes += bytes;
+                self.count_votes(now)
+            }
+            Reply::Refused(refusal) => {
+                let reason = self.reason_for_refusal(shard, refusal, details.as_ref());
+                self.record_no_vote(reason, now)
+            }
+            _ => self.record_no_vote(
+                AbortReason::Unavailable(NotCommittedReason::ShardUnavailable),
+                now,
+            ),
+        }
+    }
+
+    /// The reason to give up an attempt after a refusal.
+    fn reason_for_refusal(
+        &mut self,
+        shard: ShardId,
+        refusal: Refusal,
+        details: Option<&ReplyExtension>,
+    ) -> AbortReason {
+        match refusal {
+            // The shard's clock is ahead: the next attempt expires correspondingly later.
+            Refusal::Expired { clock } => {
+                self.clock = self.clock.max(clock);
+                AbortReason::Busy(None)
+            }
+            // A resolver has already aborted the attempt, or the next one has to take other shards.
+            Refusal::AlreadyFinalized | Refusal::Moved => AbortReason::Busy(None),
+            Refusal::Overloaded => AbortReason::Unavailable(NotCommittedReason::Overloaded),
+            Refusal::TooMuchRead { bytes } => match details {
+                Some(&ReplyExtension::TooManyKeys(range)) => AbortReason::TooManyKeys(range),
+                _ => AbortReason::TooMuchRead(bytes),
+            },
+            Refusal::Inapplicable { write, error } => {
+                let key = self
+                    .parts
+                    .get(&shard)
+                    .and_then(|part| part.changed().nth(write));
+                let mut keys = self.transaction.body.operations().changed();
+                AbortReason::Inapplicable(
+                    keys.position(|written| Some(written) == key).unwrap_or(0),
+                    error,
+                )
+            }
+            Refusal::IdReused => AbortReason::Unavailable(NotCommittedReason::ShardUnavailable),
+        }
+    }
+
+    /// Records a vote other than yes. The remaining votes are awaited, so that the client learns of
+    /// all failed checks.
+    fn record_no_vote(&mut self, reason: AbortReason, now: LogTime) -> Vec<Effect> {
+        if let State::Preparing { abort_reason, .. } = &mut self.state {
+            *abort_reason = Some(match abort_reason.take() {
+                Some(earlier) => earlier.merge(reason),
+                None => reason,
+            });
+        }
+        self.count_votes(now)
+    }
+
+    fn count_votes(&mut self, now: LogTime) -> Vec<Effect> {
+        let State::Preparing {
+            pending,
+            votes,
+            abort_reason,
+        } = &mut self.state
+        else {
+            return Vec::new();
+        };
+        if !pending.is_empty() {
+            return Vec::new();
+        }
+        match abort_reason.take() {
+            None if self.results.read_bytes > TRANSACTION_BYTES_MAX as u64 => {
+                self.send_resolve(AbortReason::TooMuchRead(self.results.read_bytes), now)
+            }
+            None => {
+                let mut votes = std::mem::take(votes);
+                votes.sort_unstable_by_key(|part| part.shard);
+                self.send_commit(votes, now)
+            }
+            Some(reason) => self.give_up(reason, now),
+        }
+    }
+
+    /// Ends an attempt that cannot commit. Under contention its locks go at once, unless a `Commit` may be in the
+    /// home's log (I2). The home is asked only if it has something to record or to tell.
+    fn give_up(&mut self, reason: AbortReason, now: LogTime) -> Vec<Effect> {
+        if self.commit_in_log || !reason.is_contention() {
+            return self.send_resolve(reason, now);
+        }
+        let mut effects = self.send_finalize(Decision::Abort, now);
+        let needs_home = match reason {
+            AbortReason::TurnedAway => false,
+            // The holder may be an earlier copy of the request, which has committed.
+            AbortReason::Busy(_) => self.transaction.retain_outcome,
+            _ => true,
+        };
+        if !needs_home {
+            return self.retry_or_finish(reason, effects);
+        }
+        effects.extend(self.send_resolve(reason, now));
+        effects
+    }
+
+    /// Ends the transaction between two attempts. Only the home knows whether an earlier `Commit` is the reason
+    /// why the checks fail (I7).
+    fn on_failed_precheck(&mut self, failed: Vec<FailedCheck>, now: LogTime) -> Vec<Effect> {
+        let State::BackingOff { keep_attempt } = self.state else {
+            return Vec::new();
+        };
+        let reason = AbortReason::Precheck(failed);
+        if self.transaction.retain_outcome || (keep_attempt && self.commit_in_log) {
+            return self.send_resolve(reason, now);
+        }
+        self.retry_or_finish(reason, Vec::new())
+    }
+
+    /// Handles the home's reply to `Commit`.
+    fn on_commit_reply(&mut self, reply: Reply, now: LogTime) -> Vec<Effect> {
+        let (reply, details) = reply.split();
+        match reply {
+            Reply::Decided(decided) => {
+                self.on_decision(*decided, details, AbortReason::Busy(None), now)
+            }
+            // A single shard holds nothing of the attempt, so there is nothing to resolve.
+            Reply::Busy { holder } if self.is_within_one_shard() && !self.timed_out => {
+                self.state = State::BackingOff { keep_attempt: true };
+                let holder = Some((self.home, holder));
+                vec![Effect::RetryLater { holder }]
+            }
+            // The attempt has not committed and cannot any more: see `Effect::Send`.
+            Reply::Refused(Refusal::Expired { clock }) => {
+                self.clock = self.clock.max(clock);
+                let effects = self.send_finalize(Decision::Abort, now);
+                self.retry_or_finish(AbortReason::Busy(None), effects)
+            }
+            Reply::Refused(Refusal::IdReused) => {
+                let effects = self.send_finalize(Decision::Abort, now);
+                self.finish(TransactionOutcome::IdReused, effects)
+            }
+            Reply::Busy { holder } => {
+                self.send_resolve(AbortReason::Busy(Some((self.home, holder))), now)
+            }
+            Reply::Refused(refusal) => {
+                let reason = self.reason_for_refusal(self.home, refusal, details.as_ref());
+                self.send_resolve(reason, now)
+            }
+            _ => self.send_resolve(
+                AbortReason::Unavailable(NotCommittedReason::ShardUnavailable),
+                now,
+            ),
+        }
+    }
+
+    /// Handles the home's reply to `Resolve`.
+    fn on_resolve_reply(&mut self, reason: AbortReason, reply: Reply, now: LogTime) -> Vec<Effect> {
+        let (reply, details) = reply.split();
+        match reply {
+            Reply::Decided(decided) => self.on_decision(*decided, details, reason, now),
+            Reply::Refused(Refusal::IdReused) => {
+                let effects = self.send_finalize(Decision::Abort, now);
+                self.finish(TransactionOutcome::IdReused, effects)
+            }
+            // The attempt cannot commit any more. If a `Commit` was sent, it may have been applied,
+            // finalized by a resolver and dropped from the record.
+            Reply::Refused(Refusal::Expired { clock }) => {
+                self.clock = self.clock.max(clock);
+                if self.commit_in_log {
+                    return self.finish(TransactionOutcome::Unknown, Vec::new());
+                }
+                let effects = self.send_finalize(Decision::Abort, now);
+                self.retry_or_finish(reason, effects)
+            }
+            Reply::Refused(Refusal::Moved) | Reply::Busy { .. } if reason.is_permanent() => {
+                self.send_resolve(AbortReason::HomeSplits, now)
+            }
+            Reply::Refused(Refusal::Overloaded) if reason.is_permanent() => {
+                self.send_resolve(AbortReason::Unrecorded, now)
+            }
+            Reply::Refused(Refusal::Overloaded) => {
+                self.finish_undecided(&reason, NotCommittedReason::Overloaded)
+            }
+            _ => self.finish_undecided(&reason, NotCommittedReason::ShardUnavailable),
+        }
+    }
+
+    /// The home's decision is unavailable because of `cause`: leaves the attempt to a resolver (I2).
+    fn finish_undecided(&mut self, reason: &AbortReason, cause: NotCommittedReason) -> Vec<Effect> {
+        let outcome = match reason {
+            _ if self.commit_in_log => TransactionOutcome::Unknown,
+            AbortReason::Unavailable(reason) => TransactionOutcome::NotCommitted(*reason),
+            _ => TransactionOutcome::NotCommitted(cause),
+        };
+        self.finish(outcome, Vec::new())
+    }
+
+    /// Handles the home's decision.
+    fn on_decision(
+        &mut self,
+        decided: HomeDecision,
+        details: Option<ReplyExtension>,
+        reason: AbortReason,
+        now: LogTime,
+    ) -> Vec<Effect> {
+        let decision = decided.for_attempt(self.attempt);
+        let mut effects = self.send_finalize(decision, now);
+        match decided {
+            HomeDecision::Committed {
+                versions, reads, ..
+            } => {
+                let body = &self.transaction.body;
+                // Only the attempt that has committed has seen the results, and its shards have the versions.
+                let own = std::mem::take(&mut self.results);
+                let (results, parts) = match decision {
+                    Decision::Commit => (own, Cow::Borrowed(&self.parts)),
+                    Decision::Abort => (
+                        Results::default(),
+                        Cow::Owned(parts_at_commit(body, self.shards, &versions)),
+                    ),
+                };
+                let results = results.complete(body, self.home, reads, details);
+                let outcome = committed_outcome(body, &parts, &versions, results);
+                effects.insert(0, Effect::Respond(outcome));
+                if decision == Decision::Abort {
+                    self.state = State::Done;
+                    effects.push(Effect::Done);
+                    return effects;
+                }
+                self.state = State::Finalizing {
+                    pending: self.participants().collect(),
+                    finalized: Vec::new(),
+                };
+                effects.extend(self.maybe_forget(now));
+                effects
+            }
+            HomeDecision::AttemptAborted => self.retry_or_finish(reason, effects),
+            HomeDecision::Aborted { failed } => {
+                let unmet = unmet(details);
+                let outcome = match reason {
+                    AbortReason::TooMuchRead(bytes) => TransactionOutcome::TooMuchRead { bytes },
+                    AbortReason::TooManyKeys(range) => TransactionOutcome::TooManyKeys { range },
+                    AbortReason::Inapplicable(write, error) if failed.is_empty() => {
+                        TransactionOutcome::Inapplicable { write, error }
+                    }
+                    AbortReason::Conflict(voted, voted_unmet) => TransactionOutcome::Conflict {
+                        failed: [voted, failed].concat(),
+                        unmet: [voted_unmet, unmet].concat(),
+                    },
+                    AbortReason::Precheck(failed) => TransactionOutcome::Conflict { failed, unmet },
+                    AbortReason::Busy(_)
+                    | AbortReason::TurnedAway
+                    | AbortReason::Unavailable(_)
+                    | AbortReason::HomeSplits
+                    | AbortReason::Unrecorded
+                    | AbortReason::Inapplicable(..) => {
+                        TransactionOutcome::Conflict { failed, unmet }
+                    }
+                };
+                self.finish(outcome, effects)
+            }
+        }
+    }
+
+    /// Starts another attempt or ends, after this attempt has certainly not committed.
+    fn retry_or_finish(&mut self, reason: AbortReason, mut effects: Vec<Effect>) -> Vec<Effect> {
+        let outcome = match reason {
+            AbortReason::Busy(_) | AbortReason::TurnedAway | AbortReason::HomeSplits
+                if !self.timed_out =>
+            {
+                let holder = match reason {
+                    AbortReason::Busy(holder) => holder,
+                    _ => None,
+                };
+                self.state = State::BackingOff {
+                    keep_attempt: false,
+                };
+                effects.push(Effect::RetryLater { holder });
+                return effects;
+            }
+            AbortReason::Busy(_) | AbortReason::TurnedAway | AbortReason::HomeSplits => {
+                TransactionOutcome::NotCommitted(NotCommittedReason::LockTimeout)
+            }
+            AbortReason::Unavailable(reason) => TransactionOutcome::NotCommitted(reason),
+            AbortReason::Unrecorded => {
+                TransactionOutcome::NotCommitted(NotCommittedReason::Overloaded)
+            }
+            AbortReason::Conflict(failed, unmet) => TransactionOutcome::Conflict { failed, unmet },
+            AbortReason::Precheck(failed) => TransactionOutcome::Conflict {
+                failed,
+                unmet: Vec::new(),
+            },
+            AbortReason::TooManyKeys(range) => TransactionOutcome::TooManyKeys { range },
+            AbortReason::Inapplicable(write, error) => {
+                TransactionOutcome::Inapplicable { write, error }
+            }
+            AbortReason::TooMuchRead(bytes) => TransactionOutcome::TooMuchRead { bytes },
+        };
+        self.finish(outcome, effects)
+    }
+
+    /// Continues after the backoff.
+    fn retry(&mut self, attempt: AttemptId, now: LogTime) -> Vec<Effect> {
+        match self.state {
+            State::BackingOff { keep_attempt: true } => self.send_commit(Vec::new(), now),
+            State::BackingOff {
+                keep_attempt: false,
+            } => self.begin_attempt(attempt, now),
+            _ => Vec::new(),
+        }
+    }
+
+    fn on_timeout(&mut self, now: LogTime) -> Vec<Effect> {
+        self.timed_out = true;
+        match &mut self.state {
+            State::Preparing { abort_reason, .. } => {
+                let unavailable = AbortReason::Unavailable(NotCommittedReason::ShardUnavailable);
+                let reason = abort_reason.take().unwrap_or(unavailable);
+                self.send_resolve(reason, now)
+            }
+            // The result of the `Commit` is unknown, but the home can tell.
+            State::Committing => {
+                self.commit_in_log = true;
+                self.send_resolve(
+                    AbortReason::Unavailable(NotCommittedReason::ShardUnavailable),
+                    now,
+                )
+            }
+            State::BackingOff { keep_attempt: true } => {
+                self.send_resolve(AbortReason::Busy(None), now)
+            }
+            State::BackingOff {
+                keep_attempt: false,
+            } => {
+                let outcome = TransactionOutcome::NotCommitted(NotCommittedReason::LockTimeout);
+                self.finish(outcome, Vec::new())
+            }
+            State::Resolving(_) | State::Finalizing { .. } | State::Done => Vec::new(),
+        }
+    }
+
+    /// Reports the outcome to the client and ends.
+    fn finish(&mut self, outcome: TransactionOutcome, mut effects: Vec<Effect>) -> Vec<Effect> {
+        self.state = State::Done;
+        effects.insert(0, Effect::Respond(outcome));
+        effects.push(Effect::Done);
+        effects
+    }
+}
+
+/// The failed predicates among the details of a reply.
+fn unmet(details: Option<ReplyExtension>) -> Vec<FailedPredicate> {
+    match details {
+        Some(ReplyExtension::Failed(unmet)) => unmet,
+        _ => Vec::new(),
+    }
+}

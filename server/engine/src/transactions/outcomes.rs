@@ -1,0 +1,745 @@
+//! The decisions of a home: one record per transaction.
+//!
+//! | record | after `Commit` | after `Resolve` of an attempt | after `Resolve` of the transaction |
+//! |---|---|---|---|
+//! | none | committed; aborted if a check fails | undecided, with that attempt aborted | aborted |
+//! | undecided | as none, but aborted attempts stay aborted | that attempt is aborted too | aborted |
+//! | committed | unchanged | unchanged | unchanged |
+//! | aborted | unchanged | unchanged | unchanged |
+//!
+//! A record is removed once nothing depends on it. Its attempts have expired by log time, so that
+//! no late `Commit` is accepted. Every participant has finalized, so that none will ask. The client
+//! has acknowledged the outcome, or its retention has ended.
+//!
+//! Records live in a memory budget. When it is full, new transactions with a client's id are refused,
+//! but no retained outcome is lost. A reserve beyond the budget keeps other requests working (I15): each
+//! record is admitted by the time for which it will stay, its [`Lifetime`].
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound::{Excluded, Unbounded},
+    sync::Arc,
+};
+
+use serde::{Deserialize, Serialize};
+use trandb_common::limits::{OUTCOME_KEPT, OUTCOME_RESERVE_BYTES};
+
+use crate::{
+    AttemptId, Digest, HomeDecision, LogTime, PartResults, PartVersions, Refusal, ShardId,
+    TransactionId, TransactionStatus, UnfinalizedCommit, VersionedValue,
+    commands::extension::results_bytes,
+    store::undo_log::{MemorySize, SnapshotHandle, UndoLog},
+};
+
+/// Memory of a record, in bytes: its share of the nodes of three maps.
+const RECORD_BYTES: u64 = 320;
+/// Additional memory of each part of a committed transaction and each aborted attempt of an
+/// undecided one, in bytes.
+const ITEM_BYTES: u64 = 64;
+
+/// The memory of the record of a committed transaction, in bytes. `participants` does not include
+/// the home.
+pub(crate) fn record_bytes(participants: usize) -> u64 {
+    RECORD_BYTES + ITEM_BYTES * (2 * participants as u64 + 1)
+}
+
+/// The time for which a new record will stay. It determines the memory that the record may use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Lifetime {
+    /// [`OUTCOME_KEPT`], for a transaction with a client's id: only the budget.
+    Retained,
+    /// As long, for an abort by id: also a quarter of the reserve. Clients can thus settle unknown outcomes while the
+    /// budget is full.
+    AbortedById,
+    /// Until its attempts expire: also the whole reserve.
+    Short,
+}
+
+impl Lifetime {
+    /// The lifetime of the outcome of a transaction.
+    pub(crate) fn of_outcome(is_retained: bool) -> Self {
+        if is_retained {
+            Self::Retained
+        } else {
+            Self::Short
+        }
+    }
+}
+
+/// The decision about a transaction.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+enum State {
+    /// Undecided. Contains the aborted attempts with their expiries.
+    Undecided(BTreeMap<AttemptId, LogTime>),
+    Committed {
+        digest: Digest,
+        attempt: AttemptId,
+        versions: Vec<PartVersions>,
+        /// The participants that have not confirmed their finalize.
+        unfinalized: BTreeSet<ShardId>,
+        committed_at: LogTime,
+    },
+    /// Aborted permanently.
+    Aborted {
+        /// `None` if the transaction was aborted by id, without knowledge of its body.
+        digest: Option<Digest>,
+    },
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct Record {
+    state: State,
+    /// Commands of any attempt are refused once log time is later.
+    expires: LogTime,
+    /// The end of the retention for the client.
+    retained_until: LogTime,
+    /// The result of an update. A snapshot has it beside the record.
+    #[serde(skip)]
+    pub(crate) result: Option<Box<VersionedValue>>,
+    /// The results of all shards, if they are retained. A snapshot has them beside the record.
+    #[serde(skip)]
+    pub(crate) results: Option<Arc<[PartResults]>>,
+}
+
+impl Record {
+    /// Whether the transaction is decided, and a client may send it again.
+    fn is_of_client(&self) -> bool {
+        match self.state {
+            State::Undecided(_) => false,
+            State::Committed { digest, .. } => digest != Digest::NONE,
+            State::Aborted { digest } => digest != Some(Digest::NONE),
+        }
+    }
+
+    /// The time after which the record may be removed; `None` while a participant has to finalize.
+    fn removable_after(&self) -> Option<LogTime> {
+        match &self.state {
+            State::Committed { unfinalized, .. } if !unfinalized.is_empty() => None,
+            _ => Some(self.expires.max(self.retained_until)),
+        }
+    }
+}
+
+impl MemorySize for Record {
+    fn bytes(&self) -> u64 {
+        let items = match &self.state {
+            State::Undecided(aborted) => aborted.len(),
+            State::Committed {
+                versions,
+                unfinalized,
+                ..
+            } => versions.len() + unfinalized.len() + usize::from(self.result.is_some()),
+            State::Aborted { .. } => 0,
+        };
+        RECORD_BYTES + ITEM_BYTES * items as u64 + self.results.as_deref().map_or(0, results_bytes)
+    }
+}
+
+/// A commit to record.
+pub(crate) struct NewCommit {
+    pub(crate) transaction: TransactionId,
+    pub(crate) retain_outcome: bool,
+    pub(crate) digest: Digest,
+    pub(crate) attempt: AttemptId,
+    pub(crate) expires: LogTime,
+    /// The versions of the writes, the home's first.
+    pub(crate) versions: Vec<PartVersions>,
+    /// The result that a repeated `Commit` gets.
+    pub(crate) result: Option<Box<VersionedValue>>,
+}
+
+/// The records of one home.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) struct Outcomes {
+    records: BTreeMap<TransactionId, Record>,
+    undo_log: UndoLog<TransactionId, Record>,
+    /// The removable records by the time of their removal.
+    by_expiry: BTreeSet<(LogTime, TransactionId)>,
+    /// The committed transactions that participants still have to finalize.
+    unfinalized: BTreeSet<TransactionId>,
+    bytes: u64,
+    budget: u64,
+}
+
+impl Outcomes {
+    /// Creates an empty table with a `budget` in bytes.
+    pub(crate) fn new(budget: u64) -> Self {
+        Self {
+            records: BTreeMap::new(),
+            undo_log: UndoLog::default(),
+            by_expiry: BTreeSet::new(),
+            unfinalized: BTreeSet::new(),
+            bytes: 0,
+            budget,
+        }
+    }
+
+    /// All records: together with the budget the complete state.
+    pub(crate) fn records(&self) -> &BTreeMap<TransactionId, Record> {
+        &self.records
+    }
+
+    /// The budget in bytes.
+    pub(crate) fn budget(&self) -> u64 {
+        self.budget
+    }
+
+    /// Changes the budget. Records beyond a smaller one stay until they expire.
+    pub(crate) fn set_budget(&mut self, budget: u64) {
+        self.budget = budget;
+    }
+
+    /// Starts recording before-images for the snapshot `handle`.
+    pub(crate) fn begin_snapshot(&mut self, handle: &SnapshotHandle) {
+        self.undo_log.begin_snapshot(handle);
+    }
+
+    /// Stops recording before-images and drops them.
+    pub(crate) fn end_snapshot(&mut self) {
+        self.undo_log.end_snapshot();
+    }
+
+    /// The memory of the before-images, in bytes. It does not count towards the budget, which must
+    /// be equal on all replicas.
+    pub(crate) fn undo_bytes(&self) -> u64 {
+        self.undo_log.bytes()
+    }
+
+    /// The records after `after` as they were when the snapshot began. Returns `None` if a newer
+    /// snapshot has replaced it.
+    pub(crate) fn iter_at_snapshot(
+        &self,
+        handle: &SnapshotHandle,
+        after: Option<&TransactionId>,
+    ) -> Option<impl Iterator<Item = (&TransactionId, &Record)>> {
+        let range = (after.map_or(Unbounded, Excluded), Unbounded);
+        let now = self.records.range::<TransactionId, _>(range);
+        self.undo_log.iter_at_snapshot(handle, after, now, |id| id)
+    }
+
+    /// The memory of the records, in bytes.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Whether `bytes` more fit, for a record with this lifetime.
+    pub(crate) fn has_room(&self, bytes: u64, lifetime: Lifetime) -> bool {
+        let reserve = match lifetime {
+            Lifetime::Retained => 0,
+            Lifetime::AbortedById => OUTCOME_RESERVE_BYTES / 4,
+            Lifetime::Short => OUTCOME_RESERVE_BYTES,
+        };
+        self.bytes + bytes <= self.budget + reserve
+    }
+
+    /// Whether `bytes` of results fit. They use only half of the budget, so that the outcomes themselves, which are
+    /// a promise, keep the other half.
+    pub(crate) fn has_room_for_results(&self, bytes: u64) -> bool {
+        self.bytes + bytes <= self.budget / 2
+    }
+
+    /// The existing decision about `attempt`, if any (I1: the first decision stays). Keeps the
+    /// record at least until `expires`.
+    ///
+    /// An attempt with another body than the transaction's can never commit: first the record
+    /// prevents it, and the record is kept until the attempt has expired.
+    ///
+    /// # Errors
+    ///
+    /// The transaction with this id has another `digest`.
+    pub(crate) fn decision(
+        &mut self,
+        transaction: TransactionId,
+        attempt: Option<AttemptId>,
+        digest: Option<Digest>,
+        expires: LogTime,
+    ) -> Result<Option<HomeDecision>, Refusal> {
+        let Some(record) = self.records.get(&transaction) else {
+            return Ok(None);
+        };
+        let (known, decided) = match &record.state {
+            State::Undecided(aborted) => {
+                let aborted = attempt.is_some_and(|attempt| aborted.contains_key(&attempt));
+                return Ok(aborted.then_some(HomeDecision::AttemptAborted));
+            }
+            State::Committed {
+                digest,
+                attempt,
+                versions,
+                ..
+            } => (
+                Some(*digest),
+                HomeDecision::Committed {
+                    attempt: *attempt,
+                    versions: versions.clone(),
+                    reads: record.result.clone().map(|result| vec![Some(*result)]),
+                },
+            ),
+            State::Aborted { digest } => (*digest, HomeDecision::Aborted { failed: Vec::new() }),
+        };
+        self.update(transaction, |record| {
+            record.expires = record.expires.max(expires);
+        });
+        match (known, digest) {
+            (Some(known), Some(given)) if known != given => Err(Refusal::IdReused),
+            _ => Ok(Some(decided)),
+        }
+    }
+
+    /// Records a commit. The transaction must be undecided.
+    pub(crate) fn record_commit(&mut self, commit: NewCommit, clock: LogTime) {
+        let participants = commit.versions.iter().skip(1);
+        let state = State::Committed {
+            digest: commit.digest,
+            attempt: commit.attempt,
+            unfinalized: participants.map(|part| part.shard).collect(),
+            versions: commit.versions,
+            committed_at: clock,
+        };
+        self.set_state(commit.transaction, state, commit.expires);
+        if commit.result.is_some() {
+            self.update(commit.transaction, |record| record.result = commit.result);
+        }
+        if commit.retain_outcome {
+            self.retain(commit.transaction, clock);
+        }
+    }
+
+    /// Adds the results of all shards to the record of a commit.
+    pub(crate) fn set_results(&mut self, transaction: TransactionId, results: Arc<[PartResults]>) {
+        self.update(transaction, |record| record.results = Some(results));
+    }
+
+    /// The retained results of a committed transaction.
+    pub(crate) fn results(&self, transaction: TransactionId) -> Option<&Arc<[PartResults]>> {
+        self.records.get(&transaction)?.results.as_ref()
+    }
+
+    /// Records a permanent abort. The transaction must be undecided.
+    pub(crate) fn record_abort(
+        &mut self,
+        transaction: TransactionId,
+        digest: Option<Digest>,
+        retain_outcome: bool,
+        expires: LogTime,
+        clock: LogTime,
+    ) {
+        self.set_state(transaction, State::Aborted { digest }, expires);
+        if retain_outcome {
+            self.retain(transaction, clock);
+        }
+    }
+
+    /// Records the abort of one attempt. The transaction must be undecided.
+    pub(crate) fn record_aborted_attempt(
+        &mut self,
+        transaction: TransactionId,
+        attempt: AttemptId,
+        expires: LogTime,
+        clock: LogTime,
+    ) {
+        let mut aborted = match self.records.get(&transaction).map(|r| &r.state) {
+            Some(State::Undecided(aborted)) => aborted.clone(),
+            _ => BTreeMap::new(),
+        };
+        aborted.retain(|_, expires| *expires >= clock);
+        aborted.insert(attempt, expires);
+        self.set_state(transaction, State::Undecided(aborted), expires);
+    }
+
+    /// Records that a participant has finalized.
+    pub(crate) fn mark_finalized(
+        &mut self,
+        transaction: TransactionId,
+        by: AttemptId,
+        shard: ShardId,
+    ) {
+        self.update(transaction, |record| {
+            if let State::Committed {
+                attempt,
+                unfinalized,
+                ..
+            } = &mut record.state
+                && *attempt == by
+            {
+                unfinalized.remove(&shard);
+            }
+        });
+    }
+
+    /// Records that the client has received the outcome.
+    pub(crate) fn mark_acknowledged(&mut self, transaction: TransactionId) {
+        self.update(transaction, |record| {
+            // An undecided transaction has no outcome to acknowledge.
+            if !matches!(record.state, State::Undecided(_)) {
+                record.retained_until = LogTime::default();
+            }
+        });
+    }
+
+    /// Removes up to `count` records that are no longer needed.
+    pub(crate) fn remove_expired(&mut self, clock: LogTime, count: usize) {
+        for _ in 0..count {
+            match self.by_expiry.first().copied() {
+                Some((due, transaction)) if due < clock => self.remove(transaction),
+                _ => return,
+            }
+        }
+    }
+
+    /// Removes a record, if it exists.
+    pub(crate) fn remove(&mut self, transaction: TransactionId) {
+        let Some(record) = self.records.remove(&transaction) else {
+            return;
+        };
+        match record.removable_after() {
+            Some(due) => self.by_expiry.remove(&(due, transaction)),
+            None => self.unfinalized.remove(&transaction),
+        };
+        self.bytes -= record.bytes();
+        self.undo_log.record(&transaction, || Some(record));
+    }
+
+    /// The decided transactions that have a client's id.
+    pub(crate) fn of_clients(&self) -> impl Iterator<Item = TransactionId> {
+        let records = self.records.iter();
+        records.filter_map(|(transaction, record)| record.is_of_client().then_some(*transaction))
+    }
+
+    /// The record that the child of a split needs of a transaction. Attempts keep their home, so their aborts and
+    /// their participants are no part of it.
+    pub(crate) fn copy_for_child(&self, transaction: TransactionId) -> Option<Record> {
+        let mut record = self
+            .records
+            .get(&transaction)
+            .filter(|it| it.is_of_client())?
+            .clone();
+        if let State::Committed { unfinalized, .. } = &mut record.state {
+            unfinalized.clear();
+        }
+        Some(record)
+    }
+
+    /// The status of a transaction, if there is a record.
+    pub(crate) fn status(&self, transaction: TransactionId) -> Option<TransactionStatus> {
+        Some(match self.records.get(&transaction)?.state {
+            State::Undecided(_) => TransactionStatus::InProgress,
+            State::Committed { .. } => TransactionStatus::Committed,
+            State::Aborted { digest: Some(_) } => TransactionStatus::Aborted,
+            State::Aborted { digest: None } => TransactionStatus::AbortedById,
+        })
+    }
+
+    /// Whether the transaction is committed or permanently aborted.
+    pub(crate) fn is_decided(&self, transaction: TransactionId) -> bool {
+        let record = self.records.get(&transaction);
+        record.is_some_and(|record| !matches!(record.state, State::Undecided(_)))
+    }
+
+    /// The transactions committed at `not_after` or earlier that participants still have to
+    /// finalize.
+    pub(crate) fn unfinalized(
+        &self,
+        not_after: LogTime,
+    ) -> impl Iterator<Item = UnfinalizedCommit> {
+        self.unfinalized.iter().filter_map(move |transaction| {
+            let record = self.records.get(transaction)?;
+            let State::Committed {
+                attempt,
+                unfinalized,
+                committed_at,
+                ..
+            } = &record.state
+            else {
+                return None;
+            };
+            (*committed_at <= not_after).then(|| UnfinalizedCommit {
+                transaction: *transaction,
+                attempt: *attempt,
+                expires: record.expires,
+                shards: unfinalized.iter().copied().collect(),
+            })
+        })
+    }
+
+    fn retain(&mut self, transaction: TransactionId, clock: LogTime) {
+        self.update(transaction, |record| {
+            record.retained_until = clock.after(OUTCOME_KEPT);
+        });
+    }
+
+    /// Sets the state of the transaction's record, and creates the record if necessary.
+    fn set_state(&mut self, transaction: TransactionId, state: State, expires: LogTime) {
+        if self.records.contains_key(&transaction) {
+            self.update(transaction, |record| {
+                record.state = state;
+                record.expires = record.expires.max(expires);
+            });
+            return;
+        }
+        let record = Record {
+            state,
+            expires,
+            retained_until: LogTime::default(),
+            result: None,
+            results: None,
+        };
+        self.insert(transaction, record);
+    }
+
+    /// Adds a record. The transaction must have none.
+    pub(crate) fn insert(&mut self, transaction: TransactionId, record: Record) {
+        self.undo_log.record(&transaction, || None);
+        self.bytes += record.bytes();
+        match record.removable_after() {
+            Some(due) => self.by_expiry.insert((due, transaction)),
+            None => self.unfinalized.insert(transaction),
+        };
+        self.records.insert(transaction, record);
+    }
+
+    /// Changes a record, if it exists, and updates everything derived from it.
+    fn update(&mut self, transaction: TransactionId, change: impl FnOnce(&mut Record)) {
+        let Some(record) = self.records.get_mut(&transaction) else {
+            return;
+        };
+        self.undo_log.record(&transaction, || Some(record.clone()));
+        let (bytes, due) = (record.bytes(), record.removable_after());
+        change(record);
+        self.bytes = self.bytes - bytes + record.bytes();
+        let now_due = record.removable_after();
+        if now_due == due {
+            return;
+        }
+        match due {
+            Some(due) => self.by_expiry.remove(&(due, transaction)),
+            None => self.unfinalized.remove(&transaction),
+        };
+        match now_due {
+            Some(due) => self.by_expiry.insert((due, transaction)),
+            None => self.unfinalized.insert(transaction),
+        };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ID: TransactionId = TransactionId(7);
+    const ATTEMPT: AttemptId = AttemptId(70);
+    const OTHER: AttemptId = AttemptId(71);
+    const EXPIRES: LogTime = LogTime(10_000);
+    const KEPT: LogTime = LogTime(600_000);
+
+    fn digest(byte: u8) -> Digest {
+        Digest([byte; 32])
+    }
+
+    /// A commit by shard 0 and the given number of participants.
+    fn new_commit(retain_outcome: bool, participants: u16) -> NewCommit {
+        let part = |shard| PartVersions {
+            shard: ShardId(shard),
+            first_version: trandb_common::Version {
+                epoch: 1,
+                counter: 1,
+            },
+        };
+        NewCommit {
+            result: None,
+            transaction: ID,
+            retain_outcome,
+            digest: digest(1),
+            attempt: ATTEMPT,
+            expires: EXPIRES,
+            versions: (0..=participants).map(part).collect(),
+        }
+    }
+
+    fn outcomes() -> Outcomes {
+        Outcomes::new(10_000)
+    }
+
+    fn committed(retain_outcome: bool, participants: u16) -> Outcomes {
+        let mut outcomes = outcomes();
+        outcomes.record_commit(new_commit(retain_outcome, participants), LogTime(0));
+        outcomes
+    }
+
+    fn later(time: LogTime) -> LogTime {
+        LogTime(time.0 + 1)
+    }
+
+    /// Checks that the record exists at `time` and is removed immediately after it.
+    fn assert_dropped_after(outcomes: &mut Outcomes, time: LogTime) {
+        outcomes.remove_expired(time, 1);
+        assert!(outcomes.status(ID).is_some(), "at {time:?}");
+        outcomes.remove_expired(later(time), 1);
+        assert_eq!(outcomes.status(ID), None, "after {time:?}");
+        assert_eq!(outcomes.bytes(), 0);
+        assert_eq!(*outcomes, self::outcomes(), "the record is gone");
+    }
+
+    #[test]
+    fn retained_record_expires_after_retention() {
+        assert_dropped_after(&mut committed(true, 0), KEPT);
+        let mut aborted = outcomes();
+        aborted.record_abort(ID, Some(digest(1)), true, EXPIRES, LogTime(0));
+        assert_dropped_after(&mut aborted, KEPT);
+    }
+
+    #[test]
+    fn unretained_record_expires_with_its_attempts() {
+        assert_dropped_after(&mut committed(false, 0), EXPIRES);
+        let mut aborted = outcomes();
+        aborted.record_abort(ID, None, false, EXPIRES, LogTime(0));
+        assert_dropped_after(&mut aborted, EXPIRES);
+        let mut open = outcomes();
+        open.record_aborted_attempt(ID, ATTEMPT, EXPIRES, LogTime(0));
+        assert_dropped_after(&mut open, EXPIRES);
+    }
+
+    #[test]
+    fn acknowledged_record_expires_with_its_attempts() {
+        let mut outcomes = committed(true, 0);
+        outcomes.mark_acknowledged(ID);
+        assert_dropped_after(&mut outcomes, EXPIRES);
+    }
+
+    #[test]
+    fn undecided_transaction_ignores_acknowledgement() {
+        let mut outcomes = outcomes();
+        outcomes.record_aborted_attempt(ID, ATTEMPT, EXPIRES, LogTime(0));
+        outcomes.mark_acknowledged(ID);
+        outcomes.record_commit(new_commit(true, 0), LogTime(0));
+        assert_dropped_after(&mut outcomes, KEPT);
+    }
+
+    #[test]
+    fn record_outlives_unfinalized_participants() {
+        let mut outcomes = committed(false, 2);
+        outcomes.remove_expired(LogTime(u64::MAX), 1);
+        let open = |outcomes: &Outcomes| -> Vec<ShardId> {
+            let all = outcomes.unfinalized(LogTime(0));
+            all.flat_map(|one| one.shards).collect()
+        };
+        assert_eq!(open(&outcomes), [ShardId(1), ShardId(2)]);
+        outcomes.mark_finalized(ID, OTHER, ShardId(1));
+        assert_eq!(open(&outcomes).len(), 2, "another attempt has no effect");
+        outcomes.mark_finalized(ID, ATTEMPT, ShardId(1));
+        outcomes.mark_finalized(ID, ATTEMPT, ShardId(1));
+        assert_eq!(open(&outcomes), [ShardId(2)]);
+        outcomes.mark_finalized(ID, ATTEMPT, ShardId(2));
+        assert_eq!(open(&outcomes), []);
+        assert_dropped_after(&mut outcomes, EXPIRES);
+    }
+
+    #[test]
+    fn only_old_commits_are_listed_as_unfinalized() {
+        let mut outcomes = outcomes();
+        outcomes.record_commit(new_commit(false, 1), LogTime(50));
+        assert_eq!(outcomes.unfinalized(LogTime(49)).count(), 0);
+        assert_eq!(outcomes.unfinalized(LogTime(50)).count(), 1);
+    }
+
+    /// A late command of the attempt must still find the record.
+    #[test]
+    fn late_query_extends_record_expiry() {
+        let mut outcomes = committed(false, 0);
+        let found = outcomes.decision(ID, Some(OTHER), Some(digest(1)), LogTime(20_000));
+        assert!(matches!(found, Ok(Some(HomeDecision::Committed { .. }))));
+        let earlier = outcomes.decision(ID, Some(OTHER), None, LogTime(5));
+        assert!(matches!(earlier, Ok(Some(HomeDecision::Committed { .. }))));
+        assert_dropped_after(&mut outcomes, LogTime(20_000));
+    }
+
+    #[test]
+    fn reused_id_with_other_body_is_detected() {
+        let mut committed = committed(false, 0);
+        let other = committed.decision(ID, Some(OTHER), Some(digest(2)), EXPIRES);
+        assert_eq!(other, Err(Refusal::IdReused));
+        let mut aborted = outcomes();
+        aborted.record_abort(ID, Some(digest(1)), false, EXPIRES, LogTime(0));
+        let other = aborted.decision(ID, Some(OTHER), Some(digest(2)), EXPIRES);
+        assert_eq!(other, Err(Refusal::IdReused));
+        let mut by_id = outcomes();
+        by_id.record_abort(ID, None, false, EXPIRES, LogTime(0));
+        let any = by_id.decision(ID, Some(OTHER), Some(digest(2)), EXPIRES);
+        assert_eq!(any, Ok(Some(HomeDecision::Aborted { failed: vec![] })));
+    }
+
+    #[test]
+    fn undecided_transaction_remembers_aborted_attempts() {
+        let mut outcomes = outcomes();
+        outcomes.record_aborted_attempt(ID, ATTEMPT, EXPIRES, LogTime(0));
+        let mut decided = |attempt| outcomes.decision(ID, attempt, None, EXPIRES);
+        assert_eq!(
+            decided(Some(ATTEMPT)),
+            Ok(Some(HomeDecision::AttemptAborted))
+        );
+        assert_eq!(decided(Some(OTHER)), Ok(None));
+        assert_eq!(decided(None), Ok(None));
+        assert_eq!(outcomes.status(ID), Some(TransactionStatus::InProgress));
+    }
+
+    /// Expired attempts cannot commit, so the next abort drops them from the record.
+    #[test]
+    fn expired_aborted_attempts_are_dropped() {
+        let mut outcomes = outcomes();
+        outcomes.record_aborted_attempt(ID, ATTEMPT, EXPIRES, LogTime(0));
+        let one = outcomes.bytes();
+        outcomes.record_aborted_attempt(ID, OTHER, LogTime(20_000), EXPIRES);
+        assert_eq!(
+            outcomes.bytes(),
+            one + ITEM_BYTES,
+            "the attempt is still valid at its expiry"
+        );
+        let third = AttemptId(72);
+        outcomes.record_aborted_attempt(ID, third, LogTime(30_000), later(EXPIRES));
+        assert_eq!(
+            outcomes.bytes(),
+            one + ITEM_BYTES,
+            "the expired attempt is dropped"
+        );
+        assert_dropped_after(&mut outcomes, LogTime(30_000));
+    }
+
+    #[test]
+    fn record_size_matches_reservation() {
+        assert_eq!(record_bytes(0), RECORD_BYTES + ITEM_BYTES);
+        assert_eq!(record_bytes(3), RECORD_BYTES + 7 * ITEM_BYTES);
+        for participants in [0, 1, 3] {
+            let outcomes = committed(true, participants);
+            assert_eq!(outcomes.bytes(), record_bytes(usize::from(participants)));
+        }
+    }
+
+    #[test]
+    fn lifetime_determines_the_share_of_the_reserve() {
+        let outcomes = committed(true, 0);
+        let left = 10_000 - outcomes.bytes();
+        for (lifetime, reserve) in [
+            (Lifetime::Retained, 0),
+            (Lifetime::AbortedById, OUTCOME_RESERVE_BYTES / 4),
+            (Lifetime::Short, OUTCOME_RESERVE_BYTES),
+        ] {
+            assert!(outcomes.has_room(left + reserve, lifetime));
+            assert!(!outcomes.has_room(left + reserve + 1, lifetime));
+        }
+    }
+
+    #[test]
+    fn expiry_respects_its_limit() {
+        let mut outcomes = outcomes();
+        for id in 0..5 {
+            outcomes.record_abort(TransactionId(id), None, false, EXPIRES, LogTime(0));
+        }
+        outcomes.remove_expired(LogTime(u64::MAX), 3);
+        assert_eq!(outcomes.bytes(), 2 * RECORD_BYTES);
+        assert_eq!(
+            outcomes.status(TransactionId(3)),
+            Some(TransactionStatus::AbortedById)
+        );
+        assert_eq!(outcomes.status(TransactionId(2)), None);
+    }
+}
