@@ -10,7 +10,7 @@
 //!
 //! An [`OptimisticRead`] runs a transaction without writes by queries alone. A [`Precheck`] finds failed checks
 //! in the same way. A [`Gate`] lets requests for contended keys wait before a replicated log. A [`Waiter`] gives a
-//! request that keeps meeting locks priority by its age.
+//! request that keeps meeting locks priority by its age. The [`ContentionPolicy`] chooses among them.
 //!
 //! A [`ChangeMerger`] turns the change logs of all shards into the one stream that watchers get.
 //!

@@ -10,7 +10,7 @@ use trandb_trace::{Instrument as _, Stage};
 use crate::{
     Error, Shards,
     sync::{Instant, timeout_at},
-    transactions::{QUEUE_AFTER_TRIES, QueuePlace, Transactions},
+    transactions::{QueuePlace, Transactions},
 };
 
 /// The waits of one request. Dropping it leaves the lock queue.

@@ -1,5 +1,6 @@
 //! The driver of the engine's protocol state machines: it runs their commands and feeds back the
-//! replies of the shards. The client gets the outcome.
+//! replies of the shards. The client gets the outcome. Between attempts it does what the engine's
+//! [`ContentionPolicy`] plans.
 //!
 //! Two kinds of locks matter here. A *shard lock* guards a shard of this process during a single
 //! command. A *key lock* is held by a prepared attempt until it is finalized.
@@ -13,32 +14,26 @@ use tokio::{
 };
 use trandb_common::limits::LOCK_WAIT_MAX;
 use trandb_engine::{
-    Call, Command, Coordinator, Effect, Input, LogTime, NotCommittedReason, Precheck, Resolver,
-    SendFailure, ShardId, Step, Transaction, TransactionOutcome,
+    AttemptPlan, Backoff, Call, Command, ContentionPolicy, Coordinator, Effect, Input, Lane,
+    LogTime, NotCommittedReason, Precheck, Resolver, SendFailure, ShardId, Step, Transaction,
+    TransactionOutcome,
 };
 use trandb_trace::Stage;
 
-use super::{QUEUE_AFTER_TRIES, QueuePlace, services::Services};
+use super::{QueuePlace, services::Services};
 use crate::{Shards, shards::ShardError, sync};
-
-/// The first and the longest backoff between attempts, each plus up to 100 % jitter.
-const BACKOFF_MIN: Duration = Duration::from_millis(1);
-const BACKOFF_MAX: Duration = Duration::from_millis(50);
-
-/// The part of a transaction's time limit that is not for waits at gates, which may end a little late.
-const GATE_WAIT_MARGIN: Duration = Duration::from_millis(200);
 
 /// A protocol state machine.
 enum Machine {
     /// Boxed, because it is much larger than a resolver.
-    Coordinator(Box<Coordinator>),
+    Coordinator(Box<Coordinator>, ContentionPolicy),
     Resolver(Resolver),
 }
 
 impl Machine {
     fn step(&mut self, now: LogTime, input: Input) -> Vec<Effect> {
         match self {
-            Self::Coordinator(machine) => machine.step(now, input),
+            Self::Coordinator(machine, _) => machine.step(now, input),
             Self::Resolver(machine) => machine.step(now, input),
         }
     }
@@ -70,27 +65,25 @@ pub(super) fn start<S: Shards>(
     time_limit: Duration,
 ) -> Progress<S> {
     let deadline = tokio::time::Instant::now() + time_limit;
-    let body = &transaction.body;
-    let is_gated = services.is_contended(body) && services.has_gates_for(body);
-    let begins_with_precheck = services.can_precheck(body) && services.seems_outdated(body);
-    if is_gated && !transaction.retain_outcome {
+    let mechanisms = services.mechanisms(&transaction.body);
+    let forecast = services.forecast(&transaction.body, mechanisms);
+    let (policy, plan) = ContentionPolicy::start(mechanisms, forecast, time_limit);
+    if plan.lane == Lane::Gate && !transaction.retain_outcome {
         transaction.body = transaction.body.with_highest_home();
     }
     let (shards, context) = (services.shards.layout(), &services.context);
     let (attempt, now) = (context.new_attempt_id(), context.now());
-    let (coordinator, effects) = if begins_with_precheck {
+    let (coordinator, effects) = if plan.precheck {
         let paused = Coordinator::paused(transaction, shards, attempt, time_limit, now);
         (paused, Vec::new())
     } else {
         Coordinator::start(transaction, shards, attempt, time_limit, now)
     };
     let is_within_one_shard = coordinator.is_within_one_shard();
-    let machine = Machine::Coordinator(Box::new(coordinator));
+    let machine = Machine::Coordinator(Box::new(coordinator), policy);
     let mut driver = Driver::new(Arc::clone(services), machine);
-    driver.is_gated = is_gated;
-    driver.gate_wait_max = time_limit.saturating_sub(GATE_WAIT_MARGIN) / (2 * QUEUE_AFTER_TRIES);
-    if begins_with_precheck {
-        driver.prepare_next_attempt(None, None, Stage::Lock);
+    if plan.precheck {
+        driver.prepare_attempt(plan, None, Stage::Lock);
     }
     let is_done = driver.advance(effects);
     if is_done && let Some(completion) = driver.completion.take() {
@@ -137,10 +130,9 @@ pub(super) async fn drive_resolver<S: Shards>(
     last_error.map_or(Ok(()), Err)
 }
 
-/// The wait before the next attempt. Returns its end, and the place in the lock queues that it has borrowed or taken.
-type Backoff<S> = Pin<Box<dyn Future<Output = (Input, Option<Box<QueuePlace<S>>>)> + Send>>;
-
-type Pause = Pin<Box<dyn Future<Output = ()> + Send>>;
+/// The steps before the next attempt. Returns their end, and the place in the lock queues that they have borrowed or
+/// taken.
+type Preparation<S> = Pin<Box<dyn Future<Output = (Input, Option<Box<QueuePlace<S>>>)> + Send>>;
 
 type CommandFuture = Pin<Box<dyn Future<Output = (Input, Option<ShardError>)> + Send>>;
 
@@ -155,14 +147,9 @@ struct Driver<S: Shards> {
     /// The completion, until it is handed over.
     completion: Option<Completion>,
     last_error: Option<ShardError>,
-    backoff: Option<Backoff<S>>,
+    preparation: Option<Preparation<S>>,
     /// The place in the lock queues, during an attempt.
     place: Option<Box<QueuePlace<S>>>,
-    retries: u32,
-    /// Whether the commands go through the gates of their shards.
-    is_gated: bool,
-    /// The longest wait at a gate. All waits end before the timeout, which would blame the shard for them.
-    gate_wait_max: Duration,
 }
 
 impl<S: Shards> Driver<S> {
@@ -175,11 +162,8 @@ impl<S: Shards> Driver<S> {
             in_flight: None,
             completion: None,
             last_error: None,
-            backoff: None,
+            preparation: None,
             place: None,
-            retries: 0,
-            is_gated: false,
-            gate_wait_max: Duration::ZERO,
         }
     }
 
@@ -196,7 +180,7 @@ impl<S: Shards> Driver<S> {
                         }
                         self.completion = Some((outcome, self.last_error));
                     }
-                    Effect::RetryLater { holder } => self.back_off(holder.map(|(shard, _)| shard)),
+                    Effect::RetryLater { holder } => self.retry(holder.map(|(shard, _)| shard)),
                     Effect::Done => {
                         self.machine_is_done = true;
                         return self.in_flight.is_none();
@@ -233,7 +217,7 @@ impl<S: Shards> Driver<S> {
                 return self.last_error;
             }
             let input = self.next_input(&mut deadline).await;
-            if let Machine::Coordinator(coordinator) = &mut self.machine {
+            if let Machine::Coordinator(coordinator, _) = &mut self.machine {
                 coordinator.reroute(self.services.shards.layout());
             }
             let effects = self.machine.step(self.services.context.now(), input);
@@ -244,7 +228,7 @@ impl<S: Shards> Driver<S> {
     /// Runs a command, immediately if it need not wait.
     fn send(&mut self, call: Call, command: Command) {
         if S::IS_REPLICATED
-            && let (Machine::Coordinator(_), Command::Forget(forget)) = (&self.machine, &command)
+            && let (Machine::Coordinator(..), Command::Forget(forget)) = (&self.machine, &command)
             && self.services.forget_later(call.shard, &forget.finalized)
         {
             return;
@@ -270,62 +254,56 @@ impl<S: Shards> Driver<S> {
     }
 
     fn path(&self, call: Call) -> Path {
-        let needs_keys = matches!(call.step, Step::Prepare | Step::Commit);
-        match &self.machine {
-            Machine::Coordinator(coordinator) if self.is_gated && needs_keys => Path::Gate {
-                wait: coordinator.gate_wait(call.shard).min(self.gate_wait_max),
-            },
-            _ => Path::Log,
+        if let Machine::Coordinator(coordinator, policy) = &self.machine
+            && matches!(call.step, Step::Prepare | Step::Commit)
+            && let Some(wait_max) = policy.gate_wait_max()
+        {
+            let wait = coordinator.gate_wait(call.shard).min(wait_max);
+            return Path::Gate { wait };
         }
+        Path::Log
     }
 
     fn record_contention(&self) {
-        if let Machine::Coordinator(coordinator) = &self.machine {
+        if let Machine::Coordinator(coordinator, _) = &self.machine {
             self.services.record_contention(coordinator.body());
         }
     }
 
-    /// Prepares the wait before the next attempt. The first attempt that can wait at gates begins at once. Later
-    /// ones follow a pause, and finally wait for the transaction's turn in the lock queues.
-    fn back_off(&mut self, busy: Option<ShardId>) {
-        self.retries += 1;
+    /// Asks the policy for the next attempt, and enters its lane. `busy` is the shard at which the last attempt has met
+    /// a lock. Only a coordinator retries.
+    fn retry(&mut self, busy: Option<ShardId>) {
         self.record_contention();
-        let mut place = self.place.take();
-        let mut pause = Some(self.pause(busy));
-        if let Machine::Coordinator(coordinator) = &mut self.machine {
-            let was_gated = self.is_gated;
-            self.is_gated =
-                self.retries < QUEUE_AFTER_TRIES && self.services.has_gates_for(coordinator.body());
-            pause = pause.filter(|_| was_gated || !self.is_gated);
-            if self.is_gated {
-                coordinator.choose_highest_home();
+        let Machine::Coordinator(coordinator, policy) = &mut self.machine else {
+            return;
+        };
+        let Services {
+            shards, context, ..
+        } = &*self.services;
+        let mechanisms = self.services.mechanisms(coordinator.body());
+        let plan = policy.retry(mechanisms, context.random());
+        match plan.lane {
+            Lane::Gate => coordinator.choose_highest_home(),
+            Lane::Queue if self.place.is_none() => {
+                let waiter = coordinator.waiter(context.new_attempt_id());
+                self.place = QueuePlace::new(shards, context, waiter);
             }
-            if place.is_none() && self.retries >= QUEUE_AFTER_TRIES {
-                let waiter = coordinator.waiter(self.services.context.new_attempt_id());
-                place = QueuePlace::new(&self.services.shards, &self.services.context, waiter);
-                // Only an attempt that has failed in spite of its turn pauses in the queues.
-                pause = pause.filter(|_| place.is_none());
-            }
+            Lane::Direct | Lane::Queue => {}
         }
-        self.prepare_next_attempt(pause, place, busy.map_or(Stage::Queue, |_| Stage::Lock));
+        self.prepare_attempt(plan, busy, busy.map_or(Stage::Queue, |_| Stage::Lock));
     }
 
-    /// Starts the backoff with a precheck, if the transaction allows one.
-    fn prepare_next_attempt(
-        &mut self,
-        pause: Option<Pause>,
-        mut place: Option<Box<QueuePlace<S>>>,
-        stage: Stage,
-    ) {
-        let services = Arc::clone(&self.services);
+    /// Starts the steps of `plan`. A trace shows their time as `stage`.
+    fn prepare_attempt(&mut self, plan: AttemptPlan, busy: Option<ShardId>, stage: Stage) {
+        let (services, mut place) = (Arc::clone(&self.services), self.place.take());
         let layout = services.shards.layout();
         let precheck = match &self.machine {
-            Machine::Coordinator(coordinator) if services.can_precheck(coordinator.body()) => {
+            Machine::Coordinator(coordinator, _) if plan.precheck => {
                 Precheck::new(coordinator.body(), layout)
             }
             _ => None,
         };
-        self.backoff = Some(Box::pin(async move {
+        self.preparation = Some(Box::pin(async move {
             let _span = trandb_trace::open(stage);
             if let Some(precheck) = precheck {
                 let failed = services.failed_checks(&precheck).await;
@@ -333,8 +311,8 @@ impl<S: Shards> Driver<S> {
                     return (Input::ChecksFailed(failed), None);
                 }
             }
-            if let Some(pause) = pause {
-                pause.await;
+            if let Some(backoff) = plan.backoff {
+                back_off(&*services.shards, backoff, busy).await;
             }
             if let Some(place) = &mut place {
                 place.wait_for_turn().await;
@@ -344,27 +322,6 @@ impl<S: Shards> Driver<S> {
         }));
     }
 
-    /// Waits until key locks of the shard `busy` are released, or the backoff has passed.
-    fn pause(&self, busy: Option<ShardId>) -> Pause {
-        let backoff = BACKOFF_MIN
-            .saturating_mul(1 << (self.retries - 1).min(10))
-            .min(BACKOFF_MAX);
-        let jitter = self.services.context.random() % (u64::from(backoff.subsec_micros()) + 1);
-        let jitter = Duration::from_micros(jitter);
-        let shards = Arc::clone(&self.services.shards);
-        Box::pin(async move {
-            if let Some(shard) = busy {
-                // A release just before this call is missed, and the timeout applies.
-                drop(timeout(backoff, shards.lock_released(shard)).await);
-            } else {
-                tokio::time::sleep(backoff).await;
-            }
-            // A release wakes all waiters at once. Without jitter they would block each other again
-            // and wake each other in a tight loop.
-            tokio::time::sleep(jitter).await;
-        })
-    }
-
     async fn next_input(&mut self, deadline: &mut Option<tokio::time::Instant>) -> Input {
         let reply = async {
             match &mut self.in_flight {
@@ -372,11 +329,11 @@ impl<S: Shards> Driver<S> {
                 None => None,
             }
         };
-        let pausing = self.backoff.is_some();
+        let preparing = self.preparation.is_some();
         let timed = deadline.is_some();
-        let pause = async {
-            match &mut self.backoff {
-                Some(pause) => pause.await,
+        let prepared = async {
+            match &mut self.preparation {
+                Some(preparation) => preparation.await,
                 None => std::future::pending().await,
             }
         };
@@ -392,17 +349,28 @@ impl<S: Shards> Driver<S> {
                 self.last_error = last_error.or(self.last_error);
                 input
             }
-            (input, place) = pause, if pausing => {
-                (self.backoff, self.place) = (None, place);
+            (input, place) = prepared, if preparing => {
+                (self.preparation, self.place) = (None, place);
                 input
             }
             () = time_is_over, if timed => {
                 *deadline = None;
-                self.backoff = None;
+                self.preparation = None;
                 Input::Timeout
             }
         }
     }
+}
+
+/// Pauses between attempts. A release of key locks at the shard `busy` shortens the pause.
+async fn back_off(shards: &impl Shards, backoff: Backoff, busy: Option<ShardId>) {
+    if let Some(shard) = busy {
+        // A release just before this call is missed, and the timeout applies.
+        drop(timeout(backoff.wait, shards.lock_released(shard)).await);
+    } else {
+        tokio::time::sleep(backoff.wait).await;
+    }
+    tokio::time::sleep(backoff.jitter).await;
 }
 
 /// The way of a command to the log of its shard.

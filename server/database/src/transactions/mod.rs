@@ -6,7 +6,7 @@
 //!
 //! - `driver` runs one coordinator or resolver to its end.
 //! - `optimistic_read` runs a transaction without writes and without an id, unless writers interfere.
-//! - `hot_keys` chooses the transactions that wait at the gates of a cluster.
+//! - `hot_keys` remembers the keys at which transactions have lately met, for the engine's contention policy.
 //! - `queue_place` gives a request that keeps meeting locks priority by its age.
 //! - [`TransactionContext`] provides ids and the time.
 //! - `resolver_task` finishes abandoned transactions, and advances log time so that outcomes
@@ -48,7 +48,7 @@ use trandb_engine::{
 use trandb_trace::Instrument as _;
 
 pub use self::context::TransactionContext;
-pub(crate) use self::queue_place::{QUEUE_AFTER_TRIES, QueuePlace};
+pub(crate) use self::queue_place::QueuePlace;
 use self::{
     driver::{Completion, Progress},
     pending_acks::PendingAcks,

@@ -15,10 +15,6 @@ use crate::{
     task,
 };
 
-/// A request enters the queues when it has met a lock this often. Most conflicts end sooner, and need
-/// no further log entries.
-pub(crate) const QUEUE_AFTER_TRIES: u32 = 3;
-
 /// The longest time between two queries. The end of a lifetime wakes nobody.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use trandb_common::limits::LOCK_WAIT_MAX;
 use trandb_engine::{
-    Command, FinalizedPart, Forget, Precheck, Query, QueryReply, ShardId, ValidTransaction, route,
+    Command, FinalizedPart, Forecast, Forget, Mechanisms, Precheck, Query, QueryReply, ShardId,
+    ValidTransaction, route,
 };
 
 use super::{
@@ -34,15 +35,32 @@ impl<S: Shards> Services<S> {
         }
     }
 
+    /// The mechanisms against contention that the shards now offer to `body`.
+    pub(super) fn mechanisms(&self, body: &ValidTransaction) -> Mechanisms {
+        Mechanisms {
+            gates: self.has_gates_for(body),
+            precheck: self.can_precheck(body),
+            lock_queues: speaks(&*self.shards, protocol::LOCK_QUEUES),
+        }
+    }
+
+    /// What this process knows of the keys of `body`. It looks up only what one of the `mechanisms` can use.
+    pub(super) fn forecast(&self, body: &ValidTransaction, mechanisms: Mechanisms) -> Forecast {
+        Forecast {
+            has_hot_keys: mechanisms.gates && self.has_hot_keys(body),
+            seems_outdated: mechanisms.precheck && self.seems_outdated(body),
+        }
+    }
+
     /// Whether the commands of `body` can go through gates.
-    pub(super) fn has_gates_for(&self, body: &ValidTransaction) -> bool {
+    fn has_gates_for(&self, body: &ValidTransaction) -> bool {
         S::IS_REPLICATED && body.suits_gates() && speaks(&*self.shards, protocol::GATES)
     }
 
     /// Whether `body` is likely to meet other transactions.
-    pub(super) fn is_contended(&self, body: &ValidTransaction) -> bool {
+    fn has_hot_keys(&self, body: &ValidTransaction) -> bool {
         let now = self.context.now();
-        S::IS_REPLICATED && body.keys().any(|key| self.hot_keys.contains(key, now))
+        body.keys().any(|key| self.hot_keys.contains(key, now))
     }
 
     /// Records that `body` has met another transaction.
@@ -54,14 +72,14 @@ impl<S: Shards> Services<S> {
     }
 
     /// Whether the shards can run a precheck of `body`, and it costs less than an attempt.
-    pub(super) fn can_precheck(&self, body: &ValidTransaction) -> bool {
+    fn can_precheck(&self, body: &ValidTransaction) -> bool {
         S::IS_REPLICATED
             && Precheck::covers(body)
             && speaks(&*self.shards, protocol::OPTIMISTIC_READS)
     }
 
     /// Whether this process's copy of a shard shows that a check of `body` fails.
-    pub(super) fn seems_outdated(&self, body: &ValidTransaction) -> bool {
+    fn seems_outdated(&self, body: &ValidTransaction) -> bool {
         let now = self.context.now();
         body.operations().checks.iter().any(|check| {
             let (shard, check) = (route(&check.key, self.shards.layout()), check.clone());

@@ -5,5 +5,6 @@
 pub(super) mod gate;
 pub(super) mod lock_queue;
 pub(super) mod locks;
+pub(super) mod policy;
 pub(super) mod precheck;
 pub(super) mod waiter;
