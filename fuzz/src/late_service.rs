@@ -17,8 +17,13 @@ use trandb_http::{
     Arrival, Phase, RequestBody, ResponseBody, ResponseFuture, Service, in_flight::InFlightBytes,
 };
 use trandb_server::{
-    App, Database, LocalShards, Shards, access::AccessControl, database::ValueWithTtl,
-    memory::MemoryBudget, metrics::Metrics, shards::ShardError, telemetry::Telemetry,
+    App, Database, LocalShards, Shards,
+    access::AccessControl,
+    database::ValueWithTtl,
+    memory::MemoryBudget,
+    metrics::Metrics,
+    shards::{BoxedShards, ShardError},
+    telemetry::Telemetry,
 };
 
 use super::EPOCH;
@@ -233,7 +238,7 @@ impl<const HAS_TRY_OPS: bool> Shards for LateShards<HAS_TRY_OPS> {
 /// The server's service, except that the fast path has its own handle to the shards, which counts its waits.
 #[derive(Clone)]
 pub(super) struct LateService<const IS_ON_DISK: bool> {
-    app: App<LateShards<false>>,
+    app: App<BoxedShards>,
     fast_path: Arc<Database<LateShards<IS_ON_DISK>>>,
 }
 
@@ -248,7 +253,7 @@ impl<const IS_ON_DISK: bool> LateService<IS_ON_DISK> {
                 ..Script::default()
             }),
         });
-        let regular_path = LateShards {
+        let regular_path = LateShards::<false> {
             shared: Arc::clone(&shared),
             is_of_fast_path: false,
         };
@@ -257,7 +262,7 @@ impl<const IS_ON_DISK: bool> LateService<IS_ON_DISK> {
             is_of_fast_path: true,
         };
         Self {
-            app: super::app_over(regular_path, memory_bytes_max),
+            app: super::app_over(BoxedShards::new(regular_path), memory_bytes_max),
             fast_path: Arc::new(super::database(fast_path)),
         }
     }

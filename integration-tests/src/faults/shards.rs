@@ -32,28 +32,9 @@ use trandb_database::{
 use trandb_engine::{
     AttemptId, Command, Query, QueryReply, ReadReply, Reply, ResolveScope, ShardId, ViewStep,
 };
-use trandb_local::LocalShards;
 
 use super::Swarm;
 use crate::{counts::Tally, trace::Trace};
-
-/// Shards whose state is in this process, however many hooks surround it.
-pub trait LocalBacked: Shards {
-    /// Returns the innermost shards.
-    fn local(&self) -> &LocalShards;
-}
-
-impl LocalBacked for LocalShards {
-    fn local(&self) -> &LocalShards {
-        self
-    }
-}
-
-impl<S: LocalBacked, H: Hook<S>> LocalBacked for Hooked<S, H> {
-    fn local(&self) -> &LocalShards {
-        self.inner().local()
-    }
-}
 
 /// Probabilities of faults at the shards.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -12,6 +12,7 @@ use tokio::{
 };
 use trandb_client::{Client, RetryPolicy, Value};
 use trandb_common::{Key, limits::LOCK_WAIT_MAX, wire::Limits};
+use trandb_database::shards::BoxedShards;
 use trandb_database::{
     Database, Shards as _, shards::ShardQueries as _, transactions::TransactionContext,
 };
@@ -25,7 +26,7 @@ use crate::{
     counts::Tally,
     faults::{
         network::{Backend, ClientTransport, Network},
-        shards::{FaultInjector, FaultyShards, LocalBacked, without_faults},
+        shards::{FaultInjector, FaultyShards, without_faults},
     },
     recorder::{Caller, Completion, Invocation, Recorder},
     scenario::{Scenario, Setup},
@@ -91,17 +92,19 @@ pub(super) fn http_settings(setup: &Setup) -> Settings {
 }
 
 /// The service of a scenario, with faults at its shards.
-pub(super) struct ServiceUnderTest<S> {
-    pub(super) app: App<FaultyShards<S>>,
+pub(super) struct ServiceUnderTest {
+    pub(super) app: App<BoxedShards>,
     pub(super) instrumentation: Instrumentation,
-    shards: FaultyShards<S>,
+    shards: FaultyShards<BoxedShards>,
+    /// The innermost shards.
+    local: LocalShards,
     memory: Arc<MemoryBudget>,
     started_at: Instant,
 }
 
-impl<S: LocalBacked> ServiceUnderTest<S> {
+impl ServiceUnderTest {
     /// Sets up the service on the shards that `shards` returns.
-    pub(super) fn new(scenario: &Scenario, shards: impl Fn(LocalShards) -> S) -> Self {
+    pub(super) fn new(scenario: &Scenario, shards: &dyn Fn(LocalShards) -> BoxedShards) -> Self {
         let instrumentation = Instrumentation::start();
         let setup = &scenario.setup;
         let memory = Arc::new(MemoryBudget::new(setup.memory_bytes_max));
@@ -113,17 +116,18 @@ impl<S: LocalBacked> ServiceUnderTest<S> {
             instrumentation.tally.clone(),
             instrumentation.trace.clone(),
         );
-        let shards = FaultyShards::new(shards(local), faults);
+        let shards = FaultyShards::new(shards(local.clone()), faults);
         Self {
             app: App::new(
                 Database::new(
-                    shards.clone(),
+                    BoxedShards::new(shards.clone()),
                     transaction_context(setup, 0, Duration::ZERO),
                 ),
                 http_settings(setup),
             ),
             instrumentation,
             shards,
+            local,
             memory,
             started_at: Instant::now(),
         }
@@ -153,10 +157,10 @@ impl<S: LocalBacked> ServiceUnderTest<S> {
     }
 
     /// Returns a database on the same shards without faults, with its clock advanced by `later`.
-    fn database(&self, setup: &Setup, service: u64, later: Duration) -> Database<FaultyShards<S>> {
+    fn database(&self, setup: &Setup, service: u64, later: Duration) -> Database<BoxedShards> {
         let time = self.started_at.elapsed() + later;
         Database::new(
-            without_faults(&self.shards),
+            BoxedShards::new(without_faults(&self.shards)),
             transaction_context(setup, service, time),
         )
     }
@@ -165,10 +169,9 @@ impl<S: LocalBacked> ServiceUnderTest<S> {
         let Instrumentation { tally, trace, .. } = &self.instrumentation;
         let hold_locks = |tasks: &mut JoinSet<()>| {
             for (number, lock) in scenario.lock_contention.iter().cloned().enumerate() {
-                let (shards, tally, trace) = (self.shards.clone(), tally.clone(), trace.clone());
+                let (local, tally, trace) = (self.local.clone(), tally.clone(), trace.clone());
                 tasks.spawn(async move {
-                    let local = shards.inner().local();
-                    lock.inject(number as u128, local, &tally, &trace).await;
+                    lock.inject(number as u128, &local, &tally, &trace).await;
                 });
             }
         };

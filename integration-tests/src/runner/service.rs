@@ -8,16 +8,17 @@ use http_body::Frame;
 use http_body_util::{BodyExt as _, Full, StreamBody, combinators::UnsyncBoxBody};
 use tokio::time::sleep;
 use trandb_client::{BodyStream, Endpoint, TransportError};
-use trandb_server::{App, Shards, http::BoxError};
+use trandb_database::shards::BoxedShards;
+use trandb_server::{App, http::BoxError};
 
 use crate::faults::network::{Backend, Upload};
 
 /// A service as a backend. Dropping a request drops its handler, as hyper does when a client
 /// disconnects.
 #[derive(Debug)]
-pub(super) struct InProcessBackend<S>(pub(super) App<S>);
+pub(super) struct InProcessBackend(pub(super) App<BoxedShards>);
 
-impl<S: Shards> Backend for InProcessBackend<S> {
+impl Backend for InProcessBackend {
     async fn open(
         &self,
         _: &Endpoint,

@@ -20,7 +20,7 @@ use super::{
     run::{SIMULATED_ENDPOINT, ServiceUnderTest},
     service::InProcessBackend,
 };
-use crate::{faults::shards::LocalBacked, scenario::Scenario};
+use crate::scenario::Scenario;
 
 /// Runs a scenario on TranDB's own shards.
 pub fn run_simulated(scenario: &Scenario) -> Run {
@@ -28,10 +28,11 @@ pub fn run_simulated(scenario: &Scenario) -> Run {
 }
 
 /// Runs a scenario on the shards that `shards` returns: for stores with deliberate bugs.
-pub fn run_simulated_on<S: LocalBacked>(
-    scenario: &Scenario,
-    shards: impl Fn(LocalShards) -> S,
-) -> Run {
+pub fn run_simulated_on<S: Shards>(scenario: &Scenario, shards: impl Fn(LocalShards) -> S) -> Run {
+    run_on_boxed(scenario, &|local| BoxedShards::new(shards(local)))
+}
+
+fn run_on_boxed(scenario: &Scenario, shards: &dyn Fn(LocalShards) -> BoxedShards) -> Run {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .start_paused(true)

@@ -16,6 +16,7 @@ use trandb_client::{
 use trandb_common::wire::Limits;
 use trandb_database::{
     hook::{Hook, Hooked},
+    shards::BoxedShards,
     shards::ShardError,
     transactions::TransactionContext,
 };
@@ -52,8 +53,8 @@ struct Plan {
     failing: Option<ShardId>,
 }
 
-#[derive(Debug, Default)]
-struct Outage(Mutex<Plan>);
+#[derive(Debug, Clone, Default)]
+struct Outage(Arc<Mutex<Plan>>);
 
 impl Outage {
     fn plan(&self) -> MutexGuard<'_, Plan> {
@@ -130,7 +131,8 @@ fn add_to_all() -> TransactionOps {
 }
 
 struct Server {
-    app: App<Hooked<LocalShards, Outage>>,
+    app: App<BoxedShards>,
+    outage: Outage,
     /// It does not retry.
     client: Client,
 }
@@ -138,8 +140,9 @@ struct Server {
 impl Server {
     async fn start() -> Self {
         let shards = LocalShards::new(SHARDS, 1, Arc::new(MemoryBudget::new(MEMORY_BYTES)));
+        let outage = Outage::default();
         let database = Database::new(
-            Hooked::new(shards, Outage::default()),
+            BoxedShards::new(Hooked::new(shards, outage.clone())),
             TransactionContext::new(1, 1_000),
         );
         let settings = Settings {
@@ -160,11 +163,15 @@ impl Server {
             .await
             .expect("committed");
         let client = connect();
-        Self { app, client }
+        Self {
+            app,
+            outage,
+            client,
+        }
     }
 
     fn plan(&self) -> MutexGuard<'_, Plan> {
-        self.app.database().shards().hook().plan()
+        self.outage.plan()
     }
 
     /// Ends the outage. Returns the values of all keys once every transaction is decided.

@@ -107,7 +107,9 @@ const ELECTION_ALLOWANCE: Duration = Duration::from_secs(2);
 const RECOVERY_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 
 impl Shards for ReplicatedShards {
-    const IS_REPLICATED: bool = true;
+    fn is_replicated(&self) -> bool {
+        true
+    }
 
     fn count(&self) -> NonZeroU16 {
         self.layout().count()

@@ -121,7 +121,9 @@ impl<S, H: Clone> Clone for Hooked<S, H> {
 }
 
 impl<S: Shards, H: Hook<S>> Shards for Hooked<S, H> {
-    const IS_REPLICATED: bool = S::IS_REPLICATED;
+    fn is_replicated(&self) -> bool {
+        self.inner.is_replicated()
+    }
 
     fn count(&self) -> NonZeroU16 {
         self.inner.count()

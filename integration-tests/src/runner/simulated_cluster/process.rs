@@ -24,7 +24,9 @@ use trandb_cluster::{
     node::{Config, ExitReason, Node, RecoveryMode},
     replicated::ReplicatedShards,
 };
-use trandb_database::{Database, Shards, hook::Hooked, transactions::TransactionContext};
+use trandb_database::{
+    Database, hook::Hooked, shards::BoxedShards, transactions::TransactionContext,
+};
 use trandb_engine::{LogTime, Query, QueryReply};
 use trandb_http::Phase;
 use trandb_server::App;
@@ -259,14 +261,17 @@ async fn run_process(
     );
     // The resolver never crashes.
     let resolver = Database::new(
-        without_faults(&shards),
+        BoxedShards::new(without_faults(&shards)),
         transaction_context(incarnation, 1, &context, &node),
     );
     let shared = cluster.clone();
     spawn(async move {
         tokio::join!(biased; resolver.run_maintenance(), end_abandoned_snapshots(&resolver, &shared));
     });
-    let database = Database::new(shards, transaction_context(incarnation, 0, &context, &node));
+    let database = Database::new(
+        BoxedShards::new(shards),
+        transaction_context(incarnation, 0, &context, &node),
+    );
     let app = App::new(database, http_settings(&scenario.setup));
     let (request, queue) = mpsc::unbounded_channel();
     let stop = Arc::new(Notify::new());
@@ -295,7 +300,7 @@ async fn run_process(
 }
 
 /// Ends the snapshots for which a resharding would wait ten minutes after the last client.
-async fn end_abandoned_snapshots<S: Shards>(database: &Database<S>, cluster: &SharedCluster) {
+async fn end_abandoned_snapshots(database: &Database<BoxedShards>, cluster: &SharedCluster) {
     loop {
         tokio::time::sleep(Duration::from_millis(500)).await;
         let shards = database.shards();
@@ -325,8 +330,8 @@ async fn stop_when_removed(node: Node, stop: Arc<Notify>, was_removed: Arc<Atomi
 }
 
 /// Serves requests until the process is stopped, and finishes those in progress.
-async fn serve<S: Shards>(
-    app: &App<S>,
+async fn serve(
+    app: &App<BoxedShards>,
     mut queue: mpsc::UnboundedReceiver<QueuedRequest>,
     stop: &Notify,
 ) {
@@ -351,7 +356,7 @@ async fn serve<S: Shards>(
 }
 
 /// A client that disconnects cancels its request, as over a socket.
-async fn handle_request<S: Shards>(app: App<S>, request: QueuedRequest) {
+async fn handle_request(app: App<BoxedShards>, request: QueuedRequest) {
     let QueuedRequest {
         endpoint,
         request,

@@ -68,7 +68,7 @@ impl<S: Shards> Database<S> {
             watches: Watches::new(Arc::clone(&shards), Arc::clone(transactions.context())),
             snapshots: Snapshots::new(Arc::clone(&shards), Arc::clone(transactions.context())),
             transactions,
-            reads: ReadCounts::new(count_max::<S>(shards.count())),
+            reads: ReadCounts::new(count_max(&*shards)),
             shards,
         }
     }
@@ -406,9 +406,10 @@ impl<S: Shards> Database<S> {
     }
 }
 
-/// The most shards that a database with `count` of them can come to have.
-fn count_max<S: Shards>(count: NonZeroU16) -> NonZeroU16 {
-    let growing = NonZeroU16::new(Layout::COUNT_MAX).filter(|_| S::IS_REPLICATED);
+/// The most shards that a database can come to have.
+fn count_max(shards: &impl Shards) -> NonZeroU16 {
+    let count = shards.count();
+    let growing = NonZeroU16::new(Layout::COUNT_MAX).filter(|_| shards.is_replicated());
     growing.map_or(count, |most| most.max(count))
 }
 

@@ -4,6 +4,7 @@
 //! implementation decides *where* commands are ordered, never *what* they do. `trandb-local` uses a lock
 //! and a function call, `trandb-cluster` a Raft group per shard.
 
+mod boxed;
 mod queries;
 mod stats;
 
@@ -15,7 +16,7 @@ use trandb_common::{Key, limits::OUTCOME_BYTES_MAX};
 use trandb_engine::{Command, Layout, LogTime, Query, QueryReply, ReadReply, Reply, ShardId};
 use trandb_storage::{DiskFull, JournalStats};
 
-pub use self::{queries::ShardQueries, stats::ShardStats};
+pub use self::{boxed::BoxedShards, queries::ShardQueries, stats::ShardStats};
 use crate::{cluster_admin::ClusterAdmin, protocol::ProtocolVersion, sync::Instant};
 
 /// The error of an operation at a shard. Only after [`Unknown`](Self::Unknown) may the command have
@@ -99,7 +100,9 @@ pub trait Shards: Send + Sync + 'static {
     const HAS_TRY_OPS: bool = false;
 
     /// Whether each command takes a round of a replicated log. It then pays to keep commands out of the log.
-    const IS_REPLICATED: bool = false;
+    fn is_replicated(&self) -> bool {
+        false
+    }
 
     /// Returns the number of shards. In a cluster it may grow.
     fn count(&self) -> NonZeroU16;

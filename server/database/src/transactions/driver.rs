@@ -227,7 +227,7 @@ impl<S: Shards> Driver<S> {
 
     /// Runs a command, immediately if it need not wait.
     fn send(&mut self, call: Call, command: Command) {
-        if S::IS_REPLICATED
+        if self.services.shards.is_replicated()
             && let (Machine::Coordinator(..), Command::Forget(forget)) = (&self.machine, &command)
             && self.services.forget_later(call.shard, &forget.finalized)
         {

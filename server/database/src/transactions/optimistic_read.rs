@@ -45,7 +45,7 @@ impl<S: Shards> Services<S> {
         read: &OptimisticRead,
         deadline: Instant,
     ) -> Result<Option<TransactionOutcome>, ShardError> {
-        let is_cheap = Self::is_cheap(read);
+        let is_cheap = self.is_cheap(read);
         let mut earlier = is_cheap
             .then(|| self.peek(read))
             .flatten()
@@ -80,8 +80,8 @@ impl<S: Shards> Services<S> {
     }
 
     /// Whether a try of `read` costs much less than its locks would.
-    fn is_cheap(read: &OptimisticRead) -> bool {
-        S::IS_REPLICATED && read.gains_from_earlier()
+    fn is_cheap(&self, read: &OptimisticRead) -> bool {
+        self.shards.is_replicated() && read.gains_from_earlier()
     }
 
     /// A leader that does not answer may be waiting for a lock.
@@ -143,7 +143,7 @@ impl<S: Shards> Services<S> {
         *earlier = of_keys;
         Err(match failure {
             // The next observation finds the lock, unless it is gone by then.
-            Failure::Unsettled(shard, Unsettled::Locked) if Self::is_cheap(read) => {
+            Failure::Unsettled(shard, Unsettled::Locked) if self.is_cheap(read) => {
                 Failure::Unsettled(shard, Unsettled::Changed)
             }
             failure => failure,

@@ -54,7 +54,7 @@ impl<S: Shards> Services<S> {
 
     /// Whether the commands of `body` can go through gates.
     fn has_gates_for(&self, body: &ValidTransaction) -> bool {
-        S::IS_REPLICATED && body.suits_gates() && speaks(&*self.shards, protocol::GATES)
+        self.shards.is_replicated() && body.suits_gates() && speaks(&*self.shards, protocol::GATES)
     }
 
     /// Whether `body` is likely to meet other transactions.
@@ -73,7 +73,7 @@ impl<S: Shards> Services<S> {
 
     /// Whether the shards can run a precheck of `body`, and it costs less than an attempt.
     fn can_precheck(&self, body: &ValidTransaction) -> bool {
-        S::IS_REPLICATED
+        self.shards.is_replicated()
             && Precheck::covers(body)
             && speaks(&*self.shards, protocol::OPTIMISTIC_READS)
     }

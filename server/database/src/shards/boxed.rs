@@ -1,0 +1,93 @@
+//! Any shards behind one type, for tests.
+//!
+//! The database and the server's routes are generic over [`Shards`], so each implementation compiles all of them again.
+//! Tests have many implementations. In a box they share one copy of that code.
+
+use std::{fmt, num::NonZeroU16, sync::Arc, time::Duration};
+
+use futures_util::future::BoxFuture;
+use tokio::time::Sleep;
+use trandb_common::Key;
+use trandb_engine::{Command, Layout, LogTime, Query, QueryReply, ReadReply, Reply, ShardId};
+use trandb_storage::JournalStats;
+
+use super::{ShardError, ShardStats, Shards};
+use crate::{cluster_admin::ClusterAdmin, sync::Instant};
+
+/// Shards of any type. Each operation that can wait costs an allocation. Clones are the same shards.
+///
+/// [`Shards::HAS_TRY_OPS`] is false, whatever the shards inside say.
+#[derive(Clone)]
+pub struct BoxedShards(Arc<dyn DynShards>);
+
+impl BoxedShards {
+    /// Boxes `shards`.
+    pub fn new(shards: impl Shards) -> Self {
+        Self(Arc::new(shards))
+    }
+}
+
+impl fmt::Debug for BoxedShards {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("BoxedShards")
+    }
+}
+
+/// Defines `DynShards` with these methods of [`Shards`], and passes each call through it.
+macro_rules! forward {
+    (
+        at_once { $(fn $name:ident($($argument:ident: $type:ty),*) -> $result:ty;)* }
+        waiting { $(fn $waiting:ident($($parameter:ident: $($kind:ident)? $(&$referent:ident)?),*) -> $output:ty;)* }
+    ) => {
+        /// [`Shards`] as a trait object.
+        trait DynShards: Send + Sync {
+            $(fn $name(&self, $($argument: $type),*) -> $result;)*
+            $(fn $waiting<'a>(&'a self, $($parameter: $($kind)? $(&'a $referent)?),*) -> BoxFuture<'a, $output>;)*
+        }
+
+        impl<S: Shards> DynShards for S {
+            $(fn $name(&self, $($argument: $type),*) -> $result {
+                Shards::$name(self, $($argument),*)
+            })*
+            $(fn $waiting<'a>(&'a self, $($parameter: $($kind)? $(&'a $referent)?),*) -> BoxFuture<'a, $output> {
+                Box::pin(Shards::$waiting(self, $($parameter),*))
+            })*
+        }
+
+        impl Shards for BoxedShards {
+            $(fn $name(&self, $($argument: $type),*) -> $result {
+                DynShards::$name(&*self.0, $($argument),*)
+            })*
+            $(fn $waiting(&self, $($parameter: $($kind)? $(&$referent)?),*) -> impl Future<Output = $output> + Send {
+                DynShards::$waiting(&*self.0, $($parameter),*)
+            })*
+        }
+    };
+}
+
+forward! {
+    at_once {
+        fn is_replicated() -> bool;
+        fn count() -> NonZeroU16;
+        fn layout() -> Layout;
+        fn try_read(shard: ShardId, key: &Key) -> Option<ReadReply>;
+        fn try_execute(shard: ShardId, command: &Command) -> Option<Result<Reply, ShardError>>;
+        fn try_execute_unsynced(shard: ShardId, command: &Command) -> Option<Reply>;
+        fn peek(shard: ShardId, query: &Query) -> Option<QueryReply>;
+        fn is_responsible_for(shard: ShardId) -> bool;
+        fn sleep_between_rounds(interval: Duration) -> Sleep;
+        fn stored_bytes() -> u64;
+        fn log_stats() -> Option<JournalStats>;
+        fn cluster_admin() -> Option<&dyn ClusterAdmin>;
+    }
+    waiting {
+        fn read(shard: ShardId, key: &Key, deadline: Instant) -> Result<ReadReply, ShardError>;
+        fn execute(shard: ShardId, command: &Command, deadline: Instant) -> Result<Reply, ShardError>;
+        fn execute_gated(shard: ShardId, command: &Command, wait: Duration, deadline: Instant) -> Result<Option<Reply>, ShardError>;
+        fn query(shard: ShardId, query: &Query, deadline: Instant) -> Result<QueryReply, ShardError>;
+        fn changes_logged(shard: ShardId) -> ();
+        fn wait_durable() -> Result<(), ShardError>;
+        fn lock_released(shard: ShardId) -> ();
+        fn stats(shard: ShardId, overdue: LogTime, deadline: Instant) -> Option<ShardStats>;
+    }
+}
