@@ -2,7 +2,7 @@
 
 use trandb_integration_tests::raw_http::{Request, send_request};
 
-use crate::{secrets::Secrets, tokens::by};
+use super::{secrets::Secrets, tokens::by};
 
 #[tokio::test]
 async fn only_listed_origins_get_cors() {

@@ -15,7 +15,7 @@ use trandb_integration_tests::{
     process::{ServerProcess, run_cli},
 };
 
-use crate::secrets::{Secrets, TLS, borrow};
+use super::secrets::{Secrets, TLS, borrow};
 
 /// A certificate of version 1, by `openssl x509 -req`.
 const VERSION_1: &str = "\

@@ -2,7 +2,7 @@
 
 use trandb_integration_tests::raw_http::{Connection, Request, send_request};
 
-use crate::{secrets::Secrets, tokens::by};
+use super::{secrets::Secrets, tokens::by};
 
 #[tokio::test]
 async fn idle_strangers_give_way_to_clients() {

@@ -9,7 +9,7 @@ use trandb_integration_tests::{
 };
 use trandb_processes::{ChildProcess, Signal, redirect_output};
 
-use crate::secrets::{Secrets, TLS, borrow, token};
+use super::secrets::{Secrets, TLS, borrow, token};
 
 /// A plain server, which is the default endpoint of all commands, and a secured one.
 struct Servers {

@@ -21,7 +21,7 @@ use trandb_security::{
     tls::{ClientTls, PeerTls},
 };
 
-use crate::{
+use super::{
     policies::{access_control, metrics},
     secrets::{PEER_TLS, Secrets, TLS},
 };

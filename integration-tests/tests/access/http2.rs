@@ -22,7 +22,7 @@ use trandb_common::limits::VALUE_BYTES_MAX;
 use trandb_integration_tests::{TEST_TIMEOUT, eventually, process::ServerProcess};
 use trandb_processes::Signal;
 
-use crate::secrets::{Secrets, TLS};
+use super::secrets::{Secrets, TLS};
 
 struct Http2Client {
     sender: SendRequest<Bytes>,

@@ -15,7 +15,7 @@ use trandb_integration_tests::{
     raw_http::{Request, send_request},
 };
 
-use crate::{
+use super::{
     secrets::{Secrets, borrow},
     tokens::by,
 };

@@ -26,7 +26,7 @@ use trandb_server::{
     http::{Layers, Settings},
 };
 
-use crate::secrets::{Secrets, TLS, token};
+use super::secrets::{Secrets, TLS, token};
 
 const SECOND: Duration = Duration::from_secs(1);
 const RELOAD_TIME: Duration = Duration::from_millis(1_200);

@@ -23,7 +23,7 @@ use wiremock::{
     matchers::{header, path},
 };
 
-use crate::secrets::Secrets;
+use super::secrets::Secrets;
 
 const CALLER: u64 = 7;
 

@@ -12,7 +12,7 @@ use trandb_integration_tests::{
 };
 use trandb_server::tls::{PeerNetwork, PeerTls};
 
-use crate::{
+use super::{
     certificates::{new_issuer, write_peer},
     secrets::{PEER_TLS, Secrets, TLS, borrow},
 };

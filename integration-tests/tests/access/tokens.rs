@@ -10,7 +10,7 @@ use trandb_integration_tests::{
 };
 use trandb_processes::Signal;
 
-use crate::secrets::{Secrets, token};
+use super::secrets::{Secrets, token};
 
 fn start() -> (Secrets, ServerProcess) {
     let secrets = Secrets::new();

@@ -9,7 +9,7 @@ use trandb_integration_tests::{
     raw_http::{Request, send_request},
 };
 
-use crate::{secrets::Secrets, tokens::by};
+use super::{secrets::Secrets, tokens::by};
 
 async fn ticket(address: SocketAddr, query: &str) -> String {
     let request = by("app", Request::post(format!("/watch/tickets?{query}"), ""));

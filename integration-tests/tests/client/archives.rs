@@ -18,7 +18,7 @@ use trandb_client::{Client, FullChangeOp, KeyRange, Ttl};
 use trandb_common::limits::FULL_WATCHES_MAX;
 use trandb_integration_tests::{cluster::ProcessCluster, eventually};
 
-use crate::network::Network;
+use super::network::Network;
 
 const HOUR: Duration = Duration::from_hours(1);
 const ACCOUNTS: u64 = 8;

@@ -8,7 +8,7 @@ use trandb_client::{Client, Error, Leadership};
 use trandb_integration_tests::{in_process::InProcessServer, raw_http::Request};
 use trandb_server::TestServer;
 
-use crate::{
+use super::{
     network::{A, B, Network},
     sessions::TTL,
     single_keys::in_process,

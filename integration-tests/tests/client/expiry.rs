@@ -6,7 +6,7 @@ use tokio::time::sleep;
 use trandb_client::{Key, Ttl};
 use trandb_server::http::Phase;
 
-use crate::single_keys::in_process;
+use super::single_keys::in_process;
 
 const TTL: Duration = Duration::from_secs(3);
 

@@ -13,7 +13,7 @@ use trandb_client::{
     Update, Value, Version,
 };
 
-use crate::single_keys::in_process;
+use super::single_keys::in_process;
 
 const SEEDS: u64 = 12;
 const STEPS: usize = 300;

@@ -10,7 +10,7 @@ use trandb_client::{
 };
 use trandb_integration_tests::in_process::InProcessServer;
 
-use crate::single_keys::in_process;
+use super::single_keys::in_process;
 
 /// Starts a server on which each of `keys` has the value `1`.
 pub(crate) async fn with_keys(keys: &[&str]) -> (InProcessServer, Client) {

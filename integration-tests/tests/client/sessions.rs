@@ -6,7 +6,7 @@ use tokio::time::{Instant, sleep};
 use trandb_client::{Error, KeyRange, Outcome, Reason};
 use trandb_server::TestServer;
 
-use crate::{
+use super::{
     network::{A, B, Network},
     ranges::contents,
     snapshots::{next_event, shown},

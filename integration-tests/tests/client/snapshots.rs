@@ -7,7 +7,7 @@ use tokio::time::sleep;
 use trandb_client::{Client, Error, Reason, Snapshot, WatchEvent, WatchEventKind, WatchStream};
 use trandb_server::TestServer;
 
-use crate::{
+use super::{
     network::{A, B, Network},
     ranges::{streamed, with_keys},
 };

@@ -13,7 +13,7 @@ use trandb_client::{
 use trandb_integration_tests::in_process::LoopbackServer;
 use trandb_server::TestServer;
 
-use crate::{network::Network, ranges::contents, single_keys::in_process};
+use super::{network::Network, ranges::contents, single_keys::in_process};
 
 const ACCOUNTS: usize = 8;
 const BALANCE: u64 = 100;

@@ -10,7 +10,7 @@ use trandb_engine::{AttemptId, Command, LogTime, Prepare, ShardId};
 use trandb_integration_tests::{TEST_TIMEOUT, eventually};
 use trandb_server::Shards as _;
 
-use crate::single_keys::{in_process, over_http};
+use super::single_keys::{in_process, over_http};
 
 /// The change log has 512 KiB.
 const SMALL_LOG: [&str; 2] = ["--shards=1", "--memory-limit=16MiB"];

@@ -16,7 +16,7 @@ use trandb_integration_tests::{
     raw_http::Request,
 };
 
-use crate::availability::send_until_available;
+use super::availability::send_until_available;
 
 fn cli(address: SocketAddr, arguments: &[&str], code: i32) -> ProcessOutput {
     let output = run_cli(address, arguments, Stdio::null());

@@ -4,7 +4,7 @@ use std::{fs, process::Command};
 
 use trandb_integration_tests::{cluster::ProcessCluster, process::run_to_exit};
 
-use crate::{
+use super::{
     availability::{cluster_status, read, write},
     writers::BackgroundWriters,
 };

@@ -8,7 +8,7 @@ use trandb_integration_tests::{
 };
 use trandb_processes::Signal;
 
-use crate::{
+use super::{
     availability::{cluster_status, get, read, write},
     writers::BackgroundWriters,
 };

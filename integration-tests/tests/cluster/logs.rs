@@ -7,7 +7,7 @@ use trandb_integration_tests::{
     raw_http::{Request, send_request},
 };
 
-use crate::availability::{send_until_available, write};
+use super::availability::{send_until_available, write};
 
 /// The lines of a log, each as its level and its message.
 fn messages(log: &str) -> Vec<String> {

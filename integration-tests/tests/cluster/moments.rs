@@ -11,7 +11,7 @@ use trandb_integration_tests::{
 };
 use trandb_processes::Signal;
 
-use crate::{availability::cluster_status, writers::BackgroundWriters};
+use super::{availability::cluster_status, writers::BackgroundWriters};
 
 /// Runs `trandb`, and returns all that it prints. Spaces separate the arguments.
 #[track_caller]

@@ -4,7 +4,7 @@ use std::{fs, path::Path};
 
 use trandb_integration_tests::{cluster::ProcessCluster, eventually, process::run_to_exit};
 
-use crate::availability::{cluster_status, read, write};
+use super::availability::{cluster_status, read, write};
 
 async fn cluster_with_data() -> ProcessCluster {
     let cluster = ProcessCluster::start_on_disk(3, &[]).await;

@@ -7,7 +7,7 @@ use trandb_integration_tests::{
     raw_http::{Request, send_request},
 };
 
-use crate::availability::{cluster_status, read, send_until_available};
+use super::availability::{cluster_status, read, send_until_available};
 
 fn member<'a>(status: &'a Json, name: &str) -> &'a Json {
     let members = status["members"].as_array().expect("a list");

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use trandb_integration_tests::{cluster::ProcessCluster, eventually, raw_http::Request};
 use trandb_processes::Signal;
 
-use crate::{
+use super::{
     availability::{cluster_status, get, put, send_until_available, write},
     growth::{assert_all_keys, fill, post},
 };

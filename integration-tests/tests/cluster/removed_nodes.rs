@@ -7,7 +7,7 @@ use trandb_integration_tests::{
     raw_http::{Request, send_request},
 };
 
-use crate::{
+use super::{
     availability::{cluster_status, get, put, write},
     growth::post,
     recovery::{recover, wait_until_replicated},

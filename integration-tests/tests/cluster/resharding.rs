@@ -2,7 +2,7 @@
 
 use trandb_integration_tests::cluster::ProcessCluster;
 
-use crate::{availability::cluster_status, moments::cli, writers::BackgroundWriters};
+use super::{availability::cluster_status, moments::cli, writers::BackgroundWriters};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn shards_double_twice_while_a_node_dies() {

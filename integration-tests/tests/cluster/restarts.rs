@@ -7,7 +7,7 @@ use tokio::time::sleep;
 use trandb_integration_tests::{cluster::ProcessCluster, raw_http::Request};
 use trandb_processes::Signal;
 
-use crate::{
+use super::{
     availability::{cluster_status, read, send_until_available, write},
     recovery::read_version,
     writers::BackgroundWriters,

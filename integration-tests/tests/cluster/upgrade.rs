@@ -10,7 +10,7 @@ use trandb_integration_tests::{
     raw_http::{Request, send_request},
 };
 
-use crate::{
+use super::{
     availability::{cluster_status, send_until_available},
     writers::BackgroundWriters,
 };

@@ -12,7 +12,7 @@ use trandb_integration_tests::{
     eventually,
 };
 
-use crate::availability::read;
+use super::availability::read;
 
 const WRITERS: usize = 4;
 

@@ -20,7 +20,7 @@ use testcontainers::{
 use trandb_integration_tests::eventually;
 use trandb_processes::free_port;
 
-use crate::node::{NAME, PORT, TAG, docker_with_image, http_client};
+use super::node::{NAME, PORT, TAG, docker_with_image, http_client};
 
 /// Port for peers.
 const PEER_PORT: u16 = 8081;

@@ -4,7 +4,7 @@ use reqwest::StatusCode;
 use serde_json::Value;
 use trandb_integration_tests::contract::{self, Target, assert_recorded};
 
-use crate::node::Node;
+use super::node::Node;
 
 #[tokio::test]
 #[ignore = "needs Docker and the image: just integration-test"]

@@ -6,7 +6,7 @@ use reqwest::StatusCode;
 use serde_json::Value;
 use testcontainers::bollard::models::HealthStatusEnum;
 
-use crate::node::{Node, image_config, run_to_exit};
+use super::node::{Node, image_config, run_to_exit};
 
 /// Numeric, since the image has no user database.
 const USER: &str = "65532";

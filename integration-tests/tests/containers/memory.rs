@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use futures_util::future::join_all;
 use reqwest::StatusCode;
 
-use crate::node::{Node, problem};
+use super::node::{Node, problem};
 
 const MEMORY_LIMIT: usize = 128 << 20;
 const WRITERS: usize = 8;

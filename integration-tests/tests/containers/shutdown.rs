@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 use tokio::sync::Barrier;
 use trandb_integration_tests::eventually;
 
-use crate::node::{Node, http_client, problem};
+use super::node::{Node, http_client, problem};
 
 const CLIENTS: usize = 8;
 

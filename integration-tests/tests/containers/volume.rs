@@ -3,7 +3,7 @@
 use reqwest::StatusCode;
 use trandb_integration_tests::eventually;
 
-use crate::node::{Node, problem};
+use super::node::{Node, problem};
 
 #[tokio::test]
 #[ignore = "needs Docker and the image: just integration-test"]

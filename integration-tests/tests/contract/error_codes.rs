@@ -10,7 +10,7 @@ use trandb_integration_tests::{
 };
 use trandb_server::http::Phase;
 
-use crate::internal_state;
+use super::internal_state;
 
 /// Returns the reason why a code cannot be provoked, or `None` if the scripts cover it.
 fn reason_for_absence(code: ErrorCode) -> Option<&'static str> {
@@ -137,7 +137,7 @@ async fn all_problems() -> Vec<(&'static Exchange, Problem)> {
 }
 
 /// Returns the exchanges of all scripts, over a socket, and of the tests in
-/// [`internal_state`](crate::internal_state). They run once for all tests.
+/// [`internal_state`](crate::contract::internal_state). They run once for all tests.
 pub(crate) async fn all_exchanges() -> &'static [Exchange] {
     static EXCHANGES: OnceCell<Vec<Exchange>> = OnceCell::const_new();
     EXCHANGES.get_or_init(run_all_scripts).await

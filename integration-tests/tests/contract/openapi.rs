@@ -10,7 +10,7 @@ use trandb_integration_tests::{
     raw_http::{Body, Request, Response},
 };
 
-use crate::error_codes::all_exchanges;
+use super::error_codes::all_exchanges;
 
 /// All methods except CONNECT, which has no path.
 const METHODS: [&str; 9] = [

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::{Value as Json, json};
 use trandb_integration_tests::{in_process::InProcessServer, raw_http::Request};
 
-use crate::ranges::{json_of, server_with, transaction};
+use super::ranges::{json_of, server_with, transaction};
 
 const ID: &str = "0199c2f4-5d1e-7c3a-9a41-2f60c1f0a7d2";
 

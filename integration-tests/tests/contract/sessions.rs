@@ -7,7 +7,7 @@ use tokio::time::sleep;
 use trandb_common::Version;
 use trandb_integration_tests::{in_process::InProcessServer, raw_http::Request};
 
-use crate::{
+use super::{
     ranges::{json_of, lock, server_with, transaction},
     snapshots::{keys_of, refusal},
     watches::{Watch, put, run_maintenance},

@@ -6,7 +6,7 @@ use serde_json::{Value as Json, json};
 use tokio::time::sleep;
 use trandb_integration_tests::{in_process::InProcessServer, raw_http::Request};
 
-use crate::{
+use super::{
     ranges::{json_of, lock, server_with, transaction},
     watches::{Event, Watch, put, run_maintenance},
 };

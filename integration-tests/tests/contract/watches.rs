@@ -12,7 +12,7 @@ use trandb_common::limits::{WATCH_HEARTBEAT, WATCH_RETENTION};
 use trandb_http::{Phase, ResponseBody};
 use trandb_integration_tests::{in_process::InProcessServer, raw_http::Request};
 
-use crate::ranges::{json_of, server_with, transaction};
+use super::ranges::{json_of, server_with, transaction};
 
 /// A well-formed id that no change log has.
 const EXPIRED_ID: &str = "AQEBAA";

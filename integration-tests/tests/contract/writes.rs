@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep};
 use trandb_common::{Key, Mutation, TransactionOps, Update, Value};
 use trandb_integration_tests::raw_http::Request;
 
-use crate::ranges::{json_of, lock, server_with, transaction};
+use super::ranges::{json_of, lock, server_with, transaction};
 
 const ID: &str = "0199c2f4-5d1e-7c3a-9a41-2f60c1f0a7d2";
 

@@ -7,7 +7,7 @@ use std::{
 
 use trandb_integration_tests::{eventually, raw_http::Request};
 
-use crate::{paths::mode, server::DurableServer, startup::refusal};
+use super::{paths::mode, server::DurableServer, startup::refusal};
 
 const LAST_SUCCESS: &str = "trandb_backup_last_success_timestamp_seconds";
 

@@ -10,7 +10,7 @@ use trandb_integration_tests::{
     eventually,
 };
 
-use crate::server::DurableServer;
+use super::server::DurableServer;
 
 const MIB: u64 = 1024 * 1024;
 

@@ -19,7 +19,7 @@ use trandb_integration_tests::{
     seed::Seeds,
 };
 
-use crate::server::DurableServer;
+use super::server::DurableServer;
 
 /// Default number of runs.
 const SEEDS: u64 = 4;

@@ -4,7 +4,7 @@ use std::{fs, path::PathBuf, process::Command};
 
 use trandb_integration_tests::{process::run_to_exit, raw_http::Request};
 
-use crate::{server::DurableServer, startup::refusal};
+use super::{server::DurableServer, startup::refusal};
 
 const WRITES: usize = 20;
 

@@ -6,7 +6,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _};
 use trandb_client::{ChangeOp, Client};
 use trandb_integration_tests::{cluster::TestCluster as _, eventually};
 
-use crate::server::DurableServer;
+use super::server::DurableServer;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn deadlines_and_cursors_survive_a_crash() {

@@ -13,7 +13,7 @@ use trandb_integration_tests::{
     raw_http::{Request, send_request},
 };
 
-use crate::startup::refusal;
+use super::startup::refusal;
 
 pub(crate) fn mode(path: &Path) -> u32 {
     fs::metadata(path).expect("it exists").permissions().mode() & 0o777

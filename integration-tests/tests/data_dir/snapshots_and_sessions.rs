@@ -6,7 +6,7 @@ use trandb_integration_tests::{
     raw_http::{Request, Response, send_request},
 };
 
-use crate::server::DurableServer;
+use super::server::DurableServer;
 
 async fn send(server: &DurableServer, request: Request) -> Response {
     let endpoint = &server.endpoints()[0];

@@ -4,7 +4,7 @@ use std::fs;
 
 use trandb_integration_tests::{eventually, process::run_to_exit, raw_http::Request};
 
-use crate::{backups::gauge, server::DurableServer};
+use super::{backups::gauge, server::DurableServer};
 
 /// Starts a server that must fail. Returns its message.
 pub(crate) async fn refusal(arguments: &[&str]) -> String {

@@ -8,7 +8,7 @@ use trandb_integration_tests::{
 };
 use trandb_verify::{Workload, WorkloadKind};
 
-use crate::{
+use super::{
     driver::Client,
     proof::{IMPATIENT, PATIENT, Proof, seed},
     tally::{Goal, Outcome, Response, Tally, reach},

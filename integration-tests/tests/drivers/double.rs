@@ -5,7 +5,7 @@ use std::time::Duration;
 use trandb_server::TestServer;
 use trandb_verify::WorkloadKind::{self, Counters, Registers, Transactions};
 
-use crate::{
+use super::{
     driver::Client,
     proof::{IMPATIENT, Judged, PATIENT, Proof, seed},
     store::OPS,

@@ -9,7 +9,7 @@ use trandb_integration_tests::{TEST_TIMEOUT, eventually};
 use trandb_server::TestServer;
 use trandb_verify::Error;
 
-use crate::{
+use super::{
     driver::{Client, Driver, Reply},
     proof::seed,
     store::EntryFields,

@@ -11,7 +11,7 @@ use trandb_verify::{
     Anomaly, Control, Node, Options, Report, Suite, Verdict, WorkloadKind, run_suite,
 };
 
-use crate::{
+use super::{
     driver::{Client, Driver},
     store::{DriverStore, Shared},
     tally::Tally,

@@ -23,7 +23,7 @@ use trandb_verify::{
     WatchEvent, WorkloadKind, Write,
 };
 
-use crate::{
+use super::{
     driver::{Channel, Reply},
     tally::{Outcome, Response, Tally},
 };

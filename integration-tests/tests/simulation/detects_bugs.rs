@@ -31,7 +31,7 @@ use trandb_integration_tests::{
 };
 use trandb_local::LocalShards;
 
-use crate::determinism;
+use super::determinism;
 
 /// A deliberate bug. It affects every third command to which it applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use trandb_integration_tests::{
     runner::run_simulated, scenario::strategy, validate::validate, workloads,
 };
 
-use crate::{
+use super::{
     detects_bugs::{self, Bug},
     determinism,
 };

@@ -11,7 +11,7 @@ use trandb_integration_tests::{
     workloads::{self, Schedule, Workload},
 };
 
-use crate::determinism;
+use super::determinism;
 
 /// Default number of runs per workload.
 const SEEDS: u64 = 100;

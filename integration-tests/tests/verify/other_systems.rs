@@ -10,7 +10,7 @@ use trandb_verify::{
     stores::{Etcd, Redis},
 };
 
-use crate::command::{Verify, assert_no_keys, progress};
+use super::command::{Verify, assert_no_keys, progress};
 
 /// A server in a folder of its own. It is killed on drop.
 struct Server {

@@ -11,7 +11,7 @@ use trandb_verify::{
     Control, Node, Options, Suite, Verdict, WorkloadKind, run_suite, stores::Trandb,
 };
 
-use crate::command::{Verify, assert_no_keys, progress};
+use super::command::{Verify, assert_no_keys, progress};
 
 fn url(address: SocketAddr) -> String {
     format!("http://{address}")

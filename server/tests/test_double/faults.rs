@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep};
 use trandb_client::{Client, Error, Outcome};
 use trandb_server::TestServer;
 
-use crate::{client_without_retries, text};
+use super::{client_without_retries, text};
 
 async fn start() -> (TestServer, Client) {
     let server = TestServer::start_without_port().await;

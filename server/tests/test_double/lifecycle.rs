@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use trandb_client::Error;
 use trandb_server::TestServer;
 
-use crate::{client_without_retries, text};
+use super::{client_without_retries, text};
 
 const RECORDS: &str = "{\"key\":\"city\",\"text\":\"Bern\"}\r\n\r\n\
     {\"key\":\"bytes\",\"value\":\"QQ==\"}\r\n{\"key\":\"city\",\"text\":\"Zürich\"}";

@@ -15,7 +15,7 @@ use tokio::time::sleep;
 use trandb_client::{Client, Key};
 use trandb_server::TestServer;
 
-use crate::{client_without_retries, text};
+use super::{client_without_retries, text};
 
 const CALLS: usize = 100;
 

@@ -3,7 +3,7 @@
 use trandb_client::{Client, Error};
 use trandb_server::TestServer;
 
-use crate::{
+use super::{
     FAILURES, client_without_retries,
     job_queue::{submit, work},
     text,

@@ -32,7 +32,7 @@ use trandb_common::wire::transaction::TransactionRequest;
 use trandb_integration_tests::in_process::InProcessServer;
 use trandb_server::TestServer;
 
-use crate::{
+use super::{
     network::{A, B, Network},
     ranges::{contents, with_keys},
     snapshots::put_all,

@@ -8,7 +8,7 @@ use trandb_common::{Key, Value};
 use trandb_database::backup::{BackupError, BackupReader};
 use trandb_engine::{Condition, Mutation, ShardId, Step, TransactionOps};
 
-use crate::harness::{CommandFault, FaultyShards, Harness, keys, value, write_to_all_shards};
+use super::harness::{CommandFault, FaultyShards, Harness, keys, value, write_to_all_shards};
 
 async fn filled() -> Harness {
     let harness = Harness::new();

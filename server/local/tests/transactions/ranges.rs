@@ -10,7 +10,7 @@ use trandb_common::{Key, limits::LOCK_WAIT_MAX};
 use trandb_database::{Error, shards::ShardError, transactions::TransactionSpec};
 use trandb_engine::{Condition, ListQuery, Mutation, Step};
 
-use crate::harness::{CommandFault, Harness, key, keys, put, transaction, write_to_all_shards};
+use super::harness::{CommandFault, Harness, key, keys, put, transaction, write_to_all_shards};
 
 const DELAY: Duration = Duration::from_millis(300);
 

@@ -13,7 +13,7 @@ use tokio::{task::JoinHandle, time::sleep};
 use trandb_database::regular_backups::{BackupDirectory, BackupSchedule, BackupTask};
 use trandb_engine::ShardId;
 
-use crate::harness::{Harness, keys};
+use super::harness::{Harness, keys};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_mins(1);

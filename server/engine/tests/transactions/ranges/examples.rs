@@ -13,7 +13,7 @@ use trandb_engine::{
 };
 
 use super::world::{Event, Progress, Reader, World};
-use crate::{cases::body, keys::key, simulation::transaction};
+use crate::transactions::{cases::body, keys::key, simulation::transaction};
 
 pub(super) fn put(world: &mut World, name: &str, bytes: usize, ttl: Option<Ttl>) {
     let key = if name.contains('@') {

@@ -17,7 +17,7 @@ use super::{
     drivers::{Driver as _, Ending, Round, session, session_step, under},
     world::{Event, Progress, Reader, World},
 };
-use crate::{cases::next_check, simulation::transaction};
+use crate::transactions::{cases::next_check, simulation::transaction};
 
 const SEEDS: u64 = 300;
 const STEPS: usize = 500;

@@ -14,7 +14,7 @@ use super::{
     examples::put,
     world::World,
 };
-use crate::keys::key;
+use crate::transactions::keys::key;
 
 const ALIVE: Reply = Reply::Session(SessionState::Alive);
 const ENDED: Reply = Reply::Session(SessionState::Ended);

@@ -16,7 +16,7 @@ use super::{
     examples::put,
     world::World,
 };
-use crate::keys::key;
+use crate::transactions::keys::key;
 
 const SHARD: ShardId = ShardId(0);
 

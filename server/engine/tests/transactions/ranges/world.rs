@@ -16,7 +16,7 @@ use trandb_engine::{
 };
 
 use super::judge::{Contents, SeenPages, SessionModel, predicates};
-use crate::{
+use crate::transactions::{
     cases::body,
     simulation::{EPOCH, NOW, transaction},
 };

@@ -12,7 +12,7 @@ use trandb_engine::{
 };
 
 use super::{Action, Config, NOW, Phase, Sender, SentCommand, Simulation, TIMEOUT};
-use crate::{
+use crate::transactions::{
     gates::request_for,
     keys::name,
     oracle::{Invariant, client_of},

@@ -14,7 +14,7 @@ mod tally;
 macro_rules! runs_of {
     ($module:ident, $client:ident $(, #[$attribute:meta])*) => {
         mod $module {
-            use crate::{cluster, double, driver::Client};
+            use crate::drivers::{cluster, double, driver::Client};
 
             #[tokio::test]
             $(#[$attribute])*
