@@ -8,8 +8,16 @@ set positional-arguments
 host := `rustc --print host-tuple`
 target_dir := env("CARGO_TARGET_DIR", "target")
 first_release := "f0f30a5"
-last_release := "77a65ac"
+last_release := "a10e4ed"
 previous := target_dir / "previous"
+# With a test, the dependencies have the features of `cargo test` and are not built again. This is the smallest test.
+build_as_for_tests := "cargo build --workspace --locked --test common"
+integration := "cargo test --workspace --locked --test integration --"
+# `--all-targets` would leave out the simulated clusters, which `cargo test` does not run.
+all_targets := "--lib --bins --tests --examples --test replication --test cluster_simulation"
+# RUSTFLAGS replaces the flags of .cargo/config.toml, which are for simulations.
+build_as_shipped := 'RUSTFLAGS="-C target-feature=+crt-static" cargo build --locked --profile shipped'
+shipped := target_dir / host / "shipped"
 cloud_tools := absolute_path(target_dir / "cloud")
 dist_tools := absolute_path(target_dir / "dist-tools")
 in_cloud := "cd docker/cloud && export AWS_EC2_METADATA_DISABLED=true PATH=" + quote(cloud_tools / "python/bin:" + cloud_tools / "kubernetes/bin") + ":$PATH &&"
@@ -69,18 +77,26 @@ cluster:
 test: && integration-test
     cargo test --workspace
 
+# Run the engine's tests without its exhaustive models; ARGUMENTS select tests
+engine *ARGUMENTS:
+    cargo test -p trandb-engine --lib --test engine -- --skip transactions::model:: "$@"
+
 # Build the image and test it in containers (needs Docker)
-integration-test: image
-    cargo test --workspace --test containers --test module -- --ignored
+integration-test: image _integration-test
+
+_integration-test:
+    {{ integration }} --ignored containers::
+    cargo test --workspace --locked --test module -- --ignored
 
 # Run the image under overlapping faults for about SECONDS, from SEED on (needs Docker, root and nft)
 container-faults SECONDS="600" SEED="" *FLAGS: (_release-image last_release)
     just container-faults-without-upgrade {{ SECONDS }} '{{ SEED }}' --previous-tag {{ last_release }} {{ FLAGS }}
 
 # The same without the upgrade from the last release, whose image takes minutes to build
-container-faults-without-upgrade SECONDS="600" SEED="" *FLAGS: image
-    # With a test, so that the dependencies have the features of `cargo test` and are not built again.
-    cargo build --workspace --bin trandb-container-faults --test module
+container-faults-without-upgrade SECONDS="600" SEED="" *FLAGS: image (_container-faults SECONDS SEED FLAGS)
+
+_container-faults SECONDS SEED *FLAGS:
+    {{ build_as_for_tests }} --bin trandb-container-faults
     {{ target_dir }}/debug/trandb-container-faults {{ SECONDS }} {{ SEED }} {{ FLAGS }} \
         --output {{ target_dir }}/container-faults
 
@@ -95,22 +111,21 @@ _build-release-image COMMIT: (_release-source COMMIT)
     cd {{ previous }}/source && docker build --target prebuilt -t trandb:{{ COMMIT }} -f docker/Dockerfile .
 
 _release-source COMMIT:
+    git cat-file -e {{ COMMIT }} 2>/dev/null || git fetch --quiet --unshallow
     rm -rf {{ previous }}/source && mkdir -p {{ previous }}/source
     git archive {{ COMMIT }} | tar -xm -C {{ previous }}/source
 
 # Let schemathesis test a server against /openapi.json; another SEED draws other requests
 contract SEED="1" EXAMPLES="50":
     TRANDB_CONTRACT_SEED={{ SEED }} TRANDB_CONTRACT_EXAMPLES={{ EXAMPLES }} \
-        cargo test --workspace --test contract -- \
-        --ignored --nocapture schemathesis
+        {{ integration }} --ignored --nocapture contract::schemathesis::
 
 # Test the page, clients of watches, `trandb doctor`, alerts and dashboard on real servers (needs Chromium, Node.js, Prometheus)
 monitoring-test *ARGUMENTS: _programs (_monitoring-test ARGUMENTS)
 
 # Builds the server and the command for tests in other languages
 _programs:
-    # With a test, so that the dependencies have the features of `cargo test` and are not built again.
-    cargo build --workspace --bin trandb-server --bin trandb --test readme
+    {{ build_as_for_tests }} --bin trandb-server --bin trandb
 
 _monitoring-test *ARGUMENTS:
     #!/usr/bin/env bash
@@ -176,28 +191,25 @@ openapi-test: _programs (_python-tools "openapi" "--requirement integration-test
         python -B -m pytest -p no:cacheprovider --quiet integration-tests/openapi
 
 # Judge the histories of the Rust, Python and JavaScript clients under faults (needs Python and Node.js)
-clients-proof SEED="1": _python-client _javascript-client
-    cargo build --workspace --bin trandb-server --test drivers
-    TRANDB_SEED={{ SEED }} cargo test --workspace --test drivers -- --include-ignored --show-output --test-threads 2
+clients-proof SEED="1": _python-client _javascript-client _programs
+    TRANDB_SEED={{ SEED }} {{ integration }} --include-ignored --show-output --test-threads 2 drivers::
 
 # Run `trandb verify` against etcd and Redis (needs etcd-server and redis-server)
-verify-others:
-    cargo build --workspace --bin trandb-server --bin trandb --bin trandb-check --test verify
-    cargo test --workspace --test verify -- --ignored
+verify-others: _programs
+    {{ build_as_for_tests }} --bin trandb-check
+    {{ integration }} --ignored verify::
 
 # Build the published crates alone, and a program that gets them from git
-packages:
-    cargo build --workspace --bin trandb-server --test packages
-    cargo test --workspace --test packages -- --ignored --test-threads 1
+packages: _programs
+    {{ integration }} --ignored --test-threads 1 packages::
 
 # Run the simulated clients with one SEED, and print its scenario and trace
 sim SEED:
-    TRANDB_SEED={{ SEED }} cargo test --workspace --test simulation -- \
-        --exact seeds::any --nocapture
+    TRANDB_SEED={{ SEED }} {{ integration }} --exact simulation::seeds::any --nocapture
 
 # Run the simulated clients with N seeds of each workload
 sim-many N:
-    TRANDB_SEEDS={{ N }} cargo test --workspace --test simulation -- seeds:: --nocapture
+    TRANDB_SEEDS={{ N }} {{ integration }} simulation::seeds:: --nocapture
 
 # Run groups, nodes and transactions in the simulated network with N seeds of each kind
 cluster-sim N="20" *NAME:
@@ -206,6 +218,10 @@ cluster-sim N="20" *NAME:
 # The same without transactions, which takes half the time
 node-sim N="20" *NAME:
     @TRANDB_SEEDS={{ N }} integration-tests/simulation/run replication {{ NAME }}
+
+# The same with transactions alone
+transaction-sim N="20" *NAME:
+    @TRANDB_SEEDS={{ N }} integration-tests/simulation/run cluster_simulation {{ NAME }}
 
 # Run groups of replicas in the simulated network with one SEED, and print its plan
 cluster-sim-seed SEED:
@@ -224,17 +240,37 @@ coverage:
 
 # Run the locks of the server under thousands of schedules; NAME picks scenarios
 interleavings *NAME:
-    RUSTC_WORKSPACE_WRAPPER={{ justfile_directory() }}/server/tests/interleavings/rustc \
-        cargo test --locked --workspace --test interleavings -- {{ NAME }}
-    # It was built for scheduled locks, and serves no request.
-    rm -f {{ target_dir }}/debug/trandb-server
+    cargo test --workspace --locked --features trandb-http/shuttle --test interleavings -- {{ NAME }}
 
-# Upgrade a cluster under load from the release at COMMIT, downgrade it, and upgrade it again
-upgrade-test COMMIT=last_release: (_release-source COMMIT)
-    cd {{ previous }}/source && cargo build --locked -p trandb-server --target-dir ..
-    cargo build --workspace --test cluster --bin trandb-server
-    TRANDB_PREVIOUS=$(realpath {{ previous }}/debug/trandb-server) \
-        cargo test --workspace --test cluster -- --ignored --nocapture previous_release
+# Upgrade a cluster under load from the release at COMMIT, downgrade it, and upgrade it again; NAME picks a test
+upgrade-test COMMIT=last_release NAME="": (_release-server COMMIT) _programs
+    TRANDB_PREVIOUS=$(realpath {{ previous }}/trandb-server-{{ COMMIT }}) \
+        {{ integration }} --ignored --nocapture cluster::upgrade::previous_release_{{ NAME }}
+
+# Builds the server of the release at COMMIT, unless it exists
+_release-server COMMIT:
+    [ -x {{ previous }}/trandb-server-{{ COMMIT }} ] || just _build-release-server {{ COMMIT }}
+
+# The release shares our compiled dependencies, so it gets our settings for them, and the features of all its tests.
+_build-release-server COMMIT: (_release-source COMMIT)
+    #!/usr/bin/env bash
+    set -euo pipefail
+    ours=$(realpath {{ target_dir }}) manifest={{ previous }}/source/Cargo.toml
+    sed -i.released '/^\[profile/,$d' $manifest
+    sed -n '/^\[profile/,$p' Cargo.toml | grep -v '^trandb-' >>$manifest
+    cp .cargo/config.toml {{ previous }}/source/.cargo/
+    cd {{ previous }}/source
+    # Cargo would take the release's own crates for ours, and overwrite them. A wrapper gives them other file names.
+    RUSTC_WORKSPACE_WRAPPER=env CARGO_BUILD_BUILD_DIR=$ours CARGO_INCREMENTAL=0 \
+        cargo build --workspace --locked --bin trandb-server --examples --target-dir ..
+    cp ../debug/trandb-server ../trandb-server-{{ COMMIT }}
+
+# Fail if a public item of the last release is gone or has changed; `just semver` checks more, in minutes
+public-items:
+    RUSTDOC={{ justfile_directory() }}/integration-tests/tests/public_items/rustdoc \
+        RUSTDOCFLAGS="-Z unstable-options --output-format json" CARGO_BUILD_BUILD_DIR={{ target_dir }} \
+        cargo doc --workspace --locked --no-deps --lib --examples --target-dir {{ target_dir }}/public-items
+    {{ integration }} --ignored --nocapture public_items::
 
 # Fail if a program that uses the libraries of COMMIT would no longer compile
 semver COMMIT=last_release:
@@ -250,7 +286,7 @@ mutants *ARGUMENTS:
 
 # Explore the large models of transactions, some minutes each
 prove-transactions:
-    cargo test --release -p trandb-engine --test transactions -- --ignored --nocapture model
+    cargo test --profile checked -p trandb-engine --test engine -- --ignored --nocapture transactions::model::
 
 # Fuzz every target with RUNS inputs, the same ones each time; a finding is kept in fuzz/artifacts
 fuzz RUNS="10000": _fuzz-targets
@@ -278,29 +314,34 @@ _fuzz-target TARGET FOUND *FLAGS:
 
 # Plant bugs into a copy of the code and fail if a test misses one; `just planted --list`: which
 planted *ARGUMENTS:
-    # With a test, so that the dependencies have the features of `cargo test` and are not built again.
-    cargo build --workspace --bin trandb-planted --test whole_numbers
+    {{ build_as_for_tests }} --bin trandb-planted
     {{ target_dir }}/debug/trandb-planted "$@"
+
+# Plant ten bugs of the engine, always the same ones; only the engine is built
+planted-sample: (planted "commit-waits-below-its-locks" "counter-not-raised-by-delete" "expiry-passes-a-lock" \
+    "range-insert-passes-the-lock" "read-passes-a-prepared-write" "session-revived-by-a-renewal" "snapshot-of-two-moments" \
+    "split-drops-a-delete" "tx-answered-before-the-commit" "watch-commit-passes-its-votes")
 
 # Measure against the goals that need nothing installed; `just bench transactions`, `transfers`, `checker`, `cluster`, `disk`, `access`, `keys`, `ranges`
 bench *FLAGS: _bench-build
-    {{ target_dir }}/release/trandb-bench "$@"
+    {{ shipped }}/trandb-bench "$@"
 
 # Measure against Redis, Valkey, memcached, nginx, webdis and etcd, as far as they are installed; `cluster`: three nodes against etcd's
 bench-peers *FLAGS: _bench-build
-    {{ target_dir }}/release/trandb-bench peers "$@"
+    {{ shipped }}/trandb-bench peers "$@"
 
-# Each by itself: together the server would be built with the features that only the bench needs.
-_bench-build:
-    cargo build --release -p trandb-server
-    cargo build --release -p trandb-cli
-    cargo build --release -p trandb-bench
+# The bench by itself: beside it the server would be built with the features that only the bench needs.
+_bench-build: _static-binary
+    {{ build_as_shipped }} --target {{ host }} -p trandb-bench
 
 # Build the image `trandb` from static binaries made on this machine (needs Docker)
 [linux]
 image: _static-binary
-    install -m 755 {{ target_dir }}/{{ host }}/release/{trandb-server,trandb} docker/context/
-    docker build --target prebuilt -t trandb -t trandb:test -f docker/Dockerfile .
+    docker/build-image {{ shipped }} trandb trandb:test
+
+# Builds the image `trandb:test` from the programs of `cargo test`, which takes seconds
+_test-image: _programs
+    docker/build-image {{ target_dir }}/debug trandb:test
 
 # Build the image `trandb`; Docker compiles its Linux binaries (needs the internet)
 [macos]
@@ -308,8 +349,7 @@ image:
     docker build -t trandb -t trandb:test -f docker/Dockerfile .
 
 _static-binary TARGET=host *FLAGS:
-    RUSTFLAGS="-C target-feature=+crt-static" \
-        cargo build --release --locked -p trandb-server -p trandb-cli --target "$@"
+    {{ build_as_shipped }} -p trandb-server -p trandb-cli --target "$@"
 
 # Build archives and Debian packages for Linux into target/dist (needs Debian or Ubuntu); `just dist amd64`: only these
 dist *ARCHITECTURES="amd64 arm64":
@@ -325,8 +365,8 @@ dist *ARCHITECTURES="amd64 arm64":
         esac
         just _static-programs "$architecture" "$cpu"
         just _static-binary {{ host }} -p trandb-dist --bin trandb-dist
-        docker/dist/pack "$architecture" "{{ target_dir }}/$cpu-unknown-linux-gnu/release" \
-            {{ target_dir }}/{{ host }}/release/trandb-dist {{ target_dir }}/dist
+        docker/dist/pack "$architecture" "{{ target_dir }}/$cpu-unknown-linux-gnu/shipped" \
+            {{ shipped }}/trandb-dist {{ target_dir }}/dist
     done
     cd {{ target_dir }}/dist
     sha256sum trandb* | tee SHA256SUMS
@@ -359,14 +399,14 @@ _dist-test *ARGUMENTS: (_python-tools "dist-test" "--requirement docker/dist/tes
 # Run the contract against the server for arm64, under qemu-user
 arm64-test: (_static-programs "arm64" "aarch64")
     .ci/install-packages qemu-user
-    TRANDB_ARM64_SERVER={{ absolute_path(target_dir / "aarch64-unknown-linux-gnu/release/trandb-server") }} \
-        cargo test --workspace --test contract -- --ignored arm64::
+    TRANDB_ARM64_SERVER={{ absolute_path(target_dir / "aarch64-unknown-linux-gnu/shipped/trandb-server") }} \
+        {{ integration }} --ignored contract::arm64::
 
 # Check on Linux that all crates and tests compile for macOS; FLAGS go to `cargo check`
 macos-check *FLAGS: (_rust-target "aarch64-apple-darwin") (_python-tools "zig" "cargo-zigbuild==0.24.0 ziglang==0.17.0")
     # zig compiles the parts in C.
     PATH={{ dist_tools }}/zig/bin:$PATH \
-        cargo-zigbuild check --workspace --all-targets --locked --target aarch64-apple-darwin "$@"
+        cargo-zigbuild check --workspace {{ all_targets }} --locked --target aarch64-apple-darwin "$@"
 
 # Check the release workflow and its scripts (needs micromamba, or actionlint and shellcheck)
 workflow-check:
@@ -376,7 +416,8 @@ workflow-check:
     hash actionlint shellcheck 2>/dev/null || micromamba create --quiet --yes --prefix {{ dist_tools }}/linters \
         --override-channels --channel conda-forge actionlint=1.7.12 shellcheck=0.11.0
     actionlint
-    shellcheck .ci/install-packages docker/dist/{image,pack,tests/base-image}
+    shellcheck .ci/{install-packages,run,summary,timed-test} docker/build-image integration-tests/tests/public_items/rustdoc \
+        docker/dist/{image,pack,tests/base-image}
 
 _python-tools NAME PINS:
     [ -x {{ dist_tools }}/{{ NAME }}/bin/pip ] || python3 -m venv {{ dist_tools }}/{{ NAME }}
@@ -388,7 +429,10 @@ cloud-test *FLAGS: _cloud-tools
     {{ in_cloud }} pytest --quiet --ignore tests/rehearsal "$@"
 
 # Rehearse updates, crashes, scaling and a restore with the settings of both templates (needs Docker)
-rehearsal *FLAGS: _cloud-tools image
+rehearsal *FLAGS: image
+    just _rehearsal "$@"
+
+_rehearsal *FLAGS: _cloud-tools
     {{ in_cloud }} pytest --quiet tests/rehearsal "$@"
 
 _cloud-tools:
@@ -397,13 +441,13 @@ _cloud-tools:
 # Check format, lints, docs and dependencies; never writes to the tree
 verify:
     cargo fmt --all --check
-    cargo clippy --workspace --all-targets --locked -- -D warnings
-    RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --locked
+    cargo clippy --workspace {{ all_targets }} --locked -- -D warnings
+    RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --locked --lib --bins --examples
     cargo deny --workspace check --hide-inclusion-graph licenses bans sources
 
 # Repair what can be repaired by itself: format and simple lints
 fix:
-    cargo clippy --fix --allow-dirty --allow-staged --workspace --all-targets
+    cargo clippy --fix --allow-dirty --allow-staged --workspace {{ all_targets }}
     cargo fmt --all
 
 # Check the dependencies against the RustSec advisories (needs the internet)

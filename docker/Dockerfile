@@ -30,7 +30,7 @@ HEALTHCHECK --interval=5s --timeout=3s --start-period=10m --retries=3 \
     CMD ["/trandb-server", "healthcheck"]
 ENTRYPOINT ["/trandb-server"]
 
-# For tests and CI: the binaries that `just image` has put into docker/context.
+# For tests and CI: the files that `docker/build-image` has put into docker/context.
 FROM base AS prebuilt
 COPY docker/context/ /
 
@@ -39,8 +39,8 @@ WORKDIR /src
 COPY . .
 # Statically linked. --target keeps the flag away from proc-macros, which cannot be static.
 RUN RUSTFLAGS="-C target-feature=+crt-static" \
-    cargo build --release --locked -p trandb-server -p trandb-cli --target "$(rustc --print host-tuple)" \
-    && install -D -t /out target/*/release/trandb-server target/*/release/trandb
+    cargo build --profile shipped --locked -p trandb-server -p trandb-cli --target "$(rustc --print host-tuple)" \
+    && install -D -t /out target/*/shipped/trandb-server target/*/shipped/trandb
 
 # Last, so that a plain `docker build` gives this one.
 FROM base AS runtime

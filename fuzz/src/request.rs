@@ -255,7 +255,17 @@ impl Run {
         if is_beyond_model(&request) {
             return;
         }
-        let expected = self.expected(&method, uri, &conditions, &step.payload);
+        // A listing has no version to compare.
+        let is_conditional_listing = uri.path() == path::KEYS
+            && [Method::GET, Method::HEAD].contains(&method)
+            && [header::IF_MATCH, header::IF_UNMODIFIED_SINCE]
+                .iter()
+                .any(|name| request.headers().contains_key(name));
+        let expected = if is_conditional_listing {
+            error(400, "invalid_header")
+        } else {
+            self.expected(&method, uri, &conditions, &step.payload)
+        };
 
         let begun = Instant::now();
         let response =
@@ -281,7 +291,9 @@ impl Run {
                 "{method} {uri}: {response:?} instead of {status} {code:?} after {step:?}"
             );
         }
-        if let (Target::Page(page), true) = (&step.target, method == Method::GET) {
+        if let (Target::Page(page), true) = (&step.target, method == Method::GET)
+            && !is_conditional_listing
+        {
             self.compare_page(*page, &response);
         }
         if let Some(Ok(key)) = key_of(uri) {

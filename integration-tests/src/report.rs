@@ -175,25 +175,27 @@ impl FailureReport {
 }
 
 /// Returns the command that runs a test with one seed and prints the trace. `test` is a path in the
-/// test binary `simulation`, or the name of another binary and a path, separated by a space.
+/// folder `tests/simulation`, or the name of another folder and a path, separated by a space.
 pub fn replay_command(test: &str, seed: Seed) -> String {
     test_command(test, &format!("TRANDB_SEED={seed}"))
 }
 
 /// Returns the command that runs a test with an environment variable.
 fn test_command(test: &str, variable: &str) -> String {
-    if trandb_database::task::is_simulated() {
+    let program = std::env::current_exe().unwrap_or_default();
+    let program = program.file_name().unwrap_or_default().to_string_lossy();
+    if program.contains("cluster_simulation") {
         return format!("{variable} just cluster-sim 1 {test}");
     }
-    let (binary, test) = test.split_once(' ').unwrap_or(("simulation", test));
+    let (folder, test) = test.split_once(' ').unwrap_or(("simulation", test));
     // Container tests need Docker and are ignored by default.
-    let ignored = match binary {
+    let ignored = match folder {
         "containers" => " --ignored",
         _ => "",
     };
     format!(
-        "{variable} cargo test -p trandb-integration-tests --test {binary} -- --exact \
-         {test}{ignored} --nocapture"
+        "{variable} cargo test --workspace --test integration -- --exact \
+         {folder}::{test}{ignored} --nocapture"
     )
 }
 

@@ -1,14 +1,16 @@
 //! Replays the stored inputs of all fuzzers: `fuzz/corpus` covers all code reached so far, and
-//! `fuzz/regressions` holds inputs that once failed.
+//! `fuzz/regressions` holds inputs that once failed. Each fuzzer also gets mutations of its corpus, the same ones in
+//! each run. `PROPTEST_RNG_SEED` selects others.
 //!
 //! A failing test prints the input's path last. `cargo fuzz run -s none TARGET FILE` runs it alone.
 
 #[path = "../../fuzz/src/lib.rs"]
-pub mod fuzz;
+#[expect(unreachable_pub, reason = "it is the root of a crate of its own too")]
+mod fuzz;
 
 use std::{
     collections::BTreeSet,
-    fs,
+    env, fs,
     path::{Path, PathBuf},
 };
 
@@ -19,11 +21,19 @@ use self::fuzz::PendingCounts;
 /// Minimum size of a corpus. Fewer inputs mean a fuzzer that never ran, or a wrong path.
 const INPUTS_MIN: usize = 10;
 
-fn replay(target: &str) {
-    let (_, body) = fuzz::BODIES
-        .into_iter()
+/// The number of mutations for each fuzzer.
+const MUTATIONS: usize = 200;
+
+fn body_of(target: &str) -> fn(&[u8]) {
+    let mut bodies = fuzz::BODIES.into_iter();
+    bodies
         .find(|(name, _)| *name == target)
-        .expect("a known target");
+        .expect("a known target")
+        .1
+}
+
+fn replay(target: &str) {
+    let body = body_of(target);
     let regressions = inputs("regressions", target);
     assert!(
         !regressions.is_empty(),
@@ -34,6 +44,45 @@ fn replay(target: &str) {
     for path in regressions.into_iter().chain(corpus) {
         println!("{}", path.display());
         body(&fs::read(&path).expect("an input"));
+    }
+}
+
+fn run_mutations(target: &str) {
+    let seed = env::var("PROPTEST_RNG_SEED").map_or(1, |seed| seed.parse().expect("a number"));
+    let mut rng = Rng::with_seed(seed);
+    let paths = inputs("corpus", target).into_iter();
+    let corpus: Vec<_> = paths
+        .map(|path| fs::read(path).expect("an input"))
+        .collect();
+    // The file stays if the fuzzer fails.
+    let file = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("mutation-of-{target}"));
+    println!("{}", file.display());
+    for _ in 0..MUTATIONS {
+        let mut input = corpus[rng.usize(..corpus.len())].clone();
+        for _ in 0..rng.usize(1..=4) {
+            let donor = &corpus[rng.usize(..corpus.len())];
+            mutate(&mut input, donor, &mut rng);
+        }
+        fs::write(&file, &input).expect("a writable folder");
+        body_of(target)(&input);
+    }
+    fs::remove_file(file).expect("the last input");
+}
+
+/// Makes one small change, of the kinds that libFuzzer makes. `donor` is another input.
+fn mutate(input: &mut Vec<u8>, donor: &[u8], rng: &mut Rng) {
+    let mut short_range = |length: usize| {
+        let start = rng.usize(..=length);
+        start..length.min(start + rng.usize(1..=16))
+    };
+    let (place, gift) = (short_range(input.len()), &donor[short_range(donor.len())]);
+    match (rng.u8(..6), input.get_mut(place.start)) {
+        (0, Some(byte)) => *byte ^= 1 << rng.u8(..8),
+        (1, Some(byte)) => *byte = rng.u8(..),
+        (2, Some(_)) => drop(input.drain(place)),
+        (3, Some(_)) => input.truncate(place.start),
+        (4, Some(_)) => drop(input.splice(place, gift.iter().copied())),
+        _ => drop(input.splice(place.start..place.start, gift.iter().copied())),
     }
 }
 
@@ -56,7 +105,7 @@ fn folder(name: &str) -> PathBuf {
         .join(name)
 }
 
-/// Defines a test for each target.
+/// Defines the tests of each target.
 macro_rules! replays {
     ($($target:ident)*) => {
         $(
@@ -65,6 +114,15 @@ macro_rules! replays {
                 replay(stringify!($target));
             }
         )*
+
+        mod mutations {
+            $(
+                #[test]
+                fn $target() {
+                    super::run_mutations(stringify!($target));
+                }
+            )*
+        }
 
         #[test]
         fn every_fuzz_target_is_replayed() {

@@ -11,6 +11,7 @@ mod faults;
 mod fuzz_replay;
 mod import_circles;
 mod packages;
+mod public_items;
 mod public_names;
 mod readme;
 mod simulation;

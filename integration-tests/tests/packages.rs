@@ -64,7 +64,7 @@ fn cargo(folder: &Path) -> Command {
 }
 
 #[test]
-#[ignore = "builds for minutes: cargo test --workspace --test packages -- --ignored"]
+#[ignore = "builds for minutes: just packages"]
 fn each_package_builds_alone() {
     let packages = PACKAGES.map(|name| format!("--package={name}"));
     run(cargo(root())
@@ -73,7 +73,7 @@ fn each_package_builds_alone() {
 }
 
 #[test]
-#[ignore = "builds for minutes: cargo test --workspace --test packages -- --ignored"]
+#[ignore = "builds for minutes: just packages"]
 fn outside_program_builds_from_git() {
     let commit = run(Command::new("git")
         .args(["rev-parse", "HEAD"])

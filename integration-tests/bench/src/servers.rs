@@ -199,7 +199,7 @@ impl ServerLauncher {
         };
         if !trandb.is_file() {
             bail!(
-                "{} does not exist: run `cargo build --release -p trandb-server`, or set --server",
+                "{} does not exist: run the bench by `just bench`, or set --server",
                 trandb.display()
             );
         }

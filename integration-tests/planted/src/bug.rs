@@ -109,7 +109,7 @@ pub(crate) struct TestId {
 }
 
 impl TestId {
-    /// Whether the test is built for the simulated network, like `just cluster-sim`.
+    /// Whether the test runs in the simulated network, as those of `just cluster-sim` do.
     pub(crate) fn uses_simulated_network(&self) -> bool {
         SIMULATED_NETWORK_TESTS.contains(&(&self.package, &self.binary))
     }
@@ -198,7 +198,7 @@ impl Bug {
         }
     }
 
-    /// Whether its test is built for the simulated network.
+    /// Whether its test runs in the simulated network.
     pub(crate) fn uses_simulated_network(&self) -> bool {
         (self.found_by.as_ref()).is_some_and(TestId::uses_simulated_network)
     }

@@ -2,8 +2,7 @@
 //!
 //! 1. woven bugs against the tests that they name,
 //! 2. the survey, and a search for each patch from another folder and each mutant that is left,
-//! 3. the same for the bugs whose tests need the build for the simulated network,
-//! 4. the bugs that need a build of their own.
+//! 3. the bugs that need a build of their own.
 
 use std::{
     path::{Path, PathBuf},
@@ -14,7 +13,7 @@ use std::{
 use crate::{
     bug::Origin,
     builder::Builder,
-    cargo::{Binaries, Network, Step},
+    cargo::{Binaries, Step},
     named::{self, Baseline},
     parallel::{self, lock},
     plan::{Entry, Form},
@@ -62,9 +61,7 @@ impl<'a> Campaign<'a> {
 
     /// Tests all bugs. After an error, [`Self::into_report`] has those that were tested.
     pub(crate) fn run(&mut self) -> anyhow::Result<()> {
-        for network in [Network::Real, Network::Simulated] {
-            self.test_woven(network)?;
-        }
+        self.test_woven()?;
         self.record_verdicts_without_build();
         let mut alone = self.entries.clone();
         alone.retain(|entry| lock(&self.report).row(&entry.bug).is_none());
@@ -72,24 +69,14 @@ impl<'a> Campaign<'a> {
             self.complete_survey()?;
         }
         // Bugs in the same crate follow each other, so that the crates below it are not built again.
-        alone.sort_by_key(|entry| {
-            (
-                network_of(entry) == Network::Simulated,
-                entry.files.keys().next(),
-            )
-        });
+        alone.sort_by_key(|entry| entry.files.keys().next());
         for entry in &alone {
             self.test_alone(entry)?;
         }
-        for network in [Network::Real, Network::Simulated] {
-            let mut found = alone.clone();
-            found.retain(|entry| network_of(entry) == network && self.is_found_by_name(entry));
-            if !found.is_empty() {
-                let binaries = self
-                    .builder
-                    .build_woven(&self.steps(network, &found, false))?;
-                self.check_baseline(&binaries, &found);
-            }
+        alone.retain(|entry| self.is_found_by_name(entry));
+        if !alone.is_empty() {
+            let binaries = self.builder.build_woven(&self.steps(&alone, false))?;
+            self.check_baseline(&binaries, &alone);
         }
         Ok(())
     }
@@ -98,16 +85,14 @@ impl<'a> Campaign<'a> {
         std::mem::take(&mut lock(&self.report))
     }
 
-    fn test_woven(&mut self, network: Network) -> anyhow::Result<()> {
+    fn test_woven(&mut self) -> anyhow::Result<()> {
         let mut entries = self.entries.clone();
-        entries.retain(|entry| network_of(entry) == network && self.is_woven(entry));
+        entries.retain(|entry| self.is_woven(entry));
         if entries.is_empty() {
             return Ok(());
         }
-        let needs_all = network == Network::Real && entries.iter().any(|entry| may_search(entry));
-        let binaries = self
-            .builder
-            .build_woven(&self.steps(network, &entries, needs_all))?;
+        let needs_all = entries.iter().any(|entry| may_search(entry));
+        let binaries = self.builder.build_woven(&self.steps(&entries, needs_all))?;
         self.record_verdicts_without_build();
         entries.retain(|entry| self.is_woven(entry));
         if needs_all {
@@ -136,15 +121,15 @@ impl<'a> Campaign<'a> {
     /// Builds the sources with one bug, and tests it.
     fn test_alone(&self, entry: &'a Entry) -> anyhow::Result<()> {
         let began = Instant::now();
-        let build = |network, needs_all| {
+        let build = |needs_all| {
             self.builder
-                .build_with(&entry.files, &self.steps(network, &[entry], needs_all))
+                .build_with(&entry.files, &self.steps(&[entry], needs_all))
         };
-        let verdict = match build(network_of(entry), false)? {
+        let verdict = match build(false)? {
             Err(failure) => Verdict::Unviable(failure.text),
             Ok(binaries) => match self.test_named(&binaries, entry) {
                 Some(verdict) => verdict,
-                None => match build(Network::Real, true)? {
+                None => match build(true)? {
                     Err(failure) => Verdict::Unviable(failure.text),
                     Ok(binaries) => self.search(&binaries, entry),
                 },
@@ -242,9 +227,7 @@ impl<'a> Campaign<'a> {
 
     /// Builds all tests with the woven bugs, and measures those that the survey lacks.
     fn complete_survey(&mut self) -> anyhow::Result<Binaries> {
-        let binaries = self
-            .builder
-            .build_woven(&self.steps(Network::Real, &[], true))?;
+        let binaries = self.builder.build_woven(&self.steps(&[], true))?;
         self.open_survey()?;
         if let (Some(survey), None) = (&self.survey, &self.tests) {
             self.tests = Some(survey.complete(&binaries, self.settings.jobs)?);
@@ -253,18 +236,17 @@ impl<'a> Campaign<'a> {
     }
 
     /// The steps that build all tests, or those that these bugs name.
-    fn steps(&self, network: Network, entries: &[&Entry], needs_all: bool) -> Vec<Step> {
+    fn steps(&self, entries: &[&Entry], needs_all: bool) -> Vec<Step> {
         let cargo = &self.builder.cargo;
         let named = entries
             .iter()
             .filter_map(|entry| entry.bug.found_by.as_ref());
-        let programs = (network == Network::Real).then(|| cargo.programs());
-        let tests = if needs_all {
-            Some(Step::all_tests())
-        } else {
-            cargo.tests(network, named)
-        };
-        programs.into_iter().chain(tests).collect()
+        let needs_programs = needs_all || named.clone().any(|test| cargo.needs_programs(test));
+        let programs = needs_programs.then(|| cargo.programs());
+        // `all_tests` lacks the simulated clusters.
+        let all = needs_all.then(Step::all_tests);
+        let steps = [programs, all, cargo.tests(named)];
+        steps.into_iter().flatten().collect()
     }
 
     fn record_verdicts_without_build(&self) {
@@ -342,12 +324,4 @@ impl<'a> Campaign<'a> {
 /// A bug of the repository must be found by its own test.
 fn may_search(entry: &Entry) -> bool {
     entry.bug.origin != Origin::Repository
-}
-
-fn network_of(entry: &Entry) -> Network {
-    if entry.bug.uses_simulated_network() {
-        Network::Simulated
-    } else {
-        Network::Real
-    }
 }

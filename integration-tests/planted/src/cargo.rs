@@ -25,17 +25,9 @@ use crate::{
 /// therefore has a level of debug information that nothing else uses. Dependencies have none, and are shared.
 const PROFILE: (&str, &str) = ("CARGO_PROFILE_DEV_DEBUG", "line-directives-only");
 
-/// Whether the crates are built like for `cargo test`, or like for `just cluster-sim`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Network {
-    Real,
-    Simulated,
-}
-
 /// One call of cargo.
 #[derive(Debug)]
 pub(crate) struct Step {
-    network: Network,
     arguments: Vec<String>,
 }
 
@@ -112,7 +104,7 @@ impl Cargo {
     /// Builds the product's programs, and with them its libraries.
     pub(crate) fn programs(&self) -> Step {
         // With `--examples`, dependencies get the same features as for tests.
-        let mut step = Step::new(Network::Real, &["build", "--keep-going", "--examples"]);
+        let mut step = Step::new(&["build", "--keep-going", "--examples"]);
         for (package, folder) in &self.packages {
             if !folder.starts_with("integration-tests") {
                 let programs = package.targets.iter().filter(|target| target.is_bin());
@@ -123,12 +115,17 @@ impl Cargo {
         step
     }
 
+    /// Whether the test may start the programs of another package. Cargo itself builds those of its own.
+    pub(crate) fn needs_programs(&self, test: &TestId) -> bool {
+        let mut packages = self.packages.iter();
+        !test.uses_simulated_network()
+            && packages.any(|(package, folder)| {
+                *package.name == test.package && folder.starts_with("integration-tests")
+            })
+    }
+
     /// Builds the binaries of those of these tests that have one.
-    pub(crate) fn tests<'a>(
-        &self,
-        network: Network,
-        tests: impl Iterator<Item = &'a TestId>,
-    ) -> Option<Step> {
+    pub(crate) fn tests<'a>(&self, tests: impl Iterator<Item = &'a TestId>) -> Option<Step> {
         let mut flags = BTreeSet::new();
         for test in tests {
             let packages = self.packages.iter().map(|(package, _)| package);
@@ -143,7 +140,7 @@ impl Cargo {
                 }
             }
         }
-        let mut step = Step::new(network, &["test", "--no-run"]);
+        let mut step = Step::new(&["test", "--no-run"]);
         (!flags.is_empty()).then(|| {
             step.arguments.extend(flags);
             step
@@ -165,7 +162,7 @@ impl Cargo {
             for message in Message::parse_stream(&output.stdout[..]) {
                 match message? {
                     Message::CompilerArtifact(artifact) => {
-                        self.install(step.network, &artifact, &mut binaries)?;
+                        self.install(&artifact, &mut binaries)?;
                     }
                     Message::CompilerMessage(it) if it.message.level == DiagnosticLevel::Error => {
                         self.add_error(&mut failure, &it.package_id, &it.message);
@@ -194,25 +191,13 @@ impl Cargo {
             // With a single package, dependencies would get other features and be built again.
             .args(["--workspace", "--locked", "--message-format=json"])
             .env(PROFILE.0, PROFILE.1)
-            .env("CARGO_TARGET_DIR", self.artifact_dir(step.network))
+            .env("CARGO_TARGET_DIR", self.artifact_dir())
             .env("CARGO_BUILD_BUILD_DIR", self.root.join(target));
-        if step.network == Network::Simulated {
-            // The settings of `just cluster-sim`, but unoptimized.
-            let flags = env::var("RUSTFLAGS").unwrap_or_default();
-            if !flags.contains("tokio_unstable") {
-                command.env("RUSTFLAGS", format!("{flags} --cfg tokio_unstable"));
-            }
-            let wrapper = self.root.join("integration-tests/simulation/rustc");
-            command.env("RUSTC_WORKSPACE_WRAPPER", wrapper);
-        }
         command
     }
 
-    fn artifact_dir(&self, network: Network) -> PathBuf {
-        working_copy::state_dir(&self.root).join(match network {
-            Network::Real => "programs",
-            Network::Simulated => "simulated",
-        })
+    fn artifact_dir(&self) -> PathBuf {
+        working_copy::state_dir(&self.root).join("programs")
     }
 
     fn package(&self, id: &PackageId) -> Option<&(Package, PathBuf)> {
@@ -220,12 +205,7 @@ impl Cargo {
     }
 
     /// Makes an executable ready for the tests.
-    fn install(
-        &self,
-        network: Network,
-        artifact: &Artifact,
-        binaries: &mut Binaries,
-    ) -> anyhow::Result<()> {
+    fn install(&self, artifact: &Artifact, binaries: &mut Binaries) -> anyhow::Result<()> {
         let (Some(built), Some((package, folder))) =
             (&artifact.executable, self.package(&artifact.package_id))
         else {
@@ -238,7 +218,7 @@ impl Cargo {
         }
         // Tests look for the programs relative to their own file.
         let name = binary_name(&artifact.target);
-        let deps = self.artifact_dir(network).join("debug/deps");
+        let deps = self.artifact_dir().join("debug/deps");
         let executable = deps.join(format!("{}-{}", package.name, name.replace(':', "-")));
         fs::create_dir_all(deps)?;
         let _ = fs::remove_file(&executable);
@@ -285,28 +265,31 @@ impl Cargo {
 }
 
 impl Step {
-    fn new(network: Network, arguments: &[&str]) -> Self {
+    fn new(arguments: &[&str]) -> Self {
         let arguments = arguments.iter().map(|&argument| argument.into()).collect();
-        Self { network, arguments }
+        Self { arguments }
     }
 
     /// Builds every test binary of `cargo test --workspace`.
     pub(crate) fn all_tests() -> Self {
-        Self::new(Network::Real, &["build", "--keep-going", "--tests"])
+        Self::new(&["build", "--keep-going", "--tests"])
     }
 
     /// Checks the libraries, the programs and the tests.
-    pub(crate) fn check(network: Network) -> Self {
-        let targets: &[&str] = match network {
-            Network::Real => &["--lib", "--bins", "--tests"],
-            Network::Simulated => &["--test=replication", "--test=cluster_simulation"],
-        };
-        Self::new(network, &[&["check", "--keep-going"], targets].concat())
+    pub(crate) fn check() -> Self {
+        let simulated = ["--test=replication", "--test=cluster_simulation"];
+        Self::new(
+            &[
+                &["check", "--keep-going", "--lib", "--bins", "--tests"],
+                &simulated[..],
+            ]
+            .concat(),
+        )
     }
 }
 
 /// The name of a target's test binary in a [`TestId`].
-fn binary_name(target: &Target) -> String {
+pub(crate) fn binary_name(target: &Target) -> String {
     if target.is_lib() {
         LIB_TESTS.to_owned()
     } else if target.is_test() {

@@ -9,12 +9,12 @@ use anyhow::ensure;
 
 use crate::{
     builder::Builder,
-    cargo::{Failure, Network, Step},
+    cargo::{Failure, Step},
     plan::{Entry, Form},
 };
 
 pub(crate) fn run(builder: &mut Builder<'_>, entries: &[&Entry]) -> anyhow::Result<()> {
-    builder.build_woven(&steps(entries))?;
+    builder.build_woven(&[Step::check()])?;
     let mut broken = Vec::new();
     let mut batches: Vec<Vec<&Entry>> = Vec::new();
     for &entry in entries {
@@ -59,16 +59,5 @@ pub(crate) fn run(builder: &mut Builder<'_>, entries: &[&Entry]) -> anyhow::Resu
 
 fn check(builder: &Builder<'_>, batch: &[&Entry]) -> anyhow::Result<Option<Failure>> {
     let files: BTreeMap<_, _> = batch.iter().flat_map(|entry| entry.files.clone()).collect();
-    Ok(builder.build_with(&files, &steps(batch))?.err())
-}
-
-fn steps(entries: &[&Entry]) -> Vec<Step> {
-    let mut steps = vec![Step::check(Network::Real)];
-    if entries
-        .iter()
-        .any(|entry| entry.bug.uses_simulated_network())
-    {
-        steps.push(Step::check(Network::Simulated));
-    }
-    steps
+    Ok(builder.build_with(&files, &[Step::check()])?.err())
 }

@@ -229,4 +229,35 @@ mod tests {
         );
         assert!(bugs.len() >= 20, "only {} bugs", bugs.len());
     }
+
+    /// It fails as soon as a module of tests moves. Only a run of the bugs shows that the tests themselves exist.
+    #[test]
+    fn every_named_test_is_in_a_module_that_exists() {
+        let root = working_copy::repository_root();
+        let metadata = cargo_metadata::MetadataCommand::new()
+            .current_dir(root)
+            .no_deps()
+            .exec()
+            .unwrap();
+        let exists = |test: &bug::TestId| {
+            let packages = metadata
+                .packages
+                .iter()
+                .filter(|it| *it.name == test.package);
+            let mut targets = packages.flat_map(|package| &package.targets);
+            let Some(target) = targets.find(|it| cargo::binary_name(it) == test.binary) else {
+                return false;
+            };
+            let mut modules: Vec<&str> = test.test.split("::").collect();
+            modules.pop();
+            // Unit tests are often in the file of the module that they test.
+            modules.pop_if(|module| *module == "tests");
+            let module = target.src_path.with_file_name(modules.join("/"));
+            module.is_dir() || module.with_extension("rs").is_file()
+        };
+        let mut bugs = bug::all(root).unwrap();
+        bugs.retain(|bug| !bug.found_by.as_ref().is_some_and(exists));
+        let names: Vec<&str> = bugs.iter().map(|bug| bug.name.as_str()).collect();
+        assert!(names.is_empty(), "mend the line `Found-by` of {names:?}");
+    }
 }

@@ -22,8 +22,8 @@ use crate::{
     test_run::{self, Run, TestResult},
 };
 
-/// The test binaries that read the sources or call cargo. They would find the weave, not a bug.
-const TESTS_OF_SOURCES: &[&str] = &["import_circles", "packages", "tidy"];
+/// The modules of tests that read the sources or call cargo. They would find the weave, not a bug.
+const TESTS_OF_SOURCES: &[&str] = &["import_circles::", "packages::", "tidy::"];
 
 /// What becomes of the stored survey.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -198,7 +198,9 @@ impl Survey {
 /// Whether a failure of the test could be due to a bug.
 pub(crate) fn can_count(test: &TestId) -> bool {
     test.package != env!("CARGO_PKG_NAME")
-        && !TESTS_OF_SOURCES.contains(&test.binary.as_str())
+        && !TESTS_OF_SOURCES
+            .iter()
+            .any(|module| test.test.starts_with(module))
         && !test.uses_simulated_network()
 }
 

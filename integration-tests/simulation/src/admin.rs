@@ -10,7 +10,7 @@ use std::{
 use tokio::{sync::mpsc, time::Instant};
 use trandb_engine::ShardId;
 
-use super::{SimulatedNetwork, host_name, spawn};
+use super::{host_name, spawn};
 use trandb_cluster::node::Node;
 
 /// The timeout of an action, the search for a leader included.

@@ -63,7 +63,7 @@ impl ShellCommand {
         }
     }
 
-    fn with(mut self, name: &'static str, value: u64) -> Self {
+    fn with(mut self, name: &'static str, value: impl std::fmt::Display) -> Self {
         self.environment.push((name, value.to_string()));
         self
     }
@@ -168,13 +168,13 @@ pub(crate) fn prepare(soak: &SoakRun, layer: Layer) -> Result<(), String> {
     check_tools(soak, layer)?;
     let build: &[&str] = match layer {
         Layer::Step => &["cargo test --profile checked -p trandb-common -p trandb-engine --no-run"],
-        Layer::Cluster => &["just cluster-sim 1 --list"],
+        Layer::Cluster => &["env TRANDB_PROFILE=checked just cluster-sim 1 --list"],
         Layer::Interleavings => &["just interleavings --list"],
         Layer::Fuzz => &["cargo fuzz build --sanitizer none"],
-        Layer::Contract => &["cargo test --workspace --test contract --no-run"],
+        Layer::Contract => &["cargo test --workspace --test integration --no-run"],
         Layer::Containers => &[
             "just image",
-            "cargo test --workspace --test containers --no-run",
+            "cargo test --workspace --test integration --no-run",
         ],
         _ => &[],
     };
@@ -225,7 +225,9 @@ pub(crate) fn find_failures(soak: &SoakRun, layer: Layer, name: &str, seconds: u
                 let filter = if seed == first { "" } else { " seeds::" };
                 let command =
                     ShellCommand::new(&format!("just cluster-sim {CLUSTER_SEEDS}{filter}"));
-                command.with("TRANDB_SEED", seed.0)
+                command
+                    .with("TRANDB_PROFILE", "checked")
+                    .with("TRANDB_SEED", seed.0)
             };
             let unit = "seeds of simulated clusters".to_owned();
             run_rounds(soak, "cluster", seconds, round, count_cluster_runs, unit)
@@ -253,7 +255,7 @@ pub(crate) fn find_failures(soak: &SoakRun, layer: Layer, name: &str, seconds: u
             )
         }
         Layer::Containers => {
-            let command = "cargo test --workspace --test containers -- --ignored";
+            let command = "cargo test --workspace --test integration -- --ignored containers::";
             let round = |_| ShellCommand::new(command);
             run_rounds(
                 soak,

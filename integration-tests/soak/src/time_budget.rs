@@ -4,7 +4,7 @@
 const FIRST_RELEASE: &str = "f0f30a5";
 
 /// The commit of the latest release.
-const LATEST_RELEASE: &str = "77a65ac";
+const LATEST_RELEASE: &str = "a10e4ed";
 
 /// A test layer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -13,6 +13,7 @@ use std::{
     sync::Once,
 };
 
+use trandb_database::{Shards, shards::BoxedShards};
 use trandb_server::LocalShards;
 
 use super::{

@@ -230,7 +230,7 @@ fn apply(scenario: &Scenario, edit: Edit) -> Option<Scenario> {
     let clients = &mut smaller.schedule.clients;
     match edit {
         Edit::ClusterPlan(edit) => {
-            smaller.cluster_plan = smaller.cluster_plan.map(|plan| plan.without(edit))
+            smaller.cluster_plan = smaller.cluster_plan.map(|plan| plan.without(edit));
         }
         Edit::Client(client) => {
             if client >= clients.len() || clients.len() == 1 {

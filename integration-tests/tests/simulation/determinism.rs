@@ -50,7 +50,7 @@ fn compare() -> Result<(), String> {
     let output = Command::new(env::current_exe().expect("a program"))
         .args([
             "--exact",
-            "determinism::same_seed_gives_same_trace",
+            "simulation::determinism::same_seed_gives_same_trace",
             "--nocapture",
         ])
         .env(PRINT, "1")

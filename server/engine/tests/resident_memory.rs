@@ -85,7 +85,11 @@ fn assert_resident(test: &str, case: &str, percent: Range<u64>, fill: impl FnOnc
         Ok(_) => {}
         Err(_) => {
             let child = process::Command::new(env::current_exe().expect("a path"))
-                .args([test, "--exact", "--nocapture"])
+                .args([
+                    &format!("resident_memory::{test}"),
+                    "--exact",
+                    "--nocapture",
+                ])
                 .env(CASE, case)
                 .output()
                 .expect("it starts");

@@ -6,7 +6,7 @@
 //! With a [data directory](crate::persistence) commands are also logged, and replies wait until the
 //! disk has what they show.
 //!
-//! `server/tests/interleavings` tests this module under many schedules (`just interleavings`).
+//! `server/http/tests/interleavings` tests this module under many schedules (`just interleavings`).
 
 use std::{num::NonZeroU16, sync::Arc, time::Duration};
 

@@ -1,7 +1,7 @@
 //! Data directories that earlier versions wrote can still be opened.
 //!
 //! `data_format/1` was written by [`write_directory`]. It is never written again: a new format gets
-//! a new folder (`TRANDB_RECORD_FORMAT=2 cargo test --workspace --test data_format`).
+//! a new folder (`TRANDB_RECORD_FORMAT=2 cargo test --workspace --test local data_format`).
 
 use std::{
     env, fs,

@@ -69,7 +69,7 @@ struct Trial<'t, 'a> {
 }
 
 pub(super) async fn run(mut requester: Requester<'_>, number: usize) -> Checked {
-    session.slow_down(PERIOD_MIN);
+    requester.slow_down(PERIOD_MIN);
     let mut task = Task {
         closer: requester.partner(),
         owner: requester,

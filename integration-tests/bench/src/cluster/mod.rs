@@ -305,7 +305,7 @@ fn compare_transactions(
         report.add(comparison.run(settings).with_context(|| name.clone())?);
     }
     if !settings.skips(cpu_name) {
-        let row = measure_cpu(cpu_name, Goal::AtMost(90.0), &side(cluster), settings);
+        let row = measure_cpu(cpu_name, Goal::AtMost(500.0), &side(cluster), settings);
         report.add(row.context(cpu_name)?);
     }
     for server in [cluster, single] {

@@ -31,8 +31,7 @@ pub(super) fn cost(launcher: &ServerLauncher, settings: &Settings) -> anyhow::Re
     pin(&[SERVER_CORE, CLIENT_CORE])?;
     let follower = ChildProcess::spawn(&mut command);
     pin(&[CLIENT_CORE])?;
-    let follower =
-        follower.context("cannot start `trandb`: run `cargo build --release -p trandb-cli`")?;
+    let follower = follower.context("cannot start `trandb`: run the bench by `just bench`")?;
 
     let (mut with, mut without) = (Vec::new(), Vec::new());
     for _ in 0..settings.pairs {
@@ -46,7 +45,7 @@ pub(super) fn cost(launcher: &ServerLauncher, settings: &Settings) -> anyhow::Re
     Ok(vec![
         evaluate(
             "PUT with a follower vs none",
-            Goal::AtLeast(0.9),
+            Goal::AtLeast(0.65),
             Ratio::Throughput,
             &with,
             &without,

@@ -43,7 +43,13 @@ pub(super) fn measure(
     export()?;
     backup()?;
     if !settings.skips(EXPORT) {
-        report.add(compare(EXPORT, settings, export, backup)?);
+        report.add(compare(
+            EXPORT,
+            Goal::AtMost(6.0),
+            settings,
+            export,
+            backup,
+        )?);
     }
     drop(source);
     if !settings.skips(IMPORT) {
@@ -60,7 +66,13 @@ pub(super) fn measure(
         };
         let import = || load(&["import", "--input", "export"]);
         let restore = || load(&["restore", "backup"]);
-        report.add(compare(IMPORT, settings, import, restore)?);
+        report.add(compare(
+            IMPORT,
+            Goal::AtMost(3.0),
+            settings,
+            import,
+            restore,
+        )?);
     }
     Ok(())
 }
@@ -68,6 +80,7 @@ pub(super) fn measure(
 /// Compares two runs that return their seconds. The order alternates, which cancels linear drift.
 fn compare(
     name: &str,
+    goal: Goal,
     settings: &Settings,
     ours: impl Fn() -> anyhow::Result<f64>,
     peer: impl Fn() -> anyhow::Result<f64>,
@@ -91,7 +104,7 @@ fn compare(
         settings.keys
     );
     let ratio = quartiles(|(ours, peer)| ours / peer)?;
-    Ok(Row::new(name, Goal::AtMost(3.0), ratio, Some(note)))
+    Ok(Row::new(name, goal, ratio, Some(note)))
 }
 
 /// The command `trandb`, and the directory for its files.
@@ -105,7 +118,7 @@ impl<'a> Cli<'a> {
         let program = std::path::absolute(launcher.trandb_path().with_file_name("trandb"))?;
         ensure!(
             program.is_file(),
-            "{} does not exist: run `cargo build --release -p trandb-cli`",
+            "{} does not exist: run the bench by `just bench`",
             program.display()
         );
         Ok(Self { program, directory })

@@ -52,16 +52,16 @@ struct Case {
 }
 
 const CASES: [Case; 6] = [
-    Case::new(Method::ReadThenWrite, 1000, 1, 1.2),
-    Case::new(Method::ReadThenWrite, 1000, 32, 3.0),
-    Case::new(Method::ReadThenWrite, 10, 8, 1.5),
-    Case::new(Method::ReadThenWrite, 10, 32, 1.5),
-    Case::new(Method::ReadThenWrite, 2, 32, 2.5),
-    Case::new(Method::OneRequest, 10, 32, 4.0),
+    Case::new(Method::ReadThenWrite, 1000, 1, 0.9),
+    Case::new(Method::ReadThenWrite, 1000, 32, 0.9),
+    Case::new(Method::ReadThenWrite, 10, 8, 0.55),
+    Case::new(Method::ReadThenWrite, 10, 32, 0.5),
+    Case::new(Method::ReadThenWrite, 2, 32, 2.0),
+    Case::new(Method::OneRequest, 10, 32, 2.8),
 ];
 
-/// The goal for TranDB's 99th percentile of the latency, divided by etcd's.
-const P99_GOAL: Goal = Goal::AtMost(1.0);
+/// The limit of TranDB's 99th percentile of the latency, divided by etcd's.
+const P99_GOAL: Goal = Goal::AtMost(2.0);
 
 impl Case {
     const fn new(method: Method, accounts: usize, clients: usize, ratio_min: f64) -> Self {

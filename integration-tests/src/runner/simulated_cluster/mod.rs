@@ -12,7 +12,7 @@
 //! simulation          phase with faults, then convergence and final checks
 //! ```
 //!
-//! Requires `--cfg simulation` (`just cluster-sim`). Clients reach a process through a queue
+//! `just cluster-sim` runs it. Clients reach a process through a queue
 //! instead of a socket. The queue breaks when the process ends.
 
 mod adapt;

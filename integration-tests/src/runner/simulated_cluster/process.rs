@@ -25,7 +25,7 @@ use trandb_cluster::{
     replicated::ReplicatedShards,
 };
 use trandb_database::{
-    Database, hook::Hooked, shards::BoxedShards, transactions::TransactionContext,
+    Database, Shards as _, hook::Hooked, shards::BoxedShards, transactions::TransactionContext,
 };
 use trandb_engine::{LogTime, Query, QueryReply};
 use trandb_http::Phase;

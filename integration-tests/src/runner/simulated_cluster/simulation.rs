@@ -468,7 +468,7 @@ impl Simulation<'_> {
             FaultAction::CrashCoordinator => self.crash(host, delay_ms),
             FaultAction::IsolateCoordinator => self.apply_to_links(Fault::Isolate { host }),
             FaultAction::HoldCoordinatorMessages => {
-                self.apply_to_links(Fault::HoldHostMessages { host })
+                self.apply_to_links(Fault::HoldHostMessages { host });
             }
             FaultAction::CrashLeader => self.crash(leader, delay_ms),
             FaultAction::IsolateLeader => self.apply_to_links(Fault::Isolate { host: leader }),

@@ -8,7 +8,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use trandb_client::{Endpoint, TransportError};
 use trandb_cluster::node::Node;
 use trandb_engine::{Command, Reply, ShardId};
-use trandb_simulation::{AdminQueues, AtomicCommitment, SharedState, SimulatedNetwork};
+use trandb_simulation::{AdminQueues, AtomicCommitment, SharedState};
 
 use crate::{
     faults::network::Upload,

@@ -9,7 +9,7 @@ use crate::ids::{ClusterId, GroupId, NodeId};
 
 /// A phase of a node. Phases may be skipped, but never come back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Phase {
+pub(crate) enum Phase {
     /// Looks for its cluster.
     Joining,
     /// Takes part in its cluster.
@@ -49,14 +49,14 @@ pub enum ExitReason {
 
 /// The lifecycle of a node, shared by all of its tasks.
 #[derive(Debug)]
-pub(super) struct Lifecycle {
+pub(crate) struct Lifecycle {
     phase: watch::Sender<Phase>,
     exit_reason: watch::Sender<Option<ExitReason>>,
 }
 
 impl Lifecycle {
     /// Creates the lifecycle of a node that is joining.
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self {
             phase: watch::Sender::new(Phase::Joining),
             exit_reason: watch::Sender::new(None),
@@ -64,7 +64,7 @@ impl Lifecycle {
     }
 
     /// Enters `phase`, unless a later one has begun.
-    pub(super) fn enter(&self, phase: Phase) {
+    pub(crate) fn enter(&self, phase: Phase) {
         self.phase.send_if_modified(|current| {
             let is_later = phase > *current;
             *current = phase.max(*current);
@@ -73,7 +73,7 @@ impl Lifecycle {
     }
 
     /// Waits until `phase` or a later one has begun. Returns the current phase.
-    pub(super) async fn reached(&self, phase: Phase) -> Phase {
+    pub(crate) async fn reached(&self, phase: Phase) -> Phase {
         let mut phases = self.phase.subscribe();
         let reached = phases.wait_for(|current| *current >= phase).await;
         // The sender lives as long as `self`.
@@ -81,24 +81,24 @@ impl Lifecycle {
     }
 
     /// Whether the node stops or has stopped.
-    pub(super) fn is_stopping(&self) -> bool {
+    pub(crate) fn is_stopping(&self) -> bool {
         *self.phase.borrow() >= Phase::Stopping
     }
 
     /// Sleeps between two rounds of a background loop. Returns `false` if the loop must end, since
     /// the node stops.
-    pub(super) async fn next_round(&self, interval: Duration) -> bool {
+    pub(crate) async fn next_round(&self, interval: Duration) -> bool {
         task::sleep_coalesced(interval).await;
         !self.is_stopping()
     }
 
     /// Asks the process to exit.
-    pub(super) fn request_exit(&self, reason: ExitReason) {
+    pub(crate) fn request_exit(&self, reason: ExitReason) {
         self.exit_reason.send_replace(Some(reason));
     }
 
     /// Waits until the node must exit.
-    pub(super) async fn exit_reason(&self) -> ExitReason {
+    pub(crate) async fn exit_reason(&self) -> ExitReason {
         let mut reasons = self.exit_reason.subscribe();
         let reason = reasons.wait_for(Option::is_some).await;
         match reason.ok().and_then(|reason| *reason) {

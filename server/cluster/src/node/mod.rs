@@ -99,7 +99,9 @@ use member::{Member, MemberBuilder};
 use membership::{
     bootstrap_client::BootstrapClient,
     bootstrap_handler::BootstrapHandler,
+    eviction, handover,
     join::{Joined, Joiner},
+    relocation,
 };
 use replicas::{groups::Groups, incoming_shards::IncomingShards};
 use request_handler::RequestHandler;

@@ -24,11 +24,11 @@ use crate::{
 };
 
 /// The epoch in the envelope of requests that belong to no group.
-pub(super) const NODE_EPOCH: Epoch = Epoch::FIRST;
+pub(crate) const NODE_EPOCH: Epoch = Epoch::FIRST;
 
 /// A request of another member.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum PeerRequest {
+pub(crate) enum PeerRequest {
     /// The response is a `RouteResult`.
     Shard(ForwardedRequest),
     /// Announces that the sender shuts down. The response is whether the cluster map says so.
@@ -64,25 +64,25 @@ pub(super) enum PeerRequest {
 
 /// A request for a shard that the receiver leads.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct ForwardedRequest {
-    pub(super) shard: ShardId,
+pub(crate) struct ForwardedRequest {
+    pub(crate) shard: ShardId,
     /// In milliseconds.
-    pub(super) time_left: u64,
-    pub(super) operation: ShardRequest,
+    pub(crate) time_left: u64,
+    pub(crate) operation: ShardRequest,
 }
 
 /// The result of a forwarded request, with the spans that the receiver has recorded.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct TracedResult {
-    pub(super) result: RouteResult,
+pub(crate) struct TracedResult {
+    pub(crate) result: RouteResult,
     /// The name of the receiver.
-    pub(super) node: String,
-    pub(super) spans: Vec<Span>,
+    pub(crate) node: String,
+    pub(crate) spans: Vec<Span>,
 }
 
 /// The replica of the sender whose membership is in question.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum MembershipQuery {
+pub(crate) enum MembershipQuery {
     /// The replica of the members group.
     Members,
     /// The replica of a shard.
@@ -95,7 +95,7 @@ pub(super) enum MembershipQuery {
 
 /// Whether a replica is a member of its group.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum MembershipCheck {
+pub(crate) enum MembershipCheck {
     Member,
     /// It is no member in this epoch of the group, and never will be again.
     Removed(Epoch),
@@ -107,18 +107,18 @@ pub(super) enum MembershipCheck {
 /// The claim that a node leads a shard in a term. A voter confirms it if its last vote was for that node in
 /// that term.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct LeadershipClaim {
-    pub(super) shard: ShardId,
-    pub(super) epoch: Epoch,
-    pub(super) term: u64,
+pub(crate) struct LeadershipClaim {
+    pub(crate) shard: ShardId,
+    pub(crate) epoch: Epoch,
+    pub(crate) term: u64,
     /// The creation of the leader's replica.
-    pub(super) leader: LogPosition,
+    pub(crate) leader: LogPosition,
     /// The creation of the voter's replica.
-    pub(super) voter: LogPosition,
+    pub(crate) voter: LogPosition,
 }
 
 impl PeerRequest {
-    pub(super) fn to_request(&self) -> Request {
+    pub(crate) fn to_request(&self) -> Request {
         Request {
             group: GroupId::NODE,
             epoch: NODE_EPOCH,
@@ -129,7 +129,7 @@ impl PeerRequest {
 
 /// Sends a request to another member and decodes the response. Returns `None` if none arrives
 /// before `deadline`.
-pub(super) async fn send<R: DeserializeOwned>(
+pub(crate) async fn send<R: DeserializeOwned>(
     peers: &Peers,
     to: &Address,
     request: &PeerRequest,
@@ -141,7 +141,7 @@ pub(super) async fn send<R: DeserializeOwned>(
 
 /// Sends a request to several members at once. Returns the responses that arrive within
 /// [`PEER_REQUEST_TIMEOUT`].
-pub(super) async fn send_to_all<R: DeserializeOwned>(
+pub(crate) async fn send_to_all<R: DeserializeOwned>(
     peers: &Peers,
     to: &[Address],
     request: &PeerRequest,

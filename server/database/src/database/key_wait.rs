@@ -4,7 +4,7 @@
 //! next without a gap, so after a few tries the request enters the lock queue.
 
 use trandb_common::Key;
-use trandb_engine::LockMode;
+use trandb_engine::{LockMode, QUEUE_AFTER_TRIES};
 use trandb_trace::{Instrument as _, Stage};
 
 use crate::{

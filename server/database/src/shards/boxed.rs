@@ -33,24 +33,31 @@ impl fmt::Debug for BoxedShards {
     }
 }
 
-/// Defines `DynShards` with these methods of [`Shards`], and passes each call through it.
+/// Defines `DynShards` with these methods of [`Shards`], and passes each call through it. Of the methods
+/// that return a future, an `eager` one begins when it is called, as a subscription must. A `lazy` one borrows its
+/// arguments, and begins at the first poll.
 macro_rules! forward {
     (
-        at_once { $(fn $name:ident($($argument:ident: $type:ty),*) -> $result:ty;)* }
-        waiting { $(fn $waiting:ident($($parameter:ident: $($kind:ident)? $(&$referent:ident)?),*) -> $output:ty;)* }
+        plain { $(fn $name:ident($($argument:ident: $type:ty),*) -> $result:ty;)* }
+        eager { $(fn $eager:ident($($input:ident: $input_type:ty),*) -> $value:ty;)* }
+        lazy { $(fn $lazy:ident($($parameter:ident: $($kind:ident)? $(&$referent:ident)?),*) -> $output:ty;)* }
     ) => {
         /// [`Shards`] as a trait object.
         trait DynShards: Send + Sync {
             $(fn $name(&self, $($argument: $type),*) -> $result;)*
-            $(fn $waiting<'a>(&'a self, $($parameter: $($kind)? $(&'a $referent)?),*) -> BoxFuture<'a, $output>;)*
+            $(fn $eager(&self, $($input: $input_type),*) -> BoxFuture<'_, $value>;)*
+            $(fn $lazy<'a>(&'a self, $($parameter: $($kind)? $(&'a $referent)?),*) -> BoxFuture<'a, $output>;)*
         }
 
         impl<S: Shards> DynShards for S {
             $(fn $name(&self, $($argument: $type),*) -> $result {
                 Shards::$name(self, $($argument),*)
             })*
-            $(fn $waiting<'a>(&'a self, $($parameter: $($kind)? $(&'a $referent)?),*) -> BoxFuture<'a, $output> {
-                Box::pin(Shards::$waiting(self, $($parameter),*))
+            $(fn $eager(&self, $($input: $input_type),*) -> BoxFuture<'_, $value> {
+                Box::pin(Shards::$eager(self, $($input),*))
+            })*
+            $(fn $lazy<'a>(&'a self, $($parameter: $($kind)? $(&'a $referent)?),*) -> BoxFuture<'a, $output> {
+                Box::pin(Shards::$lazy(self, $($parameter),*))
             })*
         }
 
@@ -58,15 +65,18 @@ macro_rules! forward {
             $(fn $name(&self, $($argument: $type),*) -> $result {
                 DynShards::$name(&*self.0, $($argument),*)
             })*
-            $(fn $waiting(&self, $($parameter: $($kind)? $(&$referent)?),*) -> impl Future<Output = $output> + Send {
-                DynShards::$waiting(&*self.0, $($parameter),*)
+            $(fn $eager(&self, $($input: $input_type),*) -> impl Future<Output = $value> + Send {
+                DynShards::$eager(&*self.0, $($input),*)
+            })*
+            $(async fn $lazy(&self, $($parameter: $($kind)? $(&$referent)?),*) -> $output {
+                DynShards::$lazy(&*self.0, $($parameter),*).await
             })*
         }
     };
 }
 
 forward! {
-    at_once {
+    plain {
         fn is_replicated() -> bool;
         fn count() -> NonZeroU16;
         fn layout() -> Layout;
@@ -80,14 +90,16 @@ forward! {
         fn log_stats() -> Option<JournalStats>;
         fn cluster_admin() -> Option<&dyn ClusterAdmin>;
     }
-    waiting {
+    eager {
+        fn changes_logged(shard: ShardId) -> ();
+        fn stats(shard: ShardId, overdue: LogTime, deadline: Instant) -> Option<ShardStats>;
+        fn wait_durable() -> Result<(), ShardError>;
+        fn lock_released(shard: ShardId) -> ();
+    }
+    lazy {
         fn read(shard: ShardId, key: &Key, deadline: Instant) -> Result<ReadReply, ShardError>;
         fn execute(shard: ShardId, command: &Command, deadline: Instant) -> Result<Reply, ShardError>;
         fn execute_gated(shard: ShardId, command: &Command, wait: Duration, deadline: Instant) -> Result<Option<Reply>, ShardError>;
         fn query(shard: ShardId, query: &Query, deadline: Instant) -> Result<QueryReply, ShardError>;
-        fn changes_logged(shard: ShardId) -> ();
-        fn wait_durable() -> Result<(), ShardError>;
-        fn lock_released(shard: ShardId) -> ();
-        fn stats(shard: ShardId, overdue: LogTime, deadline: Instant) -> Option<ShardStats>;
     }
 }

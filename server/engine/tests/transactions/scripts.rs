@@ -1,7 +1,7 @@
 //! Golden scripts: one scenario per file, step by step, with the output of the state machines.
 //!
 //! Lines that begin with `>` are steps, the indented lines below them their output, and lines with
-//! `#` comments. `UPDATE_SCRIPTS=1 cargo test -p trandb-engine scripts` rewrites the output; review
+//! `#` comments. `UPDATE_SCRIPTS=1 just engine scripts` rewrites the output; review
 //! the diff as carefully as code.
 //!
 //! | step | effect |

@@ -1,4 +1,4 @@
-//! Unlogged commands: they never repeat, and their replies always arrive.
+//! Commands that leave no outcome: they never repeat, and their replies always arrive.
 
 use std::num::NonZeroU16;
 

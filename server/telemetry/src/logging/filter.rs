@@ -23,6 +23,28 @@ const TARGETS: [(&str, &str); 15] = [
     ("trandb_server::watch", "trandb_database::watch"),
 ];
 
+/// The module of a cluster's node.
+const NODE: &str = "trandb_cluster::node::";
+
+/// A filter may name these modules of [`NODE`] without their folder. These are the names, each with its module.
+const NODE_MODULES: [(&str, &str); 15] = [
+    ("bootstrap_client", "membership::bootstrap_client"),
+    ("catch_up", "replicas::catch_up"),
+    ("consistency", "replicas::consistency"),
+    ("groups", "replicas::groups"),
+    ("join", "membership::join"),
+    ("join_progress", "membership::join_progress"),
+    ("liveness", "health::liveness"),
+    ("relocation", "membership::relocation"),
+    ("replica", "replicas::replica"),
+    ("replica_creation", "replicas::creation"),
+    ("replica_retirement", "replicas::retirement"),
+    ("replica_watchdog", "replicas::watchdog"),
+    ("room", "replicas::incoming_shards"),
+    ("snapshot_scheduler", "replicas::snapshot_scheduler"),
+    ("upgrade", "membership::upgrade"),
+];
+
 /// Extends the directives for `trandb_server` to the crates of the server. Turns the lines of the Raft library off,
 /// unless `filter` names it: they would bury all others.
 pub(super) fn complete(filter: &str) -> String {
@@ -42,14 +64,19 @@ fn split(directive: &str) -> (&str, &str) {
     directive.split_at(directive.find(['[', '=']).unwrap_or(directive.len()))
 }
 
-/// Returns the same directive for each target that it means in another crate.
+/// Returns the same directive for each target that it means in another crate or folder.
 fn aliases(directive: &str) -> impl Iterator<Item = String> {
     let (name, level) = split(directive);
-    TARGETS.iter().filter_map(move |(module, target)| {
+    let in_folders = NODE_MODULES.iter().filter_map(move |(short, module)| {
+        let is_meant = short.starts_with(name.strip_prefix(NODE)?);
+        is_meant.then(|| format!("{NODE}{module}{level}"))
+    });
+    let in_crates = TARGETS.iter().filter_map(move |(module, target)| {
         let covers_module = name.starts_with("trandb_server") && module.starts_with(name);
         let submodule = name.strip_prefix(module).or(covers_module.then_some(""))?;
         Some(format!("{target}{submodule}{level}"))
-    })
+    });
+    in_crates.chain(in_folders)
 }
 
 #[cfg(test)]
@@ -79,6 +106,19 @@ mod tests {
             assert_eq!(shows_debug(filter, acceptor), expected, "{filter}");
         }
         assert!(!shows_debug("trandb_server=debug", "trandb_cluster::node"));
+    }
+
+    #[test]
+    fn modules_of_a_node_need_no_folder() {
+        let creation = "trandb_cluster::node::replicas::creation";
+        for (filter, expected) in [
+            ("warn,trandb_cluster::node::replica_creation=debug", true),
+            ("debug,trandb_cluster::node::replica_creation=warn", false),
+            ("warn,trandb_cluster::node::replicas=debug", true),
+            ("warn,trandb_cluster::node::join=debug", false),
+        ] {
+            assert_eq!(shows_debug(filter, creation), expected, "{filter}");
+        }
     }
 
     #[test]

@@ -10,10 +10,7 @@ use tokio::{task::JoinHandle, time::sleep};
 use trandb_database::{Database, Error, transactions::TransactionContext};
 use trandb_engine::Condition;
 
-use super::{
-    cluster::{Cluster, key, large_text, value, within},
-    network::Port,
-};
+use super::cluster::{Cluster, key, large_text, value, within};
 use crate::replicated::ReplicatedShards;
 
 pub(super) type NodeDatabase = Database<ReplicatedShards>;

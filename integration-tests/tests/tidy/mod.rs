@@ -4,6 +4,8 @@
 //! The tests use files and `cargo metadata`, without network access. A rule that finds nothing to
 //! check fails.
 
+mod test_executables;
+
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
