@@ -258,8 +258,9 @@ _build-release-server COMMIT: (_release-source COMMIT)
     ours=$(realpath {{ target_dir }}) manifest={{ previous }}/source/Cargo.toml
     sed -i.released '/^\[profile/,$d' $manifest
     sed -n '/^\[profile/,$p' Cargo.toml | grep -v '^trandb-' >>$manifest
-    cp .cargo/config.toml {{ previous }}/source/.cargo/
     cd {{ previous }}/source
+    # As in .cargo/config.toml. Cargo would add up the flags of the release's file and of ours.
+    export RUSTFLAGS=${RUSTFLAGS---cfg tokio_unstable}
     # Cargo would take the release's own crates for ours, and overwrite them. A wrapper gives them other file names.
     RUSTC_WORKSPACE_WRAPPER=env CARGO_BUILD_BUILD_DIR=$ours CARGO_INCREMENTAL=0 \
         cargo build --workspace --locked --bin trandb-server --examples --target-dir ..

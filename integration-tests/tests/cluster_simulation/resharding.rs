@@ -1,9 +1,10 @@
 //! Doublings of the shards under load, with a fault at each stage of a split.
 
 use trandb_integration_tests::{
-    runner::simulated_cluster::adapt_scenario,
+    campaign::search,
+    runner::simulated_cluster::{adapt_scenario, run_on_simulated_cluster},
     scenario::{ClusterPlan, CommitStage, Failpoint, FaultAction, Scenario},
-    seed::Seed,
+    seed::{Seed, Seeds},
     watched, workloads,
 };
 use trandb_simulation::Fault;
@@ -68,6 +69,31 @@ fn split_survives_a_crash_of_the_leader_at_each_stage() {
     assert_survives(
         "resharding::split_survives_a_crash_of_the_leader_at_each_stage",
         FaultAction::CrashLeader,
+    );
+}
+
+/// The founder may die after the others have voted for it, and before it has sent them any entry.
+#[test]
+fn child_survives_the_loss_of_its_first_founder() {
+    let failpoint = Failpoint {
+        armed_ms: 0,
+        stage: CommitStage::ChildFounded,
+        kind: None,
+        action: FaultAction::CrashCoordinator,
+        delay_ms: 200,
+    };
+    let draw = |seed| {
+        let mut scenario = Scenario::for_workload(workloads::by_name("registers"), seed);
+        scenario.setup.shards = 1;
+        adapt_scenario(scenario, doubling(vec![failpoint]))
+    };
+    let test = "resharding::child_survives_the_loss_of_its_first_founder";
+    let seeds = Seeds::fixed(Seed(1), 30);
+    let counts = search(test, &seeds, draw, run_on_simulated_cluster);
+    let counts = counts.unwrap_or_else(|found| panic!("{found}"));
+    assert!(
+        counts.faults.contains_key("ChildFounded CrashCoordinator"),
+        "{counts}"
     );
 }
 

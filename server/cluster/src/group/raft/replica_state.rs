@@ -1,15 +1,23 @@
 //! The log and the state of a replica, without a running Raft.
 
+use std::collections::BTreeMap;
+
+use openraft::EntryPayload;
+
 use crate::{
-    group::{ReplicaId, StateLifecycle, StateMachine},
-    ids::{Epoch, GroupId},
+    group::{LogPosition, ReplicaId, StateLifecycle, StateMachine},
+    ids::{Epoch, GroupId, NodeId},
 };
 
 use super::{
-    disk::{record::Record, store::GroupStore},
+    disk::{
+        record::{Record, store_entry},
+        store::GroupStore,
+    },
     log::Log,
     settings::Settings,
     state_machine_store::StateMachineStore,
+    types::{EntryOf, log_id},
 };
 
 /// The log and the state from which a replica starts.
@@ -31,6 +39,28 @@ impl<S: StateMachine> ReplicaState<S> {
             log: Log::new(settings.log_compact_at_bytes, settings.log_pinned_bytes_max),
             machine: StateMachineStore::new(state),
         }
+    }
+
+    /// Writes the first entry into the empty log of a new replica: the membership that
+    /// [`initialize`](crate::group::Group::initialize) writes. Unlike that, it starts no election.
+    pub fn write_first_membership(
+        &self,
+        founders: &BTreeMap<NodeId, String>,
+        store: Option<&GroupStore>,
+    ) {
+        let first = |(node, addr): (&NodeId, &String)| (ReplicaId::first(*node), addr.clone());
+        let founders: BTreeMap<_, _> = founders.iter().map(first).collect();
+        let entry = EntryOf::<S> {
+            log_id: log_id(LogPosition::default()),
+            payload: EntryPayload::Membership(founders.into()),
+        };
+        if let Some(store) = store {
+            store.append(&Record::Append {
+                committed: None,
+                entries: vec![store_entry::<S>(&entry)],
+            });
+        }
+        self.log.replay_entry(entry).expect("the log is empty");
     }
 
     /// Reads the applied state.

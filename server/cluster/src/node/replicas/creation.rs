@@ -4,7 +4,7 @@
 //! creates the replica. A separate task does so, because the handler of the message may be dropped
 //! halfway, and a slot must not keep a replica that has stopped.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use tokio::sync::{mpsc, oneshot};
 use trandb_engine::ShardId;
@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     group::{LogPosition, RaftGroup, ReplicaId, target_created},
-    ids::Epoch,
+    ids::{Epoch, NodeId},
     limits::PENDING_CREATIONS_MAX,
     node::lifecycle::Lifecycle,
     transport::{Refusal, Request},
@@ -102,13 +102,17 @@ impl ReplicaCreator {
         if let Lookup::Found(replica) = fence.addressee(epoch, created)? {
             return Ok(replica);
         }
+        let node = self.groups.node;
+        let id = ReplicaId { node, created };
+        let founders = self.founders(shard, epoch, id)?;
         if let Some(earlier) = slot.replica() {
             fence.replace(epoch, None);
             delete_replica(&earlier).await;
         }
-        let node = self.groups.node;
-        let id = ReplicaId { node, created };
-        let replica = self.factory.start_shard(shard, epoch, id).await;
+        let replica = match &founders {
+            Some(founders) => self.factory.start_founder(shard, node, founders).await,
+            None => self.factory.start_shard(shard, epoch, id).await,
+        };
         let replica = replica.map_err(|error| {
             // Unexpected: the members group has started with the same settings.
             tracing::error!(%shard, %error, "cannot start a replica");
@@ -117,5 +121,31 @@ impl ReplicaCreator {
         fence.replace(epoch, Some(replica.clone()));
         tracing::debug!(%shard, "replica created");
         Ok(replica)
+    }
+
+    /// Returns the founders of `shard` if it is the next child of a resharding, and the replica `id` is one of them.
+    ///
+    /// A founder must have their membership before it votes. Otherwise the only log with the membership could be that of
+    /// the candidate, and after its loss no replica could begin an election.
+    ///
+    /// # Errors
+    ///
+    /// The replica is a founder, and this node's cluster map lacks the child so far.
+    fn founders(
+        &self,
+        shard: ShardId,
+        epoch: Epoch,
+        id: ReplicaId,
+    ) -> Result<Option<BTreeMap<NodeId, String>>, Refusal> {
+        if (epoch, id) != (Epoch::FIRST, ReplicaId::first(id.node)) {
+            return Ok(None);
+        }
+        self.groups.map(|map| match map.next_child() {
+            Some((child, founders)) if child == shard && founders.contains_key(&id.node) => {
+                Ok(Some(founders.clone()))
+            }
+            _ if map.placed_shards().any(|placed| placed == shard) => Ok(None),
+            _ => Err(Refusal::Busy),
+        })
     }
 }

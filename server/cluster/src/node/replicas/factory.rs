@@ -1,6 +1,6 @@
 //! Starts the replicas of a member.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use trandb_engine::ShardId;
 
@@ -79,6 +79,24 @@ impl ReplicaFactory {
     ) -> Result<RaftGroup<Replica>, ChangeError> {
         let replica = self.create(GroupId::of_shard(shard), epoch, id, &self.plan.config);
         self.resume_shard(shard, replica).await
+    }
+
+    /// Starts the replica of one of the `founders` of a child. Its log begins with their membership.
+    pub(crate) async fn start_founder(
+        &self,
+        child: ShardId,
+        node: NodeId,
+        founders: &BTreeMap<NodeId, String>,
+    ) -> Result<RaftGroup<Replica>, ChangeError> {
+        let group = GroupId::of_shard(child);
+        let replica = self.create(
+            group,
+            Epoch::FIRST,
+            ReplicaId::first(node),
+            &self.plan.config,
+        );
+        replica.write_first_membership(founders, self.store(group).map(Arc::as_ref));
+        self.resume_shard(child, replica).await
     }
 
     /// Starts an existing replica of a shard.

@@ -1,7 +1,7 @@
 //! Starts the group of the next child, if this node is one of its founders.
 //!
 //! Every founder writes the same first membership, so the group works as soon as a majority of them does. A founder that
-//! comes late gets its replica from the first message of another one.
+//! comes late gets its replica, with that membership, at the first message of another one.
 
 use std::collections::BTreeMap;
 
@@ -36,16 +36,20 @@ impl Resharder {
             let fence = slot.fence().await;
             if slot.is_unused() && !self.admin.local_shards.lifecycle.is_stopping() {
                 match self.factory.start_shard(child, Epoch::FIRST, id).await {
-                    Ok(replica) => fence.replace(Epoch::FIRST, Some(replica)),
+                    Ok(replica) => {
+                        // Before any message can reach it: after a vote it could not write the membership.
+                        let _ = replica.initialize(founders).await;
+                        return fence.replace(Epoch::FIRST, Some(replica));
+                    }
                     // Unexpected: the members group has started with the same settings.
                     Err(error) => tracing::error!(shard = %child, %error, "cannot start a replica"),
                 }
             }
         }
+        // A crash may have left an empty log on the disk.
         if let Some(replica) = slot.current_replica()
             && (replica.id(), replica.epoch(), replica.last_position()) == (id, Epoch::FIRST, None)
         {
-            // It fails if the replica has voted for another founder, whose log then has the membership.
             let _ = replica.initialize(founders).await;
         }
     }
