@@ -242,10 +242,10 @@ coverage:
 interleavings *NAME:
     cargo test --workspace --locked --features trandb-http/shuttle --test interleavings -- {{ NAME }}
 
-# Upgrade a cluster under load from the release at COMMIT, downgrade it, and upgrade it again; NAME picks a test
-upgrade-test COMMIT=last_release NAME="": (_release-server COMMIT) _programs
+# Upgrade a cluster under load from the release at COMMIT, downgrade it, and upgrade it again
+upgrade-test COMMIT=last_release: (_release-server COMMIT) _programs
     TRANDB_PREVIOUS=$(realpath {{ previous }}/trandb-server-{{ COMMIT }}) \
-        {{ integration }} --ignored --nocapture cluster::upgrade::previous_release_{{ NAME }}
+        {{ integration }} --ignored --nocapture cluster::upgrade::previous_release
 
 # Builds the server of the release at COMMIT, unless it exists
 _release-server COMMIT:

@@ -90,7 +90,7 @@ pub fn network(seed: u64) -> Builder {
     builder
 }
 
-/// Returns a source of non-zero numbers for [`Config::random`].
+/// Returns a source of non-zero numbers for [`Config::random`](trandb_cluster::node::Config::random).
 pub fn random_source(rng: fastrand::Rng) -> Arc<dyn Fn() -> u128 + Send + Sync> {
     let rng = Mutex::new(rng);
     Arc::new(move || rng.lock().unwrap_or_else(PoisonError::into_inner).u128(1..))

@@ -3,7 +3,8 @@
 //! `released.txt` lists each item with its signature. An item may not go or change, and an exhaustive type may not gain
 //! a variant or a field. A release records its items with `TRANDB_RECORD=1 just public-items`.
 //!
-//! The list does not show a new required method of a trait, or a new private field. `just semver` finds those.
+//! The list does not show a new required method of a trait, or a new private field. It also confuses types of one
+//! name in different modules, except in their own lines. `just semver` has none of these gaps.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,11 +14,12 @@ use std::{
 
 use trandb_processes::profile_dir;
 
-/// The promised crates, and one module. The script `rustdoc` beside this file names the same crates.
+/// The promised crates, and the promised part of the server. The script `rustdoc` beside this file names the same crates.
 const PROMISED: &[&str] = &[
     "trandb_checker",
     "trandb_client",
     "trandb_common",
+    "trandb_server::TestServer",
     "trandb_server::testing",
     "trandb_testcontainers",
     "trandb_verify",
@@ -68,7 +70,7 @@ fn find_breaks(released: &BTreeSet<&str>, present: &Items) -> Vec<String> {
         .collect()
 }
 
-/// Reads the items of a crate, or of one of its modules.
+/// Reads the items of a crate, or those of its items whose path begins with `path`.
 fn items_below(path: &str) -> Items {
     let name = path.split("::").next().expect("a crate");
     let json = profile_dir().join(format!("../public-items/doc/{name}.json"));
@@ -98,7 +100,8 @@ fn items_below(path: &str) -> Items {
             && INCIDENTAL
                 .iter()
                 .any(|name| line.contains(&format!("::{name} for ")));
-        if line.contains(path) && !follows_from_trait && !is_incidental {
+        let is_promised = path == name || subject(&line).starts_with(path);
+        if is_promised && !follows_from_trait && !is_incidental {
             let is_member = line.contains(&format!("pub {name}::"));
             let owner = parent.filter(|_| is_member).map(|it| signature(it));
             items.insert(signature(&line), owner);
@@ -106,6 +109,14 @@ fn items_below(path: &str) -> Items {
     }
     assert!(!items.is_empty(), "{path} has no items");
     items
+}
+
+/// Returns the rest of the line from the path of its item on. For an implementation, that is the path of its type.
+fn subject(line: &str) -> &str {
+    let line = line
+        .rsplit_once(" for ")
+        .map_or(line, |(_, subject)| subject);
+    line.find("trandb_").map_or("", |start| &line[start..])
 }
 
 fn is_impl(line: &str) -> bool {
