@@ -168,6 +168,15 @@ async fn shard_starts_empty_only_after_its_own_confirmation() {
         members.iter().all(|member| member["holds"] == 1) && status["ready"] == true
     })
     .await;
+    // Each shard began on all nodes. A recovery would use a former replica that is not deleted yet.
+    for number in 0..3 {
+        eventually("the node has deleted its former replicas", async || {
+            let status = cluster_status(&cluster, number).await;
+            let is_held = |group: &&Json| !group["shard"].is_null() && group["role"] != "none";
+            groups(&status).iter().filter(is_held).count() == 1
+        })
+        .await;
+    }
     let status = cluster_status(&cluster, 0).await;
     let lost = groups(&status)
         .iter()
