@@ -39,6 +39,7 @@ pub struct List {
     end: Option<Result<Key, InvalidKey>>,
     reverse: bool,
     consistent: bool,
+    session_ttl: bool,
     snapshot: Option<SnapshotId>,
 }
 
@@ -78,6 +79,7 @@ impl List {
             end: None,
             reverse: false,
             consistent: false,
+            session_ttl: false,
             snapshot: None,
         }
     }
@@ -116,6 +118,13 @@ impl List {
     /// succeeded: in a cluster without snapshots it does not while the selected keys keep changing.
     pub fn consistent(mut self) -> Self {
         self.consistent = true;
+        self
+    }
+
+    /// Gives each listed key of a session at most the session's time to live, as a snapshot does. It is the time that a
+    /// copy of the key needs. Only listings without values have it, and a cluster from protocol version 12 on.
+    pub fn session_ttl(mut self) -> Self {
+        self.session_ttl = true;
         self
     }
 
@@ -292,6 +301,7 @@ impl List {
         for (name, is_set) in [
             ("reverse", self.reverse),
             ("consistent", self.consistent && !has_values),
+            ("session_ttl", self.session_ttl),
             ("all", all),
         ] {
             query.extend(is_set.then(|| format!("{name}=true")));

@@ -35,6 +35,7 @@ pub enum Mutation {
         /// The new value.
         value: Value,
         /// The time to live.
+        #[serde(with = "crate::ttl::in_write")]
         ttl: Ttl,
     },
     /// Changes the expiry of a key that has a value. Value and version stay.
@@ -42,6 +43,7 @@ pub enum Mutation {
         /// The key.
         key: Key,
         /// The time to live from now on; `None` removes the expiry.
+        #[serde(default, with = "crate::ttl::in_write::optional")]
         ttl: Option<Ttl>,
     },
     /// Derives the new value from the current one. An existing expiry stays.

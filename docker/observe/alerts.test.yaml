@@ -309,6 +309,18 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'trandb_backup_followed_timestamp_seconds{job="trandb",instance="n1"}', values: '3600x10'}
+    alert_rule_test:
+      - alertname: TranDBChangesNotSaved
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: "trandb"}
+            exp_annotations:
+              summary: "trandb has changes that are not saved for a restore."
+              description: "The log of the follower names the cause. After ten minutes the backups have a gap."
+
+  - interval: 1m
+    input_series:
       - {series: 'trandb_connections{job="trandb",instance="n1"}', values: '91x30'}
       - {series: 'trandb_connections{job="trandb",instance="n2"}', values: '90x30'}
       - {series: 'trandb_connections_max{job="trandb",instance="n1"}', values: '100x30'}

@@ -137,9 +137,10 @@ groups:
           summary: "{{ $labels.job }} has no backup of the last two intervals."
           description: "The log of the node with --backup-dir names the cause."
 
-      # One process follows for the whole database: a node with --backup-follow, or `trandb backup --follow`.
+      # One process follows for the whole database: a node with --backup-follow, or `trandb backup --follow`. A time
+      # in the future comes from a wrong clock, and proves nothing.
       - alert: TranDBChangesNotSaved
-        expr: time() - max by (namespace, job) (trandb_backup_followed_timestamp_seconds) > 60
+        expr: min by (namespace, job) (abs(time() - trandb_backup_followed_timestamp_seconds)) > 60
         for: 2m
         labels: {severity: warning}
         annotations:

@@ -32,6 +32,11 @@ pub struct InProcessServer {
 impl InProcessServer {
     /// Creates a server from command-line flags, like the binary.
     pub fn new(flags: &[&str]) -> Self {
+        Self::starting_at(wall_clock(), flags)
+    }
+
+    /// Like [`new`](Self::new), with a log time that begins at `time`, in milliseconds since 1970.
+    pub fn starting_at(time: u64, flags: &[&str]) -> Self {
         let line = CommandLine::parse_from(std::iter::once(&"trandb-server").chain(flags));
         let config = line.config;
         let sizes = config.byte_limits().expect("the system reports its memory");
@@ -47,7 +52,7 @@ impl InProcessServer {
         };
         Self {
             app: App::new(
-                Database::new(local, TransactionContext::new(new_epoch(), wall_clock())),
+                Database::new(local, TransactionContext::new(new_epoch(), time)),
                 settings,
             ),
             memory,

@@ -4,7 +4,7 @@ use std::{io, path::PathBuf};
 
 use trandb_backup::InvalidBackup;
 
-use crate::time::Time;
+use crate::{mirror::MirrorError, restore::RestoreError, time::Time};
 
 /// A failure. Its message says what to do, unless its source does.
 #[derive(Debug, thiserror::Error)]
@@ -16,6 +16,12 @@ pub enum Error {
     /// A request to the target of a mirror has failed.
     #[error("the mirror cannot be read or written")]
     Target(#[source] trandb_client::Error),
+    /// Another database has answered in the place of the one that was being copied.
+    #[error("another database has taken the place of the one that was being copied")]
+    Replaced,
+    /// A server of a later release has sent a change that this one does not know.
+    #[error("the server has sent an unknown kind of change: use its release of TranDB")]
+    UnknownChange,
     /// A file cannot be read or written.
     #[error("cannot use {}", path.display())]
     Io {
@@ -38,9 +44,26 @@ pub enum Error {
     /// Another process writes the archive.
     #[error("another process follows into {}", .0.display())]
     InUse(PathBuf),
+    /// The archive holds the backups of another database.
+    #[error(
+        "{} holds the backups of another database, {owner}: check the endpoint, or give this database a directory \
+         of its own",
+        path.display()
+    )]
+    OtherDatabase {
+        /// The archive.
+        path: PathBuf,
+        /// The id and the place of the database that it belongs to.
+        owner: String,
+    },
     /// The directory has no chain with a complete base.
-    #[error("{} has no followed backup: `trandb backup --follow` writes one", .0.display())]
-    Empty(PathBuf),
+    #[error("{} has no followed backup: {}", path.display(), instead(newest_backup.as_ref()))]
+    Empty {
+        /// The directory.
+        path: PathBuf,
+        /// The newest of its single backups.
+        newest_backup: Option<PathBuf>,
+    },
     /// The archive lacks the moment.
     #[error("there is no backup of {at}: {}", neighbours(*before, *after))]
     NotCovered {
@@ -51,22 +74,42 @@ pub enum Error {
         /// The earliest moment after it that the archive has.
         after: Option<Time>,
     },
-    /// A server of a later release has sent a change that this one does not know.
-    #[error("the server has sent an unknown kind of change: use its release of TranDB")]
-    UnknownChange,
-    /// The state of a mirror is not the one that this process has last seen.
+    /// The database's clock was set back, and has shown the time more than once.
     #[error(
-        "another process has changed the state of the mirror: it mirrors too, or has promoted the target"
+        "the database's clock has shown {at} {count} times: choose one with --occurrence 1 to {count}, in the order \
+         of `trandb backup verify`"
     )]
-    Overtaken,
+    Ambiguous {
+        /// The time.
+        at: Time,
+        /// The number of moments that have it.
+        count: usize,
+    },
+    /// A restore cannot begin, or is not verified.
+    #[error(transparent)]
+    Restore(#[from] RestoreError),
     /// A mirror cannot begin or go on.
-    #[error("{0}")]
-    Mirror(String),
+    #[error(transparent)]
+    Mirror(#[from] MirrorError),
+}
+
+fn instead(backup: Option<&PathBuf>) -> String {
+    match backup {
+        Some(file) => format!(
+            "name one of its files instead. The newest is {}",
+            file.display()
+        ),
+        None => "`trandb backup --follow` writes one".to_owned(),
+    }
 }
 
 fn neighbours(before: Option<Time>, after: Option<Time>) -> String {
     match (before, after) {
-        (Some(before), Some(after)) => format!("changes are missing between {before} and {after}"),
+        (Some(before), Some(after)) => {
+            format!(
+                "changes are missing between {before} and {after}, or the database's clock has skipped that time"
+            )
+        }
         (Some(before), None) => format!("the last moment is {before}"),
         (None, Some(after)) => format!("the first moment is {after}"),
         (None, None) => "there is none at all".to_owned(),
@@ -84,17 +127,39 @@ impl Error {
 
     /// Whether the database no longer has the changes that come next.
     pub(crate) fn is_gap(&self) -> bool {
-        matches!(self, Self::Database(error) if error.code() == Some("cursor_expired") && error.reason().is_none())
+        match self {
+            Self::Database(error) => {
+                error.code() == Some("cursor_expired") && error.reason().is_none()
+            }
+            Self::Replaced => true,
+            _ => false,
+        }
+    }
+
+    /// Whether a file of an archive is lost or damaged.
+    pub fn is_damage(&self) -> bool {
+        match self {
+            Self::Io { source, .. } => source.kind() == io::ErrorKind::NotFound,
+            Self::Invalid { defect, .. } => *defect != InvalidBackup::NewerFormat,
+            Self::Missing(_) => true,
+            _ => false,
+        }
     }
 
     /// Whether the same attempt may succeed later.
     pub fn is_transient(&self) -> bool {
+        use io::ErrorKind::{NotFound, QuotaExceeded, StorageFull};
         match self {
             // A snapshot that was lost, or the changes during a copy.
             Self::Database(error) => error.is_retryable() || error.code() == Some("cursor_expired"),
             Self::Target(error) => {
                 error.is_retryable() || error.outcome() == trandb_client::Outcome::Unknown
             }
+            // The next attempt creates a directory again that was removed.
+            Self::Io { source, .. } => {
+                matches!(source.kind(), StorageFull | QuotaExceeded | NotFound)
+            }
+            Self::Replaced => true,
             _ => false,
         }
     }

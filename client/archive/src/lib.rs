@@ -1,11 +1,11 @@
-//! Copies of a database that follow its changes. They use only the public API: snapshots and full watches.
+//! Copies of a database, and the way back from them. They use only the public API.
 //!
-//! A [`Follower`] writes an [`Archive`], from which any [`Moment`] can be restored. A [`Mirror`] writes another
-//! database.
+//! A [`Follower`] writes an [`Archive`], from which any [`Moment`] can be [restored](restore()). A [`Mirror`] writes
+//! another database.
 //!
 //! ```text
 //! snapshot ──> base ─┐
-//!     └─ full watch ─┴──> chain of an archive ──> moment = base + the changes up to a time
+//!     └─ full watch ─┴──> chain of an archive ──> moment = base + the changes up to a time ──> restore
 //!                    └──> mirror
 //! ```
 //!
@@ -15,33 +15,36 @@
 //! - A chain has no gap. When changes are lost the follower says so and begins another chain, and a time between the
 //!   two is refused.
 //! - A file gets its final name when it is complete and synced, and never changes afterwards.
+//! - Nothing deletes what may be the last copy: see `archive/pruning.rs` and `mirror/copy.rs`.
+//! - Order and age come from the log and from monotonic clocks. The wall clock only names moments.
+//! - A restore succeeds only if it has read back what its origin holds.
 //! - A mirror commits its position together with the changes before it.
 //!
-//! Tests: beside each module, and against servers `integration-tests/tests/client/archives.rs` and
-//! `integration-tests/tests/cluster/moments.rs`.
+//! Tests: beside each module. `integration-tests/tests/client/copies` checks all of it against a model, and
+//! `integration-tests/tests/cluster/moments.rs` runs it on clusters.
 
 mod archive;
 mod blocks;
-mod chain;
+mod database;
+mod digest;
 mod error;
 mod files;
 mod follower;
 mod mirror;
-mod moment;
 mod overlay;
-mod recorder;
-mod segment_writer;
+mod restore;
 mod source;
-#[cfg(test)]
-mod tests;
 mod time;
 
 pub use self::{
-    archive::{Archive, Period},
+    archive::{Archive, Break, Choice, Moment, MomentPlace, Period, Verified},
     blocks::groups,
     error::Error,
-    follower::{Follower, Progress},
-    mirror::{Mirror, MirrorProgress, MirrorState, STATE_KEY, promote},
-    moment::Moment,
-    time::Time,
+    follower::{Follower, Place, Progress},
+    mirror::{
+        Comparison, Mirror, MirrorError, MirrorProgress, MirrorState, STATE_KEY, StartOver,
+        compare, promote,
+    },
+    restore::{Origin, RestoreError, RestoreRecord, restore},
+    time::{CLOCK_SKEW_MAX, Time},
 };

@@ -5,11 +5,19 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
+use serde::{Deserialize, Serialize};
+
 /// The last millisecond of the year 9999, where RFC 3339 ends.
 const LAST: u64 = 253_402_300_799_999;
 
+/// The difference between the wall clocks of two machines that is no error.
+pub const CLOCK_SKEW_MAX: Duration = Duration::from_secs(5);
+
+/// The change of a database's wall clock against its steady clock from which it counts as a step, in milliseconds.
+pub(crate) const STEP_MS_MIN: u64 = 1_000;
+
 /// Milliseconds since 1970. It is displayed in UTC, as in `2030-01-31T12:00:00.000Z`.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Time(pub u64);
 
 impl Time {
@@ -25,6 +33,11 @@ impl Time {
     /// The time since `earlier`, or zero.
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_millis(self.0.saturating_sub(earlier.0))
+    }
+
+    /// Whether this time lies in the future of `now` by more than [`CLOCK_SKEW_MAX`]. One of the clocks is then wrong.
+    pub fn is_ahead_of(self, now: Self) -> bool {
+        self.since(now) > CLOCK_SKEW_MAX
     }
 
     /// A text such as `2030-01-31T12.00.00.000Z`. Some file systems allow no colons.

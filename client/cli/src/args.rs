@@ -34,7 +34,7 @@ Exit codes:
     8  bank: the total has changed
     9  doctor: the database has problems
    10  lock, elect: the lock was lost, and the command was ended
-  130  interrupted
+  130  interrupted; 143 by SIGTERM
   141  the reader of the output has closed it
 
 Examples:

@@ -32,6 +32,8 @@ pub(crate) enum Exit {
     Local,
     /// The exit code of a process that SIGINT ended.
     Interrupted,
+    /// The exit code of a process that SIGTERM ended.
+    Terminated,
     /// The exit code of a process that SIGPIPE ended. Nothing is reported.
     PipeClosed,
     /// The total of `bank` has changed: transactions are not atomic.
@@ -64,6 +66,7 @@ impl Exit {
             Self::OfCommand(code) => code,
             Self::Interrupted => 130,
             Self::PipeClosed => 141,
+            Self::Terminated => 143,
         }
     }
 
@@ -76,7 +79,7 @@ impl Exit {
             Self::RetryLater => "unreachable",
             Self::OutcomeUnknown => "outcome_unknown",
             Self::Local => "local_file",
-            Self::Interrupted => "interrupted",
+            Self::Interrupted | Self::Terminated => "interrupted",
             Self::PipeClosed => "pipe_closed",
             Self::NotAtomic => "not_atomic",
             Self::Unhealthy => "unhealthy",
@@ -150,6 +153,7 @@ impl Failure {
                 Exit::OutcomeUnknown => Some(Outcome::Unknown),
                 Exit::Local
                 | Exit::Interrupted
+                | Exit::Terminated
                 | Exit::PipeClosed
                 | Exit::NotAtomic
                 | Exit::Unhealthy
@@ -374,7 +378,7 @@ impl From<trandb_client::Error> for Failure {
 
 impl From<trandb_archive::Error> for Failure {
     fn from(error: trandb_archive::Error) -> Self {
-        use trandb_archive::Error;
+        use trandb_archive::{Error, MirrorError, RestoreError};
         match error {
             Error::Database(error) => error.into(),
             Error::Target(error) => Self {
@@ -382,9 +386,35 @@ impl From<trandb_archive::Error> for Failure {
                 ..error.into()
             },
             Error::Io { ref source, .. } => Self::local(error.to_string(), source),
+            Error::Restore(RestoreError::InvalidBlock(_)) => {
+                Self::new(Exit::Refused, error.to_string())
+            }
+            Error::Restore(error) => {
+                Self::new(Exit::Conflict, error.to_string()).with_hint(restore_hint(&error))
+            }
             Error::InUse(_) => Self::new(Exit::Conflict, error.to_string()),
+            Error::Mirror(MirrorError::Incomplete) => {
+                Self::new(Exit::RetryLater, error.to_string())
+            }
             error => Self::new(Exit::Refused, error.to_string()),
         }
+    }
+}
+
+fn restore_hint(error: &trandb_archive::RestoreError) -> &'static str {
+    use trandb_archive::RestoreError;
+    match error {
+        RestoreError::NotEmpty(_) => {
+            "restore into an empty one, repair a part with --prefix, or continue an interrupted restore with --resume"
+        }
+        RestoreError::Unfinished(_) => "--resume continues it",
+        RestoreError::OtherOrigin(_) => {
+            "name the same backup, and leave --at out; or restore into an empty database"
+        }
+        RestoreError::Differs { .. } | RestoreError::Overtaken => {
+            "keep clients away until a restore is complete. --resume writes the missing keys, and compares again"
+        }
+        _ => "restore into an empty one",
     }
 }
 

@@ -24,6 +24,8 @@ pub struct FullWatch {
     watch: Watch,
     connection: Option<Connection>,
     began_at: u64,
+    began_at_steady: Option<u64>,
+    database: Option<String>,
 }
 
 /// Consecutive transactions of the serial order. There are none after half a second without any.
@@ -34,6 +36,9 @@ pub struct FullWatchEvent {
     pub transactions: Vec<FullTransaction>,
     /// Milliseconds since 1970, by the clock of a node. No later event has a transaction that had ended before it.
     pub time: u64,
+    /// The same instant on the clock by which keys expire, in milliseconds from an arbitrary origin. That clock ignores
+    /// steps of the wall clock, and stands still while a cluster is down. Servers of earlier releases do not send it.
+    pub steady_time: Option<u64>,
     /// The position after this event, for [`Client::watch_full`].
     pub cursor: String,
 }
@@ -53,6 +58,8 @@ impl Client {
             watch,
             connection: Some(connection),
             began_at: ready.time,
+            began_at_steady: ready.steady_time,
+            database: ready.database,
         })
     }
 }
@@ -63,6 +70,17 @@ impl FullWatch {
         self.began_at
     }
 
+    /// The [steady time](FullWatchEvent::steady_time) at which the watch began.
+    pub fn began_at_steady(&self) -> Option<u64> {
+        self.began_at_steady
+    }
+
+    /// The [id of the database](crate::cluster::ClusterOverview::database) that has sent the last event. It changes if the watch
+    /// has resumed at another database. Servers of earlier releases do not send it.
+    pub fn database(&self) -> Option<&str> {
+        self.database.as_deref()
+    }
+
     /// Returns the next event. Dropping the future loses none.
     ///
     /// After a [retryable](Error::is_retryable) error the next call tries again. The [code](Error::code)
@@ -71,7 +89,9 @@ impl FullWatch {
         loop {
             let Some(connection) = &mut self.connection else {
                 sleep(RECONNECT_DELAY).await;
-                self.connection = Some(self.watch.connect().await?.0);
+                let (connection, ready) = self.watch.connect().await?;
+                let ready: FullEvent = parse_data(&ready.unwrap_or_default()).map_err(failure)?;
+                (self.connection, self.database) = (Some(connection), ready.database);
                 continue;
             };
             let event = match connection.next_with_id().await {
@@ -93,6 +113,7 @@ impl FullWatch {
             return Ok(FullWatchEvent {
                 transactions: data.transactions,
                 time: data.time,
+                steady_time: data.steady_time,
                 cursor: event.id.unwrap_or_default(),
             });
         }

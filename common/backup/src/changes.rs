@@ -1,10 +1,13 @@
 //! The file format of the changes that follow a backup.
 //!
 //! ```text
-//! file    "trandb changes 1\n", frames: the position at which it begins, any number of batches, the end
+//! file    "trandb changes 2\n", frames: its start, any number of batches, the end
 //! ```
 //!
-//! All times are milliseconds since 1970.
+//! Times are milliseconds since 1970 by the wall clock of the database. They never fall within a file. A step of that
+//! clock lies between two files.
+//!
+//! Format 1 differs in its positions, which have only a cursor and a time, and it has no steps.
 
 use serde::{Deserialize, Serialize};
 use trandb_common::{Key, Value, limits::TRANSACTION_BYTES_MAX};
@@ -14,7 +17,8 @@ use crate::{
     invalid::InvalidBackup,
 };
 
-const MAGIC: &[u8] = b"trandb changes 1\n";
+const MAGIC: &[u8] = b"trandb changes 2\n";
+const MAGIC_1: &[u8] = b"trandb changes 1\n";
 const MAGIC_PREFIX: &[u8] = b"trandb changes ";
 
 /// The largest payload. One transaction can write 16 MiB, append to as much again, and delete ranges of long keys.
@@ -40,13 +44,65 @@ pub struct Transaction {
     pub changes: Vec<(Key, Change)>,
 }
 
+impl Transaction {
+    /// Converts the deadlines of all changes to another clock.
+    pub fn move_deadlines(&mut self, convert: impl Fn(u64) -> u64) {
+        for (_, change) in &mut self.changes {
+            if let Change::Put(_, Some(deadline)) | Change::Deadline(Some(deadline)) = change {
+                *deadline = convert(*deadline);
+            }
+        }
+    }
+}
+
 /// A place in the serial order.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
     /// The id after which a watch continues.
     pub cursor: String,
-    /// No later transaction has an earlier time.
+    /// No later transaction has an earlier time, unless the clock steps.
     pub time: u64,
+    /// The same instant on the clock by which the database's keys expire; `None` if the database does not tell it.
+    pub steady_time: Option<u64>,
+    /// The milliseconds for which followers have recorded into the archive so far, by their monotonic clocks.
+    pub followed_ms: u64,
+}
+
+impl Position {
+    /// The time minus the steady time. When it changes, the deadlines of all earlier changes move by as much.
+    pub fn offset(&self) -> Option<i64> {
+        Some(self.time.wrapping_sub(self.steady_time?).cast_signed())
+    }
+}
+
+/// The beginning of a file.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Start {
+    /// The position at which the previous file has ended.
+    pub previous: Position,
+    /// The same position with its new time, if the clock has stepped there.
+    pub after_step: Option<Position>,
+}
+
+impl Start {
+    /// The position before the first batch.
+    pub fn position(&self) -> &Position {
+        self.after_step.as_ref().unwrap_or(&self.previous)
+    }
+}
+
+/// A position of format 1: its cursor and its time.
+#[derive(Serialize, Deserialize)]
+struct Position1(String, u64);
+
+impl From<Position1> for Position {
+    fn from(Position1(cursor, time): Position1) -> Self {
+        Self {
+            cursor,
+            time,
+            ..Self::default()
+        }
+    }
 }
 
 /// Consecutive transactions, or none.
@@ -60,9 +116,11 @@ pub struct Batch {
 
 #[derive(Serialize, Deserialize)]
 enum Frame {
-    Start(Position),
-    Batch(Batch),
+    Start1(Position1),
+    Batch1(Vec<Transaction>, Position1),
     End,
+    Start(Start),
+    Batch(Batch),
 }
 
 /// Encodes a file of changes.
@@ -73,7 +131,7 @@ pub struct Encoder {
 
 impl Encoder {
     /// Begins a file with the changes after `start`. Returns its first bytes.
-    pub fn begin(start: Position) -> (Self, Vec<u8>) {
+    pub fn begin(start: Start) -> (Self, Vec<u8>) {
         let mut frames = FrameWriter::default();
         let header = frames.encode(&Frame::Start(start));
         (Self { frames }, [MAGIC, &header].concat())
@@ -94,7 +152,7 @@ impl Encoder {
 #[derive(Debug, Default)]
 pub struct Decoder {
     frames: FrameReader,
-    start: Option<Position>,
+    start: Option<Start>,
     has_ended: bool,
 }
 
@@ -109,10 +167,10 @@ impl Decoder {
         if self.frames.offset() == 0 {
             match self.frames.pending().get(..MAGIC.len()) {
                 None => return Ok(None),
-                Some(MAGIC) => self.frames.consume(MAGIC.len()),
+                Some(MAGIC | MAGIC_1) => self.frames.consume(MAGIC.len()),
                 Some(other) => {
                     return Err(match other.strip_prefix(MAGIC_PREFIX) {
-                        Some([b'2'..=b'9', b'\n'] | [b'1'..=b'9', b'0'..=b'9']) => {
+                        Some([b'3'..=b'9', b'\n'] | [b'1'..=b'9', b'0'..=b'9']) => {
                             InvalidBackup::NewerFormat
                         }
                         _ => InvalidBackup::Damaged(0),
@@ -129,14 +187,24 @@ impl Decoder {
                 (None, _) => return Ok(None),
                 (Some(Frame::Start(start)), None) => self.start = Some(start),
                 (Some(Frame::Batch(batch)), Some(_)) => return Ok(Some(batch)),
+                (Some(Frame::Start1(position)), None) => {
+                    self.start = Some(Start {
+                        previous: position.into(),
+                        after_step: None,
+                    });
+                }
+                (Some(Frame::Batch1(transactions, end)), Some(_)) => {
+                    let end = end.into();
+                    return Ok(Some(Batch { transactions, end }));
+                }
                 (Some(Frame::End), Some(_)) => self.has_ended = true,
                 _ => return Err(damaged),
             }
         }
     }
 
-    /// The position at which the file begins, once it is decoded.
-    pub fn start(&self) -> Option<&Position> {
+    /// The beginning of the file, once it is decoded.
+    pub fn start(&self) -> Option<&Start> {
         self.start.as_ref()
     }
 
@@ -173,6 +241,8 @@ mod tests {
             end: Position {
                 cursor: cursor.to_owned(),
                 time,
+                steady_time: Some(time + 1),
+                followed_ms: time + 2,
             },
         };
         vec![
@@ -181,8 +251,15 @@ mod tests {
         ]
     }
 
+    fn start() -> Start {
+        Start {
+            previous: batches().remove(1).end,
+            after_step: Some(Position::default()),
+        }
+    }
+
     fn file() -> Vec<u8> {
-        let (mut encoder, mut bytes) = Encoder::begin(Position::default());
+        let (mut encoder, mut bytes) = Encoder::begin(start());
         bytes.extend(batches().into_iter().flat_map(|batch| encoder.batch(batch)));
         bytes.extend(encoder.end());
         bytes
@@ -205,7 +282,18 @@ mod tests {
     #[test]
     fn stored_format_1_opens() {
         let (_, stored, result) = decode(include_bytes!("../formats/1.changes"));
+        let mut expected = batches();
+        for batch in &mut expected {
+            (batch.end.steady_time, batch.end.followed_ms) = (None, 0);
+        }
+        assert_eq!((stored, result), (expected, Ok(())));
+    }
+
+    #[test]
+    fn stored_format_2_opens() {
+        let (decoder, stored, result) = decode(include_bytes!("../formats/2.changes"));
         assert_eq!((stored, result), (batches(), Ok(())));
+        assert_eq!(decoder.start(), Some(&start()));
     }
 
     #[test]
@@ -238,7 +326,7 @@ mod tests {
 
     #[test]
     fn later_format_is_named() {
-        let (.., result) = decode(b"trandb changes 2\n");
+        let (.., result) = decode(b"trandb changes 3\n");
         assert_eq!(result, Err(InvalidBackup::NewerFormat));
     }
 }

@@ -22,6 +22,9 @@ mod invalid;
 #[cfg(test)]
 mod tests;
 
+/// The key that a restore keeps in its target until it is complete. Such a database displaces no backup.
+pub const RESTORE_KEY: &str = "trandb/restore";
+
 const MAGIC: &[u8] = b"trandb backup 2\n";
 const MAGIC_PREFIX: &[u8] = b"trandb backup ";
 
@@ -113,6 +116,11 @@ impl Decoder {
                 _ => return Err(damaged),
             }
         }
+    }
+
+    /// The moment of the backup in milliseconds since 1970, once its header is decoded.
+    pub fn taken_at_ms(&self) -> Option<u64> {
+        self.taken_at_ms
     }
 
     /// Checks that the backup is complete. Returns its moment, in milliseconds since 1970.

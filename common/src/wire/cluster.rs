@@ -30,6 +30,13 @@ pub struct ClusterStatus {
     pub groups: Vec<GroupStatus>,
 }
 
+impl ClusterStatus {
+    /// The [id of the database](ClusterOverview::database) of a cluster: the first half of the cluster's id.
+    pub fn database_of_cluster(&self) -> Option<String> {
+        Some(self.cluster.as_ref()?.get(..16)?.to_owned())
+    }
+}
+
 /// A member of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
@@ -126,6 +133,10 @@ pub struct ClusterOverview {
     /// The members, groups and fingerprints.
     #[serde(flatten)]
     pub report: ClusterReport,
+    /// The id of the database: 16 hexadecimal digits. It lasts as long as the data: through restarts with a data
+    /// directory, and when a single server becomes a cluster. Absent until a node has found its cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub database: Option<String>,
     /// The number of replicas that each shard is to have, if there are that many members; absent without a cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replicas: Option<u8>,

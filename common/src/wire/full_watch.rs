@@ -17,6 +17,13 @@ pub struct FullEvent {
     /// Milliseconds since 1970, by the node's clock. No later event has a transaction that had ended before it. In
     /// the event `ready` it is the present time instead.
     pub time: u64,
+    /// The same instant on the clock by which keys expire, in milliseconds from an arbitrary origin. That clock ignores
+    /// steps of the wall clock, and stands still while a cluster is down.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub steady_time: Option<u64>,
+    /// Only in the event `ready`: the id of the database, as in `GET /cluster`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub database: Option<String>,
     /// The transactions and writes.
     pub transactions: Vec<FullTransaction>,
 }
@@ -24,7 +31,12 @@ pub struct FullEvent {
 impl FullEvent {
     /// Creates an event.
     pub fn new(time: u64, transactions: Vec<FullTransaction>) -> Self {
-        Self { time, transactions }
+        Self {
+            time,
+            steady_time: None,
+            database: None,
+            transactions,
+        }
     }
 }
 
@@ -64,7 +76,7 @@ pub struct FullChange {
     #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = "byte"))]
     value: Option<Octets>,
     /// For `put` and `ttl`: the milliseconds from the commit until the key expires; absent if it never does. A key of a
-    /// session has at most the session's time to live.
+    /// session has at most the session's time to live, and gets a `ttl` again about three times within that time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl_ms: Option<u64>,
 }

@@ -183,6 +183,21 @@ impl<'a> Deployment<'a> {
         self.host(host).trandb(&words).await
     }
 
+    /// Starts a host that has the secrets, and no node.
+    pub(crate) async fn start_other_host(&self) -> anyhow::Result<Host> {
+        Host::start(
+            self.docker,
+            self.credentials.as_ref().map(Credentials::folder),
+        )
+        .await
+    }
+
+    /// The addresses of all hosts for a command in the network of this machine, separated by commas.
+    pub(crate) fn endpoints(&self) -> String {
+        let endpoint = |host| format!("{}://127.0.0.1:{}", self.scheme(), self.host(host).port);
+        self.hosts().map(endpoint).collect::<Vec<_>>().join(",")
+    }
+
     /// Prepares a host for a new member: a new name, and an empty volume.
     pub(crate) fn admit(&self, host: HostId) -> anyhow::Result<()> {
         let node = self.node(host);

@@ -14,7 +14,7 @@ use crate::{
     disaster,
     finding::{Anomalies, Finding},
     inject,
-    oracles::{backups::Backups, health, ledger::Ledger},
+    oracles::{backups::Backups, copies::Copies, health, ledger::Ledger},
     retry::PATIENCE,
     schedule::{Act, Schedule, Wave},
     tally::Tally,
@@ -62,10 +62,21 @@ impl Run<'_> {
         let founders = deployment.members().into_iter();
         inject::all(founders.map(|host| deployment.start(host))).await?;
         health::await_whole(deployment).await?;
-        let ledger = Ledger::new("main");
+        let (ledger, ended) = (Ledger::new("main"), CancellationToken::new());
+        let mut copies = Copies::create(deployment, self.tally).await?;
+        let acts = async {
+            let _end = ended.clone().drop_guard();
+            self.play_acts(deployment, &ledger).await
+        };
+        let (played, supervised) = tokio::join!(Box::pin(acts), Box::pin(copies.supervise(&ended)));
+        played.and(supervised)?;
+        Box::pin(copies.judge(&ledger)).await
+    }
+
+    async fn play_acts(&self, deployment: &Deployment<'_>, ledger: &Ledger) -> anyhow::Result<()> {
         let backups = Backups {
             deployment,
-            ledger: &ledger,
+            ledger,
             tally: self.tally,
         };
         let without = self.without.iter();

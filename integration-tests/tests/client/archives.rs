@@ -1,8 +1,9 @@
-//! Full watches, followers and mirrors against the server.
+//! Full watches, followers and mirrors against the server, in real time. `copies` has their failures.
 
 use std::{
     collections::BTreeMap,
     fs::File,
+    future::pending,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -11,8 +12,8 @@ use futures_util::TryStreamExt as _;
 use tempfile::TempDir;
 use tokio::task::JoinSet;
 use trandb_archive::{
-    Archive, Error, Follower, Mirror, MirrorProgress, MirrorState, Progress, STATE_KEY, Time,
-    promote,
+    Archive, Error, Follower, Mirror, MirrorError, MirrorProgress, MirrorState, Place, Progress,
+    STATE_KEY, StartOver, Time, promote,
 };
 use trandb_client::{Client, FullChangeOp, KeyRange, Ttl};
 use trandb_common::limits::FULL_WATCHES_MAX;
@@ -72,7 +73,7 @@ struct Background {
 impl Background {
     fn follower(client: &Client, folder: &TempDir, keep: Duration) -> Self {
         let archive = Archive::create(folder.path()).expect("a directory");
-        let follower = Follower::new(client.clone(), archive, keep);
+        let follower = Follower::new(client.clone(), Place::ServerInMemory, archive, keep);
         let mut this = Self {
             lock: File::open(folder.path().join(".trandb-follow.lock")).ok(),
             ..Self::default()
@@ -82,12 +83,17 @@ impl Background {
             Progress::Saved(time) => *reached.lock().expect("not poisoned") = time,
             other => lines.lock().expect("not poisoned").push(other.to_string()),
         };
-        this.task.spawn(async move { follower.run(&report).await });
+        this.task
+            .spawn(async move { follower.run(&report, pending()).await.expect_err("no stop") });
         this
     }
 
     fn mirror(source: &Client, target: &Client) -> Self {
-        let mirror = mirror(source, target);
+        Self::mirror_with(source, target, None)
+    }
+
+    fn mirror_with(source: &Client, target: &Client, start_over: Option<StartOver>) -> Self {
+        let mirror = Mirror::new(source.clone(), target.clone(), String::new(), start_over);
         let mut this = Self::default();
         let reached = Arc::clone(&this.reached);
         let report = move |progress| {
@@ -95,7 +101,8 @@ impl Background {
                 *reached.lock().expect("not poisoned") = time;
             }
         };
-        this.task.spawn(async move { mirror.run(&report).await });
+        this.task
+            .spawn(async move { mirror.run(&report, pending()).await.expect_err("no stop") });
         this
     }
 
@@ -131,14 +138,6 @@ impl Background {
             .expect("a task")
             .expect("no panic")
             .to_string()
-    }
-}
-
-fn mirror(source: &Client, target: &Client) -> Mirror {
-    Mirror {
-        source: source.clone(),
-        target: target.clone(),
-        prefix: String::new(),
     }
 }
 
@@ -397,7 +396,10 @@ async fn new_chains_overlap_and_old_ones_are_deleted() {
     let last = follower.catch_up().await;
     assert_eq!(follower.count("GAP"), 0);
     follower.kill().await;
-    let periods = Archive::new(folder.path()).verify().expect("intact files");
+    let periods = Archive::new(folder.path())
+        .verify()
+        .expect("intact files")
+        .periods;
     let [period] = periods[..] else {
         panic!("{periods:?}")
     };
@@ -461,7 +463,7 @@ async fn gap_is_reported_and_never_restored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mirror_has_every_kind_of_change_and_its_keys_expire_after_the_promotion() {
+async fn mirror_has_every_kind_of_change() {
     let (source, target) = (
         Network::start(&[]).client(),
         Network::start(&["--shards=3"]).client(),
@@ -478,16 +480,15 @@ async fn mirror_has_every_kind_of_change_and_its_keys_expire_after_the_promotion
             .ttl
             .map(Ttl::seconds)
     };
-    assert!(ttl().await > Some(1_000_000_000));
+    assert!((Some(3_000)..=Some(3_600)).contains(&ttl().await));
     promote(&target, false).await.expect("promoted");
     assert!((Some(3_000)..=Some(3_600)).contains(&ttl().await));
-    assert_eq!(MirrorState::read(&target).await.expect("read"), None);
+    let status = MirrorState::check(&target).await;
     assert!(
-        mirror
-            .failure()
-            .await
-            .starts_with("another process has changed")
+        matches!(status, Err(Error::Mirror(MirrorError::NoMirror))),
+        "{status:?}"
     );
+    assert!(mirror.failure().await.starts_with("the target is promoted"));
     assert!(
         Background::mirror(&source, &target)
             .failure()
@@ -588,12 +589,9 @@ async fn mirror_keeps_its_moment_after_a_gap_until_it_starts_over() {
     );
     assert_eq!(keys_of(&target).await, old);
 
-    mirror(&source, &target).start_over().await.expect("begun");
-    assert!(
-        promote(&target, false).await.is_err(),
-        "its keys are of no moment"
-    );
-    Background::mirror(&source, &target).catch_up().await;
+    Background::mirror_with(&source, &target, Some(StartOver::default()))
+        .catch_up()
+        .await;
     assert_eq!(keys_of(&target).await, keys_of(&source).await);
 }
 
@@ -601,13 +599,9 @@ async fn mirror_keeps_its_moment_after_a_gap_until_it_starts_over() {
 async fn database_is_not_mirrored_into_itself() {
     let client = Network::start(&[]).client();
     client.put("k", "v").await.expect("written");
-    let refusal = mirror(&client, &client)
-        .start_over()
-        .await
-        .expect_err("it would delete its source");
-    assert!(
-        refusal.to_string().contains("the same database"),
-        "{refusal}"
-    );
+    let refusal = Background::mirror_with(&client, &client, Some(StartOver::default()))
+        .failure()
+        .await;
+    assert!(refusal.contains("the same database"), "{refusal}");
     assert_eq!(client.list("").await.expect("a page").keys.len(), 1);
 }

@@ -2,6 +2,7 @@
 
 mod archives;
 mod command;
+mod copies;
 mod elections;
 mod expiry;
 mod failover;

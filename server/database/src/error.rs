@@ -33,6 +33,8 @@ pub enum Error {
     NoSnapshotsOrSessions,
     /// The cluster's protocol has no full watches yet.
     NoFullWatches,
+    /// The cluster's protocol cannot tell the session of a listed key yet.
+    NoSessionTtls,
     /// A snapshot cannot be read.
     Snapshot(ViewError),
     /// Too many snapshots are open, or wait for their lock round.

@@ -19,11 +19,12 @@
 //! | 9 | the snapshots and sessions of clients |
 //! | 10 | commands that wait at a gate; a leader's reads see all that its followers have applied; a moving shard has its packed size; change logs filter their pages |
 //! | 11 | another number of replicas; full change logs; splits of shards |
+//! | 12 | held times to live; queries for the skipped time, and for the times to live of the keys of sessions |
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use trandb_engine::{Mutation, TransactionOps};
+use trandb_engine::{Mutation, TransactionOps, Ttl};
 
 /// A version of the protocol.
 #[derive(
@@ -112,10 +113,13 @@ pub const FULL_CHANGES: ProtocolVersion = ProtocolVersion(11);
 /// The first version in which shards can split.
 pub const SPLITS: ProtocolVersion = ProtocolVersion(11);
 
+/// The first version in which every copy of a key can have its true time to live.
+pub const TRUE_TTLS: ProtocolVersion = ProtocolVersion(12);
+
 /// The versions that this release speaks.
 pub const SUPPORTED: VersionRange = VersionRange {
     oldest: ProtocolVersion(1),
-    newest: FULL_CHANGES,
+    newest: TRUE_TTLS,
 };
 
 impl VersionRange {
@@ -128,5 +132,9 @@ impl VersionRange {
 /// The version of the protocol that a transaction needs; `None` if every version will do.
 pub fn operations_added_in(operations: &TransactionOps) -> Option<ProtocolVersion> {
     let is_new = |write| !matches!(write, &Mutation::Put { .. } | &Mutation::Delete { .. });
+    let is_held = |write: &Mutation| write.ttl().is_some_and(Ttl::is_held);
+    if operations.writes.iter().any(is_held) {
+        return Some(TRUE_TTLS);
+    }
     operations.writes.iter().any(is_new).then_some(KEY_FEATURES)
 }

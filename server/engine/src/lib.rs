@@ -109,7 +109,7 @@ pub use commands::{
         Decision, HomeDecision, InDoubtAttempt, PartVersions, ReadReply, Refusal, Reply,
         TransactionStatus, UnfinalizedCommit,
     },
-    session::{SessionCommand, SessionQuery, SessionReply, SessionState, SessionStep},
+    session::{Renewals, SessionCommand, SessionQuery, SessionReply, SessionState, SessionStep},
     split::{SplitCommand, SplitPage, SplitStage},
     view::{ViewCommand, ViewError, ViewRead, ViewReply, ViewStep},
 };

@@ -15,6 +15,9 @@ use trandb_common::Ttl;
 )]
 pub struct LogTime(pub u64);
 
+/// The mark of a [held](Ttl::held) deadline. It lies beyond every time, so such a key is never due.
+const HELD: u64 = 1 << 62;
+
 impl LogTime {
     /// The time after `wait`, which is truncated to milliseconds.
     #[must_use]
@@ -25,7 +28,20 @@ impl LogTime {
 
     /// The time to live of a key with `deadline`; `None` if the key is due.
     pub fn ttl_until(self, deadline: Self) -> Option<Ttl> {
-        (deadline > self).then(|| Ttl::rounded_up(Duration::from_millis(deadline.0 - self.0)))
+        (deadline > self).then(|| Ttl::rounded_up(Duration::from_millis(self.ms_until(deadline))))
+    }
+
+    /// The deadline of a key that gets `ttl` now.
+    pub(crate) fn deadline_after(self, ttl: Ttl) -> Self {
+        let deadline = self.after(ttl.into());
+        Self(deadline.0 | if ttl.is_held() { HELD } else { 0 })
+    }
+
+    /// The milliseconds until `deadline`, or zero. Every time to live that leaves a shard comes from here, so none shows
+    /// a hold.
+    pub(crate) fn ms_until(self, deadline: Self) -> u64 {
+        let mark = if deadline.0 / HELD == 1 { HELD } else { 0 };
+        (deadline.0 - mark).saturating_sub(self.0)
     }
 }
 

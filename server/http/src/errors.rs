@@ -57,6 +57,7 @@ impl From<database::Error> for Rejection {
             database::Error::Inapplicable(error) => inapplicable(error).into(),
             database::Error::ProtocolTooOld => protocol_too_old("This request needs protocol version 4, and changed nothing."),
             database::Error::NoSnapshotsOrSessions => protocol_too_old("Snapshots and sessions need protocol version 9. This request changed nothing."),
+            database::Error::NoSessionTtls => protocol_too_old("`session_ttl` needs protocol version 12."),
             database::Error::NoFullWatches => protocol_too_old("A full watch needs protocol version 11."),
             database::Error::Snapshot(error) => error.into(),
             database::Error::TooManySnapshots => Self::new(
@@ -164,6 +165,9 @@ impl From<transactions::Error> for Rejection {
             transactions::Error::NoPredicates => protocol_too_old(
                 "Conditions and ranges need protocol version 8. This request changed nothing.",
             ),
+            transactions::Error::NoHolds => {
+                protocol_too_old("`hold` needs protocol version 12. This request changed nothing.")
+            }
             transactions::Error::NoSessions => database::Error::NoSnapshotsOrSessions.into(),
             transactions::Error::TooMuchRead { bytes } => {
                 let limit = TRANSACTION_BYTES_MAX as u64;

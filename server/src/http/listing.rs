@@ -65,6 +65,8 @@ pub(super) struct RangeParameters {
         RangeParameters,
         ("limit" = Option<usize>, Query, minimum = 1, maximum = 1000, description = "Keys per page, 100 by default"),
         ("reverse" = Option<bool>, Query, description = "Begins with the greatest key"),
+        ("session_ttl" = Option<bool>, Query, description = "A key of a session has at most the session's time to \
+            live as its `ttl`, as it has in a snapshot"),
         ("consistent" = Option<bool>, Query, description = "Reads at one moment, and says whether that succeeded"),
         ("snapshot" = Option<String>, Query, pattern = "^[0-9a-f]{32}$", description = "Reads from this snapshot"),
     ),
@@ -77,14 +79,18 @@ pub(super) async fn list<S: Shards>(
     head: request::Parts,
 ) -> Result<Response, Rejection> {
     headers::reject_conditions(&head.method, &head.headers)?;
-    let (mut listing, moment) = parse_listing(head.uri.query().unwrap_or_default())?;
+    let (mut listing, moment, has_session_ttls) =
+        parse_listing(head.uri.query().unwrap_or_default())?;
     default_prefix(&inner, moment.snapshot, &mut listing.prefix).await?;
-    let ranges = readable_ranges(&principal, &listing)?;
+    let (ranges, snapshot) = (readable_ranges(&principal, &listing)?, moment.snapshot);
     let read = |snapshot| list_ranges(&inner.database, snapshot, &ranges, listing.limit);
     let (mut page, consistent) = moment
         .read(&inner.database, &listing, read, |page| page.next.clone())
         .await?;
     page.consistent = consistent;
+    if has_session_ttls && snapshot.is_none() {
+        inner.database.add_session_ttls(&mut page.keys).await?;
+    }
     json_response(&inner, &page)
 }
 
@@ -203,7 +209,8 @@ async fn list_ranges<S: Shards>(
     Ok(KeyPage::new(keys, limit, None))
 }
 
-fn parse_listing(query: &str) -> Result<(ListQuery, Moment), Rejection> {
+/// Returns the selection, its moment, and the parameter `session_ttl`.
+fn parse_listing(query: &str) -> Result<(ListQuery, Moment, bool), Rejection> {
     let names = [
         "prefix",
         "start",
@@ -211,10 +218,18 @@ fn parse_listing(query: &str) -> Result<(ListQuery, Moment), Rejection> {
         "after",
         "limit",
         "reverse",
+        "session_ttl",
         "consistent",
         "snapshot",
     ];
-    let [range @ .., limit, reverse, consistent, snapshot] = query::values(query, names)?;
+    let [
+        range @ ..,
+        limit,
+        reverse,
+        session_ttl,
+        consistent,
+        snapshot,
+    ] = query::values(query, names)?;
     let mut listing = ListQuery {
         limit: limit
             .as_deref()
@@ -229,6 +244,7 @@ fn parse_listing(query: &str) -> Result<(ListQuery, Moment), Rejection> {
     Ok((
         listing,
         Moment::parse(consistent.as_deref(), snapshot.as_deref())?,
+        query::flag("session_ttl", session_ttl.as_deref())?,
     ))
 }
 
@@ -274,7 +290,7 @@ mod tests {
     use super::*;
 
     fn parse(query: &str) -> Result<ListQuery, Rejection> {
-        parse_listing(query).map(|(listing, _)| listing)
+        parse_listing(query).map(|(listing, ..)| listing)
     }
 
     #[test]

@@ -164,6 +164,7 @@ async fn serve_on_disk(
     tokio::spawn(exit_on_failure(journal));
     let clock = opened.resume_clock(wall_clock)?;
     let context = TransactionContext::with_clock(new_epoch(), clock.log_clock());
+    let id = disk::database_id(opened.log().journal().directory());
     tokio::spawn(clock.run());
     let (shards, snapshots) = LocalShards::with_log(opened, Arc::clone(&memory));
     if memory.used() > memory.limit() {
@@ -174,7 +175,7 @@ async fn serve_on_disk(
         );
     }
     tokio::spawn(snapshots.run());
-    let database = Database::new(shards.clone(), context);
+    let database = Database::new(shards.clone(), context).with_id(id);
     // Their coordinators ended with the previous process. Their locks would delay the first requests.
     database.resolve_all().await;
     let served = serve_database(

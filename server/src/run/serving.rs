@@ -4,7 +4,12 @@ use std::{net::SocketAddr, os::fd::AsFd as _, time::Duration};
 
 use anyhow::Context as _;
 use futures_util::FutureExt as _;
-use tokio::{net::TcpListener, task::JoinSet, time::sleep};
+use tokio::{
+    net::TcpListener,
+    sync::watch,
+    task::JoinSet,
+    time::{sleep, timeout},
+};
 use tracing::{info, warn};
 use trandb_common::wire::Limits;
 use trandb_config::{ByteLimits, Config};
@@ -19,6 +24,9 @@ use trandb_telemetry::logging;
 
 /// Time between two checks whether a node has become ready.
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The longest wait for the follower of `--backup-follow` to complete its files.
+const FOLLOWER_STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The reason why a server has stopped serving.
 #[derive(Debug)]
@@ -52,14 +60,21 @@ pub(super) async fn serve_database<S: Shards>(
         layers.clone(),
     );
 
-    let mut tasks = JoinSet::new();
+    let (mut tasks, mut follower, stop_follower) =
+        (JoinSet::new(), JoinSet::new(), watch::Sender::new(false));
     if let Some(schedule) = config.backup.schedule() {
         let backups = BackupTask::prepare(schedule, app.database())?;
+        if let Some(following) = config.backup.following() {
+            let has_data_directory = config.data.directory()?.is_some();
+            follower.spawn(app.follow(
+                following,
+                has_data_directory,
+                backups.has_claim(),
+                stop_follower.subscribe(),
+            )?);
+        }
         let app = app.clone();
         tasks.spawn(async move { backups.run(app.database()).await });
-    }
-    if let Some((directory, keep)) = config.backup.following() {
-        tasks.spawn(app.follow(directory, keep)?);
     }
     app.describe_process(config.process_info());
     let recorder = app.clone();
@@ -124,6 +139,13 @@ pub(super) async fn serve_database<S: Shards>(
             cut_off,
             "the drain timeout has expired: unfinished requests are cut off"
         ),
+    }
+    stop_follower.send_replace(true);
+    if timeout(FOLLOWER_STOP_TIMEOUT, follower.join_next())
+        .await
+        .is_err()
+    {
+        warn!("the follower has not completed its last file in --backup-dir");
     }
     tasks.shutdown().await;
     let is_quiet = |mut signals: TerminationSignals| signals.next().now_or_never().is_none();

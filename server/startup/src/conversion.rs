@@ -30,6 +30,8 @@ use trandb_engine::ShardId;
 use trandb_local::persistence::{CLOCK_PROPERTY, open_unconverted};
 use trandb_storage::{DataDir, Journal, JournalOptions};
 
+use crate::disk::database_id;
+
 /// The property with the number of shards that still have the format of a single server.
 const UNCONVERTED: &str = "unconverted";
 
@@ -77,7 +79,8 @@ pub fn convert(
         stored.with_context(interrupted)?;
         store_progress(id).with_context(interrupted)?;
     }
-    node.store_identity(&journal).with_context(interrupted)?;
+    let stored = node.store_identity(&journal, database_id(directory));
+    stored.with_context(interrupted)?;
     let obsolete = [DataDir::SINGLE_SERVER_PROPERTY, CLOCK_PROPERTY, UNCONVERTED];
     let removed = directory.change_properties(&obsolete.map(|name| (name, None)));
     removed.with_context(interrupted)

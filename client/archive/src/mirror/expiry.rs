@@ -1,89 +1,104 @@
 //! The expiry of mirrored keys.
 //!
-//! A key of the target must last until the source reports its end, or the target would leave its moment. So its time
-//! to live is [`POSTPONEMENT`] longer. A promotion takes that away again.
+//! A key of the target must last until the source reports its end, or the target would leave its moment. So the key is
+//! [held](Ttl::held): it shows its true time to live, and stays when that is over. A promotion ends the holds.
+//!
+//! A target of an earlier release cannot hold keys. Their times to live are *postponed* by 50 years there, until the
+//! target is upgraded or promoted.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
-use trandb_client::{Client, KeyInfo, Mutation, Ttl};
+use trandb_client::{Client, Key, KeyInfo, Mutation, Ttl};
 use trandb_common::limits::LIST_LIMIT_MAX;
 
 use super::state::{MirrorState, Target};
-use crate::{error::Error, time::Time};
+use crate::error::Error;
 
 const YEAR: Duration = Duration::from_hours(365 * 24);
 const POSTPONEMENT: Duration = YEAR.saturating_mul(50);
 
-/// The time to live in the target of a key that has `left` in the source.
-pub(super) fn postponed(left: Duration) -> Ttl {
-    Ttl::rounded_up(POSTPONEMENT.saturating_add(left))
-}
+/// A shorter time to live is not a postponed one, unless its mirror has stood still for years.
+const POSTPONED_MIN: Duration = YEAR.saturating_mul(45);
 
-/// Makes a mirror a database of its own: starts the expiry of its keys, and deletes its state. A process that still
-/// mirrors into it fails. After an error the call can be repeated. Returns the moment of the source that it holds.
-///
-/// # Errors
-///
-/// Refuses a mirror that is not [consistent](MirrorState::is_consistent), unless `accepts_partial`.
-pub async fn promote(client: &Client, accepts_partial: bool) -> Result<Time, Error> {
-    /// A running mirror changes the state many times a second.
-    const ATTEMPTS_MAX: usize = 100;
-    let mut attempts = 0;
-    let (mut target, mut state) = loop {
-        let mut target = Target::open(client).await?;
-        let mut state = promotable(target.state.clone(), accepts_partial)?;
-        state.promoted_through.get_or_insert_default();
-        attempts += 1;
-        match target.commit(Vec::new(), Some(state.clone())).await {
-            Ok(()) => break (target, state),
-            Err(Error::Overtaken) if attempts < ATTEMPTS_MAX => {}
-            Err(error) => return Err(error),
-        }
-    };
-    loop {
-        let mut list = client.list(&state.prefix).limit(LIST_LIMIT_MAX);
-        if let Some(last) = state
-            .promoted_through
-            .as_deref()
-            .filter(|last| !last.is_empty())
-        {
-            list = list.after(last);
-        }
-        let page = list.page().await.map_err(Error::Target)?;
-        let writes: Vec<_> = page.keys.into_iter().filter_map(start_expiry).collect();
-        let Some(last) = page.next else {
-            return target.commit(writes, None).await.map(|()| state.time());
-        };
-        state.promoted_through = Some(last.as_str().to_owned());
-        if !writes.is_empty() {
-            target.commit(writes, Some(state.clone())).await?;
+/// The difference between the times to live in source and target that a sweep leaves alone, in seconds.
+const DRIFT_SECONDS_MAX: u32 = 2;
+
+impl Target<'_> {
+    /// The time to live to write for a key that has `left` in the source.
+    pub(super) fn ttl_for(&self, left: Duration) -> Ttl {
+        if self.database.can_hold {
+            Ttl::rounded_up(left).held()
+        } else {
+            Ttl::rounded_up(POSTPONEMENT.saturating_add(left))
         }
     }
 }
 
-fn promotable(state: Option<MirrorState>, accepts_partial: bool) -> Result<MirrorState, Error> {
-    let refusal = match state {
-        Some(state) if state.is_consistent() || accepts_partial => return Ok(state),
-        Some(_) => {
-            "the mirror is in the middle of its first copy or of a large transaction, so its keys are not those of \
-             one moment: let it go on, or accept that with --yes"
+impl MirrorState {
+    /// The true time to live of a key that has `ttl` in the mirror with this state, or in a copy of that mirror.
+    pub fn true_ttl(&self, key: &Key, ttl: Ttl) -> Ttl {
+        let is_postponed = !self.has_true_ttls
+            && key.as_str().starts_with(&self.prefix)
+            && Duration::from(ttl) > POSTPONED_MIN;
+        if is_postponed {
+            Ttl::rounded_up(Duration::from(ttl).saturating_sub(POSTPONEMENT))
+        } else {
+            ttl
         }
-        None => "this database is no mirror, or is promoted already",
-    };
-    Err(Error::Mirror(refusal.to_owned()))
+    }
 }
 
-fn start_expiry(listed: KeyInfo) -> Option<Mutation> {
-    // A shorter time is that of a key which a client has written.
-    let ttl = listed
-        .ttl
-        .map(Duration::from)
-        .filter(|ttl| *ttl > POSTPONEMENT / 2)?;
-    let (key, left) = (listed.key, ttl.saturating_sub(POSTPONEMENT));
-    Some(if left.is_zero() {
-        Mutation::Delete { key }
-    } else {
-        let ttl = Some(Ttl::rounded_up(left));
-        Mutation::SetTtl { key, ttl }
-    })
+/// One pass over the keys of the target, which gives each the time to live that it has in the source.
+///
+/// The two differ after an outage of a cluster, in which its keys do not age. The pass also holds the keys that were
+/// postponed.
+#[derive(Default)]
+pub(super) struct Sweep {
+    after: Option<Key>,
+}
+
+impl Sweep {
+    /// Corrects one page of keys. Returns the rest of the pass, if there is one.
+    pub(super) async fn advance(
+        self,
+        source: &Client,
+        target: &mut Target<'_>,
+    ) -> Result<Option<Self>, Error> {
+        let mut state = target.state.clone().unwrap_or_default();
+        let page_of = |client: &Client| {
+            let list = client.list(&state.prefix).limit(LIST_LIMIT_MAX);
+            self.after.iter().fold(list, trandb_client::List::after)
+        };
+        let page = page_of(target.client).page().await.map_err(Error::Target)?;
+        let expiring: Vec<_> = page.keys.into_iter().filter_map(with_ttl).collect();
+        let mut in_source = BTreeMap::new();
+        if !expiring.is_empty() {
+            in_source.extend(
+                page_of(source)
+                    .page()
+                    .await?
+                    .keys
+                    .into_iter()
+                    .filter_map(with_ttl),
+            );
+        }
+        let correct = |(key, shown): (Key, Ttl)| {
+            let own = state.true_ttl(&key, shown);
+            let ttl = in_source.get(&key).copied().unwrap_or(own);
+            let is_right =
+                own == shown && own.seconds().abs_diff(ttl.seconds()) <= DRIFT_SECONDS_MAX;
+            let ttl = Some(target.ttl_for(ttl.into()));
+            (!is_right).then_some(Mutation::SetTtl { key, ttl })
+        };
+        let writes: Vec<_> = expiring.into_iter().filter_map(correct).collect();
+        state.has_true_ttls |= page.next.is_none() && target.database.can_hold;
+        if !writes.is_empty() || target.state.as_ref() != Some(&state) {
+            target.commit(writes, Some(state)).await?;
+        }
+        Ok(page.next.map(|last| Self { after: Some(last) }))
+    }
+}
+
+pub(super) fn with_ttl(listed: KeyInfo) -> Option<(Key, Ttl)> {
+    Some((listed.key, listed.ttl?))
 }

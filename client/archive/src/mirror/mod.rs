@@ -1,53 +1,91 @@
 //! A mirror: another database that is kept at a recent moment of its source.
-//!
-//! One transaction of the target holds several of the source, and the position after them. Changes that exceed a
-//! transaction take several, and the state says so meanwhile.
 
+mod comparison;
+mod copy;
+mod error;
 mod expiry;
+mod pairs;
+mod promotion;
 mod state;
+mod step;
 
-use std::{convert::Infallible, mem, time::Duration};
+use std::{
+    convert::Infallible,
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
 
 use futures_util::FutureExt as _;
-use tokio::sync::Notify;
-use trandb_backup::changes::{Batch, Change, Position};
-use trandb_client::{Client, Key, Mutation};
+use tokio::time::Instant;
+use trandb_client::{Client, Reason};
 
-use self::{expiry::postponed, state::Target};
+pub(crate) use self::promotion::promote_copy;
 pub use self::{
-    expiry::promote,
+    comparison::{Comparison, compare},
+    error::MirrorError,
+    promotion::promote,
     state::{MirrorState, STATE_KEY},
 };
+use self::{
+    expiry::Sweep,
+    state::{Target, Writer},
+    step::Step,
+};
 use crate::{
-    blocks::{GROUP_BYTES_MAX, GROUP_KEYS_MAX, groups},
+    database::{Database, Fate},
     error::Error,
-    overlay::{Overlay, change_bytes},
-    source::{self, Base, Changes},
+    source::{Changes, Snapshots},
     time::Time,
 };
 
-/// The memory for the changes that come during the first copy, in bytes.
-const BACKLOG_BYTES_MAX: usize = 1 << 30;
+/// The time between two looks at whether the target has lost data.
+const TARGET_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The error of a time from another node. A process that finds a partial state trusts it only so much later.
-const CLOCK_MARGIN_MS: u64 = 5_000;
+/// The time between two pages of a sweep while changes are waiting.
+const BUSY_SWEEP_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Keeps the keys of a prefix in `target` equal to those in `source`.
+/// Keeps the keys of a prefix in a target equal to those in a source.
 #[derive(Debug)]
 pub struct Mirror {
-    /// The database that is read.
-    pub source: Client,
-    /// The database that is written.
-    pub target: Client,
-    /// The prefix of the keys.
-    pub prefix: String,
+    source: Client,
+    target: Client,
+    prefix: String,
+    snapshots: Snapshots,
+    memory: Mutex<Memory>,
+}
+
+/// What a mirror remembers from one attempt to the next.
+#[derive(Debug, Default)]
+struct Memory {
+    /// Set until the copy has begun.
+    start_over: Option<StartOver>,
+    /// Set once this process has tried to write a state.
+    writer: Option<Writer>,
+    /// The target when this process last saw a state in it.
+    target: Option<Database>,
+}
+
+/// The wish to copy all keys again.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct StartOver {
+    /// The code of a [`MirrorError::Unconfirmed`].
+    pub confirmation: Option<String>,
 }
 
 /// An event of a [`Mirror`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MirrorProgress {
-    /// The first copy begins.
-    Copying,
+    /// The target has lost data, so all keys are copied again.
+    TargetLostData,
+    /// The target cannot hold keys, so their times to live are postponed there.
+    Postponing,
+    /// A copy of all keys begins.
+    Copying {
+        /// The number of keys of the target that the source lacks.
+        deleted: u64,
+        /// The number of its other keys.
+        overwritten: u64,
+    },
     /// The target holds this moment.
     Reached(Time),
 }
@@ -55,65 +93,252 @@ pub enum MirrorProgress {
 type Report<'a> = &'a (dyn Fn(MirrorProgress) + Sync);
 
 impl Mirror {
-    /// Makes the next [`run`](Self::run) replace all keys of the prefix in the target.
-    pub async fn start_over(&self) -> Result<(), Error> {
-        self.begin(&mut Target::open(&self.target).await?).await
+    /// Creates a mirror of the keys with `prefix`. With `start_over` it begins with a copy of all keys, also if the target
+    /// has some.
+    pub fn new(
+        source: Client,
+        target: Client,
+        prefix: String,
+        start_over: Option<StartOver>,
+    ) -> Self {
+        Self {
+            source,
+            target,
+            prefix,
+            snapshots: Snapshots::default(),
+            memory: Mutex::new(Memory {
+                start_over,
+                ..Memory::default()
+            }),
+        }
     }
 
-    /// Mirrors until a failure. A new call continues where the last one has ended, also in another process.
-    pub async fn run(&self, report: Report<'_>) -> Error {
-        let mut is_first = true;
+    /// Mirrors until `stop` completes, or until a failure. Then it ends its snapshot. A new call continues where the last
+    /// one has ended, also in another process.
+    pub async fn run(
+        &self,
+        report: Report<'_>,
+        stop: impl Future<Output = ()>,
+    ) -> Result<(), Error> {
+        let result = tokio::select! {
+            biased;
+            () = stop => Ok(()),
+            Err(error) = Box::pin(self.mirror(report)) => Err(error),
+        };
+        self.snapshots.wait_until_ended().await;
+        result
+    }
+
+    fn memory(&self) -> MutexGuard<'_, Memory> {
+        self.memory.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn mirror(&self, report: Report<'_>) -> Result<Infallible, Error> {
         loop {
-            let mut target = match Target::open(&self.target).await {
-                Ok(target) => target,
-                Err(error) => return error,
+            let mut target = Target::open(&self.target).await?;
+            self.check_is_ours(&target)?;
+            let Err(error) = Box::pin(self.attempt(&mut target, report)).await;
+            if target.state.is_some() {
+                self.memory().target = Some(target.database.clone());
+            }
+            // The next look at the target finds out what has happened to it.
+            let looks_again = match &error {
+                Error::Mirror(MirrorError::Overtaken | MirrorError::TargetLostData) => true,
+                Error::Mirror(MirrorError::KeyDeleted) => {
+                    Target::open(&self.target).await?.has_lost_data()
+                }
+                _ => false,
             };
-            match Box::pin(self.mirror(&mut target, report)).await {
-                // The last commit of an earlier attempt has arrived late.
-                Err(Error::Overtaken) if is_first && !target.is_own => is_first = false,
-                Err(error) => return error,
+            if !looks_again {
+                return Err(error);
             }
         }
     }
 
-    async fn mirror(
+    /// Fails if another process has taken the target over or has promoted it, since this one began.
+    fn check_is_ours(&self, target: &Target<'_>) -> Result<(), MirrorError> {
+        let memory = self.memory();
+        let is_confirmed = memory.start_over.is_some();
+        match (&target.state, &memory.writer) {
+            (Some(state), _) if state.promoted_through.is_some() && !is_confirmed => {
+                Err(MirrorError::Promoted)
+            }
+            (Some(state), Some(own)) if state.writer != *own && state.writer.term >= own.term => {
+                Err(MirrorError::Overtaken)
+            }
+            // Only a promotion or a loss of data removes a state.
+            (None, _)
+                if memory
+                    .target
+                    .as_ref()
+                    .is_some_and(|seen| target.database.fate_since(seen) == Fate::Kept) =>
+            {
+                Err(MirrorError::Promoted)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns this process as the writer of the next state.
+    fn claim(&self, target: &Target<'_>) -> Writer {
+        let first = || Writer {
+            term: target.state.as_ref().map_or(0, |state| state.writer.term) + 1,
+            id: self.target.new_id().to_string(),
+        };
+        self.memory().writer.get_or_insert_with(first).clone()
+    }
+
+    async fn attempt(
         &self,
         target: &mut Target<'_>,
         report: Report<'_>,
     ) -> Result<Infallible, Error> {
-        let lost = |error: Error| {
-            match error {
-            error if error.is_gap() => Error::Mirror(
-                "GAP: the source no longer has the changes that the mirror lacks. The mirror keeps its moment. \
-                 --start-over replaces its keys with the present ones of the source"
-                    .to_owned(),
-            ),
-            error => error,
+        let source = Database::of(&self.source).await?;
+        check_are_distinct(
+            (&self.source, &source),
+            (&self.target, &target.database),
+            &self.prefix,
+            &self.snapshots,
+        )
+        .await?;
+        self.check_source_shows_true_ttls().await?;
+        if !target.database.can_hold {
+            report(MirrorProgress::Postponing);
         }
-        };
-        let mut changes = if let Some(position) = self.position(target).await? {
-            Changes::resume(&self.source, &self.prefix, position)
-                .await
-                .map_err(lost)?
+        let changes = if self.needs_copy(target, report).await? {
+            Ok(self.copy(target, report).await?)
         } else {
-            report(MirrorProgress::Copying);
-            self.copy(target).await?
+            self.resume(target, source).await
         };
-        let mut next = None;
+        let Err(error) = async { self.follow(changes?, target, report).await }.await;
+        if !error.is_gap() {
+            return Err(error);
+        }
+        let copied = target
+            .state
+            .as_ref()
+            .map(|state| state.source.clone())
+            .unwrap_or_default();
+        Err(Error::Mirror(
+            match Database::of(&self.source).await?.fate_since(&copied) {
+                Fate::Replaced => MirrorError::SourceReplaced,
+                Fate::Recovered => MirrorError::SourceRecovered,
+                Fate::Kept | Fate::Unknown => MirrorError::Gap,
+            },
+        ))
+    }
+
+    /// Refuses a source that is itself a mirror with postponed times to live.
+    async fn check_source_shows_true_ttls(&self) -> Result<(), Error> {
+        let entry = match self.source.get(STATE_KEY).await {
+            // The token of the source may be limited to the prefix.
+            Err(error) if error.code() == Some("forbidden") => None,
+            entry => entry?,
+        };
+        match entry.and_then(|entry| MirrorState::parse(&entry.value)) {
+            Some(state) if !state.has_true_ttls => Err(MirrorError::SourcePostpones.into()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks that the target may be written. Returns whether it needs a copy of all keys.
+    async fn needs_copy(&self, target: &Target<'_>, report: Report<'_>) -> Result<bool, Error> {
+        let (starts_over, had_state) = {
+            let memory = self.memory();
+            (memory.start_over.is_some(), memory.target.is_some())
+        };
+        let Some(state) = &target.state else {
+            let first = self
+                .target
+                .list(&self.prefix)
+                .limit(1)
+                .await
+                .map_err(Error::Target)?;
+            match first.keys.into_iter().next() {
+                Some(listed) if !starts_over => {
+                    return Err(MirrorError::NotEmpty(listed.key).into());
+                }
+                None if had_state => report(MirrorProgress::TargetLostData),
+                _ => {}
+            }
+            return Ok(true);
+        };
+        // A copy must replace all keys that are held, or some of them would never expire.
+        if state.prefix != self.prefix && !(starts_over && state.prefix.starts_with(&self.prefix)) {
+            return Err(MirrorError::OtherPrefix(state.prefix.clone()).into());
+        }
+        if target.has_lost_data() {
+            report(MirrorProgress::TargetLostData);
+        }
+        Ok(starts_over || state.cursor.is_none() || target.has_lost_data())
+    }
+
+    /// Continues after the position of the target, and makes this process its writer.
+    async fn resume(&self, target: &mut Target<'_>, source: Database) -> Result<Changes, Error> {
+        let mut state = target.state.clone().unwrap_or_default();
+        if source.fate_since(&state.source) == Fate::Replaced {
+            return Err(Error::Replaced);
+        }
+        let position = state.position().unwrap_or_default();
+        let changes = Changes::resume(&self.source, &self.prefix, &source, position).await?;
+        // A state of an earlier release learns its databases now.
+        for (known, present) in [
+            (&mut state.source, source),
+            (&mut state.target, target.database.clone()),
+        ] {
+            if known.id.is_none() {
+                *known = present;
+            }
+        }
+        state.has_true_ttls &= target.database.can_hold;
+        state.writer = self.claim(target);
+        target.commit(Vec::new(), Some(state)).await?;
+        Ok(changes)
+    }
+
+    /// Commits the changes in the target, and sweeps its times to live in between.
+    async fn follow(
+        &self,
+        mut changes: Changes,
+        target: &mut Target<'_>,
+        report: Report<'_>,
+    ) -> Result<Infallible, Error> {
+        let (mut sweep, mut swept_at) = (Some(Sweep::default()), None::<Instant>);
+        let (mut checked_at, mut next) = (Instant::now(), None);
         loop {
-            let first = match next.take() {
-                Some(batch) => batch,
-                None => changes.next().await.map_err(lost)?,
-            };
-            let mut step = Step::default();
-            step.add(first);
-            while let Some(batch) = changes.next().now_or_never() {
-                let batch = batch.map_err(lost)?;
-                if !step.has_room_for(&batch) {
-                    next = Some(batch);
+            if next.is_none() {
+                next = match sweep {
+                    Some(_) => changes.next().now_or_never().transpose()?,
+                    None => Some(changes.next().await?),
+                };
+            }
+            if next
+                .as_ref()
+                .is_some_and(|received| received.after_step.is_some())
+            {
+                (sweep, swept_at) = (Some(Sweep::default()), None);
+            }
+            let is_due =
+                next.is_none() || swept_at.is_none_or(|last| last.elapsed() >= BUSY_SWEEP_INTERVAL);
+            if let Some(rest) = sweep.take_if(|_| is_due) {
+                (sweep, swept_at) = (
+                    rest.advance(&self.source, target).await?,
+                    Some(Instant::now()),
+                );
+            }
+            if checked_at.elapsed() >= TARGET_CHECK_INTERVAL {
+                checked_at = Instant::now();
+                self.check_target(target).await?;
+            }
+            let Some(first) = next.take() else { continue };
+            let mut step = Step::at(&changes);
+            step.add(first.batch);
+            while let Some(received) = changes.next().now_or_never().transpose()? {
+                if received.after_step.is_some() || !step.has_room_for(&received.batch) {
+                    next = Some(received);
                     break;
                 }
-                step.add(batch);
+                step.add(received.batch);
             }
             step.commit(target).await?;
             if let Some(state) = target.state.as_ref().filter(|state| state.is_consistent()) {
@@ -122,181 +347,44 @@ impl Mirror {
         }
     }
 
-    /// Checks that the target may be written. Returns its position, or `None` if it needs a first copy.
-    async fn position(&self, target: &mut Target<'_>) -> Result<Option<Position>, Error> {
-        let refusal = match &target.state {
-            None => {
-                let first = self.target.list(&self.prefix).limit(1).await;
-                match first.map_err(Error::Target)?.keys.first() {
-                    None => return self.begin(target).await.map(|()| None),
-                    Some(listed) => format!(
-                        "the target is no mirror, and has the key {:?}: --start-over deletes its keys",
-                        listed.key
-                    ),
-                }
-            }
-            Some(state) if state.promoted_through.is_some() => {
-                "the target is being promoted: `trandb mirror promote` completes that".to_owned()
-            }
-            Some(state) if state.prefix != self.prefix => format!(
-                "the target mirrors the prefix {:?}: name that with --prefix, or use --start-over",
-                state.prefix
-            ),
-            Some(state) => {
-                let (cursor, time) = (state.cursor.clone(), state.time);
-                return Ok(cursor.map(|cursor| Position { cursor, time }));
-            }
-        };
-        Err(Error::Mirror(refusal))
-    }
-
-    /// Writes the state of a mirror before its first copy, unless target and source are one database.
-    async fn begin(&self, target: &mut Target<'_>) -> Result<(), Error> {
-        let before = target.state.clone();
-        let state = MirrorState {
-            prefix: self.prefix.clone(),
-            ..MirrorState::default()
-        };
-        target.commit(Vec::new(), Some(state)).await?;
-        let refusal = match self.source.get(STATE_KEY).await {
-            Ok(Some(entry)) if Some(entry.version) == target.version => {
-                Error::Mirror("the source and the target are the same database".to_owned())
-            }
-            // The token of the source may be limited to the prefix.
-            Err(error) if error.code() != Some("forbidden") => error.into(),
-            _ => return Ok(()),
-        };
-        target.commit(Vec::new(), before).await?;
-        Err(refusal)
-    }
-
-    /// Replaces the keys of the target with those of the source, and returns the changes after them.
-    async fn copy(&self, target: &mut Target<'_>) -> Result<Changes, Error> {
-        let (mut base, mut changes) = source::open(&self.source, &self.prefix).await?;
-        let is_copied = Notify::new();
-        let copied = async {
-            self.clear(target).await?;
-            copy_base(&mut base, target).await?;
-            is_copied.notify_one();
-            Ok(())
-        };
-        let copied = tokio::try_join!(copied, gather(&mut changes, &is_copied));
-        base.close().await;
-        copied?.1.commit(target).await?;
-        Ok(changes)
-    }
-
-    async fn clear(&self, target: &mut Target<'_>) -> Result<(), Error> {
-        let mut list = self.target.list(&self.prefix).limit(1_000);
-        loop {
-            let page = list.page().await.map_err(Error::Target)?;
-            let deletes = page
-                .keys
-                .into_iter()
-                .map(|listed| Mutation::Delete { key: listed.key });
-            target
-                .commit(deletes.collect(), target.state.clone())
-                .await?;
-            match page.next {
-                Some(next) => list = list.after(next),
-                None => return Ok(()),
-            }
+    /// Ends the attempt if the target has lost data, or has learned to hold keys.
+    async fn check_target(&self, target: &Target<'_>) -> Result<(), Error> {
+        let present = Database::of(&self.target).await.map_err(Error::Target)?;
+        if present.fate_since(&target.database).is_loss()
+            || present.can_hold && !target.database.can_hold
+        {
+            return Err(MirrorError::TargetLostData.into());
         }
+        Ok(())
     }
 }
 
-async fn copy_base(base: &mut Base, target: &mut Target<'_>) -> Result<(), Error> {
-    while let Some(blocks) = base.next_blocks().await? {
-        for block in blocks {
-            let put = |(key, value, ttl): (_, _, Option<_>)| {
-                Mutation::put(key, value, ttl.map(Duration::from).map(postponed))
-            };
-            let puts = block.into_iter().map(put).collect();
-            target.commit(puts, target.state.clone()).await?;
+/// Fails if source and target are one database, or if that cannot be found out.
+async fn check_are_distinct(
+    (source, of_source): (&Client, &Database),
+    (target, of_target): (&Client, &Database),
+    prefix: &str,
+    snapshots: &Snapshots,
+) -> Result<(), Error> {
+    let is_same = if of_source.fate_since(of_target) == Fate::Unknown {
+        // Only the source itself knows a snapshot that it has opened.
+        let snapshot = snapshots.open(source, prefix).await?;
+        match target
+            .snapshot_by_id(snapshot.id())
+            .list(prefix)
+            .limit(1)
+            .await
+        {
+            Ok(_) => true,
+            Err(error) if error.reason() == Some(Reason::SnapshotEnded) => false,
+            Err(error) => return Err(Error::Target(error)),
         }
-    }
-    Ok(())
-}
-
-/// Gathers the changes until the copy is complete. The source retains only its latest ones.
-async fn gather(changes: &mut Changes, is_copied: &Notify) -> Result<Step, Error> {
-    let mut step = Step {
-        end: changes.position.clone(),
-        ..Step::default()
+    } else {
+        of_source.id == of_target.id
     };
-    while step.overlay.bytes() <= BACKLOG_BYTES_MAX {
-        tokio::select! {
-            biased;
-            () = is_copied.notified() => return Ok(step),
-            batch = changes.next() => step.add(batch?),
-        }
-    }
-    Err(Error::Mirror(
-        "more than 1 GiB of keys has changed during the first copy: begin when the source is less busy".to_owned(),
-    ))
-}
-
-/// Consecutive batches, which take the target to its next moment.
-#[derive(Default)]
-struct Step {
-    overlay: Overlay,
-    end: Position,
-}
-
-impl Step {
-    fn add(&mut self, batch: Batch) {
-        self.end = batch.end;
-        for transaction in batch.transactions {
-            self.overlay.apply(transaction);
-        }
-    }
-
-    /// Whether the step still fits into one transaction with `batch`.
-    fn has_room_for(&self, batch: &Batch) -> bool {
-        let changes = || {
-            batch
-                .transactions
-                .iter()
-                .flat_map(|transaction| &transaction.changes)
-        };
-        let bytes: usize = changes()
-            .map(|(key, change)| change_bytes(key, change))
-            .sum();
-        self.overlay.len() + changes().count() <= GROUP_KEYS_MAX
-            && self.overlay.bytes() + bytes <= GROUP_BYTES_MAX
-    }
-
-    async fn commit(self, target: &mut Target<'_>) -> Result<(), Error> {
-        let Position { cursor, time } = self.end;
-        let mut state = target.state.clone().unwrap_or_default();
-        // The part that an earlier process has left is complete once the changes have passed it.
-        let inherited = state.partial_until.filter(|until| time <= *until);
-        state.partial_until = inherited.max(Some(time + CLOCK_MARGIN_MS));
-        let mut writes = Vec::new();
-        for group in groups(self.overlay.into_changes(), |(key, change)| {
-            change_bytes(key, change)
-        }) {
-            let group = group
-                .into_iter()
-                .map(|(key, change)| to_mutation(key, change, time));
-            let earlier = mem::replace(&mut writes, group.collect());
-            if !earlier.is_empty() {
-                target.commit(earlier, Some(state.clone())).await?;
-            }
-        }
-        (state.cursor, state.time, state.partial_until) = (Some(cursor), time, inherited);
-        target.commit(writes, Some(state)).await
-    }
-}
-
-fn to_mutation(key: Key, change: Change, now: u64) -> Mutation {
-    let ttl = |deadline: Option<u64>| deadline.map(|at| postponed(Time(at).since(Time(now))));
-    match change {
-        Change::Put(value, deadline) => Mutation::put(key, value, ttl(deadline)),
-        Change::Delete => Mutation::Delete { key },
-        Change::Deadline(deadline) => Mutation::SetTtl {
-            key,
-            ttl: ttl(deadline),
-        },
+    if is_same {
+        Err(MirrorError::SameDatabase.into())
+    } else {
+        Ok(())
     }
 }

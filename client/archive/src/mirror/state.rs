@@ -1,11 +1,13 @@
 //! The state of a mirror, which is a key of its target.
 
 use serde::{Deserialize, Serialize};
+use trandb_backup::changes::Position;
 use trandb_client::{
     Check, Client, Key, Mutation, TransactionOps, Value, Version, predicate::Predicates,
 };
 
-use crate::{error::Error, time::Time};
+use super::MirrorError;
+use crate::{database::Database, error::Error, time::Time};
 
 /// The key of the target that holds the state. A key of the source with this name is not mirrored.
 pub const STATE_KEY: &str = "trandb/mirror";
@@ -13,23 +15,53 @@ pub const STATE_KEY: &str = "trandb/mirror";
 /// The state of a mirror. It changes in the same transactions as the mirrored keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorState {
+    /// A release that cannot promote held keys knows only the alias, and so refuses this state.
+    #[serde(rename = "key_prefix", alias = "prefix")]
     pub(super) prefix: String,
-    /// The id after which the watch continues; `None` until the first copy is complete.
+    /// The id after which the watch continues; `None` until a copy of all keys is complete.
     pub(super) cursor: Option<String>,
     /// The time of the cursor, in milliseconds since 1970.
     pub(super) time: u64,
+    /// The source's steady time of the cursor.
+    pub(super) steady_time: Option<u64>,
     /// Set while the target has a part of the changes between the cursor and this time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) partial_until: Option<u64>,
     /// Set once a promotion has begun: the last key whose expiry it has started, or the empty text.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) promoted_through: Option<String>,
+    /// Whether no key has a [postponed](super::expiry) time to live.
+    #[serde(default)]
+    pub(super) has_true_ttls: bool,
+    /// The source and the target when the copy began.
+    #[serde(default)]
+    pub(super) source: Database,
+    #[serde(default)]
+    pub(super) target: Database,
+    #[serde(default)]
+    pub(super) writer: Writer,
+}
+
+/// The process that writes a mirror.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Writer {
+    /// One more than that of the process before it. A state with a lower term is one that a crash of the target has brought
+    /// back.
+    pub(super) term: u64,
+    pub(super) id: String,
 }
 
 impl MirrorState {
-    /// Reads the state of the mirror in `target`; `None` if that is no mirror.
-    pub async fn read(target: &Client) -> Result<Option<Self>, Error> {
-        Ok(Target::open(target).await?.state)
+    /// Reads the state of the mirror in `target`, and checks that its keys are those of one moment of the source.
+    pub async fn check(target: &Client) -> Result<Self, Error> {
+        let target = Target::open(target).await?;
+        target.check_moment()?;
+        Ok(target.state.unwrap_or_default())
+    }
+
+    /// Parses the value of [`STATE_KEY`]; `None` if it is something else.
+    pub fn parse(value: &[u8]) -> Option<Self> {
+        serde_json::from_slice(value).ok()
     }
 
     /// The moment of the source that the mirror has reached.
@@ -37,19 +69,26 @@ impl MirrorState {
         Time(self.time)
     }
 
-    /// Whether the keys are those of one moment.
-    pub fn is_consistent(&self) -> bool {
+    pub(super) fn is_consistent(&self) -> bool {
         self.cursor.is_some() && self.partial_until.is_none()
+    }
+
+    pub(super) fn position(&self) -> Option<Position> {
+        Some(Position {
+            cursor: self.cursor.clone()?,
+            time: self.time,
+            steady_time: self.steady_time,
+            followed_ms: 0,
+        })
     }
 }
 
 /// The target, with the state that this process has last read or written.
 pub(super) struct Target<'a> {
     pub(super) client: &'a Client,
+    pub(super) database: Database,
     pub(super) state: Option<MirrorState>,
     pub(super) version: Option<Version>,
-    /// Whether the state is one that this process has written.
-    pub(super) is_own: bool,
 }
 
 pub(super) fn state_key() -> Key {
@@ -61,21 +100,38 @@ impl<'a> Target<'a> {
         let entry = client.get(STATE_KEY).await.map_err(Error::Target)?;
         let state = entry
             .as_ref()
-            .map(|entry| serde_json::from_slice(&entry.value));
-        let unknown = |_| {
-            Error::Mirror(format!(
-                "the key {STATE_KEY} of the target is not the state of a mirror"
-            ))
-        };
+            .map(|entry| MirrorState::parse(&entry.value).ok_or(MirrorError::UnknownState));
         Ok(Self {
             client,
-            is_own: false,
-            state: state.transpose().map_err(unknown)?,
+            state: state.transpose()?,
             version: entry.map(|entry| entry.version),
+            database: Database::of(client).await.map_err(Error::Target)?,
         })
     }
 
-    /// Commits `writes` with a new state, or with none. It fails if another process has changed the state.
+    /// Whether keys may be missing that the state counts as written.
+    pub(super) fn has_lost_data(&self) -> bool {
+        let state = self.state.as_ref();
+        state.is_some_and(|state| self.database.fate_since(&state.target).is_loss())
+    }
+
+    /// Checks that the keys are those of one moment of the source.
+    pub(super) fn check_moment(&self) -> Result<(), MirrorError> {
+        match &self.state {
+            None => Err(MirrorError::NoMirror),
+            Some(_) if self.has_lost_data() => Err(MirrorError::TargetLostData),
+            Some(state) if !state.is_consistent() => Err(MirrorError::Incomplete),
+            Some(_) => Ok(()),
+        }
+    }
+
+    /// Commits `writes`, and keeps the state.
+    pub(super) async fn write(&mut self, writes: Vec<Mutation>) -> Result<(), Error> {
+        self.commit(writes, self.state.clone()).await
+    }
+
+    /// Commits `writes` with a new state, or with none. It fails with [`MirrorError::Overtaken`] if the state is no longer
+    /// the one that was last read or written.
     pub(super) async fn commit(
         &mut self,
         mut writes: Vec<Mutation>,
@@ -111,10 +167,13 @@ impl<'a> Target<'a> {
         {
             Ok(committed) => {
                 (self.state, self.version) = (state, committed.version(&key));
-                self.is_own = true;
                 Ok(())
             }
-            Err(error) if error.is_conflict() => Err(Error::Overtaken),
+            Err(error) if error.is_conflict() => Err(MirrorError::Overtaken.into()),
+            // Only a change of the expiry needs its key.
+            Err(error) if error.code() == Some("key_not_found") => {
+                Err(MirrorError::KeyDeleted.into())
+            }
             Err(error) => Err(Error::Target(error)),
         }
     }

@@ -1,7 +1,7 @@
-//! What `backup --follow` and `mirror` share: they run until Ctrl-C, outlast outages, and report their lag.
+//! What `backup --follow` and `mirror` share: they run until a signal, outlast outages, and report their lag.
 
 use std::{
-    fs,
+    fs, mem,
     path::PathBuf,
     sync::{Mutex, PoisonError},
     time::Duration,
@@ -9,11 +9,11 @@ use std::{
 
 use clap::Args;
 use serde_json::json;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, timeout};
 use trandb_archive::{Error, Time};
 
 use crate::{
-    failure::{Exit, Failure, reconnect_hint},
+    failure::{Failure, reconnect_hint},
     io::{escape, interrupt::Interrupt, progress},
     options::times::time_limit,
 };
@@ -48,7 +48,10 @@ pub(crate) struct Lag<'a> {
 
 #[derive(Default)]
 struct State {
-    reached: Time,
+    /// Whether the present attempt has reached a time.
+    has_advanced: bool,
+    /// Whether that time was in the future.
+    is_in_future: bool,
     said_at: Option<Instant>,
     written_at: Option<Instant>,
 }
@@ -60,6 +63,30 @@ fn is_due(last: &mut Option<Instant>, interval: Duration) -> bool {
         *last = Some(Instant::now());
     }
     is_due
+}
+
+/// The seconds by which `time` lies before this machine's time; negative if it lies in the future.
+pub(crate) fn lag_seconds(time: Time) -> f64 {
+    let now = Time::now();
+    now.since(time).as_secs_f64() - time.since(now).as_secs_f64()
+}
+
+/// A text such as `2030-01-31T12:00:00.000Z, 0.2 s ago`.
+pub(crate) fn with_lag(time: Time) -> String {
+    match lag_seconds(time) {
+        lag if lag <= -0.05 => format!("{time}, {:.1} s ahead of this machine's clock", -lag),
+        lag => format!("{time}, {:.1} s ago", lag.abs()),
+    }
+}
+
+/// Says so if `time` lies further in the future than the clocks of two machines may differ.
+pub(crate) fn future_warning(time: Time) -> Option<String> {
+    time.is_ahead_of(Time::now()).then(|| {
+        format!(
+            "{time} lies {:.0} s in the future: the clock of the database or of this machine is wrong, or was",
+            -lag_seconds(time)
+        )
+    })
 }
 
 fn retry_message(error: &Error, delay: Duration) -> String {
@@ -103,24 +130,38 @@ impl<'a> Lag<'a> {
         progress::say(format!("{line}\n").as_bytes());
     }
 
-    /// Records that all changes up to `time` are copied.
+    /// Records that all changes up to `time` are copied. A time of the future tells no lag: it is an error, and the metric
+    /// keeps its value, so that its alert fires.
     pub(crate) fn reached(&self, time: Time) {
-        let mut state = self.state();
-        state.reached = time;
-        if is_due(&mut state.said_at, self.options.report_every) {
-            let lag = Time::now().since(time).as_secs_f64();
-            let line = if self.json {
-                json!({ "event": "reached", "time": time.to_string(), "lag_seconds": lag })
-                    .to_string()
-            } else {
-                format!("{} {time}, {lag:.1} s ago", self.phrase)
-            };
-            progress::say(format!("{line}\n").as_bytes());
+        let (mut state, warning) = (self.state(), future_warning(time));
+        if state.is_in_future != warning.is_some() {
+            (state.is_in_future, state.said_at) = (warning.is_some(), None);
         }
-        if is_due(&mut state.written_at, METRICS_INTERVAL) {
+        state.has_advanced = true;
+        if is_due(&mut state.said_at, self.options.report_every) {
+            match &warning {
+                Some(warning) => self.say(
+                    "future_time",
+                    &format!("CLOCK: the lag is unknown, since {warning}"),
+                ),
+                None if self.json => {
+                    let line = json!({ "event": "reached", "time": time.to_string(), "lag_seconds": lag_seconds(time) });
+                    progress::say(format!("{line}\n").as_bytes());
+                }
+                None => self.say("reached", &format!("{} {}", self.phrase, with_lag(time))),
+            }
+        }
+        if warning.is_none() && is_due(&mut state.written_at, METRICS_INTERVAL) {
             // The stale metric raises its alert.
             let _ = self.write_metric(time);
         }
+    }
+
+    /// Records that the copy holds no moment.
+    pub(crate) fn reset(&self) {
+        let mut state = self.state();
+        (state.said_at, state.written_at) = (None, None);
+        let _ = self.write_metric(Time::default());
     }
 
     /// Replaces the file in one step, so that a scrape never sees a part of it.
@@ -138,34 +179,30 @@ impl<'a> Lag<'a> {
         .map_err(|error| Failure::local(format!("cannot write to {}", path.display()), &error))
     }
 
-    /// Runs `attempt` again after each failure that may pass.
-    pub(crate) async fn repeat(&self, attempt: impl AsyncFn() -> Error) -> Result<(), Failure> {
+    /// Runs `attempt` again after each failure that may pass. It must succeed soon after its argument tells it to stop.
+    pub(crate) async fn repeat(
+        &self,
+        attempt: impl AsyncFn(Interrupt) -> Result<(), Error>,
+    ) -> Result<(), Failure> {
         self.write_metric(Time::default())?;
-        let mut interrupt = Interrupt::listen()?;
-        let attempts = async {
-            let mut delay = RETRY_DELAY;
-            loop {
-                let before = self.state().reached;
-                let error = attempt().await;
-                if !error.is_transient() {
-                    return Failure::from(error);
-                }
-                let has_advanced = self.state().reached > before;
-                delay = if has_advanced {
-                    RETRY_DELAY
-                } else {
-                    RETRY_DELAY_MAX.min(2 * delay)
-                };
-                self.say("retry", &retry_message(&error, delay));
-                self.state().said_at = None;
-                sleep(delay).await;
+        let (mut interrupt, mut delay) = (Interrupt::listen_with_sigterm()?, RETRY_DELAY);
+        while let Err(error) = attempt(interrupt.clone()).await {
+            if !error.is_transient() {
+                return Err(error.into());
             }
-        };
-        tokio::select! {
-            failure = attempts => Err(failure),
-            () = interrupt.pressed() => {
-                Err(Failure::new(Exit::Interrupted, "interrupted").with_hint("the same command continues here"))
+            delay = if mem::take(&mut self.state().has_advanced) {
+                RETRY_DELAY
+            } else {
+                RETRY_DELAY_MAX.min(2 * delay)
+            };
+            self.say("retry", &retry_message(&error, delay));
+            self.state().said_at = None;
+            if timeout(delay, interrupt.pressed()).await.is_ok() {
+                break;
             }
         }
+        Err(interrupt
+            .failure()
+            .with_hint("the same command continues here"))
     }
 }

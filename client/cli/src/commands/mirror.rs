@@ -1,19 +1,21 @@
 //! The commands `mirror`, `mirror status` and `mirror promote`.
 //!
-//! Tests: against servers, `integration-tests/tests/client/archives.rs`.
+//! Tests: against servers, `integration-tests/tests/access/following.rs`.
 
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use serde_json::json;
-use trandb_archive::{MirrorProgress, MirrorState, Time};
-use trandb_client::Endpoint;
+use trandb_archive::{
+    Comparison, Error, MirrorError, MirrorProgress, MirrorState, StartOver, Time,
+};
+use trandb_client::{Client, Endpoint};
 
-use super::following::{Following, Lag};
+use super::following::{Following, Lag, future_warning, lag_seconds, with_lag};
 use crate::{
     context::Context,
     failure::{Exit, Failure},
-    io::{output::Output, print::as_json},
+    io::{interrupt::Interrupt, output::Output, print::as_json, progress::format_key_count},
     options::{
         credentials::CredentialFlags,
         global::{Global, parse_endpoints},
@@ -24,6 +26,7 @@ pub(crate) const AFTER_HELP: &str = "\
 Examples:
   trandb --endpoint main:8080 mirror --to standby:8080            runs until it is stopped
   trandb --endpoint standby:8080 mirror status
+  trandb --endpoint standby:8080 mirror status --source main:8080
   trandb --endpoint standby:8080 mirror promote                   before clients switch over";
 
 #[derive(Debug, Args)]
@@ -38,9 +41,12 @@ pub(crate) struct Mirror {
     /// Mirror only the keys with this prefix
     #[arg(long, default_value = "", hide_default_value = true)]
     prefix: String,
-    /// DELETE the keys of the prefix in the target, and copy them again
+    /// Copy all keys again, and DELETE those of the prefix that only the target has
     #[arg(long)]
     start_over: bool,
+    /// With --start-over, if the target's keys may be the last copy: the code that the refusal has printed
+    #[arg(long, value_name = "CODE", requires = "start_over")]
+    confirm: Option<String>,
     /// File with the token for the target, which gets none of the source's credentials
     #[arg(long, value_name = "FILE")]
     to_token_file: Option<PathBuf>,
@@ -59,6 +65,12 @@ pub(crate) struct Mirror {
 impl Mirror {
     pub(crate) fn parse_target(&mut self) -> Result<(), clap::Error> {
         self.target = parse_endpoints("--to", &self.to, &self.credentials())?;
+        if let Some(MirrorCommand::Status { source } | MirrorCommand::Promote { source, .. }) =
+            &mut self.command
+        {
+            source.endpoints =
+                parse_endpoints("--source", &source.addresses, &source.credentials())?;
+        }
         Ok(())
     }
 
@@ -73,14 +85,122 @@ impl Mirror {
 
 #[derive(Debug, Subcommand)]
 enum MirrorCommand {
-    /// Print the moment that the mirror at --endpoint holds: exit code 0, or 5 while it holds none
-    Status,
+    /// Print the moment that the mirror at --endpoint holds: exit code 0, 5 while it holds none, 4 if it has lost data
+    Status {
+        #[command(flatten)]
+        source: Source,
+    },
     /// Make the mirror at --endpoint a database of its own: mirroring ends, and its keys begin to expire
     Promote {
-        /// Accept a mirror whose keys are not those of one moment
-        #[arg(long)]
+        /// Accept a mirror whose keys are not those of one moment, or that may have lost data
+        #[arg(long, conflicts_with = "source")]
         yes: bool,
+        #[command(flatten)]
+        source: Source,
     },
+}
+
+/// The source that a mirror is compared with.
+#[derive(Debug, Args)]
+struct Source {
+    /// Compare all keys with the source at this URL or HOST:PORT first: exit code 3 if they differ
+    #[arg(
+        id = "source",
+        long = "source",
+        value_name = "URL",
+        value_delimiter = ','
+    )]
+    addresses: Vec<String>,
+    /// `addresses`, parsed.
+    #[arg(skip)]
+    endpoints: Vec<Endpoint>,
+    /// File with the token for the source, which gets none of the mirror's credentials
+    #[arg(long = "source-token-file", value_name = "FILE", requires = "source")]
+    its_token_file: Option<PathBuf>,
+    /// Like --ca-cert, for the source
+    #[arg(long = "source-ca-cert", value_name = "FILE", requires = "source")]
+    its_ca_cert: Option<PathBuf>,
+    /// Like --client-cert, for the source; the file contains the key too
+    #[arg(long = "source-client-cert", value_name = "FILE", requires = "source")]
+    its_client_cert: Option<PathBuf>,
+}
+
+impl Source {
+    fn credentials(&self) -> CredentialFlags {
+        CredentialFlags::of_files(
+            self.its_token_file.clone(),
+            self.its_ca_cert.clone(),
+            self.its_client_cert.clone(),
+        )
+    }
+
+    /// Compares the mirror with the source, if one is named. `accepts_lag` allows changes that the mirror has yet to get.
+    async fn compare(
+        &self,
+        context: &Context,
+        global: &Global,
+        accepts_lag: bool,
+    ) -> Result<Option<Comparison>, Failure> {
+        if self.endpoints.is_empty() {
+            return Ok(None);
+        }
+        let source = connect(global, &self.endpoints, self.credentials())?;
+        let mut interrupt = Interrupt::listen_with_sigterm()?;
+        let compared = trandb_archive::compare(&source, &context.client, interrupt.pressed()).await;
+        let compared = compared.map_err(|error| match error {
+            Error::Database(_) => Failure::from(error)
+                .with_hint("that request went to --source, which has flags of its own"),
+            error => own_failure(error),
+        });
+        let comparison = compared?.ok_or_else(|| interrupt.failure())?;
+        let Some(example) = comparison
+            .example
+            .as_ref()
+            .filter(|_| comparison.different > 0 || !accepts_lag)
+        else {
+            return Ok(Some(comparison));
+        };
+        let (count, hint) = match comparison.different {
+            0 => (
+                comparison.lagging,
+                "the mirror lacks the latest writes: stop the writers of the source, and let it catch up",
+            ),
+            count if comparison.has_gap => (
+                count,
+                "the source no longer has the changes that the mirror lacks",
+            ),
+            count => (
+                count,
+                "the mirror has lost data, or a client has written to it",
+            ),
+        };
+        let what = format!(
+            "the mirror differs from its source in {}, such as {example:?}",
+            format_key_count(count)
+        );
+        Err(Failure::new(Exit::Conflict, what).with_hint(hint))
+    }
+}
+
+fn connect(
+    global: &Global,
+    endpoints: &[Endpoint],
+    credentials: CredentialFlags,
+) -> Result<Client, Failure> {
+    let other = Global {
+        endpoint: endpoints.to_vec(),
+        credentials,
+        ..global.clone()
+    };
+    Ok(Context::new(&other)?.client)
+}
+
+/// Converts an error of a subcommand, whose mirror is at --endpoint.
+fn own_failure(error: Error) -> Failure {
+    match error {
+        Error::Target(error) => error.into(),
+        error => error.into(),
+    }
 }
 
 pub(crate) async fn run(
@@ -88,34 +208,26 @@ pub(crate) async fn run(
     global: &Global,
     options: &Mirror,
 ) -> Result<(), Failure> {
-    match options.command {
+    match &options.command {
         None => mirror(context, global, options).await,
-        Some(MirrorCommand::Status) => status(context).await,
-        Some(MirrorCommand::Promote { yes }) => {
-            let time = trandb_archive::promote(&context.client, yes).await?;
-            print(
-                context,
-                "promoted: the database holds the source as of",
-                time,
-            )
+        Some(MirrorCommand::Status { source }) => status(context, global, source).await,
+        Some(MirrorCommand::Promote { yes, source }) => {
+            promote(context, global, source, *yes).await
         }
     }
 }
 
 async fn mirror(context: &Context, global: &Global, options: &Mirror) -> Result<(), Failure> {
-    let target = Context::new(&Global {
-        endpoint: options.target.clone(),
-        credentials: options.credentials(),
-        ..global.clone()
-    })?;
-    let mirror = trandb_archive::Mirror {
-        source: context.client.clone(),
-        target: target.client,
-        prefix: options.prefix.clone(),
-    };
-    if options.start_over {
-        mirror.start_over().await?;
-    }
+    let target = connect(global, &options.target, options.credentials())?;
+    let start_over = options.start_over.then(|| StartOver {
+        confirmation: options.confirm.clone(),
+    });
+    let mirror = trandb_archive::Mirror::new(
+        context.client.clone(),
+        target,
+        options.prefix.clone(),
+        start_over,
+    );
     let metric = "trandb_mirror_timestamp_seconds";
     let lag = Lag::new(
         &options.following,
@@ -124,32 +236,104 @@ async fn mirror(context: &Context, global: &Global, options: &Mirror) -> Result<
         context.json,
     );
     let report = |progress| match progress {
-        MirrorProgress::Copying => lag.say("copying", "copying all keys"),
         MirrorProgress::Reached(time) => lag.reached(time),
+        MirrorProgress::TargetLostData => {
+            lag.reset();
+            lag.say(
+                "target_lost_data",
+                "the target has lost data, or a shard of it was recovered",
+            );
+        }
+        MirrorProgress::Postponing => lag.say(
+            "postponing",
+            "until the target is upgraded, its keys show times to live that are 50 years too long",
+        ),
+        MirrorProgress::Copying {
+            deleted: 0,
+            overwritten: 0,
+        } => lag.say("copying", "copying all keys"),
+        MirrorProgress::Copying {
+            deleted,
+            overwritten,
+        } => {
+            lag.reset();
+            let (deleted, overwritten) = (format_key_count(deleted), format_key_count(overwritten));
+            lag.say("copying", &format!("copying all keys: this overwrites {overwritten}, and deletes {deleted} that the source lacks"));
+        }
     };
-    lag.repeat(async || mirror.run(&report).await).await
+    lag.repeat(async |mut interrupt| mirror.run(&report, interrupt.pressed()).await)
+        .await
 }
 
-async fn status(context: &Context) -> Result<(), Failure> {
-    match MirrorState::read(&context.client).await? {
-        Some(state) if state.is_consistent() => {
-            print(context, "the mirror holds the source as of", state.time())
-        }
-        Some(_) => {
-            let what = "the mirror is in the middle of its first copy or of a large transaction";
-            Err(Failure::new(Exit::RetryLater, what))
-        }
-        None => Err(Failure::new(Exit::Refused, "this database is no mirror")),
+async fn status(context: &Context, global: &Global, source: &Source) -> Result<(), Failure> {
+    let time = MirrorState::check(&context.client)
+        .await
+        .map_err(own_failure)?
+        .time();
+    if let Some(warning) = future_warning(time) {
+        return Err(Failure::new(
+            Exit::RetryLater,
+            format!("the mirror's lag is unknown, since {warning}"),
+        ));
     }
+    let comparison = source.compare(context, global, true).await?;
+    print(
+        context,
+        "the mirror holds the source as of",
+        time,
+        comparison,
+    )
 }
 
-fn print(context: &Context, phrase: &str, time: Time) -> Result<(), Failure> {
-    let lag = Time::now().since(time).as_secs_f64();
-    let mut output = Output::stdout();
-    output.write(&if context.json {
-        as_json(&json!({ "time": time.to_string(), "lag_seconds": lag }))?
-    } else {
-        format!("{phrase} {time}, {lag:.1} s ago\n").into_bytes()
+async fn promote(
+    context: &Context,
+    global: &Global,
+    source: &Source,
+    yes: bool,
+) -> Result<(), Failure> {
+    let comparison = source.compare(context, global, false).await?;
+    let mut interrupt = Interrupt::listen_with_sigterm()?;
+    let promoted = tokio::select! {
+        () = interrupt.pressed() => return Err(interrupt.failure().with_hint("the same command completes the promotion")),
+        promoted = trandb_archive::promote(&context.client, yes) => promoted,
+    };
+    let time = promoted.map_err(|error| match error {
+        Error::Mirror(MirrorError::Incomplete | MirrorError::TargetLostData) => {
+            Failure::new(Exit::Refused, error.to_string())
+                .with_hint("let the mirror go on, or accept that with --yes")
+        }
+        error => own_failure(error),
     })?;
+    print(
+        context,
+        "promoted: the database holds the source as of",
+        time,
+        comparison,
+    )
+}
+
+fn print(
+    context: &Context,
+    phrase: &str,
+    time: Time,
+    comparison: Option<Comparison>,
+) -> Result<(), Failure> {
+    let mut output = Output::stdout();
+    if context.json {
+        let mut line = json!({ "time": time.to_string(), "lag_seconds": lag_seconds(time) });
+        if let Some(Comparison { equal, lagging, .. }) = comparison {
+            (line["equal"], line["lagging"]) = (equal.into(), lagging.into());
+        }
+        output.write(&as_json(&line)?)?;
+    } else {
+        output.write(format!("{phrase} {}\n", with_lag(time)).as_bytes())?;
+        if let Some(Comparison { equal, lagging, .. }) = comparison {
+            let equal = format_key_count(equal);
+            output.write(
+                format!("compared with the source: {equal} equal, {lagging} changed there since\n")
+                    .as_bytes(),
+            )?;
+        }
+    }
     output.finish()
 }

@@ -1,40 +1,112 @@
-//! Ctrl-C during a long command: the first one ends it with a report, the second one at once.
+//! Ctrl-C during a long command: the first one ends it with a report, the second one at once. Commands that leave files or
+//! snapshots behind treat SIGTERM alike. As process 1 of a container they would ignore it otherwise.
 //!
 //! Short commands do not use this module: SIGINT ends them like any process.
 
-use std::process;
+use std::{future::pending, process, time::Duration};
 
 use tokio::{
-    signal::unix::{SignalKind, signal},
+    signal::unix::{Signal, SignalKind, signal},
     sync::watch,
+    time::sleep,
 };
 
 use crate::failure::{Exit, Failure};
 
-/// Tells whether Ctrl-C was pressed.
-pub(crate) struct Interrupt(watch::Receiver<bool>);
+/// The time that a command has to end after SIGTERM. It may be blocked by a pipe, and Docker kills it after ten seconds.
+const TERMINATION_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// Tells whether the command was told to stop.
+#[derive(Clone)]
+pub(crate) struct Interrupt(watch::Receiver<Option<Exit>>);
+
+/// The signals that stop a command.
+struct Signals {
+    interrupts: Signal,
+    terminations: Option<Signal>,
+}
+
+impl Signals {
+    fn listen(includes_sigterm: bool) -> Result<Self, Failure> {
+        let listen =
+            |kind| signal(kind).map_err(|error| Failure::local("cannot listen to Ctrl-C", &error));
+        Ok(Self {
+            interrupts: listen(SignalKind::interrupt())?,
+            terminations: includes_sigterm
+                .then(|| listen(SignalKind::terminate()))
+                .transpose()?,
+        })
+    }
+
+    async fn next(&mut self) -> Exit {
+        let terminated = async {
+            match &mut self.terminations {
+                Some(terminations) => terminations.recv().await,
+                None => pending().await,
+            }
+        };
+        tokio::select! {
+            _ = self.interrupts.recv() => Exit::Interrupted,
+            _ = terminated => Exit::Terminated,
+        }
+    }
+}
 
 impl Interrupt {
     /// Starts to listen for SIGINT. Must be called within the runtime.
     pub(crate) fn listen() -> Result<Self, Failure> {
-        let mut presses = signal(SignalKind::interrupt())
-            .map_err(|error| Failure::local("cannot listen to Ctrl-C", &error))?;
-        let (pressed, receiver) = watch::channel(false);
-        tokio::spawn(async move {
-            presses.recv().await;
-            // The receiver is gone if the command has ended.
-            let _ = pressed.send(true);
-            presses.recv().await;
-            Failure::new(Exit::Interrupted, "interrupted twice: ended at once").report(false);
-            process::exit(Exit::Interrupted.code().into());
-        });
-        Ok(Self(receiver))
+        Signals::listen(false).map(Self::of)
     }
 
-    /// Waits until Ctrl-C is pressed.
+    /// Like [`listen`](Self::listen), for SIGTERM too.
+    pub(crate) fn listen_with_sigterm() -> Result<Self, Failure> {
+        Signals::listen(true).map(Self::of)
+    }
+
+    /// Lets SIGINT and SIGTERM end a command that has nothing to clean up, also as process 1.
+    pub(crate) fn exit_at_a_signal() -> Result<(), Failure> {
+        let mut signals = Signals::listen(true)?;
+        tokio::spawn(async move { process::exit(signals.next().await.code().into()) });
+        Ok(())
+    }
+
+    fn of(mut signals: Signals) -> Self {
+        let (stopped, receiver) = watch::channel(None);
+        tokio::spawn(async move {
+            let exit = signals.next().await;
+            // The receiver is gone if the command has ended.
+            let _ = stopped.send(Some(exit));
+            let message = match exit {
+                // A supervisor may signal both the process and its group.
+                Exit::Terminated => {
+                    sleep(TERMINATION_TIMEOUT).await;
+                    "terminated: ended without cleaning up"
+                }
+                _ => {
+                    signals.next().await;
+                    "interrupted twice: ended at once"
+                }
+            };
+            Failure::new(exit, message).report(false);
+            process::exit(exit.code().into());
+        });
+        Self(receiver)
+    }
+
+    /// Waits until the command is told to stop.
     pub(crate) async fn pressed(&mut self) {
-        if self.0.wait_for(|pressed| *pressed).await.is_err() {
-            std::future::pending::<()>().await;
+        if self.0.wait_for(Option::is_some).await.is_err() {
+            pending::<()>().await;
         }
+    }
+
+    /// The failure of a command that was told to stop.
+    pub(crate) fn failure(&self) -> Failure {
+        Failure::new(self.exit(), "interrupted")
+    }
+
+    /// The exit code for the signal that has come.
+    pub(crate) fn exit(&self) -> Exit {
+        self.0.borrow().unwrap_or(Exit::Interrupted)
     }
 }

@@ -102,8 +102,8 @@ fn restore_writes_each_block_in_one_transaction() {
         assert_eq!(fake.entries(), expected);
         let requests = fake.requests();
         let commits = requests.iter().filter(|line| line.starts_with("POST"));
-        let acknowledgements = usize::from(count > 0);
-        assert_eq!(commits.count(), count + acknowledgements);
+        // The record is written and deleted, and the last request acknowledges.
+        assert_eq!(commits.count(), count + 3);
     }
 }
 
@@ -129,7 +129,7 @@ fn restore_fails_with_any_error_of_the_server() {
         ErrorCode::OutcomeUnknown,
     ] {
         let fake = Fake::start();
-        fake.answer_transactions(answer_with(&Problem::new(code, "as told")));
+        fake.fail("PUT", "0/0000", &Problem::new(code, "as told"));
         let ran = trandb_at(&fake.url(), &["--retries=0", "restore", &file.path]);
         assert_incomplete(&ran);
     }
@@ -157,17 +157,34 @@ fn resumed_restore_fills_every_gap() {
 fn resumed_restore_skips_no_block_that_it_cannot_check() {
     let file = File::with(&frames(blocks()).concat());
     let resume = ["--retries=0", "restore", "--resume", &file.path];
-    let fake = Fake::start();
-    fake.fail(
-        "GET",
-        "6/0000",
-        &Problem::new(ErrorCode::Overloaded, "as told"),
-    );
+    let fake = Fake::with([("6/0000", &b"6/0000"[..])]);
+    fake.answer_transactions(answer_with(&Problem::new(ErrorCode::Overloaded, "as told")));
     assert_incomplete(&trandb_at(&fake.url(), &resume));
 
     let fake = Fake::with([("6/0000", &b"other!"[..])]);
     trandb_at(&fake.url(), &resume).fails_with(3);
     assert_eq!(fake.value("6/0000").as_deref(), Some(&b"other!"[..]));
+}
+
+#[test]
+fn resume_writes_nothing_into_a_database_with_other_keys() {
+    let (file, fake) = (
+        File::with(&frames(blocks()).concat()),
+        Fake::with([("other", &b"key"[..])]),
+    );
+    trandb_at(&fake.url(), &["restore", "--resume", &file.path]).fails_with(3);
+    assert_eq!(fake.entries().len(), 1);
+}
+
+#[test]
+fn restore_notices_a_write_that_the_server_has_dropped() {
+    let (file, fake) = (File::with(&frames(blocks()).concat()), Fake::start());
+    fake.tear_transactions(5);
+    let error = trandb_at(&fake.url(), &["restore", &file.path]).fails_with(3);
+    assert!(
+        error.contains("it has 20 keys") && error.contains("should have 21 keys"),
+        "{error}"
+    );
 }
 
 #[test]

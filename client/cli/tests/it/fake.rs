@@ -204,6 +204,9 @@ impl State {
                 problem(ErrorCode::UnsupportedMediaType)
             }
             "/keys" => self.list(request),
+            "/count" => ResponseTemplate::new(200)
+                .set_body_json(serde_json::json!({ "count": self.entries.len() })),
+            "/values" => self.all_values(),
             "/transactions" => match self.instead_of_transactions.clone() {
                 Some(answer) => answer,
                 None => self.transact(&request.body),
@@ -366,6 +369,21 @@ impl State {
         let mut problem = Problem::new(ErrorCode::PreconditionFailed, "as told");
         problem.current_version = Some(self.entries.get(key).map(|(version, _)| *version));
         answer_with(&problem)
+    }
+
+    /// One page with all keys.
+    fn all_values(&self) -> ResponseTemplate {
+        let entry = |(key, (version, value)): (&String, &(Version, Vec<u8>))| {
+            let (key, value) = (
+                Key::new(key).expect("legal"),
+                Value::copy_from(value).expect("small"),
+            );
+            wire::ranges::RangeEntry::new(key, *version, value, None)
+        };
+        let values: Vec<_> = self.entries.iter().map(entry).collect();
+        let range = serde_json::json!({ "prefix": "", "version": null });
+        ResponseTemplate::new(200)
+            .set_body_json(serde_json::json!({ "values": values, "next": null, "range": range }))
     }
 
     fn list(&self, request: &Request) -> ResponseTemplate {

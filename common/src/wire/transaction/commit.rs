@@ -80,6 +80,10 @@ row_with_target! {
         #[cfg_attr(feature = "openapi", schema(value_type = Option<u64>, minimum = 1, maximum = 4_294_967_295_u64))]
         #[serde(deserialize_with = "crate::whole_number::optional")]
         ttl: Option<Ttl>,
+        /// With the `ttl` of a `put` or a `ttl`: the time counts down to one second, but the key stays until another
+        /// write. Mirrors use it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        hold: Option<bool>,
         /// The session whose end deletes the key. The transaction commits only while that session is alive.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, pattern = "^[0-9a-f]{32}$"))]
@@ -198,6 +202,7 @@ impl From<&Mutation> for MutationRow {
             value: write.value().cloned().map(Octets::from),
             number,
             ttl: write.ttl(),
+            hold: write.ttl().is_some_and(Ttl::is_held).then_some(true),
             ..Self::new(op).with_key(write.key())
         }
     }
@@ -229,6 +234,7 @@ impl MutationRow {
             text: None,
             number: None,
             ttl: None,
+            hold: None,
             session: None,
         }
     }
@@ -244,6 +250,13 @@ impl MutationRow {
         );
         if sets_no_value && self.session.is_some() {
             let what = "only `put`, `add`, `append` and `max` take a `session`";
+            return Err(InvalidTransaction::Malformed { at, what });
+        }
+        let can_hold = matches!(self.op, MutationOp::Put | MutationOp::Ttl)
+            && self.ttl.is_some()
+            && self.session.is_none();
+        if self.hold.is_some() && !can_hold {
+            let what = "only `put` and `ttl` take `hold`, with a `ttl` and without a `session`";
             return Err(InvalidTransaction::Malformed { at, what });
         }
         let range = match self.target(at)? {
@@ -280,7 +293,11 @@ fn convert_mutation(
             ttl: row.ttl,
         })
     };
-    match (row.op, value, row.number, row.ttl) {
+    let ttl = match row.hold {
+        Some(true) => row.ttl.map(Ttl::held),
+        _ => row.ttl,
+    };
+    match (row.op, value, row.number, ttl) {
         (MutationOp::Put, Some(value), None, ttl) => Ok(Mutation::put(key, value, ttl)),
         (MutationOp::Delete, None, None, None) => Ok(Mutation::Delete { key }),
         (MutationOp::Ttl, None, None, ttl @ Some(_))

@@ -1,11 +1,12 @@
-//! A server's process on a host.
+//! A process on a host: a server, or a command that runs for long.
 
 use anyhow::Context as _;
 use testcontainers::{
     ContainerAsync, GenericImage, ImageExt as _, core::Healthcheck, runners::AsyncRunner as _,
 };
 
-use super::{Host, IMAGE};
+use super::{Host, IMAGE, Output, TEST_TAG};
+use crate::retry::retry;
 
 /// The time between SIGTERM and SIGKILL. It is only reached if a server hangs.
 const STOP_SECONDS: i32 = 90;
@@ -25,6 +26,33 @@ impl Process {
                 config.publish_all_ports = Some(false);
             });
         Ok(Self(request.start().await?))
+    }
+
+    /// Starts the image's `trandb` command as process 1. It has the volume of `host` and the network of this machine, so
+    /// it reaches the nodes as the clients do.
+    pub(crate) async fn start_command(host: &Host, arguments: Vec<String>) -> anyhow::Result<Self> {
+        let host = host.id().to_owned();
+        let request = GenericImage::new(IMAGE, TEST_TAG)
+            .with_entrypoint("/trandb")
+            .with_cmd(arguments)
+            .with_health_check(Healthcheck::none())
+            .with_host_config_modifier(move |config| {
+                config.network_mode = Some("host".to_owned());
+                config.volumes_from = Some(vec![host.clone()]);
+                config.publish_all_ports = Some(false);
+            });
+        Ok(Self(request.start().await?))
+    }
+
+    /// Waits for the end of the process, and removes it.
+    pub(crate) async fn output(self) -> anyhow::Result<Output> {
+        let exit_code = async || self.exit_code().await?.context("it still runs");
+        let output = Output {
+            code: retry("the command ends", exit_code).await?,
+            stdout: String::from_utf8_lossy(&self.0.stdout_to_vec().await?).into_owned(),
+            stderr: self.log().await?,
+        };
+        self.remove().await.map(|()| output)
     }
 
     pub(crate) fn id(&self) -> &str {

@@ -52,6 +52,8 @@ pub type ValueWithTtl = (VersionedValue, Option<Ttl>);
 /// A database of keys and values over several shards.
 #[derive(Debug)]
 pub struct Database<S> {
+    /// The id of a single server's data.
+    id: u64,
     shards: Arc<S>,
     transactions: Transactions<S>,
     reads: ReadCounts,
@@ -62,15 +64,22 @@ pub struct Database<S> {
 impl<S: Shards> Database<S> {
     /// Creates a database over `shards`. Transactions take their ids and time from `context`.
     pub fn new(shards: S, context: TransactionContext) -> Self {
-        let shards = Arc::new(shards);
+        let (id, shards) = (context.id_prefix(), Arc::new(shards));
         let transactions = Transactions::new(Arc::clone(&shards), context);
         Self {
+            id,
             watches: Watches::new(Arc::clone(&shards), Arc::clone(transactions.context())),
             snapshots: Snapshots::new(Arc::clone(&shards), Arc::clone(transactions.context())),
             transactions,
             reads: ReadCounts::new(count_max(&*shards)),
             shards,
         }
+    }
+
+    /// Gives a single server the id of the data that it has read from its disk. Otherwise each process has a new id.
+    #[must_use]
+    pub fn with_id(self, id: u64) -> Self {
+        Self { id, ..self }
     }
 
     /// Returns the shards.
@@ -109,7 +118,12 @@ impl<S: Shards> Database<S> {
             ClusterReport::from(status).into()
         };
         let admin = self.shards.cluster_admin();
-        admin.map_or_else(single_server, ClusterAdmin::report)
+        let mut overview = admin.map_or_else(single_server, ClusterAdmin::report);
+        overview.database = match admin {
+            Some(_) => overview.report.status.database_of_cluster(),
+            None => Some(format!("{:016x}", self.id)),
+        };
+        overview
     }
 
     /// Returns whether this is a node that was removed or replaced.

@@ -10,10 +10,13 @@ use std::{
 use anyhow::{Context as _, anyhow};
 use futures_util::TryStreamExt as _;
 use tokio::{
+    sync::watch,
     task::spawn_blocking,
     time::{Instant, sleep},
 };
 use tracing::{error, info};
+use trandb_backup::RESTORE_KEY;
+use trandb_common::Key;
 
 use super::{
     claim::Claim,
@@ -57,6 +60,7 @@ pub struct BackupTask {
     claim: Option<Claim>,
     /// Whether another database had the directory. Its backups stay its own after it has ended.
     is_refused: bool,
+    has_claim: watch::Sender<bool>,
 }
 
 /// The result of one look at the directory.
@@ -66,7 +70,8 @@ enum Outcome {
     /// Another process is writing a backup.
     Busy,
     Written,
-    /// The database is empty. A server that has lost its data must not displace the backups that hold it.
+    /// The database is empty, or is being restored. A server that has lost its data must not displace the backups that
+    /// hold it.
     Empty,
 }
 
@@ -85,6 +90,7 @@ impl BackupTask {
             server_name: (!is_node).then(|| format!("server {:x}", new_epoch())),
             claim: None,
             is_refused: false,
+            has_claim: watch::Sender::default(),
         };
         drop(
             task.directory
@@ -100,6 +106,11 @@ impl BackupTask {
         Ok(task)
     }
 
+    /// Tells whether the directory is claimed for this database. Nothing else may write to it otherwise.
+    pub fn has_claim(&self) -> watch::Receiver<bool> {
+        self.has_claim.subscribe()
+    }
+
     /// Runs until the future is dropped. A backup is due when the latest one is as old as the interval,
     /// or there is none.
     pub async fn run<S: Shards>(mut self, database: &Database<S>) {
@@ -113,7 +124,7 @@ impl BackupTask {
             let outcome = self.write_if_due(database).await;
             let is_empty = matches!(outcome, Ok(Outcome::Empty));
             if is_empty && !was_empty {
-                info!("no backup was written: the database is empty");
+                info!("no backup was written: the database is empty, or is being restored");
             }
             was_empty = is_empty;
             let delay = match outcome {
@@ -144,6 +155,9 @@ impl BackupTask {
         if let Some(left) = self.time_left().await? {
             return Ok(Outcome::NotDue(left));
         }
+        if is_being_restored(database).await? {
+            return Ok(Outcome::Empty);
+        }
         self.write(partial, database.begin_backup().await?).await
     }
 
@@ -156,6 +170,7 @@ impl BackupTask {
             let directory = self.directory.clone();
             self.claim = spawn_blocking(move || Claim::take(&directory, &owner)).await??;
             self.is_refused = self.claim.is_none();
+            self.has_claim.send_replace(!self.is_refused);
         }
         if self.is_refused {
             return Err(self.refusal());
@@ -205,7 +220,13 @@ impl BackupTask {
     }
 }
 
-/// Converts milliseconds since 1970.
+async fn is_being_restored<S: Shards>(database: &Database<S>) -> anyhow::Result<bool> {
+    let record = database.get(&Key::new(RESTORE_KEY)?).await;
+    Ok(record
+        .map_err(|error| anyhow!("cannot read {RESTORE_KEY}: {error:?}"))?
+        .is_some())
+}
+
 /// Converts a time in milliseconds since 1970.
 pub fn system_time(milliseconds: u64) -> SystemTime {
     UNIX_EPOCH + Duration::from_millis(milliseconds)

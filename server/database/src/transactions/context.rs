@@ -42,6 +42,11 @@ impl TransactionContext {
         self.clock.now()
     }
 
+    /// A number that no other process has.
+    pub(crate) fn id_prefix(&self) -> u64 {
+        self.id_prefix
+    }
+
     pub(crate) fn new_attempt_id(&self) -> AttemptId {
         AttemptId(self.next_id())
     }

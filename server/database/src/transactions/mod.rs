@@ -103,6 +103,8 @@ pub enum Error {
     NoPredicates,
     /// Not committed: the cluster's protocol has no sessions yet.
     NoSessions,
+    /// The cluster's protocol has no held times to live yet.
+    NoHolds,
     /// Not committed: the reads would return more than
     /// [`TRANSACTION_BYTES_MAX`](trandb_common::limits::TRANSACTION_BYTES_MAX).
     TooMuchRead {
@@ -206,10 +208,11 @@ impl<S: Shards> Transactions<S> {
 
     /// See [`Database::transact`](crate::Database::transact).
     pub(crate) async fn run(&self, mut spec: TransactionSpec) -> Result<Committed, Error> {
-        if operations_added_in(spec.body.operations())
-            .is_some_and(|version| !speaks(&*self.shards, version))
-        {
-            return Err(Error::ProtocolTooOld);
+        match operations_added_in(spec.body.operations()) {
+            Some(version) if speaks(&*self.shards, version) => {}
+            Some(protocol::TRUE_TTLS) => return Err(Error::NoHolds),
+            Some(_) => return Err(Error::ProtocolTooOld),
+            None => {}
         }
         let has_sessions = spec.body.predicates().is_some_and(|all| all.has_sessions());
         if has_sessions && !speaks(&*self.shards, protocol::SESSIONS) {

@@ -3,7 +3,7 @@
 //! Full watchers are few and need every change, so each merges the logs by itself. It reads only as fast as its
 //! client does.
 
-use std::{mem, sync::Arc, time::Duration};
+use std::{iter, mem, sync::Arc, time::Duration};
 
 use futures_util::future::select_all;
 use tokio::{
@@ -18,7 +18,9 @@ use trandb_common::{
 use trandb_engine::{ChangeMerger, Command, Cursor, KeyChange, LogTime, MergedRecord};
 
 use super::{
-    WatchError, event,
+    WatchError,
+    copy_times::CopyTimes,
+    event,
     feed::RENEW_INTERVAL,
     logs,
     selection::{Prefix, Selection, selects},
@@ -39,6 +41,8 @@ pub struct FullWatcher<S> {
     context: Arc<TransactionContext>,
     /// Returns the time in milliseconds since 1970.
     wall_clock: fn() -> u64,
+    /// The wall clock minus log time for the next event, in milliseconds.
+    offset: i64,
     prefix: Prefix,
     merger: ChangeMerger,
     /// The position after `transactions`, and the time before which all commits lie before it.
@@ -47,6 +51,7 @@ pub struct FullWatcher<S> {
     /// The transactions of the next event, with the number and the bytes of their changes.
     transactions: Vec<FullTransaction>,
     size: (usize, usize),
+    times: CopyTimes,
     renewed_at: Instant,
     _permit: OwnedSemaphorePermit,
 }
@@ -69,6 +74,8 @@ impl<S: Shards> FullWatcher<S> {
             }
         };
         Ok(Self {
+            times: CopyTimes::begin(&*shards, selection.text()).await?,
+            offset: wall_clock_offset(&context, wall_clock),
             shards,
             context,
             wall_clock,
@@ -83,13 +90,12 @@ impl<S: Shards> FullWatcher<S> {
         })
     }
 
-    /// The text of the first event, which gives the client a cursor and the present time.
-    pub fn ready_event(&self) -> Vec<u8> {
+    /// The text of the first event, which gives the client a cursor, the present time and the id of the database.
+    pub fn ready_event(&self, database: Option<String>) -> Vec<u8> {
+        let mut data = self.event_at(self.context.now(), Vec::new());
+        data.database = database;
         let mut output = b"retry: 1000\nevent: ready\n".to_vec();
-        event::write_data(
-            &mut output,
-            &FullEvent::new((self.wall_clock)(), Vec::new()),
-        );
+        event::write_data(&mut output, &data);
         event::write_id(&mut output, &self.cursor);
         output
     }
@@ -103,19 +109,27 @@ impl<S: Shards> FullWatcher<S> {
             let _ = keep_full_logs(&*self.shards, &self.context).await;
         }
         loop {
-            let offset = self.wall_clock_offset();
+            // All times of an event have one offset, also if the wall clock is set meanwhile.
+            if self.transactions.is_empty() {
+                self.times.update(&*self.shards, self.context.now()).await?;
+                self.offset = wall_clock_offset(&self.context, self.wall_clock);
+            }
             while let Some((shard, record)) = self.merger.release() {
                 let (changes, bytes) = full_changes(&record, &self.prefix)?;
+                for change in &changes {
+                    self.times.forget(&change.key);
+                }
                 let size = (self.size.0 + changes.len(), self.size.1 + bytes);
                 let is_full = size.0 > EVENT_CHANGES_MAX || size.1 > EVENT_BYTES_MAX;
                 let full_event =
                     (is_full && !self.transactions.is_empty()).then(|| self.take_event());
                 self.cursor.set(shard, record.stamp());
-                self.add(changes, bytes, record.stamp().into(), offset);
+                self.add(changes, bytes, record.stamp().into());
                 if let Some(event) = full_event {
                     return Ok(event);
                 }
             }
+            self.add_renewals();
             if !self.transactions.is_empty() || Instant::now() >= due {
                 return Ok(self.take_event());
             }
@@ -123,13 +137,31 @@ impl<S: Shards> FullWatcher<S> {
         }
     }
 
-    fn add(&mut self, changes: Vec<FullChange>, bytes: usize, time: LogTime, offset: i64) {
+    fn add(&mut self, changes: Vec<FullChange>, bytes: usize, time: LogTime) {
         self.complete_until = self.complete_until.max(time);
         if !changes.is_empty() {
             self.size = (self.size.0 + changes.len(), self.size.1 + bytes);
-            let time = self.complete_until.0.saturating_add_signed(offset);
+            let time = self.complete_until.0.saturating_add_signed(self.offset);
             self.transactions.push(FullTransaction::new(time, changes));
         }
+    }
+
+    /// Fills the next event up with renewals of the keys of sessions.
+    fn add_renewals(&mut self) {
+        let room = EVENT_CHANGES_MAX.saturating_sub(self.size.0);
+        let renewals = iter::from_fn(|| self.times.next_renewal(&self.cursor)).take(room);
+        let to_change = |(key, left)| {
+            let mut change = FullChange::new(FullChangeOp::Ttl, key, None);
+            change.ttl_ms = Some(left);
+            change
+        };
+        let mut changes: Vec<_> = renewals.map(to_change).collect();
+        changes.retain(|change| selects(&self.prefix, change.key.as_bytes()));
+        let bytes = changes
+            .iter()
+            .map(|change| change.key.as_bytes().len())
+            .sum();
+        self.add(changes, bytes, self.complete_until);
     }
 
     /// Reads the logs once. If they have nothing new, it waits for a change until `due`.
@@ -160,11 +192,8 @@ impl<S: Shards> FullWatcher<S> {
     }
 
     fn take_event(&mut self) -> Vec<u8> {
-        let time = self
-            .complete_until
-            .0
-            .saturating_add_signed(self.wall_clock_offset());
-        let data = FullEvent::new(time, mem::take(&mut self.transactions));
+        let transactions = mem::take(&mut self.transactions);
+        let data = self.event_at(self.complete_until, transactions);
         let (changes, bytes) = mem::take(&mut self.size);
         let mut output = Vec::with_capacity(bytes + 80 * (changes + 2));
         event::write_data(&mut output, &data);
@@ -172,20 +201,25 @@ impl<S: Shards> FullWatcher<S> {
         output
     }
 
-    /// The wall clock minus log time, in milliseconds.
-    fn wall_clock_offset(&self) -> i64 {
-        // The thread may be paused between two readings, so the narrowest of some samples counts.
-        let sample = |_| {
-            let (before, wall, after) =
-                (self.context.now(), (self.wall_clock)(), self.context.now());
-            (
-                after.0.abs_diff(before.0),
-                wall.wrapping_sub(before.0).cast_signed(),
-            )
-        };
-        let samples: [_; 3] = std::array::from_fn(sample);
-        samples.into_iter().min().map_or(0, |(_, offset)| offset)
+    fn event_at(&self, time: LogTime, transactions: Vec<FullTransaction>) -> FullEvent {
+        let mut event = FullEvent::new(time.0.saturating_add_signed(self.offset), transactions);
+        event.steady_time = Some(self.times.steady(time));
+        event
     }
+}
+
+/// The wall clock minus log time, in milliseconds.
+fn wall_clock_offset(context: &TransactionContext, wall_clock: fn() -> u64) -> i64 {
+    // The thread may be paused between two readings, so the narrowest of some samples counts.
+    let sample = |_| {
+        let (before, wall, after) = (context.now(), wall_clock(), context.now());
+        (
+            after.0.abs_diff(before.0),
+            wall.wrapping_sub(before.0).cast_signed(),
+        )
+    };
+    let samples: [_; 3] = std::array::from_fn(sample);
+    samples.into_iter().min().map_or(0, |(_, offset)| offset)
 }
 
 /// Makes the change logs full, and returns the position from which they are.

@@ -160,7 +160,7 @@ async fn log_end(shards: &impl Shards, shard: ShardId) -> Result<Stamp, WatchErr
     }
 }
 
-async fn query(
+pub(super) async fn query(
     shards: &impl Shards,
     shard: ShardId,
     query: Query,

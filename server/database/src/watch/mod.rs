@@ -5,12 +5,13 @@
 //!   feed        one per process: merges them, encodes events      feed, filter, event
 //!     topics    one per selection: the latest events, shared      topics, selection
 //!       watcher one per client: only a cursor                     watcher
-//!   full watcher  one per follower or mirror: its own merge       full_watcher
+//!   full watcher  one per follower or mirror: its own merge       full_watcher, copy_times
 //! ```
 //!
 //! A writer appends to its shard's log and nothing else, however many watchers there are. A watcher behind its
 //! topic reads the logs by itself. It has lost its place once they have dropped its cursor.
 
+mod copy_times;
 mod event;
 mod feed;
 mod filter;

@@ -144,6 +144,8 @@ pub enum Query {
     },
     /// Asks for the entries that a split has left behind.
     Leftovers,
+    /// Asks by how much [steady time](crate::Shard::steady_time) lags behind log time.
+    SkippedTime,
 }
 
 impl Query {
@@ -209,6 +211,8 @@ pub enum QueryReply {
     Outdated(bool),
     /// The snapshots and the backup that may still read them; `None` if there are no leftovers.
     Leftovers(Option<Vec<AttemptId>>),
+    /// The lag, in milliseconds.
+    SkippedTime(u64),
 }
 
 impl QueryReply {

@@ -11,7 +11,7 @@
 //! 4. [`Remove`](SessionStep::Remove) forgets the session.
 
 use serde::{Deserialize, Serialize};
-use trandb_common::SessionId;
+use trandb_common::{Key, SessionId, Version};
 
 use crate::{Check, LogTime};
 
@@ -72,6 +72,36 @@ pub enum SessionQuery {
     Unknown(Vec<SessionId>),
     /// Lists a session's keys in this shard. Replies: [`SessionReply::Keys`] or [`SessionReply::Joining`].
     Keys(SessionId),
+    /// Finds the session of each of these values. Reply: [`SessionReply::OfValues`].
+    OfValues(Vec<Version>),
+    /// Finds keys of sessions whose copies need more time. Reply: [`SessionReply::Renewals`].
+    Renewals(Box<Renewals>),
+}
+
+/// Selects the keys of sessions whose copies need more time.
+///
+/// A copy has no sessions, so such a key has a time to live there. Each session has its turn three times within its
+/// time to live, and the turns of all sessions are spread evenly.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Renewals {
+    /// The prefix of the keys.
+    pub prefix: String,
+    /// The reader's time at its previous query.
+    pub since: LogTime,
+    /// The reader's time.
+    pub now: LogTime,
+    /// The last session of the previous reply.
+    pub after: Option<SessionId>,
+}
+
+impl Renewals {
+    /// Whether a turn of `session` lies between `since` and `now`.
+    pub(crate) fn is_due(&self, session: SessionId) -> bool {
+        let period_ms = u128::from(session.ttl().seconds()) * 1_000 / 3;
+        let phase = (u128::from(session) >> 64) % period_ms;
+        let turns = |time: LogTime| (u128::from(time.0) + phase) / period_ms;
+        turns(self.since) < turns(self.now)
+    }
 }
 
 impl SessionQuery {
@@ -90,4 +120,8 @@ pub enum SessionReply {
     Keys(Vec<Check>),
     /// A write under the session is prepared. Ask again after its finalize.
     Joining,
+    /// The session of each value; `None` for a value that has none, or was replaced.
+    OfValues(Vec<Option<SessionId>>),
+    /// The keys with the milliseconds that their copies have left, and the `after` of the next page if there is one.
+    Renewals(Vec<(Key, u64)>, Option<SessionId>),
 }

@@ -127,9 +127,7 @@ impl Shard {
         });
         // A key that has expired meanwhile belongs to the backup's moment, and gets the shortest time.
         let ttl = |deadline: LogTime| {
-            Ttl::rounded_up(Duration::from_millis(
-                deadline.0.saturating_sub(self.steady_time().0),
-            ))
+            Ttl::rounded_up(Duration::from_millis(self.steady_time().ms_until(deadline)))
         };
         let slots = slots.map(|slot| self.with_session_deadline(slot, self.steady_time()));
         let entries = slots.map(|slot| (slot.to_key(), slot.to_value(), slot.deadline.map(ttl)));

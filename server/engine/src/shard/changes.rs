@@ -119,7 +119,7 @@ impl Shard {
         self.append(match deadline.filter(|_| self.logs_fully()) {
             None => ChangeRecord::single(stamp, put),
             Some(deadline) => {
-                let left = deadline.0.saturating_sub(self.steady_time().0);
+                let left = self.steady_time().ms_until(deadline);
                 let changes = vec![put, KeyChange::Deadline(key.clone(), Some(left))];
                 ChangeRecord::new(stamp, RecordKind::Local, changes)
             }
@@ -154,7 +154,7 @@ impl Shard {
             }
             if self.logs_fully() {
                 let deadline = self.deadline_of_copy(entry.counter, entry.deadline, now);
-                let left = deadline.map(|deadline| deadline.0.saturating_sub(now.0));
+                let left = deadline.map(|deadline| now.ms_until(deadline));
                 if left.is_some() || !write.sets_value() {
                     changes.push(KeyChange::Deadline(key.clone(), left));
                 }

@@ -29,7 +29,7 @@ impl Shard {
         counter: u64,
         now: LogTime,
     ) -> Result<Option<NewEntry>, MutationError> {
-        let deadline = write.ttl().map(|ttl| now.after(ttl.into()));
+        let deadline = write.ttl().map(|ttl| now.deadline_after(ttl));
         Ok(Some(match write {
             Mutation::Delete { .. } => return Ok(None),
             Mutation::Put { value, .. } | Mutation::PutExpiring { value, .. } => NewEntry {

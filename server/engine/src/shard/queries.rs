@@ -105,6 +105,7 @@ impl Shard {
             Query::View(view, read) => QueryReply::View(self.read_view(*view, read)),
             Query::Sessions(query) => QueryReply::Sessions(self.query_sessions(query)),
             Query::Leftovers => QueryReply::Leftovers(self.readers_of_leftovers()),
+            Query::SkippedTime => QueryReply::SkippedTime(self.skipped_ms.unwrap_or(0)),
             Query::LogEnd => QueryReply::LogEnd(log?.end(), self.attempts.writers().collect()),
             Query::Changes { after, bytes } => QueryReply::Changes(ChangePage {
                 records: fill_page(log?.after(*after)?.cloned(), *bytes, |record| {

@@ -6,16 +6,19 @@
 use std::collections::BTreeMap;
 
 use trandb_common::{
-    Key, SessionId,
+    Key, SessionId, Version,
     limits::SESSION_KEYS_MAX,
     predicate::{Predicates, ValueTest},
 };
 
 use super::Shard;
 use crate::{
-    AttemptId, Check, LogTime, Mutation, Refusal, Reply, SessionCommand, SessionQuery,
+    AttemptId, Check, LogTime, Mutation, Refusal, Renewals, Reply, SessionCommand, SessionQuery,
     SessionReply, SessionState, SessionStep, store::entry::Entry,
 };
+
+/// The number of sessions and keys after which a page of renewals ends.
+const RENEWALS_PAGE: usize = 2_048;
 
 impl Shard {
     /// The number of sessions whose deadline this shard keeps.
@@ -143,6 +146,37 @@ impl Shard {
         deadline.into_iter().chain(of_session).min()
     }
 
+    /// Returns the keys of the sessions whose turn has come, as [`SessionReply::Renewals`].
+    fn renewals(&self, renewals: &Renewals) -> SessionReply {
+        let now = self.to_steady_time(renewals.now);
+        let (mut keys, mut visited) = (Vec::new(), 0);
+        for session in self.members.sessions(renewals.after) {
+            visited += 1;
+            for (key, counter) in self
+                .members
+                .of(session)
+                .filter(|_| renewals.is_due(session))
+            {
+                visited += 1;
+                // The write that holds a lock may be committed already.
+                let is_wanted = key.as_str().starts_with(&renewals.prefix)
+                    && !self.has_moved(key)
+                    && self.locks.exclusive_holder(key).is_none();
+                let entry = self
+                    .entries
+                    .get(key)
+                    .filter(|entry| is_wanted && entry.counter == counter);
+                let deadline =
+                    entry.and_then(|entry| self.with_session_deadline(entry, now).deadline);
+                keys.extend(deadline.map(|deadline| (key.clone(), now.ms_until(deadline))));
+            }
+            if visited >= RENEWALS_PAGE {
+                return SessionReply::Renewals(keys, Some(session));
+            }
+        }
+        SessionReply::Renewals(keys, None)
+    }
+
     pub(super) fn query_sessions(&self, query: &SessionQuery) -> SessionReply {
         SessionReply::Sessions(match query {
             SessionQuery::Due { now, limit } => self
@@ -159,6 +193,11 @@ impl Shard {
                     .filter(|one| !self.sessions.all().contains_key(one))
                     .collect()
             }
+            SessionQuery::OfValues(versions) => {
+                let session = |version: &Version| self.members.session_of(version.counter);
+                return SessionReply::OfValues(versions.iter().map(session).collect());
+            }
+            SessionQuery::Renewals(renewals) => return self.renewals(renewals),
             SessionQuery::Keys(session) => {
                 let if_applied = |(key, counter): (&Key, u64)| {
                     let version = Some(self.version(counter));

@@ -265,6 +265,7 @@ fn refused(error: &Error, condition: Option<RecordedCondition>) -> Option<KvActi
         | Error::DiskFull
         | Error::Inapplicable(_)
         | Error::ProtocolTooOld
+        | Error::NoSessionTtls
         | Error::ShardUnavailable
         | Error::Unknown => None,
         Error::PreconditionFailed(current) => Some(KvAction::ConditionFailed {

@@ -32,9 +32,9 @@ pub(super) async fn download(global: &Global, path: Option<&Path>) -> Result<Sum
         );
         return Err(failure.with_hint("name a file, or pipe it into another command"));
     }
-    let mut interrupt = Interrupt::listen()?;
+    let mut interrupt = Interrupt::listen_with_sigterm()?;
     let summary = tokio::select! {
-        () = interrupt.pressed() => return Err(Failure::new(Exit::Interrupted, "interrupted: no backup was saved")),
+        () = interrupt.pressed() => return Err(Failure::new(interrupt.exit(), "interrupted: no backup was saved")),
         copied = async { copy(request_any(global).await?, &mut output).await } => copied?,
     };
     output.finish()?;

@@ -1,6 +1,9 @@
 //! Reads a backup from a file or from standard input.
 
-use std::{io::Read as _, path::Path};
+use std::{
+    io::{Read as _, Seek as _},
+    path::Path,
+};
 
 use trandb_backup::{Block, Decoder, InvalidBackup};
 
@@ -20,13 +23,15 @@ pub(super) struct BackupFile {
     source: Source,
     decoder: Decoder,
     progress: KeyProgress,
+    /// The size of a file that can be read again.
+    bytes: Option<u64>,
 }
 
 /// Reads a whole backup.
 pub(super) fn verify(path: &Path) -> Result<Summary, Failure> {
     let mut file = BackupFile::open(path)?;
     while file.next_block()?.is_some() {}
-    file.finish()
+    Ok(file.summary())
 }
 
 impl BackupFile {
@@ -37,15 +42,36 @@ impl BackupFile {
             .metadata()
             .ok()
             .filter(std::fs::Metadata::is_file);
-        let progress = KeyProgress::new(metadata.map(|metadata| metadata.len()), false);
+        let size = metadata.map(|metadata| metadata.len());
         Ok(Self {
             source,
             decoder: Decoder::default(),
-            progress,
+            progress: KeyProgress::new(size, false),
+            // Standard input may begin in the middle of a file.
+            bytes: size.filter(|_| path.as_os_str() != "-"),
         })
     }
 
-    /// Returns the next block, or `None` at the end of the input. Blocks for the input.
+    pub(super) fn can_rewind(&self) -> bool {
+        self.bytes.is_some()
+    }
+
+    /// Returns to the first block.
+    pub(super) fn rewind(&mut self) -> Result<(), Failure> {
+        self.progress.clear();
+        (self.decoder, self.progress) = (Decoder::default(), KeyProgress::new(self.bytes, false));
+        self.source
+            .file
+            .rewind()
+            .map_err(|error| cannot_read(&self.source.name, &error))
+    }
+
+    /// The moment of the backup in milliseconds since 1970, once a block was read.
+    pub(super) fn taken_at_ms(&self) -> u64 {
+        self.decoder.taken_at_ms().unwrap_or(0)
+    }
+
+    /// Returns the next block, or `None` at the end of a complete input. Blocks for the input.
     pub(super) fn next_block(&mut self) -> Result<Option<Block>, Failure> {
         let mut buffer = vec![0; READ_BYTES];
         loop {
@@ -60,17 +86,19 @@ impl BackupFile {
             let read = self.source.file.read(&mut buffer);
             let read = read.map_err(|error| cannot_read(&self.source.name, &error))?;
             if read == 0 {
-                return Ok(None);
+                return self
+                    .decoder
+                    .finish()
+                    .map(|_| None)
+                    .map_err(|error| self.invalid(error));
             }
             self.decoder.push(&buffer[..read]);
             self.progress.advance_bar(read as u64);
         }
     }
 
-    /// Checks that the input was complete.
-    pub(super) fn finish(&self) -> Result<Summary, Failure> {
-        let taken_at_ms = self.decoder.finish().map_err(|error| self.invalid(error))?;
-        Ok(Summary::new(&self.progress, taken_at_ms))
+    pub(super) fn summary(&self) -> Summary {
+        Summary::new(&self.progress, self.taken_at_ms())
     }
 
     fn invalid(&self, error: InvalidBackup) -> Failure {

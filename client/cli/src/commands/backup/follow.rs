@@ -3,23 +3,31 @@
 use std::{path::Path, time::Duration};
 
 use serde_json::json;
-use trandb_archive::{Archive, Follower, Progress};
+use trandb_archive::{Archive, Break, Follower, Period, Place, Progress};
 
 use crate::{
-    commands::following::{Following, Lag},
+    commands::following::{Following, Lag, future_warning},
     context::Context,
-    failure::Failure,
+    failure::{Exit, Failure},
     io::{output::Output, print::as_json},
+    options::global::Global,
 };
 
-/// Follows until Ctrl-C, or until a failure that would last.
+/// Follows until a signal, or until a failure that would last.
 pub(super) async fn follow(
     context: &Context,
+    global: &Global,
     directory: &Path,
     keep: Duration,
     options: &Following,
 ) -> Result<(), Failure> {
-    let follower = Follower::new(context.client.clone(), Archive::create(directory)?, keep);
+    let place = Place::Endpoints(global.endpoint.iter().map(ToString::to_string).collect());
+    let follower = Follower::new(
+        context.client.clone(),
+        place,
+        Archive::create(directory)?,
+        keep,
+    );
     let lag = Lag::new(
         options,
         "trandb_backup_followed_timestamp_seconds",
@@ -32,25 +40,59 @@ pub(super) async fn follow(
             Progress::Began(_) => "began",
             Progress::Resumed(_) => "resumed",
             Progress::Gap(_) => "gap",
+            Progress::Damaged(_) => {
+                lag.reset();
+                "damaged"
+            }
+            Progress::AwaitsRestore => "awaits_restore",
             Progress::Pruned(_) => "pruned",
+            Progress::Kept(_) => "kept",
             Progress::NoNewBase(_) => "no_new_base",
         };
         lag.say(event, &progress.to_string());
     };
-    lag.repeat(async || follower.run(&report).await).await
+    lag.repeat(async |mut interrupt| follower.run(&report, interrupt.pressed()).await)
+        .await
 }
 
-/// Reads all files of an archive, and prints the periods that it can restore.
+/// Reads all files of an archive, and prints the periods that it can restore. Then it fails for its defects.
 pub(super) fn verify(directory: &Path, json: bool) -> Result<(), Failure> {
-    let mut output = Output::stdout();
-    for (index, period) in Archive::new(directory).verify()?.into_iter().enumerate() {
-        let (first, last) = (period.first.to_string(), period.last.to_string());
-        output.write(&if json {
-            as_json(&json!({ "first": first, "last": last }))?
-        } else {
-            let gap = if index > 0 { "GAP\n" } else { "" };
-            format!("{gap}every moment from {first} to {last}\n").into_bytes()
-        })?;
+    let (verified, mut output) = (Archive::new(directory).verify()?, Output::stdout());
+    for period in &verified.periods {
+        output.write(&describe(period, json)?)?;
     }
-    output.finish()
+    output.finish()?;
+    let mut defects = verified.defects.into_iter().map(Failure::from);
+    let Some(first) = defects.next() else {
+        return Ok(());
+    };
+    let all = defects.fold(first.summary(), |all, next| {
+        format!("{all}; {}", next.summary())
+    });
+    let failure = Failure::new(first.exit, all);
+    Err(match first.exit {
+        Exit::Refused if !verified.periods.is_empty() => {
+            failure.with_hint("the moments that are listed can still be restored")
+        }
+        _ => failure,
+    })
+}
+
+fn describe(period: &Period, json: bool) -> Result<Vec<u8>, Failure> {
+    let (first, last) = (period.first.to_string(), period.last.to_string());
+    let (after, heading) = match period.after {
+        None => (None, ""),
+        Some(Break::Gap) => (Some("gap"), "GAP\n"),
+        Some(Break::ClockStep) => (Some("clock_step"), "the database's clock was set\n"),
+    };
+    let warning = future_warning(period.last);
+    if json {
+        return as_json(
+            &json!({ "first": first, "last": last, "after": after, "in_future": warning.is_some() }),
+        );
+    }
+    let warning = warning
+        .map(|warning| format!("  warning: {warning}\n"))
+        .unwrap_or_default();
+    Ok(format!("{heading}every moment from {first} to {last}\n{warning}").into_bytes())
 }

@@ -19,6 +19,7 @@ use super::following::Following;
 use crate::{
     context::Context,
     failure::Failure,
+    io::interrupt::Interrupt,
     options::{global::Global, times::time_limit},
 };
 
@@ -46,7 +47,7 @@ pub(crate) struct Backup {
     /// Keep a backup and all changes after it in this directory, for `trandb restore --at`
     #[arg(long, value_name = "DIRECTORY")]
     follow: Option<PathBuf>,
-    /// With --follow: how long each moment can be restored; older files are deleted
+    /// With --follow: how long each moment can be restored; older files are deleted, except before a gap
     #[arg(long, value_name = "TIME", value_parser = time_limit, default_value = "24h")]
     keep: Duration,
     #[command(flatten)]
@@ -67,7 +68,17 @@ enum BackupCommand {
 pub(crate) async fn run(global: &Global, options: &Backup) -> Result<(), Failure> {
     if let Some(directory) = &options.follow {
         let context = Context::new(global)?;
-        return follow::follow(&context, directory, options.keep, &options.following).await;
+        return follow::follow(
+            &context,
+            global,
+            directory,
+            options.keep,
+            &options.following,
+        )
+        .await;
+    }
+    if options.command.is_some() {
+        Interrupt::exit_at_a_signal()?;
     }
     match &options.command {
         Some(BackupCommand::Verify { file }) if file.is_dir() => follow::verify(file, global.json),

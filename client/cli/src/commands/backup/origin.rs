@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use trandb_archive::{Archive, Moment, Time};
+use trandb_archive::{Archive, Choice, Moment, MomentPlace, Time};
 use trandb_backup::Block;
 
 use super::{
-    file::{BackupFile, verify},
+    file::BackupFile,
     summary::{Summary, count_block},
 };
 use crate::{
@@ -16,40 +16,63 @@ use crate::{
 
 /// All methods block for the disk.
 pub(super) enum Origin {
-    File(BackupFile),
+    File(Box<BackupFile>),
     Moment(Box<Moment>, KeyProgress),
 }
 
 impl Origin {
-    pub(super) fn open(path: &Path, at: Option<Time>) -> Result<Self, Failure> {
+    pub(super) fn open(path: &Path, choice: Choice) -> Result<Self, Failure> {
         if path.is_dir() {
-            let moment = Archive::new(path).moment(at)?;
+            let moment = find(&Archive::new(path), choice)?;
             return Ok(Self::Moment(
                 Box::new(moment),
                 KeyProgress::new(None, false),
             ));
         }
         let file = BackupFile::open(path)?;
-        if at.is_some() {
+        if let Choice::At(..) = choice {
             let what = "a single backup has one moment only";
             return Err(Failure::new(Exit::Refused, what)
                 .with_hint("--at needs the directory of `trandb backup --follow`"));
         }
-        Ok(Self::File(file))
+        Ok(Self::File(Box::new(file)))
     }
 
-    /// Reads the origin at `path` once more, so that damage is found before anything is written. A pipe cannot be read
-    /// twice: its damage shows when the restore reaches it.
-    pub(super) fn verify(&self, path: &Path) -> Result<(), Failure> {
+    /// Removes the progress bar, and returns the counts of the last reading.
+    pub(super) fn summary(&self) -> Summary {
         match self {
-            Self::File(_) if path.as_os_str() != "-" && path.is_file() => verify(path).map(drop),
-            Self::File(_) => Ok(()),
-            Self::Moment(moment, _) => Ok(moment.verify_base()?),
+            Self::File(file) => file.summary(),
+            Self::Moment(moment, progress) => Summary::new(progress, moment.time().0),
         }
     }
+}
 
-    /// Returns the next block, or `None` at the end.
-    pub(super) fn next_block(&mut self) -> Result<Option<Block>, Failure> {
+fn find(archive: &Archive, choice: Choice) -> Result<Moment, Failure> {
+    // After a gap the database may have lost its data, so that the last moment is not the one that the user wants.
+    if choice == Choice::Last
+        && let Some((before, last)) = archive.last_gap()?
+    {
+        let what =
+            format!("changes are missing after {before}: the database may have lost data then");
+        let hint = format!(
+            "choose --at {before} for the last moment before the gap, or --at {last} for the last of all"
+        );
+        return Err(Failure::new(Exit::Refused, what).with_hint(hint));
+    }
+    archive.find(choice).map_err(|error| {
+        if error.is_damage() {
+            Failure::from(error)
+                .with_hint("`trandb backup verify` shows the moments that --at can still restore")
+        } else {
+            error.into()
+        }
+    })
+}
+
+impl trandb_archive::Origin for Origin {
+    type Error = Failure;
+
+    fn next_block(&mut self) -> Result<Option<Block>, Failure> {
         match self {
             Self::File(file) => file.next_block(),
             Self::Moment(moment, progress) => {
@@ -59,11 +82,35 @@ impl Origin {
         }
     }
 
-    /// Checks that the input was complete.
-    pub(super) fn finish(&self) -> Result<Summary, Failure> {
+    fn can_rewind(&self) -> bool {
         match self {
-            Self::File(file) => file.finish(),
-            Self::Moment(moment, progress) => Ok(Summary::new(progress, moment.time().0)),
+            Self::File(file) => file.can_rewind(),
+            Self::Moment(..) => true,
+        }
+    }
+
+    fn rewind(&mut self) -> Result<(), Failure> {
+        match self {
+            Self::File(file) => file.rewind(),
+            Self::Moment(moment, progress) => {
+                progress.clear();
+                *progress = KeyProgress::new(None, false);
+                Ok(moment.rewind()?)
+            }
+        }
+    }
+
+    fn time(&self) -> Time {
+        match self {
+            Self::File(file) => Time(file.taken_at_ms()),
+            Self::Moment(moment, _) => moment.time(),
+        }
+    }
+
+    fn place(&self) -> Option<MomentPlace> {
+        match self {
+            Self::File(_) => None,
+            Self::Moment(moment, _) => Some(moment.place()),
         }
     }
 }

@@ -3,11 +3,15 @@
 //! The command compares the prefix with the backup before it writes. Each write checks the version that it has
 //! compared, so the repair overwrites nothing that a client writes meanwhile.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use futures_util::TryStreamExt as _;
 use serde::Serialize;
-use trandb_archive::groups;
+use trandb_archive::{MirrorState, Origin as _, STATE_KEY, Time, groups};
+use trandb_backup::RESTORE_KEY;
 use trandb_client::{
     Check, Client, Key, Mutation, TransactionOps, Ttl, Value, Version, predicate::Predicates,
 };
@@ -15,6 +19,7 @@ use trandb_common::limits::{RANGE_KEYS_MAX, TRANSACTION_OPERATIONS_MAX};
 
 use super::origin::Origin;
 use crate::{
+    commands::export::with_session_ttls,
     context::Context,
     failure::{Exit, Failure},
     io::{
@@ -22,6 +27,12 @@ use crate::{
         progress::{self, format_key_count},
     },
 };
+
+/// The error of a time to live by its rounding and by the clocks of two machines.
+const TTL_ERROR: Duration = Duration::from_secs(5);
+
+/// The keys of the backup, with their values and times to live.
+type Saved = BTreeMap<Key, (Value, Option<Ttl>)>;
 
 /// The treatment of keys that differ from the backup, or that it lacks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,20 +71,14 @@ pub(super) async fn repair(
     prefix: &str,
     newer: Newer,
 ) -> Result<(), Failure> {
-    let mut saved = BTreeMap::new();
-    while let Some(block) = origin.next_block()? {
-        let selected = block
-            .into_iter()
-            .filter(|(key, ..)| key.as_str().starts_with(prefix));
-        saved.extend(selected.map(|(key, value, ttl)| (key, (value, ttl))));
-    }
-    let taken_at = origin.finish()?.taken_at;
+    let saved = read(&mut origin, prefix).await?;
+    let (taken_at, age) = (origin.summary().taken_at, Time::now().since(origin.time()));
     let Differences {
         missing,
         mut changed,
         mut surplus,
         equal,
-    } = compare(&context.client, prefix, saved).await?;
+    } = compare(&context.client, prefix, saved, age).await?;
     let count = |repairs: &[Repair]| repairs.len() as u64;
     let mut kept = 0;
     match (newer, changed.first().or(surplus.first())) {
@@ -107,28 +112,109 @@ pub(super) async fn repair(
     report.say(context.json)
 }
 
-/// A key counts as equal if it has the same value, and expires in both places or in neither.
+/// Whether a key belongs to a restore or to a mirror. A repair neither writes nor deletes it.
+fn is_bookkeeping(key: &Key) -> bool {
+    [RESTORE_KEY, STATE_KEY].contains(&key.as_str())
+}
+
+async fn read(origin: &mut Origin, prefix: &str) -> Result<Saved, Failure> {
+    let (mut saved, mut mirror) = (Saved::new(), None);
+    while let Some(block) = origin.next_block()? {
+        for (key, value, ttl) in block {
+            if key.as_str() == STATE_KEY {
+                mirror = MirrorState::parse(value.as_bytes());
+            }
+            if key.as_str().starts_with(prefix) && !is_bookkeeping(&key) {
+                saved.insert(key, (value, ttl));
+            }
+        }
+        // A signal must not wait for the whole backup.
+        tokio::task::yield_now().await;
+    }
+    if let Some(mirror) = mirror {
+        for (key, (_, ttl)) in &mut saved {
+            *ttl = ttl.map(|ttl| mirror.true_ttl(key, ttl));
+        }
+    }
+    Ok(saved)
+}
+
+/// Whether a key that had the time to live `saved` has only aged since, by at most `age`. Keys age less while their cluster
+/// is down.
+fn has_only_aged(saved: Option<Ttl>, present: Option<Ttl>, age: Duration) -> bool {
+    let (Some(saved), Some(present)) = (saved.map(Duration::from), present.map(Duration::from))
+    else {
+        return saved == present;
+    };
+    (saved.saturating_sub(age + TTL_ERROR)..=saved + TTL_ERROR).contains(&present)
+}
+
+/// Returns those keys of `ttls` whose session ends before their own time to live.
+async fn keys_of_sessions(
+    client: &Client,
+    prefix: &str,
+    ttls: &BTreeMap<Key, Option<Ttl>>,
+) -> Result<BTreeSet<Key>, Failure> {
+    let (mut keys, mut listing) = (
+        BTreeSet::new(),
+        with_session_ttls(client.list(prefix))
+            .await?
+            .stream_with_ttl(),
+    );
+    while let Some(listed) = listing.try_next().await? {
+        let is_shortened = |own: &Option<Ttl>| {
+            let shown = listed.ttl.map(Duration::from);
+            shown.is_some_and(|shown| own.is_none_or(|own| shown + TTL_ERROR < Duration::from(own)))
+        };
+        if ttls.get(&listed.key).is_some_and(is_shortened) {
+            keys.insert(listed.key);
+        }
+    }
+    Ok(keys)
+}
+
+/// A key counts as equal if it has the same value, and its time to live has only aged. `age` is that of the backup.
 async fn compare(
     client: &Client,
     prefix: &str,
-    mut saved: BTreeMap<Key, (Value, Option<Ttl>)>,
+    mut saved: Saved,
+    age: Duration,
 ) -> Result<Differences, Failure> {
-    let mut differences = Differences::default();
+    let (mut differences, mut retimed) = (Differences::default(), Vec::new());
     let mut present = client.list(prefix).limit(RANGE_KEYS_MAX).stream_values();
     while let Some(entry) = present.try_next().await? {
         let version = Some(entry.version);
         match saved.remove(&entry.key) {
-            Some((value, ttl))
-                if entry.value() == value.as_bytes() && ttl.is_some() == entry.ttl.is_some() =>
-            {
-                differences.equal += 1;
+            Some((value, ttl)) if entry.value() != value.as_bytes() => {
+                differences
+                    .changed
+                    .push((Mutation::put(entry.key, value, ttl), version));
             }
-            Some((value, ttl)) => differences
-                .changed
-                .push((Mutation::put(entry.key, value, ttl), version)),
+            Some((_, ttl)) if has_only_aged(ttl, entry.ttl, age) => differences.equal += 1,
+            Some((_, ttl)) => retimed.push((entry.key, entry.ttl, ttl, version)),
+            None if is_bookkeeping(&entry.key) => {}
             None => differences
                 .surplus
                 .push((Mutation::Delete { key: entry.key }, version)),
+        }
+    }
+    // A backup has a time to live for a key of a session. The key itself lives as long as its session, and must stay so.
+    let with_saved_ttl = retimed.iter().filter(|(_, _, saved, _)| saved.is_some());
+    let own_ttls: BTreeMap<_, _> = with_saved_ttl
+        .map(|(key, own, ..)| (key.clone(), *own))
+        .collect();
+    let of_sessions = if own_ttls.is_empty() {
+        BTreeSet::new()
+    } else {
+        keys_of_sessions(client, prefix, &own_ttls).await?
+    };
+    for (key, _, ttl, version) in retimed {
+        if of_sessions.contains(&key) {
+            differences.equal += 1;
+        } else {
+            differences
+                .changed
+                .push((Mutation::SetTtl { key, ttl }, version));
         }
     }
     let missing = saved

@@ -1,29 +1,22 @@
-//! Restore: writes each block of a backup in one transaction.
-//!
-//! A block is thus restored completely or not at all, and its first key tells which. So a resumed restore
-//! needs no record of its progress.
+//! The command `restore`.
 
-use std::path::{Path, PathBuf};
+use std::{num::NonZeroUsize, path::PathBuf};
 
 use clap::Args;
-use tokio::task::{JoinError, JoinSet};
-use trandb_archive::{Archive, Time};
-use trandb_backup::Block;
-use trandb_client::{Client, Mutation, TransactionOps, predicate::Predicates};
+use tokio::task::spawn_blocking;
+use trandb_archive::{Choice, Origin as _, RestoreRecord, Time};
 
 use super::{
     origin::Origin,
     repair::{Newer, repair},
 };
 use crate::{
+    commands::following::future_warning,
     context::Context,
     failure::{Exit, Failure},
-    io::interrupt::Interrupt,
+    io::{interrupt::Interrupt, progress},
     options::times::moment,
 };
-
-/// The number of transactions in flight. Each has at most 16 MiB.
-const CONCURRENCY: usize = 4;
 
 #[derive(Debug, Args)]
 pub(crate) struct Restore {
@@ -32,6 +25,9 @@ pub(crate) struct Restore {
     /// The moment to restore from a directory: 2030-01-31T12:00:00Z, with another offset, or '5m ago' [default: its last]
     #[arg(long, value_name = "TIME", value_parser = moment)]
     at: Option<Time>,
+    /// With --at, if the database's clock was set back: 1 for the first moment at which it has shown that time
+    #[arg(long, value_name = "N", requires = "at")]
+    occurrence: Option<NonZeroUsize>,
     /// Continue an interrupted restore of the same backup and moment
     #[arg(long)]
     resume: bool,
@@ -47,117 +43,67 @@ pub(crate) struct Restore {
 }
 
 pub(crate) async fn restore(context: &Context, options: &Restore) -> Result<(), Failure> {
-    let client = &context.client;
-    if options.resume && options.at.is_none() && options.file.is_dir() {
-        let what = "the last moment of a directory moves on: name that of the interrupted restore with --at";
-        return Err(Failure::new(Exit::Refused, what));
-    }
-    let mut file = Origin::open(&options.file, options.at)?;
-    if options.at.is_none() && options.file.is_dir() {
-        refuse_after_gap(&options.file)?;
-    }
-    if let Some(prefix) = &options.prefix {
-        let newer = match (options.if_absent, options.replace) {
-            (true, _) => Newer::Keep,
-            (_, true) => Newer::Replace,
-            _ => Newer::Refuse,
+    let mut interrupt = Interrupt::listen_with_sigterm()?;
+    let mut origin = tokio::select! {
+        () = interrupt.pressed() => return Err(interrupt.failure()),
+        origin = open(context, options) => origin?,
+    };
+    let Some(prefix) = &options.prefix else {
+        let restored = tokio::select! {
+            biased;
+            () = interrupt.pressed() => Err(interrupt.failure()),
+            restored = trandb_archive::restore(&context.client, &mut origin, options.resume) => restored,
         };
-        return repair(context, file, prefix, newer).await;
+        let summary = origin.summary();
+        restored.map_err(|failure| with_resume_hint(failure, &origin))?;
+        return summary.say("restored", context.json);
+    };
+    let newer = match (options.if_absent, options.replace) {
+        (true, _) => Newer::Keep,
+        (_, true) => Newer::Replace,
+        _ => Newer::Refuse,
+    };
+    tokio::select! {
+        biased;
+        () = interrupt.pressed() => Err(interrupt.failure().with_hint("the repair may be incomplete: repeat the command")),
+        repaired = repair(context, origin, prefix, newer) => repaired,
     }
-    if !options.resume
-        && let Some(listed) = client.list("").limit(1).await?.keys.first()
-    {
-        let message = format!("the database is not empty: it has the key {:?}", listed.key);
-        return Err(Failure::new(Exit::Conflict, message).with_hint(
-            "restore into an empty one, repair a part with --prefix, or continue an interrupted restore with --resume",
-        ));
+}
+
+async fn open(context: &Context, options: &Restore) -> Result<Origin, Failure> {
+    let (path, choice) = (options.file.clone(), choose(context, options).await?);
+    let opened = spawn_blocking(move || Origin::open(&path, choice)).await;
+    let origin = opened.map_err(|error| Failure::internal(&error))??;
+    if let Some(warning) = future_warning(origin.time()).filter(|_| !context.json) {
+        progress::say(format!("warning: {warning}\n").as_bytes());
     }
-    file.verify(&options.file)?;
-    let resume = match &file {
+    Ok(origin)
+}
+
+/// A resume goes on with the moment of the interrupted restore.
+async fn choose(context: &Context, options: &Restore) -> Result<Choice, Failure> {
+    let named = options.at.map(|at| Choice::At(at, options.occurrence));
+    if !options.resume || !options.file.is_dir() {
+        return Ok(named.unwrap_or(Choice::Last));
+    }
+    let recorded = RestoreRecord::read(&context.client)
+        .await?
+        .and_then(|record| record.moment());
+    let again = recorded.filter(|place| {
+        options.at.is_none_or(|at| at == place.time()) && options.occurrence.is_none()
+    });
+    again.map(Choice::Again).or(named).ok_or_else(|| {
+        let what = "the database has no record of an interrupted restore from a directory";
+        Failure::new(Exit::Refused, what)
+            .with_hint("name the moment with --at, or leave --resume out")
+    })
+}
+
+fn with_resume_hint(failure: Failure, origin: &Origin) -> Failure {
+    let resume = match origin {
+        _ if failure.exit == Exit::Conflict => return failure,
         Origin::Moment(moment, _) => format!("--resume --at {}", moment.time()),
         Origin::File(_) => "--resume".to_owned(),
     };
-    let mut in_flight = JoinSet::new();
-    let mut result = send_blocks(client, &mut file, options.resume, &mut in_flight).await;
-    while let Some(written) = in_flight.join_next().await {
-        result = result.and(flatten(written));
-    }
-    let summary = result
-        .and_then(|()| file.finish())
-        .map_err(|failure| match failure.exit {
-            Exit::Conflict => failure,
-            _ => failure.with_hint(format!("the restore is incomplete: {resume} continues it")),
-        })?;
-    summary.say("restored", context.json)
-}
-
-/// After a gap the database may have lost its data, so that the last moment is not the one that the user wants.
-fn refuse_after_gap(directory: &Path) -> Result<(), Failure> {
-    let archive = Archive::new(directory);
-    let Some((before, after)) = archive.last_gap()? else {
-        return Ok(());
-    };
-    let last = archive.moment(None)?.time();
-    let what = format!(
-        "changes are missing between {before} and {after}: the database may have lost data then"
-    );
-    let hint = format!(
-        "choose --at {before} for the last moment before the gap, or --at {last} for the last of all"
-    );
-    Err(Failure::new(Exit::Refused, what).with_hint(hint))
-}
-
-async fn send_blocks(
-    client: &Client,
-    file: &mut Origin,
-    resume: bool,
-    in_flight: &mut JoinSet<Result<(), Failure>>,
-) -> Result<(), Failure> {
-    let mut interrupt = Interrupt::listen()?;
-    while let Some(block) = file.next_block()? {
-        in_flight.spawn(write_block(client.clone(), block, resume));
-        if in_flight.len() >= CONCURRENCY {
-            tokio::select! {
-                biased;
-                () = interrupt.pressed() => return Err(Failure::new(Exit::Interrupted, "interrupted")),
-                Some(written) = in_flight.join_next() => flatten(written)?,
-            }
-        }
-    }
-    Ok(())
-}
-
-async fn write_block(client: Client, block: Block, resume: bool) -> Result<(), Failure> {
-    if resume
-        && let Some((key, value, _)) = block.first()
-        && let Some(found) = client.get(key).await?
-    {
-        if found.value == value.as_bytes() {
-            return Ok(());
-        }
-        let message = format!("the key {key:?} has another value than in the backup");
-        return Err(Failure::new(Exit::Conflict, message)
-            .with_hint("the database holds other data: restore into an empty one"));
-    }
-    let writes = block
-        .into_iter()
-        .map(|(key, value, ttl)| Mutation::put(key, value, ttl));
-    let operations = TransactionOps {
-        writes: writes.collect(),
-        ..TransactionOps::default()
-    };
-    operations.validate().map_err(|error| {
-        Failure::new(
-            Exit::Refused,
-            format!("the backup has an invalid block: {error}"),
-        )
-    })?;
-    client
-        .commit_under_new_id(&operations, &Predicates::default())
-        .await?;
-    Ok(())
-}
-
-fn flatten(written: Result<Result<(), Failure>, JoinError>) -> Result<(), Failure> {
-    written.map_err(|error| Failure::internal(&error))?
+    failure.with_hint(format!("the restore is incomplete: {resume} continues it"))
 }

@@ -18,6 +18,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use trandb_client::{Client, Error, Reason, Snapshot, SnapshotId};
 use trandb_common::{ErrorCode, limits::SNAPSHOT_TTL_MAX};
 
+pub(crate) use self::key_by_key::with_session_ttls;
 use self::lines::Lines;
 use crate::{
     context::Context,
@@ -35,9 +36,6 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The life of the snapshot of an export to a file. A snapshot cannot be renewed, and outlasts a killed export.
 const FILE_SNAPSHOT_TTL: Duration = Duration::from_hours(1);
-
-/// The exit code of a process that SIGTERM ended.
-const TERMINATED: i32 = 143;
 
 #[derive(Debug, Args)]
 pub(crate) struct Export {
@@ -72,13 +70,17 @@ enum Origin {
 
 pub(crate) async fn export(context: &Context, options: &Export) -> Result<(), Failure> {
     let mut lines = Lines::open(options.output.as_deref())?;
-    let mut interrupt = Interrupt::listen()?;
+    let mut interrupt = Interrupt::listen_with_sigterm()?;
     // Ctrl-C does not cancel the opening: a snapshot with an unknown id could not be closed.
     let origin = Origin::open(&context.client, options, snapshot_ttl(&lines)).await;
     let origin = origin.map_err(|failure| lines.fail(failure))?;
+    // A file does not block, and its export must remove it.
+    if let (Origin::Own(snapshot), false) = (&origin, lines.replaces_file()) {
+        close_on_sigterm(snapshot.clone());
+    }
     let result = tokio::select! {
         biased;
-        () = interrupt.pressed() => Err(Failure::new(Exit::Interrupted, "interrupted")),
+        () = interrupt.pressed() => Err(interrupt.failure()),
         result = origin.read(&context.client, options, &mut lines) => result,
     };
     let left_open = match &origin {
@@ -125,10 +127,7 @@ impl Origin {
             return Ok(Self::Present("--no-snapshot is set"));
         }
         match client.snapshot(&options.prefix, ttl).await {
-            Ok(snapshot) => {
-                close_on_sigterm(snapshot.clone());
-                Ok(Self::Own(snapshot))
-            }
+            Ok(snapshot) => Ok(Self::Own(snapshot)),
             Err(error) => why_unavailable(&error)
                 .map(Self::Present)
                 .ok_or_else(|| error.into()),
@@ -184,7 +183,7 @@ fn close_on_sigterm(snapshot: Snapshot) {
         tokio::spawn(async move {
             if signals.recv().await.is_some() {
                 close(&snapshot).await;
-                process::exit(TERMINATED);
+                process::exit(Exit::Terminated.code().into());
             }
         });
     }

@@ -146,14 +146,14 @@ impl Run {
     }
 
     async fn send_records(&mut self, mut records: mpsc::Receiver<Batch>) -> Result<(), Failure> {
-        let mut interrupt = Interrupt::listen()?;
+        let mut interrupt = Interrupt::listen_with_sigterm()?;
         let mut read_all = false;
         while !(read_all && self.ready.is_empty()) {
             self.send_what_may_go()?;
             tokio::select! {
                 biased;
                 () = interrupt.pressed() => {
-                    return Err(Failure::new(Exit::Interrupted, "interrupted"));
+                    return Err(interrupt.failure());
                 }
                 Some(answer) = self.in_flight.join_next() => {
                     self.finish(answer.map_err(|error| Failure::internal(&error))?)?;

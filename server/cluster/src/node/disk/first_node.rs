@@ -41,11 +41,14 @@ impl FirstNode<'_> {
         store_first_replica(journal, GroupId::of_shard(id), &voter, chunks)
     }
 
-    /// Replaces stream 0, and stores the identity of the node in a new cluster.
-    pub fn store_identity(&self, journal: &Journal) -> Result<(), SnapshotError> {
+    /// Replaces stream 0, and stores the identity of the node in a new cluster. The cluster's id is the incarnation of
+    /// its first member, and begins with `database`: the database keeps its id.
+    pub fn store_identity(&self, journal: &Journal, database: u64) -> Result<(), SnapshotError> {
         store_unused_slot(journal, GroupId::MEMBERS)?;
         let me = InitialMember {
-            incarnation: IncarnationId((self.0.random)()),
+            incarnation: IncarnationId(
+                u128::from(database) << 64 | (self.0.random)() & u128::from(u64::MAX),
+            ),
             info: self.0.info.clone(),
         };
         let plan = BootstrapPlan::new(self.0.cluster, vec![me.clone()]);

@@ -7,7 +7,7 @@ use trandb_common::{Key, TransactionId, Value, limits::LIST_LIMIT_MAX, wire::Lis
 use trandb_database::protocol::{self, ProtocolVersion, operations_added_in};
 use trandb_engine::{
     AttemptId, BackupPage, Command, ListQuery, ListedEntry, LogTime, Query, QueryReply, ReadReply,
-    Reply, Shard, TransactionStatus, Unresolved, Unsettled,
+    Reply, SessionQuery, Shard, TransactionStatus, Unresolved, Unsettled,
 };
 
 use crate::{
@@ -211,6 +211,15 @@ impl ShardRequest {
                 Some(protocol::FILTERED_CHANGES)
             }
             Self::Execute(Command::LogFullChanges { .. }) => Some(protocol::FULL_CHANGES),
+            Self::Query(query)
+                if matches!(
+                    **query,
+                    Query::SkippedTime
+                        | Query::Sessions(SessionQuery::OfValues(_) | SessionQuery::Renewals(_))
+                ) =>
+            {
+                Some(protocol::TRUE_TTLS)
+            }
             Self::Execute(Command::Split(_)) => Some(protocol::SPLITS),
             Self::Query(query) if **query == Query::Leftovers => Some(protocol::SPLITS),
             Self::Execute(Command::View(_)) => Some(protocol::SNAPSHOTS),

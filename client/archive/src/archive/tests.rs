@@ -1,4 +1,5 @@
-//! Archives that are written without a server: moments, gaps, damage and pruning.
+//! Archives that are written without a server: moments, gaps, damage and pruning. They have no manifests and no steady
+//! times, like those of the first release.
 
 use std::{collections::BTreeMap, fs, time::Duration};
 
@@ -9,11 +10,14 @@ use trandb_backup::{
 };
 use trandb_common::{Key, Ttl, Value};
 
-use crate::{
-    Archive, Error, Period, Time,
+use super::{
     chain::Chain,
-    files::{create_directory, hidden},
+    pruning::{Pruned, Pruner},
     segment_writer::SegmentWriter,
+};
+use crate::{
+    Archive, Break, Error, Period, Time,
+    files::{create_directory, hidden},
 };
 
 fn key(name: &str) -> Key {
@@ -26,7 +30,11 @@ fn put(text: &str, deadline: Option<u64>) -> Change {
 
 fn position(time: u64) -> Position {
     let cursor = format!("at {time}");
-    Position { cursor, time }
+    Position {
+        cursor,
+        time,
+        ..Position::default()
+    }
 }
 
 /// A batch with one transaction, which ends a millisecond later.
@@ -115,19 +123,26 @@ fn time_outside_of_all_chains_is_refused_with_its_neighbours() {
     let refusal = |at| keys_at(&folder, Some(at)).unwrap_err().to_string();
     assert!(refusal(9_999).ends_with("the first moment is 1970-01-01T00:00:10.000Z"));
     assert!(
-        refusal(13_002).ends_with("between 1970-01-01T00:00:13.001Z and 1970-01-01T00:00:20.000Z")
+        refusal(13_002).contains("between 1970-01-01T00:00:13.001Z and 1970-01-01T00:00:20.000Z")
     );
     assert!(refusal(21_002).ends_with("the last moment is 1970-01-01T00:00:21.001Z"));
     let last_gap = || Archive::new(folder.path()).last_gap().unwrap();
-    assert_eq!(last_gap(), Some((Time(13_001), Time(20_000))));
+    assert_eq!(last_gap(), Some((Time(13_001), Time(21_001))));
 
     chain(&folder, 20_500, vec![batch(30_000, &[])]);
-    let period = |first, last| Period {
+    let period = |first, last, after| Period {
         first: Time(first),
         last: Time(last),
+        after,
     };
-    let periods = Archive::new(folder.path()).verify().unwrap();
-    assert_eq!(periods, [period(10_000, 13_001), period(20_000, 30_001)]);
+    let periods = Archive::new(folder.path()).verify().unwrap().periods;
+    assert_eq!(
+        periods,
+        [
+            period(10_000, 13_001, None),
+            period(20_000, 30_001, Some(Break::Gap))
+        ]
+    );
     assert_eq!(last_gap(), None);
 }
 
@@ -155,7 +170,13 @@ fn missing_swapped_or_damaged_file_is_never_skipped() {
             matches!(error, Error::Missing(_) | Error::Invalid { .. }),
             "{number}: {error}"
         );
-        assert!(Archive::new(folder.path()).verify().is_err(), "{number}");
+        chain(&folder, 20_000, Vec::new());
+        let verified = Archive::new(folder.path()).verify().unwrap();
+        assert_eq!(verified.defects.len(), 1, "{number}");
+        assert_eq!(
+            verified.periods.last().map(|it| it.last),
+            Some(Time(20_000))
+        );
     }
 }
 
@@ -186,19 +207,54 @@ fn open_segment_is_continued_wherever_it_was_torn() {
 }
 
 #[test]
-fn pruning_keeps_all_moments_of_its_time_and_the_newest_chain() {
+fn last_whole_chain_before_a_gap_is_never_pruned() {
     let folder = tempfile::tempdir().unwrap();
-    story(&folder);
-    chain(&folder, 20_000, vec![batch(21_000, &[])]);
-    fs::remove_file(chain(&folder, 30_000, Vec::new()).base()).unwrap();
-    fs::write(folder.path().join("notes"), "").unwrap();
-    let prune = |now| {
-        Archive::new(folder.path())
-            .prune(Time(now), Duration::from_secs(10))
+    let begins = [10_000, 11_000, 12_000, 20_000, 21_000];
+    let chains = begins.map(|begin| {
+        chain(
+            &folder,
+            begin,
+            vec![batch(begin + 500, &[]), batch(begin + 1_000, &[])],
+        )
+    });
+    fs::write(chains[2].segment(1), "damaged").unwrap();
+    let prune = |followed_ms| {
+        Pruner::new(Duration::from_secs(10))
+            .prune(&Archive::new(folder.path()), followed_ms)
             .unwrap()
     };
-    assert_eq!(prune(23_001), []);
-    assert_eq!(prune(23_002), [Time(10_000)]);
-    assert_eq!(prune(99_000), []);
-    assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 2);
+    assert_eq!(prune(10_000), Pruned::default());
+    let pruned = prune(10_001);
+    assert_eq!(pruned.deleted, [Time(10_000), Time(20_000)]);
+    assert_eq!(pruned.kept, [Time(11_000), Time(12_000)]);
+}
+
+#[test]
+fn only_an_unfinished_chain_is_debris() {
+    let folder = tempfile::tempdir().unwrap();
+    let (without_base, unfinished) = (story(&folder), chain(&folder, 20_000, Vec::new()));
+    fs::remove_file(without_base.base()).unwrap();
+    fs::rename(unfinished.base(), hidden(&unfinished.base())).unwrap();
+    Archive::new(folder.path()).tidy().unwrap();
+    assert!(without_base.segment(1).exists() && !unfinished.path.exists());
+}
+
+#[test]
+fn time_that_a_clock_has_skipped_into_the_future_is_refused() {
+    let folder = tempfile::tempdir().unwrap();
+    chain(
+        &folder,
+        10_000,
+        vec![
+            batch(11_000, &[]),
+            batch(3_600_000, &[("a", Change::Delete)]),
+        ],
+    );
+    let at = |now| {
+        Archive::new(folder.path())
+            .as_seen_at(Time(now))
+            .moment(Some(Time(15_000)))
+    };
+    assert!(matches!(at(20_000), Err(Error::NotCovered { .. })));
+    assert!(at(3_600_000).is_ok());
 }

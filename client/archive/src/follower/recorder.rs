@@ -3,49 +3,79 @@
 use std::{future::pending, mem, pin::pin, time::Duration};
 
 use tokio::time::{Instant, sleep_until};
-use trandb_backup::changes::Batch;
+use trandb_backup::changes::{Batch, Position};
 
+use super::lock::LockedArchive;
 use crate::{
-    archive::Archive, chain::Chain, error::Error, files::blocking, overlay::change_bytes,
-    segment_writer::SegmentWriter, source::Changes, time::Time,
+    archive::{chain::Chain, segment_writer::SegmentWriter},
+    error::Error,
+    overlay::change_bytes,
+    source::{Changes, Received},
 };
 
 /// The longest time and the most bytes for which changes wait for their sync.
 const SYNC_DELAY: Duration = Duration::from_millis(100);
 const UNSYNCED_BYTES_MAX: usize = 4 * 1024 * 1024;
 
+/// The least time for which an old chain goes on after the beginning of its successor, in milliseconds.
+const OVERLAP_MS_MIN: u64 = 10;
+
 /// The size from which the next changes go into a frame of their own.
 const FRAME_BYTES: usize = 256 * 1024;
 
 /// Records the changes of one chain.
-pub(crate) struct Recorder {
-    pub(crate) begin: Time,
-    pub(crate) changes: Changes,
-    /// The locked archive.
-    archive: Archive,
+pub(super) struct Recorder {
+    pub(super) chain: Chain,
+    changes: Changes,
+    archive: LockedArchive,
     /// `None` during a write, and after a failed one.
     writer: Option<SegmentWriter>,
 }
 
 impl Recorder {
-    pub(crate) fn new(archive: &Archive, chain: Chain, number: u64, changes: Changes) -> Self {
+    /// Continues `chain` with the segment `number`.
+    pub(super) fn new(
+        archive: &LockedArchive,
+        chain: Chain,
+        number: u64,
+        changes: Changes,
+    ) -> Self {
         Self {
-            begin: chain.begin,
             archive: archive.clone(),
-            writer: Some(SegmentWriter::new(chain, number, changes.position.clone())),
+            writer: Some(SegmentWriter::new(
+                chain.clone(),
+                number,
+                changes.position().clone(),
+            )),
+            chain,
             changes,
         }
     }
 
-    pub(crate) fn time(&self) -> Time {
-        Time(self.changes.position.time)
+    pub(super) fn position(&self) -> &Position {
+        self.changes.position()
+    }
+
+    /// Records until the chain has passed `position`, which is one of another watch of the same database.
+    pub(super) async fn record_beyond(&mut self, position: &Position) -> Result<(), Error> {
+        let has_passed = |own: &Position| match own.steady_time.zip(position.steady_time) {
+            // The margin covers the rounding of the two offsets.
+            Some((own, other)) => own > other + OVERLAP_MS_MIN,
+            None => own.time > position.time,
+        };
+        while !has_passed(self.position()) {
+            let mut unsynced = Unsynced::default();
+            unsynced.add(self.changes.next().await?);
+            self.write(|writer| unsynced.write_to(writer)).await?;
+        }
+        Ok(())
     }
 
     /// Records until `stop` completes. All received changes are then synced, also after a failure of the watch.
-    pub(crate) async fn record(
+    pub(super) async fn record(
         &mut self,
         stop: impl Future<Output = ()>,
-        on_saved: &(dyn Fn(Time) + Sync),
+        on_saved: &(dyn Fn(&Position) + Sync),
     ) -> Result<(), Error> {
         let mut stop = pin!(stop);
         let (mut unsynced, mut due) = (Unsynced::default(), None);
@@ -60,10 +90,10 @@ impl Recorder {
                 biased;
                 () = &mut stop => Some(Ok(())),
                 () = sync_is_due => None,
-                batch = self.changes.next() => match batch {
-                    Ok(batch) => {
+                received = self.changes.next() => match received {
+                    Ok(received) => {
                         due.get_or_insert_with(|| Instant::now() + SYNC_DELAY);
-                        unsynced.add(batch);
+                        unsynced.add(received);
                         if unsynced.bytes < UNSYNCED_BYTES_MAX {
                             continue;
                         }
@@ -73,9 +103,9 @@ impl Recorder {
                 },
             };
             if due.take().is_some() {
-                let batches = mem::take(&mut unsynced).batches;
-                self.write(|writer| writer.append(batches)).await?;
-                on_saved(self.time());
+                let unsynced = mem::take(&mut unsynced);
+                self.write(|writer| unsynced.write_to(writer)).await?;
+                on_saved(self.position());
             }
             if let Some(end) = end {
                 return end;
@@ -83,7 +113,7 @@ impl Recorder {
         }
     }
 
-    pub(crate) async fn write(
+    pub(super) async fn write(
         &mut self,
         write: impl FnOnce(&mut SegmentWriter) -> Result<(), Error> + Send + 'static,
     ) -> Result<(), Error> {
@@ -91,12 +121,9 @@ impl Recorder {
             .writer
             .take()
             .expect("a failed write ends the follower");
-        let archive = self.archive.clone();
-        let written = blocking(move || {
-            // No other follower may begin before this write has ended.
-            let _locked = archive;
-            write(&mut writer).map(|()| writer)
-        });
+        let written = self
+            .archive
+            .work(move |_| write(&mut writer).map(|()| writer));
         self.writer = Some(written.await?);
         Ok(())
     }
@@ -105,27 +132,42 @@ impl Recorder {
 /// The changes that wait for their sync. Small batches are joined, so that they compress better.
 #[derive(Default)]
 struct Unsynced {
-    batches: Vec<Batch>,
+    /// The batches, each group with the step of the clock before it.
+    groups: Vec<(Option<Position>, Vec<Batch>)>,
     bytes: usize,
     last_batch_bytes: usize,
 }
 
 impl Unsynced {
-    fn add(&mut self, batch: Batch) {
+    fn write_to(self, writer: &mut SegmentWriter) -> Result<(), Error> {
+        for (after_step, batches) in self.groups {
+            if let Some(position) = after_step {
+                writer.step(position)?;
+            }
+            writer.append(batches)?;
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, Received { after_step, batch }: Received) {
         let changes = batch
             .transactions
             .iter()
             .flat_map(|transaction| &transaction.changes);
         let bytes: usize = changes.map(|(key, change)| change_bytes(key, change)).sum();
         self.bytes += bytes;
-        match self.batches.last_mut() {
+        if after_step.is_some() || self.groups.is_empty() {
+            self.groups.push((after_step, Vec::new()));
+        }
+        let (_, batches) = self.groups.last_mut().expect("there is a group");
+        match batches.last_mut() {
             Some(last) if self.last_batch_bytes < FRAME_BYTES => {
                 last.transactions.extend(batch.transactions);
                 last.end = batch.end;
                 self.last_batch_bytes += bytes;
             }
             _ => {
-                self.batches.push(batch);
+                batches.push(batch);
                 self.last_batch_bytes = bytes;
             }
         }

@@ -1,8 +1,9 @@
 //! Writes the changes of a chain into its segments. All functions block for the disk.
 
-use trandb_backup::changes::{Batch, Encoder, Position};
+use trandb_backup::changes::{Batch, Encoder, Position, Start};
 
-use crate::{chain::Chain, error::Error, files::GrowingFile};
+use super::chain::Chain;
+use crate::{error::Error, files::GrowingFile};
 
 /// The time of changes and the size at which a segment is completed, and can be copied.
 const SEGMENT_MS: u64 = 60_000;
@@ -22,6 +23,7 @@ pub(crate) struct SegmentWriter {
 struct OpenSegment {
     file: GrowingFile,
     encoder: Encoder,
+    /// The age of the archive at its beginning.
     began_at: u64,
     bytes: usize,
 }
@@ -41,7 +43,7 @@ impl SegmentWriter {
     pub(crate) fn append(&mut self, batches: Vec<Batch>) -> Result<(), Error> {
         let mut open = match self.open.take() {
             Some(open) => open,
-            None => self.begin()?,
+            None => self.begin(None)?,
         };
         for batch in batches {
             self.end = batch.end.clone();
@@ -50,9 +52,18 @@ impl SegmentWriter {
             open.file.append(&bytes)?;
         }
         open.file.sync()?;
-        let is_full = open.bytes >= SEGMENT_BYTES || self.end.time >= open.began_at + SEGMENT_MS;
+        let is_full =
+            open.bytes >= SEGMENT_BYTES || self.end.followed_ms >= open.began_at + SEGMENT_MS;
         self.open = Some(open);
         if is_full { self.seal() } else { Ok(()) }
+    }
+
+    /// Records a step of the database's clock, after which the end of the chain is `after_step`.
+    pub(crate) fn step(&mut self, after_step: Position) -> Result<(), Error> {
+        self.seal()?;
+        self.open = Some(self.begin(Some(after_step.clone()))?);
+        self.end = after_step;
+        Ok(())
     }
 
     /// Completes the open segment, if there is one.
@@ -64,14 +75,18 @@ impl SegmentWriter {
         file.publish(&encoder.end())
     }
 
-    fn begin(&self) -> Result<OpenSegment, Error> {
-        let (encoder, header) = Encoder::begin(self.end.clone());
-        let mut file = GrowingFile::open(self.chain.segment(self.number), 0)?;
+    fn begin(&self, after_step: Option<Position>) -> Result<OpenSegment, Error> {
+        let previous = self.end.clone();
+        let (encoder, header) = Encoder::begin(Start {
+            previous,
+            after_step,
+        });
+        let mut file = GrowingFile::create(self.chain.segment(self.number))?;
         file.append(&header)?;
         Ok(OpenSegment {
             file,
             encoder,
-            began_at: self.end.time,
+            began_at: self.end.followed_ms,
             bytes: 0,
         })
     }

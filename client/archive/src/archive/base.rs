@@ -1,0 +1,78 @@
+//! Reads the base of a chain. All functions block for the disk.
+
+use std::{
+    fs::File,
+    io::{self, Seek as _},
+    path::PathBuf,
+};
+
+use trandb_backup::{Block, Decoder};
+
+use super::chain::Chain;
+use crate::{
+    error::Error,
+    files::{check_name, read_some},
+    time::Time,
+};
+
+/// An open base. No follower deletes its chain meanwhile.
+#[derive(Debug)]
+pub(crate) struct BaseReader {
+    file: File,
+    path: PathBuf,
+    time: Time,
+    decoder: Decoder,
+}
+
+impl BaseReader {
+    pub(crate) fn open(chain: &Chain) -> Result<Self, Error> {
+        let path = chain.base();
+        let opened = File::open(&path).and_then(|file| {
+            // No follower writes to a file system without locks.
+            let _ = file.lock_shared();
+            check_name(&file, &path).map(|()| file)
+        });
+        match opened {
+            Ok(file) => Ok(Self {
+                file,
+                path,
+                time: chain.begin,
+                decoder: Decoder::default(),
+            }),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Err(Error::Missing(path)),
+            Err(error) => Err(Error::at(path)(error)),
+        }
+    }
+
+    /// Returns the next block, or `None` at the end of a complete base.
+    pub(crate) fn next_block(&mut self) -> Result<Option<Block>, Error> {
+        let invalid = |defect| Error::Invalid {
+            path: self.path.clone(),
+            defect,
+        };
+        loop {
+            if let Some(block) = self.decoder.next_block().map_err(invalid)? {
+                return Ok(Some(block));
+            }
+            let bytes = read_some(&self.file, &self.path)?;
+            if bytes.is_empty() {
+                let is_ours = self.decoder.finish().map_err(invalid)? == self.time.0;
+                return is_ours
+                    .then_some(None)
+                    .ok_or_else(|| Error::Missing(self.path.clone()));
+            }
+            self.decoder.push(&bytes);
+        }
+    }
+
+    /// Reads the whole base, and returns to its first block.
+    pub(crate) fn verify(&mut self) -> Result<(), Error> {
+        while self.next_block()?.is_some() {}
+        self.rewind()
+    }
+
+    pub(crate) fn rewind(&mut self) -> Result<(), Error> {
+        self.decoder = Decoder::default();
+        self.file.rewind().map_err(Error::at(&self.path))
+    }
+}

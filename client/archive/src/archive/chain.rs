@@ -1,0 +1,175 @@
+//! A chain: one base, and the changes after it without a gap. All functions block for the disk.
+//!
+//! ```text
+//! 2030-01-31T12.00.00.000Z/     the time of the base
+//!     chain.json                its manifest
+//!     base.backup               `.base.backup` while the chain is being written or deleted
+//!     00000001.changes          a complete segment
+//!     .00000002.changes         the open segment, whose end may be torn
+//! ```
+
+use std::{
+    fs::{self, OpenOptions},
+    io,
+    path::{Path, PathBuf},
+};
+
+use trandb_backup::changes::{Position, Start};
+
+use super::{base::BaseReader, manifest::Manifest, segment::Segment};
+use crate::{
+    error::Error,
+    files::{hidden, names_in},
+    time::Time,
+};
+
+const BASE_NAME: &str = "base.backup";
+const MANIFEST_NAME: &str = "chain.json";
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Chain {
+    pub(crate) path: PathBuf,
+    /// The earliest moment. It is a little later than that of the base.
+    pub(crate) begin: Time,
+}
+
+/// A chain of an archive, with its place among the others.
+#[derive(Debug, Clone)]
+pub(crate) struct ListedChain {
+    pub(crate) chain: Chain,
+    pub(crate) manifest: Manifest,
+    /// Whether the manifest is stored. Otherwise it is derived from the times of the chains.
+    pub(crate) is_stored: bool,
+}
+
+impl Chain {
+    pub(crate) fn new(archive: &Path, begin: Time) -> Self {
+        let path = archive.join(begin.to_file_name());
+        Self { path, begin }
+    }
+
+    pub(crate) fn base(&self) -> PathBuf {
+        self.path.join(BASE_NAME)
+    }
+
+    pub(crate) fn manifest(&self) -> PathBuf {
+        self.path.join(MANIFEST_NAME)
+    }
+
+    pub(crate) fn segment(&self, number: u64) -> PathBuf {
+        self.path.join(format!("{number:08}.changes"))
+    }
+
+    /// Whether the chain has had a complete base, and is not being deleted. It may have lost that base.
+    pub(super) fn is_published(&self) -> bool {
+        // The hidden name comes first, since a follower may rename the base between the two looks.
+        let is_hidden = hidden(&self.base()).exists();
+        self.base().exists() || !is_hidden && self.manifest().exists()
+    }
+
+    /// Whether a follower has left the chain unfinished or half deleted. A chain that has lost its base is neither.
+    pub(super) fn is_debris(&self) -> bool {
+        !self.is_published() && (hidden(&self.base()).exists() || !self.segment(1).exists())
+    }
+
+    /// The number of the last segment, open or complete; 0 without any.
+    pub(crate) fn last_number(&self) -> Result<u64, Error> {
+        let names = names_in(&self.path)?;
+        let numbers = names.iter().filter_map(|name| segment_number(name));
+        Ok(numbers.max().unwrap_or(0))
+    }
+
+    /// Opens the segment `number` of `last`, and checks that it begins at `previous`: the end of the one before it.
+    pub(crate) fn open_segment(
+        &self,
+        number: u64,
+        last: u64,
+        previous: Option<&Position>,
+    ) -> Result<Segment, Error> {
+        let segment = Segment::open(self.segment(number), number == last)?;
+        let continues = |start: &Start| match previous {
+            Some(previous) => start.previous == *previous,
+            None => start.previous.time == self.begin.0,
+        };
+        if segment.start().is_none_or(continues) {
+            Ok(segment)
+        } else {
+            Err(Error::Missing(self.segment(number)))
+        }
+    }
+
+    /// Reads all files.
+    pub(crate) fn verify(&self) -> Result<(), Error> {
+        let mut base = BaseReader::open(self)?;
+        base.verify()?;
+        let (last, mut end) = (self.last_number()?, None);
+        for number in 1..=last {
+            end = self
+                .open_segment(number, last, end.as_ref())?
+                .read_to_end()?;
+        }
+        Ok(())
+    }
+
+    /// The position after the last intact batch. Reads the last segment only.
+    pub(crate) fn end(&self) -> Result<Option<Position>, Error> {
+        let last = self.last_number()?;
+        for number in (1..=last).rev() {
+            let mut segment = Segment::open(self.segment(number), number == last)?;
+            if let Some(end) = segment.read_to_end()? {
+                return Ok(Some(end));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Completes the open segment, if there is one. Returns the number of the next segment.
+    pub(crate) fn seal(&self) -> Result<u64, Error> {
+        let last = self.segment(self.last_number()?);
+        if hidden(&last).exists() {
+            Segment::seal(&last)?;
+        }
+        Ok(self.last_number()? + 1)
+    }
+
+    /// Deletes the chain, unless its base is being read. Returns whether it is gone.
+    pub(super) fn remove_unless_read(&self) -> Result<bool, Error> {
+        // NFS gives an exclusive lock only to a writer.
+        match OpenOptions::new().append(true).open(self.base()) {
+            Ok(base) if base.try_lock().is_err() => return Ok(false),
+            // From here on the chain is debris, also after a crash.
+            Ok(_locked) => {
+                fs::rename(self.base(), hidden(&self.base())).map_err(Error::at(self.base()))?
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            // Somebody has protected the file.
+            Err(_) => return Ok(false),
+        }
+        self.remove_files().map(|()| true)
+    }
+
+    /// Deletes the files of the chain, the hidden base last. The directory stays if it has other files.
+    pub(super) fn remove_files(&self) -> Result<(), Error> {
+        let is_ours = |name: &String| {
+            let name = name.trim_start_matches('.').trim_end_matches(".new");
+            name == MANIFEST_NAME || segment_number(name).is_some()
+        };
+        let names = names_in(&self.path)?.into_iter().filter(is_ours);
+        for path in names.map(|name| self.path.join(name)) {
+            fs::remove_file(&path).map_err(Error::at(path))?;
+        }
+        let _ = fs::remove_file(hidden(&self.base()));
+        let _ = fs::remove_dir(&self.path);
+        Ok(())
+    }
+}
+
+/// Accepts only the names of [`Chain::segment`], hidden or not.
+fn segment_number(name: &str) -> Option<u64> {
+    let digits = name
+        .strip_prefix('.')
+        .unwrap_or(name)
+        .strip_suffix(".changes")?;
+    let number: u64 = digits.parse().ok()?;
+    (format!("{number:08}") == digits).then_some(number)
+}

@@ -1,0 +1,326 @@
+//! An archive: a directory of chains. All functions block for the disk.
+
+pub(crate) mod base;
+pub(crate) mod chain;
+pub(crate) mod manifest;
+mod moment;
+pub(crate) mod pruning;
+mod segment;
+pub(crate) mod segment_writer;
+#[cfg(test)]
+mod tests;
+mod timeline;
+
+use std::{
+    fs::{File, TryLockError},
+    num::NonZeroUsize,
+    path::{Path, PathBuf},
+};
+
+use self::{
+    chain::{Chain, ListedChain},
+    manifest::Manifest,
+    timeline::Timeline,
+};
+pub use self::{
+    moment::{Moment, MomentPlace},
+    timeline::{Break, Period},
+};
+use crate::{
+    error::Error,
+    files::{create_directory, names_in, open_private},
+    time::Time,
+};
+
+/// The file that a follower locks.
+const LOCK_NAME: &str = ".trandb-follow.lock";
+
+/// A directory with backups and the changes after them. Other files may lie in it.
+#[derive(Debug, Clone)]
+pub struct Archive {
+    pub(crate) path: PathBuf,
+    /// The present time, if it is not that of this machine.
+    now: Option<Time>,
+}
+
+/// Names a moment of an archive.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Choice {
+    /// The last moment in the order of the log.
+    Last,
+    /// The moment at which the database's clock has shown this time. If it has done so several times, the number says
+    /// which of them.
+    At(Time, Option<NonZeroUsize>),
+    /// A moment that was found before. If its chain is gone or damaged, another chain with its time serves.
+    Again(MomentPlace),
+}
+
+/// The result of reading all files of an archive.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Verified {
+    /// The times that can be restored, in the order of the log.
+    pub periods: Vec<Period>,
+    /// The first defect of each chain that has one.
+    pub defects: Vec<Error>,
+}
+
+impl Archive {
+    /// Names an archive for reading.
+    pub fn new(path: &Path) -> Self {
+        let path = path.to_owned();
+        Self { path, now: None }
+    }
+
+    /// Creates the directory if it is missing, and checks that it is writable.
+    pub fn create(path: &Path) -> Result<Self, Error> {
+        create_directory(path)?;
+        open_private(&path.join(LOCK_NAME))?;
+        Ok(Self::new(path))
+    }
+
+    /// Sets the time after which moments count as lying in the future. Otherwise it is that of this machine.
+    #[must_use]
+    pub fn as_seen_at(self, now: Time) -> Self {
+        let now = Some(now);
+        Self { now, ..self }
+    }
+
+    fn now(&self) -> Time {
+        self.now.unwrap_or_else(Time::now)
+    }
+
+    pub(crate) fn lock_path(&self) -> PathBuf {
+        self.path.join(LOCK_NAME)
+    }
+
+    /// Takes the right to write, which lasts until the file is closed. A file system without locks is refused.
+    pub(crate) fn lock(&self) -> Result<File, Error> {
+        create_directory(&self.path)?;
+        let file = open_private(&self.lock_path())?;
+        match file.try_lock() {
+            Ok(()) => Ok(file),
+            Err(TryLockError::WouldBlock) => Err(Error::InUse(self.path.clone())),
+            Err(TryLockError::Error(error)) => Err(Error::at(self.lock_path())(error)),
+        }
+    }
+
+    /// The directories that have the name of a chain, in the order of their names.
+    fn directories(&self) -> Result<Vec<Chain>, Error> {
+        let names = names_in(&self.path)?;
+        let mut times: Vec<_> = names
+            .iter()
+            .filter_map(|name| Time::from_file_name(name))
+            .collect();
+        times.sort_unstable();
+        let chains = times.into_iter().map(|time| Chain::new(&self.path, time));
+        Ok(chains.filter(|chain| chain.path.is_dir()).collect())
+    }
+
+    /// The published chains, oldest first. A chain without a manifest follows the last one with an earlier name.
+    pub(crate) fn chains(&self) -> Result<Vec<ListedChain>, Error> {
+        let (mut chains, mut unnumbered) = (Vec::new(), Vec::new());
+        for chain in self.directories()?.into_iter().filter(Chain::is_published) {
+            match Manifest::read(&chain.manifest()) {
+                Some(manifest) => chains.push(ListedChain {
+                    chain,
+                    manifest,
+                    is_stored: true,
+                }),
+                None => unnumbered.push(chain),
+            }
+        }
+        chains.sort_by_key(|listed| listed.manifest.number);
+        for chain in unnumbered {
+            let previous = chains
+                .iter()
+                .rposition(|listed| listed.chain.begin < chain.begin);
+            let manifest = previous
+                .map(|index| derive_manifest(&chains[index], &chain))
+                .unwrap_or_default();
+            let listed = ListedChain {
+                chain,
+                manifest,
+                is_stored: false,
+            };
+            chains.insert(previous.map_or(0, |index| index + 1), listed);
+        }
+        Ok(chains)
+    }
+
+    fn some_chains(&self) -> Result<Vec<ListedChain>, Error> {
+        let chains = self.chains()?;
+        if !chains.is_empty() {
+            return Ok(chains);
+        }
+        let paths = names_in(&self.path)?
+            .into_iter()
+            .map(|name| self.path.join(name));
+        let backups = paths.filter(|path| path.extension().is_some_and(|it| it == "backup"));
+        Err(Error::Empty {
+            path: self.path.clone(),
+            newest_backup: backups
+                .max_by_key(|path| path.metadata().and_then(|it| it.modified()).ok()),
+        })
+    }
+
+    /// Deletes the chains that a follower has left unfinished or half deleted.
+    pub(crate) fn remove_debris(&self) -> Result<(), Error> {
+        let chains = self.directories()?;
+        chains
+            .iter()
+            .filter(|chain| chain.is_debris())
+            .try_for_each(Chain::remove_files)
+    }
+
+    /// Removes debris, and completes the open segments. A damaged chain stays as it is.
+    pub(crate) fn tidy(&self) -> Result<(), Error> {
+        self.remove_debris()?;
+        for chain in self.directories()?.into_iter().filter(Chain::is_published) {
+            match chain.seal() {
+                Err(error) if !error.is_damage() => return Err(error),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads all files.
+    pub fn verify(&self) -> Result<Verified, Error> {
+        let chains = self.some_chains()?;
+        let mut timeline = Timeline::read(&chains, self.now(), true);
+        // An older chain whose base was deleted is like a chain that was deleted: it leaves a gap.
+        let is_deleted =
+            |index: usize| index + 1 < chains.len() && !chains[index].chain.base().exists();
+        timeline.defects.retain(|(index, _)| !is_deleted(*index));
+        Ok(Verified {
+            periods: timeline.periods(),
+            defects: timeline
+                .defects
+                .into_iter()
+                .map(|(_, defect)| defect)
+                .collect(),
+        })
+    }
+
+    /// If a gap lies right before the newest chain, returns the last moment before it and the last moment of all.
+    pub fn last_gap(&self) -> Result<Option<(Time, Time)>, Error> {
+        let timeline = Timeline::read(&self.chains()?, self.now(), false);
+        let periods = timeline.periods();
+        let gap = periods
+            .iter()
+            .rposition(|period| period.after == Some(Break::Gap));
+        let ends = gap
+            .zip(periods.last())
+            .map(|(gap, last)| (periods[gap - 1].last, last.last));
+        Ok(ends.filter(|_| timeline.ends_after_a_gap()))
+    }
+
+    /// Returns the keys at the time `at`, or at the last moment.
+    pub fn moment(&self, at: Option<Time>) -> Result<Moment, Error> {
+        self.find(at.map_or(Choice::Last, |at| Choice::At(at, None)))
+    }
+
+    /// Returns the keys of a moment. All files that it needs are intact.
+    pub fn find(&self, choice: Choice) -> Result<Moment, Error> {
+        let chains = self.some_chains()?;
+        if let Choice::Again(place) = choice {
+            let again = Moment::read(&Chain::new(&self.path, place.chain), place, self.now());
+            if let Some(moment) = again.ok().filter(|moment| moment.place() == place) {
+                return Ok(moment);
+            }
+        }
+        let mut timeline = Timeline::read(&chains, self.now(), false);
+        let periods = timeline.periods();
+        let (period, at) = match choice {
+            Choice::At(at, occurrence) => match period_of(&periods, at, occurrence) {
+                // The time may be that of the damaged part.
+                Err(error @ Error::NotCovered { before, .. }) => {
+                    let begin = |index: usize| Some(chains[index].chain.begin);
+                    let explains = |index: usize| {
+                        begin(index) <= Some(at)
+                            && (begin(index) >= before
+                                || chains
+                                    .get(index + 1)
+                                    .is_none_or(|next| at < next.chain.begin))
+                    };
+                    let defect = timeline
+                        .defects
+                        .into_iter()
+                        .rfind(|(index, _)| explains(*index));
+                    return Err(defect.map_or(error, |(_, defect)| defect));
+                }
+                period => (period?, at),
+            },
+            Choice::Again(place) => (period_of(&periods, place.time, None)?, place.time),
+            Choice::Last => match (
+                timeline
+                    .defects
+                    .pop_if(|(index, _)| *index + 1 == chains.len()),
+                periods.last(),
+            ) {
+                (Some((_, defect)), _) => return Err(defect),
+                (None, Some(last)) => (periods.len() - 1, last.last),
+                (None, None) => return Err(Error::Missing(chains[0].chain.base())),
+            },
+        };
+        let mut first_error = None;
+        for run in timeline.runs_at(period, at) {
+            let chain = &chains[run.chain].chain;
+            let place = MomentPlace {
+                chain: chain.begin,
+                steps: run.steps,
+                time: at,
+                transactions: u64::MAX,
+            };
+            match Moment::read(chain, place, self.now()) {
+                Ok(moment) => return Ok(moment),
+                Err(error) => drop(first_error.get_or_insert(error)),
+            }
+        }
+        Err(first_error.expect("a period has a run for each of its times"))
+    }
+}
+
+/// The manifest of a chain that lacks one. Its database is unknown, so no gap beside it counts as harmless.
+fn derive_manifest(previous: &ListedChain, chain: &Chain) -> Manifest {
+    let end = previous.chain.end().ok().flatten();
+    Manifest {
+        number: previous.manifest.number + 1,
+        continues: end.as_ref().is_some_and(|end| chain.begin.0 <= end.time),
+        followed_ms: end.map_or(previous.manifest.followed_ms, |end| end.followed_ms),
+        ..Manifest::default()
+    }
+}
+
+/// The index of the period that has the time `at`.
+fn period_of(
+    periods: &[Period],
+    at: Time,
+    occurrence: Option<NonZeroUsize>,
+) -> Result<usize, Error> {
+    let has_it = |index: &usize| (periods[*index].first..=periods[*index].last).contains(&at);
+    let found: Vec<_> = (0..periods.len()).filter(has_it).collect();
+    let chosen = match (occurrence, &found[..]) {
+        (_, []) => {
+            return Err(Error::NotCovered {
+                at,
+                before: periods
+                    .iter()
+                    .map(|period| period.last)
+                    .filter(|last| *last < at)
+                    .max(),
+                after: periods
+                    .iter()
+                    .map(|period| period.first)
+                    .filter(|first| *first > at)
+                    .min(),
+            });
+        }
+        (None, [only]) => Some(only),
+        (None, _) => None,
+        (Some(number), _) => found.get(number.get() - 1),
+    };
+    let count = found.len();
+    chosen.copied().ok_or(Error::Ambiguous { at, count })
+}

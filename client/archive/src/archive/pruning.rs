@@ -1,0 +1,98 @@
+//! Decides which chains a follower deletes.
+//!
+//! A chain is *expired* once later chains have been followed for the time to keep. No wall clock has a say in that, and
+//! the time in which no follower ran does not count.
+//!
+//! The chains between two gaps are a *series*. The database may have lost data in a gap, so the last whole chain of a
+//! series may be the last copy of that data. It stays until the operator deletes it. There is one exception, which bounds
+//! the archive of a follower that often falls behind: the database has lost nothing in the gap, and another gap has
+//! followed.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use super::{
+    Archive,
+    chain::{Chain, ListedChain},
+};
+use crate::{database::Fate, error::Error, time::Time};
+
+/// Deletes the expired chains of an archive.
+#[derive(Debug, Clone)]
+pub(crate) struct Pruner {
+    keep: Duration,
+    /// Whether each chain that was read is whole.
+    verdicts: BTreeMap<Time, bool>,
+}
+
+/// The beginnings of the expired chains.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Pruned {
+    pub(crate) deleted: Vec<Time>,
+    /// The chains that stay, because a gap follows them.
+    pub(crate) kept: Vec<Time>,
+}
+
+impl Pruner {
+    pub(crate) fn new(keep: Duration) -> Self {
+        let verdicts = BTreeMap::new();
+        Self { keep, verdicts }
+    }
+
+    /// Prunes an archive that has been followed for `followed_ms`, and whose newest chain is whole. Blocks for the disk.
+    pub(crate) fn prune(&mut self, archive: &Archive, followed_ms: u64) -> Result<Pruned, Error> {
+        let chains = archive.chains()?;
+        let is_expired = |next: &ListedChain| {
+            Duration::from_millis(followed_ms.saturating_sub(next.manifest.followed_ms)) > self.keep
+        };
+        let expired = chains
+            .iter()
+            .skip(1)
+            .take_while(|next| is_expired(next))
+            .count();
+        let all_series: Vec<_> = chains
+            .chunk_by(|chain, next| next.manifest.follows(&chain.manifest))
+            .collect();
+        let (mut pruned, mut first) = (Pruned::default(), 0);
+        for (index, series) in all_series.iter().enumerate() {
+            let expired = &series[..expired.saturating_sub(first).min(series.len())];
+            first += series.len();
+            let has_lost_nothing = |next: &ListedChain| {
+                let before = &series[series.len() - 1].manifest.database;
+                next.manifest.database.fate_since(before) == Fate::Kept
+            };
+            let deletable = match &all_series[index + 1..] {
+                _ if expired.is_empty() => 0,
+                [] => series.len(),
+                [next, _, ..] if has_lost_nothing(&next[0]) => series.len(),
+                _ => self.last_whole(series),
+            };
+            for (position, ListedChain { chain, .. }) in expired.iter().enumerate() {
+                if position >= deletable && chain.base().exists() {
+                    pruned.kept.push(chain.begin);
+                } else if chain.remove_unless_read()? {
+                    self.verdicts.remove(&chain.begin);
+                    pruned.deleted.push(chain.begin);
+                } else {
+                    // Deleting its successors would put a gap behind it.
+                    return Ok(pruned);
+                }
+            }
+        }
+        Ok(pruned)
+    }
+
+    /// The index of the last whole chain, or 0 without any.
+    fn last_whole(&mut self, series: &[ListedChain]) -> usize {
+        let mut is_whole = |chain: &Chain| {
+            *self
+                .verdicts
+                .entry(chain.begin)
+                .or_insert_with(|| chain.verify().is_ok())
+        };
+        // The first chain needs no verdict.
+        let later = series[1..]
+            .iter()
+            .rposition(|listed| is_whole(&listed.chain));
+        later.map_or(0, |index| index + 1)
+    }
+}

@@ -1,0 +1,80 @@
+//! The identity of a database, by which an archive and a mirror recognize it and notice its losses.
+
+use serde::{Deserialize, Serialize};
+use trandb_client::{Client, cluster::ClusterOverview};
+
+/// The first version of a cluster's protocol that can hold keys beyond their time to live.
+const HOLDS_SINCE_PROTOCOL: u16 = 12;
+
+/// A database at one time.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Database {
+    /// `None` for a single server of a release without ids, and in files and states of such a release.
+    pub(crate) id: Option<String>,
+    /// The number of times that a shard was recovered. Each recovery may have lost writes.
+    pub(crate) recoveries: u64,
+    /// Whether it accepts [held](trandb_common::Ttl::held) times to live.
+    #[serde(skip)]
+    pub(crate) can_hold: bool,
+}
+
+/// What has become of a database's data between two looks at it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Fate {
+    /// It is the same database, and it has lost nothing.
+    Kept,
+    /// It is the same database, and a shard was recovered.
+    Recovered,
+    /// It is another database, or it has lost all its data.
+    Replaced,
+    /// One of the two had no id.
+    Unknown,
+}
+
+impl Fate {
+    /// Whether data is known to be gone, or may be gone by a recovery.
+    pub(crate) fn is_loss(self) -> bool {
+        matches!(self, Self::Recovered | Self::Replaced)
+    }
+}
+
+impl Database {
+    /// Asks the database.
+    pub(crate) async fn of(client: &Client) -> Result<Self, trandb_client::Error> {
+        let overview = client.cluster_overview().await?;
+        let status = &overview.report.status;
+        if status.clustered && status.cluster.is_none() {
+            // The node has not found its cluster. This request waits for that, or fails.
+            client.list("").limit(1).await?;
+            return Ok(Self::from(&client.cluster_overview().await?));
+        }
+        Ok(Self::from(&overview))
+    }
+
+    /// Compares the database with an `earlier` look at it. A node whose view is out of date shows fewer recoveries.
+    pub(crate) fn fate_since(&self, earlier: &Self) -> Fate {
+        match (&self.id, &earlier.id) {
+            (Some(id), Some(earlier_id)) if id != earlier_id => Fate::Replaced,
+            (Some(_), Some(_)) if self.recoveries > earlier.recoveries => Fate::Recovered,
+            (Some(_), Some(_)) => Fate::Kept,
+            _ => Fate::Unknown,
+        }
+    }
+}
+
+impl From<&ClusterOverview> for Database {
+    fn from(overview: &ClusterOverview) -> Self {
+        let (status, protocol) = (&overview.report.status, overview.report.protocol_version);
+        let shards = status.groups.iter().filter(|group| group.shard.is_some());
+        Self {
+            id: overview
+                .database
+                .clone()
+                .or_else(|| status.database_of_cluster()),
+            // The epoch of a new shard is 1.
+            recoveries: shards.map(|shard| shard.epoch.saturating_sub(1)).sum(),
+            can_hold: overview.database.is_some()
+                && protocol.is_none_or(|version| version >= HOLDS_SINCE_PROTOCOL),
+        }
+    }
+}

@@ -1,0 +1,411 @@
+//! The follower: writes a base and all changes after it, and begins a new chain from time to time.
+//!
+//! The old chain goes on until the new base is complete, so the two overlap. Beside the recording, the follower audits
+//! its chain and prunes older ones.
+
+mod audit;
+mod lock;
+mod new_chain;
+mod owner;
+mod progress;
+mod recorder;
+
+use std::{
+    collections::BTreeSet,
+    convert::Infallible,
+    sync::{
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep, sleep_until},
+};
+use trandb_backup::{RESTORE_KEY, changes::Position};
+use trandb_client::Client;
+
+use self::{audit::Audit, lock::LockedArchive, new_chain::NewChain, recorder::Recorder};
+pub use self::{owner::Place, progress::Progress};
+use crate::{
+    archive::{
+        Archive,
+        chain::{Chain, ListedChain},
+        manifest::Manifest,
+        pruning::Pruner,
+        segment_writer::SegmentWriter,
+    },
+    database::{Database, Fate},
+    error::Error,
+    source::{self, Changes, Snapshots},
+    time::Time,
+};
+
+/// The number of chains within the time that is kept. More chains shorten a restore, and take more space.
+const CHAINS_PER_KEEP: u32 = 4;
+
+/// The time until a new base is tried again, while the old chain goes on.
+const BASE_RETRY_DELAY: Duration = Duration::from_mins(1);
+
+/// The time between two looks at a database that is empty or being restored, and between two audits.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Keeps every moment of a database in an archive.
+#[derive(Debug)]
+pub struct Follower {
+    client: Client,
+    place: Place,
+    archive: Archive,
+    keep: Duration,
+    snapshots: Snapshots,
+    memory: Mutex<Memory>,
+}
+
+/// What a follower remembers from one attempt to the next.
+#[derive(Debug, Default)]
+struct Memory {
+    /// The age of the archive, as far as it is saved.
+    followed_ms: u64,
+    /// Whether the database was seen without data of its own.
+    was_empty: bool,
+    /// The time before which no successor is tried, since the last one has failed.
+    next_base_at: Option<Instant>,
+    /// The expired chains that were reported as kept.
+    kept: BTreeSet<Time>,
+}
+
+/// The chain that is being written.
+struct Current {
+    recorder: Recorder,
+    manifest: Manifest,
+    /// Whether an earlier attempt has written it. It then counts as saved only after its audit.
+    is_inherited: bool,
+}
+
+type Report<'a> = &'a (dyn Fn(Progress<'_>) + Sync);
+
+impl Follower {
+    /// Creates a follower that keeps each moment for at least `keep`. `client` reaches the database in `place`.
+    pub fn new(client: Client, place: Place, archive: Archive, keep: Duration) -> Self {
+        Self {
+            client,
+            place,
+            archive,
+            keep,
+            snapshots: Snapshots::default(),
+            memory: Mutex::default(),
+        }
+    }
+
+    /// Follows until `stop` completes, or until a failure. Then it completes its files, removes an unfinished chain, and
+    /// ends its snapshot. A new call continues where the last one has ended, also in another process.
+    pub async fn run(
+        &self,
+        report: Report<'_>,
+        stop: impl Future<Output = ()>,
+    ) -> Result<(), Error> {
+        let archive = LockedArchive::lock(&self.archive).await?;
+        let result = tokio::select! {
+            biased;
+            () = stop => Ok(()),
+            Err(error) = Box::pin(self.follow(&archive, report)) => Err(error),
+        };
+        let (tidied, ()) = tokio::join!(archive.tidy(), self.snapshots.wait_until_ended());
+        result.and(tidied)
+    }
+
+    fn memory(&self) -> MutexGuard<'_, Memory> {
+        self.memory.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn follow(
+        &self,
+        archive: &LockedArchive,
+        report: Report<'_>,
+    ) -> Result<Infallible, Error> {
+        let mut next = self.resume(archive, report).await?;
+        loop {
+            let mut current = if let Some(current) = next {
+                current
+            } else {
+                let (chain, manifest) = self.write_chain(archive, report).await?;
+                self.publish(chain, manifest, report).await?
+            };
+            next = match Box::pin(self.record_until_replaced(archive, &mut current, report)).await {
+                Ok(successor) => {
+                    current.recorder.write(SegmentWriter::seal).await?;
+                    Some(successor)
+                }
+                Err(error) => {
+                    report_end_of_chain(error, Time(current.recorder.position().time), report)?;
+                    archive.tidy().await?;
+                    None
+                }
+            };
+        }
+    }
+
+    /// Continues the newest chain, if it is one of this database, and the database still has its next changes.
+    async fn resume(
+        &self,
+        archive: &LockedArchive,
+        report: Report<'_>,
+    ) -> Result<Option<Current>, Error> {
+        let database = Database::of(&self.client).await?;
+        let mut chains = self.chains_of(archive, &database).await?;
+        archive.tidy().await?;
+        let Some(newest) = chains.last_mut() else {
+            return Ok(None);
+        };
+        let mut reached = newest.chain.begin;
+        self.advance_age(newest.manifest.followed_ms);
+        let resumed = async {
+            let chain = newest.chain.clone();
+            let end = archive.work(move |_| Ok((chain.last_number()? + 1, chain.end()?)));
+            let (number, end) = end.await?;
+            let end = end.ok_or_else(|| Error::Missing(newest.chain.segment(1)))?;
+            reached = Time(end.time);
+            self.advance_age(end.followed_ms);
+            if database.fate_since(&newest.manifest.database) == Fate::Replaced {
+                return Err(Error::Replaced);
+            }
+            let changes = Changes::resume(&self.client, "", &database, end).await?;
+            Ok(Recorder::new(
+                archive,
+                newest.chain.clone(),
+                number,
+                changes,
+            ))
+        };
+        let current = match resumed.await {
+            Ok(recorder) => {
+                report(Progress::Resumed(reached));
+                if !newest.is_stored {
+                    (newest.manifest.database, newest.manifest.place) =
+                        (database, Some(self.place.clone()));
+                }
+                Some(Current {
+                    recorder,
+                    manifest: newest.manifest.clone(),
+                    is_inherited: true,
+                })
+            }
+            Err(error) => report_end_of_chain(error, reached, report).map(|()| None)?,
+        };
+        // The order of the chains must not depend on their names once new ones follow.
+        chains.retain(|listed| !listed.is_stored);
+        let store = |listed: ListedChain| listed.manifest.write(&listed.chain.manifest());
+        archive
+            .work(move |_| chains.into_iter().try_for_each(store))
+            .await?;
+        Ok(current)
+    }
+
+    fn advance_age(&self, followed_ms: u64) {
+        let mut memory = self.memory();
+        memory.followed_ms = memory.followed_ms.max(followed_ms);
+    }
+
+    /// Returns the chains, unless they belong to another database.
+    async fn chains_of(
+        &self,
+        archive: &LockedArchive,
+        database: &Database,
+    ) -> Result<Vec<ListedChain>, Error> {
+        let chains = archive.work(Archive::chains).await?;
+        let other_owner =
+            || owner::other_owner(&chains, database, &self.place, self.memory().was_empty);
+        if other_owner().is_some() && (self.is_empty().await? || self.is_being_restored().await?) {
+            self.memory().was_empty = true;
+        }
+        match other_owner() {
+            None => Ok(chains),
+            Some(owner) => {
+                let path = self.archive.path.clone();
+                Err(Error::OtherDatabase { path, owner })
+            }
+        }
+    }
+
+    async fn is_empty(&self) -> Result<bool, Error> {
+        Ok(self.client.list("").limit(1).await?.keys.is_empty())
+    }
+
+    async fn is_being_restored(&self) -> Result<bool, Error> {
+        // The follower within a server reaches no route of a single key.
+        let listed = self.client.list(RESTORE_KEY).limit(1).await?.keys;
+        Ok(listed
+            .iter()
+            .any(|listed| listed.key.as_str() == RESTORE_KEY))
+    }
+
+    /// Waits while the database is being restored, and while it is empty and the archive is not. A database that has lost
+    /// its data must not displace the chains that hold it.
+    async fn wait_for_data(
+        &self,
+        archive: &LockedArchive,
+        report: Report<'_>,
+    ) -> Result<(), Error> {
+        let has_chains = !archive.work(Archive::chains).await?.is_empty();
+        let mut has_reported = false;
+        loop {
+            // In this order, since the first key may be that of a restore.
+            if !(has_chains && self.is_empty().await?) {
+                if !self.is_being_restored().await? {
+                    return Ok(());
+                } else if !has_reported {
+                    report(Progress::AwaitsRestore);
+                    has_reported = true;
+                }
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Writes the base of the next chain, once the database has data. The manifest says that a gap lies before it.
+    async fn write_chain(
+        &self,
+        archive: &LockedArchive,
+        report: Report<'_>,
+    ) -> Result<(NewChain, Manifest), Error> {
+        self.wait_for_data(archive, report).await?;
+        self.memory().next_base_at = Some(Instant::now() + BASE_RETRY_DELAY);
+        let (base, mut changes, database) = source::open(&self.client, "", &self.snapshots).await?;
+        let chains = self.chains_of(archive, &database).await?;
+        let manifest = Manifest {
+            number: chains.last().map_or(0, |newest| newest.manifest.number + 1),
+            continues: false,
+            followed_ms: self.memory().followed_ms,
+            database,
+            place: Some(self.place.clone()),
+        };
+        changes.position_mut().followed_ms = manifest.followed_ms;
+        Ok((NewChain::write(archive, base, changes).await?, manifest))
+    }
+
+    async fn publish(
+        &self,
+        chain: NewChain,
+        manifest: Manifest,
+        report: Report<'_>,
+    ) -> Result<Current, Error> {
+        let recorder = chain.publish(manifest.clone()).await?;
+        self.memory().next_base_at = None;
+        report(Progress::Began(recorder.chain.begin));
+        Ok(Current {
+            recorder,
+            manifest,
+            is_inherited: false,
+        })
+    }
+
+    /// Records into a chain until its successor has a base.
+    async fn record_until_replaced(
+        &self,
+        archive: &LockedArchive,
+        current: &mut Current,
+        report: Report<'_>,
+    ) -> Result<Current, Error> {
+        let age_ms = current
+            .recorder
+            .position()
+            .followed_ms
+            .saturating_sub(current.manifest.followed_ms);
+        let delay = (self.keep / CHAINS_PER_KEEP).saturating_sub(Duration::from_millis(age_ms));
+        let (is_replaced, is_restorable) = (Notify::new(), AtomicBool::new(!current.is_inherited));
+        let successor = async {
+            sleep(delay).await;
+            let successor = self.write_successor(archive, report).await?;
+            is_replaced.notify_one();
+            Ok(successor)
+        };
+        let on_saved = |position: &Position| {
+            self.advance_age(position.followed_ms);
+            if is_restorable.load(Relaxed) {
+                report(Progress::Saved(Time(position.time)));
+            }
+        };
+        let maintained = self.maintain(
+            archive,
+            current.recorder.chain.clone(),
+            &is_restorable,
+            report,
+        );
+        let recorded = current.recorder.record(is_replaced.notified(), &on_saved);
+        let ((successor, mut manifest), ()) = tokio::select! {
+            both = async { tokio::try_join!(successor, recorded) } => both?,
+            Err(error) = maintained => return Err(error),
+        };
+        // The successor may be one of a database that has just lost data. The old chain then ends in a gap here.
+        current.recorder.record_beyond(&successor.start).await?;
+        manifest.continues = !manifest
+            .database
+            .fate_since(&current.manifest.database)
+            .is_loss();
+        self.publish(successor, manifest, report).await
+    }
+
+    /// Tries to write the next chain until that succeeds.
+    async fn write_successor(
+        &self,
+        archive: &LockedArchive,
+        report: Report<'_>,
+    ) -> Result<(NewChain, Manifest), Error> {
+        loop {
+            let retry_at = self.memory().next_base_at;
+            sleep_until(retry_at.unwrap_or_else(Instant::now)).await;
+            match self.write_chain(archive, report).await {
+                Ok(successor) => return Ok(successor),
+                Err(error) => {
+                    // The old chain may need the space.
+                    archive.work(Archive::remove_debris).await?;
+                    self.memory().next_base_at = Some(Instant::now() + BASE_RETRY_DELAY);
+                    report(Progress::NoNewBase(&error));
+                }
+            }
+        }
+    }
+
+    /// Audits `chain` again and again, and prunes the archive as long as `chain` is whole.
+    async fn maintain(
+        &self,
+        archive: &LockedArchive,
+        chain: Chain,
+        is_restorable: &AtomicBool,
+        report: Report<'_>,
+    ) -> Result<Infallible, Error> {
+        let (mut audit, mut pruner) = (Audit::new(chain), Pruner::new(self.keep));
+        loop {
+            audit.check().await?;
+            is_restorable.store(true, Relaxed);
+            let followed_ms = self.memory().followed_ms;
+            let pruned;
+            (pruned, pruner) = archive
+                .work(move |archive| Ok((pruner.prune(archive, followed_ms)?, pruner)))
+                .await?;
+            for begin in pruned.deleted {
+                report(Progress::Pruned(begin));
+            }
+            for begin in pruned.kept {
+                if self.memory().kept.insert(begin) {
+                    report(Progress::Kept(begin));
+                }
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+/// Reports an error after which a chain that has `reached` a time cannot go on. Returns any other error.
+fn report_end_of_chain(error: Error, reached: Time, report: Report<'_>) -> Result<(), Error> {
+    if error.is_gap() {
+        report(Progress::Gap(reached));
+    } else if error.is_damage() {
+        report(Progress::Damaged(&error));
+    } else {
+        return Err(error);
+    }
+    Ok(())
+}

@@ -1,0 +1,214 @@
+//! Copies all keys of the source into the target.
+//!
+//! A copy deletes and overwrites keys of the target. It does so unasked only if they are a copy of this source, and the
+//! source has lost nothing since. Otherwise it needs a code. That code is made of the versions of the target's keys, so it
+//! confirms one copy only: the same command cannot repeat the step after a promotion.
+
+use std::time::Duration;
+
+use tokio::sync::Notify;
+use trandb_client::{KeyInfo, Mutation, Version};
+use trandb_common::limits::LIST_LIMIT_MAX;
+
+use super::{
+    Mirror, MirrorError, MirrorProgress, Report,
+    pairs::{Pair, Pairs},
+    state::{MirrorState, Target},
+    step::Step,
+};
+use crate::{
+    database::{Database, Fate},
+    digest::{Digest, hash},
+    error::Error,
+    source::{self, Base, Changes},
+};
+
+/// The memory for the changes that come during a copy, in bytes.
+const BACKLOG_BYTES_MAX: usize = 1 << 30;
+
+/// What a copy would do to the keys of the target.
+#[derive(Debug, Default)]
+struct Survey {
+    deleted: u64,
+    overwritten: u64,
+    has_source_keys: bool,
+    /// The versions of the keys that do not expire, and the greatest version of all.
+    versions: (Digest, Option<Version>),
+}
+
+impl Survey {
+    async fn take(mut pairs: Pairs<KeyInfo>) -> Result<Self, Error> {
+        let mut survey = Self::default();
+        while let Some(pair) = pairs.next().await? {
+            survey.has_source_keys |= !matches!(pair, Pair::OnlyInTarget(_));
+            let (count, listed) = match pair {
+                Pair::Both(_, listed) => (&mut survey.overwritten, listed),
+                Pair::OnlyInTarget(listed) => (&mut survey.deleted, listed),
+                Pair::OnlyInSource(_) => continue,
+            };
+            *count += 1;
+            survey.versions.1 = survey.versions.1.max(Some(listed.version));
+            if listed.ttl.is_none() {
+                survey
+                    .versions
+                    .0
+                    .add(hash(&listed.key, listed.version.to_string().as_bytes()));
+            }
+        }
+        Ok(survey)
+    }
+
+    /// The reason why the keys of a target with `state` may exist nowhere else.
+    fn risk(
+        &self,
+        state: Option<&MirrorState>,
+        prefix: &str,
+        source: &Database,
+    ) -> Option<&'static str> {
+        let own = state.filter(|state| state.prefix == prefix && state.promoted_through.is_none());
+        match own.map(|state| source.fate_since(&state.source)) {
+            _ if self.deleted + self.overwritten == 0 => None,
+            None => Some("the target is no mirror of this prefix, or was promoted"),
+            Some(Fate::Replaced) => {
+                Some("the source has lost all its data, or is another database")
+            }
+            Some(Fate::Recovered) => Some("a shard of the source was recovered"),
+            Some(_) if !self.has_source_keys => Some("the source is empty"),
+            // A state or a source of an earlier release.
+            Some(Fate::Unknown) if self.deleted > self.overwritten => {
+                Some("the source lacks most of them")
+            }
+            Some(Fate::Unknown | Fate::Kept) => None,
+        }
+    }
+
+    fn code(&self, source: &Database) -> String {
+        let facts = format!("{:?} {source:?}", self.versions);
+        format!(
+            "{:08x}",
+            hash(&super::state::state_key(), facts.as_bytes()) >> 32
+        )
+    }
+}
+
+impl Mirror {
+    /// Replaces the keys of the target with those of the source, and returns the changes after them. The target stays as it
+    /// is until the source's snapshot is open.
+    pub(super) async fn copy(
+        &self,
+        target: &mut Target<'_>,
+        report: Report<'_>,
+    ) -> Result<Changes, Error> {
+        let (mut base, mut changes, source) =
+            source::open(&self.source, &self.prefix, &self.snapshots).await?;
+        let is_copied = Notify::new();
+        let copied = async {
+            let survey = Survey::take(self.pairs(&base)).await?;
+            self.check_confirmation(&survey, target, &source)?;
+            let Survey {
+                deleted,
+                overwritten,
+                ..
+            } = survey;
+            report(MirrorProgress::Copying {
+                deleted,
+                overwritten,
+            });
+            let state = MirrorState {
+                prefix: self.prefix.clone(),
+                // Postponed keys may be left until the copy has overwritten them.
+                has_true_ttls: target.database.can_hold
+                    && target.state.as_ref().is_none_or(|old| old.has_true_ttls),
+                source,
+                target: target.database.clone(),
+                writer: self.claim(target),
+                ..MirrorState::default()
+            };
+            target.commit(Vec::new(), Some(state)).await?;
+            self.memory().start_over = None;
+            if deleted > 0 {
+                delete_surplus(self.pairs(&base), target).await?;
+            }
+            copy_base(&mut base, target).await?;
+            is_copied.notify_one();
+            Ok(())
+        };
+        let ((), step) = tokio::try_join!(copied, gather(&mut changes, &is_copied))?;
+        drop(base);
+        step.commit(target).await?;
+        Ok(changes)
+    }
+
+    fn pairs(&self, base: &Base) -> Pairs<KeyInfo> {
+        Pairs::new(
+            base.snapshot().list("").stream_with_ttl(),
+            self.target.list(&self.prefix).stream_with_ttl(),
+        )
+    }
+
+    fn check_confirmation(
+        &self,
+        survey: &Survey,
+        target: &Target<'_>,
+        source: &Database,
+    ) -> Result<(), MirrorError> {
+        let Some(why) = survey.risk(target.state.as_ref(), &self.prefix, source) else {
+            return Ok(());
+        };
+        let code = survey.code(source);
+        let start_over = self.memory().start_over.clone();
+        if start_over.and_then(|it| it.confirmation).as_ref() == Some(&code) {
+            return Ok(());
+        }
+        Err(MirrorError::Unconfirmed {
+            why,
+            deleted: survey.deleted,
+            overwritten: survey.overwritten,
+            code,
+        })
+    }
+}
+
+/// Deletes the keys that only the target has.
+async fn delete_surplus(mut pairs: Pairs<KeyInfo>, target: &mut Target<'_>) -> Result<(), Error> {
+    let mut deletes = Vec::new();
+    while let Some(pair) = pairs.next().await? {
+        if let Pair::OnlyInTarget(listed) = pair {
+            deletes.push(Mutation::Delete { key: listed.key });
+        }
+        if deletes.len() == LIST_LIMIT_MAX {
+            target.write(std::mem::take(&mut deletes)).await?;
+        }
+    }
+    target.write(deletes).await
+}
+
+async fn copy_base(base: &mut Base, target: &mut Target<'_>) -> Result<(), Error> {
+    while let Some(blocks) = base.next_blocks().await? {
+        for block in blocks {
+            let put = |(key, value, ttl): (_, _, Option<_>)| {
+                Mutation::put(
+                    key,
+                    value,
+                    ttl.map(|ttl| target.ttl_for(Duration::from(ttl))),
+                )
+            };
+            let puts = block.into_iter().map(put).collect();
+            target.write(puts).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Gathers the changes until the copy is complete. The source retains only its latest ones.
+async fn gather(changes: &mut Changes, is_copied: &Notify) -> Result<Step, Error> {
+    let mut step = Step::at(changes);
+    while step.bytes() <= BACKLOG_BYTES_MAX {
+        tokio::select! {
+            biased;
+            () = is_copied.notified() => return Ok(step),
+            received = changes.next() => step.add(received?.batch),
+        }
+    }
+    Err(MirrorError::TooBusy.into())
+}

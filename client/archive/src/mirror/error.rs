@@ -1,0 +1,101 @@
+//! The reasons why a mirror cannot begin or go on.
+
+use trandb_client::Key;
+
+use super::state::STATE_KEY;
+use crate::digest::keys;
+
+/// The advice when the target may hold what no other database has.
+const LAST_COPY: &str = "The mirror keeps its moment, which may be the last copy of that data: save it with `trandb backup`, \
+                         or switch over with `trandb mirror promote`";
+
+/// A refusal of a mirror. None of them has changed a key of the target.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum MirrorError {
+    /// Both endpoints lead to one database.
+    #[error("the source and the target are the same database")]
+    SameDatabase,
+    /// The target has this key, and no state.
+    #[error(
+        "the target is no mirror, and has the key {0:?}: check --to, or choose a --prefix without keys there"
+    )]
+    NotEmpty(Key),
+    /// The target's state is not readable.
+    #[error("the key {STATE_KEY} of the target is not the state of a mirror")]
+    UnknownState,
+    /// The target mirrors this other prefix.
+    #[error(
+        "the target mirrors the prefix {0:?}: name that with --prefix, or end that mirror with `trandb mirror promote`"
+    )]
+    OtherPrefix(String),
+    /// The source has lost no data, but its changes.
+    #[error(
+        "GAP: the source no longer has the changes that the mirror lacks. The mirror keeps its moment. --start-over \
+         replaces its keys with the present ones of the source"
+    )]
+    Gap,
+    /// A shard of the source was recovered.
+    #[error(
+        "GAP: a shard of the source was recovered, so the source may have lost data. {LAST_COPY}"
+    )]
+    SourceRecovered,
+    /// The source has another id.
+    #[error(
+        "GAP: the source has lost all its data, or is another database than the one that was mirrored. {LAST_COPY}"
+    )]
+    SourceReplaced,
+    /// The source is a mirror whose times to live are not the true ones.
+    #[error(
+        "the source is a mirror of an earlier release, whose keys do not show their times to live: upgrade it first"
+    )]
+    SourcePostpones,
+    /// A copy would delete or overwrite keys that may exist nowhere else.
+    #[error(
+        "starting over would delete {} of the target and overwrite {}, which may be their last copy: {why}. Save \
+         them with `trandb backup`. To go on then, run this with --start-over --confirm {code}",
+        keys(*deleted),
+        keys(*overwritten)
+    )]
+    Unconfirmed {
+        /// The reason why the keys may exist nowhere else.
+        why: &'static str,
+        /// The number of keys that the source lacks.
+        deleted: u64,
+        /// The number of the other keys.
+        overwritten: u64,
+        /// The confirmation. It is valid until a key of the target is written.
+        code: String,
+    },
+    /// Too much has changed during a copy.
+    #[error(
+        "more than 1 GiB of keys has changed during the copy: begin when the source is less busy"
+    )]
+    TooBusy,
+    /// Another process has taken the target over.
+    #[error("another process has changed the state of the mirror: it mirrors into the same target")]
+    Overtaken,
+    /// A promotion has begun or is complete.
+    #[error(
+        "the target is promoted, so it is no mirror any more. `trandb mirror promote` completes a promotion that was interrupted"
+    )]
+    Promoted,
+    /// A key that the mirror has written is gone.
+    #[error(
+        "a client has deleted a mirrored key of the target: --start-over copies the keys again"
+    )]
+    KeyDeleted,
+    /// The database has no state.
+    #[error("this database is no mirror, or is promoted already")]
+    NoMirror,
+    /// The target holds no moment yet.
+    #[error(
+        "the mirror is in the middle of a copy or of a large transaction, so its keys are not those of one moment"
+    )]
+    Incomplete,
+    /// The target has another id, or a shard of it was recovered.
+    #[error(
+        "the mirror may have lost data: a shard was recovered, or its keys come from a backup. `trandb mirror` copies all keys again"
+    )]
+    TargetLostData,
+}

@@ -1,0 +1,89 @@
+//! Makes a mirror a database of its own.
+
+use trandb_client::{Client, Mutation};
+use trandb_common::limits::LIST_LIMIT_MAX;
+
+use super::{
+    MirrorError,
+    expiry::with_ttl,
+    state::{MirrorState, STATE_KEY, Target},
+};
+use crate::{error::Error, time::Time};
+
+/// The number of conflicts that a promotion outlasts. A running mirror changes the state many times a second, and keys
+/// expire while they are listed.
+const CONFLICTS_MAX: usize = 100;
+
+/// Makes a mirror a database of its own: starts the expiry of its keys, and deletes its state. A process that still
+/// mirrors into it fails. After an error the call can be repeated. Returns the moment of the source that it holds.
+///
+/// # Errors
+///
+/// Refuses a mirror that fails [`MirrorState::check`], unless `accepts_partial`.
+pub async fn promote(client: &Client, accepts_partial: bool) -> Result<Time, Error> {
+    let mut conflicts = 0;
+    loop {
+        let mut target = Target::open(client).await?;
+        let has_begun = target
+            .state
+            .as_ref()
+            .is_some_and(|state| state.promoted_through.is_some());
+        match target.check_moment() {
+            Err(error @ MirrorError::NoMirror) => return Err(error.into()),
+            Err(error) if !accepts_partial && !has_begun => return Err(error.into()),
+            _ => {}
+        }
+        match start_expiry(&mut target).await {
+            Err(Error::Mirror(MirrorError::Overtaken | MirrorError::KeyDeleted))
+                if conflicts < CONFLICTS_MAX =>
+            {
+                conflicts += 1
+            }
+            result => return result,
+        }
+    }
+}
+
+/// Promotes a database that was restored from the backup of a mirror. Does nothing to any other one.
+pub(crate) async fn promote_copy(client: &Client) -> Result<(), Error> {
+    let entry = client.get(STATE_KEY).await?;
+    if entry.is_some_and(|entry| MirrorState::parse(&entry.value).is_some()) {
+        promote(client, true).await?;
+    }
+    Ok(())
+}
+
+async fn start_expiry(target: &mut Target<'_>) -> Result<Time, Error> {
+    let mut state = target.state.clone().unwrap_or_default();
+    // This ends a process that still mirrors.
+    state.promoted_through.get_or_insert_default();
+    target.commit(Vec::new(), Some(state.clone())).await?;
+    loop {
+        let mut list = target.client.list(&state.prefix).limit(LIST_LIMIT_MAX);
+        if let Some(last) = state
+            .promoted_through
+            .as_deref()
+            .filter(|last| !last.is_empty())
+        {
+            list = list.after(last);
+        }
+        let page = list.page().await.map_err(Error::Target)?;
+        let release = |(key, shown)| {
+            let ttl = Some(state.true_ttl(&key, shown));
+            Mutation::SetTtl { key, ttl }
+        };
+        let writes: Vec<_> = page
+            .keys
+            .into_iter()
+            .filter_map(with_ttl)
+            .map(release)
+            .collect();
+        let Some(last) = page.next else {
+            return target.commit(writes, None).await.map(|()| state.time());
+        };
+        state.promoted_through = Some(last.as_str().to_owned());
+        if !writes.is_empty() {
+            target.commit(writes, Some(state.clone())).await?;
+        }
+    }
+}

@@ -1,0 +1,282 @@
+//! Restores a backup or a moment into an empty database.
+//!
+//! 1. The origin is read once, so that damage is found before anything is written.
+//! 2. A [`RestoreRecord`] in the target says what is being restored. A resume continues only that.
+//! 3. Each block is written in one transaction. A resume writes only the keys that are missing or expire.
+//! 4. The target is read back and compared. Only then is the record deleted.
+
+mod record;
+mod verification;
+
+use std::panic;
+
+use tokio::task::{JoinSet, yield_now};
+use trandb_backup::{Block, RESTORE_KEY};
+use trandb_client::{Client, Entry, Key, Mutation, TransactionOps, Version, predicate::Predicates};
+
+pub use self::record::RestoreRecord;
+use self::verification::Expected;
+use crate::{
+    archive::{Moment, MomentPlace},
+    digest::{Digest, hash},
+    error::Error,
+    mirror::{self, STATE_KEY},
+    time::Time,
+};
+
+/// The number of transactions in flight. Each has at most 16 MiB.
+const CONCURRENCY: usize = 4;
+
+/// The keys that a restore reads. All methods may block for the disk.
+pub trait Origin {
+    /// A failure of the origin or of the restore.
+    type Error: From<Error>;
+
+    /// Returns the next block, or `None` at the end of a complete origin.
+    fn next_block(&mut self) -> Result<Option<Block>, Self::Error>;
+
+    /// Whether [`rewind`](Self::rewind) works. A pipe can be read only once.
+    fn can_rewind(&self) -> bool;
+
+    /// Returns to the first block.
+    fn rewind(&mut self) -> Result<(), Self::Error>;
+
+    /// The moment of the keys. It is asked for after the first call of [`next_block`](Self::next_block).
+    fn time(&self) -> Time;
+
+    /// The place of the moment in its archive; `None` for a single backup.
+    fn place(&self) -> Option<MomentPlace>;
+}
+
+impl Origin for Moment {
+    type Error = Error;
+
+    fn next_block(&mut self) -> Result<Option<Block>, Error> {
+        self.next().transpose()
+    }
+
+    fn can_rewind(&self) -> bool {
+        true
+    }
+
+    fn rewind(&mut self) -> Result<(), Error> {
+        Self::rewind(self)
+    }
+
+    fn time(&self) -> Time {
+        Self::time(self)
+    }
+
+    fn place(&self) -> Option<MomentPlace> {
+        Some(Self::place(self))
+    }
+}
+
+/// The reason why a restore cannot begin, or is not verified.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum RestoreError {
+    /// A new restore has found this key.
+    #[error("the database is not empty: it has the key {0:?}")]
+    NotEmpty(Key),
+    /// A new restore has found a part of the restore of this moment.
+    #[error("the database holds an unfinished restore of {0}")]
+    Unfinished(Time),
+    /// A resume has found the record of another restore.
+    #[error("the unfinished restore is of other keys, as of {0}: a resume would mix the two")]
+    OtherOrigin(Time),
+    /// A resume has found a key with another value, or without a record keys that the origin lacks.
+    #[error("the database holds other data: {0}")]
+    OtherData(String),
+    /// The record has changed meanwhile.
+    #[error("another restore writes to the database, or the database has lost its data")]
+    Overtaken,
+    /// The origin has a block that no transaction can write.
+    #[error("the backup has an invalid block: {0}")]
+    InvalidBlock(trandb_client::InvalidTransaction),
+    /// The target does not have what was written.
+    #[error(
+        "the restored database differs from the backup: it has {found}, and should have {expected}"
+    )]
+    Differs {
+        /// The count and the digest of the origin.
+        expected: String,
+        /// Those of the target.
+        found: String,
+    },
+}
+
+/// Writes the keys of `origin` into `target`, and verifies them. `resumes` accepts a target that has a part of them. The
+/// future may be dropped at any time.
+///
+/// If the origin is the copy of a mirror, the target becomes a database of its own.
+pub async fn restore<O: Origin>(
+    target: &Client,
+    origin: &mut O,
+    resumes: bool,
+) -> Result<(), O::Error> {
+    let earlier = RestoreRecord::read_with_version(target).await?;
+    let first_key = first_key(target).await?;
+    if let Some(key) = first_key.clone().filter(|_| !resumes) {
+        let unfinished = earlier.map(|(record, _)| RestoreError::Unfinished(record.time));
+        return Err(Error::from(unfinished.unwrap_or(RestoreError::NotEmpty(key))).into());
+    }
+    if first_key.is_some() && earlier.is_none() {
+        check_is_part(target, origin).await?;
+    }
+    let contents = contents_of(origin).await?;
+    let mut block = next_block(origin).await?;
+    let record = RestoreRecord {
+        time: origin.time(),
+        contents,
+        moment: origin.place(),
+    };
+    let version = begin(target, &record, earlier, resumes).await?;
+    let (mut expected, mut in_flight) = (Expected::new(), JoinSet::new());
+    let mut written = async {
+        while let Some(next) = block.take() {
+            expected.add(&next);
+            in_flight.spawn(write_block(target.clone(), next, first_key.is_some()));
+            if in_flight.len() >= CONCURRENCY {
+                join_next(&mut in_flight).await?;
+            }
+            block = next_block(origin).await?;
+        }
+        Ok::<_, O::Error>(())
+    }
+    .await;
+    while !in_flight.is_empty() {
+        written = written.and(join_next(&mut in_flight).await.map_err(Into::into));
+    }
+    written?;
+    expected.verify(target).await?;
+    mirror::promote_copy(target).await?;
+    Ok(RestoreRecord::delete(target, version).await?)
+}
+
+/// The first key of `target` that is not the record.
+async fn first_key(target: &Client) -> Result<Option<Key>, Error> {
+    let mut keys = target
+        .list("")
+        .limit(2)
+        .await?
+        .keys
+        .into_iter()
+        .map(|listed| listed.key);
+    Ok(keys.find(|key| key.as_str() != RESTORE_KEY))
+}
+
+/// Writes the record, or checks the `earlier` one. Returns its version.
+async fn begin(
+    target: &Client,
+    record: &RestoreRecord,
+    earlier: Option<(RestoreRecord, Version)>,
+    resumes: bool,
+) -> Result<Option<Version>, Error> {
+    match earlier {
+        Some((earlier, _)) if resumes && !earlier.matches(record) => {
+            Err(RestoreError::OtherOrigin(earlier.time).into())
+        }
+        Some((_, version)) if resumes => Ok(Some(version)),
+        // A restore that has written no key yet may be replaced.
+        earlier => {
+            record
+                .write(target, earlier.map(|(_, version)| version))
+                .await
+        }
+    }
+}
+
+/// Returns the next block that has keys. It leaves out the record, which a backup of an unfinished restore has.
+async fn next_block<O: Origin>(origin: &mut O) -> Result<Option<Block>, O::Error> {
+    // A signal must not wait for the whole origin.
+    yield_now().await;
+    while let Some(mut block) = origin.next_block()? {
+        block.retain(|(key, ..)| key.as_str() != RESTORE_KEY);
+        if !block.is_empty() {
+            return Ok(Some(block));
+        }
+    }
+    Ok(None)
+}
+
+/// Reads the origin once, if it can be read again.
+async fn contents_of<O: Origin>(origin: &mut O) -> Result<Option<Digest>, O::Error> {
+    if !origin.can_rewind() {
+        return Ok(None);
+    }
+    let mut digest = Digest::default();
+    while let Some(block) = next_block(origin).await? {
+        for (key, value, _) in &block {
+            digest.add(hash(key, value.as_bytes()));
+        }
+    }
+    origin.rewind().map(|()| Some(digest))
+}
+
+/// Checks that the origin has all keys of a target without a record. An earlier release has interrupted that restore, or
+/// the restore is complete.
+async fn check_is_part<O: Origin>(target: &Client, origin: &mut O) -> Result<(), O::Error> {
+    let other_data = |what: String| Err(Error::from(RestoreError::OtherData(what)).into());
+    if !origin.can_rewind() {
+        return other_data(
+            "it has no record of a restore, and a pipe cannot be compared with it".to_owned(),
+        );
+    }
+    let mut present = 0;
+    while let Some(block) = next_block(origin).await? {
+        present += read_block(target, &block).await?.iter().flatten().count() as u64;
+    }
+    // Counted last, so that a key which expires meanwhile is no surplus.
+    let count = target.list("").count().await.map_err(Error::from)?.count;
+    if count > present {
+        return other_data(format!("the backup lacks {} of its keys", count - present));
+    }
+    origin.rewind()
+}
+
+/// Reads the keys of `block`. Fails if one of them has another value.
+async fn read_block(target: &Client, block: &Block) -> Result<Vec<Option<Entry>>, Error> {
+    let mut found = target.get_many(block.iter().map(|(key, ..)| key)).await?;
+    for ((key, value, _), found) in block.iter().zip(&mut found) {
+        // An interrupted promotion has changed the state of a mirror.
+        found.take_if(|_| key.as_str() == STATE_KEY);
+        if found
+            .as_ref()
+            .is_some_and(|found| found.value != value.as_bytes())
+        {
+            return Err(RestoreError::OtherData(format!(
+                "the key {key:?} has another value than in the backup"
+            ))
+            .into());
+        }
+    }
+    Ok(found)
+}
+
+async fn write_block(target: Client, mut block: Block, may_exist: bool) -> Result<(), Error> {
+    if may_exist {
+        let mut found = read_block(&target, &block).await?.into_iter();
+        // A key that expires is written again, so that the verification knows how long it lasts.
+        block.retain(|(.., ttl)| found.next().flatten().is_none() || ttl.is_some());
+    }
+    let writes = block
+        .into_iter()
+        .map(|(key, value, ttl)| Mutation::put(key, value, ttl));
+    let operations = TransactionOps {
+        writes: writes.collect(),
+        ..TransactionOps::default()
+    };
+    if !operations.is_empty() {
+        operations.validate().map_err(RestoreError::InvalidBlock)?;
+        target
+            .commit_under_new_id(&operations, &Predicates::default())
+            .await?;
+    }
+    Ok(())
+}
+
+async fn join_next(in_flight: &mut JoinSet<Result<(), Error>>) -> Result<(), Error> {
+    let joined = in_flight.join_next().await.expect("a write is in flight");
+    joined.unwrap_or_else(|error| panic::resume_unwind(error.into_panic()))
+}

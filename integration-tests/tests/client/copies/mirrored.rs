@@ -1,0 +1,242 @@
+//! A mirror under a supervisor, and what its target owes.
+
+use std::{future::pending, sync::Arc, time::Duration};
+
+use fastrand::Rng;
+use tokio::{task::JoinSet, time::sleep};
+use trandb_archive::{
+    Error, Mirror, MirrorError, MirrorState, STATE_KEY, StartOver, compare, promote,
+};
+
+use super::{
+    Seen,
+    site::{Fuse, Loss, Site, TrueClock},
+    source::{Keys, Source, assert_same, fill, keys_of, serial, values},
+};
+
+pub(super) struct Mirrored {
+    target: Site,
+    clock: TrueClock,
+    pub(super) fuse: Arc<Fuse>,
+    /// Ends with the mirror's refusal, or with `None` if the mirror was killed.
+    task: JoinSet<Option<MirrorError>>,
+    /// The flags with which the supervisor starts the mirror.
+    start_over: Option<StartOver>,
+    /// The keys of the target while they may exist nowhere else. No mirror may change them then.
+    last_copy: Option<Keys>,
+    /// Whether the source has dropped changes that the target may lack.
+    pub(super) has_gap: bool,
+    seen: Seen,
+}
+
+impl Mirrored {
+    pub(super) fn new(clock: TrueClock, seen: &Seen) -> Self {
+        Self {
+            target: Site::start("standby", clock),
+            clock,
+            fuse: Arc::default(),
+            task: JoinSet::new(),
+            start_over: None,
+            last_copy: None,
+            has_gap: false,
+            seen: seen.clone(),
+        }
+    }
+
+    async fn keys(&self) -> Keys {
+        keys_of(&self.target.client(), self.clock.now()).await
+    }
+
+    /// Starts a new process, unless one runs.
+    pub(super) fn ensure_running(&mut self, source: &Site) {
+        while let Some(ended) = self.task.try_join_next() {
+            ended.expect("only a refusal ends a mirror");
+        }
+        if !self.task.is_empty() {
+            return;
+        }
+        let (source, target) = (
+            source.client_with(&self.fuse),
+            self.target.client_with(&self.fuse),
+        );
+        let (mirror, fuse) = (
+            Mirror::new(source, target, String::new(), self.start_over.clone()),
+            Arc::clone(&self.fuse),
+        );
+        self.task.spawn(async move {
+            loop {
+                match fuse
+                    .guard(mirror.run(&|_| {}, pending()))
+                    .await?
+                    .expect_err("no stop")
+                {
+                    Error::Mirror(refusal) => return Some(refusal),
+                    error => assert!(error.is_transient(), "{error}"),
+                }
+                sleep(Duration::from_millis(100)).await;
+            }
+        });
+    }
+
+    pub(super) async fn kill(&mut self) {
+        self.task.shutdown().await;
+    }
+
+    /// Lets the mirror catch up. Returns its refusal, if it has one.
+    async fn settle(&mut self, source: &Site) -> Option<MirrorError> {
+        self.fuse.arm(0);
+        let mut refusal = None;
+        // The first process may be one with earlier flags.
+        for _ in 0..2 {
+            self.ensure_running(source);
+            sleep(Duration::from_millis(1_600)).await;
+            refusal = self
+                .task
+                .try_join_next()
+                .and_then(|ended| ended.expect("only a refusal ends a mirror"));
+        }
+        refusal
+    }
+
+    /// Checks that a target which claims a moment has one.
+    pub(super) async fn check_moment(&self, source: &Source) {
+        if MirrorState::check(&self.target.client()).await.is_ok() {
+            let keys = self.keys().await;
+            let state = serial(&keys).map_or(&source.states[0], |serial| &source.states[serial]);
+            assert_eq!(values(&keys), values(state));
+        }
+    }
+
+    /// Checks that the target has caught up, or that it has kept its keys for a good reason.
+    pub(super) async fn check(&mut self, source: &Source) {
+        let refusal = self.settle(&source.site).await;
+        self.check_moment(source).await;
+        match (&self.last_copy, refusal) {
+            (Some(kept), refusal) => {
+                assert_eq!(
+                    values(&self.keys().await),
+                    values(kept),
+                    "the last copy has changed"
+                );
+                assert!(
+                    refusal.is_some_and(|it| it != MirrorError::Gap),
+                    "no refusal, or one that suggests --start-over"
+                );
+                self.seen.add("last copy in a mirror");
+            }
+            (None, Some(MirrorError::Gap)) if self.has_gap && self.start_over.is_none() => {
+                self.seen.add("gap of a mirror")
+            }
+            (None, Some(refusal)) => panic!("{refusal}"),
+            (None, None) => {
+                MirrorState::check(&self.target.client())
+                    .await
+                    .expect("a moment");
+                assert_same(&self.keys().await, source.present());
+                self.has_gap = false;
+            }
+        }
+    }
+
+    /// Records that the present keys of the target may exist nowhere else.
+    pub(super) async fn become_last_copy(&mut self) {
+        self.last_copy = Some(self.keys().await);
+    }
+
+    /// Restarts the mirror with `--start-over`. If that is refused, the operator `confirms` it or leaves it so.
+    pub(super) async fn start_over(&mut self, source: &Source, confirms: bool) {
+        self.kill().await;
+        self.start_over.get_or_insert_default();
+        if let Some(MirrorError::Unconfirmed { code, .. }) = self.settle(&source.site).await
+            && self.last_copy.is_some()
+            && confirms
+        {
+            let confirmation = Some(code);
+            (self.start_over, self.last_copy) = (Some(StartOver { confirmation }), None);
+            self.seen.add("confirmed start over");
+        }
+    }
+
+    /// Restarts the mirror without `--start-over`.
+    pub(super) async fn drop_flags(&mut self) {
+        self.kill().await;
+        self.start_over = None;
+    }
+
+    pub(super) fn stands_still(&self) -> bool {
+        self.last_copy.is_some() || self.has_gap
+    }
+
+    /// Restarts the target with what `loss` leaves. The state of the mirror is among the keys that a shard keeps.
+    pub(super) async fn lose(&mut self, loss: Loss, rng: &mut Rng) {
+        let (mut keys, client, now) = (self.keys().await, self.target.client(), self.clock.now());
+        let state = client.get(STATE_KEY).await.expect("read");
+        keys.retain(|key, _| loss == Loss::Changes || key == "serial" || rng.bool());
+        let refill = async |client: &trandb_client::Client| {
+            if loss != Loss::All {
+                fill(client, &keys, now).await;
+                if let Some(state) = state {
+                    client.put(STATE_KEY, state.value).await.expect("written");
+                }
+            }
+        };
+        self.target.restart(loss, refill).await;
+        if loss != Loss::Changes {
+            MirrorState::check(&client)
+                .await
+                .expect_err("the loss shows");
+        }
+        self.last_copy = self
+            .last_copy
+            .take()
+            .filter(|_| loss != Loss::All)
+            .map(|_| keys);
+    }
+
+    /// Promotes the target with interruptions, and lets a client write to it.
+    pub(super) async fn promote(&mut self, rng: &mut Rng) {
+        let (before, client, fuse) = (
+            self.keys().await,
+            self.target.client(),
+            Arc::<Fuse>::default(),
+        );
+        if MirrorState::check(&client).await.is_err() {
+            return;
+        }
+        fuse.arm(rng.u64(1..14));
+        let _ = fuse
+            .guard(promote(&self.target.client_with(&fuse), false))
+            .await;
+        match promote(&client, false).await {
+            Ok(_) | Err(Error::Mirror(MirrorError::NoMirror)) => {
+                assert_same(&self.keys().await, &before)
+            }
+            Err(error) => panic!("{error}"),
+        }
+        client.put("own", "write").await.expect("written");
+        self.become_last_copy().await;
+        self.seen.add("promotion");
+    }
+
+    /// Checks that a comparison finds the write of a client, and nothing else.
+    pub(super) async fn compare(&mut self, source: &Source) {
+        if self.stands_still() {
+            return;
+        }
+        let (source, target) = (source.site.client(), self.target.client());
+        let compared = async || {
+            compare(&source, &target, pending())
+                .await
+                .expect("compared")
+                .expect("no stop")
+        };
+        target.put("intruder", "v").await.expect("written");
+        assert_eq!(compared().await.different, 1);
+        target.delete("intruder").await.expect("deleted");
+        self.kill().await;
+        source.put("late", "v").await.expect("written");
+        let comparison = compared().await;
+        assert_eq!((comparison.different, comparison.lagging), (0, 1));
+        source.delete("late").await.expect("deleted");
+    }
+}

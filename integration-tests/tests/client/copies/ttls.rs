@@ -1,0 +1,183 @@
+//! Every copy of a key has its true time to live, and mirrors of an earlier release go on.
+
+use std::{future::pending, time::Duration};
+
+use serde_json::json;
+use tokio::{task::JoinSet, time::sleep};
+use trandb_archive::{Error, Mirror, MirrorError, STATE_KEY, promote};
+use trandb_client::{Client, Ttl};
+
+use super::{
+    Seen,
+    followed::{Followed, read},
+    site::{Site, TrueClock},
+};
+
+const FIFTY_YEARS: Duration = Duration::from_hours(50 * 365 * 24);
+
+fn seconds(count: u64) -> Duration {
+    Duration::from_secs(count)
+}
+
+fn mirror(source: &Site, target: &Site) -> JoinSet<Result<(), Error>> {
+    let (mirror, mut task) = (
+        Mirror::new(source.client(), target.client(), String::new(), None),
+        JoinSet::new(),
+    );
+    task.spawn(async move { mirror.run(&|_| {}, pending()).await });
+    task
+}
+
+/// The time to live of a key that exists. A read, a listing and a page must agree on it.
+async fn ttl(client: &Client, key: &str) -> u32 {
+    let (_, read) = client
+        .get_with_ttl(key)
+        .await
+        .expect("read")
+        .expect("the key exists");
+    let listed = client.list(key).page().await.expect("a page").keys[0].ttl;
+    let in_page = client.list(key).values().await.expect("a page").values[0].ttl;
+    assert_eq!((listed, in_page), (read, read));
+    read.map(Ttl::seconds).expect("it expires")
+}
+
+#[tokio::test(start_paused = true)]
+async fn mirrored_key_outlasts_its_time_until_the_promotion() {
+    let clock = TrueClock::start();
+    let [source, first, second] =
+        ["source", "first", "second"].map(|name| Site::start(name, clock));
+    source
+        .client()
+        .put("lock", "v")
+        .ttl(seconds(20))
+        .await
+        .expect("written");
+    let mut running = mirror(&source, &first);
+    sleep(seconds(5)).await;
+    let _chained = mirror(&first, &second);
+    sleep(seconds(5)).await;
+    for copy in [&first, &second] {
+        assert!((10..=12).contains(&ttl(&copy.client(), "lock").await));
+    }
+    running.shutdown().await;
+    sleep(seconds(60)).await;
+    assert_eq!(ttl(&second.client(), "lock").await, 1);
+    promote(&first.client(), false).await.expect("promoted");
+    sleep(seconds(3)).await;
+    for copy in [&first, &second] {
+        assert_eq!(copy.client().get("lock").await.expect("read"), None);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn key_of_a_live_session_has_the_time_of_its_session_in_every_copy() {
+    let clock = TrueClock::start();
+    let (source, target) = (Site::start("source", clock), Site::start("standby", clock));
+    let (client, mut followed) = (source.client(), Followed::new(clock, &Seen::default()));
+    let session = client.open_session(seconds(9)).await.expect("a session");
+    client
+        .put("in the base", "v")
+        .session(session.id())
+        .await
+        .expect("written");
+    let _running = mirror(&source, &target);
+    followed.ensure_running(&source);
+    sleep(seconds(1)).await;
+    client
+        .put("in the changes", "v")
+        .session(session.id())
+        .await
+        .expect("written");
+    client
+        .put("left", "v")
+        .session(session.id())
+        .await
+        .expect("written");
+    client.put("left", "for good").await.expect("written");
+    for _ in 0..15 {
+        sleep(seconds(1)).await;
+        let archived = read(&mut followed.archive().moment(None).expect("a moment"), 0);
+        let listed = client
+            .list("in the")
+            .session_ttl()
+            .page()
+            .await
+            .expect("a page")
+            .keys;
+        for listed in listed {
+            let key = listed.key.as_str();
+            assert_eq!(listed.ttl.map(Ttl::seconds), Some(9));
+            assert!((5..=9).contains(&ttl(&target.client(), key).await), "{key}");
+            assert!(
+                (Some(5_000)..=Some(9_000)).contains(&archived[key].1),
+                "{archived:?}"
+            );
+        }
+        assert_eq!(archived["left"].1, None);
+    }
+}
+
+/// Returns a source, and a target as the release without holds has left it.
+async fn mirror_of_the_last_release(clock: TrueClock) -> (Site, Site) {
+    let (source, target) = (Site::start("source", clock), Site::start("standby", clock));
+    source
+        .client()
+        .put("lock", "v")
+        .ttl(seconds(600))
+        .await
+        .expect("written");
+    target
+        .client()
+        .put("lock", "v")
+        .ttl(FIFTY_YEARS + seconds(600))
+        .await
+        .expect("written");
+    let event = source
+        .client()
+        .watch_full("", None)
+        .await
+        .expect("a watch")
+        .next()
+        .await
+        .expect("a heartbeat");
+    let state = json!({ "prefix": "", "cursor": event.cursor, "time": event.time });
+    target
+        .client()
+        .put(STATE_KEY, state.to_string())
+        .await
+        .expect("written");
+    (source, target)
+}
+
+#[tokio::test(start_paused = true)]
+async fn mirror_of_the_last_release_goes_on_with_true_times() {
+    let clock = TrueClock::start();
+    let (source, target) = mirror_of_the_last_release(clock).await;
+    let third = Site::start("third", clock);
+    let refused = mirror(&target, &third)
+        .join_next()
+        .await
+        .expect("a task")
+        .expect("no panic");
+    assert!(
+        matches!(refused, Err(Error::Mirror(MirrorError::SourcePostpones))),
+        "{refused:?}"
+    );
+
+    source.client().put("later", "v").await.expect("written");
+    let _running = mirror(&source, &target);
+    sleep(seconds(2)).await;
+    let _chained = mirror(&target, &third);
+    sleep(seconds(2)).await;
+    for copy in [&target, &third] {
+        assert!((590..=600).contains(&ttl(&copy.client(), "lock").await));
+        assert!(copy.client().get("later").await.expect("read").is_some());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn mirror_of_the_last_release_is_promoted() {
+    let (_, target) = mirror_of_the_last_release(TrueClock::start()).await;
+    promote(&target.client(), false).await.expect("promoted");
+    assert!((590..=600).contains(&ttl(&target.client(), "lock").await));
+}

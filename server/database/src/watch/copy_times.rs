@@ -1,0 +1,144 @@
+//! What a full watcher needs beside the change logs, so that the keys of its copy have their true times to live.
+//!
+//! - Keys expire by the steady time of their shard, which stands still while the shard has no leader. Events carry the
+//!   steady time of the slowest shard.
+//! - The renewal of a session changes no key, so no log has it. The watcher asks the shards for the keys of sessions, and
+//!   sends each a new time to live.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use futures_util::future::try_join_all;
+use tokio::time::Instant;
+use trandb_common::Key;
+use trandb_engine::{
+    Cursor, Layout, LogTime, Query, QueryReply, Renewals, SessionQuery, SessionReply, ShardId,
+};
+
+use super::{WatchError, logs};
+use crate::{
+    Shards, protocol,
+    shards::{in_one_layout, speaks},
+};
+
+/// The time between two rounds of queries.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// The state of one full watcher.
+#[derive(Debug)]
+pub(super) struct CopyTimes {
+    prefix: String,
+    /// The greatest lag of a shard's steady time behind log time, in milliseconds.
+    skipped_ms: u64,
+    asked_at: Instant,
+    /// The log time of the last query for renewals.
+    renewed_until: LogTime,
+    /// The renewals to send, with the milliseconds that each key has left.
+    renewals: BTreeMap<Key, u64>,
+    /// The ends of the logs after the query. The renewals describe the keys at this position, unless they have changed.
+    due_at: Cursor,
+}
+
+impl CopyTimes {
+    pub(super) async fn begin(shards: &impl Shards, prefix: &str) -> Result<Self, WatchError> {
+        Ok(Self {
+            prefix: prefix.to_owned(),
+            skipped_ms: skipped_ms(shards).await?,
+            asked_at: Instant::now(),
+            // The first round renews all keys, since the copy may have been away.
+            renewed_until: LogTime::default(),
+            renewals: BTreeMap::new(),
+            due_at: Cursor(Vec::new()),
+        })
+    }
+
+    /// Converts a log time.
+    pub(super) fn steady(&self, time: LogTime) -> u64 {
+        time.0.saturating_sub(self.skipped_ms)
+    }
+
+    /// Asks the shards, if that is due.
+    pub(super) async fn update(
+        &mut self,
+        shards: &impl Shards,
+        now: LogTime,
+    ) -> Result<(), WatchError> {
+        if self.asked_at.elapsed() < INTERVAL || !speaks(shards, protocol::TRUE_TTLS) {
+            return Ok(());
+        }
+        self.asked_at = Instant::now();
+        self.skipped_ms = skipped_ms(shards).await?;
+        if !self.renewals.is_empty() {
+            return Ok(());
+        }
+        let selection = Renewals {
+            prefix: self.prefix.clone(),
+            since: self.renewed_until,
+            now,
+            after: None,
+        };
+        let of_all = |layout: Layout| {
+            try_join_all(
+                layout
+                    .shards()
+                    .map(|shard| renewals(shards, shard, selection.clone())),
+            )
+        };
+        let found: BTreeMap<_, _> = in_one_layout(shards, of_all)
+            .await?
+            .into_iter()
+            .flatten()
+            .collect();
+        if !found.is_empty() {
+            self.due_at = logs::ends(shards).await?;
+        }
+        (self.renewals, self.renewed_until) = (found, now);
+        Ok(())
+    }
+
+    /// Drops the renewal of a key whose change the watcher sends. That change may be newer than the renewal.
+    pub(super) fn forget(&mut self, key: &Key) {
+        self.renewals.remove(key);
+    }
+
+    /// Returns the next renewal that may be sent at `position`.
+    pub(super) fn next_renewal(&mut self, position: &Cursor) -> Option<(Key, u64)> {
+        position
+            .covers(&self.due_at)
+            .then(|| self.renewals.pop_first())?
+    }
+}
+
+async fn skipped_ms(shards: &impl Shards) -> Result<u64, WatchError> {
+    if !speaks(shards, protocol::TRUE_TTLS) {
+        return Ok(0);
+    }
+    let of_one = |shard| async move {
+        match logs::query(shards, shard, Query::SkippedTime).await? {
+            QueryReply::SkippedTime(skipped) => Ok(skipped),
+            _ => Err(WatchError::Unavailable),
+        }
+    };
+    let all = in_one_layout(shards, |layout| try_join_all(layout.shards().map(of_one))).await?;
+    Ok(all.into_iter().max().unwrap_or(0))
+}
+
+async fn renewals(
+    shards: &impl Shards,
+    shard: ShardId,
+    mut selection: Renewals,
+) -> Result<Vec<(Key, u64)>, WatchError> {
+    let mut keys = Vec::new();
+    loop {
+        let query = Query::Sessions(SessionQuery::Renewals(Box::new(selection.clone())));
+        let QueryReply::Sessions(SessionReply::Renewals(page, next)) =
+            logs::query(shards, shard, query).await?
+        else {
+            return Err(WatchError::Unavailable);
+        };
+        keys.extend(page);
+        selection.after = next;
+        if next.is_none() {
+            return Ok(keys);
+        }
+    }
+}
