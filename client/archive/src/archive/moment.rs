@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, ops::Bound};
 use serde::{Deserialize, Serialize};
 use trandb_backup::{
     Block,
-    changes::{Change, Position},
+    changes::{Batch, Change, Position, Start},
 };
 use trandb_common::{Key, Ttl};
 
@@ -71,77 +71,104 @@ impl Drift {
     }
 }
 
-impl Moment {
-    /// Reads the changes of `chain` up to `place`, but at most its number of transactions. `now` is the present time.
-    pub(super) fn read(chain: &Chain, place: MomentPlace, now: Time) -> Result<Self, Error> {
-        let mut base = BaseReader::open(chain)?;
-        let (mut overlay, mut drift, mut steps, mut count) =
-            (Overlay::default(), Drift::default(), 0, 0);
-        let (last, mut end) = (chain.last_number()?, None::<Position>);
-        'segments: for number in 1..=last {
-            let mut segment = chain.open_segment(number, last, end.as_ref())?;
-            let Some(start) = segment.start() else { break };
-            drift.advance(&start.previous);
-            if let Some(after_step) = &start.after_step {
-                if steps == place.steps {
-                    break;
+/// The changes of a chain, as far as they are read.
+#[derive(Default)]
+struct Replay {
+    overlay: Overlay,
+    drift: Drift,
+    steps: usize,
+    transactions: u64,
+    /// `None` before the first segment.
+    end: Option<Position>,
+}
+
+impl Replay {
+    /// Reads up to `place`. `now` is the present time.
+    fn read(&mut self, chain: &Chain, place: MomentPlace, now: Time) -> Result<(), Error> {
+        let last = chain.last_number()?;
+        for number in 1..=last {
+            let mut segment = chain.open_segment(number, last, self.end.as_ref())?;
+            match segment.start() {
+                Some(start) if start.after_step.is_none() || self.steps < place.steps => {
+                    self.begin_segment(start)
                 }
-                if after_step.offset().is_none() {
-                    drift.total += after_step
-                        .time
-                        .wrapping_sub(start.previous.time)
-                        .cast_signed();
-                }
-                drift.advance(after_step);
-                steps += 1;
+                _ => break,
             }
-            let mut before = start.position().time;
-            end = Some(start.position().clone());
-            let limit = if steps == place.steps {
+            let limit = if self.steps == place.steps {
                 place.time.0
             } else {
                 u64::MAX
             };
-            while before <= limit
-                && let Some(batch) = segment.next_batch()?
-            {
+            while let Some(batch) = segment.next_batch()? {
+                let (before, after) = (self.time(chain), batch.end.time);
                 // Without steady times a step forwards is not recorded. It shows if it has led into the future.
-                let after = Time(batch.end.time);
-                if before < limit
-                    && limit < after.0
-                    && after.is_ahead_of(now.max(place.time))
-                    && batch.end.offset().is_none()
-                {
-                    let (at, before, after) = (place.time, Some(Time(before)), Some(after));
+                let is_skipped = before < limit && limit < after && batch.end.offset().is_none();
+                if is_skipped && Time(after).is_ahead_of(now.max(place.time)) {
+                    let (at, before, after) = (place.time, Some(Time(before)), Some(Time(after)));
                     return Err(Error::NotCovered { at, before, after });
                 }
-                drift.advance(&batch.end);
-                for mut transaction in batch.transactions {
-                    if transaction.time <= limit && count < place.transactions {
-                        transaction.move_deadlines(|deadline| drift.undo(deadline));
-                        overlay.apply(transaction);
-                        count += 1;
-                    }
-                }
-                before = batch.end.time;
-                end = Some(batch.end);
+                self.apply(batch, limit, place.transactions);
                 // A later transaction may have the time of the batch's end.
-                if before > limit {
-                    break 'segments;
+                if after > limit {
+                    return Ok(());
                 }
             }
         }
+        Ok(())
+    }
+
+    fn time(&self, chain: &Chain) -> u64 {
+        self.end.as_ref().map_or(chain.begin.0, |end| end.time)
+    }
+
+    fn begin_segment(&mut self, start: &Start) {
+        self.drift.advance(&start.previous);
+        if let Some(after_step) = &start.after_step {
+            if after_step.offset().is_none() {
+                self.drift.total += after_step
+                    .time
+                    .wrapping_sub(start.previous.time)
+                    .cast_signed();
+            }
+            self.drift.advance(after_step);
+            self.steps += 1;
+        }
+        self.end = Some(start.position().clone());
+    }
+
+    fn apply(&mut self, batch: Batch, time_max: u64, transactions_max: u64) {
+        self.drift.advance(&batch.end);
+        for mut transaction in batch.transactions {
+            if transaction.time <= time_max && self.transactions < transactions_max {
+                transaction.move_deadlines(|deadline| self.drift.undo(deadline));
+                self.overlay.apply(transaction);
+                self.transactions += 1;
+            }
+        }
+        self.end = Some(batch.end);
+    }
+}
+
+impl Moment {
+    /// Reads the changes of `chain` up to `place`, but at most its number of transactions. `now` is the present time.
+    pub(super) fn read(chain: &Chain, place: MomentPlace, now: Time) -> Result<Self, Error> {
+        let (mut base, mut replay) = (BaseReader::open(chain)?, Replay::default());
+        if let Err(error) = replay.read(chain, place, now) {
+            let has_reached_it = replay.steps == place.steps && replay.time(chain) >= place.time.0;
+            if !(error.is_damage() && has_reached_it) {
+                return Err(error);
+            }
+        }
         base.verify()?;
-        // A moment within a stop of the database has the times to live of its beginning.
-        let reached = end.map_or(chain.begin.0, |end| end.time).min(place.time.0);
         Ok(Self {
             place: MomentPlace {
-                transactions: count,
+                transactions: replay.transactions,
                 ..place
             },
-            now: drift.undo(reached),
+            // A moment within a stop of the database has the times to live of the beginning of that stop.
+            now: replay.drift.undo(replay.time(chain).min(place.time.0)),
             base,
-            changes: overlay.into_changes(),
+            changes: replay.overlay.into_changes(),
             next_put: None,
         })
     }

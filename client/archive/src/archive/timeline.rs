@@ -11,6 +11,7 @@ use std::ops::Range;
 use trandb_backup::changes::Position;
 
 use super::{
+    base::BaseReader,
     chain::{Chain, ListedChain},
     segment::Segment,
 };
@@ -82,7 +83,12 @@ impl Timeline {
         for (index, listed) in chains.iter().enumerate() {
             is_connected &= index > 0 && listed.manifest.follows(&chains[index - 1].manifest);
             let mut runs = Vec::new();
-            let defect = read_runs(&listed.chain, index, is_thorough, &mut runs).err();
+            let mut defect = read_runs(&listed.chain, index, is_thorough, &mut runs).err();
+            if defect.is_some() && !is_thorough {
+                // The start of a damaged segment no longer tells where the one before it ends.
+                runs.clear();
+                defect = read_runs(&listed.chain, index, true, &mut runs).err();
+            }
             // A follower may have deleted the chain meanwhile.
             let defect = defect.filter(|_| listed.chain.is_published());
             for run in runs {
@@ -193,7 +199,7 @@ fn read_runs(
     is_thorough: bool,
     runs: &mut Vec<Run>,
 ) -> Result<(), Error> {
-    let mut base = super::base::BaseReader::open(chain)?;
+    let mut base = BaseReader::open(chain)?;
     if is_thorough {
         base.verify()?;
     }
@@ -226,8 +232,8 @@ fn read_runs(
             runs.push(run_from(Time(after.time), after.offset(), runs.len()));
         }
         end = Some(start.position().clone());
-        // Only the start of an intact successor tells where a segment ends.
-        let is_followed = chain.segment(number + 1).exists() && number + 1 < last;
+        // The start of the next segment tells where this one ends. The last one may lack its start.
+        let is_followed = number + 1 < last;
         while (is_thorough || !is_followed)
             && let Some(batch) = segment.next_batch()?
         {

@@ -210,8 +210,9 @@ impl<'a> Copies<'a> {
                 self.ensure_running().await?;
                 self.run_at(&self.standby, &promote).await?.success()
             },
-        );
-        self.deployment.note(promoted.await?.replace('\n', "; "));
+        )
+        .await?;
+        self.deployment.note(promoted.replace('\n', "; "));
         let ended = self.mirror.take().context("it runs")?.output().await?;
         ensure!(
             ended.code == REFUSED,

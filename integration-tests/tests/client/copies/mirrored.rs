@@ -219,13 +219,13 @@ impl Mirrored {
     }
 
     /// Checks that a comparison finds the write of a client, and nothing else.
-    pub(super) async fn compare(&mut self, source: &Source) {
+    pub(super) async fn compare(&mut self, source: &mut Source, rng: &mut Rng) {
         if self.stands_still() {
             return;
         }
-        let (source, target) = (source.site.client(), self.target.client());
+        let (client, target) = (source.site.client(), self.target.client());
         let compared = async || {
-            compare(&source, &target, pending())
+            compare(&client, &target, pending())
                 .await
                 .expect("compared")
                 .expect("no stop")
@@ -234,9 +234,11 @@ impl Mirrored {
         assert_eq!(compared().await.different, 1);
         target.delete("intruder").await.expect("deleted");
         self.kill().await;
-        source.put("late", "v").await.expect("written");
+        source.write(rng).await;
         let comparison = compared().await;
-        assert_eq!((comparison.different, comparison.lagging), (0, 1));
-        source.delete("late").await.expect("deleted");
+        assert!(
+            comparison.different == 0 && comparison.lagging > 0,
+            "{comparison:?}"
+        );
     }
 }

@@ -205,7 +205,7 @@ impl World {
                 }
             }
             Event::Promotion => self.mirrored.promote(&mut self.rng).await,
-            Event::Comparison => self.mirrored.compare(&self.source).await,
+            Event::Comparison => self.mirrored.compare(&mut self.source, &mut self.rng).await,
         }
     }
 
