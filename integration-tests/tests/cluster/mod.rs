@@ -4,6 +4,7 @@
 
 mod availability;
 mod backups;
+mod copies;
 mod disks;
 mod fast_path;
 mod growth;

@@ -22,7 +22,7 @@ pub(crate) fn cli(address: SocketAddr, command: &str, code: i32) -> String {
     output.stdout + &output.stderr
 }
 
-fn client(address: SocketAddr) -> Client {
+pub(crate) fn client(address: SocketAddr) -> Client {
     Client::connect(format!("http://{address}")).expect("legal")
 }
 

@@ -146,21 +146,20 @@ impl Followed {
             if was_running
                 && self.is_saving()
                 && saved.is_some_and(|(time, _)| time > mark.wall_time)
-                && self.has(mark)
             {
+                assert!(
+                    self.moment_of(mark).is_some(),
+                    "{mark:?} is reported, and cannot be restored"
+                );
                 return self.marks.push(mark);
             }
         }
-        panic!("the follower saves nothing, or what it reports cannot be restored");
+        panic!("the follower saves nothing");
     }
 
     fn is_saving(&self) -> bool {
         let saved = *self.saved.lock().expect("not poisoned");
         saved.is_some_and(|(_, at)| self.clock.now() - at < 700)
-    }
-
-    fn has(&self, mark: Mark) -> bool {
-        self.moment_of(mark).is_some()
     }
 
     /// All moments at which the database's clock has shown `time`.

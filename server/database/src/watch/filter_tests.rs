@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use proptest::{collection::vec, prelude::*};
+use proptest::{collection::vec, option, prelude::*};
 use tokio::{runtime, task::yield_now, time::sleep};
 use trandb_common::{Key, wire::watch::ChangeSet};
 
@@ -42,8 +42,9 @@ async fn feed_is_spared_the_changes_of_other_keys() {
 #[derive(Debug, Clone)]
 enum Step {
     Put(u8),
-    /// Begins a watch of this topic, from the beginning of the log or from now on.
-    Watch(u8, bool),
+    /// Begins a watch of this topic, from so many puts ago or from now on. A watcher that is behind the feed reads the
+    /// logs by itself, so only a recent cursor depends on the filter.
+    Watch(u8, Option<usize>),
     /// Lets the feed make up to one round.
     Yield,
     Idle,
@@ -52,7 +53,7 @@ enum Step {
 fn steps() -> impl Strategy<Value = Step> {
     prop_oneof![
         8 => (0..4_u8).prop_map(Step::Put),
-        2 => (0..4_u8, any::<bool>()).prop_map(|(topic, resumes)| Step::Watch(topic, resumes)),
+        2 => (0..4_u8, option::of(0..5_usize)).prop_map(|(topic, back)| Step::Watch(topic, back)),
         3 => Just(Step::Yield),
         2 => Just(Step::Idle),
     ]
@@ -62,18 +63,19 @@ async fn check_steps(steps: &[Step]) {
     let (shards, watches) = OneShard::with_watches();
     let nothing = Selection::Prefix("nothing".to_owned());
     let _first = watches.begin(&nothing, None).await.expect("begun");
-    let beginning = log_ends(&*shards).await.expect("a log");
+    let mut cursors = vec![log_ends(&*shards).await.expect("a log")];
     let (mut written, mut watchers) = (Vec::new(), Vec::new());
     for step in steps {
         match *step {
             Step::Put(topic) => {
                 written.push(format!("{topic}/{}", written.len()));
                 shards.put(written.last().expect("pushed"), 1);
+                cursors.push(log_ends(&*shards).await.expect("a log"));
             }
-            Step::Watch(topic, resumes) => {
+            Step::Watch(topic, back) => {
                 let selection = Selection::Prefix(format!("{topic}/"));
-                let watcher = watches.begin(&selection, resumes.then(|| beginning.clone()));
-                let first = if resumes { 0 } else { written.len() };
+                let first = written.len().saturating_sub(back.unwrap_or(0));
+                let watcher = watches.begin(&selection, back.map(|_| cursors[first].clone()));
                 watchers.push((watcher.await.expect("begun"), selection.clone(), first));
             }
             Step::Yield => yield_now().await,
@@ -90,6 +92,8 @@ async fn check_steps(steps: &[Step]) {
 proptest! {
     #[test]
     fn new_topic_gets_the_changes_that_the_filter_had_skipped(steps in vec(steps(), 1..40)) {
+        // The filter is on after an idle time.
+        let steps = [vec![Step::Idle], steps].concat();
         let runtime = runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
         runtime.expect("a runtime").block_on(check_steps(&steps));
     }

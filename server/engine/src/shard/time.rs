@@ -86,8 +86,9 @@ mod tests {
 
     use super::*;
     use crate::{
-        AttemptId, Backup, BackupStep, Command, Commit, Digest, ListQuery, Mutation, ReadReply,
-        Refusal, Reply, ShardId, SnapshotRestorer, TransactionId, TransactionOps,
+        AttemptId, Backup, BackupStep, Command, Commit, Condition, Digest, ListQuery, Mutation,
+        ReadReply, Refusal, Reply, ShardId, SnapshotRestorer, TimedWrite, TransactionId,
+        TransactionOps,
     };
 
     const HOUR_MS: u64 = 3_600_000;
@@ -179,6 +180,29 @@ mod tests {
             panic!("{page:?}");
         };
         assert_eq!(ttl.map(Ttl::seconds), Some(29));
+    }
+
+    #[test]
+    fn held_key_counts_down_and_stays() {
+        let (mut shard, ttl) = (Shard::new(1), Ttl::rounded_up(Duration::from_secs(30)));
+        let write = Command::Write(Box::new(TimedWrite {
+            mutation: Mutation::put(key(), Value::default(), Some(ttl.held())),
+            condition: Condition::default(),
+            now: LogTime(0),
+        }));
+        // It takes the way of a command between nodes.
+        let _ = shard.apply(
+            &postcard::from_bytes(&postcard::to_allocvec(&write).expect("encoded"))
+                .expect("decoded"),
+        );
+        for (now, seconds) in [(10_000, 20), (HOUR_MS, 1)] {
+            let _ = shard.apply(&expire(now));
+            let listed = shard.list(&ListQuery {
+                now: LogTime(now),
+                ..ListQuery::new("", 1)
+            });
+            assert_eq!(listed[0].ttl, Ttl::try_from(seconds).ok());
+        }
     }
 
     #[test]

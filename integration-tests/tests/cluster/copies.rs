@@ -1,0 +1,231 @@
+//! What the commands and the server add to followers, restores and mirrors: signals, claims, ids and times to live.
+
+use std::{fs, path::Path, process::Stdio, time::Duration};
+
+use serde_json::json;
+use trandb_archive::{Archive, STATE_KEY, Time};
+use trandb_backup::RESTORE_KEY;
+use trandb_client::Client;
+use trandb_integration_tests::{
+    cluster::ProcessCluster,
+    eventually,
+    process::{ServerProcess, cli_command, wait_for_exit},
+};
+use trandb_processes::{ChildProcess, Signal};
+
+use super::moments::{cli, client};
+
+const HOUR: Duration = Duration::from_hours(1);
+
+fn names_in(folder: &Path) -> Vec<String> {
+    let entries = fs::read_dir(folder).expect("a folder");
+    entries
+        .map(|entry| entry.expect("readable").file_name().display().to_string())
+        .collect()
+}
+
+/// Checks that the archive has a chain, and that its files are complete.
+#[track_caller]
+fn assert_is_sealed(archive: &Path) {
+    let chains = names_in(archive)
+        .into_iter()
+        .filter(|name| name.starts_with('2'));
+    let files: Vec<_> = chains
+        .flat_map(|chain| names_in(&archive.join(chain)))
+        .collect();
+    assert!(files.contains(&"00000001.changes".to_owned()), "{files:?}");
+    assert!(!files.iter().any(|name| name.starts_with('.')), "{files:?}");
+}
+
+async fn wait_for_a_chain(archive: &Path) {
+    eventually("there is a chain", async || {
+        Archive::new(archive).moment(None).is_ok()
+    })
+    .await;
+}
+
+async fn id_of(client: &Client) -> String {
+    client
+        .cluster_overview()
+        .await
+        .expect("an overview")
+        .database
+        .expect("an id")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sigterm_completes_the_files_of_both_followers() {
+    let (own, other) = (
+        tempfile::tempdir().expect("a folder"),
+        tempfile::tempdir().expect("a folder"),
+    );
+    let mut server = ServerProcess::start(&[
+        &format!("--backup-dir={}", own.path().display()),
+        "--backup-follow=1h",
+    ]);
+    let mut command = cli_command(server.address());
+    command
+        .args(["backup", "--follow"])
+        .arg(other.path())
+        .stderr(Stdio::null());
+    let mut follower = ChildProcess::spawn(&mut command).expect("the command");
+    tokio::join!(wait_for_a_chain(own.path()), wait_for_a_chain(other.path()));
+
+    follower.signal(Signal::SIGTERM).expect("our own child");
+    assert_eq!(wait_for_exit(&mut follower).await.code(), Some(143));
+    assert_is_sealed(other.path());
+    server.signal(Signal::SIGTERM);
+    assert_eq!(server.wait_for_exit().await.code(), Some(0));
+    assert_is_sealed(own.path());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn node_does_not_follow_into_a_directory_that_another_database_has_claimed() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let directory = format!("--backup-dir={}", folder.path().display());
+    let _owner = ServerProcess::start(&[&directory]);
+    let flags = [&directory, "--backup-follow=1h", "--backup-every=1s"];
+    let foreign = ProcessCluster::start_with(1, &flags).await;
+    eventually("the node is refused three times", async || {
+        foreign.log().matches("in use by another").count() >= 3
+    })
+    .await;
+    assert!(Archive::new(folder.path()).moment(None).is_err());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn database_that_is_being_restored_gets_no_regular_backup() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let server = ServerProcess::start(&[
+        &format!("--backup-dir={}", folder.path().display()),
+        "--backup-every=1s",
+    ]);
+    let (client, has_backup) = (client(server.address()), || {
+        names_in(folder.path())
+            .iter()
+            .any(|name| name.starts_with("trandb-"))
+    });
+    client.put(RESTORE_KEY, "{}").await.expect("written");
+    client.put("k", "v").await.expect("written");
+    tokio::time::sleep(Duration::from_millis(2_500)).await;
+    assert!(!has_backup());
+    client.delete(RESTORE_KEY).await.expect("deleted");
+    eventually("there is a backup", async || has_backup()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn id_lasts_as_long_as_the_data() {
+    let mut cluster = ProcessCluster::on_disk(1, &[]);
+    let directory = format!("--data-dir={}", cluster.directory(0).display());
+    let mut ids = Vec::new();
+    for flags in [&[][..], &[&*directory, "--shards=2"], &[&*directory]] {
+        let mut server = ServerProcess::start(flags);
+        ids.push(id_of(&client(server.address())).await);
+        server.signal(Signal::SIGKILL);
+        server.wait_for_exit().await;
+    }
+    cluster.ensure_ready().await;
+    assert_ne!(ids[0], ids[1]);
+    assert_eq!(
+        [&ids[1]; 2],
+        [&ids[2], &id_of(&client(cluster.address(0))).await]
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn export_and_repair_have_the_true_times_to_live() {
+    let (folder, server) = (
+        tempfile::tempdir().expect("a folder"),
+        ServerProcess::start(&[]),
+    );
+    let (address, client) = (server.address(), client(server.address()));
+    let session = client.open_session(HOUR).await.expect("a session");
+    client
+        .put("k/session", "v")
+        .session(session.id())
+        .await
+        .expect("written");
+    for key in ["k/aged", "k/longer", "k/shorter"] {
+        client.put(key, "v").ttl(HOUR).await.expect("written");
+    }
+    for command in ["export k/session", "export k/session --no-snapshot"] {
+        assert!(
+            cli(address, command, 0).contains(r#""ttl":3600"#),
+            "{command}"
+        );
+    }
+
+    let backup = folder.path().join("backup").display().to_string();
+    cli(address, &format!("backup {backup}"), 0);
+    client.set_ttl("k/longer", 2 * HOUR).await.expect("written");
+    client
+        .set_ttl("k/shorter", HOUR / 60)
+        .await
+        .expect("written");
+    let repaired = cli(
+        address,
+        &format!("restore {backup} --prefix k/ --replace"),
+        0,
+    );
+    assert!(
+        repaired.contains("2 replaced, 0 deleted, 2 unchanged"),
+        "{repaired}"
+    );
+    for listed in client.list("k/").page().await.expect("a page").keys {
+        let expected = (listed.key.as_str() != "k/session").then_some(true);
+        assert_eq!(
+            listed
+                .ttl
+                .map(|ttl| (3_000..=3_600).contains(&ttl.seconds())),
+            expected,
+            "{listed:?}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backup_of_a_mirror_of_the_last_release_restores_the_true_times() {
+    let (folder, mirror) = (
+        tempfile::tempdir().expect("a folder"),
+        ServerProcess::start(&[]),
+    );
+    let state = json!({ "prefix": "", "cursor": "any", "time": 0 }).to_string();
+    client(mirror.address())
+        .put(STATE_KEY, state)
+        .await
+        .expect("written");
+    client(mirror.address())
+        .put("lock", "v")
+        .ttl((50 * 365 * 24 + 1) * HOUR)
+        .await
+        .expect("written");
+    let backup = folder.path().join("backup").display().to_string();
+    cli(mirror.address(), &format!("backup {backup}"), 0);
+    for flags in ["", " --prefix l"] {
+        let server = ServerProcess::start(&[]);
+        cli(server.address(), &format!("restore {backup}{flags}"), 0);
+        let keys = client(server.address())
+            .list("")
+            .page()
+            .await
+            .expect("a page")
+            .keys;
+        let ttls: Vec<_> = keys
+            .iter()
+            .map(|listed| listed.ttl.map(|ttl| ttl.seconds().div_ceil(600)))
+            .collect();
+        assert_eq!(ttls, [Some(6)], "{flags}: {keys:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn moment_in_the_future_is_no_lag_of_zero() {
+    let mirror = ServerProcess::start(&[]);
+    let state = json!({ "prefix": "", "cursor": "any", "time": Time::now().0 + 3_600_000 });
+    client(mirror.address())
+        .put(STATE_KEY, state.to_string())
+        .await
+        .expect("written");
+    assert!(cli(mirror.address(), "mirror status", 5).contains("in the future"));
+    assert!(cli(mirror.address(), "mirror promote", 0).contains("ahead of this machine's clock"));
+}
