@@ -193,7 +193,17 @@ async fn waiting_transactions_do_not_wake_each_other() {
         };
         database.transact(transaction_request(id, time, operations))
     };
-    let answers = tokio::join!(read(1), read(2), read(3));
+    // Other transactions release other keys of the shard all the time.
+    let releases = async {
+        loop {
+            local.unlock_keys(ShardId(1), AttemptId(1)).await;
+            tokio::task::yield_now().await;
+        }
+    };
+    let answers = tokio::select! {
+        answers = async { tokio::join!(read(1), read(2), read(3)) } => answers,
+        never = releases => never,
+    };
     for response in [answers.0, answers.1, answers.2] {
         assert_eq!(response, Err(Error::LockTimeout));
     }

@@ -89,11 +89,16 @@ async fn check_steps(steps: &[Step]) {
     }
 }
 
+/// The topic appears between the round that skips its change and the round that would pass it. Few random cases do so.
+#[tokio::test(start_paused = true)]
+async fn new_topic_gets_the_changes_that_the_filter_had_skipped() {
+    use Step::{Idle, Put, Watch, Yield};
+    check_steps(&[Idle, Put(0), Put(1), Yield, Watch(0, Some(2))]).await;
+}
+
 proptest! {
     #[test]
-    fn new_topic_gets_the_changes_that_the_filter_had_skipped(steps in vec(steps(), 1..40)) {
-        // The filter is on after an idle time.
-        let steps = [vec![Step::Idle], steps].concat();
+    fn every_topic_gets_all_its_changes(steps in vec(steps(), 1..40)) {
         let runtime = runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
         runtime.expect("a runtime").block_on(check_steps(&steps));
     }
