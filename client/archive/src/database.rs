@@ -1,5 +1,7 @@
 //! The identity of a database, by which an archive and a mirror recognize it and notice its losses.
 
+use std::fmt;
+
 use serde::{Deserialize, Serialize};
 use trandb_client::{Client, cluster::ClusterOverview};
 
@@ -13,9 +15,33 @@ pub(crate) struct Database {
     pub(crate) id: Option<String>,
     /// The number of times that a shard was recovered. Each recovery may have lost writes.
     pub(crate) recoveries: u64,
+    /// The [runs](ClusterOverview::runs) of a single server with a data directory, the present one first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) runs: Vec<String>,
     /// Whether it accepts [held](trandb_common::Ttl::held) times to live.
     #[serde(skip)]
     pub(crate) can_hold: bool,
+}
+
+/// The place in which a follower finds its database.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Place {
+    /// The follower is a command with these endpoints.
+    Endpoints(Vec<String>),
+    /// The follower is part of a server with a data directory.
+    ServerOnDisk,
+    /// The follower is part of a server without a data directory.
+    ServerInMemory,
+}
+
+impl fmt::Display for Place {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Endpoints(endpoints) => write!(f, "at {}", endpoints.join(",")),
+            Self::ServerOnDisk | Self::ServerInMemory => f.write_str("with --backup-follow"),
+        }
+    }
 }
 
 /// What has become of a database's data between two looks at it.
@@ -23,19 +49,15 @@ pub(crate) struct Database {
 pub(crate) enum Fate {
     /// It is the same database, and it has lost nothing.
     Kept,
+    /// It is the same single server, but the earlier process has not stopped cleanly on this data. The server may be
+    /// back at an earlier moment.
+    Crashed,
     /// It is the same database, and a shard was recovered.
     Recovered,
     /// It is another database, or it has lost all its data.
     Replaced,
     /// One of the two had no id.
     Unknown,
-}
-
-impl Fate {
-    /// Whether data is known to be gone, or may be gone by a recovery.
-    pub(crate) fn is_loss(self) -> bool {
-        matches!(self, Self::Recovered | Self::Replaced)
-    }
 }
 
 impl Database {
@@ -51,11 +73,28 @@ impl Database {
         Ok(Self::from(&overview))
     }
 
+    /// What a later comparison needs of this look.
+    pub(crate) fn without_earlier_runs(&self) -> Self {
+        let runs = self.runs.iter().take(1).cloned().collect();
+        Self {
+            runs,
+            ..self.clone()
+        }
+    }
+
     /// Compares the database with an `earlier` look at it. A node whose view is out of date shows fewer recoveries.
     pub(crate) fn fate_since(&self, earlier: &Self) -> Fate {
         match (&self.id, &earlier.id) {
             (Some(id), Some(earlier_id)) if id != earlier_id => Fate::Replaced,
             (Some(_), Some(_)) if self.recoveries > earlier.recoveries => Fate::Recovered,
+            (Some(_), Some(_))
+                if earlier
+                    .runs
+                    .first()
+                    .is_some_and(|run| !self.runs.contains(run)) =>
+            {
+                Fate::Crashed
+            }
             (Some(_), Some(_)) => Fate::Kept,
             _ => Fate::Unknown,
         }
@@ -73,6 +112,7 @@ impl From<&ClusterOverview> for Database {
                 .or_else(|| status.database_of_cluster()),
             // The epoch of a new shard is 1.
             recoveries: shards.map(|shard| shard.epoch.saturating_sub(1)).sum(),
+            runs: overview.runs.clone(),
             can_hold: overview.database.is_some()
                 && protocol.is_none_or(|version| version >= HOLDS_SINCE_PROTOCOL),
         }

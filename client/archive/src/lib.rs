@@ -37,14 +37,15 @@ mod source;
 mod time;
 
 pub use self::{
-    archive::{Archive, Break, Choice, Moment, MomentPlace, Period, Verified},
+    archive::{Archive, Break, Choice, Gaps, Moment, MomentPlace, Period, Verified},
     blocks::groups,
-    error::Error,
-    follower::{Follower, Place, Progress},
+    database::Place,
+    error::{Error, MirrorError, RestoreError},
+    follower::{Follower, Progress},
     mirror::{
-        Comparison, Mirror, MirrorError, MirrorProgress, MirrorState, STATE_KEY, StartOver,
-        compare, promote,
+        Comparison, Mirror, MirrorProgress, MirrorState, STATE_KEY, StartOver, compare, promote,
+        release_keys,
     },
-    restore::{Origin, RestoreError, RestoreRecord, restore},
+    restore::{Origin, RestoreRecord, restore},
     time::{CLOCK_SKEW_MAX, Time},
 };

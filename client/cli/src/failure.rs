@@ -407,6 +407,9 @@ fn restore_hint(error: &trandb_archive::RestoreError) -> &'static str {
         RestoreError::NotEmpty(_) => {
             "restore into an empty one, repair a part with --prefix, or continue an interrupted restore with --resume"
         }
+        RestoreError::IncompleteMirror => {
+            "a restore has written all that it has, and `trandb mirror promote --yes` accepts that"
+        }
         RestoreError::Unfinished(_) => "--resume continues it",
         RestoreError::OtherOrigin(_) => {
             "name the same backup, and leave --at out; or restore into an empty database"

@@ -25,7 +25,6 @@ pub struct FullWatch {
     connection: Option<Connection>,
     began_at: u64,
     began_at_steady: Option<u64>,
-    database: Option<String>,
 }
 
 /// Consecutive transactions of the serial order. There are none after half a second without any.
@@ -59,7 +58,6 @@ impl Client {
             connection: Some(connection),
             began_at: ready.time,
             began_at_steady: ready.steady_time,
-            database: ready.database,
         })
     }
 }
@@ -75,12 +73,6 @@ impl FullWatch {
         self.began_at_steady
     }
 
-    /// The [id of the database](crate::cluster::ClusterOverview::database) that has sent the last event. It changes if the watch
-    /// has resumed at another database. Servers of earlier releases do not send it.
-    pub fn database(&self) -> Option<&str> {
-        self.database.as_deref()
-    }
-
     /// Returns the next event. Dropping the future loses none.
     ///
     /// After a [retryable](Error::is_retryable) error the next call tries again. The [code](Error::code)
@@ -89,9 +81,7 @@ impl FullWatch {
         loop {
             let Some(connection) = &mut self.connection else {
                 sleep(RECONNECT_DELAY).await;
-                let (connection, ready) = self.watch.connect().await?;
-                let ready: FullEvent = parse_data(&ready.unwrap_or_default()).map_err(failure)?;
-                (self.connection, self.database) = (Some(connection), ready.database);
+                self.connection = Some(self.watch.connect().await?.0);
                 continue;
             };
             let event = match connection.next_with_id().await {

@@ -137,6 +137,10 @@ pub struct ClusterOverview {
     /// directory, and when a single server becomes a cluster. Absent until a node has found its cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub database: Option<String>,
+    /// Only for a single server with a data directory: an id of this process, and then those of the latest processes
+    /// that have stopped cleanly on this data. The writes of any other process may be lost.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub runs: Vec<String>,
     /// The number of replicas that each shard is to have, if there are that many members; absent without a cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replicas: Option<u8>,

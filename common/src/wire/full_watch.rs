@@ -18,12 +18,9 @@ pub struct FullEvent {
     /// the event `ready` it is the present time instead.
     pub time: u64,
     /// The same instant on the clock by which keys expire, in milliseconds from an arbitrary origin. That clock ignores
-    /// steps of the wall clock, and stands still while a cluster is down.
+    /// steps of the wall clock, and stands still while a cluster is down. Absent before protocol version 12.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub steady_time: Option<u64>,
-    /// Only in the event `ready`: the id of the database, as in `GET /cluster`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub database: Option<String>,
     /// The transactions and writes.
     pub transactions: Vec<FullTransaction>,
 }
@@ -34,7 +31,6 @@ impl FullEvent {
         Self {
             time,
             steady_time: None,
-            database: None,
             transactions,
         }
     }

@@ -1,7 +1,8 @@
-//! The commands `mirror` and `backup --follow`, with servers that have TLS and tokens.
+//! The commands `mirror`, `backup --follow` and `restore`, with servers that have TLS and tokens.
 
 use std::{net::SocketAddr, path::Path, process::Stdio};
 
+use serde_json::{Value, json};
 use trandb_archive::{Archive, Time};
 use trandb_integration_tests::{
     TEST_TIMEOUT, eventually,
@@ -20,7 +21,15 @@ struct Servers {
 
 impl Servers {
     fn start() -> Self {
+        Self::start_with(None)
+    }
+
+    /// `tokens` replaces the usual rights.
+    fn start_with(tokens: Option<&Value>) -> Self {
         let secrets = Secrets::new();
+        if let Some(tokens) = tokens {
+            secrets.set_tokens(tokens);
+        }
         secrets.write("admin", &token("admin"));
         Self {
             plain: ServerProcess::start(&[]),
@@ -128,4 +137,18 @@ async fn follower_continues_after_its_death() {
     assert_eq!(exit_code(follower), Some(130));
     servers.ok("restore @backups");
     assert_eq!(servers.ok("list"), "copied\nmissed");
+}
+
+#[tokio::test]
+async fn token_for_the_keys_of_a_backup_can_restore_it() {
+    let servers = Servers::start_with(Some(
+        &json!({ "admin": { "read": ["app/"], "write": ["app/"] } }),
+    ));
+    servers.ok("put app/1 one");
+    servers.ok("put app/2 two --ttl 1h");
+    servers.ok("backup @backup");
+    for command in ["restore @backup", "restore @backup --resume"] {
+        servers.ok(&servers.at_secured(command));
+    }
+    assert_eq!(servers.ok(&servers.at_secured("list")), "app/1\napp/2");
 }

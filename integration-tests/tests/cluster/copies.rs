@@ -133,6 +133,49 @@ async fn id_lasts_as_long_as_the_data() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn only_a_run_that_has_stopped_cleanly_stays_listed() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let mut runs = Vec::new();
+    for signal in [Signal::SIGTERM, Signal::SIGKILL, Signal::SIGKILL] {
+        let mut server =
+            ServerProcess::start(&[&format!("--data-dir={}", folder.path().display())]);
+        runs.push(
+            client(server.address())
+                .cluster_overview()
+                .await
+                .expect("an overview")
+                .runs,
+        );
+        server.signal(signal);
+        server.wait_for_exit().await;
+    }
+    assert_eq!([&runs[1][1..], &runs[2][1..]], [&runs[0]; 2]);
+    assert_ne!(runs[1][0], runs[2][0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backup_of_an_incomplete_mirror_is_no_success() {
+    let (folder, mirror, server) = (
+        tempfile::tempdir().expect("a folder"),
+        ServerProcess::start(&[]),
+        ServerProcess::start(&[]),
+    );
+    let state = json!({ "prefix": "", "cursor": null, "time": 0 }).to_string();
+    client(mirror.address())
+        .put(STATE_KEY, state)
+        .await
+        .expect("written");
+    let backup = folder.path().join("backup").display().to_string();
+    cli(mirror.address(), &format!("backup {backup}"), 0);
+    assert!(cli(server.address(), &format!("restore {backup}"), 3).contains("keys may be missing"));
+    cli(
+        server.address(),
+        &format!("restore {backup} --prefix k --replace"),
+        4,
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn export_and_repair_have_the_true_times_to_live() {
     let (folder, server) = (
         tempfile::tempdir().expect("a folder"),

@@ -37,8 +37,8 @@ impl LogTime {
         Self(deadline.0 | if ttl.is_held() { HELD } else { 0 })
     }
 
-    /// The milliseconds until `deadline`, or zero. Every time to live that leaves a shard comes from here, so none shows
-    /// a hold.
+    /// The milliseconds until `deadline`, or zero. Every time to live that leaves a shard comes from here, so none
+    /// shows a hold.
     pub(crate) fn ms_until(self, deadline: Self) -> u64 {
         let mark = if deadline.0 / HELD == 1 { HELD } else { 0 };
         (deadline.0 - mark).saturating_sub(self.0)

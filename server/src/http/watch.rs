@@ -96,7 +96,7 @@ pub(super) async fn watch<S: Shards>(
         }
         (true, false) => {
             let watcher = begin_full(&inner, &selection, cursor).await?;
-            let ready = Bytes::from(watcher.ready_event(inner.database.cluster_report().database));
+            let ready = Bytes::from(watcher.ready_event());
             (Source::Full(Box::new(watcher)), ready)
         }
         (false, true) if cursor.is_none() => {

@@ -22,7 +22,7 @@ use trandb_local::{LocalShards, MemoryBudget, persistence};
 use trandb_server::{http::Layers, load::load, testing::Testing};
 use trandb_startup::{
     disk::{self, exit_on_failure},
-    health_check, signals,
+    health_check, identity, signals,
 };
 use trandb_storage::Fsync;
 use trandb_telemetry::logging;
@@ -164,7 +164,11 @@ async fn serve_on_disk(
     tokio::spawn(exit_on_failure(journal));
     let clock = opened.resume_clock(wall_clock)?;
     let context = TransactionContext::with_clock(new_epoch(), clock.log_clock());
-    let id = disk::database_id(opened.log().journal().directory());
+    let directory = opened.log().journal().directory().clone();
+    let (id, runs) = (
+        identity::database_id(&directory),
+        identity::begin_run(&directory),
+    );
     tokio::spawn(clock.run());
     let (shards, snapshots) = LocalShards::with_log(opened, Arc::clone(&memory));
     if memory.used() > memory.limit() {
@@ -175,7 +179,7 @@ async fn serve_on_disk(
         );
     }
     tokio::spawn(snapshots.run());
-    let database = Database::new(shards.clone(), context).with_id(id);
+    let database = Database::new(shards.clone(), context).with_identity(id, runs.clone());
     // Their coordinators ended with the previous process. Their locks would delay the first requests.
     database.resolve_all().await;
     let served = serve_database(
@@ -191,5 +195,6 @@ async fn serve_on_disk(
         // `exit_on_failure` ends the process.
         pending::<()>().await;
     }
+    identity::end_run(&directory, &runs);
     served.map(drop)
 }

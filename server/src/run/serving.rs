@@ -4,12 +4,7 @@ use std::{net::SocketAddr, os::fd::AsFd as _, time::Duration};
 
 use anyhow::Context as _;
 use futures_util::FutureExt as _;
-use tokio::{
-    net::TcpListener,
-    sync::watch,
-    task::JoinSet,
-    time::{sleep, timeout},
-};
+use tokio::{net::TcpListener, task::JoinSet, time::sleep};
 use tracing::{info, warn};
 use trandb_common::wire::Limits;
 use trandb_config::{ByteLimits, Config};
@@ -19,14 +14,11 @@ use trandb_server::{
     App,
     http::{Layers, Settings},
 };
-use trandb_startup::signals::TerminationSignals;
+use trandb_startup::{following::Following, signals::TerminationSignals};
 use trandb_telemetry::logging;
 
 /// Time between two checks whether a node has become ready.
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(100);
-
-/// The longest wait for the follower of `--backup-follow` to complete its files.
-const FOLLOWER_STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The reason why a server has stopped serving.
 #[derive(Debug)]
@@ -60,22 +52,8 @@ pub(super) async fn serve_database<S: Shards>(
         layers.clone(),
     );
 
-    let (mut tasks, mut follower, stop_follower) =
-        (JoinSet::new(), JoinSet::new(), watch::Sender::new(false));
-    if let Some(schedule) = config.backup.schedule() {
-        let backups = BackupTask::prepare(schedule, app.database())?;
-        if let Some(following) = config.backup.following() {
-            let has_data_directory = config.data.directory()?.is_some();
-            follower.spawn(app.follow(
-                following,
-                has_data_directory,
-                backups.has_claim(),
-                stop_follower.subscribe(),
-            )?);
-        }
-        let app = app.clone();
-        tasks.spawn(async move { backups.run(app.database()).await });
-    }
+    let mut tasks = JoinSet::new();
+    let follower = start_backups(config, &app, &mut tasks)?;
     app.describe_process(config.process_info());
     let recorder = app.clone();
     tasks.spawn(async move { recorder.record_activity().await });
@@ -140,12 +118,8 @@ pub(super) async fn serve_database<S: Shards>(
             "the drain timeout has expired: unfinished requests are cut off"
         ),
     }
-    stop_follower.send_replace(true);
-    if timeout(FOLLOWER_STOP_TIMEOUT, follower.join_next())
-        .await
-        .is_err()
-    {
-        warn!("the follower has not completed its last file in --backup-dir");
+    if let Some(follower) = follower {
+        follower.stop().await;
     }
     tasks.shutdown().await;
     let is_quiet = |mut signals: TerminationSignals| signals.next().now_or_never().is_none();
@@ -154,6 +128,26 @@ pub(super) async fn serve_database<S: Shards>(
     } else {
         End::Signal
     })
+}
+
+/// Adds the regular backups to `tasks`, and starts the follower, as far as they are configured.
+fn start_backups<S: Shards>(
+    config: &Config,
+    app: &App<S>,
+    tasks: &mut JoinSet<()>,
+) -> anyhow::Result<Option<Following>> {
+    let Some(schedule) = config.backup.schedule() else {
+        return Ok(None);
+    };
+    let backups = BackupTask::prepare(schedule, app.database())?;
+    let (has_claim, has_disk, own) = (
+        backups.has_claim(),
+        config.data.directory()?.is_some(),
+        app.clone(),
+    );
+    tasks.spawn(async move { backups.run(own.database()).await });
+    let follow = |archive| Following::start(app.clone(), archive, has_disk, has_claim);
+    config.backup.following().map(follow).transpose()
 }
 
 async fn bind(address: SocketAddr) -> anyhow::Result<TcpListener> {

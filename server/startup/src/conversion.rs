@@ -30,7 +30,7 @@ use trandb_engine::ShardId;
 use trandb_local::persistence::{CLOCK_PROPERTY, open_unconverted};
 use trandb_storage::{DataDir, Journal, JournalOptions};
 
-use crate::disk::database_id;
+use crate::identity::{RUNS_PROPERTY, database_id};
 
 /// The property with the number of shards that still have the format of a single server.
 const UNCONVERTED: &str = "unconverted";
@@ -81,7 +81,12 @@ pub fn convert(
     }
     let stored = node.store_identity(&journal, database_id(directory));
     stored.with_context(interrupted)?;
-    let obsolete = [DataDir::SINGLE_SERVER_PROPERTY, CLOCK_PROPERTY, UNCONVERTED];
+    let obsolete = [
+        DataDir::SINGLE_SERVER_PROPERTY,
+        CLOCK_PROPERTY,
+        RUNS_PROPERTY,
+        UNCONVERTED,
+    ];
     let removed = directory.change_properties(&obsolete.map(|name| (name, None)));
     removed.with_context(interrupted)
 }

@@ -63,17 +63,3 @@ pub fn with_remedy(error: anyhow::Error, directory: &Path, refill: &str) -> anyh
     let command = set_aside_command(directory);
     anyhow::anyhow!("{error:#}. Set the data aside with `{command}` and start again; {refill}")
 }
-
-/// Returns the id of a single server's data. A directory gets it at its first start. Blocks for the disk.
-pub fn database_id(directory: &DataDir) -> u64 {
-    const PROPERTY: &str = "database";
-    let stored = directory.property(PROPERTY);
-    stored
-        .and_then(|id| u64::from_str_radix(&id, 16).ok())
-        .unwrap_or_else(|| {
-            let id = trandb_database::clock::new_epoch();
-            // A full disk must not prevent the start. The next start then has another id.
-            let _ = directory.set_property(PROPERTY, &format!("{id:016x}"));
-            id
-        })
-}

@@ -8,7 +8,6 @@ use std::{
 
 use trandb_backup::{Block, Decoder};
 
-use super::chain::Chain;
 use crate::{
     error::Error,
     files::{check_name, read_some},
@@ -25,8 +24,8 @@ pub(crate) struct BaseReader {
 }
 
 impl BaseReader {
-    pub(crate) fn open(chain: &Chain) -> Result<Self, Error> {
-        let path = chain.base();
+    /// Opens the base at `path`, which must be that of `time`.
+    pub(super) fn open(path: PathBuf, time: Time) -> Result<Self, Error> {
         let opened = File::open(&path).and_then(|file| {
             // No follower writes to a file system without locks.
             let _ = file.lock_shared();
@@ -36,7 +35,7 @@ impl BaseReader {
             Ok(file) => Ok(Self {
                 file,
                 path,
-                time: chain.begin,
+                time,
                 decoder: Decoder::default(),
             }),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Err(Error::Missing(path)),

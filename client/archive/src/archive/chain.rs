@@ -79,6 +79,10 @@ impl Chain {
         Ok(numbers.max().unwrap_or(0))
     }
 
+    pub(crate) fn open_base(&self) -> Result<BaseReader, Error> {
+        BaseReader::open(self.base(), self.begin)
+    }
+
     /// Opens the segment `number` of `last`, and checks that it begins at `previous`: the end of the one before it.
     pub(crate) fn open_segment(
         &self,
@@ -100,7 +104,7 @@ impl Chain {
 
     /// Reads all files.
     pub(crate) fn verify(&self) -> Result<(), Error> {
-        let mut base = BaseReader::open(self)?;
+        let mut base = self.open_base()?;
         base.verify()?;
         let (last, mut end) = (self.last_number()?, None);
         for number in 1..=last {
@@ -139,7 +143,7 @@ impl Chain {
             Ok(base) if base.try_lock().is_err() => return Ok(false),
             // From here on the chain is debris, also after a crash.
             Ok(_locked) => {
-                fs::rename(self.base(), hidden(&self.base())).map_err(Error::at(self.base()))?
+                fs::rename(self.base(), hidden(&self.base())).map_err(Error::at(self.base()))?;
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             // Somebody has protected the file.

@@ -4,7 +4,11 @@ use std::{fs, path::Path};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{database::Database, error::Error, files::GrowingFile, follower::Place};
+use crate::{
+    database::{Database, Place},
+    error::Error,
+    files::GrowingFile,
+};
 
 /// What a follower knows about a chain when its base is complete.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

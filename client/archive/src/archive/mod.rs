@@ -1,6 +1,6 @@
 //! An archive: a directory of chains. All functions block for the disk.
 
-pub(crate) mod base;
+mod base;
 pub(crate) mod chain;
 pub(crate) mod manifest;
 mod moment;
@@ -65,6 +65,18 @@ pub struct Verified {
     pub defects: Vec<Error>,
 }
 
+/// The gaps of an archive. The database may have lost data in each of them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Gaps {
+    /// The last moment before each gap, oldest first.
+    pub ends_before: Vec<Time>,
+    /// The last moment of all.
+    pub last: Time,
+    /// Whether a gap lies right before the newest chain.
+    pub is_recent: bool,
+}
+
 impl Archive {
     /// Names an archive for reading.
     pub fn new(path: &Path) -> Self {
@@ -81,7 +93,7 @@ impl Archive {
 
     /// Sets the time after which moments count as lying in the future. Otherwise it is that of this machine.
     #[must_use]
-    pub fn as_seen_at(self, now: Time) -> Self {
+    pub fn seen_at(self, now: Time) -> Self {
         let now = Some(now);
         Self { now, ..self }
     }
@@ -203,17 +215,22 @@ impl Archive {
         })
     }
 
-    /// If a gap lies right before the newest chain, returns the last moment before it and the last moment of all.
-    pub fn last_gap(&self) -> Result<Option<(Time, Time)>, Error> {
+    /// Returns the gaps, if there are any.
+    pub fn gaps(&self) -> Result<Option<Gaps>, Error> {
         let timeline = Timeline::read(&self.chains()?, self.now(), false);
         let periods = timeline.periods();
-        let gap = periods
-            .iter()
-            .rposition(|period| period.after == Some(Break::Gap));
-        let ends = gap
-            .zip(periods.last())
-            .map(|(gap, last)| (periods[gap - 1].last, last.last));
-        Ok(ends.filter(|_| timeline.ends_after_a_gap()))
+        let pairs = periods
+            .windows(2)
+            .filter(|pair| pair[1].after == Some(Break::Gap));
+        let ends_before: Vec<_> = pairs.map(|pair| pair[0].last).collect();
+        Ok(periods
+            .last()
+            .filter(|_| !ends_before.is_empty())
+            .map(|last| Gaps {
+                ends_before,
+                last: last.last,
+                is_recent: timeline.ends_after_a_gap(),
+            }))
     }
 
     /// Returns the keys at the time `at`, or at the last moment.

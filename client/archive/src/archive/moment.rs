@@ -16,11 +16,12 @@ use crate::{
     blocks::{deadline_after, entry_bytes, groups, ttl_until},
     error::Error,
     overlay::Overlay,
+    source::Drift,
     time::Time,
 };
 
-/// The keys of one moment, as an iterator of blocks that fit into a transaction each. It blocks for the disk. No follower
-/// deletes its chain while it exists.
+/// The keys of one moment, as an iterator of blocks that fit into a transaction each. It blocks for the disk. No
+/// follower deletes its chain while it exists.
 #[derive(Debug)]
 pub struct Moment {
     place: MomentPlace,
@@ -50,27 +51,6 @@ impl MomentPlace {
     }
 }
 
-/// The sum of the changes of the clock's offset since the base.
-#[derive(Default)]
-struct Drift {
-    offset: Option<i64>,
-    total: i64,
-}
-
-impl Drift {
-    fn advance(&mut self, to: &Position) {
-        if let Some((old, new)) = self.offset.zip(to.offset()) {
-            self.total = self.total.saturating_add(new.saturating_sub(old));
-        }
-        self.offset = to.offset();
-    }
-
-    /// Converts a present time to the clock of the base.
-    fn undo(&self, time: u64) -> u64 {
-        time.saturating_sub_signed(self.total)
-    }
-}
-
 /// The changes of a chain, as far as they are read.
 #[derive(Default)]
 struct Replay {
@@ -90,7 +70,7 @@ impl Replay {
             let mut segment = chain.open_segment(number, last, self.end.as_ref())?;
             match segment.start() {
                 Some(start) if start.after_step.is_none() || self.steps < place.steps => {
-                    self.begin_segment(start)
+                    self.begin_segment(start);
                 }
                 _ => break,
             }
@@ -124,13 +104,7 @@ impl Replay {
     fn begin_segment(&mut self, start: &Start) {
         self.drift.advance(&start.previous);
         if let Some(after_step) = &start.after_step {
-            if after_step.offset().is_none() {
-                self.drift.total += after_step
-                    .time
-                    .wrapping_sub(start.previous.time)
-                    .cast_signed();
-            }
-            self.drift.advance(after_step);
+            self.drift.step(&start.previous, after_step);
             self.steps += 1;
         }
         self.end = Some(start.position().clone());
@@ -152,7 +126,7 @@ impl Replay {
 impl Moment {
     /// Reads the changes of `chain` up to `place`, but at most its number of transactions. `now` is the present time.
     pub(super) fn read(chain: &Chain, place: MomentPlace, now: Time) -> Result<Self, Error> {
-        let (mut base, mut replay) = (BaseReader::open(chain)?, Replay::default());
+        let (mut base, mut replay) = (chain.open_base()?, Replay::default());
         if let Err(error) = replay.read(chain, place, now) {
             let has_reached_it = replay.steps == place.steps && replay.time(chain) >= place.time.0;
             if !(error.is_damage() && has_reached_it) {

@@ -4,9 +4,9 @@
 //! the time in which no follower ran does not count.
 //!
 //! The chains between two gaps are a *series*. The database may have lost data in a gap, so the last whole chain of a
-//! series may be the last copy of that data. It stays until the operator deletes it. There is one exception, which bounds
-//! the archive of a follower that often falls behind: the database has lost nothing in the gap, and another gap has
-//! followed.
+//! series may be the last copy of that data. It stays until the operator deletes it. There is one exception, which
+//! bounds the archive of a follower that often falls behind: the database has lost nothing in the gap, and another gap
+//! has followed.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -38,7 +38,8 @@ impl Pruner {
         Self { keep, verdicts }
     }
 
-    /// Prunes an archive that has been followed for `followed_ms`, and whose newest chain is whole. Blocks for the disk.
+    /// Prunes an archive that has been followed for `followed_ms`, and whose newest chain is whole. Blocks for the
+    /// disk.
     pub(crate) fn prune(&mut self, archive: &Archive, followed_ms: u64) -> Result<Pruned, Error> {
         let chains = archive.chains()?;
         let is_expired = |next: &ListedChain| {

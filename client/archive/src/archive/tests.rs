@@ -126,8 +126,14 @@ fn time_outside_of_all_chains_is_refused_with_its_neighbours() {
         refusal(13_002).contains("between 1970-01-01T00:00:13.001Z and 1970-01-01T00:00:20.000Z")
     );
     assert!(refusal(21_002).ends_with("the last moment is 1970-01-01T00:00:21.001Z"));
-    let last_gap = || Archive::new(folder.path()).last_gap().unwrap();
-    assert_eq!(last_gap(), Some((Time(13_001), Time(21_001))));
+    let last_gap = || {
+        Archive::new(folder.path())
+            .gaps()
+            .unwrap()
+            .filter(|gaps| gaps.is_recent)
+            .map(|gaps| (gaps.ends_before, gaps.last))
+    };
+    assert_eq!(last_gap(), Some((vec![Time(13_001)], Time(21_001))));
 
     chain(&folder, 20_500, vec![batch(30_000, &[])]);
     let period = |first, last, after| Period {
@@ -252,7 +258,7 @@ fn time_that_a_clock_has_skipped_into_the_future_is_refused() {
     );
     let at = |now| {
         Archive::new(folder.path())
-            .as_seen_at(Time(now))
+            .seen_at(Time(now))
             .moment(Some(Time(15_000)))
     };
     assert!(matches!(at(20_000), Err(Error::NotCovered { .. })));

@@ -1,7 +1,8 @@
 //! The times that an archive can restore, in the order of the log.
 //!
 //! A *run* is the part of a chain between two steps of the database's clock. A *period* joins the runs between which
-//! nothing is missing, and within it each time names one moment. After a step backwards two periods have the same times.
+//! nothing is missing, and within it each time names one moment. After a step backwards two periods have the same
+//! times.
 //!
 //! A step forwards is usually a stop of the cluster, and its times then name the state during that stop. They name
 //! nothing if the clock was only wrong. That shows in a step backwards over the same times, or in times of the future.
@@ -11,7 +12,6 @@ use std::ops::Range;
 use trandb_backup::changes::Position;
 
 use super::{
-    base::BaseReader,
     chain::{Chain, ListedChain},
     segment::Segment,
 };
@@ -199,7 +199,7 @@ fn read_runs(
     is_thorough: bool,
     runs: &mut Vec<Run>,
 ) -> Result<(), Error> {
-    let mut base = BaseReader::open(chain)?;
+    let mut base = chain.open_base()?;
     if is_thorough {
         base.verify()?;
     }

@@ -9,11 +9,7 @@ use std::{
 
 use trandb_backup::changes::Position;
 
-use crate::{
-    archive::{base::BaseReader, chain::Chain},
-    error::Error,
-    files::blocking,
-};
+use crate::{archive::chain::Chain, error::Error, files::blocking};
 
 /// The number of blocks of a base that one call reads. A follower that stops waits for no more.
 const BLOCKS_PER_CALL: usize = 64;
@@ -59,8 +55,7 @@ impl Audit {
 
     async fn read_base(&self) -> Result<(PathBuf, Stamp), Error> {
         let chain = self.chain.clone();
-        let opened =
-            blocking(move || Ok::<_, Error>((stamp(&chain.base())?, BaseReader::open(&chain)?)));
+        let opened = blocking(move || Ok::<_, Error>((stamp(&chain.base())?, chain.open_base()?)));
         let (stamp, reader) = opened.await?;
         let mut rest = Some(reader);
         while let Some(mut reader) = rest {

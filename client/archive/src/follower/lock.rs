@@ -32,8 +32,8 @@ impl LockedArchive {
         .await
     }
 
-    /// Runs `work`, which may block for the disk. It fails if the directory was removed or replaced, since another follower
-    /// may have locked the new one.
+    /// Runs `work`, which may block for the disk. It fails if the directory was removed or replaced, since another
+    /// follower may have locked the new one.
     pub(super) async fn work<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Archive) -> Result<T, Error> + Send + 'static,

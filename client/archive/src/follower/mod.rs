@@ -27,17 +27,17 @@ use tokio::{
 use trandb_backup::{RESTORE_KEY, changes::Position};
 use trandb_client::Client;
 
+pub use self::progress::Progress;
 use self::{audit::Audit, lock::LockedArchive, new_chain::NewChain, recorder::Recorder};
-pub use self::{owner::Place, progress::Progress};
 use crate::{
     archive::{
         Archive,
         chain::{Chain, ListedChain},
         manifest::Manifest,
-        pruning::Pruner,
+        pruning::{Pruned, Pruner},
         segment_writer::SegmentWriter,
     },
-    database::{Database, Fate},
+    database::{Database, Fate, Place},
     error::Error,
     source::{self, Changes, Snapshots},
     time::Time,
@@ -68,6 +68,8 @@ pub struct Follower {
 struct Memory {
     /// The age of the archive, as far as it is saved.
     followed_ms: u64,
+    /// The chain that is being written, with the age of the archive at its last sync.
+    saved: Option<(Chain, u64)>,
     /// Whether the database was seen without data of its own.
     was_empty: bool,
     /// The time before which no successor is tried, since the last one has failed.
@@ -99,8 +101,8 @@ impl Follower {
         }
     }
 
-    /// Follows until `stop` completes, or until a failure. Then it completes its files, removes an unfinished chain, and
-    /// ends its snapshot. A new call continues where the last one has ended, also in another process.
+    /// Follows until `stop` completes, or until a failure. Then it completes its files, removes an unfinished chain,
+    /// and ends its snapshot. A new call continues where the last one has ended, also in another process.
     pub async fn run(
         &self,
         report: Report<'_>,
@@ -113,7 +115,20 @@ impl Follower {
             Err(error) = Box::pin(self.follow(&archive, report)) => Err(error),
         };
         let (tidied, ()) = tokio::join!(archive.tidy(), self.snapshots.wait_until_ended());
-        result.and(tidied)
+        result.and(tidied)?;
+        self.check_end(&archive).await
+    }
+
+    /// Checks that the last file has all that was saved. A damaged file is cut off when it is completed.
+    async fn check_end(&self, archive: &LockedArchive) -> Result<(), Error> {
+        let Some((chain, followed_ms)) = self.memory().saved.take() else {
+            return Ok(());
+        };
+        let checked = archive.work(move |_| match chain.end()? {
+            Some(end) if end.followed_ms >= followed_ms => Ok(()),
+            _ => Err(Error::Cut(chain.segment(chain.last_number()?))),
+        });
+        checked.await
     }
 
     fn memory(&self) -> MutexGuard<'_, Memory> {
@@ -139,6 +154,7 @@ impl Follower {
                     Some(successor)
                 }
                 Err(error) => {
+                    self.memory().saved = None;
                     report_end_of_chain(error, Time(current.recorder.position().time), report)?;
                     archive.tidy().await?;
                     None
@@ -156,6 +172,7 @@ impl Follower {
         let database = Database::of(&self.client).await?;
         let mut chains = self.chains_of(archive, &database).await?;
         archive.tidy().await?;
+        let is_unowned = chains.iter().all(|listed| listed.manifest.place.is_none());
         let Some(newest) = chains.last_mut() else {
             return Ok(None);
         };
@@ -171,7 +188,7 @@ impl Follower {
             if database.fate_since(&newest.manifest.database) == Fate::Replaced {
                 return Err(Error::Replaced);
             }
-            let changes = Changes::resume(&self.client, "", &database, end).await?;
+            let changes = Changes::resume(&self.client, "", end).await?;
             Ok(Recorder::new(
                 archive,
                 newest.chain.clone(),
@@ -191,6 +208,17 @@ impl Follower {
                     manifest: newest.manifest.clone(),
                     is_inherited: true,
                 })
+            }
+            Err(error)
+                if error.is_gap()
+                    && is_unowned
+                    && !self.resembles(archive, &newest.chain).await? =>
+            {
+                let (path, owner) = (
+                    self.archive.path.clone(),
+                    "whose keys this one lacks".to_owned(),
+                );
+                return Err(Error::OtherDatabase { path, owner });
             }
             Err(error) => report_end_of_chain(error, reached, report).map(|()| None)?,
         };
@@ -229,20 +257,44 @@ impl Follower {
         }
     }
 
+    /// Guesses whether the database is that of a chain which names none, or its successor. It is if it has one of the
+    /// first keys of the base, or has no data of its own.
+    async fn resembles(&self, archive: &LockedArchive, chain: &Chain) -> Result<bool, Error> {
+        if self.place == Place::ServerInMemory
+            || self.is_empty().await?
+            || self.is_being_restored().await?
+        {
+            return Ok(true);
+        }
+        let chain = chain.clone();
+        let block = archive
+            .work(move |_| chain.open_base()?.next_block())
+            .await?
+            .unwrap_or_default();
+        for (key, ..) in &block {
+            if self.has_key(key.as_str()).await? {
+                return Ok(true);
+            }
+        }
+        Ok(block.is_empty())
+    }
+
+    /// The follower within a server reaches no route of a single key, so this is a listing.
+    async fn has_key(&self, key: &str) -> Result<bool, Error> {
+        let listed = self.client.list(key).limit(1).await?.keys;
+        Ok(listed.iter().any(|listed| listed.key.as_str() == key))
+    }
+
     async fn is_empty(&self) -> Result<bool, Error> {
         Ok(self.client.list("").limit(1).await?.keys.is_empty())
     }
 
     async fn is_being_restored(&self) -> Result<bool, Error> {
-        // The follower within a server reaches no route of a single key.
-        let listed = self.client.list(RESTORE_KEY).limit(1).await?.keys;
-        Ok(listed
-            .iter()
-            .any(|listed| listed.key.as_str() == RESTORE_KEY))
+        self.has_key(RESTORE_KEY).await
     }
 
-    /// Waits while the database is being restored, and while it is empty and the archive is not. A database that has lost
-    /// its data must not displace the chains that hold it.
+    /// Waits while the database is being restored, and while it is empty and the archive is not. A database that has
+    /// lost its data must not displace the chains that hold it.
     async fn wait_for_data(
         &self,
         archive: &LockedArchive,
@@ -321,29 +373,23 @@ impl Follower {
             is_replaced.notify_one();
             Ok(successor)
         };
+        let chain = current.recorder.chain.clone();
         let on_saved = |position: &Position| {
             self.advance_age(position.followed_ms);
+            self.memory().saved = Some((chain.clone(), position.followed_ms));
             if is_restorable.load(Relaxed) {
                 report(Progress::Saved(Time(position.time)));
             }
         };
-        let maintained = self.maintain(
-            archive,
-            current.recorder.chain.clone(),
-            &is_restorable,
-            report,
-        );
+        let maintained = self.maintain(archive, chain.clone(), &is_restorable, report);
         let recorded = current.recorder.record(is_replaced.notified(), &on_saved);
         let ((successor, mut manifest), ()) = tokio::select! {
             both = async { tokio::try_join!(successor, recorded) } => both?,
             Err(error) = maintained => return Err(error),
         };
-        // The successor may be one of a database that has just lost data. The old chain then ends in a gap here.
+        // If the database has just lost data, the old chain ends in a gap here.
         current.recorder.record_beyond(&successor.start).await?;
-        manifest.continues = !manifest
-            .database
-            .fate_since(&current.manifest.database)
-            .is_loss();
+        manifest.continues = true;
         self.publish(successor, manifest, report).await
     }
 
@@ -383,7 +429,11 @@ impl Follower {
             let followed_ms = self.memory().followed_ms;
             let pruned;
             (pruned, pruner) = archive
-                .work(move |archive| Ok((pruner.prune(archive, followed_ms)?, pruner)))
+                .work(move |archive| match pruner.prune(archive, followed_ms) {
+                    // The operator is deleting a chain.
+                    Err(error) if error.is_damage() => Ok((Pruned::default(), pruner)),
+                    pruned => Ok((pruned?, pruner)),
+                })
                 .await?;
             for begin in pruned.deleted {
                 report(Progress::Pruned(begin));

@@ -54,7 +54,7 @@ impl fmt::Display for Progress<'_> {
             Self::Kept(time) => write!(
                 f,
                 "keeping the expired backup of {time}: a gap follows it, so it may be the last copy of some keys. \
-                 Its directory {} stays until you delete it",
+                 Delete its directory {} when you no longer need it",
                 time.to_file_name()
             ),
             Self::NoNewBase(error) => write!(

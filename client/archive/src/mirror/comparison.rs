@@ -1,26 +1,29 @@
 //! Compares a mirror with its source, while both go on.
 //!
-//! The snapshot of the source is later than that of the mirror. A key that has changed in between may differ: the mirror
-//! *lags*. Any other difference is an error.
+//! The snapshot of the source is later than that of the mirror. A key that has changed in between may differ: the
+//! mirror *lags*. Any other difference is an error.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
-use trandb_client::{Client, Key, RangeEntry};
+use tokio::time::Instant;
+use trandb_client::{Client, Key, RangeEntry, Ttl};
 use trandb_common::limits::RANGE_KEYS_MAX;
 
 use super::{
-    MirrorError,
     pairs::{Pair, Pairs},
     state::{MirrorState, Target},
 };
 use crate::{
     database::{Database, Fate},
-    error::Error,
+    error::{Error, MirrorError},
     source::{Changes, Snapshots},
 };
 
 /// The time to live up to which a key of the mirror may just have expired in the source, in seconds.
 const EXPIRING_SECONDS_MAX: u32 = 2;
+
+/// The error of a time to live in a mirror.
+const TTL_ERROR: Duration = Duration::from_secs(5);
 
 /// The result of [`compare`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -38,7 +41,7 @@ pub struct Comparison {
     pub has_gap: bool,
 }
 
-/// Compares the values of all mirrored keys, and whether they expire. It ends its snapshots when `stop` completes, and
+/// Compares the values and the times to live of all mirrored keys. It ends its snapshots when `stop` completes, and
 /// then returns `None`.
 pub async fn compare(
     source: &Client,
@@ -71,12 +74,14 @@ async fn compare_snapshots(
     if database.fate_since(&state.source) == Fate::Replaced {
         return Err(MirrorError::SourceReplaced.into());
     }
+    let began = Instant::now();
     let in_target = snapshots
         .open(target, &state.prefix)
         .await
         .map_err(Error::Target)?;
     let in_source = snapshots.open(source, &state.prefix).await?;
-    let changed = match changed_keys(source, &database, &state).await {
+    let slack = TTL_ERROR + began.elapsed();
+    let changed = match changed_keys(source, &state).await {
         Err(error) if error.is_gap() => None,
         changed => Some(changed?),
     };
@@ -103,7 +108,13 @@ async fn compare_snapshots(
             Pair::Both(one, other)
                 if one.value() == other.value() && one.ttl.is_some() == other.ttl.is_some() =>
             {
-                comparison.equal += 1
+                let ttl = other.ttl.map(|ttl| state.true_ttl(&other.key, ttl));
+                if has_same_ttl(source, one, ttl, slack).await? {
+                    comparison.equal += 1;
+                } else {
+                    // Also without a change, a mirror that runs corrects a time to live.
+                    comparison.add_difference(&one.key, true);
+                }
             }
             Pair::OnlyInTarget(entry) if is_expiring(entry) && is_changed(&entry.key) => {}
             Pair::Both(entry, _) | Pair::OnlyInSource(entry) | Pair::OnlyInTarget(entry) => {
@@ -112,6 +123,28 @@ async fn compare_snapshots(
         }
     }
     Ok(comparison)
+}
+
+/// Whether a key of the source's snapshot has about the time to live that it has `in_target`.
+async fn has_same_ttl(
+    source: &Client,
+    entry: &RangeEntry,
+    in_target: Option<Ttl>,
+    slack: Duration,
+) -> Result<bool, Error> {
+    let (Some(ttl), Some(in_target)) =
+        (entry.ttl.map(Duration::from), in_target.map(Duration::from))
+    else {
+        return Ok(true);
+    };
+    if in_target > ttl + slack || ttl <= in_target + slack {
+        return Ok(in_target <= ttl + slack);
+    }
+    // A key of a session has the session's whole time in a snapshot, and a part of it in a mirror.
+    let own = source.get_with_ttl(&entry.key).await?;
+    Ok(own.is_some_and(|(present, own)| {
+        present.version == entry.version && own.is_none_or(|own| Duration::from(own) > ttl + slack)
+    }))
 }
 
 impl Comparison {
@@ -128,13 +161,9 @@ impl Comparison {
 }
 
 /// The keys that have changed in the source between the position of `state` and now.
-async fn changed_keys(
-    source: &Client,
-    database: &Database,
-    state: &MirrorState,
-) -> Result<BTreeSet<Key>, Error> {
+async fn changed_keys(source: &Client, state: &MirrorState) -> Result<BTreeSet<Key>, Error> {
     let position = state.position().ok_or(MirrorError::Incomplete)?;
-    let mut changes = Changes::resume(source, &state.prefix, database, position).await?;
+    let mut changes = Changes::resume(source, &state.prefix, position).await?;
     let mut keys = BTreeSet::new();
     loop {
         let batch = changes.next().await?.batch;

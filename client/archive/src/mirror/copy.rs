@@ -1,8 +1,8 @@
 //! Copies all keys of the source into the target.
 //!
 //! A copy deletes and overwrites keys of the target. It does so unasked only if they are a copy of this source, and the
-//! source has lost nothing since. Otherwise it needs a code. That code is made of the versions of the target's keys, so it
-//! confirms one copy only: the same command cannot repeat the step after a promotion.
+//! source has lost nothing since. Otherwise it needs a code. That code is made of the versions of the target's keys, so
+//! it confirms one copy only: the same command cannot repeat the step after a promotion.
 
 use std::time::Duration;
 
@@ -11,15 +11,15 @@ use trandb_client::{KeyInfo, Mutation, Version};
 use trandb_common::limits::LIST_LIMIT_MAX;
 
 use super::{
-    Mirror, MirrorError, MirrorProgress, Report,
+    Mirror, MirrorProgress, Report,
     pairs::{Pair, Pairs},
-    state::{MirrorState, Target},
+    state::{MirrorState, STATE_KEY, Target, state_key},
     step::Step,
 };
 use crate::{
     database::{Database, Fate},
     digest::{Digest, hash},
-    error::Error,
+    error::{Error, MirrorError},
     source::{self, Base, Changes},
 };
 
@@ -58,14 +58,14 @@ impl Survey {
         Ok(survey)
     }
 
-    /// The reason why the keys of a target with `state` may exist nowhere else.
-    fn risk(
-        &self,
-        state: Option<&MirrorState>,
-        prefix: &str,
-        source: &Database,
-    ) -> Option<&'static str> {
-        let own = state.filter(|state| state.prefix == prefix && state.promoted_through.is_none());
+    /// The reason why the keys of `target` may exist nowhere else.
+    fn risk(&self, target: &Target<'_>, prefix: &str, source: &Database) -> Option<&'static str> {
+        let is_own = |state: &&MirrorState| {
+            state.prefix == prefix
+                && state.promoted_through.is_none()
+                && target.fate() != Fate::Replaced
+        };
+        let own = target.state.as_ref().filter(is_own);
         match own.map(|state| source.fate_since(&state.source)) {
             _ if self.deleted + self.overwritten == 0 => None,
             None => Some("the target is no mirror of this prefix, or was promoted"),
@@ -73,6 +73,9 @@ impl Survey {
                 Some("the source has lost all its data, or is another database")
             }
             Some(Fate::Recovered) => Some("a shard of the source was recovered"),
+            Some(Fate::Crashed) => {
+                Some("the source has crashed, or was started from a copy of its data")
+            }
             Some(_) if !self.has_source_keys => Some("the source is empty"),
             // A state or a source of an earlier release.
             Some(Fate::Unknown) if self.deleted > self.overwritten => {
@@ -84,16 +87,13 @@ impl Survey {
 
     fn code(&self, source: &Database) -> String {
         let facts = format!("{:?} {source:?}", self.versions);
-        format!(
-            "{:08x}",
-            hash(&super::state::state_key(), facts.as_bytes()) >> 32
-        )
+        format!("{:08x}", hash(&state_key(), facts.as_bytes()) >> 32)
     }
 }
 
 impl Mirror {
-    /// Replaces the keys of the target with those of the source, and returns the changes after them. The target stays as it
-    /// is until the source's snapshot is open.
+    /// Replaces the keys of the target with those of the source, and returns the changes after them. The target stays
+    /// as it is until the source's snapshot is open.
     pub(super) async fn copy(
         &self,
         target: &mut Target<'_>,
@@ -119,8 +119,8 @@ impl Mirror {
                 // Postponed keys may be left until the copy has overwritten them.
                 has_true_ttls: target.database.can_hold
                     && target.state.as_ref().is_none_or(|old| old.has_true_ttls),
-                source,
-                target: target.database.clone(),
+                source: source.without_earlier_runs(),
+                target: target.database.without_earlier_runs(),
                 writer: self.claim(target),
                 ..MirrorState::default()
             };
@@ -152,7 +152,7 @@ impl Mirror {
         target: &Target<'_>,
         source: &Database,
     ) -> Result<(), MirrorError> {
-        let Some(why) = survey.risk(target.state.as_ref(), &self.prefix, source) else {
+        let Some(why) = survey.risk(target, &self.prefix, source) else {
             return Ok(());
         };
         let code = survey.code(source);
@@ -186,6 +186,10 @@ async fn delete_surplus(mut pairs: Pairs<KeyInfo>, target: &mut Target<'_>) -> R
 async fn copy_base(base: &mut Base, target: &mut Target<'_>) -> Result<(), Error> {
     while let Some(blocks) = base.next_blocks().await? {
         for block in blocks {
+            let mut state = target.state.clone().unwrap_or_default();
+            if let Some((_, value, _)) = block.iter().find(|(key, ..)| key.as_str() == STATE_KEY) {
+                state.note_state_of_source(Some(value));
+            }
             let put = |(key, value, ttl): (_, _, Option<_>)| {
                 Mutation::put(
                     key,
@@ -194,7 +198,7 @@ async fn copy_base(base: &mut Base, target: &mut Target<'_>) -> Result<(), Error
                 )
             };
             let puts = block.into_iter().map(put).collect();
-            target.write(puts).await?;
+            target.commit(puts, Some(state)).await?;
         }
     }
     Ok(())
@@ -207,7 +211,7 @@ async fn gather(changes: &mut Changes, is_copied: &Notify) -> Result<Step, Error
         tokio::select! {
             biased;
             () = is_copied.notified() => return Ok(step),
-            received = changes.next() => step.add(received?.batch),
+            received = changes.next() => step.add(received?),
         }
     }
     Err(MirrorError::TooBusy.into())

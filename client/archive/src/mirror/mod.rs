@@ -2,7 +2,6 @@
 
 mod comparison;
 mod copy;
-mod error;
 mod expiry;
 mod pairs;
 mod promotion;
@@ -22,8 +21,7 @@ use trandb_client::{Client, Reason};
 pub(crate) use self::promotion::promote_copy;
 pub use self::{
     comparison::{Comparison, compare},
-    error::MirrorError,
-    promotion::promote,
+    promotion::{promote, release_keys},
     state::{MirrorState, STATE_KEY},
 };
 use self::{
@@ -33,13 +31,16 @@ use self::{
 };
 use crate::{
     database::{Database, Fate},
-    error::Error,
+    error::{Error, MirrorError},
     source::{Changes, Snapshots},
     time::Time,
 };
 
-/// The time between two looks at whether the target has lost data.
-const TARGET_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The number of conflicts in a row after which a mirror leaves its target to the process that causes them.
+const CONFLICTS_MAX: usize = 10;
+
+/// The time between two looks at whether a database has lost data or was restarted.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The time between two pages of a sweep while changes are waiting.
 const BUSY_SWEEP_INTERVAL: Duration = Duration::from_millis(200);
@@ -93,8 +94,8 @@ pub enum MirrorProgress {
 type Report<'a> = &'a (dyn Fn(MirrorProgress) + Sync);
 
 impl Mirror {
-    /// Creates a mirror of the keys with `prefix`. With `start_over` it begins with a copy of all keys, also if the target
-    /// has some.
+    /// Creates a mirror of the keys with `prefix`. With `start_over` it begins with a copy of all keys, also if the
+    /// target has some.
     pub fn new(
         source: Client,
         target: Client,
@@ -113,8 +114,8 @@ impl Mirror {
         }
     }
 
-    /// Mirrors until `stop` completes, or until a failure. Then it ends its snapshot. A new call continues where the last
-    /// one has ended, also in another process.
+    /// Mirrors until `stop` completes, or until a failure. Then it ends its snapshot. A new call continues where the
+    /// last one has ended, also in another process.
     pub async fn run(
         &self,
         report: Report<'_>,
@@ -134,23 +135,27 @@ impl Mirror {
     }
 
     async fn mirror(&self, report: Report<'_>) -> Result<Infallible, Error> {
+        let mut conflicts = 0;
         loop {
             let mut target = Target::open(&self.target).await?;
             self.check_is_ours(&target)?;
-            let Err(error) = Box::pin(self.attempt(&mut target, report)).await;
+            let version = target.version;
+            let result = Box::pin(self.attempt(&mut target, report)).await;
             if target.state.is_some() {
                 self.memory().target = Some(target.database.clone());
             }
-            // The next look at the target finds out what has happened to it.
-            let looks_again = match &error {
-                Error::Mirror(MirrorError::Overtaken | MirrorError::TargetLostData) => true,
-                Error::Mirror(MirrorError::KeyDeleted) => {
-                    Target::open(&self.target).await?.has_lost_data()
-                }
-                _ => false,
+            conflicts = if target.version == version {
+                conflicts + 1
+            } else {
+                0
             };
-            if !looks_again {
-                return Err(error);
+            // The next look at the target finds out what has happened to it.
+            match result {
+                Ok(()) => {}
+                Err(Error::Mirror(MirrorError::Overtaken)) if conflicts < CONFLICTS_MAX => {}
+                Err(Error::Mirror(MirrorError::KeyDeleted))
+                    if Target::open(&self.target).await?.fate() == Fate::Recovered => {}
+                Err(error) => return Err(error),
             }
         }
     }
@@ -158,22 +163,24 @@ impl Mirror {
     /// Fails if another process has taken the target over or has promoted it, since this one began.
     fn check_is_ours(&self, target: &Target<'_>) -> Result<(), MirrorError> {
         let memory = self.memory();
-        let is_confirmed = memory.start_over.is_some();
-        match (&target.state, &memory.writer) {
-            (Some(state), _) if state.promoted_through.is_some() && !is_confirmed => {
-                Err(MirrorError::Promoted)
-            }
-            (Some(state), Some(own)) if state.writer != *own && state.writer.term >= own.term => {
-                Err(MirrorError::Overtaken)
-            }
+        let starts_over = memory.start_over.is_some();
+        let Some(state) = &target.state else {
             // Only a promotion or a loss of data removes a state.
-            (None, _)
-                if memory
-                    .target
-                    .as_ref()
-                    .is_some_and(|seen| target.database.fate_since(seen) == Fate::Kept) =>
+            return match memory
+                .target
+                .as_ref()
+                .map(|seen| target.database.fate_since(seen))
             {
-                Err(MirrorError::Promoted)
+                Some(Fate::Kept | Fate::Crashed) => Err(MirrorError::Promoted),
+                Some(Fate::Recovered) => Err(MirrorError::StateLost),
+                Some(Fate::Replaced | Fate::Unknown) | None => Ok(()),
+            };
+        };
+        match &memory.writer {
+            _ if state.promoted_through.is_some() && !starts_over => Err(MirrorError::Promoted),
+            _ if target.fate() == Fate::Replaced && !starts_over => Err(MirrorError::ForeignState),
+            Some(own) if state.writer != *own && state.writer.term >= own.term => {
+                Err(MirrorError::Overtaken)
             }
             _ => Ok(()),
         }
@@ -188,11 +195,8 @@ impl Mirror {
         self.memory().writer.get_or_insert_with(first).clone()
     }
 
-    async fn attempt(
-        &self,
-        target: &mut Target<'_>,
-        report: Report<'_>,
-    ) -> Result<Infallible, Error> {
+    /// Mirrors until a failure, or until one of the databases has changed in a way that needs a new look.
+    async fn attempt(&self, target: &mut Target<'_>, report: Report<'_>) -> Result<(), Error> {
         let source = Database::of(&self.source).await?;
         check_are_distinct(
             (&self.source, &source),
@@ -210,9 +214,9 @@ impl Mirror {
         } else {
             self.resume(target, source).await
         };
-        let Err(error) = async { self.follow(changes?, target, report).await }.await;
-        if !error.is_gap() {
-            return Err(error);
+        match async { self.follow(changes?, target, report).await }.await {
+            Err(error) if error.is_gap() => {}
+            result => return result,
         }
         let copied = target
             .state
@@ -223,6 +227,7 @@ impl Mirror {
             match Database::of(&self.source).await?.fate_since(&copied) {
                 Fate::Replaced => MirrorError::SourceReplaced,
                 Fate::Recovered => MirrorError::SourceRecovered,
+                Fate::Crashed => MirrorError::SourceCrashed,
                 Fate::Kept | Fate::Unknown => MirrorError::Gap,
             },
         ))
@@ -267,10 +272,11 @@ impl Mirror {
         if state.prefix != self.prefix && !(starts_over && state.prefix.starts_with(&self.prefix)) {
             return Err(MirrorError::OtherPrefix(state.prefix.clone()).into());
         }
-        if target.has_lost_data() {
+        let is_recovered = target.fate() == Fate::Recovered;
+        if is_recovered {
             report(MirrorProgress::TargetLostData);
         }
-        Ok(starts_over || state.cursor.is_none() || target.has_lost_data())
+        Ok(starts_over || state.cursor.is_none() || is_recovered)
     }
 
     /// Continues after the position of the target, and makes this process its writer.
@@ -280,15 +286,11 @@ impl Mirror {
             return Err(Error::Replaced);
         }
         let position = state.position().unwrap_or_default();
-        let changes = Changes::resume(&self.source, &self.prefix, &source, position).await?;
-        // A state of an earlier release learns its databases now.
-        for (known, present) in [
-            (&mut state.source, source),
-            (&mut state.target, target.database.clone()),
-        ] {
-            if known.id.is_none() {
-                *known = present;
-            }
+        let changes = Changes::resume(&self.source, &self.prefix, position).await?;
+        // The source has accepted the cursor, so it has lost nothing before it.
+        state.source = source.without_earlier_runs();
+        if state.target.id.is_none() {
+            state.target = target.database.without_earlier_runs();
         }
         state.has_true_ttls &= target.database.can_hold;
         state.writer = self.claim(target);
@@ -302,7 +304,7 @@ impl Mirror {
         mut changes: Changes,
         target: &mut Target<'_>,
         report: Report<'_>,
-    ) -> Result<Infallible, Error> {
+    ) -> Result<(), Error> {
         let (mut sweep, mut swept_at) = (Some(Sweep::default()), None::<Instant>);
         let (mut checked_at, mut next) = (Instant::now(), None);
         loop {
@@ -326,19 +328,21 @@ impl Mirror {
                     Some(Instant::now()),
                 );
             }
-            if checked_at.elapsed() >= TARGET_CHECK_INTERVAL {
+            if checked_at.elapsed() >= CHECK_INTERVAL {
                 checked_at = Instant::now();
-                self.check_target(target).await?;
+                if self.needs_new_look(target).await? {
+                    return Ok(());
+                }
             }
             let Some(first) = next.take() else { continue };
             let mut step = Step::at(&changes);
-            step.add(first.batch);
+            step.add(first);
             while let Some(received) = changes.next().now_or_never().transpose()? {
                 if received.after_step.is_some() || !step.has_room_for(&received.batch) {
                     next = Some(received);
                     break;
                 }
-                step.add(received.batch);
+                step.add(received);
             }
             step.commit(target).await?;
             if let Some(state) = target.state.as_ref().filter(|state| state.is_consistent()) {
@@ -347,15 +351,19 @@ impl Mirror {
         }
     }
 
-    /// Ends the attempt if the target has lost data, or has learned to hold keys.
-    async fn check_target(&self, target: &Target<'_>) -> Result<(), Error> {
+    /// Whether the target has lost data or has learned to hold keys, or the source is another process than the state
+    /// names.
+    async fn needs_new_look(&self, target: &Target<'_>) -> Result<bool, Error> {
         let present = Database::of(&self.target).await.map_err(Error::Target)?;
-        if present.fate_since(&target.database).is_loss()
-            || present.can_hold && !target.database.can_hold
-        {
-            return Err(MirrorError::TargetLostData.into());
-        }
-        Ok(())
+        let (source, state) = (
+            Database::of(&self.source).await?,
+            target.state.clone().unwrap_or_default(),
+        );
+        Ok(matches!(
+            present.fate_since(&target.database),
+            Fate::Recovered | Fate::Replaced
+        ) || present.can_hold && !target.database.can_hold
+            || source.runs.first() != state.source.runs.first())
     }
 }
 

@@ -4,11 +4,13 @@ use trandb_client::{Client, Mutation};
 use trandb_common::limits::LIST_LIMIT_MAX;
 
 use super::{
-    MirrorError,
     expiry::with_ttl,
     state::{MirrorState, STATE_KEY, Target},
 };
-use crate::{error::Error, time::Time};
+use crate::{
+    error::{Error, MirrorError},
+    time::Time,
+};
 
 /// The number of conflicts that a promotion outlasts. A running mirror changes the state many times a second, and keys
 /// expire while they are listed.
@@ -37,20 +39,38 @@ pub async fn promote(client: &Client, accepts_partial: bool) -> Result<Time, Err
             Err(Error::Mirror(MirrorError::Overtaken | MirrorError::KeyDeleted))
                 if conflicts < CONFLICTS_MAX =>
             {
-                conflicts += 1
+                conflicts += 1;
             }
             result => return result,
         }
     }
 }
 
-/// Promotes a database that was restored from the backup of a mirror. Does nothing to any other one.
-pub(crate) async fn promote_copy(client: &Client) -> Result<(), Error> {
-    let entry = client.get(STATE_KEY).await?;
-    if entry.is_some_and(|entry| MirrorState::parse(&entry.value).is_some()) {
-        promote(client, true).await?;
+/// Starts the expiry of all held keys in a mirror that has lost its state. No client may write meanwhile.
+pub async fn release_keys(client: &Client) -> Result<(), Error> {
+    let mut target = Target::open(client).await?;
+    if target.state.is_none() {
+        let state = MirrorState {
+            has_true_ttls: true,
+            ..MirrorState::default()
+        };
+        target.commit(Vec::new(), Some(state)).await?;
     }
-    Ok(())
+    promote(client, true).await.map(drop)
+}
+
+/// Promotes a database that was restored from the backup of a mirror. Does nothing to any other one. Returns `false`,
+/// and leaves the state, if that mirror held no moment.
+pub(crate) async fn promote_copy(client: &Client) -> Result<bool, Error> {
+    let entry = match client.get(STATE_KEY).await {
+        // The restore has not written the key then.
+        Err(error) if error.code() == Some("forbidden") => None,
+        entry => entry?,
+    };
+    match entry.and_then(|entry| MirrorState::parse(&entry.value)) {
+        Some(state) if state.is_consistent() => promote(client, true).await.map(|_| true),
+        state => Ok(state.is_none()),
+    }
 }
 
 async fn start_expiry(target: &mut Target<'_>) -> Result<Time, Error> {

@@ -6,8 +6,11 @@ use trandb_client::{
     Check, Client, Key, Mutation, TransactionOps, Value, Version, predicate::Predicates,
 };
 
-use super::MirrorError;
-use crate::{database::Database, error::Error, time::Time};
+use crate::{
+    database::{Database, Fate},
+    error::{Error, MirrorError},
+    time::Time,
+};
 
 /// The key of the target that holds the state. A key of the source with this name is not mirrored.
 pub const STATE_KEY: &str = "trandb/mirror";
@@ -27,6 +30,9 @@ pub struct MirrorState {
     /// Set while the target has a part of the changes between the cursor and this time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) partial_until: Option<u64>,
+    /// Whether the source is itself a mirror, which held no moment at the cursor.
+    #[serde(default)]
+    pub(super) is_source_incomplete: bool,
     /// Set once a promotion has begun: the last key whose expiry it has started, or the empty text.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) promoted_through: Option<String>,
@@ -45,8 +51,8 @@ pub struct MirrorState {
 /// The process that writes a mirror.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Writer {
-    /// One more than that of the process before it. A state with a lower term is one that a crash of the target has brought
-    /// back.
+    /// One more than that of the process before it. A state with a lower term is one that a crash of the target has
+    /// brought back.
     pub(super) term: u64,
     pub(super) id: String,
 }
@@ -69,8 +75,15 @@ impl MirrorState {
         Time(self.time)
     }
 
-    pub(super) fn is_consistent(&self) -> bool {
-        self.cursor.is_some() && self.partial_until.is_none()
+    /// Whether the keys beside this state were those of one moment.
+    pub fn is_consistent(&self) -> bool {
+        self.cursor.is_some() && self.partial_until.is_none() && !self.is_source_incomplete
+    }
+
+    /// Takes note of the value that [`STATE_KEY`] has in the source.
+    pub(super) fn note_state_of_source(&mut self, value: Option<&Value>) {
+        let of_source = value.and_then(|value| Self::parse(value.as_bytes()));
+        self.is_source_incomplete = of_source.is_some_and(|state| !state.is_consistent());
     }
 
     pub(super) fn position(&self) -> Option<Position> {
@@ -109,17 +122,20 @@ impl<'a> Target<'a> {
         })
     }
 
-    /// Whether keys may be missing that the state counts as written.
-    pub(super) fn has_lost_data(&self) -> bool {
+    /// What has become of the target's data since the copy began.
+    pub(super) fn fate(&self) -> Fate {
         let state = self.state.as_ref();
-        state.is_some_and(|state| self.database.fate_since(&state.target).is_loss())
+        state.map_or(Fate::Unknown, |state| {
+            self.database.fate_since(&state.target)
+        })
     }
 
     /// Checks that the keys are those of one moment of the source.
     pub(super) fn check_moment(&self) -> Result<(), MirrorError> {
         match &self.state {
             None => Err(MirrorError::NoMirror),
-            Some(_) if self.has_lost_data() => Err(MirrorError::TargetLostData),
+            Some(_) if self.fate() == Fate::Recovered => Err(MirrorError::TargetRecovered),
+            Some(_) if self.fate() == Fate::Replaced => Err(MirrorError::ForeignState),
             Some(state) if !state.is_consistent() => Err(MirrorError::Incomplete),
             Some(_) => Ok(()),
         }
@@ -130,8 +146,8 @@ impl<'a> Target<'a> {
         self.commit(writes, self.state.clone()).await
     }
 
-    /// Commits `writes` with a new state, or with none. It fails with [`MirrorError::Overtaken`] if the state is no longer
-    /// the one that was last read or written.
+    /// Commits `writes` with a new state, or with none. It fails with [`MirrorError::Overtaken`] if the state is no
+    /// longer the one that was last read or written.
     pub(super) async fn commit(
         &mut self,
         mut writes: Vec<Mutation>,

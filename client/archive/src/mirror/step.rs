@@ -3,23 +3,24 @@
 //! One transaction of the target holds several of the source, and the position after them. Changes that exceed a
 //! transaction take several, and the state says so meanwhile.
 
-use std::{mem, time::Duration};
+use std::{collections::BTreeMap, mem, time::Duration};
 
 use trandb_backup::changes::{Batch, Change, Position};
 use trandb_client::{Key, Mutation};
 
-use super::state::Target;
+use super::state::{Target, state_key};
 use crate::{
     blocks::{GROUP_BYTES_MAX, GROUP_KEYS_MAX, groups},
     error::Error,
     overlay::{Overlay, change_bytes},
-    source::{Beginning, Changes},
+    source::{Beginning, Changes, Drift, Received},
 };
 
 /// Consecutive batches, which take the target to its next moment.
 pub(super) struct Step {
-    /// Its deadlines are on the source's steady clock, if that is known.
+    /// Its deadlines are on the clock of its first position.
     overlay: Overlay,
+    drift: Drift,
     end: Position,
     beginning: Beginning,
 }
@@ -29,16 +30,20 @@ impl Step {
     pub(super) fn at(changes: &Changes) -> Self {
         Self {
             overlay: Overlay::default(),
+            drift: Drift::default(),
             end: changes.position().clone(),
             beginning: changes.beginning(),
         }
     }
 
-    pub(super) fn add(&mut self, batch: Batch) {
-        let offset = batch.end.offset().unwrap_or(0);
+    pub(super) fn add(&mut self, Received { after_step, batch }: Received) {
+        if let Some(after_step) = after_step.filter(|_| self.overlay.len() > 0) {
+            self.drift.step(&self.end, &after_step);
+        }
+        self.drift.advance(&batch.end);
         self.end = batch.end;
         for mut transaction in batch.transactions {
-            transaction.move_deadlines(|deadline| deadline.saturating_sub_signed(offset));
+            transaction.move_deadlines(|deadline| self.drift.undo(deadline));
             self.overlay.apply(transaction);
         }
     }
@@ -64,27 +69,30 @@ impl Step {
     }
 
     pub(super) async fn commit(self, target: &mut Target<'_>) -> Result<(), Error> {
-        let (backlog_ms, has_caught_up) = (
-            self.beginning.backlog_ms(&self.end),
-            self.beginning.is_passed_at(&self.end),
+        let backlog_ms = self.beginning.backlog_ms(&self.end).max(0);
+        let now = self
+            .drift
+            .undo(self.end.time)
+            .saturating_add_signed(backlog_ms);
+        let (mut state, mut changes) = (
+            target.state.clone().unwrap_or_default(),
+            self.overlay.into_changes(),
         );
-        let Position {
-            cursor,
-            time,
-            steady_time,
-            ..
-        } = self.end;
-        let now = steady_time
-            .unwrap_or(time)
-            .saturating_add_signed(backlog_ms.max(0));
-        let mut state = target.state.clone().unwrap_or_default();
+        if state.partial_until.is_some() {
+            drop_deadlines_of_deleted_keys(&mut changes, target).await?;
+        }
         // The part that an earlier attempt has left was committed in the source before this watch began.
-        let inherited = state.partial_until.filter(|_| !has_caught_up);
-        state.partial_until = Some(time);
+        let inherited = state
+            .partial_until
+            .filter(|_| !self.beginning.is_passed_at(&self.end));
+        state.partial_until = Some(self.end.time);
+        match changes.get(&state_key()) {
+            Some(Change::Put(value, _)) => state.note_state_of_source(Some(value)),
+            Some(Change::Delete) => state.note_state_of_source(None),
+            Some(Change::Deadline(_)) | None => {}
+        }
         let mut writes = Vec::new();
-        for group in groups(self.overlay.into_changes(), |(key, change)| {
-            change_bytes(key, change)
-        }) {
+        for group in groups(changes, |(key, change)| change_bytes(key, change)) {
             let group = group
                 .into_iter()
                 .map(|(key, change)| to_mutation(target, key, change, now));
@@ -93,10 +101,31 @@ impl Step {
                 target.commit(earlier, Some(state.clone())).await?;
             }
         }
-        (state.cursor, state.time, state.steady_time) = (Some(cursor), time, steady_time);
+        (state.cursor, state.time, state.steady_time) =
+            (Some(self.end.cursor), self.end.time, self.end.steady_time);
         state.partial_until = inherited;
         target.commit(writes, Some(state)).await
     }
+}
+
+/// A target with a part of the later changes may lack a key already, and would refuse a change of its expiry.
+async fn drop_deadlines_of_deleted_keys(
+    changes: &mut BTreeMap<Key, Change>,
+    target: &Target<'_>,
+) -> Result<(), Error> {
+    for (key, change) in changes {
+        if matches!(change, Change::Deadline(_))
+            && target
+                .client
+                .stat(key)
+                .await
+                .map_err(Error::Target)?
+                .is_none()
+        {
+            *change = Change::Delete;
+        }
+    }
+    Ok(())
 }
 
 fn to_mutation(target: &Target<'_>, key: Key, change: Change, now: u64) -> Mutation {

@@ -19,7 +19,7 @@ use self::verification::Expected;
 use crate::{
     archive::{Moment, MomentPlace},
     digest::{Digest, hash},
-    error::Error,
+    error::{Error, RestoreError},
     mirror::{self, STATE_KEY},
     time::Time,
 };
@@ -72,42 +72,8 @@ impl Origin for Moment {
     }
 }
 
-/// The reason why a restore cannot begin, or is not verified.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum RestoreError {
-    /// A new restore has found this key.
-    #[error("the database is not empty: it has the key {0:?}")]
-    NotEmpty(Key),
-    /// A new restore has found a part of the restore of this moment.
-    #[error("the database holds an unfinished restore of {0}")]
-    Unfinished(Time),
-    /// A resume has found the record of another restore.
-    #[error("the unfinished restore is of other keys, as of {0}: a resume would mix the two")]
-    OtherOrigin(Time),
-    /// A resume has found a key with another value, or without a record keys that the origin lacks.
-    #[error("the database holds other data: {0}")]
-    OtherData(String),
-    /// The record has changed meanwhile.
-    #[error("another restore writes to the database, or the database has lost its data")]
-    Overtaken,
-    /// The origin has a block that no transaction can write.
-    #[error("the backup has an invalid block: {0}")]
-    InvalidBlock(trandb_client::InvalidTransaction),
-    /// The target does not have what was written.
-    #[error(
-        "the restored database differs from the backup: it has {found}, and should have {expected}"
-    )]
-    Differs {
-        /// The count and the digest of the origin.
-        expected: String,
-        /// Those of the target.
-        found: String,
-    },
-}
-
-/// Writes the keys of `origin` into `target`, and verifies them. `resumes` accepts a target that has a part of them. The
-/// future may be dropped at any time.
+/// Writes the keys of `origin` into `target`, and verifies them. `resumes` accepts a target that has a part of them.
+/// The future may be dropped at any time.
 ///
 /// If the origin is the copy of a mirror, the target becomes a database of its own.
 pub async fn restore<O: Origin>(
@@ -121,7 +87,8 @@ pub async fn restore<O: Origin>(
         let unfinished = earlier.map(|(record, _)| RestoreError::Unfinished(record.time));
         return Err(Error::from(unfinished.unwrap_or(RestoreError::NotEmpty(key))).into());
     }
-    if first_key.is_some() && earlier.is_none() {
+    // Of a pipe only the verification can tell whether it belongs to a target without a record.
+    if first_key.is_some() && earlier.is_none() && origin.can_rewind() {
         check_is_part(target, origin).await?;
     }
     let contents = contents_of(origin).await?;
@@ -150,8 +117,13 @@ pub async fn restore<O: Origin>(
     }
     written?;
     expected.verify(target).await?;
-    mirror::promote_copy(target).await?;
-    Ok(RestoreRecord::delete(target, version).await?)
+    let is_whole = mirror::promote_copy(target).await?;
+    if let Some(version) = version {
+        RestoreRecord::delete(target, version).await?;
+    }
+    Ok(is_whole
+        .then_some(())
+        .ok_or(Error::Restore(RestoreError::IncompleteMirror))?)
 }
 
 /// The first key of `target` that is not the record.
@@ -166,7 +138,7 @@ async fn first_key(target: &Client) -> Result<Option<Key>, Error> {
     Ok(keys.find(|key| key.as_str() != RESTORE_KEY))
 }
 
-/// Writes the record, or checks the `earlier` one. Returns its version.
+/// Writes the record, or checks the `earlier` one. Returns its version, or `None` if the token may not write it.
 async fn begin(
     target: &Client,
     record: &RestoreRecord,
@@ -214,15 +186,9 @@ async fn contents_of<O: Origin>(origin: &mut O) -> Result<Option<Digest>, O::Err
     origin.rewind().map(|()| Some(digest))
 }
 
-/// Checks that the origin has all keys of a target without a record. An earlier release has interrupted that restore, or
-/// the restore is complete.
+/// Checks that the origin has all keys of a target without a record. An earlier release has interrupted that restore,
+/// or the restore is complete.
 async fn check_is_part<O: Origin>(target: &Client, origin: &mut O) -> Result<(), O::Error> {
-    let other_data = |what: String| Err(Error::from(RestoreError::OtherData(what)).into());
-    if !origin.can_rewind() {
-        return other_data(
-            "it has no record of a restore, and a pipe cannot be compared with it".to_owned(),
-        );
-    }
     let mut present = 0;
     while let Some(block) = next_block(origin).await? {
         present += read_block(target, &block).await?.iter().flatten().count() as u64;
@@ -230,7 +196,8 @@ async fn check_is_part<O: Origin>(target: &Client, origin: &mut O) -> Result<(),
     // Counted last, so that a key which expires meanwhile is no surplus.
     let count = target.list("").count().await.map_err(Error::from)?.count;
     if count > present {
-        return other_data(format!("the backup lacks {} of its keys", count - present));
+        let what = format!("the backup lacks {} of its keys", count - present);
+        return Err(Error::from(RestoreError::OtherData(what)).into());
     }
     origin.rewind()
 }

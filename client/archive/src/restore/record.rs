@@ -6,8 +6,12 @@ use trandb_client::{
     Check, Client, Key, Mutation, TransactionOps, Value, Version, predicate::Predicates,
 };
 
-use super::RestoreError;
-use crate::{archive::MomentPlace, digest::Digest, error::Error, time::Time};
+use crate::{
+    archive::MomentPlace,
+    digest::Digest,
+    error::{Error, RestoreError},
+    time::Time,
+};
 
 /// What a restore restores.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,8 +39,10 @@ impl RestoreRecord {
     pub(super) async fn read_with_version(
         target: &Client,
     ) -> Result<Option<(Self, Version)>, Error> {
-        let Some(entry) = target.get(RESTORE_KEY).await? else {
-            return Ok(None);
+        let entry = match target.get(RESTORE_KEY).await {
+            Ok(Some(entry)) => entry,
+            Err(error) if !is_forbidden(&error) => return Err(error.into()),
+            _ => return Ok(None),
         };
         let record =
             serde_json::from_slice(&entry.value).map_err(|_| RestoreError::NotEmpty(key()))?;
@@ -52,7 +58,8 @@ impl RestoreRecord {
                 .is_none_or(|(own, other)| own == other)
     }
 
-    /// Replaces the record that has `version`, or creates one. Returns the new version.
+    /// Replaces the record that has `version`, or creates one. Returns the new version, or `None` if the token may not
+    /// write it.
     pub(super) async fn write(
         &self,
         target: &Client,
@@ -64,8 +71,8 @@ impl RestoreRecord {
     }
 
     /// Deletes the record that has `version`.
-    pub(super) async fn delete(target: &Client, version: Option<Version>) -> Result<(), Error> {
-        replace(target, version, Mutation::Delete { key: key() })
+    pub(super) async fn delete(target: &Client, version: Version) -> Result<(), Error> {
+        replace(target, Some(version), Mutation::Delete { key: key() })
             .await
             .map(drop)
     }
@@ -94,6 +101,12 @@ async fn replace(
     {
         Ok(committed) => Ok(committed.version(&key())),
         Err(error) if error.is_conflict() => Err(RestoreError::Overtaken.into()),
+        Err(error) if is_forbidden(&error) => Ok(None),
         Err(error) => Err(error.into()),
     }
+}
+
+/// A token may be limited to the keys of its backup.
+pub(super) fn is_forbidden(error: &trandb_client::Error) -> bool {
+    error.code() == Some("forbidden")
 }

@@ -9,7 +9,6 @@ use std::time::Duration;
 use trandb_backup::changes::{Batch, Change, Position, Transaction};
 use trandb_client::{FullChange, FullChangeOp, FullTransaction, FullWatchEvent};
 
-use super::Received;
 use crate::{error::Error, time::STEP_MS_MIN};
 
 /// A heartbeat with an earlier time than this one, in 2001, comes from a server that has read nothing of its logs yet.
@@ -45,11 +44,47 @@ impl Event {
     }
 }
 
+/// The next transactions.
+pub(crate) struct Received {
+    /// If the database's clock has stepped before them: the position before them, with its new time.
+    pub(crate) after_step: Option<Position>,
+    pub(crate) batch: Batch,
+}
+
+/// The sum of the changes of the offset since a position. It converts later deadlines to the clock of that position.
+#[derive(Default)]
+pub(crate) struct Drift {
+    offset: Option<i64>,
+    total: i64,
+}
+
+impl Drift {
+    pub(crate) fn advance(&mut self, to: &Position) {
+        if let Some((old, new)) = self.offset.zip(to.offset()) {
+            self.total = self.total.saturating_add(new.saturating_sub(old));
+        }
+        self.offset = to.offset();
+    }
+
+    /// Advances across a step. Without steady times it counts as a step of the wall clock.
+    pub(crate) fn step(&mut self, before: &Position, after: &Position) {
+        if before.offset().zip(after.offset()).is_none() {
+            self.total += after.time.wrapping_sub(before.time).cast_signed();
+        }
+        self.advance(after);
+    }
+
+    /// Converts a present time to the clock of the first position.
+    pub(crate) fn undo(&self, time: u64) -> u64 {
+        time.saturating_sub_signed(self.total)
+    }
+}
+
 /// The times of one stream of events.
 pub(super) struct Dating {
     pub(super) position: Position,
-    /// No time to live counts from an earlier time. A change that is read after an outage of its cluster has the time of
-    /// its commit, although its key has not aged during the outage.
+    /// No time to live counts from an earlier time. A change that is read after an outage of its cluster has the time
+    /// of its commit, although its key has not aged during the outage.
     ttl_start_min: u64,
 }
 

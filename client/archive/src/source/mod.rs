@@ -6,14 +6,12 @@ mod snapshots;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use trandb_backup::{
-    Block,
-    changes::{Batch, Position},
-};
+use trandb_backup::{Block, changes::Position};
 use trandb_client::{Client, FullWatch, List, Snapshot, Value};
 use trandb_common::limits::RANGE_KEYS_MAX;
 
 use self::dating::Dating;
+pub(crate) use self::dating::{Drift, Received};
 pub(crate) use self::snapshots::{OpenSnapshot, Snapshots};
 use crate::{
     blocks::{entry_bytes, groups},
@@ -36,17 +34,8 @@ pub(crate) struct Base {
 /// The transactions after a position.
 pub(crate) struct Changes {
     watch: FullWatch,
-    /// The id of the database that has sent the first event.
-    database: Option<String>,
     dating: Dating,
     received_at: Instant,
-}
-
-/// The next transactions.
-pub(crate) struct Received {
-    /// If the database's clock has stepped before them: the position before them, with its new time.
-    pub(crate) after_step: Option<Position>,
-    pub(crate) batch: Batch,
 }
 
 /// Opens a snapshot of `prefix`, and watches its changes. Their first position has a time just after its moment. Also
@@ -59,6 +48,8 @@ pub(crate) async fn open(
     // From now on the servers record full changes.
     drop(client.watch_full(prefix, None).await?);
     let snapshot = snapshots.open(client, prefix).await?;
+    // The watch below proves that this was still the database of the snapshot.
+    let database = Database::of(client).await?;
     let cursor = snapshot.cursor().unwrap_or_default().to_owned();
     let watch = client.watch_full(prefix, Some(&cursor)).await?;
     let position = Position {
@@ -67,13 +58,11 @@ pub(crate) async fn open(
         steady_time: watch.began_at_steady(),
         followed_ms: 0,
     };
-    let (changes, database) = (Changes::new(watch, position), Database::of(client).await?);
-    changes.check_origin(&database)?;
     let base = Base {
         next_page: Some(snapshot.list("").limit(RANGE_KEYS_MAX)),
         snapshot,
     };
-    Ok((base, changes, database))
+    Ok((base, Changes::new(watch, position), database))
 }
 
 impl Base {
@@ -100,28 +89,20 @@ impl Base {
 impl Changes {
     fn new(watch: FullWatch, position: Position) -> Self {
         Self {
-            database: watch.database().map(str::to_owned),
             watch,
             dating: Dating::new(position),
             received_at: Instant::now(),
         }
     }
 
-    /// Continues after a position of `database`.
+    /// Continues after a position. Only the database that has sent it accepts it.
     pub(crate) async fn resume(
         client: &Client,
         prefix: &str,
-        database: &Database,
         position: Position,
     ) -> Result<Self, Error> {
         let watch = client.watch_full(prefix, Some(&position.cursor)).await?;
-        let changes = Self::new(watch, position);
-        changes.check_origin(database).map(|()| changes)
-    }
-
-    /// Another database may accept a cursor, since that is only a time for each shard.
-    fn check_origin(&self, database: &Database) -> Result<(), Error> {
-        check_same(self.watch.database(), database.id.as_deref())
+        Ok(Self::new(watch, position))
     }
 
     /// The position after the last batch.
@@ -143,7 +124,6 @@ impl Changes {
     /// Returns the next batch, at least twice a second. Dropping the future loses nothing.
     pub(crate) async fn next(&mut self) -> Result<Received, Error> {
         let event = self.watch.next().await?;
-        check_same(self.watch.database(), self.database.as_deref())?;
         let paused = self.received_at.elapsed();
         // The fraction of a millisecond counts with the next event.
         let whole = Duration::from_millis(u64::try_from(paused.as_millis()).unwrap_or(0));
@@ -171,12 +151,5 @@ impl Beginning {
     /// Whether all transactions that had ended at the beginning lie before `position`.
     pub(crate) fn is_passed_at(self, position: &Position) -> bool {
         self.backlog_ms(position) < -CLOCK_MARGIN_MS
-    }
-}
-
-fn check_same(id: Option<&str>, expected: Option<&str>) -> Result<(), Error> {
-    match id.zip(expected) {
-        Some((id, expected)) if id != expected => Err(Error::Replaced),
-        _ => Ok(()),
     }
 }

@@ -130,8 +130,8 @@ impl<'a> Lag<'a> {
         progress::say(format!("{line}\n").as_bytes());
     }
 
-    /// Records that all changes up to `time` are copied. A time of the future tells no lag: it is an error, and the metric
-    /// keeps its value, so that its alert fires.
+    /// Records that all changes up to `time` are copied. A time of the future tells no lag: it is an error, and the
+    /// metric keeps its value, so that its alert fires.
     pub(crate) fn reached(&self, time: Time) {
         let (mut state, warning) = (self.state(), future_warning(time));
         if state.is_in_future != warning.is_some() {

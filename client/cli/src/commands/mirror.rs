@@ -95,6 +95,9 @@ enum MirrorCommand {
         /// Accept a mirror whose keys are not those of one moment, or that may have lost data
         #[arg(long, conflicts_with = "source")]
         yes: bool,
+        /// For a mirror that has lost its key trandb/mirror: start the expiry of its remaining keys
+        #[arg(long, conflicts_with = "source")]
+        without_state: bool,
         #[command(flatten)]
         source: Source,
     },
@@ -134,7 +137,8 @@ impl Source {
         )
     }
 
-    /// Compares the mirror with the source, if one is named. `accepts_lag` allows changes that the mirror has yet to get.
+    /// Compares the mirror with the source, if one is named. `accepts_lag` allows changes that the mirror has yet to
+    /// get.
     async fn compare(
         &self,
         context: &Context,
@@ -211,7 +215,16 @@ pub(crate) async fn run(
     match &options.command {
         None => mirror(context, global, options).await,
         Some(MirrorCommand::Status { source }) => status(context, global, source).await,
-        Some(MirrorCommand::Promote { yes, source }) => {
+        Some(MirrorCommand::Promote {
+            without_state: true,
+            ..
+        }) => {
+            Interrupt::exit_at_a_signal()?;
+            trandb_archive::release_keys(&context.client)
+                .await
+                .map_err(own_failure)
+        }
+        Some(MirrorCommand::Promote { yes, source, .. }) => {
             promote(context, global, source, *yes).await
         }
     }
@@ -281,7 +294,7 @@ async fn status(context: &Context, global: &Global, source: &Source) -> Result<(
         context,
         "the mirror holds the source as of",
         time,
-        comparison,
+        comparison.as_ref(),
     )
 }
 
@@ -298,17 +311,17 @@ async fn promote(
         promoted = trandb_archive::promote(&context.client, yes) => promoted,
     };
     let time = promoted.map_err(|error| match error {
-        Error::Mirror(MirrorError::Incomplete | MirrorError::TargetLostData) => {
-            Failure::new(Exit::Refused, error.to_string())
-                .with_hint("let the mirror go on, or accept that with --yes")
-        }
+        Error::Mirror(
+            MirrorError::Incomplete | MirrorError::TargetRecovered | MirrorError::ForeignState,
+        ) => Failure::new(Exit::Refused, error.to_string())
+            .with_hint("let the mirror go on, or accept that with --yes"),
         error => own_failure(error),
     })?;
     print(
         context,
         "promoted: the database holds the source as of",
         time,
-        comparison,
+        comparison.as_ref(),
     )
 }
 
@@ -316,19 +329,19 @@ fn print(
     context: &Context,
     phrase: &str,
     time: Time,
-    comparison: Option<Comparison>,
+    comparison: Option<&Comparison>,
 ) -> Result<(), Failure> {
     let mut output = Output::stdout();
     if context.json {
         let mut line = json!({ "time": time.to_string(), "lag_seconds": lag_seconds(time) });
         if let Some(Comparison { equal, lagging, .. }) = comparison {
-            (line["equal"], line["lagging"]) = (equal.into(), lagging.into());
+            (line["equal"], line["lagging"]) = ((*equal).into(), (*lagging).into());
         }
         output.write(&as_json(&line)?)?;
     } else {
         output.write(format!("{phrase} {}\n", with_lag(time)).as_bytes())?;
         if let Some(Comparison { equal, lagging, .. }) = comparison {
-            let equal = format_key_count(equal);
+            let equal = format_key_count(*equal);
             output.write(
                 format!("compared with the source: {equal} equal, {lagging} changed there since\n")
                     .as_bytes(),

@@ -1,5 +1,5 @@
-//! Ctrl-C during a long command: the first one ends it with a report, the second one at once. Commands that leave files or
-//! snapshots behind treat SIGTERM alike. As process 1 of a container they would ignore it otherwise.
+//! Ctrl-C during a long command: the first one ends it with a report, the second one at once. Commands that leave files
+//! or snapshots behind treat SIGTERM alike. As process 1 of a container they would ignore it otherwise.
 //!
 //! Short commands do not use this module: SIGINT ends them like any process.
 
@@ -13,7 +13,8 @@ use tokio::{
 
 use crate::failure::{Exit, Failure};
 
-/// The time that a command has to end after SIGTERM. It may be blocked by a pipe, and Docker kills it after ten seconds.
+/// The time that a command has to end after SIGTERM. It may be blocked by a pipe, and Docker kills it after ten
+/// seconds.
 const TERMINATION_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Tells whether the command was told to stop.
@@ -76,16 +77,13 @@ impl Interrupt {
             let exit = signals.next().await;
             // The receiver is gone if the command has ended.
             let _ = stopped.send(Some(exit));
-            let message = match exit {
-                // A supervisor may signal both the process and its group.
-                Exit::Terminated => {
-                    sleep(TERMINATION_TIMEOUT).await;
-                    "terminated: ended without cleaning up"
-                }
-                _ => {
-                    signals.next().await;
-                    "interrupted twice: ended at once"
-                }
+            let message = if exit == Exit::Terminated {
+                // A second signal ends nothing, since a supervisor may signal both the process and its group.
+                sleep(TERMINATION_TIMEOUT).await;
+                "terminated: ended without cleaning up"
+            } else {
+                signals.next().await;
+                "interrupted twice: ended at once"
             };
             Failure::new(exit, message).report(false);
             process::exit(exit.code().into());

@@ -28,8 +28,8 @@ impl Process {
         Ok(Self(request.start().await?))
     }
 
-    /// Starts the image's `trandb` command as process 1. It has the volume of `host` and the network of this machine, so
-    /// it reaches the nodes as the clients do.
+    /// Starts the image's `trandb` command as process 1. It has the volume of `host` and the network of this machine,
+    /// so it reaches the nodes as the clients do.
     pub(crate) async fn start_command(host: &Host, arguments: Vec<String>) -> anyhow::Result<Self> {
         let host = host.id().to_owned();
         let request = GenericImage::new(IMAGE, TEST_TAG)

@@ -1,4 +1,5 @@
-//! A follower and a mirror run through all faults. At the end an interrupted restore and a promotion must hold the ledger.
+//! A follower and a mirror run through all faults. At the end an interrupted restore and a promotion must hold the
+//! ledger.
 
 use std::time::{Duration, SystemTime};
 
@@ -62,7 +63,7 @@ async fn start_server(host: &Host, flags: &[&str]) -> anyhow::Result<Process> {
     .await?;
     let client = Client::connect(address(host))?;
     retry("a server is ready", async || {
-        Ok(client.is_ready().await?.then_some(()).context("not yet")?)
+        client.is_ready().await?.then_some(()).context("not yet")
     })
     .await?;
     Ok(server)
@@ -96,7 +97,7 @@ impl<'a> Copies<'a> {
             sleep(PAUSE).await;
             if looks % LOOKS_PER_END == 0 {
                 let turn = looks / LOOKS_PER_END;
-                let process = if turn % 2 == 0 {
+                let process = if turn.is_multiple_of(2) {
                     self.follower.take()
                 } else {
                     self.mirror.take()

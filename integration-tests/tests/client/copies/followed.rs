@@ -71,7 +71,7 @@ impl Followed {
 
     pub(super) fn archive(&self) -> Archive {
         // A clock that stays ahead is like a cluster that was stopped. So the reader's clock is ahead of them all.
-        Archive::new(self.folder.path()).as_seen_at(Time(2 * self.clock.now()))
+        Archive::new(self.folder.path()).seen_at(Time(2 * self.clock.now()))
     }
 
     fn follower(&self, site: &Site, fuse: &Arc<Fuse>) -> Follower {
@@ -96,7 +96,7 @@ impl Followed {
         self.task.spawn(async move {
             let report = |progress: Progress<'_>| match progress {
                 Progress::Saved(time) => {
-                    *saved.lock().expect("not poisoned") = Some((time, clock.now()))
+                    *saved.lock().expect("not poisoned") = Some((time, clock.now()));
                 }
                 other => seen.add(format!("{other:?}").split('(').next().expect("a name")),
             };

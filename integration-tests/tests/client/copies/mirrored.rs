@@ -125,7 +125,7 @@ impl Mirrored {
                 self.seen.add("last copy in a mirror");
             }
             (None, Some(MirrorError::Gap)) if self.has_gap && self.start_over.is_none() => {
-                self.seen.add("gap of a mirror")
+                self.seen.add("gap of a mirror");
             }
             (None, Some(refusal)) => panic!("{refusal}"),
             (None, None) => {
@@ -209,7 +209,7 @@ impl Mirrored {
             .await;
         match promote(&client, false).await {
             Ok(_) | Err(Error::Mirror(MirrorError::NoMirror)) => {
-                assert_same(&self.keys().await, &before)
+                assert_same(&self.keys().await, &before);
             }
             Err(error) => panic!("{error}"),
         }

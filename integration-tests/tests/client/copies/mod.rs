@@ -1,7 +1,7 @@
 //! Followers, restores and mirrors against a model.
 //!
-//! A seed draws a story on the paused clock: writes, kills at any request, steps of the clock, lost and foreign files, and
-//! databases that lose data. The model knows every state that the source has had. After each event:
+//! A seed draws a story on the paused clock: writes, kills at any request, steps of the clock, lost and foreign files,
+//! and databases that lose data. The model knows every state that the source has had. After each event:
 //!
 //! - every moment of the archive and of the mirror is such a state, with its times to live;
 //! - each saved moment within the time to keep can be restored, and so can the last one before each loss of data;
@@ -10,12 +10,12 @@
 //!
 //! A seed repeats its story, but not the timing of the threads that write files.
 
+mod cases;
 mod followed;
 mod mirrored;
 mod restoring;
 mod site;
 mod source;
-mod ttls;
 
 use std::{
     collections::BTreeSet,
@@ -78,7 +78,7 @@ enum Event {
 impl Event {
     fn draw(rng: &mut Rng) -> Self {
         let loss = rng
-            .choice([Loss::Changes, Loss::Shard, Loss::All])
+            .choice([Loss::Changes, Loss::Writes, Loss::Shard, Loss::All])
             .expect("a loss");
         let step = rng
             .choice([-HOUR_MS, -7_000, 9_000, 400 * 24 * HOUR_MS])
@@ -89,6 +89,8 @@ impl Event {
             4 | 5 => Self::ClockStep(step),
             6 | 7 => Self::ClockExcursion(step),
             8..=10 => Self::SourceLoses(loss),
+            // A crash takes a target back together with its state.
+            11 if loss == Loss::Writes => Self::TargetLoses(Loss::Changes),
             11 => Self::TargetLoses(loss),
             12 | 13 => Self::Restore,
             14 => Self::SlowReader,
@@ -124,6 +126,10 @@ impl World {
             mirrored: Mirrored::new(clock, seen),
             seen: seen.clone(),
         };
+        // Some stories begin within a rolling upgrade.
+        world.source.site.set_upgraded(story.bool());
+        world.write_and_check().await;
+        world.source.site.set_upgraded(true);
         world.write_and_check().await;
         for _ in 0..EVENTS_PER_STORY {
             // Otherwise the mirror would stand still for most of the story.
@@ -266,7 +272,12 @@ impl World {
             let is_unfinished = keys.is_empty() || keys.contains_key(trandb_backup::RESTORE_KEY);
             sleep(KEEP + Duration::from_secs(2)).await;
             assert!(
-                !is_unfinished || world.followed.chains() == chains,
+                !is_unfinished
+                    || world
+                        .followed
+                        .chains()
+                        .iter()
+                        .all(|chain| chains.contains(chain)),
                 "an empty or half restored database has got a chain"
             );
         };

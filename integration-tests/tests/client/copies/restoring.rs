@@ -70,8 +70,8 @@ async fn attempt(
 }
 
 impl World {
-    /// Restores `moment` into the empty `target`, with interruptions. `meanwhile` runs after each of them. Returns whether
-    /// the restore is complete, which it need not be if its moment has expired.
+    /// Restores `moment` into the empty `target`, with interruptions. `meanwhile` runs after each of them. Returns
+    /// whether the restore is complete, which it need not be if its moment has expired.
     pub(super) async fn restore_with_interruptions(
         &mut self,
         target: &Site,
@@ -98,7 +98,7 @@ impl World {
                 Ok(again)
                     if again.place() == place || values(&expected) == self.values_at(place) =>
                 {
-                    moment = again
+                    moment = again;
                 }
                 _ => return false,
             }

@@ -1,5 +1,5 @@
-//! An address with a database behind it. The database can lose data and have a wrong clock, and the tools that use it can
-//! die at any request.
+//! An address with a database behind it. The database can lose data and have a wrong clock, and the tools that use it
+//! can die at any request.
 
 use std::{
     future::pending,
@@ -25,6 +25,9 @@ use trandb_integration_tests::in_process::InProcessServer;
 /// The true time at the beginning of a run, in 2030.
 const BEGINNING_MS: u64 = 1_900_000_000_000;
 
+/// The steady time of an event minus the log time of its server.
+const STEADY_ORIGIN_MS: i64 = 1 << 40;
+
 /// The true time of a run, on the paused clock.
 #[derive(Clone, Copy)]
 pub(super) struct TrueClock(Instant);
@@ -44,6 +47,8 @@ impl TrueClock {
 pub(super) enum Loss {
     /// Only its change logs.
     Changes,
+    /// Its latest writes, by a crash. It keeps its id.
+    Writes,
     /// A shard was recovered without its keys.
     Shard,
     /// All data, and so its id.
@@ -64,6 +69,10 @@ struct State {
     _maintenance: JoinSet<()>,
     id: u64,
     recoveries: u64,
+    /// The present run, and those that have stopped cleanly.
+    runs: Vec<String>,
+    /// Whether the server tells its steady time, which it does not before its upgrade.
+    is_upgraded: bool,
     /// The error of the wall clock, in milliseconds.
     clock_error: i64,
 }
@@ -122,6 +131,8 @@ impl Site {
             _maintenance: maintenance,
             id: new_id(),
             recoveries: 0,
+            runs: vec![new_id().to_string()],
+            is_upgraded: true,
             clock_error: 0,
         };
         Self {
@@ -147,6 +158,10 @@ impl Site {
         self.state().clock_error += milliseconds;
     }
 
+    pub(super) fn set_upgraded(&self, is_upgraded: bool) {
+        self.state().is_upgraded = is_upgraded;
+    }
+
     /// Replaces the server by one that `fill` has given its keys.
     pub(super) async fn restart(&self, loss: Loss, fill: impl AsyncFnOnce(&Client)) {
         let (server, maintenance) = start_server(self.clock);
@@ -162,6 +177,12 @@ impl Site {
                 state.id
             },
             recoveries: state.recoveries + u64::from(loss == Loss::Shard),
+            runs: [
+                &[new_id().to_string()],
+                &state.runs[usize::from(loss != Loss::Changes)..],
+            ]
+            .concat(),
+            is_upgraded: state.is_upgraded,
             clock_error: state.clock_error,
         };
         self.restarts.send_replace(());
@@ -185,6 +206,7 @@ impl Site {
             self.state(),
         );
         overview["database"] = json!(format!("{:016x}", state.id));
+        overview["runs"] = json!(state.runs);
         overview["groups"] = json!([GroupStatus {
             shard: Some(0),
             epoch: 1 + state.recoveries,
@@ -200,7 +222,7 @@ impl Site {
         overview.to_string().into()
     }
 
-    /// Gives the events of a full watch the times of this site's wall clock. Their steady time is the true time.
+    /// Gives the events of a full watch the times of this site's wall clock. The log time is the true time.
     fn redate(&self, events: &Bytes) -> Bytes {
         let state = self.state();
         let redate = |line: &str| {
@@ -209,13 +231,14 @@ impl Site {
             };
             let mut event: Value = serde_json::from_str(data).expect("JSON");
             let number = |value: &Value| value.as_i64().unwrap_or(0);
-            let shift = number(&event["steady_time"]) + state.clock_error - number(&event["time"]);
+            let shift = number(&event["steady_time"]) - STEADY_ORIGIN_MS + state.clock_error
+                - number(&event["time"]);
             event["time"] = json!((number(&event["time"]) + shift).max(0));
             for transaction in event["transactions"].as_array_mut().into_iter().flatten() {
                 transaction["time"] = json!(number(&transaction["time"]) + shift);
             }
-            if event["database"].is_string() {
-                event["database"] = json!(format!("{:016x}", state.id));
+            if !state.is_upgraded {
+                event["steady_time"] = Value::Null;
             }
             format!("data: {event}\n")
         };

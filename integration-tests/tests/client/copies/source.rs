@@ -145,10 +145,12 @@ impl Source {
         let mut keys = self.present().clone();
         match loss {
             Loss::Changes => {}
+            Loss::Writes => keys = self.states[self.last_serial().saturating_sub(2)].clone(),
             Loss::Shard => keys.retain(|_, _| rng.bool()),
             Loss::All => keys.clear(),
         }
         if loss != Loss::All {
+            keys.remove(trandb_backup::RESTORE_KEY);
             keys.insert(SERIAL.to_owned(), (self.states.len().to_string(), None));
         }
         let now = self.clock.now();

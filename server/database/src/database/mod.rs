@@ -54,6 +54,7 @@ pub type ValueWithTtl = (VersionedValue, Option<Ttl>);
 pub struct Database<S> {
     /// The id of a single server's data.
     id: u64,
+    runs: Vec<u64>,
     shards: Arc<S>,
     transactions: Transactions<S>,
     reads: ReadCounts,
@@ -68,6 +69,7 @@ impl<S: Shards> Database<S> {
         let transactions = Transactions::new(Arc::clone(&shards), context);
         Self {
             id,
+            runs: Vec::new(),
             watches: Watches::new(Arc::clone(&shards), Arc::clone(transactions.context())),
             snapshots: Snapshots::new(Arc::clone(&shards), Arc::clone(transactions.context())),
             transactions,
@@ -76,10 +78,11 @@ impl<S: Shards> Database<S> {
         }
     }
 
-    /// Gives a single server the id of the data that it has read from its disk. Otherwise each process has a new id.
+    /// Gives a single server the id and the [runs](ClusterOverview::runs) of the data on its disk. Otherwise each
+    /// process has a new id.
     #[must_use]
-    pub fn with_id(self, id: u64) -> Self {
-        Self { id, ..self }
+    pub fn with_identity(self, id: u64, runs: Vec<u64>) -> Self {
+        Self { id, runs, ..self }
     }
 
     /// Returns the shards.
@@ -123,6 +126,7 @@ impl<S: Shards> Database<S> {
             Some(_) => overview.report.status.database_of_cluster(),
             None => Some(format!("{:016x}", self.id)),
         };
+        overview.runs = self.runs.iter().map(|run| format!("{run:016x}")).collect();
         overview
     }
 

@@ -10,7 +10,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use tracing::info;
+use tracing::{info, warn};
 use trandb_storage::{OpenError, private};
 
 /// The name of a backup until it is complete. The next attempt replaces a leftover.
@@ -22,6 +22,9 @@ const WRITER_LOCK_NAME: &str = ".trandb-backup.lock";
 /// A backup may be this far ahead of the wall clock and still count as written just now. The clocks of nodes
 /// differ.
 const CLOCK_SKEW_MAX: Duration = Duration::from_mins(1);
+
+/// The factor by which a backup may be larger than each later one, and still be deleted.
+const SHRINKAGE_MAX: u64 = 2;
 
 /// A directory of backups, each of which is named by its time.
 #[derive(Debug, Clone)]
@@ -89,13 +92,27 @@ impl BackupDirectory {
     ///
     /// Backups with later names were written before the wall clock was set back. Their age is unknown,
     /// so they are counted apart: they neither displace the others, nor are they displaced.
+    ///
+    /// A backup also stays while it is much larger than each later one. The database has lost most of its data since,
+    /// so it may be the last copy.
     fn prune(&self, written: SystemTime, keep: NonZeroUsize) -> io::Result<()> {
         let times = self.list()?;
         let (earlier, later) = times.split_at(times.partition_point(|time| *time <= written));
-        [earlier, later]
-            .into_iter()
-            .flat_map(|times| times.iter().rev().skip(keep.get()))
-            .try_for_each(|old| fs::remove_file(self.path_of(*old)))
+        for times in [earlier, later] {
+            let mut largest_later = 0;
+            for (rank, time) in times.iter().rev().enumerate() {
+                let path = self.path_of(*time);
+                let bytes = fs::metadata(&path)?.len();
+                if rank >= keep.get() && bytes / SHRINKAGE_MAX <= largest_later {
+                    fs::remove_file(path)?;
+                    continue;
+                } else if rank >= keep.get() {
+                    warn!(path = %path.display(), "keeping an expired backup: all later ones are much smaller");
+                }
+                largest_later = largest_later.max(bytes);
+            }
+        }
+        Ok(())
     }
 }
 
@@ -177,6 +194,23 @@ mod tests {
     fn backups_of_the_future_displace_no_others() {
         let remaining = remaining(&[9_000, 9_100, 100, 200, 300], 2);
         assert_eq!(remaining, [200, 300, 9_000, 9_100].map(at));
+    }
+
+    #[test]
+    fn last_backup_before_a_loss_stays_until_the_database_has_grown_again() {
+        let folder = tempfile::tempdir().unwrap();
+        let directory = BackupDirectory::new(folder.path());
+        let publish = |seconds, bytes| {
+            let mut backup = directory.begin().unwrap().expect("no other writer");
+            backup.write(&vec![0; bytes]).unwrap();
+            backup.publish(at(seconds), NonZeroUsize::MIN).unwrap();
+            directory.list().unwrap()
+        };
+        publish(1, 1_000);
+        publish(2, 900);
+        publish(3, 100);
+        assert_eq!(publish(4, 400), [2, 4].map(at));
+        assert_eq!(publish(5, 450), [at(5)]);
     }
 
     #[test]

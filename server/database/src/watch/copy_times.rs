@@ -2,8 +2,8 @@
 //!
 //! - Keys expire by the steady time of their shard, which stands still while the shard has no leader. Events carry the
 //!   steady time of the slowest shard.
-//! - The renewal of a session changes no key, so no log has it. The watcher asks the shards for the keys of sessions, and
-//!   sends each a new time to live.
+//! - The renewal of a session changes no key, so no log has it. The watcher asks the shards for the keys of sessions,
+//!   and sends each a new time to live.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -23,12 +23,17 @@ use crate::{
 /// The time between two rounds of queries.
 const INTERVAL: Duration = Duration::from_secs(1);
 
+/// The steady time of a cluster begins at zero. With this origin, changes from before a long outage get no negative
+/// one.
+const STEADY_ORIGIN_MS: u64 = 1 << 40;
+
 /// The state of one full watcher.
 #[derive(Debug)]
 pub(super) struct CopyTimes {
     prefix: String,
-    /// The greatest lag of a shard's steady time behind log time, in milliseconds.
-    skipped_ms: u64,
+    /// The greatest lag of a shard's steady time behind log time, in milliseconds. `None` while the protocol
+    /// lacks its query.
+    skipped_ms: Option<u64>,
     asked_at: Instant,
     /// The log time of the last query for renewals.
     renewed_until: LogTime,
@@ -52,8 +57,8 @@ impl CopyTimes {
     }
 
     /// Converts a log time.
-    pub(super) fn steady(&self, time: LogTime) -> u64 {
-        time.0.saturating_sub(self.skipped_ms)
+    pub(super) fn steady(&self, time: LogTime) -> Option<u64> {
+        Some((time.0 + STEADY_ORIGIN_MS).saturating_sub(self.skipped_ms?))
     }
 
     /// Asks the shards, if that is due.
@@ -108,9 +113,9 @@ impl CopyTimes {
     }
 }
 
-async fn skipped_ms(shards: &impl Shards) -> Result<u64, WatchError> {
+async fn skipped_ms(shards: &impl Shards) -> Result<Option<u64>, WatchError> {
     if !speaks(shards, protocol::TRUE_TTLS) {
-        return Ok(0);
+        return Ok(None);
     }
     let of_one = |shard| async move {
         match logs::query(shards, shard, Query::SkippedTime).await? {
@@ -119,7 +124,7 @@ async fn skipped_ms(shards: &impl Shards) -> Result<u64, WatchError> {
         }
     };
     let all = in_one_layout(shards, |layout| try_join_all(layout.shards().map(of_one))).await?;
-    Ok(all.into_iter().max().unwrap_or(0))
+    Ok(all.into_iter().max())
 }
 
 async fn renewals(

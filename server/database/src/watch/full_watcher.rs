@@ -90,10 +90,9 @@ impl<S: Shards> FullWatcher<S> {
         })
     }
 
-    /// The text of the first event, which gives the client a cursor, the present time and the id of the database.
-    pub fn ready_event(&self, database: Option<String>) -> Vec<u8> {
-        let mut data = self.event_at(self.context.now(), Vec::new());
-        data.database = database;
+    /// The text of the first event, which gives the client a cursor and the present time.
+    pub fn ready_event(&self) -> Vec<u8> {
+        let data = self.event_at(self.context.now(), Vec::new());
         let mut output = b"retry: 1000\nevent: ready\n".to_vec();
         event::write_data(&mut output, &data);
         event::write_id(&mut output, &self.cursor);
@@ -203,7 +202,7 @@ impl<S: Shards> FullWatcher<S> {
 
     fn event_at(&self, time: LogTime, transactions: Vec<FullTransaction>) -> FullEvent {
         let mut event = FullEvent::new(time.0.saturating_add_signed(self.offset), transactions);
-        event.steady_time = Some(self.times.steady(time));
+        event.steady_time = self.times.steady(time);
         event
     }
 }

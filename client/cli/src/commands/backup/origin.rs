@@ -21,9 +21,9 @@ pub(super) enum Origin {
 }
 
 impl Origin {
-    pub(super) fn open(path: &Path, choice: Choice) -> Result<Self, Failure> {
+    pub(super) fn open(path: &Path, choice: Choice, warn: impl Fn(&str)) -> Result<Self, Failure> {
         if path.is_dir() {
-            let moment = find(&Archive::new(path), choice)?;
+            let moment = find(&Archive::new(path), choice, warn)?;
             return Ok(Self::Moment(
                 Box::new(moment),
                 KeyProgress::new(None, false),
@@ -47,17 +47,24 @@ impl Origin {
     }
 }
 
-fn find(archive: &Archive, choice: Choice) -> Result<Moment, Failure> {
+fn find(archive: &Archive, choice: Choice, warn: impl Fn(&str)) -> Result<Moment, Failure> {
     // After a gap the database may have lost its data, so that the last moment is not the one that the user wants.
     if choice == Choice::Last
-        && let Some((before, last)) = archive.last_gap()?
+        && let Some(gaps) = archive.gaps()?
     {
-        let what =
-            format!("changes are missing after {before}: the database may have lost data then");
-        let hint = format!(
-            "choose --at {before} for the last moment before the gap, or --at {last} for the last of all"
+        let ends: Vec<_> = gaps.ends_before.iter().map(ToString::to_string).collect();
+        let what = format!(
+            "changes are missing after {}: the database may have lost data then",
+            ends.join(", and after ")
         );
-        return Err(Failure::new(Exit::Refused, what).with_hint(hint));
+        if gaps.is_recent {
+            let hint = format!(
+                "choose --at with the last moment before the loss, or --at {} for the last of all",
+                gaps.last
+            );
+            return Err(Failure::new(Exit::Refused, what).with_hint(hint));
+        }
+        warn(&what);
     }
     archive.find(choice).map_err(|error| {
         if error.is_damage() {

@@ -10,7 +10,7 @@ use std::{
 
 use futures_util::TryStreamExt as _;
 use serde::Serialize;
-use trandb_archive::{MirrorState, Origin as _, STATE_KEY, Time, groups};
+use trandb_archive::{MirrorState, Origin as _, RestoreError, STATE_KEY, Time, groups};
 use trandb_backup::RESTORE_KEY;
 use trandb_client::{
     Check, Client, Key, Mutation, TransactionOps, Ttl, Value, Version, predicate::Predicates,
@@ -71,7 +71,7 @@ pub(super) async fn repair(
     prefix: &str,
     newer: Newer,
 ) -> Result<(), Failure> {
-    let saved = read(&mut origin, prefix).await?;
+    let saved = read(&mut origin, prefix, newer).await?;
     let (taken_at, age) = (origin.summary().taken_at, Time::now().since(origin.time()));
     let Differences {
         missing,
@@ -107,6 +107,13 @@ pub(super) async fn repair(
         unchanged: equal,
         kept,
     };
+    if report.deleted > 0 && !context.json {
+        let line = format!(
+            "deleting {} that the backup lacks\n",
+            format_key_count(report.deleted)
+        );
+        progress::say(line.as_bytes());
+    }
     let written = write(&context.client, [surplus, changed, missing].concat()).await;
     written.map_err(|failure| failure.with_hint("the repair is incomplete: repeat the command"))?;
     report.say(context.json)
@@ -117,7 +124,7 @@ fn is_bookkeeping(key: &Key) -> bool {
     [RESTORE_KEY, STATE_KEY].contains(&key.as_str())
 }
 
-async fn read(origin: &mut Origin, prefix: &str) -> Result<Saved, Failure> {
+async fn read(origin: &mut Origin, prefix: &str, newer: Newer) -> Result<Saved, Failure> {
     let (mut saved, mut mirror) = (Saved::new(), None);
     while let Some(block) = origin.next_block()? {
         for (key, value, ttl) in block {
@@ -132,6 +139,11 @@ async fn read(origin: &mut Origin, prefix: &str) -> Result<Saved, Failure> {
         tokio::task::yield_now().await;
     }
     if let Some(mirror) = mirror {
+        if !mirror.is_consistent() && newer == Newer::Replace {
+            let failure = Failure::new(Exit::Refused, RestoreError::IncompleteMirror.to_string());
+            return Err(failure
+                .with_hint("--replace would delete them; --if-absent writes what the backup has"));
+        }
         for (key, (_, ttl)) in &mut saved {
             *ttl = ttl.map(|ttl| mirror.true_ttl(key, ttl));
         }
@@ -139,8 +151,8 @@ async fn read(origin: &mut Origin, prefix: &str) -> Result<Saved, Failure> {
     Ok(saved)
 }
 
-/// Whether a key that had the time to live `saved` has only aged since, by at most `age`. Keys age less while their cluster
-/// is down.
+/// Whether a key that had the time to live `saved` has only aged since, by at most `age`. Keys age less while their
+/// cluster is down.
 fn has_only_aged(saved: Option<Ttl>, present: Option<Ttl>, age: Duration) -> bool {
     let (Some(saved), Some(present)) = (saved.map(Duration::from), present.map(Duration::from))
     else {
@@ -198,7 +210,8 @@ async fn compare(
                 .push((Mutation::Delete { key: entry.key }, version)),
         }
     }
-    // A backup has a time to live for a key of a session. The key itself lives as long as its session, and must stay so.
+    // A backup has a time to live for a key of a session. The key itself lives as long as its session, and must stay
+    // so.
     let with_saved_ttl = retimed.iter().filter(|(_, _, saved, _)| saved.is_some());
     let own_ttls: BTreeMap<_, _> = with_saved_ttl
         .map(|(key, own, ..)| (key.clone(), *own))

@@ -22,7 +22,8 @@ use crate::{
 pub(crate) struct Restore {
     /// File to read, - for standard input, or the directory of `trandb backup --follow`
     file: PathBuf,
-    /// The moment to restore from a directory: 2030-01-31T12:00:00Z, with another offset, or '5m ago' [default: its last]
+    /// The moment to restore from a directory: 2030-01-31T12:00:00Z, with another offset, or '5m ago' [default: its
+    /// last]
     #[arg(long, value_name = "TIME", value_parser = moment)]
     at: Option<Time>,
     /// With --at, if the database's clock was set back: 1 for the first moment at which it has shown that time
@@ -72,10 +73,17 @@ pub(crate) async fn restore(context: &Context, options: &Restore) -> Result<(), 
 
 async fn open(context: &Context, options: &Restore) -> Result<Origin, Failure> {
     let (path, choice) = (options.file.clone(), choose(context, options).await?);
-    let opened = spawn_blocking(move || Origin::open(&path, choice)).await;
+    // With --json, standard error has one object only.
+    let is_quiet = context.json;
+    let warn = move |warning: &str| {
+        if !is_quiet {
+            progress::say(format!("warning: {warning}\n").as_bytes());
+        }
+    };
+    let opened = spawn_blocking(move || Origin::open(&path, choice, warn)).await;
     let origin = opened.map_err(|error| Failure::internal(&error))??;
-    if let Some(warning) = future_warning(origin.time()).filter(|_| !context.json) {
-        progress::say(format!("warning: {warning}\n").as_bytes());
+    if let Some(warning) = future_warning(origin.time()) {
+        warn(&warning);
     }
     Ok(origin)
 }

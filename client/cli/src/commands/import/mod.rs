@@ -74,11 +74,13 @@ pub(crate) struct Import {
 }
 
 pub(crate) async fn import(context: &Context, options: &Import) -> Result<(), Failure> {
+    // Before the first read, which a pipe may block.
+    let interrupt = Interrupt::listen_with_sigterm()?;
     let text = Text::open(options.input.as_deref())?;
     let progress = KeyProgress::new(text.size, false);
     let records = input::read(text, options.from_line)?;
     let mut run = Run::new(context.client.clone(), options, progress);
-    let result = run.all_records(records).await;
+    let result = run.all_records(records, interrupt).await;
     run.progress.clear();
     run.summary().say(context.json)?;
     result.map_err(|failure| {
@@ -131,8 +133,12 @@ impl Run {
     }
 
     /// Sends records until the end or the first failure, and waits for requests in flight.
-    async fn all_records(&mut self, records: mpsc::Receiver<Batch>) -> Result<(), Failure> {
-        let mut first = self.send_records(records).await.err();
+    async fn all_records(
+        &mut self,
+        records: mpsc::Receiver<Batch>,
+        interrupt: Interrupt,
+    ) -> Result<(), Failure> {
+        let mut first = self.send_records(records, interrupt).await.err();
         while let Some(answer) = self.in_flight.join_next().await {
             let answer = answer.map_err(|error| Failure::internal(&error));
             if let Err(failure) = answer.and_then(|answer| self.finish(answer)) {
@@ -145,8 +151,11 @@ impl Run {
         first.map_or(Ok(()), Err)
     }
 
-    async fn send_records(&mut self, mut records: mpsc::Receiver<Batch>) -> Result<(), Failure> {
-        let mut interrupt = Interrupt::listen_with_sigterm()?;
+    async fn send_records(
+        &mut self,
+        mut records: mpsc::Receiver<Batch>,
+        mut interrupt: Interrupt,
+    ) -> Result<(), Failure> {
         let mut read_all = false;
         while !(read_all && self.ready.is_empty()) {
             self.send_what_may_go()?;

@@ -1,10 +1,12 @@
-//! Every copy of a key has its true time to live, and mirrors of an earlier release go on.
+//! Single cases: times to live in copies of copies, keys of sessions, and mirrors of an earlier release.
 
 use std::{future::pending, time::Duration};
 
 use serde_json::json;
 use tokio::{task::JoinSet, time::sleep};
-use trandb_archive::{Error, Mirror, MirrorError, STATE_KEY, promote};
+use trandb_archive::{
+    Error, Mirror, MirrorError, MirrorState, STATE_KEY, compare, promote, release_keys,
+};
 use trandb_client::{Client, Ttl};
 
 use super::{
@@ -180,4 +182,104 @@ async fn mirror_of_the_last_release_is_promoted() {
     let (_, target) = mirror_of_the_last_release(TrueClock::start()).await;
     promote(&target.client(), false).await.expect("promoted");
     assert!((590..=600).contains(&ttl(&target.client(), "lock").await));
+}
+
+#[tokio::test(start_paused = true)]
+async fn comparison_finds_a_time_to_live_that_the_mirror_lacks() {
+    let clock = TrueClock::start();
+    let (source, target) = (Site::start("source", clock), Site::start("standby", clock));
+    let (client, mut running) = (source.client(), mirror(&source, &target));
+    let session = client.open_session(seconds(300)).await.expect("a session");
+    client
+        .put("of a session", "v")
+        .session(session.id())
+        .await
+        .expect("written");
+    client
+        .put("extended", "v")
+        .ttl(seconds(60))
+        .await
+        .expect("written");
+    sleep(seconds(3)).await;
+    running.shutdown().await;
+    sleep(seconds(20)).await;
+    client
+        .set_ttl("extended", seconds(600))
+        .await
+        .expect("written");
+    let found = compare(&client, &target.client(), pending())
+        .await
+        .expect("compared")
+        .expect("no stop");
+    assert_eq!((found.equal, found.lagging, found.different), (1, 1, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn keys_of_a_mirror_without_its_state_can_be_released() {
+    let clock = TrueClock::start();
+    let (source, target) = (Site::start("source", clock), Site::start("standby", clock));
+    source
+        .client()
+        .put("lock", "v")
+        .ttl(seconds(5))
+        .await
+        .expect("written");
+    let mut running = mirror(&source, &target);
+    sleep(seconds(2)).await;
+    running.shutdown().await;
+    target.client().delete(STATE_KEY).await.expect("deleted");
+    release_keys(&target.client()).await.expect("released");
+    sleep(seconds(10)).await;
+    assert_eq!(target.client().list("").await.expect("a page").keys, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn copies_of_a_state_mislead_no_mirror() {
+    let clock = TrueClock::start();
+    let [source, first, second, imported] =
+        ["source", "first", "second", "imported"].map(|name| Site::start(name, clock));
+    source.client().put("k", "v").await.expect("written");
+    let (mut running, _chained) = (mirror(&source, &first), mirror(&first, &second));
+    sleep(seconds(3)).await;
+    running.shutdown().await;
+    MirrorState::check(&second.client())
+        .await
+        .expect("a moment");
+
+    let state = first
+        .client()
+        .get(STATE_KEY)
+        .await
+        .expect("read")
+        .expect("a state")
+        .value;
+    imported
+        .client()
+        .put(STATE_KEY, state.clone())
+        .await
+        .expect("written");
+    let refused = mirror(&source, &imported)
+        .join_next()
+        .await
+        .expect("a task")
+        .expect("no panic");
+    assert!(
+        matches!(refused, Err(Error::Mirror(MirrorError::ForeignState))),
+        "{refused:?}"
+    );
+
+    // The first mirror begins a new copy.
+    let mut state: serde_json::Value = serde_json::from_slice(&state).expect("JSON");
+    state["cursor"] = serde_json::Value::Null;
+    first
+        .client()
+        .put(STATE_KEY, state.to_string())
+        .await
+        .expect("written");
+    sleep(seconds(2)).await;
+    let status = MirrorState::check(&second.client()).await;
+    assert!(
+        matches!(status, Err(Error::Mirror(MirrorError::Incomplete))),
+        "{status:?}"
+    );
 }

@@ -1,10 +1,14 @@
 //! The failures of followers, restores and mirrors.
 
+mod mirror;
+mod restore;
+
 use std::{io, path::PathBuf};
 
 use trandb_backup::InvalidBackup;
 
-use crate::{mirror::MirrorError, restore::RestoreError, time::Time};
+pub use self::{mirror::MirrorError, restore::RestoreError};
+use crate::time::Time;
 
 /// A failure. Its message says what to do, unless its source does.
 #[derive(Debug, thiserror::Error)]
@@ -16,7 +20,7 @@ pub enum Error {
     /// A request to the target of a mirror has failed.
     #[error("the mirror cannot be read or written")]
     Target(#[source] trandb_client::Error),
-    /// Another database has answered in the place of the one that was being copied.
+    /// The database has another id than the one that was being copied.
     #[error("another database has taken the place of the one that was being copied")]
     Replaced,
     /// A server of a later release has sent a change that this one does not know.
@@ -41,6 +45,9 @@ pub enum Error {
     /// A file of a chain is missing, or belongs to another chain.
     #[error("{} is missing, or does not continue the file before it", .0.display())]
     Missing(PathBuf),
+    /// The open segment was damaged while it was being written.
+    #[error("{} was damaged, and has lost its latest changes: start the follower again at once, and it fetches them anew", .0.display())]
+    Cut(PathBuf),
     /// Another process writes the archive.
     #[error("another process follows into {}", .0.display())]
     InUse(PathBuf),
@@ -159,7 +166,6 @@ impl Error {
             Self::Io { source, .. } => {
                 matches!(source.kind(), StorageFull | QuotaExceeded | NotFound)
             }
-            Self::Replaced => true,
             _ => false,
         }
     }

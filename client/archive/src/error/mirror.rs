@@ -2,7 +2,6 @@
 
 use trandb_client::Key;
 
-use super::state::STATE_KEY;
 use crate::digest::keys;
 
 /// The advice when the target may hold what no other database has.
@@ -22,7 +21,7 @@ pub enum MirrorError {
     )]
     NotEmpty(Key),
     /// The target's state is not readable.
-    #[error("the key {STATE_KEY} of the target is not the state of a mirror")]
+    #[error("the key trandb/mirror of the target is not the state of a mirror")]
     UnknownState,
     /// The target mirrors this other prefix.
     #[error(
@@ -40,6 +39,11 @@ pub enum MirrorError {
         "GAP: a shard of the source was recovered, so the source may have lost data. {LAST_COPY}"
     )]
     SourceRecovered,
+    /// The source is a single server that has not stopped cleanly.
+    #[error(
+        "GAP: the source has crashed or was started from a copy of its data, so it may have lost writes. {LAST_COPY}"
+    )]
+    SourceCrashed,
     /// The source has another id.
     #[error(
         "GAP: the source has lost all its data, or is another database than the one that was mirrored. {LAST_COPY}"
@@ -93,9 +97,20 @@ pub enum MirrorError {
         "the mirror is in the middle of a copy or of a large transaction, so its keys are not those of one moment"
     )]
     Incomplete,
-    /// The target has another id, or a shard of it was recovered.
+    /// A shard of the target was recovered.
     #[error(
-        "the mirror may have lost data: a shard was recovered, or its keys come from a backup. `trandb mirror` copies all keys again"
+        "a shard of the mirror was recovered, so keys may be missing. `trandb mirror` copies all keys again"
     )]
-    TargetLostData,
+    TargetRecovered,
+    /// The recovery of a shard of the target has lost the state.
+    #[error(
+        "the target has lost its state as a mirror in the recovery of a shard. --start-over copies all keys again. If \
+         the source is lost too, `trandb mirror promote --without-state` lets the remaining keys expire"
+    )]
+    StateLost,
+    /// The state names another database as its target.
+    #[error(
+        "the key trandb/mirror comes from another database, by an import or a restore: this one is no mirror"
+    )]
+    ForeignState,
 }

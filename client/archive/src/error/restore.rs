@@ -1,0 +1,44 @@
+//! The reasons why a restore cannot begin, or is not verified.
+
+use trandb_client::Key;
+
+use crate::time::Time;
+
+/// The reason why a restore cannot begin, or is not verified.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum RestoreError {
+    /// A new restore has found this key.
+    #[error("the database is not empty: it has the key {0:?}")]
+    NotEmpty(Key),
+    /// A new restore has found a part of the restore of this moment.
+    #[error("the database holds an unfinished restore of {0}")]
+    Unfinished(Time),
+    /// A resume has found the record of another restore.
+    #[error("the unfinished restore is of other keys, as of {0}: a resume would mix the two")]
+    OtherOrigin(Time),
+    /// A resume has found a key with another value, or without a record keys that the origin lacks.
+    #[error("the database holds other data: {0}")]
+    OtherData(String),
+    /// The record has changed meanwhile.
+    #[error("another restore writes to the database, or the database has lost its data")]
+    Overtaken,
+    /// The origin has a block that no transaction can write.
+    #[error("the backup has an invalid block: {0}")]
+    InvalidBlock(trandb_client::InvalidTransaction),
+    /// The origin is the copy of a mirror that held no moment.
+    #[error(
+        "the backup is that of a mirror in the middle of a copy or of a large transaction, so keys may be missing"
+    )]
+    IncompleteMirror,
+    /// The target does not have what was written.
+    #[error(
+        "the restored database differs from the backup: it has {found}, and should have {expected}"
+    )]
+    Differs {
+        /// The count and the digest of the origin.
+        expected: String,
+        /// Those of the target.
+        found: String,
+    },
+}
