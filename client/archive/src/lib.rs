@@ -43,8 +43,8 @@ pub use self::{
     error::{Error, MirrorError, RestoreError},
     follower::{Follower, Progress},
     mirror::{
-        Comparison, Mirror, MirrorProgress, MirrorState, STATE_KEY, StartOver, compare, promote,
-        release_keys,
+        Comparison, Mirror, MirrorProgress, MirrorState, STATE_KEY, StartOver, compare,
+        is_bookkeeping, promote, release_keys,
     },
     restore::{Origin, RestoreRecord, restore},
     time::{CLOCK_SKEW_MAX, Time},

@@ -47,9 +47,9 @@ pub(crate) async fn delete(deployment: &Deployment<'_>) -> anyhow::Result<()> {
     .await
 }
 
-/// Writes 3 MB in small values, which a restore needs several transactions for.
+/// Writes 5.5 MB in small values, which a restore needs several transactions for.
 pub(crate) async fn write_small_values(deployment: &Deployment<'_>) -> anyhow::Result<()> {
-    for part in 0..30 {
+    for part in 0..55 {
         retry("small values are written", async || {
             let transaction = deployment.client(deployment.member_in_turn(part)).begin();
             for number in 0..100 {

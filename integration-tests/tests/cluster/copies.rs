@@ -154,25 +154,54 @@ async fn only_a_run_that_has_stopped_cleanly_stays_listed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn backup_of_an_incomplete_mirror_is_no_success() {
-    let (folder, mirror, server) = (
-        tempfile::tempdir().expect("a folder"),
-        ServerProcess::start(&[]),
-        ServerProcess::start(&[]),
-    );
-    let state = json!({ "prefix": "", "cursor": null, "time": 0 }).to_string();
-    client(mirror.address())
-        .put(STATE_KEY, state)
-        .await
-        .expect("written");
-    let backup = folder.path().join("backup").display().to_string();
-    cli(mirror.address(), &format!("backup {backup}"), 0);
-    assert!(cli(server.address(), &format!("restore {backup}"), 3).contains("keys may be missing"));
-    cli(
-        server.address(),
-        &format!("restore {backup} --prefix k --replace"),
-        4,
-    );
+async fn backup_of_an_incomplete_database_is_no_success() {
+    for key in [STATE_KEY, RESTORE_KEY] {
+        let (folder, source, server) = (
+            tempfile::tempdir().expect("a folder"),
+            ServerProcess::start(&[]),
+            ServerProcess::start(&[]),
+        );
+        let state = json!({ "prefix": "", "cursor": null, "time": 0 }).to_string();
+        client(source.address())
+            .put(key, state)
+            .await
+            .expect("written");
+        let backup = folder.path().join("backup").display().to_string();
+        cli(source.address(), &format!("backup {backup}"), 0);
+        assert!(
+            cli(server.address(), &format!("restore {backup}"), 3).contains("keys may be missing")
+        );
+        cli(
+            server.address(),
+            &format!("restore {backup} --prefix k --replace"),
+            4,
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn server_follows_into_an_archive_only_with_data_of_that_archive() {
+    let archive = tempfile::tempdir().expect("a folder");
+    let backups = format!("--backup-dir={}", archive.path().display());
+    for (value, expected) in [
+        ("old", "saved all keys"),
+        ("other", "another database"),
+        ("old", "saved all keys"),
+    ] {
+        let folder = tempfile::tempdir().expect("a folder");
+        let data = format!("--data-dir={}", folder.path().display());
+        let mut server = ServerProcess::start(&[&data]);
+        client(server.address())
+            .put("k", value)
+            .await
+            .expect("written");
+        server.signal(Signal::SIGTERM);
+        server.wait_for_exit().await;
+        let mut server = ServerProcess::start(&[&data, &backups, "--backup-follow=1h"]);
+        eventually(expected, async || server.log().contains(expected)).await;
+        server.signal(Signal::SIGTERM);
+        server.wait_for_exit().await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

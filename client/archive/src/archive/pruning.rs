@@ -5,15 +5,12 @@
 //!
 //! The chains between two gaps are a *series*. The database may have lost data in a gap, so the last whole chain of a
 //! series may be the last copy of that data. It stays until the operator deletes it. There is one exception, which
-//! bounds the archive of a follower that often falls behind: the database has lost nothing in the gap, and another gap
-//! has followed.
+//! bounds the archive of a follower that often falls behind: the database has lost nothing in the gap, the next series
+//! has a whole chain, and another gap has followed.
 
 use std::{collections::BTreeMap, time::Duration};
 
-use super::{
-    Archive,
-    chain::{Chain, ListedChain},
-};
+use super::{Archive, chain::ListedChain};
 use crate::{database::Fate, error::Error, time::Time};
 
 /// Deletes the expired chains of an archive.
@@ -57,15 +54,15 @@ impl Pruner {
         for (index, series) in all_series.iter().enumerate() {
             let expired = &series[..expired.saturating_sub(first).min(series.len())];
             first += series.len();
-            let has_lost_nothing = |next: &ListedChain| {
-                let before = &series[series.len() - 1].manifest.database;
-                next.manifest.database.fate_since(before) == Fate::Kept
-            };
             let deletable = match &all_series[index + 1..] {
                 _ if expired.is_empty() => 0,
                 [] => series.len(),
-                [next, _, ..] if has_lost_nothing(&next[0]) => series.len(),
-                _ => self.last_whole(series),
+                [next, _, ..]
+                    if has_lost_nothing(series, next) && self.last_whole(next).is_some() =>
+                {
+                    series.len()
+                }
+                _ => self.last_whole(series).unwrap_or(0),
             };
             for (position, ListedChain { chain, .. }) in expired.iter().enumerate() {
                 if position >= deletable && chain.base().exists() {
@@ -82,18 +79,23 @@ impl Pruner {
         Ok(pruned)
     }
 
-    /// The index of the last whole chain, or 0 without any.
-    fn last_whole(&mut self, series: &[ListedChain]) -> usize {
-        let mut is_whole = |chain: &Chain| {
+    /// The index of the last whole chain.
+    fn last_whole(&mut self, series: &[ListedChain]) -> Option<usize> {
+        series.iter().rposition(|ListedChain { chain, .. }| {
             *self
                 .verdicts
                 .entry(chain.begin)
                 .or_insert_with(|| chain.verify().is_ok())
-        };
-        // The first chain needs no verdict.
-        let later = series[1..]
-            .iter()
-            .rposition(|listed| is_whole(&listed.chain));
-        later.map_or(0, |index| index + 1)
+        })
     }
+}
+
+/// Whether the database has certainly lost nothing between two series. A manifest names only the run of a single server
+/// in which its chain began, and any later run may have lost writes. So every restart counts as a loss.
+fn has_lost_nothing(series: &[ListedChain], next: &[ListedChain]) -> bool {
+    let (before, after) = (
+        &series[series.len() - 1].manifest.database,
+        &next[0].manifest.database,
+    );
+    after.fate_since(before) == Fate::Kept && after.runs.first() == before.runs.first()
 }

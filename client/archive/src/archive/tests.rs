@@ -12,11 +12,13 @@ use trandb_common::{Key, Ttl, Value};
 
 use super::{
     chain::Chain,
+    manifest::Manifest,
     pruning::{Pruned, Pruner},
     segment_writer::SegmentWriter,
 };
 use crate::{
     Archive, Break, Error, Period, Time,
+    database::Database,
     files::{create_directory, hidden},
 };
 
@@ -263,4 +265,44 @@ fn time_that_a_clock_has_skipped_into_the_future_is_refused() {
     };
     assert!(matches!(at(20_000), Err(Error::NotCovered { .. })));
     assert!(at(3_600_000).is_ok());
+}
+
+/// Prunes three series of one chain each. Returns whether the first one is deleted.
+fn prunes_across_two_gaps(change: fn(&mut Database, &Chain)) -> bool {
+    let folder = tempfile::tempdir().unwrap();
+    for number in 0..3 {
+        let chain = chain(&folder, 10_000 * (number + 1), Vec::new());
+        let mut manifest = Manifest {
+            number,
+            ..Manifest::default()
+        };
+        (manifest.database.id, manifest.database.runs) =
+            (Some("one".to_owned()), vec!["first".to_owned()]);
+        if number == 1 {
+            change(&mut manifest.database, &chain);
+        }
+        manifest.write(&chain.manifest()).unwrap();
+    }
+    let pruned = Pruner::new(Duration::ZERO)
+        .prune(&Archive::new(folder.path()), 1)
+        .unwrap();
+    assert!(pruned.kept.contains(&Time(20_000)), "{pruned:?}");
+    pruned.deleted == [Time(10_000)]
+}
+
+#[test]
+fn chain_before_an_older_gap_goes_only_if_nothing_can_be_lost() {
+    assert!(prunes_across_two_gaps(|_, _| {}));
+    assert!(!prunes_across_two_gaps(|database, _| database.id = None));
+    assert!(!prunes_across_two_gaps(
+        |database, _| database.recoveries += 1
+    ));
+    assert!(!prunes_across_two_gaps(|database, _| database
+        .runs
+        .insert(0, "second".to_owned())));
+    assert!(!prunes_across_two_gaps(|_, chain| fs::write(
+        chain.base(),
+        "damaged"
+    )
+    .unwrap()));
 }

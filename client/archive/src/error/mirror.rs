@@ -94,7 +94,8 @@ pub enum MirrorError {
     NoMirror,
     /// The target holds no moment yet.
     #[error(
-        "the mirror is in the middle of a copy or of a large transaction, so its keys are not those of one moment"
+        "the keys of the mirror are not those of one moment: it is in the middle of a copy or of a large transaction, or \
+         its source is incomplete"
     )]
     Incomplete,
     /// A shard of the target was recovered.

@@ -31,6 +31,9 @@ pub enum RestoreError {
         "the backup is that of a mirror in the middle of a copy or of a large transaction, so keys may be missing"
     )]
     IncompleteMirror,
+    /// The origin is the copy of a database that was being restored.
+    #[error("the backup was taken in the middle of a restore, so keys may be missing")]
+    IncompleteRestore,
     /// The target does not have what was written.
     #[error(
         "the restored database differs from the backup: it has {found}, and should have {expected}"

@@ -9,6 +9,7 @@ mod new_chain;
 mod owner;
 mod progress;
 mod recorder;
+mod sample;
 
 use std::{
     collections::BTreeSet,
@@ -28,7 +29,9 @@ use trandb_backup::{RESTORE_KEY, changes::Position};
 use trandb_client::Client;
 
 pub use self::progress::Progress;
-use self::{audit::Audit, lock::LockedArchive, new_chain::NewChain, recorder::Recorder};
+use self::{
+    audit::Audit, lock::LockedArchive, new_chain::NewChain, recorder::Recorder, sample::Sample,
+};
 use crate::{
     archive::{
         Archive,
@@ -70,8 +73,8 @@ struct Memory {
     followed_ms: u64,
     /// The chain that is being written, with the age of the archive at its last sync.
     saved: Option<(Chain, u64)>,
-    /// Whether the database was seen without data of its own.
-    was_empty: bool,
+    /// Whether the database was seen empty, or with data of the archive.
+    is_new: bool,
     /// The time before which no successor is tried, since the last one has failed.
     next_base_at: Option<Instant>,
     /// The expired chains that were reported as kept.
@@ -244,9 +247,18 @@ impl Follower {
     ) -> Result<Vec<ListedChain>, Error> {
         let chains = archive.work(Archive::chains).await?;
         let other_owner =
-            || owner::other_owner(&chains, database, &self.place, self.memory().was_empty);
-        if other_owner().is_some() && (self.is_empty().await? || self.is_being_restored().await?) {
-            self.memory().was_empty = true;
+            || owner::other_owner(&chains, database, &self.place, self.memory().is_new);
+        if let (Some(_), Some(newest)) = (other_owner(), chains.last())
+            && !matches!(self.place, Place::Endpoints(_))
+        {
+            // A short restore may be over before this look.
+            let is_new = self.is_empty().await?
+                || self.is_being_restored().await?
+                || Sample::of(archive, &newest.chain)
+                    .await?
+                    .has_value_in(&self.client)
+                    .await?;
+            self.memory().is_new = is_new;
         }
         match other_owner() {
             None => Ok(chains),
@@ -257,8 +269,7 @@ impl Follower {
         }
     }
 
-    /// Guesses whether the database is that of a chain which names none, or its successor. It is if it has one of the
-    /// first keys of the base, or has no data of its own.
+    /// Guesses whether the database is that of a chain which names none, or its successor.
     async fn resembles(&self, archive: &LockedArchive, chain: &Chain) -> Result<bool, Error> {
         if self.place == Place::ServerInMemory
             || self.is_empty().await?
@@ -266,23 +277,8 @@ impl Follower {
         {
             return Ok(true);
         }
-        let chain = chain.clone();
-        let block = archive
-            .work(move |_| chain.open_base()?.next_block())
-            .await?
-            .unwrap_or_default();
-        for (key, ..) in &block {
-            if self.has_key(key.as_str()).await? {
-                return Ok(true);
-            }
-        }
-        Ok(block.is_empty())
-    }
-
-    /// The follower within a server reaches no route of a single key, so this is a listing.
-    async fn has_key(&self, key: &str) -> Result<bool, Error> {
-        let listed = self.client.list(key).limit(1).await?.keys;
-        Ok(listed.iter().any(|listed| listed.key.as_str() == key))
+        let sample = Sample::of(archive, chain).await?;
+        Ok(sample.is_empty() || sample.has_key_in(&self.client).await?)
     }
 
     async fn is_empty(&self) -> Result<bool, Error> {
@@ -290,7 +286,7 @@ impl Follower {
     }
 
     async fn is_being_restored(&self) -> Result<bool, Error> {
-        self.has_key(RESTORE_KEY).await
+        Ok(sample::read(&self.client, RESTORE_KEY).await?.is_some())
     }
 
     /// Waits while the database is being restored, and while it is empty and the archive is not. A database that has
@@ -330,7 +326,7 @@ impl Follower {
             number: chains.last().map_or(0, |newest| newest.manifest.number + 1),
             continues: false,
             followed_ms: self.memory().followed_ms,
-            database,
+            database: database.without_earlier_runs(),
             place: Some(self.place.clone()),
         };
         changes.position_mut().followed_ms = manifest.followed_ms;

@@ -8,13 +8,13 @@ use crate::{
     database::{Database, Fate, Place},
 };
 
-/// Returns the archive's owner in words, if that is another database. `was_empty` tells whether the follower has seen
-/// `database` without data of its own.
+/// Returns the archive's owner in words, if that is another database. `is_new` tells whether the follower has seen
+/// `database` empty, or with data of the archive.
 pub(super) fn other_owner(
     chains: &[ListedChain],
     database: &Database,
     place: &Place,
-    was_empty: bool,
+    is_new: bool,
 ) -> Option<String> {
     let mut manifests = chains.iter().map(|listed| &listed.manifest);
     let is_known = manifests.clone().any(|manifest| {
@@ -34,7 +34,7 @@ pub(super) fn other_owner(
         (_, Place::Endpoints(_)) => false,
         // Each start of such a server is a loss of all data.
         (Place::ServerInMemory, Place::ServerInMemory) => true,
-        (_, Place::ServerOnDisk | Place::ServerInMemory) => was_empty,
+        (_, Place::ServerOnDisk | Place::ServerInMemory) => is_new,
     };
     let id = owner.id.as_deref().unwrap_or("one without an id");
     (!is_known && !is_successor).then(|| format!("{id} {old_place}"))

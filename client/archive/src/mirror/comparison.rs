@@ -112,8 +112,7 @@ async fn compare_snapshots(
                 if has_same_ttl(source, one, ttl, slack).await? {
                     comparison.equal += 1;
                 } else {
-                    // Also without a change, a mirror that runs corrects a time to live.
-                    comparison.add_difference(&one.key, true);
+                    comparison.add_difference(&one.key, is_changed(&one.key));
                 }
             }
             Pair::OnlyInTarget(entry) if is_expiring(entry) && is_changed(&entry.key) => {}

@@ -13,7 +13,7 @@ use trandb_common::limits::LIST_LIMIT_MAX;
 use super::{
     Mirror, MirrorProgress, Report,
     pairs::{Pair, Pairs},
-    state::{MirrorState, STATE_KEY, Target, state_key},
+    state::{MirrorState, Target, state_key},
     step::Step,
 };
 use crate::{
@@ -187,8 +187,8 @@ async fn copy_base(base: &mut Base, target: &mut Target<'_>) -> Result<(), Error
     while let Some(blocks) = base.next_blocks().await? {
         for block in blocks {
             let mut state = target.state.clone().unwrap_or_default();
-            if let Some((_, value, _)) = block.iter().find(|(key, ..)| key.as_str() == STATE_KEY) {
-                state.note_state_of_source(Some(value));
+            for (key, value, _) in &block {
+                state.note_key_of_source(key, Some(value));
             }
             let put = |(key, value, ttl): (_, _, Option<_>)| {
                 Mutation::put(

@@ -73,14 +73,13 @@ impl Sweep {
         let expiring: Vec<_> = page.keys.into_iter().filter_map(with_ttl).collect();
         let mut in_source = BTreeMap::new();
         if !expiring.is_empty() {
-            in_source.extend(
+            // A source that can hold keys also tells the times of sessions.
+            let list = if state.source.can_hold {
+                page_of(source).session_ttl()
+            } else {
                 page_of(source)
-                    .page()
-                    .await?
-                    .keys
-                    .into_iter()
-                    .filter_map(with_ttl),
-            );
+            };
+            in_source.extend(list.page().await?.keys.into_iter().filter_map(with_ttl));
         }
         let correct = |(key, shown): (Key, Ttl)| {
             let own = state.true_ttl(&key, shown);

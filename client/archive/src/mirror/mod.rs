@@ -22,7 +22,7 @@ pub(crate) use self::promotion::promote_copy;
 pub use self::{
     comparison::{Comparison, compare},
     promotion::{promote, release_keys},
-    state::{MirrorState, STATE_KEY},
+    state::{MirrorState, STATE_KEY, is_bookkeeping},
 };
 use self::{
     expiry::Sweep,

@@ -3,7 +3,7 @@
 use futures_util::{Stream, TryStreamExt as _};
 use trandb_client::{Key, KeyInfo, RangeEntry};
 
-use super::state::STATE_KEY;
+use super::state::is_bookkeeping;
 use crate::error::Error;
 
 /// A row of a listing or of a page with values.
@@ -32,7 +32,7 @@ pub(super) enum Pair<T> {
 
 type Rows<T> = Box<dyn Stream<Item = Result<T, Error>> + Send + Unpin>;
 
-/// The pairs of two streams in byte order, without the state of a mirror.
+/// The pairs of two streams in byte order, without the keys of the tools.
 pub(super) struct Pairs<T> {
     source: Side<T>,
     target: Side<T>,
@@ -53,7 +53,7 @@ impl<T: Row> Side<T> {
     async fn peek(&mut self) -> Result<Option<&Key>, Error> {
         while let (None, Some(rows)) = (&self.next, &mut self.rows) {
             match rows.try_next().await? {
-                Some(row) => self.next = Some(row).filter(|row| row.key().as_str() != STATE_KEY),
+                Some(row) => self.next = Some(row).filter(|row| !is_bookkeeping(row.key())),
                 None => self.rows = None,
             }
         }

@@ -46,17 +46,19 @@ pub async fn promote(client: &Client, accepts_partial: bool) -> Result<Time, Err
     }
 }
 
-/// Starts the expiry of all held keys in a mirror that has lost its state. No client may write meanwhile.
+/// Starts the expiry of all held keys in a mirror that has lost its state. No client may write meanwhile. A mirror that
+/// has its state is promoted as usual.
 pub async fn release_keys(client: &Client) -> Result<(), Error> {
     let mut target = Target::open(client).await?;
     if target.state.is_none() {
         let state = MirrorState {
             has_true_ttls: true,
+            promoted_through: Some(String::new()),
             ..MirrorState::default()
         };
         target.commit(Vec::new(), Some(state)).await?;
     }
-    promote(client, true).await.map(drop)
+    promote(client, false).await.map(drop)
 }
 
 /// Promotes a database that was restored from the backup of a mirror. Does nothing to any other one. Returns `false`,

@@ -1,7 +1,7 @@
 //! The state of a mirror, which is a key of its target.
 
 use serde::{Deserialize, Serialize};
-use trandb_backup::changes::Position;
+use trandb_backup::{RESTORE_KEY, changes::Position};
 use trandb_client::{
     Check, Client, Key, Mutation, TransactionOps, Value, Version, predicate::Predicates,
 };
@@ -12,8 +12,13 @@ use crate::{
     time::Time,
 };
 
-/// The key of the target that holds the state. A key of the source with this name is not mirrored.
+/// The key of the target that holds the state.
 pub const STATE_KEY: &str = "trandb/mirror";
+
+/// Whether `key` belongs to a mirror or to a restore. It describes its own database, so no mirror or repair copies it.
+pub fn is_bookkeeping(key: &Key) -> bool {
+    [STATE_KEY, RESTORE_KEY].contains(&key.as_str())
+}
 
 /// The state of a mirror. It changes in the same transactions as the mirrored keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,6 +38,9 @@ pub struct MirrorState {
     /// Whether the source is itself a mirror, which held no moment at the cursor.
     #[serde(default)]
     pub(super) is_source_incomplete: bool,
+    /// Whether the source was being restored at the cursor.
+    #[serde(default)]
+    pub(super) is_source_being_restored: bool,
     /// Set once a promotion has begun: the last key whose expiry it has started, or the empty text.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) promoted_through: Option<String>,
@@ -77,13 +85,22 @@ impl MirrorState {
 
     /// Whether the keys beside this state were those of one moment.
     pub fn is_consistent(&self) -> bool {
-        self.cursor.is_some() && self.partial_until.is_none() && !self.is_source_incomplete
+        self.cursor.is_some()
+            && self.partial_until.is_none()
+            && !self.is_source_incomplete
+            && !self.is_source_being_restored
     }
 
-    /// Takes note of the value that [`STATE_KEY`] has in the source.
-    pub(super) fn note_state_of_source(&mut self, value: Option<&Value>) {
-        let of_source = value.and_then(|value| Self::parse(value.as_bytes()));
-        self.is_source_incomplete = of_source.is_some_and(|state| !state.is_consistent());
+    /// Takes note of the value that a key has in the source. Only [those of the tools](is_bookkeeping) matter.
+    pub(super) fn note_key_of_source(&mut self, key: &Key, value: Option<&Value>) {
+        match key.as_str() {
+            STATE_KEY => {
+                let of_source = value.and_then(|value| Self::parse(value.as_bytes()));
+                self.is_source_incomplete = of_source.is_some_and(|state| !state.is_consistent());
+            }
+            RESTORE_KEY => self.is_source_being_restored = value.is_some(),
+            _ => {}
+        }
     }
 
     pub(super) fn position(&self) -> Option<Position> {
@@ -154,7 +171,7 @@ impl<'a> Target<'a> {
         state: Option<MirrorState>,
     ) -> Result<(), Error> {
         let key = state_key();
-        writes.retain(|write| *write.key() != key);
+        writes.retain(|write| !is_bookkeeping(write.key()));
         writes.push(match &state {
             Some(state) => {
                 let json = serde_json::to_vec(state).expect("the state is plain data");

@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, mem, time::Duration};
 use trandb_backup::changes::{Batch, Change, Position};
 use trandb_client::{Key, Mutation};
 
-use super::state::{Target, state_key};
+use super::state::Target;
 use crate::{
     blocks::{GROUP_BYTES_MAX, GROUP_KEYS_MAX, groups},
     error::Error,
@@ -86,10 +86,12 @@ impl Step {
             .partial_until
             .filter(|_| !self.beginning.is_passed_at(&self.end));
         state.partial_until = Some(self.end.time);
-        match changes.get(&state_key()) {
-            Some(Change::Put(value, _)) => state.note_state_of_source(Some(value)),
-            Some(Change::Delete) => state.note_state_of_source(None),
-            Some(Change::Deadline(_)) | None => {}
+        for (key, change) in &changes {
+            match change {
+                Change::Put(value, _) => state.note_key_of_source(key, Some(value)),
+                Change::Delete => state.note_key_of_source(key, None),
+                Change::Deadline(_) => {}
+            }
         }
         let mut writes = Vec::new();
         for group in groups(changes, |(key, change)| change_bytes(key, change)) {

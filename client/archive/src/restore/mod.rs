@@ -81,6 +81,10 @@ pub async fn restore<O: Origin>(
     origin: &mut O,
     resumes: bool,
 ) -> Result<(), O::Error> {
+    let reader = &mut Reader {
+        origin,
+        has_found_record: false,
+    };
     let earlier = RestoreRecord::read_with_version(target).await?;
     let first_key = first_key(target).await?;
     if let Some(key) = first_key.clone().filter(|_| !resumes) {
@@ -88,15 +92,15 @@ pub async fn restore<O: Origin>(
         return Err(Error::from(unfinished.unwrap_or(RestoreError::NotEmpty(key))).into());
     }
     // Of a pipe only the verification can tell whether it belongs to a target without a record.
-    if first_key.is_some() && earlier.is_none() && origin.can_rewind() {
-        check_is_part(target, origin).await?;
+    if first_key.is_some() && earlier.is_none() && reader.origin.can_rewind() {
+        check_is_part(target, reader).await?;
     }
-    let contents = contents_of(origin).await?;
-    let mut block = next_block(origin).await?;
+    let contents = contents_of(reader).await?;
+    let mut block = reader.next_block().await?;
     let record = RestoreRecord {
-        time: origin.time(),
+        time: reader.origin.time(),
         contents,
-        moment: origin.place(),
+        moment: reader.origin.place(),
     };
     let version = begin(target, &record, earlier, resumes).await?;
     let (mut expected, mut in_flight) = (Expected::new(), JoinSet::new());
@@ -107,7 +111,7 @@ pub async fn restore<O: Origin>(
             if in_flight.len() >= CONCURRENCY {
                 join_next(&mut in_flight).await?;
             }
-            block = next_block(origin).await?;
+            block = reader.next_block().await?;
         }
         Ok::<_, O::Error>(())
     }
@@ -121,9 +125,11 @@ pub async fn restore<O: Origin>(
     if let Some(version) = version {
         RestoreRecord::delete(target, version).await?;
     }
-    Ok(is_whole
-        .then_some(())
-        .ok_or(Error::Restore(RestoreError::IncompleteMirror))?)
+    match (is_whole, reader.has_found_record) {
+        (true, false) => Ok(()),
+        (false, _) => Err(Error::from(RestoreError::IncompleteMirror).into()),
+        (true, true) => Err(Error::from(RestoreError::IncompleteRestore).into()),
+    }
 }
 
 /// The first key of `target` that is not the record.
@@ -159,38 +165,51 @@ async fn begin(
     }
 }
 
-/// Returns the next block that has keys. It leaves out the record, which a backup of an unfinished restore has.
-async fn next_block<O: Origin>(origin: &mut O) -> Result<Option<Block>, O::Error> {
-    // A signal must not wait for the whole origin.
-    yield_now().await;
-    while let Some(mut block) = origin.next_block()? {
-        block.retain(|(key, ..)| key.as_str() != RESTORE_KEY);
-        if !block.is_empty() {
-            return Ok(Some(block));
+/// An origin without the record that the backup of an unfinished restore has.
+struct Reader<'a, O> {
+    origin: &'a mut O,
+    has_found_record: bool,
+}
+
+impl<O: Origin> Reader<'_, O> {
+    /// Returns the next block that has keys.
+    async fn next_block(&mut self) -> Result<Option<Block>, O::Error> {
+        // A signal must not wait for the whole origin.
+        yield_now().await;
+        while let Some(mut block) = self.origin.next_block()? {
+            let count = block.len();
+            block.retain(|(key, ..)| key.as_str() != RESTORE_KEY);
+            self.has_found_record |= block.len() < count;
+            if !block.is_empty() {
+                return Ok(Some(block));
+            }
         }
+        Ok(None)
     }
-    Ok(None)
 }
 
 /// Reads the origin once, if it can be read again.
-async fn contents_of<O: Origin>(origin: &mut O) -> Result<Option<Digest>, O::Error> {
-    if !origin.can_rewind() {
+async fn contents_of<O: Origin>(reader: &mut Reader<'_, O>) -> Result<Option<Digest>, O::Error> {
+    if !reader.origin.can_rewind() {
         return Ok(None);
     }
     let mut digest = Digest::default();
-    while let Some(block) = next_block(origin).await? {
+    while let Some(block) = reader.next_block().await? {
         for (key, value, _) in &block {
             digest.add(hash(key, value.as_bytes()));
         }
     }
-    origin.rewind().map(|()| Some(digest))
+    reader.origin.rewind().map(|()| Some(digest))
 }
 
 /// Checks that the origin has all keys of a target without a record. An earlier release has interrupted that restore,
 /// or the restore is complete.
-async fn check_is_part<O: Origin>(target: &Client, origin: &mut O) -> Result<(), O::Error> {
+async fn check_is_part<O: Origin>(
+    target: &Client,
+    reader: &mut Reader<'_, O>,
+) -> Result<(), O::Error> {
     let mut present = 0;
-    while let Some(block) = next_block(origin).await? {
+    while let Some(block) = reader.next_block().await? {
         present += read_block(target, &block).await?.iter().flatten().count() as u64;
     }
     // Counted last, so that a key which expires meanwhile is no surplus.
@@ -199,7 +218,7 @@ async fn check_is_part<O: Origin>(target: &Client, origin: &mut O) -> Result<(),
         let what = format!("the backup lacks {} of its keys", count - present);
         return Err(Error::from(RestoreError::OtherData(what)).into());
     }
-    origin.rewind()
+    reader.origin.rewind()
 }
 
 /// Reads the keys of `block`. Fails if one of them has another value.

@@ -31,7 +31,7 @@ const REFUSED: i64 = 4;
 const TERMINATED: i64 = 143;
 
 /// The memory at which the first restore stops. [`ballast::write_small_values`] writes more.
-const SMALL_MEMORY: &str = "--memory-limit=2MiB";
+const SMALL_MEMORY: &str = "--memory-limit=5MiB";
 
 /// The two commands, with their hosts.
 pub(crate) struct Copies<'a> {

@@ -7,6 +7,7 @@ use tokio::{task::JoinSet, time::sleep};
 use trandb_archive::{
     Error, Mirror, MirrorError, MirrorState, STATE_KEY, compare, promote, release_keys,
 };
+use trandb_backup::RESTORE_KEY;
 use trandb_client::{Client, Ttl};
 
 use super::{
@@ -90,6 +91,8 @@ async fn key_of_a_live_session_has_the_time_of_its_session_in_every_copy() {
         .session(session.id())
         .await
         .expect("written");
+    let put = client.put("in the long run", "v").session(session.id());
+    put.ttl(seconds(900)).await.expect("written");
     client
         .put("left", "v")
         .session(session.id())
@@ -97,6 +100,8 @@ async fn key_of_a_live_session_has_the_time_of_its_session_in_every_copy() {
         .expect("written");
     client.put("left", "for good").await.expect("written");
     for _ in 0..15 {
+        // Each step makes the mirror sweep its keys.
+        source.step_clock(2_000);
         sleep(seconds(1)).await;
         let archived = read(&mut followed.archive().moment(None).expect("a moment"), 0);
         let listed = client
@@ -267,6 +272,17 @@ async fn copies_of_a_state_mislead_no_mirror() {
         matches!(refused, Err(Error::Mirror(MirrorError::ForeignState))),
         "{refused:?}"
     );
+
+    source
+        .client()
+        .put(RESTORE_KEY, "{}")
+        .await
+        .expect("written");
+    let mut running = mirror(&source, &first);
+    sleep(seconds(2)).await;
+    assert!(MirrorState::check(&first.client()).await.is_err());
+    assert_eq!(first.client().get(RESTORE_KEY).await.expect("read"), None);
+    running.shutdown().await;
 
     // The first mirror begins a new copy.
     let mut state: serde_json::Value = serde_json::from_slice(&state).expect("JSON");

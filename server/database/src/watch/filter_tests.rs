@@ -5,8 +5,9 @@ use std::sync::atomic::Ordering;
 use proptest::{collection::vec, option, prelude::*};
 use tokio::{runtime, task::yield_now, time::sleep};
 use trandb_common::{Key, wire::watch::ChangeSet};
+use trandb_engine::ChangeMerger;
 
-use super::{one_shard::OneShard, *};
+use super::{filter::Filter, one_shard::OneShard, *};
 
 /// Longer than the rounds that an idle feed makes without a filter.
 const UNTIL_FILTERED: Duration = Duration::from_secs(6);
@@ -89,11 +90,32 @@ async fn check_steps(steps: &[Step]) {
     }
 }
 
-/// The topic appears between the round that skips its change and the round that would pass it. Few random cases do so.
+/// The topic appears between the round that skips its change and the round that would pass it. The test makes the
+/// rounds itself, since the schedule of a running feed seldom allows that.
 #[tokio::test(start_paused = true)]
 async fn new_topic_gets_the_changes_that_the_filter_had_skipped() {
-    use Step::{Idle, Put, Watch, Yield};
-    check_steps(&[Idle, Put(0), Put(1), Yield, Watch(0, Some(2))]).await;
+    let (shards, watches) = OneShard::with_watches();
+    let topics = ["old/", "new/"].map(|prefix| Selection::Prefix(prefix.to_owned()));
+    // A watcher makes the shard keep its log.
+    let _watcher = watches.begin(&topics[0], None).await.expect("begun");
+    let topics = topics.map(|topic| topic.to_bytes());
+    let mut merger = ChangeMerger::new(log_ends(&*shards).await.expect("a log"));
+    let mut filter = Filter::Off { rounds_left: 0 };
+    shards.put("new/1", 1);
+    shards.put("other", 1);
+    for known in [&topics[..1], &topics, &topics] {
+        let prefixes = filter.begin_round(&mut merger, known.iter());
+        logs::read_round(&*shards, &mut merger, prefixes.as_ref())
+            .await
+            .expect("a round");
+        filter.add_topic(&topics[1]);
+    }
+    let (_, first) = merger.release().expect("a record");
+    assert!(
+        first
+            .changes()
+            .any(|change| change.key().as_str() == "new/1")
+    );
 }
 
 proptest! {

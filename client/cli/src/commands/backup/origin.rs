@@ -21,9 +21,13 @@ pub(super) enum Origin {
 }
 
 impl Origin {
-    pub(super) fn open(path: &Path, choice: Choice, warn: impl Fn(&str)) -> Result<Self, Failure> {
+    pub(super) fn open(
+        path: &Path,
+        choice: Choice,
+        warnings: &mut Vec<String>,
+    ) -> Result<Self, Failure> {
         if path.is_dir() {
-            let moment = find(&Archive::new(path), choice, warn)?;
+            let moment = find(&Archive::new(path), choice, warnings)?;
             return Ok(Self::Moment(
                 Box::new(moment),
                 KeyProgress::new(None, false),
@@ -47,7 +51,7 @@ impl Origin {
     }
 }
 
-fn find(archive: &Archive, choice: Choice, warn: impl Fn(&str)) -> Result<Moment, Failure> {
+fn find(archive: &Archive, choice: Choice, warnings: &mut Vec<String>) -> Result<Moment, Failure> {
     // After a gap the database may have lost its data, so that the last moment is not the one that the user wants.
     if choice == Choice::Last
         && let Some(gaps) = archive.gaps()?
@@ -64,7 +68,7 @@ fn find(archive: &Archive, choice: Choice, warn: impl Fn(&str)) -> Result<Moment
             );
             return Err(Failure::new(Exit::Refused, what).with_hint(hint));
         }
-        warn(&what);
+        warnings.push(what);
     }
     archive.find(choice).map_err(|error| {
         if error.is_damage() {

@@ -10,7 +10,9 @@ use std::{
 
 use futures_util::TryStreamExt as _;
 use serde::Serialize;
-use trandb_archive::{MirrorState, Origin as _, RestoreError, STATE_KEY, Time, groups};
+use trandb_archive::{
+    MirrorState, Origin as _, RestoreError, STATE_KEY, Time, groups, is_bookkeeping,
+};
 use trandb_backup::RESTORE_KEY;
 use trandb_client::{
     Check, Client, Key, Mutation, TransactionOps, Ttl, Value, Version, predicate::Predicates,
@@ -119,17 +121,16 @@ pub(super) async fn repair(
     report.say(context.json)
 }
 
-/// Whether a key belongs to a restore or to a mirror. A repair neither writes nor deletes it.
-fn is_bookkeeping(key: &Key) -> bool {
-    [RESTORE_KEY, STATE_KEY].contains(&key.as_str())
-}
-
 async fn read(origin: &mut Origin, prefix: &str, newer: Newer) -> Result<Saved, Failure> {
-    let (mut saved, mut mirror) = (Saved::new(), None);
+    let (mut saved, mut mirror, mut defect) = (Saved::new(), None, None);
     while let Some(block) = origin.next_block()? {
         for (key, value, ttl) in block {
             if key.as_str() == STATE_KEY {
                 mirror = MirrorState::parse(value.as_bytes());
+                let is_incomplete = mirror.as_ref().is_some_and(|state| !state.is_consistent());
+                defect = defect.or(is_incomplete.then_some(RestoreError::IncompleteMirror));
+            } else if key.as_str() == RESTORE_KEY {
+                defect = Some(RestoreError::IncompleteRestore);
             }
             if key.as_str().starts_with(prefix) && !is_bookkeeping(&key) {
                 saved.insert(key, (value, ttl));
@@ -138,12 +139,12 @@ async fn read(origin: &mut Origin, prefix: &str, newer: Newer) -> Result<Saved, 
         // A signal must not wait for the whole backup.
         tokio::task::yield_now().await;
     }
+    if let Some(defect) = defect.filter(|_| newer == Newer::Replace) {
+        let failure = Failure::new(Exit::Refused, defect.to_string());
+        return Err(failure
+            .with_hint("--replace would delete them; --if-absent writes what the backup has"));
+    }
     if let Some(mirror) = mirror {
-        if !mirror.is_consistent() && newer == Newer::Replace {
-            let failure = Failure::new(Exit::Refused, RestoreError::IncompleteMirror.to_string());
-            return Err(failure
-                .with_hint("--replace would delete them; --if-absent writes what the backup has"));
-        }
         for (key, (_, ttl)) in &mut saved {
             *ttl = ttl.map(|ttl| mirror.true_ttl(key, ttl));
         }

@@ -45,7 +45,7 @@ pub(crate) struct Restore {
 
 pub(crate) async fn restore(context: &Context, options: &Restore) -> Result<(), Failure> {
     let mut interrupt = Interrupt::listen_with_sigterm()?;
-    let mut origin = tokio::select! {
+    let (mut origin, warnings) = tokio::select! {
         () = interrupt.pressed() => return Err(interrupt.failure()),
         origin = open(context, options) => origin?,
     };
@@ -55,7 +55,8 @@ pub(crate) async fn restore(context: &Context, options: &Restore) -> Result<(), 
             () = interrupt.pressed() => Err(interrupt.failure()),
             restored = trandb_archive::restore(&context.client, &mut origin, options.resume) => restored,
         };
-        let summary = origin.summary();
+        let mut summary = origin.summary();
+        summary.warnings = warnings;
         restored.map_err(|failure| with_resume_hint(failure, &origin))?;
         return summary.say("restored", context.json);
     };
@@ -71,21 +72,22 @@ pub(crate) async fn restore(context: &Context, options: &Restore) -> Result<(), 
     }
 }
 
-async fn open(context: &Context, options: &Restore) -> Result<Origin, Failure> {
-    let (path, choice) = (options.file.clone(), choose(context, options).await?);
-    // With --json, standard error has one object only.
-    let is_quiet = context.json;
-    let warn = move |warning: &str| {
-        if !is_quiet {
-            progress::say(format!("warning: {warning}\n").as_bytes());
-        }
-    };
-    let opened = spawn_blocking(move || Origin::open(&path, choice, warn)).await;
-    let origin = opened.map_err(|error| Failure::internal(&error))??;
-    if let Some(warning) = future_warning(origin.time()) {
-        warn(&warning);
+/// Returns the origin with the warnings about it. It prints them, unless the output is JSON.
+async fn open(context: &Context, options: &Restore) -> Result<(Origin, Vec<String>), Failure> {
+    let (path, choice, mut warnings) = (
+        options.file.clone(),
+        choose(context, options).await?,
+        Vec::new(),
+    );
+    let opened = spawn_blocking(move || {
+        Origin::open(&path, choice, &mut warnings).map(|origin| (origin, warnings))
+    });
+    let (origin, mut warnings) = opened.await.map_err(|error| Failure::internal(&error))??;
+    warnings.extend(future_warning(origin.time()));
+    for warning in warnings.iter().filter(|_| !context.json) {
+        progress::say(format!("warning: {warning}\n").as_bytes());
     }
-    Ok(origin)
+    Ok((origin, warnings))
 }
 
 /// A resume goes on with the moment of the interrupted restore.

@@ -20,6 +20,8 @@ const TIME_MS_MAX: u64 = 253_402_300_799_999;
 pub(super) struct Summary {
     keys: u64,
     pub(super) taken_at: String,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) warnings: Vec<String>,
     #[serde(flatten)]
     totals: Totals,
 }
@@ -38,6 +40,7 @@ impl Summary {
         Self {
             keys: progress.keys(),
             taken_at: humantime::format_rfc3339_seconds(time).to_string(),
+            warnings: Vec::new(),
             totals: progress.totals(),
         }
     }
@@ -47,6 +50,7 @@ impl Summary {
             keys,
             taken_at,
             totals,
+            ..
         } = self;
         let keys = progress::format_key_count(*keys);
         let line = if json {
