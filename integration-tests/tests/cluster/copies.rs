@@ -291,6 +291,43 @@ async fn backup_of_a_mirror_of_the_last_release_restores_the_true_times() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn repair_notices_a_copy_of_other_keys() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (archive, backup) = (folder.path().join("archive"), folder.path().join("backup"));
+    let mirror = ServerProcess::start(&[
+        "--backup-dir",
+        &archive.display().to_string(),
+        "--backup-follow",
+        "1h",
+    ]);
+    let server = ServerProcess::start(&[]);
+    wait_for_a_chain(&archive).await;
+    client(server.address())
+        .put("app/orders/1", "v")
+        .await
+        .expect("written");
+    let refusal = cli(
+        server.address(),
+        &format!("restore {} --prefix app/", archive.display()),
+        3,
+    );
+    assert!(
+        refusal.contains(&id_of(&client(mirror.address())).await),
+        "{refusal}"
+    );
+
+    let state = json!({ "prefix": "app/users/", "cursor": "any", "time": 0 });
+    client(mirror.address())
+        .put(STATE_KEY, state.to_string())
+        .await
+        .expect("written");
+    cli(mirror.address(), &format!("backup {}", backup.display()), 0);
+    let repair = |prefix| format!("restore {} --replace --prefix {prefix}", backup.display());
+    assert!(cli(server.address(), &repair("app/"), 4).contains("mirror of"));
+    assert!(cli(server.address(), &repair("app/users/"), 0).contains("0 deleted"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn moment_in_the_future_is_no_lag_of_zero() {
     let mirror = ServerProcess::start(&[]);
     let state = json!({ "prefix": "", "cursor": "any", "time": Time::now().0 + 3_600_000 });

@@ -115,6 +115,14 @@ impl Chain {
         Ok(())
     }
 
+    /// The [age of the archive](Position::followed_ms) at the beginning of the chain. `None` if its first segment is
+    /// damaged, or of a release that did not record the age.
+    pub(super) fn age_at_beginning(&self) -> Option<u64> {
+        let segment = self.open_segment(1, self.last_number().ok()?, None).ok()?;
+        let start = &segment.start()?.previous;
+        (start.followed_ms > 0 || start.steady_time.is_some()).then_some(start.followed_ms)
+    }
+
     /// The position after the last intact batch. Reads the last segment only.
     pub(crate) fn end(&self) -> Result<Option<Position>, Error> {
         let last = self.last_number()?;

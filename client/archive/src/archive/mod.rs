@@ -129,7 +129,8 @@ impl Archive {
         Ok(chains.filter(|chain| chain.path.is_dir()).collect())
     }
 
-    /// The published chains, oldest first. A chain without a manifest follows the last one with an earlier name.
+    /// The published chains, oldest first. A chain without a manifest gets its place by the age of the archive at
+    /// its beginning. Only if that is unknown too does its name decide.
     pub(crate) fn chains(&self) -> Result<Vec<ListedChain>, Error> {
         let (mut chains, mut unnumbered) = (Vec::new(), Vec::new());
         for chain in self.directories()?.into_iter().filter(Chain::is_published) {
@@ -144,12 +145,14 @@ impl Archive {
         }
         chains.sort_by_key(|listed| listed.manifest.number);
         for chain in unnumbered {
-            let previous = chains
-                .iter()
-                .rposition(|listed| listed.chain.begin < chain.begin);
-            let manifest = previous
+            let age = chain.age_at_beginning();
+            let previous = chains.iter().rposition(|listed| {
+                (age.map(|_| listed.manifest.followed_ms), listed.chain.begin) < (age, chain.begin)
+            });
+            let mut manifest = previous
                 .map(|index| derive_manifest(&chains[index], &chain))
                 .unwrap_or_default();
+            manifest.followed_ms = age.unwrap_or(manifest.followed_ms);
             let listed = ListedChain {
                 chain,
                 manifest,
@@ -213,6 +216,15 @@ impl Archive {
                 .map(|(_, defect)| defect)
                 .collect(),
         })
+    }
+
+    /// The id of the database that has had a moment of this archive, if that database has told it.
+    pub fn database_of(&self, moment: &MomentPlace) -> Result<Option<String>, Error> {
+        let chain = self
+            .chains()?
+            .into_iter()
+            .find(|listed| listed.chain.begin == moment.chain);
+        Ok(chain.and_then(|listed| listed.manifest.database.id))
     }
 
     /// Returns the gaps, if there are any.

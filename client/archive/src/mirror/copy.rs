@@ -135,7 +135,11 @@ impl Mirror {
         };
         let ((), step) = tokio::try_join!(copied, gather(&mut changes, &is_copied))?;
         drop(base);
-        step.commit(target).await?;
+        let lag_ms = changes
+            .present()
+            .lag_ms(step.end(), &self.source, &self.prefix)
+            .await;
+        step.commit(target, lag_ms).await?;
         Ok(changes)
     }
 

@@ -50,8 +50,8 @@ impl MirrorState {
 
 /// One pass over the keys of the target, which gives each the time to live that it has in the source.
 ///
-/// The two differ after an outage of a cluster, in which its keys do not age. The pass also holds the keys that were
-/// postponed.
+/// The two differ after an outage of a cluster, in which its keys do not age, and after a slow commit. The pass also
+/// holds the keys that were postponed.
 #[derive(Default)]
 pub(super) struct Sweep {
     after: Option<Key>,

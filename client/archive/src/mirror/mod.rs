@@ -10,6 +10,7 @@ mod step;
 
 use std::{
     convert::Infallible,
+    mem,
     sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -307,7 +308,11 @@ impl Mirror {
     ) -> Result<(), Error> {
         let (mut sweep, mut swept_at) = (Some(Sweep::default()), None::<Instant>);
         let (mut checked_at, mut next) = (Instant::now(), None);
+        let mut present = changes.present();
         loop {
+            if sweep.is_none() && mem::take(&mut target.had_slow_commit) {
+                sweep = Some(Sweep::default());
+            }
             if next.is_none() {
                 next = match sweep {
                     Some(_) => changes.next().now_or_never().transpose()?,
@@ -344,7 +349,8 @@ impl Mirror {
                 }
                 step.add(received);
             }
-            step.commit(target).await?;
+            let lag_ms = present.lag_ms(step.end(), &self.source, &self.prefix).await;
+            step.commit(target, lag_ms).await?;
             if let Some(state) = target.state.as_ref().filter(|state| state.is_consistent()) {
                 report(MirrorProgress::Reached(state.time()));
             }

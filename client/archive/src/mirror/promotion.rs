@@ -12,8 +12,8 @@ use crate::{
     time::Time,
 };
 
-/// The number of conflicts that a promotion outlasts. A running mirror changes the state many times a second, and keys
-/// expire while they are listed.
+/// The number of conflicts at one page that a promotion outlasts. A running mirror changes the state many times a
+/// second, and keys expire while they are listed.
 const CONFLICTS_MAX: usize = 100;
 
 /// Makes a mirror a database of its own: starts the expiry of its keys, and deletes its state. A process that still
@@ -23,19 +23,36 @@ const CONFLICTS_MAX: usize = 100;
 ///
 /// Refuses a mirror that fails [`MirrorState::check`], unless `accepts_partial`.
 pub async fn promote(client: &Client, accepts_partial: bool) -> Result<Time, Error> {
-    let mut conflicts = 0;
+    promote_keys(client, accepts_partial, Keys::Held).await
+}
+
+/// The keys of a database that has the state of a mirror.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Keys {
+    /// A mirror has written them. None expires before the promotion.
+    Held,
+    /// A restore has written them. They expire already, unless their times to live are postponed.
+    Restored,
+}
+
+async fn promote_keys(client: &Client, accepts_partial: bool, keys: Keys) -> Result<Time, Error> {
+    let (mut conflicts, mut reached) = (0, None);
     loop {
         let mut target = Target::open(client).await?;
-        let has_begun = target
+        let promoted_through = target
             .state
             .as_ref()
-            .is_some_and(|state| state.promoted_through.is_some());
+            .and_then(|state| state.promoted_through.clone());
+        let has_begun = promoted_through.is_some();
+        if promoted_through > reached {
+            (conflicts, reached) = (0, promoted_through);
+        }
         match target.check_moment() {
             Err(error @ MirrorError::NoMirror) => return Err(error.into()),
             Err(error) if !accepts_partial && !has_begun => return Err(error.into()),
             _ => {}
         }
-        match start_expiry(&mut target).await {
+        match start_expiry(&mut target, keys).await {
             Err(Error::Mirror(MirrorError::Overtaken | MirrorError::KeyDeleted))
                 if conflicts < CONFLICTS_MAX =>
             {
@@ -70,12 +87,14 @@ pub(crate) async fn promote_copy(client: &Client) -> Result<bool, Error> {
         entry => entry?,
     };
     match entry.and_then(|entry| MirrorState::parse(&entry.value)) {
-        Some(state) if state.is_consistent() => promote(client, true).await.map(|_| true),
+        Some(state) if state.is_consistent() => promote_keys(client, true, Keys::Restored)
+            .await
+            .map(|_| true),
         state => Ok(state.is_none()),
     }
 }
 
-async fn start_expiry(target: &mut Target<'_>) -> Result<Time, Error> {
+async fn start_expiry(target: &mut Target<'_>, keys: Keys) -> Result<Time, Error> {
     let mut state = target.state.clone().unwrap_or_default();
     // This ends a process that still mirrors.
     state.promoted_through.get_or_insert_default();
@@ -92,13 +111,13 @@ async fn start_expiry(target: &mut Target<'_>) -> Result<Time, Error> {
         let page = list.page().await.map_err(Error::Target)?;
         let release = |(key, shown)| {
             let ttl = Some(state.true_ttl(&key, shown));
-            Mutation::SetTtl { key, ttl }
+            (keys == Keys::Held || ttl != Some(shown)).then_some(Mutation::SetTtl { key, ttl })
         };
         let writes: Vec<_> = page
             .keys
             .into_iter()
             .filter_map(with_ttl)
-            .map(release)
+            .filter_map(release)
             .collect();
         let Some(last) = page.next else {
             return target.commit(writes, None).await.map(|()| state.time());

@@ -1,6 +1,9 @@
 //! The state of a mirror, which is a key of its target.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 use trandb_backup::{RESTORE_KEY, changes::Position};
 use trandb_client::{
     Check, Client, Key, Mutation, TransactionOps, Value, Version, predicate::Predicates,
@@ -14,6 +17,9 @@ use crate::{
 
 /// The key of the target that holds the state.
 pub const STATE_KEY: &str = "trandb/mirror";
+
+/// The longest commit that does not count as slow.
+const PROMPT_COMMIT_MAX: Duration = Duration::from_secs(2);
 
 /// Whether `key` belongs to a mirror or to a restore. It describes its own database, so no mirror or repair copies it.
 pub fn is_bookkeeping(key: &Key) -> bool {
@@ -78,6 +84,11 @@ impl MirrorState {
         serde_json::from_slice(value).ok()
     }
 
+    /// The prefix of the mirrored keys.
+    pub fn prefix(&self) -> &str {
+        &self.prefix
+    }
+
     /// The moment of the source that the mirror has reached.
     pub fn time(&self) -> Time {
         Time(self.time)
@@ -119,6 +130,8 @@ pub(super) struct Target<'a> {
     pub(super) database: Database,
     pub(super) state: Option<MirrorState>,
     pub(super) version: Option<Version>,
+    /// A time to live counts from its commit. So a slow commit may have made some too long, and a sweep is due.
+    pub(super) had_slow_commit: bool,
 }
 
 pub(super) fn state_key() -> Key {
@@ -135,6 +148,7 @@ impl<'a> Target<'a> {
             client,
             state: state.transpose()?,
             version: entry.map(|entry| entry.version),
+            had_slow_commit: false,
             database: Database::of(client).await.map_err(Error::Target)?,
         })
     }
@@ -192,7 +206,7 @@ impl<'a> Target<'a> {
             writes,
             ..TransactionOps::default()
         };
-        let predicates = Predicates::default();
+        let (predicates, began) = (Predicates::default(), Instant::now());
         match self
             .client
             .commit_under_new_id(&operations, &predicates)
@@ -200,6 +214,7 @@ impl<'a> Target<'a> {
         {
             Ok(committed) => {
                 (self.state, self.version) = (state, committed.version(&key));
+                self.had_slow_commit |= began.elapsed() > PROMPT_COMMIT_MAX;
                 Ok(())
             }
             Err(error) if error.is_conflict() => Err(MirrorError::Overtaken.into()),

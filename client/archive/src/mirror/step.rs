@@ -68,12 +68,14 @@ impl Step {
             && self.overlay.bytes() + bytes <= GROUP_BYTES_MAX
     }
 
-    pub(super) async fn commit(self, target: &mut Target<'_>) -> Result<(), Error> {
-        let backlog_ms = self.beginning.backlog_ms(&self.end).max(0);
-        let now = self
-            .drift
-            .undo(self.end.time)
-            .saturating_add_signed(backlog_ms);
+    /// The position after the step.
+    pub(super) fn end(&self) -> &Position {
+        &self.end
+    }
+
+    /// Commits the step, whose end lies `lag_ms` behind the source. The keys have aged by as much.
+    pub(super) async fn commit(self, target: &mut Target<'_>, lag_ms: i64) -> Result<(), Error> {
+        let now = self.drift.undo(self.end.time).saturating_add_signed(lag_ms);
         let (mut state, mut changes) = (
             target.state.clone().unwrap_or_default(),
             self.overlay.into_changes(),

@@ -1,6 +1,7 @@
 //! The database that is copied: a snapshot, and the changes after it.
 
 mod dating;
+mod present;
 mod snapshots;
 
 use std::time::Duration;
@@ -12,6 +13,7 @@ use trandb_common::limits::RANGE_KEYS_MAX;
 
 use self::dating::Dating;
 pub(crate) use self::dating::{Drift, Received};
+pub(crate) use self::present::Present;
 pub(crate) use self::snapshots::{OpenSnapshot, Snapshots};
 use crate::{
     blocks::{entry_bytes, groups},
@@ -35,6 +37,7 @@ pub(crate) struct Base {
 pub(crate) struct Changes {
     watch: FullWatch,
     dating: Dating,
+    began_at: Instant,
     received_at: Instant,
 }
 
@@ -91,6 +94,7 @@ impl Changes {
         Self {
             watch,
             dating: Dating::new(position),
+            began_at: Instant::now(),
             received_at: Instant::now(),
         }
     }
@@ -115,10 +119,11 @@ impl Changes {
     }
 
     pub(crate) fn beginning(&self) -> Beginning {
-        Beginning {
-            time: self.watch.began_at(),
-            steady_time: self.watch.began_at_steady(),
-        }
+        Beginning::of(&self.watch)
+    }
+
+    pub(crate) fn present(&self) -> Present {
+        Present::new(self.beginning(), self.began_at)
     }
 
     /// Returns the next batch, at least twice a second. Dropping the future loses nothing.
@@ -141,8 +146,15 @@ pub(crate) struct Beginning {
 }
 
 impl Beginning {
+    fn of(watch: &FullWatch) -> Self {
+        Self {
+            time: watch.began_at(),
+            steady_time: watch.began_at_steady(),
+        }
+    }
+
     /// The milliseconds by which `position` lies before the beginning, or after it if negative.
-    pub(crate) fn backlog_ms(self, position: &Position) -> i64 {
+    fn backlog_ms(self, position: &Position) -> i64 {
         let steady = self.steady_time.zip(position.steady_time);
         let (began, reached) = steady.unwrap_or((self.time, position.time));
         began.wrapping_sub(reached).cast_signed()

@@ -3,9 +3,12 @@
 use std::{future::pending, time::Duration};
 
 use serde_json::json;
-use tokio::{task::JoinSet, time::sleep};
+use tokio::{
+    task::JoinSet,
+    time::{sleep, timeout},
+};
 use trandb_archive::{
-    Error, Mirror, MirrorError, MirrorState, STATE_KEY, compare, promote, release_keys,
+    Error, Mirror, MirrorError, MirrorState, STATE_KEY, compare, promote, release_keys, restore,
 };
 use trandb_backup::RESTORE_KEY;
 use trandb_client::{Client, Ttl};
@@ -70,6 +73,75 @@ async fn mirrored_key_outlasts_its_time_until_the_promotion() {
     for copy in [&first, &second] {
         assert_eq!(copy.client().get("lock").await.expect("read"), None);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn lag_of_a_mirror_lengthens_no_time_to_live() {
+    let clock = TrueClock::start();
+    let (source, target) = (Site::start("source", clock), Site::start("standby", clock));
+    let mirror = Mirror::new(source.client(), target.client(), String::new(), None);
+    let mut running = Box::pin(mirror.run(&|_| {}, pending()));
+    let mut run_for = async |time| assert!(timeout(seconds(time), &mut running).await.is_err());
+    let put = async |key| {
+        source
+            .client()
+            .put(key, "v")
+            .ttl(seconds(600))
+            .await
+            .expect("written")
+    };
+    let assert_is_true = async |key| {
+        let (true_ttl, shown) = (
+            ttl(&source.client(), key).await,
+            ttl(&target.client(), key).await,
+        );
+        assert!(
+            true_ttl.abs_diff(shown) <= 2,
+            "{key}: {shown} for {true_ttl}"
+        );
+    };
+    run_for(2).await;
+
+    put("while the mirror was paused").await;
+    sleep(seconds(4)).await;
+    run_for(1).await;
+    assert_is_true("while the mirror was paused").await;
+
+    target.delay_commits(seconds(4));
+    put("while the target was slow").await;
+    run_for(9).await;
+    target.delay_commits(Duration::ZERO);
+    run_for(9).await;
+    assert_is_true("while the target was slow").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn copy_of_a_mirror_is_restored_while_its_keys_expire() {
+    let clock = TrueClock::start();
+    let [source, standby, target] =
+        ["source", "standby", "target"].map(|name| Site::start(name, clock));
+    for time in 1..=300 {
+        source
+            .client()
+            .put(format!("k{time}"), "v")
+            .ttl(seconds(time))
+            .await
+            .expect("written");
+    }
+    let (_running, mut followed) = (
+        mirror(&source, &standby),
+        Followed::new(clock, &Seen::default()),
+    );
+    sleep(seconds(1)).await;
+    followed.ensure_running(&standby);
+    sleep(seconds(2)).await;
+    let mut moment = followed.archive().moment(None).expect("a moment");
+    target.delay_commits(seconds(1));
+    restore(&target.client(), &mut moment, false)
+        .await
+        .expect("restored");
+    assert!(ttl(&target.client(), "k300").await > 280);
+    assert_eq!(target.client().get(STATE_KEY).await.expect("read"), None);
 }
 
 #[tokio::test(start_paused = true)]

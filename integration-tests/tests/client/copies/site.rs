@@ -7,6 +7,7 @@ use std::{
         Arc, Mutex, MutexGuard,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -75,6 +76,8 @@ struct State {
     is_upgraded: bool,
     /// The error of the wall clock, in milliseconds.
     clock_error: i64,
+    /// The time that a transaction takes to reach the server.
+    commit_delay: Duration,
 }
 
 /// Kills a tool after a number of its requests and responses.
@@ -134,6 +137,7 @@ impl Site {
             runs: vec![new_id().to_string()],
             is_upgraded: true,
             clock_error: 0,
+            commit_delay: Duration::ZERO,
         };
         Self {
             endpoint: format!("http://{name}"),
@@ -156,6 +160,10 @@ impl Site {
 
     pub(super) fn step_clock(&self, milliseconds: i64) {
         self.state().clock_error += milliseconds;
+    }
+
+    pub(super) fn delay_commits(&self, delay: Duration) {
+        self.state().commit_delay = delay;
     }
 
     pub(super) fn set_upgraded(&self, is_upgraded: bool) {
@@ -184,6 +192,7 @@ impl Site {
             .concat(),
             is_upgraded: state.is_upgraded,
             clock_error: state.clock_error,
+            commit_delay: state.commit_delay,
         };
         self.restarts.send_replace(());
     }
@@ -258,6 +267,10 @@ impl Transport for Link {
     ) -> Result<Response<Bytes>, TransportError> {
         let (Self(site, fuse), is_overview) = (self, request.uri().path() == "/cluster");
         fuse.step().await;
+        let delay = site.state().commit_delay;
+        if request.uri().path() == "/transactions" && !delay.is_zero() {
+            tokio::time::sleep(delay).await;
+        }
         let server = TowerTransport::new(site.state().server.app.clone());
         let response = server.send(endpoint, request).await?;
         fuse.step().await;

@@ -145,6 +145,15 @@ async fn read(origin: &mut Origin, prefix: &str, newer: Newer) -> Result<Saved, 
             .with_hint("--replace would delete them; --if-absent writes what the backup has"));
     }
     if let Some(mirror) = mirror {
+        let mirrored = mirror.prefix();
+        let has_own_keys = saved.keys().any(|key| !key.as_str().starts_with(mirrored));
+        if newer != Newer::Keep && !prefix.starts_with(mirrored) && !has_own_keys {
+            let what = format!(
+                "the backup is of a mirror of {mirrored:?}, so it lacks the other keys of {prefix:?}"
+            );
+            return Err(Failure::new(Exit::Refused, what)
+                .with_hint("choose a --prefix within that of the mirror"));
+        }
         for (key, (_, ttl)) in &mut saved {
             *ttl = ttl.map(|ttl| mirror.true_ttl(key, ttl));
         }

@@ -4,7 +4,7 @@ use std::{num::NonZeroUsize, path::PathBuf};
 
 use clap::Args;
 use tokio::task::spawn_blocking;
-use trandb_archive::{Choice, Origin as _, RestoreRecord, Time};
+use trandb_archive::{Archive, Choice, Origin as _, RestoreRecord, Time};
 
 use super::{
     origin::Origin,
@@ -60,6 +60,7 @@ pub(crate) async fn restore(context: &Context, options: &Restore) -> Result<(), 
         restored.map_err(|failure| with_resume_hint(failure, &origin))?;
         return summary.say("restored", context.json);
     };
+    warn_of_another_database(context, options, &origin).await?;
     let newer = match (options.if_absent, options.replace) {
         (true, _) => Newer::Keep,
         (_, true) => Newer::Replace,
@@ -70,6 +71,29 @@ pub(crate) async fn restore(context: &Context, options: &Restore) -> Result<(), 
         () = interrupt.pressed() => Err(interrupt.failure().with_hint("the repair may be incomplete: repeat the command")),
         repaired = repair(context, origin, prefix, newer) => repaired,
     }
+}
+
+/// A database that was restored has a new id, and may be repaired from the archive of the old one. So this is no error.
+async fn warn_of_another_database(
+    context: &Context,
+    options: &Restore,
+    origin: &Origin,
+) -> Result<(), Failure> {
+    let Some(moment) = origin.place().filter(|_| !context.json) else {
+        return Ok(());
+    };
+    let archived = Archive::new(&options.file).database_of(&moment)?;
+    let present = context.client.cluster_overview().await?.database;
+    if let Some((archived, present)) = archived
+        .zip(present)
+        .filter(|(archived, present)| archived != present)
+    {
+        let warning = format!(
+            "warning: the archive is of the database {archived}, and this one is {present}: check the directory\n"
+        );
+        progress::say(warning.as_bytes());
+    }
+    Ok(())
 }
 
 /// Returns the origin with the warnings about it. It prints them, unless the output is JSON.
