@@ -321,10 +321,33 @@ async fn repair_notices_a_copy_of_other_keys() {
         .put(STATE_KEY, state.to_string())
         .await
         .expect("written");
+    client(mirror.address())
+        .put("app/own", "v")
+        .await
+        .expect("written");
     cli(mirror.address(), &format!("backup {}", backup.display()), 0);
     let repair = |prefix| format!("restore {} --replace --prefix {prefix}", backup.display());
     assert!(cli(server.address(), &repair("app/"), 4).contains("mirror of"));
     assert!(cli(server.address(), &repair("app/users/"), 0).contains("0 deleted"));
+
+    let export = folder.path().join("export");
+    fs::write(
+        &export,
+        cli(mirror.address(), "export trandb/", 0)
+            .lines()
+            .next()
+            .expect("the state"),
+    )
+    .expect("written");
+    cli(
+        server.address(),
+        &format!("import --input {}", export.display()),
+        0,
+    );
+    assert_eq!(
+        client(server.address()).get(STATE_KEY).await.expect("read"),
+        None
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

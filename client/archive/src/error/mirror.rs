@@ -51,7 +51,8 @@ pub enum MirrorError {
     SourceReplaced,
     /// The source is a mirror whose times to live are not the true ones.
     #[error(
-        "the source is a mirror of an earlier release, whose keys do not show their times to live: upgrade it first"
+        "the source is a mirror of an earlier release, whose keys do not show their times to live: upgrade it and its \
+         mirror process, wait until that has corrected them, and start again"
     )]
     SourcePostpones,
     /// A copy would delete or overwrite keys that may exist nowhere else.

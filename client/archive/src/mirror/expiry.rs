@@ -70,7 +70,8 @@ impl Sweep {
             self.after.iter().fold(list, trandb_client::List::after)
         };
         let page = page_of(target.client).page().await.map_err(Error::Target)?;
-        let expiring: Vec<_> = page.keys.into_iter().filter_map(with_ttl).collect();
+        let mut next = page.next;
+        let mut expiring: Vec<_> = page.keys.into_iter().filter_map(with_ttl).collect();
         let mut in_source = BTreeMap::new();
         if !expiring.is_empty() {
             // A source that can hold keys also tells the times of sessions.
@@ -79,7 +80,11 @@ impl Sweep {
             } else {
                 page_of(source)
             };
-            in_source.extend(list.page().await?.keys.into_iter().filter_map(with_ttl));
+            let page = list.page().await?;
+            in_source.extend(page.keys.into_iter().filter_map(with_ttl));
+            // The source may have keys that the target has yet to get, so that its page ends sooner.
+            next = next.into_iter().chain(page.next).min();
+            expiring.retain(|(key, _)| next.as_ref().is_none_or(|last| key <= last));
         }
         let correct = |(key, shown): (Key, Ttl)| {
             let own = state.true_ttl(&key, shown);
@@ -90,11 +95,11 @@ impl Sweep {
             (!is_right).then_some(Mutation::SetTtl { key, ttl })
         };
         let writes: Vec<_> = expiring.into_iter().filter_map(correct).collect();
-        state.has_true_ttls |= page.next.is_none() && target.database.can_hold;
+        state.has_true_ttls |= next.is_none() && target.database.can_hold;
         if !writes.is_empty() || target.state.as_ref() != Some(&state) {
             target.commit(writes, Some(state)).await?;
         }
-        Ok(page.next.map(|last| Self { after: Some(last) }))
+        Ok(next.map(|last| Self { after: Some(last) }))
     }
 }
 

@@ -171,7 +171,7 @@ impl Source {
             ),
             count if comparison.has_gap => (
                 count,
-                "the source no longer has the changes that the mirror lacks",
+                "the source no longer has the changes that the mirror lacks. If it has lost data, the mirror may be the last copy",
             ),
             count => (
                 count,

@@ -116,6 +116,36 @@ async fn lag_of_a_mirror_lengthens_no_time_to_live() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn sweep_reaches_the_keys_behind_a_backlog() {
+    let clock = TrueClock::start();
+    let (source, target) = (Site::start("source", clock), Site::start("standby", clock));
+    source
+        .client()
+        .put("lock", "v")
+        .ttl(seconds(600))
+        .await
+        .expect("written");
+    let mut running = mirror(&source, &target);
+    sleep(seconds(2)).await;
+    running.shutdown().await;
+    target
+        .client()
+        .set_ttl("lock", seconds(500))
+        .await
+        .expect("written");
+    for number in 0..2_100 {
+        source
+            .client()
+            .put(format!("a{number}"), "v")
+            .await
+            .expect("written");
+    }
+    let _running = mirror(&source, &target);
+    sleep(seconds(5)).await;
+    assert!(ttl(&target.client(), "lock").await > 590);
+}
+
+#[tokio::test(start_paused = true)]
 async fn copy_of_a_mirror_is_restored_while_its_keys_expire() {
     let clock = TrueClock::start();
     let [source, standby, target] =

@@ -119,9 +119,14 @@ impl Shard {
             return;
         };
         let replaced = Some(old.counter).filter(|old| Some(*old) != counter);
-        if self.members.session_of(old.counter).is_some() {
+        if let Some(session) = self.members.session_of(old.counter) {
             let deadline = self.with_session_deadline(old, self.steady_time()).deadline;
-            self.entries.record_for_readers(key, deadline);
+            self.entries.record_for_backup(key, deadline);
+            if let Some(replaced) = replaced {
+                self.entries
+                    .generations_mut()
+                    .record_session(key, replaced, session.ttl());
+            }
         }
         if let Some(replaced) = replaced {
             self.members.remove(replaced);

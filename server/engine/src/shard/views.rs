@@ -243,8 +243,10 @@ impl Shard {
         let entries = |range, reverse| {
             let present = self.entries.range(move |key| KeyRange::locate(range, key));
             let present = present.filter(self.visible_to(Some(id)));
-            let entries = changes_in(range)?.undo_range(range, reverse, present);
-            Ok(entries.map(|entry| self.with_session_deadline(entry, *opened)))
+            let changes = changes_in(range)?;
+            Ok(changes
+                .undo_range(range, reverse, present)
+                .map(self.as_copy(changes, *opened)))
         };
         Ok(match read {
             ViewRead::Prefix => ViewReply::Prefix(prefix.clone()),
@@ -284,6 +286,20 @@ impl Shard {
         })
     }
 
+    /// Returns a function that limits the life of an entry of a view to that of the session which it had at `opened`.
+    fn as_copy<'a>(
+        &'a self,
+        changes: Changes<'a>,
+        opened: LogTime,
+    ) -> impl Fn(Entry<'a>) -> Entry<'a> {
+        let ttl_of_former_session = changes.session_ttls();
+        move |entry| {
+            let former = ttl_of_former_session(entry.counter).map(|ttl| opened.after(ttl.into()));
+            let deadline = entry.deadline.into_iter().chain(former).min();
+            self.with_session_deadline(entry.with_deadline(deadline), opened)
+        }
+    }
+
     /// The rows of `keys`, or the size of their values if a transaction may not read that much.
     fn rows_in_view(
         &self,
@@ -294,9 +310,7 @@ impl Shard {
         let entries = keys
             .iter()
             .filter_map(|key| changes.undo_key(key, self.entries.get(key)));
-        let entries: Vec<_> = entries
-            .map(|entry| self.with_session_deadline(entry, opened))
-            .collect();
+        let entries: Vec<_> = entries.map(self.as_copy(changes, opened)).collect();
         let bytes = entries.iter().map(|entry| entry.value.len() as u64).sum();
         if bytes > TRANSACTION_BYTES_MAX as u64 {
             return Err(ViewError::TooMuchRead(bytes));

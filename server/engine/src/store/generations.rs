@@ -13,7 +13,7 @@ use std::{
     ops::Bound::Included,
 };
 
-use trandb_common::{Key, KeyRange};
+use trandb_common::{Key, KeyRange, Ttl};
 
 use super::{
     entry::{BeforeImage, Entry, entry_bytes},
@@ -42,6 +42,16 @@ struct Generation {
     counter: u64,
     /// `None` for a key that was absent.
     images: BTreeMap<ImageKey, Option<BeforeImage>>,
+    /// The time to live of the session that an image's value has left, by the counter of its version.
+    session_ttls: BTreeMap<u64, Ttl>,
+}
+
+impl Generation {
+    fn note_session(&mut self, counter: u64, ttl: Ttl) {
+        if counter <= self.counter {
+            self.session_ttls.insert(counter, ttl);
+        }
+    }
 }
 
 /// The generations of a shard, oldest first.
@@ -77,6 +87,7 @@ impl Generations {
             prefix,
             counter,
             images: BTreeMap::new(),
+            session_ttls: BTreeMap::new(),
         });
     }
 
@@ -92,10 +103,18 @@ impl Generations {
     }
 
     fn remove(&mut self, index: usize) {
-        let ended = self.all.remove(index).into_iter();
-        for (ImageKey(key), image) in ended.flat_map(|ended| ended.images) {
+        let Some(ended) = self.all.remove(index) else {
+            return;
+        };
+        for (ImageKey(key), image) in ended.images {
             self.bytes -= image_bytes(&key, image.as_ref());
             if let Some(heir) = self.newest_with(&key, index) {
+                let counter = image.as_ref().map(|image| Entry::from(image).counter);
+                if let Some((counter, ttl)) =
+                    counter.and_then(|counter| ended.session_ttls.get_key_value(&counter))
+                {
+                    self.all[heir].note_session(*counter, *ttl);
+                }
                 self.insert(heir, key, || image);
             }
         }
@@ -131,6 +150,13 @@ impl Generations {
         }
     }
 
+    /// Records that the value of `key` with the version `counter` is about to leave a session with this time to live.
+    pub(crate) fn record_session(&mut self, key: &Key, counter: u64, ttl: Ttl) {
+        if let Some(newest) = self.newest_with(key, self.all.len()) {
+            self.all[newest].note_session(counter, ttl);
+        }
+    }
+
     /// The changes since `view` opened; `None` if its images are gone.
     pub(crate) fn since(&self, view: AttemptId) -> Option<Changes<'_>> {
         let first = self.position(view)?;
@@ -148,6 +174,13 @@ pub(crate) struct Changes<'a> {
 impl<'a> Changes<'a> {
     fn generations(self) -> impl Iterator<Item = &'a Generation> {
         self.of.all.range(self.first..)
+    }
+
+    /// Returns a lookup, by the counter of a version, of the time to live of a session that the value has left since.
+    pub(crate) fn session_ttls(self) -> impl Fn(u64) -> Option<Ttl> + use<'a> {
+        let tables = self.generations().map(|one| &one.session_ttls);
+        let tables: Vec<_> = tables.filter(|table| !table.is_empty()).collect();
+        move |counter| tables.iter().find_map(|table| table.get(&counter).copied())
     }
 
     /// The entry that `key` had in the view. `now` is its present one.

@@ -213,14 +213,13 @@ impl KeyMap {
         }
     }
 
-    /// Records the before-image of `key` for backups and views ahead of its change, with another deadline.
-    pub(crate) fn record_for_readers(&mut self, key: &Key, deadline: Option<LogTime>) {
+    /// Records the before-image of `key` for a backup ahead of its change, with another deadline.
+    pub(crate) fn record_for_backup(&mut self, key: &Key, deadline: Option<LogTime>) {
         let found = self.find(key);
         let before = found.map(|slot| self.slots.get(slot).with_deadline(deadline));
         if let Some((_, log)) = &mut self.backup {
             log.record(key, || before.map(BeforeImage::from));
         }
-        self.generations.record(key, before);
     }
 
     /// The before-images of views.

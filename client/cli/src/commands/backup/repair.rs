@@ -65,6 +65,8 @@ struct Report {
     unchanged: u64,
     /// The keys that differ from the backup, and stay.
     kept: u64,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 pub(super) async fn repair(
@@ -72,6 +74,7 @@ pub(super) async fn repair(
     mut origin: Origin,
     prefix: &str,
     newer: Newer,
+    warnings: Vec<String>,
 ) -> Result<(), Failure> {
     let saved = read(&mut origin, prefix, newer).await?;
     let (taken_at, age) = (origin.summary().taken_at, Time::now().since(origin.time()));
@@ -108,6 +111,7 @@ pub(super) async fn repair(
         deleted: count(&surplus),
         unchanged: equal,
         kept,
+        warnings,
     };
     if report.deleted > 0 && !context.json {
         let line = format!(
@@ -146,8 +150,7 @@ async fn read(origin: &mut Origin, prefix: &str, newer: Newer) -> Result<Saved, 
     }
     if let Some(mirror) = mirror {
         let mirrored = mirror.prefix();
-        let has_own_keys = saved.keys().any(|key| !key.as_str().starts_with(mirrored));
-        if newer != Newer::Keep && !prefix.starts_with(mirrored) && !has_own_keys {
+        if newer != Newer::Keep && !prefix.starts_with(mirrored) {
             let what = format!(
                 "the backup is of a mirror of {mirrored:?}, so it lacks the other keys of {prefix:?}"
             );
@@ -277,6 +280,7 @@ impl Report {
             deleted,
             unchanged,
             kept,
+            ..
         } = self;
         let line = if json {
             as_json(self)?

@@ -60,7 +60,6 @@ pub(crate) async fn restore(context: &Context, options: &Restore) -> Result<(), 
         restored.map_err(|failure| with_resume_hint(failure, &origin))?;
         return summary.say("restored", context.json);
     };
-    warn_of_another_database(context, options, &origin).await?;
     let newer = match (options.if_absent, options.replace) {
         (true, _) => Newer::Keep,
         (_, true) => Newer::Replace,
@@ -69,31 +68,27 @@ pub(crate) async fn restore(context: &Context, options: &Restore) -> Result<(), 
     tokio::select! {
         biased;
         () = interrupt.pressed() => Err(interrupt.failure().with_hint("the repair may be incomplete: repeat the command")),
-        repaired = repair(context, origin, prefix, newer) => repaired,
+        repaired = repair(context, origin, prefix, newer, warnings) => repaired,
     }
 }
 
-/// A database that was restored has a new id, and may be repaired from the archive of the old one. So this is no error.
-async fn warn_of_another_database(
+/// Warns a repair from the archive of another database. That is no error: a database that was restored has a new id.
+async fn other_database_warning(
     context: &Context,
     options: &Restore,
     origin: &Origin,
-) -> Result<(), Failure> {
-    let Some(moment) = origin.place().filter(|_| !context.json) else {
-        return Ok(());
+) -> Result<Option<String>, Failure> {
+    let Some(moment) = origin.place().filter(|_| options.prefix.is_some()) else {
+        return Ok(None);
     };
     let archived = Archive::new(&options.file).database_of(&moment)?;
     let present = context.client.cluster_overview().await?.database;
-    if let Some((archived, present)) = archived
+    let ids = archived
         .zip(present)
-        .filter(|(archived, present)| archived != present)
-    {
-        let warning = format!(
-            "warning: the archive is of the database {archived}, and this one is {present}: check the directory\n"
-        );
-        progress::say(warning.as_bytes());
-    }
-    Ok(())
+        .filter(|(archived, present)| archived != present);
+    Ok(ids.map(|(archived, present)| {
+        format!("the archive is of the database {archived}, and this one is {present}")
+    }))
 }
 
 /// Returns the origin with the warnings about it. It prints them, unless the output is JSON.
@@ -108,6 +103,7 @@ async fn open(context: &Context, options: &Restore) -> Result<(Origin, Vec<Strin
     });
     let (origin, mut warnings) = opened.await.map_err(|error| Failure::internal(&error))??;
     warnings.extend(future_warning(origin.time()));
+    warnings.extend(other_database_warning(context, options, &origin).await?);
     for warning in warnings.iter().filter(|_| !context.json) {
         progress::say(format!("warning: {warning}\n").as_bytes());
     }

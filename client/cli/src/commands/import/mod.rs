@@ -22,6 +22,7 @@ use clap::Args;
 use indicatif::HumanCount;
 use serde::Serialize;
 use tokio::{sync::mpsc, task::JoinSet};
+use trandb_archive::{MirrorState, STATE_KEY};
 use trandb_client::{Client, Key};
 use trandb_common::limits::TRANSACTION_OPERATIONS_MAX;
 
@@ -90,6 +91,14 @@ pub(crate) async fn import(context: &Context, options: &Import) -> Result<(), Fa
         } else {
             failure.with_hint(run.how_to_go_on())
         }
+    })
+}
+
+/// The state of a mirror describes the database that was exported. It would make this one pass for that mirror, whose
+/// keys `mirror --start-over` may delete unasked.
+fn is_mirror_state(record: &Result<NumberedRecord, Failure>) -> bool {
+    record.as_ref().is_ok_and(|NumberedRecord { record, .. }| {
+        record.key.as_str() == STATE_KEY && MirrorState::parse(record.value.as_bytes()).is_some()
     })
 }
 
@@ -168,7 +177,7 @@ impl Run {
                     self.finish(answer.map_err(|error| Failure::internal(&error))?)?;
                 }
                 batch = records.recv(), if !read_all && self.ready.is_empty() => match batch {
-                    Some(batch) => self.ready.extend(batch),
+                    Some(batch) => self.ready.extend(batch.into_iter().filter(|record| !is_mirror_state(record))),
                     None => read_all = true,
                 },
             }
