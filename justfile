@@ -280,7 +280,7 @@ semver COMMIT=last_release:
         -p trandb-client -p trandb-common -p trandb-checker \
         {{ if COMMIT == first_release { "" } else { "-p trandb-verify -p trandb-testcontainers" } }}
 
-# Break the product in a sample of small ways, and print the share that the tests catch; `just mutants engine --sample 100`
+# Break the product in a sample of small ways, and print the share that the tests catch; `just mutants engine --sample 100`, `just mutants --since main`
 mutants *ARGUMENTS:
     command -v cargo-mutants >/dev/null || cargo install --locked --version 27.1.0 cargo-mutants
     just planted --only mutants --woven-only --mutants "$@"

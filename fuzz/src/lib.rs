@@ -12,21 +12,23 @@
 //!   failure.
 //! - The expected result is computed independently, never by calling the code under test.
 
+mod changes_file;
 mod client_answer;
 mod configuration;
 mod connection_bytes;
+mod event_stream;
 mod history;
 mod import_lines;
 mod key;
-mod key_operations;
 mod late_service;
 mod linearizability;
+mod mirror_state;
 mod peer_frames;
 mod precondition;
+mod program;
 mod request;
 mod response;
 mod shard;
-mod snapshots_and_sessions;
 mod transaction_body;
 mod transactions;
 
@@ -36,20 +38,22 @@ use trandb_common::wire::Limits;
 use trandb_server::{App, Database, LocalShards, Shards, http::Settings, memory::MemoryBudget};
 
 pub use self::{
+    changes_file::changes_file,
     client_answer::client_answer,
     configuration::configuration,
     connection_bytes::{compare_paths, connection_bytes},
+    event_stream::event_stream,
     history::{history_edn, history_json, history_log},
     import_lines::import_lines,
     key::{key_body, key_path},
-    key_operations::key_operations,
     late_service::PendingCounts,
     linearizability::linearizability,
+    mirror_state::mirror_state,
     peer_frames::peer_frames,
     precondition::version_and_etag,
+    program::program,
     request::request,
     shard::shard,
-    snapshots_and_sessions::snapshots_and_sessions,
     transaction_body::transaction_body,
     transactions::transactions,
 };
@@ -58,22 +62,24 @@ pub use self::{
 pub type FuzzTarget = fn(&[u8]);
 
 /// All functions by the names of their targets.
-pub const BODIES: [(&str, FuzzTarget); 18] = [
+pub const BODIES: [(&str, FuzzTarget); 20] = [
+    ("changes_file", changes_file),
     ("client_answer", client_answer),
     ("configuration", configuration),
     ("connection_bytes", connection_bytes),
+    ("event_stream", event_stream),
     ("history_edn", history_edn),
     ("history_json", history_json),
     ("history_log", history_log),
     ("import_lines", import_lines),
     ("key_body", key_body),
-    ("key_operations", key_operations),
     ("key_path", key_path),
     ("linearizability", linearizability),
+    ("mirror_state", mirror_state),
     ("peer_frames", peer_frames),
+    ("program", program),
     ("request", request),
     ("shard", shard),
-    ("snapshots_and_sessions", snapshots_and_sessions),
     ("transaction_body", transaction_body),
     ("transactions", transactions),
     ("version_and_etag", version_and_etag),

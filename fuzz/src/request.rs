@@ -473,7 +473,7 @@ fn key_of(uri: &Uri) -> Option<Result<Key, InvalidKey>> {
         .then(|| expected_of_segment(segment))
 }
 
-/// Whether the model of a request is that of the target `key_operations` or `snapshots_and_sessions`.
+/// Whether the model of a request is that of the target `program`.
 fn is_beyond_model<B>(request: &Request<B>) -> bool {
     let (path, headers) = (request.uri().path(), request.headers());
     let query = request.uri().query().unwrap_or_default();

@@ -1,9 +1,9 @@
 //! Counters of operations and faults, for one run or many.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fmt,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
 use serde::{Deserialize, Serialize};
@@ -19,6 +19,9 @@ pub struct Counts {
     pub operations: BTreeMap<String, u64>,
     /// Injected faults by name.
     pub faults: BTreeMap<String, u64>,
+    /// The [parts of the API](trandb_model::coverage) that programs have used.
+    #[serde(default)]
+    pub coverage: BTreeSet<String>,
 }
 
 impl Counts {
@@ -28,6 +31,7 @@ impl Counts {
         self.fault_free_runs += other.fault_free_runs;
         add(&mut self.operations, &other.operations);
         add(&mut self.faults, &other.faults);
+        self.coverage.extend(other.coverage.iter().cloned());
     }
 
     /// Total number of operations.
@@ -61,25 +65,38 @@ impl fmt::Display for Counts {
     }
 }
 
-/// Thread-safe counter of injected faults. Clones share the counts.
+/// Thread-safe counter of injected faults, and of the parts of the API that were used. Clones share the counts.
 #[derive(Debug, Clone, Default)]
-pub struct Tally(Arc<Mutex<BTreeMap<String, u64>>>);
+pub struct Tally(Arc<Mutex<Counts>>);
 
 impl Tally {
     /// Counts a fault.
     pub fn count(&self, fault: &str) {
-        let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        match counts.get_mut(fault) {
+        let faults = &mut self.lock().faults;
+        match faults.get_mut(fault) {
             Some(count) => *count += 1,
             None => {
-                counts.insert(fault.to_owned(), 1);
+                faults.insert(fault.to_owned(), 1);
             }
         }
     }
 
-    /// Returns the counts so far.
+    /// Notes parts of the API.
+    pub fn cover(&self, parts: impl IntoIterator<Item = String>) {
+        self.lock().coverage.extend(parts);
+    }
+
+    /// Returns the counts of the faults so far.
     pub fn counts(&self) -> BTreeMap<String, u64> {
-        let counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        counts.clone()
+        self.lock().faults.clone()
+    }
+
+    /// Returns the parts of the API so far.
+    pub fn coverage(&self) -> BTreeSet<String> {
+        self.lock().coverage.clone()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Counts> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

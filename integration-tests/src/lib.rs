@@ -8,6 +8,8 @@
 //! [`recorder`] collects the history, and [`validate`] checks it. [`campaign`] repeats this for many
 //! seeds and reports the smallest failing scenario ([`report`]).
 //!
+//! A scenario may also have one of the [`programs`], which use the whole API and are judged by its reference model.
+//!
 //! Servers and clusters stop on drop. Waits fail after [`TEST_TIMEOUT`].
 
 pub mod campaign;
@@ -18,6 +20,7 @@ pub mod faults;
 pub mod in_process;
 pub mod peer_proxy;
 pub mod process;
+pub mod programs;
 pub mod raw_http;
 pub mod recorder;
 pub mod report;
@@ -27,7 +30,6 @@ pub mod scripted_client;
 pub mod seed;
 pub mod trace;
 pub mod validate;
-pub mod watched;
 pub mod workloads;
 
 use std::time::Duration;

@@ -135,6 +135,11 @@ impl Seeds {
         }
     }
 
+    /// Whether the environment has selected neither the seeds nor their number.
+    pub fn is_default(&self) -> bool {
+        self.base == DEFAULT_FIRST_SEED && env::var_os("TRANDB_SEEDS").is_none() && !self.is_single
+    }
+
     /// Returns another series of the same length.
     #[must_use]
     pub fn next_series(&self) -> Self {

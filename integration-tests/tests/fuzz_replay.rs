@@ -138,21 +138,23 @@ macro_rules! replays {
 }
 
 replays! {
+    changes_file
     client_answer
     configuration
     connection_bytes
+    event_stream
     history_edn
     history_json
     history_log
     import_lines
     key_body
-    key_operations
     key_path
     linearizability
+    mirror_state
     peer_frames
+    program
     request
     shard
-    snapshots_and_sessions
     transaction_body
     transactions
     version_and_etag

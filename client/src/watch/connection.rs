@@ -183,10 +183,12 @@ impl Connection {
                 "the server has ended the stream",
             )),
         };
-        let event = event.map_err(|error| Kind::Transport {
+        let mut event = event.map_err(|error| Kind::Transport {
             endpoint: self.endpoint.clone(),
             error,
         })?;
+        // No watch can resume after an empty id.
+        event.id.take_if(|id| id.is_empty());
         if let (Some("lost"), Some(problem)) = (event.event.as_deref(), &event.data) {
             return Err(Kind::Problem(parse_data(problem)?, Box::default()));
         }

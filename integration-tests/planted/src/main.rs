@@ -57,6 +57,9 @@ struct Arguments {
     /// Add mutants of these crates, such as `engine`; of the usual ones if none follows
     #[arg(long, num_args = 0.., value_delimiter = ',', value_name = "CRATE")]
     mutants: Option<Vec<String>>,
+    /// Mutate only the lines that have changed since this commit; of all crates if `--mutants` names none
+    #[arg(long, requires = "mutants", value_name = "COMMIT")]
+    since: Option<String>,
     /// Number of mutants of each crate
     #[arg(long, default_value_t = 30)]
     sample: usize,
@@ -161,7 +164,13 @@ impl Arguments {
             bug::add_folder(&mut bugs, folder)?;
         }
         if let Some(crates) = &self.mutants {
-            bugs.extend(mutants::sample(root, crates, self.sample, self.seed)?);
+            bugs.extend(mutants::sample(
+                root,
+                crates,
+                self.since.as_deref(),
+                self.sample,
+                self.seed,
+            )?);
         }
         Ok(bugs)
     }

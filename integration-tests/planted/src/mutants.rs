@@ -14,6 +14,7 @@ use serde::Deserialize;
 use crate::{
     bug::{Bug, Edit, Origin},
     hash::stable_hash,
+    working_copy::state_dir,
 };
 
 /// The crates that are mutated if none is named.
@@ -50,21 +51,27 @@ struct Position {
     column: usize,
 }
 
-/// Draws `count` mutants of each crate. The crates take turns, so that any beginning is a sample too.
+/// Draws `count` mutants of each crate. The crates take turns, so that any beginning is a sample too. With `since`,
+/// only the lines that have changed since that commit are mutated, in all crates unless some are named.
 pub(crate) fn sample(
     root: &Path,
     crates: &[String],
+    since: Option<&str>,
     count: usize,
     seed: u64,
 ) -> anyhow::Result<Vec<Bug>> {
     let mut crates: Vec<&str> = crates.iter().map(String::as_str).collect();
-    if crates.is_empty() {
+    if crates.is_empty() && since.is_none() {
         crates = DEFAULT_CRATES.into();
     }
     let mut cargo = Command::new("cargo");
     cargo
         .current_dir(root)
         .args(["mutants", "--list", "--json"]);
+    if let Some(commit) = since {
+        cargo.arg("--in-diff").arg(write_diff(root, commit)?);
+        cargo.args(crates.is_empty().then_some("--workspace"));
+    }
     for name in crates {
         cargo.arg(format!(
             "--package=trandb-{}",
@@ -73,6 +80,10 @@ pub(crate) fn sample(
     }
     let output = cargo.stderr(Stdio::inherit()).output()?;
     ensure!(output.status.success(), "`cargo mutants --list` failed");
+    ensure!(
+        !output.stdout.trim_ascii().is_empty(),
+        "no changed line has a mutant"
+    );
     let mutants: Vec<Mutant> =
         serde_json::from_slice(&output.stdout).context("the list of mutants")?;
     let mut bugs = Vec::new();
@@ -85,6 +96,28 @@ pub(crate) fn sample(
         );
     }
     Ok(bugs)
+}
+
+/// Writes the changes of the Rust files since a commit into a file, and returns its path. A moved file has not changed.
+fn write_diff(root: &Path, commit: &str) -> anyhow::Result<PathBuf> {
+    let mut git = Command::new("git");
+    git.current_dir(root).args([
+        "diff",
+        "--find-renames",
+        "--no-color",
+        "--src-prefix=a/",
+        "--dst-prefix=b/",
+        "--end-of-options",
+        commit,
+        "--",
+        "*.rs",
+    ]);
+    let output = git.stderr(Stdio::inherit()).output()?;
+    ensure!(output.status.success(), "git cannot compare with {commit}");
+    let path = state_dir(root).join("changes.diff");
+    fs::create_dir_all(state_dir(root))?;
+    fs::write(&path, output.stdout)?;
+    Ok(path)
 }
 
 /// Returns mutants with their names. An edit of one function leaves the lots of all others as they are.

@@ -92,6 +92,7 @@ impl Run {
                 fault_free_runs: u64::from(scenario.is_fault_free()),
                 operations,
                 faults: instrumentation.tally.counts(),
+                coverage: instrumentation.tally.coverage(),
             },
             scenario: scenario.clone(),
             history,

@@ -17,7 +17,9 @@ use super::{
 use crate::{
     cluster::TestCluster,
     faults::{nodes::NodeFault, shards::ShardFaults},
+    programs,
     scenario::{Scenario, Setup},
+    seed::Seed,
 };
 
 /// A running cluster for a series of scenarios.
@@ -42,6 +44,15 @@ impl<C: TestCluster> ClusterFixture<C> {
         let cluster = RefCell::new(Some(runtime.block_on(cluster)));
         Self { runtime, cluster }
     }
+}
+
+/// Draws a scenario for a real cluster: a [program](programs) for one seed in five, and any workload for the others.
+pub fn draw_scenario(seed: Seed) -> Scenario {
+    adapt_scenario(if seed.0 % 5 == 1 {
+        programs::real_scenario(seed)
+    } else {
+        Scenario::draw(seed)
+    })
 }
 
 /// Adjusts a scenario's timing to a real cluster, and removes the parts that do not apply to one.

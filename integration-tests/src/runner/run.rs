@@ -28,12 +28,12 @@ use crate::{
         network::{Backend, ClientTransport, Network},
         shards::{FaultInjector, FaultyShards, without_faults},
     },
+    programs::{self, Clock},
     recorder::{Caller, Completion, Invocation, Recorder},
     scenario::{Scenario, Setup},
     scripted_client::ScriptedClient,
     seed::Seed,
     trace::Trace,
-    watched::{self, ranges, ranges::snapshots, sessions},
     workloads::Delivery,
 };
 
@@ -46,7 +46,7 @@ pub(super) struct Instrumentation {
     pub(super) recorder: Recorder,
     pub(super) tally: Tally,
     pub(super) trace: Trace,
-    /// The verdict of the [`watched`] clients, which judge their own history.
+    /// The verdict on the [program](programs).
     pub(super) anomaly: Arc<OnceLock<String>>,
 }
 
@@ -118,12 +118,13 @@ impl ServiceUnderTest {
         );
         let shards = FaultyShards::new(shards(local.clone()), faults);
         Self {
-            app: App::new(
+            app: App::with_layers(
                 Database::new(
                     BoxedShards::new(shards.clone()),
                     transaction_context(setup, 0, Duration::ZERO),
                 ),
                 http_settings(setup),
+                programs::layers(scenario),
             ),
             instrumentation,
             shards,
@@ -317,14 +318,13 @@ pub(super) async fn run_clients<D: Backend>(
         });
     }
     others(&mut tasks);
-    let seed = scenario.seed;
-    let verdict = match scenario.workload.as_str() {
-        watched::NAME => Box::pin(watched::run(backend, endpoints, seed, tally)).await,
-        ranges::NAME => Box::pin(ranges::run(backend, endpoints, seed, tally)).await,
-        snapshots::NAME => Box::pin(snapshots::run(backend, endpoints, seed, tally)).await,
-        sessions::NAME => Box::pin(sessions::run(backend, endpoints, seed, tally)).await,
-        _ => Ok(()),
+    let is_simulated = scenario.cluster_plan.is_some() || endpoints == [SIMULATED_ENDPOINT];
+    let clock = if is_simulated {
+        Clock::Simulated
+    } else {
+        Clock::Real
     };
+    let verdict = programs::run(backend, endpoints, scenario, clock, tally).await;
     if let Err(anomaly) = verdict {
         watch.anomaly.get_or_init(|| anomaly);
     }

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{Request, Response};
+use http::{Request, Response, header::AUTHORIZATION};
 use http_body::Frame;
 use http_body_util::{BodyExt as _, Full, StreamBody, combinators::UnsyncBoxBody};
 use tokio::time::sleep;
 use trandb_client::{BodyStream, Endpoint, TransportError};
 use trandb_database::shards::BoxedShards;
+use trandb_model::spec::ADMIN;
 use trandb_server::{App, http::BoxError};
 
 use crate::faults::network::{Backend, Upload};
@@ -24,7 +25,7 @@ impl Backend for InProcessBackend {
         _: &Endpoint,
         request: Request<Bytes>,
     ) -> Result<Response<BodyStream>, TransportError> {
-        let response = self.0.handle(request.map(Full::new)).await;
+        let response = self.0.handle(with_token(request).map(Full::new)).await;
         Ok(response.map(|body| {
             Box::pin(body.map_err(TransportError::maybe_sent).into_data_stream()) as BodyStream
         }))
@@ -36,12 +37,22 @@ impl Backend for InProcessBackend {
         request: Request<Bytes>,
         upload: Upload,
     ) -> Result<Response<Bytes>, TransportError> {
-        let request = request.map(|bytes| body(bytes, &upload));
+        let request = with_token(request).map(|bytes| body(bytes, &upload));
         let (head, body) = self.0.handle(request).await.into_parts();
         let body = body.collect().await;
         let bytes = body.map_err(|error| TransportError::maybe_sent(error.to_string()))?;
         Ok(Response::from_parts(head, bytes.to_bytes()))
     }
+}
+
+/// Gives a request that names no token all rights. Only the calls of a program choose their tokens.
+fn with_token(mut request: Request<Bytes>) -> Request<Bytes> {
+    let admin = || ADMIN.authorization().try_into().expect("a legal header");
+    request
+        .headers_mut()
+        .entry(AUTHORIZATION)
+        .or_insert_with(admin);
+    request
 }
 
 type RequestBody = UnsyncBoxBody<Bytes, BoxError>;

@@ -12,6 +12,7 @@ use std::fmt;
 
 use fastrand::Rng;
 use serde::{Deserialize, Serialize};
+use trandb_model::generator::Program;
 
 pub use self::shrink::{ScenarioTree, shrink, strategy};
 pub use self::{
@@ -46,6 +47,9 @@ pub struct Scenario {
     /// Size and faults of a simulated cluster. `None` in other runners.
     #[serde(default)]
     pub cluster_plan: Option<ClusterPlan>,
+    /// A [program](crate::programs) that runs beside the clients.
+    #[serde(default)]
+    pub program: Option<Program>,
 }
 
 /// Settings of the server.
@@ -149,6 +153,7 @@ impl Scenario {
             lock_contention,
             setup,
             cluster_plan: None,
+            program: None,
         }
     }
 
@@ -204,6 +209,9 @@ impl fmt::Display for Scenario {
         }
         if let Some(plan) = &self.cluster_plan {
             plan.fmt(f)?;
+        }
+        if let Some(program) = &self.program {
+            writeln!(f, "program: {program}")?;
         }
         self.schedule.fmt(f)
     }

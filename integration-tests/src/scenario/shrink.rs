@@ -12,6 +12,7 @@ use proptest::{
 use super::{Scenario, Setup};
 use crate::{
     faults::shards::ShardFaults,
+    programs::Feature,
     seed::Seed,
     workloads::{Call, Condition, Delivery, Workload},
 };
@@ -79,6 +80,10 @@ pub struct ScenarioTree {
 #[derive(Debug, Clone, Copy)]
 enum Edit {
     ClusterPlan(super::cluster_plan::PlanEdit),
+    /// Turns a feature of the program off.
+    Feature(Feature),
+    /// Removes this many calls from the end of the program.
+    Calls(usize),
     Client(usize),
     AllNetworkFaults,
     ShardFaults,
@@ -178,6 +183,10 @@ fn edits(scenario: &Scenario) -> Vec<Edit> {
     if let Some(plan) = &scenario.cluster_plan {
         edits.extend(plan.edits().into_iter().map(Edit::ClusterPlan));
     }
+    if let Some(program) = &scenario.program {
+        edits.extend([64, 32, 16, 8, 4, 2, 1].map(Edit::Calls));
+        edits.extend(program.features.iter().copied().map(Edit::Feature));
+    }
     // Removing from the end keeps earlier positions valid.
     edits.extend((0..clients.len()).rev().map(Edit::Client));
     edits.extend([
@@ -231,6 +240,13 @@ fn apply(scenario: &Scenario, edit: Edit) -> Option<Scenario> {
     match edit {
         Edit::ClusterPlan(edit) => {
             smaller.cluster_plan = smaller.cluster_plan.map(|plan| plan.without(edit));
+        }
+        Edit::Feature(feature) => {
+            smaller.program.as_mut()?.features.remove(&feature);
+        }
+        Edit::Calls(count) => {
+            let calls = &mut smaller.program.as_mut()?.calls;
+            *calls = calls.checked_sub(count)?;
         }
         Edit::Client(client) => {
             if client >= clients.len() || clients.len() == 1 {

@@ -4,10 +4,9 @@ use trandb_integration_tests::{
     campaign::search_without_shrinking,
     cluster::ProcessCluster,
     runner::{
-        real_cluster::{ClusterFixture, adapt_scenario},
+        real_cluster::{ClusterFixture, draw_scenario},
         run_on_cluster,
     },
-    scenario::Scenario,
     seed::Seeds,
 };
 
@@ -50,12 +49,10 @@ fn histories_of_nodes_on_disk_are_legal() {
 }
 
 fn assert_legal(name: &str, fixture: &ClusterFixture<ProcessCluster>) {
-    let counts = search_without_shrinking(
-        name,
-        &Seeds::from_env(SEEDS),
-        |seed| adapt_scenario(Scenario::draw(seed)),
-        |scenario| run_on_cluster(fixture, scenario),
-    );
+    let counts =
+        search_without_shrinking(name, &Seeds::from_env(SEEDS), draw_scenario, |scenario| {
+            run_on_cluster(fixture, scenario)
+        });
     let counts = counts.unwrap_or_else(|found| panic!("{found}"));
     println!("{counts}");
     assert!(counts.operations() > 0, "{counts}");

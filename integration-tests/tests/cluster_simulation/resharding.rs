@@ -2,14 +2,18 @@
 
 use trandb_integration_tests::{
     campaign::search,
+    programs,
     runner::simulated_cluster::{adapt_scenario, run_on_simulated_cluster},
     scenario::{ClusterPlan, CommitStage, Failpoint, FaultAction, Scenario},
     seed::{Seed, Seeds},
-    watched, workloads,
+    workloads,
 };
 use trandb_simulation::Fault;
 
-use crate::scenarios::assert_legal_scenarios;
+use crate::{
+    scenarios::assert_legal_scenarios,
+    seeds::{of_ranges, of_sessions, of_snapshots},
+};
 
 /// Three nodes whose shards double while the clients run.
 fn doubling(failpoints: Vec<Failpoint>) -> ClusterPlan {
@@ -30,6 +34,14 @@ fn doubling(failpoints: Vec<Failpoint>) -> ClusterPlan {
     }
 }
 
+/// A split waits for the end of all snapshots.
+fn without_snapshots(mut scenario: Scenario) -> Scenario {
+    if let Some(program) = &mut scenario.program {
+        program.features.remove(&programs::Feature::Snapshots);
+    }
+    scenario
+}
+
 /// Runs each workload with a doubling, until `action` has hit each stage.
 fn assert_survives(test: &str, action: FaultAction) {
     let faults: Vec<_> = CommitStage::OF_SPLIT
@@ -47,9 +59,7 @@ fn assert_survives(test: &str, action: FaultAction) {
             delay_ms: rng.u64(100..1_500),
         };
         let scenario = match rng.u8(..6) {
-            0 => watched::scenario(seed),
-            1 => watched::ranges::scenario(seed),
-            2 => watched::sessions::scenario(seed),
+            0..3 => without_snapshots(programs::scenario(seed)),
             _ => Scenario::for_workload(rng.choice(workloads::ALL).expect("a workload"), seed),
         };
         adapt_scenario(scenario, doubling(vec![failpoint]))
@@ -143,8 +153,8 @@ macro_rules! with_stale_nodes {
 with_stale_nodes! {
     listings_miss_no_child: |seed| Scenario::for_workload(workloads::by_name("put-delete-list"), seed),
     transactions_stay_serializable: |seed| Scenario::for_workload(workloads::by_name("list-append"), seed),
-    watchers_lose_nothing: watched::scenario,
-    ranges_have_no_phantoms: watched::ranges::scenario,
-    snapshots_keep_their_moment: watched::ranges::snapshots::scenario,
-    sessions_keep_their_keys: watched::sessions::scenario,
+    programs_notice_no_split: programs::scenario,
+    ranges_have_no_phantoms: of_ranges,
+    snapshots_keep_their_moment: of_snapshots,
+    sessions_keep_their_keys: of_sessions,
 }

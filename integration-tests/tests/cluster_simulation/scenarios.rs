@@ -8,12 +8,11 @@ use trandb_integration_tests::{
     runner::simulated_cluster::{adapt_scenario, run_on_simulated_cluster},
     scenario::{ClusterPlan, CommitStage, Failpoint, FaultAction, Scenario, TransactionKind},
     seed::{Seed, Seeds},
-    watched::{ranges, ranges::snapshots, sessions},
     workloads,
 };
 use trandb_simulation::Fault;
 
-use crate::seeds::SHRINK_TIME;
+use crate::seeds::{SHRINK_TIME, of_ranges, of_sessions, of_snapshots};
 
 /// Default number of runs per scenario.
 const SEEDS: u64 = 2;
@@ -319,7 +318,7 @@ fn range_transaction_survives_its_coordinator() {
     all.push((CommitStage::Enqueued, None));
     assert_survives_coordinator(
         "scenarios::range_transaction_survives_its_coordinator",
-        ranges::scenario,
+        of_ranges,
         &all,
     );
 }
@@ -328,7 +327,7 @@ fn range_transaction_survives_its_coordinator() {
 fn lock_round_ends_without_its_driver() {
     assert_survives_coordinator(
         "scenarios::lock_round_ends_without_its_driver",
-        snapshots::scenario,
+        of_snapshots,
         &steps(CommitStage::OF_LOCK_ROUND, None),
     );
 }
@@ -340,7 +339,7 @@ fn end_of_a_session_survives_its_driver() {
     all.extend(steps(CommitStage::OF_TRANSACTION, deletion));
     assert_survives_coordinator(
         "scenarios::end_of_a_session_survives_its_driver",
-        sessions::scenario,
+        of_sessions,
         &all,
     );
 }

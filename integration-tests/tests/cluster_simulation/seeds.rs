@@ -6,10 +6,10 @@ use trandb_cluster::protocol::ProtocolVersion;
 use trandb_integration_tests::{
     campaign::search_with_shrink_time,
     counts::Counts,
+    programs::{self, Feature},
     runner::simulated_cluster::{adapt_scenario, run_on_simulated_cluster},
     scenario::{ClusterPlan, CommitStage, Scenario},
     seed::{Seed, Seeds},
-    watched,
     workloads::{self, Workload},
 };
 
@@ -60,35 +60,44 @@ fn every_workload_runs_on_clusters() {
     }
 }
 
-/// Expiry, updates, ranges and watches, with wall clocks that differ by hours.
+/// Any features, with wall clocks that differ by hours.
 #[test]
-fn watched() {
-    run_watched("seeds::watched", watched::scenario, None, &[]);
+fn programs() {
+    run_programs("seeds::programs", programs::scenario, None, &[]);
 }
 
 /// At this version shards cannot name the prepared writes of a range.
 #[test]
-fn watched_during_an_upgrade() {
-    run_watched(
-        "seeds::watched_during_an_upgrade",
-        watched::scenario,
+fn programs_during_an_upgrade() {
+    let scenario = |seed| {
+        programs::scenario_with(
+            seed,
+            &[
+                Feature::Expiry,
+                Feature::Updates,
+                Feature::Listings,
+                Feature::Watches,
+            ],
+        )
+    };
+    run_programs(
+        "seeds::programs_during_an_upgrade",
+        scenario,
         Some(ProtocolVersion(6)),
         &[],
     );
 }
 
-/// Conditions, ranges and repeats of transactions.
 #[test]
 fn ranges() {
-    run_watched("seeds::ranges", watched::ranges::scenario, None, &[]);
+    run_programs("seeds::ranges", of_ranges, None, &[]);
 }
 
 #[test]
 fn snapshots() {
-    let scenario = watched::ranges::snapshots::scenario;
-    run_watched(
+    run_programs(
         "seeds::snapshots",
-        scenario,
+        of_snapshots,
         None,
         CommitStage::OF_LOCK_ROUND,
     );
@@ -96,17 +105,53 @@ fn snapshots() {
 
 #[test]
 fn sessions() {
-    let scenario = watched::sessions::scenario;
-    run_watched(
+    run_programs(
         "seeds::sessions",
-        scenario,
+        of_sessions,
         None,
         CommitStage::OF_SESSION_END,
     );
 }
 
-/// Runs a workload with watchers. Every other failpoint moves to one of `stages`, if there are any.
-fn run_watched(
+/// Conditions, ranges and repeats of transactions.
+pub(crate) fn of_ranges(seed: Seed) -> Scenario {
+    programs::scenario_with(
+        seed,
+        &[
+            Feature::Ranges,
+            Feature::Conditions,
+            Feature::Ids,
+            Feature::Expiry,
+        ],
+    )
+}
+
+pub(crate) fn of_snapshots(seed: Seed) -> Scenario {
+    programs::scenario_with(
+        seed,
+        &[
+            Feature::Snapshots,
+            Feature::Watches,
+            Feature::Listings,
+            Feature::Expiry,
+        ],
+    )
+}
+
+pub(crate) fn of_sessions(seed: Seed) -> Scenario {
+    programs::scenario_with(
+        seed,
+        &[
+            Feature::Sessions,
+            Feature::Ranges,
+            Feature::Updates,
+            Feature::Ids,
+        ],
+    )
+}
+
+/// Runs programs. Every other failpoint moves to one of `stages`, if there are any.
+fn run_programs(
     test: &str,
     scenario: fn(Seed) -> Scenario,
     held_protocol: Option<ProtocolVersion>,

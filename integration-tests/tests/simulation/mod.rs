@@ -5,10 +5,8 @@
 mod assumptions;
 mod detects_bugs;
 mod determinism;
+mod programs;
 mod proptest;
-mod ranges;
 mod regressions;
 mod seeds;
-mod sessions;
-mod snapshots;
 mod sockets;

@@ -58,6 +58,7 @@ fn assert_legal(steps: Vec<Step>) {
         },
         shard_faults: ShardFaults::default(),
         cluster_plan: None,
+        program: None,
         lock_contention: Vec::new(),
         setup: Setup::unlimited(1, 1),
     });

@@ -7,7 +7,6 @@ use trandb_integration_tests::{
     runner::run_simulated,
     scenario::Scenario,
     seed::Seeds,
-    watched,
     workloads::{self, Schedule, Workload},
 };
 
@@ -124,30 +123,4 @@ fn any() {
         run_simulated,
     );
     counts.unwrap_or_else(|found| panic!("{found}"));
-}
-
-/// Expiry, updates, ranges and watches. A run has several times the calls of the other workloads.
-#[test]
-fn watched() {
-    let counts = search(
-        "seeds::watched",
-        &Seeds::from_env(60),
-        watched::scenario,
-        run_simulated,
-    );
-    let counts = counts.unwrap_or_else(|found| panic!("{found}"));
-    for name in [
-        "key expired",
-        "watch cut",
-        "consistent listing",
-        "batch listed",
-        "batch counted",
-        "batch deleted",
-        "coordinator crashed",
-    ] {
-        assert!(
-            counts.runs < 60 || counts.faults.contains_key(name),
-            "no {name}:\n{counts}"
-        );
-    }
 }

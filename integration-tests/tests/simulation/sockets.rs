@@ -2,6 +2,7 @@
 
 use trandb_integration_tests::{
     campaign::search_without_shrinking,
+    programs,
     runner::{run_over_sockets, sockets::shorten_times},
     scenario::Scenario,
     seed::Seeds,
@@ -20,4 +21,17 @@ fn histories_over_sockets_are_legal() {
     );
     let counts = counts.unwrap_or_else(|found| panic!("{found}"));
     assert!(counts.operations() > 0, "{counts}");
+}
+
+/// Only here do programs meet the fast path, several threads, and backups.
+#[test]
+fn programs_over_sockets_are_legal() {
+    let counts = search_without_shrinking(
+        "sockets::programs_over_sockets_are_legal",
+        &Seeds::from_env(2),
+        |seed| shorten_times(programs::real_scenario(seed)),
+        run_over_sockets,
+    );
+    let counts = counts.unwrap_or_else(|found| panic!("{found}"));
+    assert!(!counts.faults.contains_key(programs::UNJUDGED), "{counts}");
 }

@@ -41,6 +41,7 @@ const RANKS: &[(&str, u32)] = &[
     ("trandb-bench", 9),
     ("trandb-container-faults", 9),
     ("trandb-planted", 9),
+    ("trandb-model", 3),
     ("trandb-integration-tests", 9),
     ("trandb-soak", 10),
 ];

@@ -49,6 +49,14 @@ pub struct Reloaded<T> {
 }
 
 impl<T: Send + Sync + 'static> Reloaded<T> {
+    /// Holds a value that no file replaces.
+    pub(crate) fn fixed(value: T) -> Self {
+        Self {
+            value: ArcSwap::from_pointee(value),
+            is_failing: AtomicBool::new(false),
+        }
+    }
+
     /// Parses the files, and starts a task that follows them. `setting` names them in the log.
     pub(crate) fn start(
         setting: &'static str,
@@ -56,11 +64,7 @@ impl<T: Send + Sync + 'static> Reloaded<T> {
         parse: impl Fn(&[TextFile], Load) -> anyhow::Result<T> + Send + 'static,
     ) -> anyhow::Result<Arc<Self>> {
         let contents = read(&paths);
-        let value = ArcSwap::from_pointee(parse(files(&contents)?, Load::First)?);
-        let reloaded = Arc::new(Self {
-            value,
-            is_failing: AtomicBool::new(false),
-        });
+        let reloaded = Arc::new(Self::fixed(parse(files(&contents)?, Load::First)?));
         tokio::spawn(Self::follow(
             Arc::downgrade(&reloaded),
             setting,

@@ -36,6 +36,11 @@ impl Tokens {
         Reloaded::start("tokens", vec![path], |files, _| Self::parse(files))
     }
 
+    /// Takes tokens that never change, and come from no file.
+    pub fn fixed(entries: Vec<TokenEntry>) -> Arc<Reloaded<Self>> {
+        Arc::new(Reloaded::fixed(Self::of(entries)))
+    }
+
     fn parse(files: &[TextFile]) -> anyhow::Result<Self> {
         let TextFile { path, text } = &files[0];
         let entries = token_file::parse(text).with_context(|| path.display().to_string())?;
@@ -45,11 +50,15 @@ impl Tokens {
         for warning in entries.iter().flat_map(TokenEntry::warnings) {
             tracing::warn!("--tokens: {warning}");
         }
+        Ok(Self::of(entries))
+    }
+
+    fn of(entries: Vec<TokenEntry>) -> Self {
         let tokens = entries.into_iter().map(|entry| {
             let rate = entry.rate.map(|rate| RateLimit::new(rate, DEBT_MAX));
             (entry.hash, Arc::new(Token { entry, rate }))
         });
-        Ok(Self(tokens.collect()))
+        Self(tokens.collect())
     }
 
     /// The hashes of all tokens.

@@ -44,6 +44,7 @@ use crate::{
         network::{Backend, Upload},
         shards::{FaultInjector, FaultyShards, without_faults},
     },
+    programs,
     runner::{
         run::{Instrumentation, http_settings},
         service::InProcessBackend,
@@ -272,7 +273,11 @@ async fn run_process(
         BoxedShards::new(shards),
         transaction_context(incarnation, 0, &context, &node),
     );
-    let app = App::new(database, http_settings(&scenario.setup));
+    let app = App::with_layers(
+        database,
+        http_settings(&scenario.setup),
+        programs::layers(scenario),
+    );
     let (request, queue) = mpsc::unbounded_channel();
     let stop = Arc::new(Notify::new());
     cluster.lock().admin.open(host, &node);

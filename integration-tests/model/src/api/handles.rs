@@ -1,0 +1,41 @@
+//! The things that a client holds, and names in its calls.
+
+use super::Id;
+
+/// A token with its rights.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Token {
+    /// Its name, which is also its secret.
+    pub name: &'static str,
+    /// The prefixes of the keys that it may read.
+    pub read: &'static [&'static str],
+    /// The prefixes of the keys that it may write.
+    pub write: &'static [&'static str],
+}
+
+impl Token {
+    /// The value of the header `Authorization`.
+    pub fn authorization(&self) -> String {
+        format!("Bearer {}", self.name)
+    }
+}
+
+/// A snapshot that was opened.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Snapshot {
+    /// Its id.
+    pub id: Id,
+    /// The prefix of its keys.
+    pub prefix: String,
+    /// The position of a watch at its moment.
+    pub cursor: String,
+}
+
+/// A session that was opened.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Session {
+    /// Its id.
+    pub id: Id,
+    /// The token that has opened it.
+    pub owner: Option<&'static Token>,
+}

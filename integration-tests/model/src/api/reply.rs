@@ -1,0 +1,151 @@
+//! The replies to calls, and the changes that watches deliver.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::{Id, Key, Range, Version};
+
+/// The reply to a call.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Reply {
+    /// The request or its response was lost.
+    Lost,
+    /// An error.
+    Failed(Problem),
+    /// A response that is none of TranDB's.
+    Malformed(String),
+    /// A success without data.
+    Done,
+    /// Keys. A read of one key without a value has no row.
+    Rows(Rows),
+    /// `304`, with the version of the key.
+    NotModified(Version),
+    /// A number of keys, and whether it is of one moment.
+    Count(usize, bool),
+    /// A write or a transaction has happened.
+    Committed(Committed),
+    /// The numbers of deleted and of remaining keys, and the last deleted key if some remain.
+    Deleted(usize, usize, Option<Key>),
+    /// Whether a transaction is committed. `None` while it is in progress.
+    Outcome(Option<bool>),
+    /// The id of a snapshot, and the position of a watch at its moment.
+    Snapshot(Id, String),
+    /// The id of a session, and its time to live in seconds.
+    Session(Id, u64),
+}
+
+impl Reply {
+    /// Whether the reply leaves open what has become of a write with an id.
+    pub fn is_undecided(&self) -> bool {
+        match self {
+            Self::Failed(problem) => problem.is_transient(),
+            other => *other == Self::Lost,
+        }
+    }
+
+    /// Whether a write with this reply may have happened, or may happen yet.
+    pub fn is_unknown(&self) -> bool {
+        match self {
+            Self::Failed(problem) => problem.status == 504,
+            other => *other == Self::Lost,
+        }
+    }
+
+    /// The code of an error.
+    pub fn code(&self) -> Option<&str> {
+        match self {
+            Self::Failed(problem) => Some(&problem.code),
+            _ => None,
+        }
+    }
+}
+
+/// An error response.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Problem {
+    /// The status.
+    pub status: u16,
+    /// The code. The response to a `HEAD` has none.
+    pub code: String,
+    /// The reason, or the empty text.
+    pub reason: String,
+    /// The index of the write that does not apply.
+    pub write: usize,
+    /// The indexes of the checks that have failed, each with the version that its key had.
+    pub failed: Vec<(usize, Option<Version>)>,
+    /// The id of a session that has ended.
+    pub session: Option<Id>,
+}
+
+impl Problem {
+    /// Whether the cause is a fault or a limit of the server, rather than the request.
+    pub fn is_transient(&self) -> bool {
+        matches!(self.status, 503 | 504 | 507)
+    }
+}
+
+/// A key with a value. Each route shows only some of the fields.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Row {
+    /// The key.
+    pub key: Key,
+    /// Its version.
+    pub version: Option<Version>,
+    /// Its value.
+    pub value: Option<Bytes>,
+    /// The size of its value.
+    pub size: Option<usize>,
+    /// The seconds that it has left.
+    pub ttl: Option<u64>,
+}
+
+/// The keys that a read has found, in the order of the response.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Rows {
+    /// The keys with a value.
+    pub rows: Vec<Row>,
+    /// The last key of a page, if there may be more.
+    pub next: Option<Key>,
+    /// The range that a page says it covers, and its version.
+    pub covered: Option<(Range, Option<Version>)>,
+    /// Whether a listing says that it is of one moment.
+    pub is_consistent: bool,
+}
+
+/// The response to a transaction that is committed.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Committed {
+    /// The new version of each key that has got a value.
+    pub versions: BTreeMap<Key, Version>,
+    /// Whether the fields below were left out.
+    pub are_results_omitted: bool,
+    /// The result of each read.
+    pub reads: Vec<Rows>,
+    /// The new value of each update.
+    pub results: Vec<Bytes>,
+    /// The number of keys of each range that was deleted.
+    pub deleted: Vec<usize>,
+}
+
+/// A change of one key, as a watch delivers it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Change {
+    /// What has happened.
+    pub kind: ChangeKind,
+    /// The key, and for a put its new state.
+    pub row: Row,
+}
+
+/// The kind of a change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ChangeKind {
+    /// The key has got a value.
+    Put,
+    /// A write, or the end of a session, has deleted the key.
+    Delete,
+    /// The time to live of the key has ended.
+    Expire,
+    /// Only the time to live has changed. Only a full watch has this kind.
+    Ttl,
+}

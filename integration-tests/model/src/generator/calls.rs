@@ -1,0 +1,247 @@
+//! Draws calls and watches.
+
+use super::{
+    Feature, Generator,
+    probes::{MISTAKES, OPERATOR_REQUESTS},
+};
+use crate::api::{
+    Call, PREFIX, Page, Query, Range, ReadCondition, Snapshot, Transaction, WatchRequest,
+    WatchStart, Write,
+};
+
+type Draw = fn(&mut Generator) -> Option<Call>;
+
+/// Each kind of call with its weight, and the feature that it needs. A draw fails if its call needs an earlier one.
+const KINDS: [(usize, Option<Feature>, Draw); 21] = [
+    (8, None, |it| Some(Call::Write(it.single_write()))),
+    (10, None, |it| Some(Call::Commit(it.transaction()))),
+    (6, None, |it| Some(Call::Read(it.read_of_keys(), None))),
+    (4, Some(Feature::Conditions), |it| {
+        Some(Call::Commit(it.transfer()))
+    }),
+    (4, Some(Feature::Ranges), |it| {
+        Some(Call::Read(Query::Page(it.page()), None))
+    }),
+    (4, Some(Feature::Listings), |it| {
+        Some(Call::Read(it.listing(None), None))
+    }),
+    (1, Some(Feature::Listings), |it| Some(it.deletion())),
+    (3, Some(Feature::Snapshots), |it| {
+        Some(Call::OpenSnapshot(
+            it.prefix().to_owned(),
+            *it.choices.pick(&[60, 60, 1, 3]),
+        ))
+    }),
+    (7, Some(Feature::Snapshots), Generator::read_of_snapshot),
+    (1, Some(Feature::Snapshots), |it| {
+        it.snapshot().map(Call::EndSnapshot)
+    }),
+    (2, Some(Feature::Sessions), |it| {
+        Some(Call::OpenSession(*it.choices.pick(&[4, 2, 1])))
+    }),
+    (2, Some(Feature::Sessions), |it| {
+        it.session().map(Call::RenewSession)
+    }),
+    (1, Some(Feature::Sessions), |it| {
+        it.session().map(Call::CloseSession)
+    }),
+    (2, Some(Feature::Ids), |it| it.sent_id().map(Call::Status)),
+    (1, Some(Feature::Ids), |it| it.sent_id().map(Call::Abort)),
+    (1, Some(Feature::Ids), Generator::reuse_of_id),
+    (3, Some(Feature::Operators), |it| {
+        Some(Call::Probe(it.choices.pick(OPERATOR_REQUESTS)))
+    }),
+    (2, Some(Feature::Backups), |_| {
+        Some(Call::Read(Query::Backup, None))
+    }),
+    (3, Some(Feature::Mistakes), |it| {
+        Some(Call::Probe(it.choices.pick(MISTAKES)))
+    }),
+    (1, Some(Feature::ManyKeys), |it| {
+        Some(Call::Commit(it.bulk_write()))
+    }),
+    (1, Some(Feature::ManyKeys), |it| {
+        it.has(Feature::Listings)
+            .then(|| Call::DeleteMany(whole("w/m/")))
+    }),
+];
+
+fn whole(prefix: &str) -> Page {
+    Page {
+        range: Range::prefix(prefix),
+        limit: None,
+        is_reverse: false,
+    }
+}
+
+impl Generator {
+    pub(super) fn call(&mut self) -> Call {
+        let enabled = KINDS
+            .iter()
+            .filter(|(_, feature, _)| feature.is_none_or(|feature| self.has(feature)));
+        let lots: Vec<Draw> = enabled
+            .flat_map(|(weight, _, draw)| std::iter::repeat_n(*draw, *weight))
+            .collect();
+        let draw = *self.choices.pick(&lots);
+        draw(self).unwrap_or_else(|| Call::Write(self.single_write()))
+    }
+
+    pub(super) fn watch(&mut self) -> WatchRequest {
+        let is_full = self.uses(Feature::FullWatches, 3);
+        // A full watch cannot begin before the shards have recorded its changes.
+        if let Some(snapshot) = self
+            .snapshot()
+            .filter(|_| !is_full && !self.choices.one_in(3))
+        {
+            let keys = Range::prefix(self.prefix_within(&snapshot).as_str());
+            return WatchRequest {
+                keys,
+                start: WatchStart::After(snapshot),
+                is_full,
+            };
+        }
+        let keys = if !is_full && self.choices.one_in(4) {
+            Range::key(&self.key())
+        } else {
+            Range::prefix(self.prefix())
+        };
+        let is_initial = !is_full && self.uses(Feature::Snapshots, 2);
+        WatchRequest {
+            keys,
+            start: if is_initial {
+                WatchStart::Initial
+            } else {
+                WatchStart::Now
+            },
+            is_full,
+        }
+    }
+
+    pub(super) fn page(&mut self) -> Page {
+        let prefix = self.prefix();
+        self.page_within(prefix)
+    }
+
+    fn page_within(&mut self, prefix: &str) -> Page {
+        let mut range = self.range_within(prefix);
+        if self.choices.one_in(4) {
+            range.after.clone_from(&self.known.next);
+        }
+        let long = self.has(Feature::ManyKeys).then_some(250);
+        let limit = *self
+            .choices
+            .pick(&[None, None, long, Some(1), Some(2), Some(3)]);
+        Page {
+            range,
+            limit,
+            is_reverse: self.choices.one_in(3),
+        }
+    }
+
+    fn snapshot(&mut self) -> Option<Snapshot> {
+        self.choices.pick_recent(&self.known.snapshots).cloned()
+    }
+
+    fn prefix_within(&mut self, snapshot: &Snapshot) -> String {
+        let prefix = self.prefix();
+        if prefix.starts_with(&snapshot.prefix) {
+            prefix
+        } else {
+            &snapshot.prefix
+        }
+        .to_owned()
+    }
+
+    fn read_of_keys(&mut self) -> Query {
+        let key = self.key();
+        let version = self.known.versions.get(&key).cloned();
+        let condition = match self.choices.below(6) {
+            4 => version.map(ReadCondition::Is),
+            5 => version.map(ReadCondition::IsNot),
+            _ => None,
+        };
+        match self.choices.below(5) {
+            0..=2 => Query::Get(key, condition),
+            3 => Query::Head(key, condition),
+            _ => Query::Values(self.distinct_keys(5)),
+        }
+    }
+
+    fn listing(&mut self, snapshot: Option<&Snapshot>) -> Query {
+        let prefix = snapshot.map_or(PREFIX.to_owned(), |snapshot| snapshot.prefix.clone());
+        let prefix = Some(self.prefix())
+            .filter(|drawn| drawn.starts_with(&prefix))
+            .unwrap_or(&prefix);
+        let is_consistent = snapshot.is_none() && self.uses(Feature::Snapshots, 2);
+        if self.choices.one_in(3) {
+            return Query::Count {
+                range: self.range_within(prefix),
+                is_consistent,
+            };
+        }
+        Query::List {
+            page: self.page_within(prefix),
+            is_consistent,
+            has_session_ttls: self.uses(Feature::Sessions, 3),
+        }
+    }
+
+    fn deletion(&mut self) -> Call {
+        let page = Page {
+            is_reverse: false,
+            ..self.page()
+        };
+        if self.choices.one_in(4) {
+            Call::Read(Query::DryRun(page.range), None)
+        } else {
+            Call::DeleteMany(page)
+        }
+    }
+
+    fn read_of_snapshot(&mut self) -> Option<Call> {
+        let snapshot = self.snapshot()?;
+        let query = match self.choices.below(5) {
+            // These keys may lie outside the snapshot.
+            0 => self.read_of_keys(),
+            1 | 2 => self.listing(Some(&snapshot)),
+            3 => Query::Page(whole(&snapshot.prefix)),
+            _ => {
+                let prefix = self.prefix_within(&snapshot);
+                Query::Page(self.page_within(&prefix))
+            }
+        };
+        Some(Call::Read(query, Some(snapshot)))
+    }
+
+    fn sent_id(&mut self) -> Option<String> {
+        if self.choices.one_in(8) {
+            return Some(self.new_id());
+        }
+        self.choices
+            .pick_recent(&self.known.sent)?
+            .request
+            .call
+            .id()
+            .cloned()
+    }
+
+    /// Another write of the first key of a committed transaction, under the same id.
+    fn reuse_of_id(&mut self) -> Option<Call> {
+        let sent = self
+            .choices
+            .pick_recent(&self.known.sent)
+            .filter(|sent| sent.is_committed)?;
+        let first = sent.request.call.transaction()?;
+        let writes = vec![Write::Put(
+            first.writes.first()?.key()?.clone(),
+            "impostor".into(),
+            None,
+            None,
+        )];
+        Some(Call::ReuseId(Transaction {
+            id: first.id.clone(),
+            writes,
+            ..Transaction::default()
+        }))
+    }
+}

@@ -1,0 +1,126 @@
+//! The features and the size of a run.
+
+use std::{collections::BTreeSet, fmt};
+
+use serde::{Deserialize, Serialize};
+
+use super::{Choices, KEYS};
+
+/// A part of the API that a run turns on or off. Plain reads, writes and transactions are always on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Feature {
+    /// `add`, `max` and `append`.
+    Updates,
+    /// Times to live.
+    Expiry,
+    /// Times to live that stop at one second.
+    Holds,
+    /// Checks of values, and the transfer that is built on them.
+    Conditions,
+    /// Ranges in transactions, and pages with values.
+    Ranges,
+    /// Listings, counts, and deletions by prefix.
+    Listings,
+    /// Snapshots.
+    Snapshots,
+    /// Sessions.
+    Sessions,
+    /// Ids: repeats, aborts, questions for outcomes, and acknowledgements.
+    Ids,
+    /// Watches that begin during the run.
+    Watches,
+    /// Full watches.
+    FullWatches,
+    /// Tokens with different rights.
+    Rights,
+    /// The requests of operators and monitors.
+    Operators,
+    /// Backups. They use a thread, so a simulation has none.
+    Backups,
+    /// Illegal requests.
+    Mistakes,
+    /// Values that are too large for watches and for retained results.
+    LargeValues,
+    /// More keys than fit into a page or a batch.
+    ManyKeys,
+}
+
+impl Feature {
+    /// All features.
+    pub const ALL: [Self; 17] = [
+        Self::Updates,
+        Self::Expiry,
+        Self::Holds,
+        Self::Conditions,
+        Self::Ranges,
+        Self::Listings,
+        Self::Snapshots,
+        Self::Sessions,
+        Self::Ids,
+        Self::Watches,
+        Self::FullWatches,
+        Self::Rights,
+        Self::Operators,
+        Self::Backups,
+        Self::Mistakes,
+        Self::LargeValues,
+        Self::ManyKeys,
+    ];
+}
+
+/// The features and the size of a run.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Program {
+    /// The features that are on.
+    pub features: BTreeSet<Feature>,
+    /// The number of clients.
+    pub clients: usize,
+    /// The number of calls of all clients.
+    pub calls: usize,
+    /// The number of keys. Few keys mean more contention.
+    pub keys: usize,
+    /// The longest pause of a client, in milliseconds.
+    pub pause_ms_max: usize,
+    /// The bytes of a fuzzer, which decide the calls in place of the seed.
+    pub decisions: Option<Vec<u8>>,
+}
+
+impl Program {
+    /// Draws a program. Features that were always on together would hide the failures that only some of them cause.
+    pub fn draw(choices: &mut Choices) -> Self {
+        let share = *choices.pick(&[2, 3, 3, 4]);
+        let is_on = |feature: &Feature| match feature {
+            Feature::LargeValues | Feature::ManyKeys => choices.one_in(5),
+            _ => choices.below(5) < share,
+        };
+        Self {
+            features: Feature::ALL.into_iter().filter(is_on).collect(),
+            clients: *choices.pick(&[1, 3, 4, 4, 6]),
+            calls: 120,
+            keys: *choices.pick(&[3, 5, 8, KEYS.len()]),
+            pause_ms_max: 3_000,
+            decisions: None,
+        }
+    }
+
+    /// Whether a feature is on.
+    pub fn has(&self, feature: Feature) -> bool {
+        self.features.contains(&feature)
+    }
+}
+
+impl fmt::Display for Program {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self {
+            features,
+            clients,
+            calls,
+            keys,
+            ..
+        } = self;
+        write!(
+            f,
+            "{calls} calls of {clients} client(s) on {keys} keys, with {features:?}"
+        )
+    }
+}

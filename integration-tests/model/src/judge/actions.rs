@@ -1,0 +1,276 @@
+//! The actions that happen at one moment, and the states in which each can happen.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Event, Record, watches::Cut};
+use crate::{
+    api::{
+        ChangeKind, Check, Committed, Id, Key, Range, Read, Row, Rows, Transaction, Version, Write,
+    },
+    spec::{Now, Store, TtlShown, View},
+};
+
+/// A watch has only the size of a larger value.
+const WATCHED_VALUE_BYTES_MAX: usize = 64 * 1024;
+
+/// Something that happens at one moment.
+#[derive(Debug)]
+pub(super) enum Action<'a> {
+    /// All of these hold. The state stays as it is.
+    Observe(Vec<Fact<'a>>),
+    /// A transaction commits, with its response if that is known.
+    Commit(&'a Transaction, Option<&'a Committed>),
+    /// `DELETE /keys` deletes keys that it has listed before.
+    DeleteListed(Deletion<'a>),
+    OpenSession(&'a Id, u64),
+    RenewSession(&'a Id),
+    /// A client asks for the end of a session.
+    BeginClosing(&'a Id),
+    /// A client is told that a session has ended.
+    SeeEnded(&'a Id),
+    /// A client is told that a session has ended, and that its keys are deleted.
+    SeeClosed(&'a Id),
+}
+
+/// A statement about one state.
+#[derive(Debug)]
+pub(super) enum Fact<'a> {
+    Shows(View<'a>),
+    /// The key has this version, or no value.
+    HasVersion(&'a Key, Option<&'a Version>),
+    /// The ranges have exactly this number of keys.
+    HasCount(Vec<Range>, usize),
+    /// The ranges have this number of keys, if each of the restless keys may count or not.
+    HasAbout(Vec<Range>, usize, BTreeSet<&'a Key>),
+    Fails(&'a Check),
+    /// The write gets the error with this code.
+    DoesNotApply(&'a Write, &'a str),
+    /// Exactly the events before the cut have happened.
+    IsAt(Cut),
+    /// A fact that another call has shown.
+    ShownBy(&'a Record, Box<Fact<'a>>),
+}
+
+/// A deletion of listed keys.
+#[derive(Debug)]
+pub(super) struct Deletion<'a> {
+    pub(super) range: Range,
+    /// The greatest number of keys that it deletes.
+    pub(super) limit: usize,
+    /// The keys that its listing may have missed. `None` if that is true of all keys.
+    pub(super) restless: Option<BTreeSet<&'a Key>>,
+}
+
+impl Action<'_> {
+    /// Whether the action could be the cause of an event.
+    pub(super) fn may_cause(&self, event: &Event) -> bool {
+        let first = &event.changes[0];
+        match self {
+            Self::Commit(transaction, _) => {
+                first.kind != ChangeKind::Expire
+                    && transaction
+                        .writes
+                        .iter()
+                        .any(|write| write.keys().includes(&first.row.key))
+            }
+            Self::DeleteListed(_) => first.kind == ChangeKind::Delete,
+            _ => false,
+        }
+    }
+
+    /// Carries out an action that may change the state. `event` has the changes of values that it has to make.
+    pub(super) fn carry_out(
+        &self,
+        store: &Store,
+        event: Option<&Event>,
+        now: Now,
+    ) -> Result<Store, String> {
+        let mut next = store.clone();
+        let (is_legal, anomaly) = match self {
+            Self::Observe(_) => unreachable!("an observation changes nothing"),
+            Self::Commit(transaction, response) => {
+                return commit(next, transaction, *response, event, now);
+            }
+            Self::DeleteListed(deletion) => (
+                deletion.carry_out(&mut next, event, now),
+                "a deletion has the wrong keys",
+            ),
+            Self::OpenSession(id, ttl) => (
+                next.sessions.open(id, *ttl, now),
+                "the id of a session is used twice",
+            ),
+            Self::RenewSession(id) => (
+                next.sessions.renew(id, now),
+                "a session is renewed after its end",
+            ),
+            Self::BeginClosing(id) => {
+                next.sessions.begin_closing(id);
+                return Ok(next);
+            }
+            Self::SeeEnded(id) => (next.sessions.end(id, now), "a session has ended early"),
+            Self::SeeClosed(id) => (
+                next.sessions.end(id, now) && next.keys_of(id).next().is_none(),
+                "a key remains after the close of its session",
+            ),
+        };
+        is_legal.then_some(next).ok_or_else(|| anomaly.to_owned())
+    }
+}
+
+impl Fact<'_> {
+    /// Checks the fact. `has_happened` tells that for each event.
+    pub(super) fn check(
+        &self,
+        store: &Store,
+        has_happened: &[bool],
+        now: Now,
+    ) -> Result<(), String> {
+        let (holds, anomaly) = match self {
+            Self::Shows(view) => return store.compare(view, now),
+            Self::ShownBy(record, fact) => {
+                return fact
+                    .check(store, has_happened, now)
+                    .map_err(|anomaly| format!("{anomaly}: {record}"));
+            }
+            Self::HasVersion(key, version) => (
+                store.get(key).map(|entry| &entry.version) == *version,
+                "a response names the wrong version",
+            ),
+            Self::HasCount(ranges, count) => {
+                let entries = || ranges.iter().flat_map(|range| store.range(range));
+                let certain = entries()
+                    .filter(|(_, entry)| !entry.may_be_due(now))
+                    .count();
+                let is_timely = ranges
+                    .iter()
+                    .all(|range| store.first_due(range, now).is_none());
+                (
+                    is_timely && (certain..=entries().count()).contains(count),
+                    "a wrong count",
+                )
+            }
+            Self::HasAbout(ranges, count, restless) => {
+                let resting = || {
+                    ranges
+                        .iter()
+                        .flat_map(|range| store.range(range))
+                        .filter(|(key, _)| !restless.contains(key))
+                };
+                let certain = resting()
+                    .filter(|(_, entry)| !entry.may_vanish(now))
+                    .count();
+                let is_timely = ranges
+                    .iter()
+                    .all(|range| store.first_due(range, now).is_none());
+                (
+                    is_timely && (certain..=resting().count() + restless.len()).contains(count),
+                    "a wrong count",
+                )
+            }
+            Self::Fails(check) => (
+                !store.holds(check, now),
+                "a conflict names a check that holds",
+            ),
+            Self::DoesNotApply(write, code) => (
+                store.error_of(write) == Some(code),
+                "a write is refused although it applies",
+            ),
+            Self::IsAt(Cut { before, after }) => (
+                before.iter().all(|event| has_happened[*event])
+                    && !after.iter().any(|event| has_happened[*event]),
+                "a watch begins at the wrong moment",
+            ),
+        };
+        holds.then_some(()).ok_or_else(|| anomaly.to_owned())
+    }
+}
+
+impl Deletion<'_> {
+    fn carry_out(&self, store: &mut Store, event: Option<&Event>, now: Now) -> bool {
+        let changes = event.map_or(&[][..], |event| &event.changes);
+        let deletes_only_present_keys = changes.iter().all(|change| {
+            let key = &change.row.key;
+            change.kind == ChangeKind::Delete
+                && self.range.includes(key)
+                && store.get(key).is_some()
+        });
+        store.replay(changes);
+        let skips_no_key = self.restless.as_ref().is_none_or(|restless| {
+            store
+                .range(&self.range)
+                .all(|(key, entry)| restless.contains(key) || entry.may_be_due(now))
+        });
+        deletes_only_present_keys && skips_no_key && changes.len() <= self.limit
+    }
+}
+
+/// What a read of a transaction has shown.
+pub(super) fn view_of<'a>(read: &Read, found: &'a Rows, ttl_of_page: TtlShown) -> View<'a> {
+    let (range, ttl) = match read {
+        Read::Key(key) => (Range::key(key), TtlShown::Never),
+        Read::Page(page) => (page.covered(found.next.as_ref()), ttl_of_page),
+    };
+    View {
+        keys: vec![range],
+        rows: &found.rows,
+        ttl,
+        hides_due_keys: false,
+    }
+}
+
+fn commit(
+    mut store: Store,
+    transaction: &Transaction,
+    response: Option<&Committed>,
+    event: Option<&Event>,
+    now: Now,
+) -> Result<Store, String> {
+    let effect = store
+        .execute(transaction, now)
+        .map_err(|refusal| format!("a transaction commits despite {refusal:?}"))?;
+    let changes = event.map_or(&[][..], |event| &event.changes);
+    let is_the_event = effect.values.len() == changes.len()
+        && effect
+            .values
+            .iter()
+            .zip(changes)
+            .all(|((key, value), change)| {
+                let Row {
+                    size, value: shown, ..
+                } = &change.row;
+                let kind = if value.is_some() {
+                    ChangeKind::Put
+                } else {
+                    ChangeKind::Delete
+                };
+                (key, kind, value.as_ref().map(bytes::Bytes::len))
+                    == (&change.row.key, change.kind, *size)
+                    && (shown == value
+                        || (shown.is_none() && *size > Some(WATCHED_VALUE_BYTES_MAX)))
+            });
+    if !is_the_event {
+        return Err(format!(
+            "a write has no event with its effect {:.500}",
+            format!("{:?}", effect.values)
+        ));
+    }
+    let versions = changes
+        .iter()
+        .filter_map(|change| Some((change.row.key.clone(), change.row.version.clone()?)));
+    let mut versions: BTreeMap<_, _> = versions.collect();
+    if let Some(response) = response {
+        if response.versions != versions {
+            return Err("a response and its event have different versions".to_owned());
+        }
+        if !response.are_results_omitted
+            && (&response.results, &response.deleted) != (&effect.results, &effect.deleted)
+        {
+            return Err("a transaction has the wrong results".to_owned());
+        }
+        for (read, found) in transaction.reads.iter().zip(&response.reads) {
+            store.compare(&view_of(read, found, TtlShown::Own), now)?;
+        }
+    }
+    store.apply(effect, |key| versions.remove(key).unwrap_or_default());
+    Ok(store)
+}

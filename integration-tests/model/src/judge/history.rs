@@ -1,0 +1,146 @@
+//! The record of a run.
+
+use std::{fmt, time::Duration};
+
+use crate::{
+    api::{Change, Key, Reply, Request, Row, WatchRequest},
+    spec::{Now, Tolerance},
+};
+
+/// A moment of a run.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Moment {
+    /// The time since the beginning of the run.
+    pub time: Duration,
+    /// Orders moments of equal time.
+    pub tick: u64,
+}
+
+/// The conditions of a run, which decide what the server may do.
+#[derive(Debug, Clone, Copy, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent conditions")]
+pub struct Environment {
+    /// The errors of the server's time.
+    pub tolerance: Tolerance,
+    /// In a cluster the events of unrelated writes need not have the order of real time.
+    pub is_cluster: bool,
+    /// Whether nodes or shards may fail or be slow.
+    pub has_faults: bool,
+    /// Whether the budgets are so small that they may fill.
+    pub has_small_budgets: bool,
+    /// Whether results may be too large to be retained.
+    pub has_large_results: bool,
+}
+
+/// One request and its reply.
+#[derive(Debug, Clone)]
+pub struct Record {
+    /// The request.
+    pub request: Request,
+    /// The reply.
+    pub reply: Reply,
+    /// When the request was sent.
+    pub invoked: Moment,
+    /// When the reply arrived, or the client gave up.
+    pub completed: Moment,
+}
+
+impl fmt::Display for Record {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (from, to) = (self.invoked.time, self.completed.time);
+        let (call, reply) = (
+            format!("{:?}", self.request.call),
+            format!("{:?}", self.reply),
+        );
+        let token = self.request.token.map_or("no token", |token| token.name);
+        write!(
+            f,
+            "{from:?} to {to:?}, {token}: {call:.700} -> {reply:.900}"
+        )
+    }
+}
+
+/// The changes of one transaction.
+#[derive(Debug, Clone)]
+pub struct Event {
+    /// When the watcher got it.
+    pub arrived: Moment,
+    /// The changes, in byte order of their keys.
+    pub changes: Vec<Change>,
+}
+
+impl Event {
+    pub(super) fn keys(&self) -> impl Iterator<Item = &Key> {
+        self.changes.iter().map(|change| &change.row.key)
+    }
+}
+
+impl fmt::Display for Event {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "event at {:?}: {:.700}",
+            self.arrived.time,
+            format!("{:?}", self.changes)
+        )
+    }
+}
+
+/// A watch that was followed until the end of the run.
+#[derive(Debug, Clone)]
+pub struct Watch {
+    /// The request.
+    pub request: WatchRequest,
+    /// When the request was sent.
+    pub invoked: Moment,
+    /// When the watch was ready, or had all present keys.
+    pub begun: Moment,
+    /// The present keys of an initial watch.
+    pub present: Vec<Row>,
+    /// The changes of each event.
+    pub events: Vec<Vec<Change>>,
+}
+
+impl fmt::Display for Watch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (from, to, present) = (
+            self.invoked.time,
+            self.begun.time,
+            format!("{:?}", self.present),
+        );
+        write!(
+            f,
+            "{from:?} to {to:?}: {:?} -> {present:.900}",
+            self.request
+        )
+    }
+}
+
+/// Everything that the clients of a run have seen. The keys of the run had no values at its beginning.
+#[derive(Debug, Clone, Default)]
+pub struct History {
+    /// The conditions of the run.
+    pub environment: Environment,
+    /// The calls.
+    pub records: Vec<Record>,
+    /// All changes of the run.
+    pub events: Vec<Event>,
+    /// Further watches.
+    pub watches: Vec<Watch>,
+}
+
+impl History {
+    /// The time of something that has happened between two moments.
+    pub(super) fn between(&self, from: Moment, to: Moment) -> Now {
+        Now {
+            earliest: from.time,
+            latest: to.time,
+            tolerance: self.environment.tolerance,
+        }
+    }
+
+    /// Each key that has ever had a value, at least once.
+    pub(super) fn keys(&self) -> impl Iterator<Item = &Key> {
+        self.events.iter().flat_map(Event::keys)
+    }
+}

@@ -1,0 +1,39 @@
+//! Decides whether the specification explains a history.
+//!
+//! A history has the calls of all clients, and the events of one watch that has followed all keys from the beginning.
+//! Those events name the order of the changes of each key, and their versions. The judge checks them as well.
+//!
+//! 1. `responses` checks each reply by itself: rights, errors, and the form of pages.
+//! 2. `outcomes`, `snapshots` and `watches` check the rules that span several calls.
+//! 3. `steps` splits the calls into steps, each of which has to happen at one moment.
+//! 4. `search` looks for an order of the steps that agrees with real time, the events and the specification.
+//!
+//! So a call that should change nothing is judged too: any change would be an event without a cause, or would show in a
+//! later read.
+
+mod actions;
+mod history;
+mod outcomes;
+mod responses;
+mod search;
+mod snapshots;
+mod steps;
+#[cfg(test)]
+mod tests;
+mod watches;
+
+pub use self::history::{Environment, Event, History, Moment, Record, Watch};
+
+/// Judges a history.
+///
+/// # Errors
+///
+/// The first anomaly. Its text begins with the kind of the anomaly.
+pub fn judge(history: &History) -> Result<(), String> {
+    for record in &history.records {
+        responses::check(record, history).map_err(|anomaly| format!("{anomaly}: {record}"))?;
+    }
+    watches::check_order(history)?;
+    snapshots::check_lifetimes(history)?;
+    search::find_order(&steps::of(history)?, history)
+}

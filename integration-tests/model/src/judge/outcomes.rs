@@ -1,0 +1,161 @@
+//! The rules of ids: all copies of a request are one transaction, with one outcome.
+
+use std::collections::BTreeMap;
+
+use super::{History, Moment, Record, responses::refusal};
+use crate::api::{Call, Committed, Id, Problem, Reply, Transaction};
+
+/// A transaction, and what its copies and the questions for its id have shown.
+pub(super) struct Attempt<'a> {
+    pub(super) transaction: &'a Transaction,
+    /// The copy that was sent first.
+    pub(super) first: &'a Record,
+    /// Whether there was nothing but this copy, not even an abort.
+    pub(super) is_alone: bool,
+    pub(super) outcome: Outcome<'a>,
+}
+
+pub(super) enum Outcome<'a> {
+    /// It was known at this moment to be committed, with the fullest response if a client has got one.
+    Committed(Moment, Option<&'a Committed>),
+    /// It was refused, first by this copy.
+    Refused(&'a Record, &'a Problem),
+    /// It was aborted, or no copy has been carried out.
+    NotCommitted,
+    Unknown,
+}
+
+/// Finds all transactions of a history.
+pub(super) fn attempts(history: &History) -> Result<Vec<Attempt<'_>>, String> {
+    let (mut groups, mut by_id) = (Vec::new(), BTreeMap::<&Id, Vec<&Record>>::new());
+    for record in history
+        .records
+        .iter()
+        .filter(|record| refusal(record).is_none())
+    {
+        match (&record.request.call, record.request.call.id()) {
+            (Call::Status(id) | Call::Abort(id), _) | (_, Some(id)) => {
+                by_id.entry(id).or_default().push(record)
+            }
+            (Call::Write(_) | Call::Commit(_), None) => groups.push(vec![record]),
+            _ => {}
+        }
+    }
+    let mut attempts = Vec::new();
+    for mut records in groups.into_iter().chain(by_id.into_values()) {
+        records.sort_by_key(|record| record.completed);
+        let describe = |anomaly| {
+            records.iter().fold(format!("{anomaly}:"), |text, record| {
+                format!("{text}\n  {record}")
+            })
+        };
+        check_agreement(&records, history.environment.has_faults).map_err(describe)?;
+        attempts.extend(attempt(&records));
+    }
+    Ok(attempts)
+}
+
+/// Whether a reply says that the transaction is committed, if it says either.
+fn verdict(record: &Record) -> Option<bool> {
+    match &record.reply {
+        Reply::Committed(_) => Some(true),
+        Reply::Outcome(outcome) => *outcome,
+        Reply::Failed(problem) if !problem.is_transient() => {
+            record.request.call.transaction().map(|_| false)
+        }
+        _ => None,
+    }
+}
+
+fn responses<'a>(records: &[&'a Record]) -> impl Iterator<Item = &'a Committed> {
+    records.iter().filter_map(|record| match &record.reply {
+        Reply::Committed(committed) => Some(committed),
+        _ => None,
+    })
+}
+
+fn fullest_response<'a>(records: &[&'a Record]) -> Option<&'a Committed> {
+    responses(records).min_by_key(|committed| committed.are_results_omitted)
+}
+
+/// Compares the replies for one id, which are in the order of their arrival.
+fn check_agreement(records: &[&Record], has_faults: bool) -> Result<(), &'static str> {
+    let Some((decided, is_committed)) = records
+        .iter()
+        .find_map(|record| Some((record, verdict(record)?)))
+    else {
+        return Ok(());
+    };
+    if records
+        .iter()
+        .any(|record| verdict(record) == Some(!is_committed))
+    {
+        return Err("a transaction has two outcomes");
+    }
+    if is_committed
+        && records
+            .iter()
+            .all(|record| record.request.call.transaction().is_none())
+    {
+        return Err("a transaction is committed without a request");
+    }
+    // Under faults the locks of a refused transaction may stay for a while, and make it look as if it were in progress.
+    let may_be_in_progress = !is_committed && has_faults;
+    // An abort that has reached only some shards refuses the transaction without leaving an outcome at its home.
+    let is_partial_abort = |record: &&Record| {
+        matches!(record.request.call, Call::Abort(_)) && record.reply.is_undecided()
+    };
+    let may_be_unknown = !is_committed && records.iter().any(is_partial_abort);
+    let is_forgotten = |record: &&Record| {
+        let is_in_progress = record.reply == Reply::Outcome(None) && !may_be_in_progress;
+        let is_unknown = record.reply.code() == Some("transaction_not_found") && !may_be_unknown;
+        decided.completed < record.invoked && (is_in_progress || is_unknown)
+    };
+    if records.iter().any(is_forgotten) {
+        return Err("an outcome is forgotten");
+    }
+    let is_the_same = |one: &Committed, fullest: &Committed| {
+        if one.are_results_omitted {
+            one.versions == fullest.versions
+        } else {
+            one == fullest
+        }
+    };
+    match fullest_response(records) {
+        Some(fullest) if !responses(records).all(|one| is_the_same(one, fullest)) => {
+            Err("a repeated transaction has other results")
+        }
+        _ => Ok(()),
+    }
+}
+
+fn attempt<'a>(records: &[&'a Record]) -> Option<Attempt<'a>> {
+    let copies = || {
+        records
+            .iter()
+            .copied()
+            .filter(|record| record.request.call.transaction().is_some())
+    };
+    let first = copies().min_by_key(|record| record.invoked)?;
+    let refused = copies().find_map(|record| match &record.reply {
+        Reply::Failed(problem) if !problem.is_transient() => {
+            Some(Outcome::Refused(record, problem))
+        }
+        _ => None,
+    });
+    let outcome = match records
+        .iter()
+        .find_map(|record| Some((record.completed, verdict(record)?)))
+    {
+        Some((known, true)) => Outcome::Committed(known, fullest_response(records)),
+        Some((_, false)) => refused.unwrap_or(Outcome::NotCommitted),
+        None if copies().any(|record| record.reply.is_unknown()) => Outcome::Unknown,
+        None => Outcome::NotCommitted,
+    };
+    Some(Attempt {
+        transaction: first.request.call.transaction()?,
+        first,
+        is_alone: records.len() == 1,
+        outcome,
+    })
+}

@@ -1,0 +1,247 @@
+//! The rules for a reply that need no knowledge of the state.
+
+use super::{Environment, History, Record};
+use crate::api::{Call, Page, Problem, Query, Read, ReadCondition, Reply, Rows, Write};
+
+/// The default limits of a listing, of a page with values, and of a deletion.
+const LIST_LIMIT: usize = 100;
+const PAGE_LIMIT: usize = 1_000;
+pub(super) const DELETION_LIMIT: usize = 1_000;
+
+/// Checks one reply.
+pub(super) fn check(record: &Record, history: &History) -> Result<(), &'static str> {
+    let (call, environment) = (&record.request.call, &history.environment);
+    let refusal = refusal(record);
+    match &record.reply {
+        Reply::Lost => Ok(()),
+        Reply::Malformed(_) => Err("a malformed response"),
+        Reply::Failed(problem) if problem.is_transient() => {
+            check_transient(call, problem, environment)
+        }
+        // The server finds the prefix of a snapshot before it checks the rights.
+        Reply::Failed(problem)
+            if problem.status == 410 && matches!(call, Call::Read(_, Some(_))) =>
+        {
+            Ok(())
+        }
+        Reply::Failed(problem) => ensure(
+            refusal.map_or_else(
+                || is_expected(call, problem),
+                |status| status == problem.status,
+            ),
+            "an unexpected error",
+        ),
+        // An ended snapshot has no prefix to which a token could lack the right.
+        Reply::Done if refusal == Some(403) && matches!(call, Call::EndSnapshot(_)) => Ok(()),
+        _ if refusal.is_some() => Err("a request that must be refused has succeeded"),
+        reply => check_success(call, reply, history),
+    }
+}
+
+/// The status of a request that must be refused in every state.
+pub(super) fn refusal(record: &Record) -> Option<u16> {
+    let call = &record.request.call;
+    let by_token = record.request.token.and_then(|token| token.refusal(call));
+    by_token.or(match call {
+        Call::Read(query, Some(snapshot)) => query
+            .keys()
+            .iter()
+            .any(|range| !range.prefix.starts_with(&snapshot.prefix))
+            .then_some(400),
+        Call::ReuseId(_) => Some(422),
+        _ => None,
+    })
+}
+
+fn ensure(holds: bool, anomaly: &'static str) -> Result<(), &'static str> {
+    if holds { Ok(()) } else { Err(anomaly) }
+}
+
+fn check_transient(
+    call: &Call,
+    problem: &Problem,
+    environment: &Environment,
+) -> Result<(), &'static str> {
+    let only_frees = match call {
+        Call::Read(query, _) => *query != Query::Backup,
+        Call::Write(transaction) => {
+            transaction.id.is_none() && matches!(transaction.writes[0], Write::Delete(_))
+        }
+        other => matches!(
+            other,
+            Call::DeleteMany(_) | Call::EndSnapshot(_) | Call::CloseSession(_)
+        ),
+    };
+    match problem.status {
+        507 => ensure(
+            environment.has_small_budgets && !only_frees,
+            "a request is refused for lack of memory",
+        ),
+        503 if problem.code == "overloaded" && environment.has_small_budgets => Ok(()),
+        _ => ensure(
+            environment.has_faults,
+            "a request has failed without a fault",
+        ),
+    }
+}
+
+/// Whether some state gives a legal request this error.
+fn is_expected(call: &Call, problem: &Problem) -> bool {
+    let codes: &[&str] = match call {
+        Call::Read(Query::Head(_, condition), _) => {
+            return problem.status == 404
+                || (problem.status == 412 && matches!(condition, Some(ReadCondition::Is(_))));
+        }
+        Call::Read(Query::Get(_, Some(ReadCondition::Is(_))), _) => {
+            &["key_not_found", "precondition_failed"]
+        }
+        Call::Read(Query::Get(..), _) => &["key_not_found"],
+        // One backup runs at a time.
+        Call::Read(Query::Backup, _) => &["conflict", "cluster_conflict"],
+        Call::Write(_) if problem.code == "conflict" => return problem.reason == "session_ended",
+        Call::Write(_) => &[
+            "precondition_failed",
+            "key_not_found",
+            "not_an_integer",
+            "integer_overflow",
+        ],
+        Call::Commit(_) => &[
+            "conflict",
+            "key_not_found",
+            "not_an_integer",
+            "integer_overflow",
+        ],
+        Call::Status(_) => &["transaction_not_found"],
+        Call::RenewSession(_) => return problem.reason == "session_ended",
+        Call::Probe(probe) => probe.errors,
+        _ => &[],
+    };
+    codes.contains(&problem.code.as_str())
+}
+
+fn check_success(call: &Call, reply: &Reply, history: &History) -> Result<(), &'static str> {
+    let environment = &history.environment;
+    let may_be_inconsistent = environment.has_faults || environment.has_small_budgets;
+    match (call, reply) {
+        (Call::Read(Query::Get(_, condition) | Query::Head(_, condition), _), reply) => {
+            let fits = match (condition, reply) {
+                (Some(ReadCondition::IsNot(sent)), Reply::NotModified(version)) => sent == version,
+                (Some(ReadCondition::IsNot(sent)), Reply::Rows(found)) => {
+                    found.rows[0].version.as_ref() != Some(sent)
+                }
+                (Some(ReadCondition::Is(sent)), Reply::Rows(found)) => {
+                    found.rows[0].version.as_ref() == Some(sent)
+                }
+                (_, reply) => matches!(reply, Reply::Rows(_)),
+            };
+            ensure(fits, "a read ignores its condition")
+        }
+        (Call::Read(Query::Page(page), _), Reply::Rows(rows)) => {
+            check_page(page, PAGE_LIMIT, rows, history)
+        }
+        (
+            Call::Read(
+                Query::List {
+                    page,
+                    is_consistent,
+                    ..
+                },
+                _,
+            ),
+            Reply::Rows(rows),
+        ) => {
+            ensure(
+                rows.is_consistent || !is_consistent || may_be_inconsistent,
+                "a listing is not of one moment",
+            )?;
+            check_page(page, LIST_LIMIT, rows, history)
+        }
+        (
+            Call::Read(
+                Query::Count {
+                    is_consistent: true,
+                    ..
+                },
+                _,
+            ),
+            Reply::Count(_, false),
+        ) => ensure(may_be_inconsistent, "a count is not of one moment"),
+        (Call::Write(transaction) | Call::Commit(transaction), Reply::Committed(committed)) => {
+            let may_omit = match transaction.id {
+                Some(_) => environment.has_large_results || environment.has_small_budgets,
+                None => environment.has_faults,
+            };
+            ensure(
+                may_omit || !committed.are_results_omitted,
+                "small results were omitted",
+            )?;
+            transaction
+                .reads
+                .iter()
+                .zip(&committed.reads)
+                .try_for_each(|(read, rows)| match read {
+                    Read::Key(_) => Ok(()),
+                    Read::Page(page) => check_page(page, usize::MAX, rows, history),
+                })
+        }
+        (Call::DeleteMany(page), Reply::Deleted(deleted, remaining, next)) => {
+            let fits = *deleted <= page.limit.unwrap_or(DELETION_LIMIT)
+                && next.is_some() == (*deleted > 0 && *remaining > 0);
+            ensure(fits, "a deletion has the wrong length")
+        }
+        (Call::OpenSession(ttl), Reply::Session(_, granted)) => {
+            ensure(ttl == granted, "a session has another time to live")
+        }
+        (Call::RenewSession(session), Reply::Session(id, _)) => {
+            ensure(session.id == *id, "another session is renewed")
+        }
+        (Call::Abort(_), Reply::Outcome(outcome)) => {
+            ensure(outcome.is_some(), "an abort has no outcome")
+        }
+        (Call::Probe(probe), _) => ensure(
+            probe.errors.is_empty(),
+            "a request that must be refused has succeeded",
+        ),
+        _ => Ok(()),
+    }
+}
+
+/// Checks the order, the length and the bounds of a page. No page of a program is so large that it ends early.
+fn check_page(
+    page: &Page,
+    default_limit: usize,
+    found: &Rows,
+    history: &History,
+) -> Result<(), &'static str> {
+    let (rows, limit) = (&found.rows, page.limit.unwrap_or(default_limit));
+    let is_sorted = rows.is_sorted_by(|one, next| {
+        if page.is_reverse {
+            one.key > next.key
+        } else {
+            one.key < next.key
+        }
+    });
+    let ends_well = match &found.next {
+        Some(next) => rows.len() == limit && rows.last().is_some_and(|last| last.key == *next),
+        None => rows.len() <= limit,
+    };
+    ensure(
+        is_sorted && ends_well,
+        "a page has the wrong length or order",
+    )?;
+    let covered = page.covered(found.next.as_ref());
+    ensure(
+        rows.iter().all(|row| page.covered(None).includes(&row.key)),
+        "a page has a key outside its range",
+    )?;
+    let names_its_range = found.covered.as_ref().is_none_or(|(named, version)| {
+        version.is_none() == rows.is_empty()
+            && history
+                .keys()
+                .all(|key| named.includes(key) == covered.includes(key))
+    });
+    ensure(
+        names_its_range,
+        "the `range` of a page is not the range that it covers",
+    )
+}

@@ -1,0 +1,416 @@
+//! Splits the calls of a history into steps, each of which happens at one moment within its call.
+//!
+//! Most calls are one step. A call with a weaker promise is several: a listing reads each key at a moment of its own.
+//! The reads and watches of a snapshot become part of the step that opens it.
+
+use std::{collections::BTreeSet, fmt::Display};
+
+use super::{
+    History, Moment, Record, Watch,
+    actions::{Action, Deletion, Fact, view_of},
+    outcomes::{Attempt, Outcome, attempts},
+    responses::{DELETION_LIMIT, refusal},
+    snapshots,
+    watches::{Cut, cut},
+};
+use crate::{
+    api::{Call, Check, Id, Key, Page, Problem, Query, Range, Read, Reply, Rows, WatchStart},
+    spec::{TtlShown, View},
+};
+
+/// An action with the interval in which it has happened.
+pub(super) struct Step<'a> {
+    pub(super) action: Action<'a>,
+    pub(super) invoked: Moment,
+    /// `None` if the action may happen at any later time, or never.
+    pub(super) completed: Option<Moment>,
+    /// The call that it belongs to.
+    pub(super) origin: &'a dyn Display,
+}
+
+/// The steps of a history, in the order of their requests.
+pub(super) fn of(history: &History) -> Result<Vec<Step<'_>>, String> {
+    let mut splitter = Splitter {
+        history,
+        steps: Vec::new(),
+    };
+    for attempt in attempts(history)? {
+        splitter.add_attempt(&attempt)?;
+    }
+    for record in history
+        .records
+        .iter()
+        .filter(|record| refusal(record).is_none())
+    {
+        splitter.add_call(record)?;
+    }
+    for watch in &history.watches {
+        splitter.add_watch(watch)?;
+    }
+    splitter.steps.sort_by_key(|step| step.invoked);
+    Ok(splitter.steps)
+}
+
+struct Splitter<'a> {
+    history: &'a History,
+    steps: Vec<Step<'a>>,
+}
+
+impl<'a> Splitter<'a> {
+    fn add(&mut self, record: &'a Record, action: Action<'a>) {
+        let (invoked, completed) = (record.invoked, Some(record.completed));
+        self.steps.push(Step {
+            action,
+            invoked,
+            completed,
+            origin: record,
+        });
+    }
+
+    fn add_unknown(&mut self, record: &'a Record, action: Action<'a>) {
+        self.steps.push(Step {
+            action,
+            invoked: record.invoked,
+            completed: None,
+            origin: record,
+        });
+    }
+
+    fn add_attempt(&mut self, attempt: &Attempt<'a>) -> Result<(), String> {
+        let Attempt {
+            transaction, first, ..
+        } = *attempt;
+        let (actions, completed, origin) = match attempt.outcome {
+            Outcome::Committed(known, response) => (
+                vec![Action::Commit(transaction, response)],
+                Some(known),
+                first,
+            ),
+            Outcome::Unknown if !transaction.writes.is_empty() => {
+                (vec![Action::Commit(transaction, None)], None, first)
+            }
+            Outcome::Refused(record, problem) => {
+                let reasons = self
+                    .reasons(attempt, problem)
+                    .map_err(|anomaly| format!("{anomaly}: {record}"))?;
+                (reasons, Some(record.completed), record)
+            }
+            Outcome::Unknown | Outcome::NotCommitted => return Ok(()),
+        };
+        let step = |action| Step {
+            action,
+            invoked: first.invoked,
+            completed,
+            origin,
+        };
+        self.steps.extend(actions.into_iter().map(step));
+        Ok(())
+    }
+
+    /// The reasons that a refusal names. The shards find each at a moment of its own.
+    fn reasons(
+        &self,
+        attempt: &Attempt<'a>,
+        problem: &'a Problem,
+    ) -> Result<Vec<Action<'a>>, &'static str> {
+        let (transaction, environment) = (attempt.transaction, &self.history.environment);
+        let observe = |fact| Action::Observe(vec![fact]);
+        if problem.reason == "session_ended" {
+            let named = problem.session.as_ref();
+            let session = transaction
+                .sessions()
+                .find(|session| named.is_none_or(|id| *id == session.id));
+            return Ok(vec![Action::SeeEnded(
+                &session.ok_or("a refusal names a foreign session")?.id,
+            )]);
+        }
+        if matches!(problem.status, 404 | 422) {
+            let write = transaction
+                .writes
+                .get(problem.write)
+                .ok_or("a refusal names no write")?;
+            return Ok(vec![observe(Fact::DoesNotApply(write, &problem.code))]);
+        }
+        // The repeat of an aborted write, or of one whose refusal was lost, gets 412 whatever its condition is.
+        if problem.status == 412
+            && transaction.id.is_some()
+            && (environment.has_faults || !attempt.is_alone)
+        {
+            return Ok(Vec::new());
+        }
+        let mut reasons = Vec::new();
+        for (index, actual) in &problem.failed {
+            let check = transaction
+                .checks
+                .get(*index)
+                .ok_or("a refusal names no check")?;
+            let mut facts = vec![Fact::Fails(check)];
+            // A node of a cluster may name the version that its own replica has.
+            if let Check::Version(key, _)
+            | Check::Exists(key, _)
+            | Check::Value(key, _)
+            | Check::Bounds(key, ..) = check
+                && !environment.is_cluster
+            {
+                facts.push(Fact::HasVersion(key, actual.as_ref()));
+            }
+            reasons.push(Action::Observe(facts));
+        }
+        let is_explained = !reasons.is_empty() || !attempt.is_alone || environment.has_faults || {
+            let checked: Vec<_> = transaction.checks.iter().filter_map(Check::keys).collect();
+            !self.restless(attempt.first, &checked).is_empty()
+        };
+        is_explained
+            .then_some(reasons)
+            .ok_or("a conflict has no cause")
+    }
+
+    fn add_call(&mut self, record: &'a Record) -> Result<(), String> {
+        let is_undecided = record.reply.is_undecided();
+        match (&record.request.call, &record.reply) {
+            (Call::Read(query, None), _) => self.add_read(record, query),
+            (Call::OpenSnapshot(..), Reply::Snapshot(id, _)) => self.add_snapshot(record, id)?,
+            (Call::DeleteMany(page), _) => self.add_deletion(record, page),
+            (Call::OpenSession(ttl), Reply::Session(id, _)) => {
+                self.add(record, Action::OpenSession(id, *ttl))
+            }
+            (Call::RenewSession(session), _) if is_undecided => {
+                self.add_unknown(record, Action::RenewSession(&session.id))
+            }
+            (Call::RenewSession(session), Reply::Session(..)) => {
+                self.add(record, Action::RenewSession(&session.id))
+            }
+            (Call::RenewSession(session), _) => self.add(record, Action::SeeEnded(&session.id)),
+            (Call::CloseSession(session), _) => {
+                self.add(record, Action::BeginClosing(&session.id));
+                if !is_undecided {
+                    self.add(record, Action::SeeClosed(&session.id));
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn add_read(&mut self, record: &'a Record, query: &'a Query) {
+        let facts = match (fact_of(record, query, false), &record.reply) {
+            (
+                Some(Fact::Shows(view)),
+                Reply::Rows(Rows {
+                    is_consistent: false,
+                    ..
+                }),
+            ) if matches!(query, Query::List { .. }) => self.key_by_key(&view),
+            (Some(Fact::HasCount(ranges, count)), Reply::Count(_, false)) => {
+                let restless = self.restless(record, &ranges);
+                vec![Fact::HasAbout(ranges, count, restless)]
+            }
+            (fact, _) => Vec::from_iter(fact),
+        };
+        for fact in facts {
+            self.add(record, Action::Observe(vec![fact]));
+        }
+    }
+
+    /// Splits a view into a view of each key.
+    fn key_by_key(&self, view: &View<'a>) -> Vec<Fact<'a>> {
+        let covered = self
+            .history
+            .keys()
+            .filter(|key| view.keys.iter().any(|range| range.includes(key)));
+        let mut unlisted: BTreeSet<_> = covered.collect();
+        let of_key = |key: &str, rows| {
+            Fact::Shows(View {
+                keys: vec![Range::key(key)],
+                rows,
+                ..*view
+            })
+        };
+        let mut facts = Vec::new();
+        for row in view.rows {
+            let is_covered = unlisted.remove(&row.key);
+            let rows = std::slice::from_ref(row);
+            facts.push(if is_covered {
+                of_key(&row.key, rows)
+            } else {
+                Fact::Shows(View {
+                    keys: Vec::new(),
+                    rows,
+                    ..*view
+                })
+            });
+        }
+        facts.extend(unlisted.into_iter().map(|key| of_key(key, &[])));
+        facts
+    }
+
+    fn add_snapshot(&mut self, opening: &'a Record, id: &Id) -> Result<(), String> {
+        let mut facts = Vec::new();
+        for read in snapshots::reads(id, self.history).filter(|read| refusal(read).is_none()) {
+            if let Call::Read(query, _) = &read.request.call {
+                facts.extend(
+                    fact_of(read, query, true).map(|fact| Fact::ShownBy(read, Box::new(fact))),
+                );
+            }
+        }
+        for watch in &self.history.watches {
+            if matches!(&watch.request.start, WatchStart::After(snapshot) if snapshot.id == *id) {
+                facts.push(Fact::IsAt(cut(watch, self.history)?));
+            }
+        }
+        self.add(opening, Action::Observe(facts));
+        Ok(())
+    }
+
+    fn add_deletion(&mut self, record: &'a Record, page: &Page) {
+        match &record.reply {
+            Reply::Deleted(deleted, remaining, next) => {
+                let ranges = vec![page.range.clone()];
+                let restless = self.restless(record, &ranges);
+                self.add(
+                    record,
+                    Action::Observe(vec![Fact::HasAbout(
+                        ranges,
+                        deleted + remaining,
+                        restless.clone(),
+                    )]),
+                );
+                let deletion = Deletion {
+                    range: page.covered(next.as_ref()),
+                    limit: *deleted,
+                    restless: Some(restless),
+                };
+                self.add(record, Action::DeleteListed(deletion));
+            }
+            reply if reply.is_unknown() => {
+                let deletion = Deletion {
+                    range: page.range.clone(),
+                    limit: page.limit.unwrap_or(DELETION_LIMIT),
+                    restless: None,
+                };
+                self.add_unknown(record, Action::DeleteListed(deletion));
+            }
+            _ => {}
+        }
+    }
+
+    fn add_watch(&mut self, watch: &'a Watch) -> Result<(), String> {
+        let facts = match watch.request.start {
+            WatchStart::After(_) => return Ok(()),
+            // Such a watch may also have some changes from before its request.
+            WatchStart::Now => vec![Fact::IsAt(Cut {
+                after: Vec::new(),
+                ..cut(watch, self.history)?
+            })],
+            WatchStart::Initial => {
+                let keys = vec![watch.request.keys.clone()];
+                let view = View {
+                    keys,
+                    rows: &watch.present,
+                    ttl: TtlShown::Never,
+                    hides_due_keys: false,
+                };
+                vec![Fact::Shows(view), Fact::IsAt(cut(watch, self.history)?)]
+            }
+        };
+        self.steps.push(Step {
+            action: Action::Observe(facts),
+            invoked: watch.invoked,
+            completed: Some(watch.begun),
+            origin: watch,
+        });
+        Ok(())
+    }
+
+    /// The keys of some ranges that another call may have changed during `record`.
+    fn restless(&self, record: &Record, ranges: &[Range]) -> BTreeSet<&'a Key> {
+        let overlaps = |other: &&Record| {
+            !std::ptr::eq(*other, record)
+                && other.invoked < record.completed
+                && (record.invoked < other.completed || other.reply.is_unknown())
+        };
+        let others = self.history.records.iter().filter(overlaps);
+        let written: Vec<_> = others
+            .flat_map(|other| other.request.call.written())
+            .collect();
+        let later = self
+            .history
+            .events
+            .iter()
+            .filter(|event| record.invoked < event.arrived);
+        let is_within =
+            |ranges: &[Range], key: &Key| ranges.iter().any(|range| range.includes(key));
+        later
+            .flat_map(super::Event::keys)
+            .filter(|key| is_within(ranges, key) && is_within(&written, key))
+            .collect()
+    }
+}
+
+/// What a read says about the state, if all of it is of one moment.
+fn fact_of<'a>(record: &'a Record, query: &'a Query, is_of_snapshot: bool) -> Option<Fact<'a>> {
+    let ttl = if is_of_snapshot {
+        TtlShown::OfCopy
+    } else {
+        TtlShown::Own
+    };
+    let readable = |range: Range| {
+        record
+            .request
+            .token
+            .map_or_else(|| vec![range.clone()], |token| token.readable(&range))
+    };
+    let view = |keys, found: &'a Rows, ttl| View {
+        keys,
+        rows: &found.rows,
+        ttl,
+        hides_due_keys: false,
+    };
+    Some(match (query, &record.reply) {
+        (Query::Get(key, _) | Query::Head(key, _), Reply::NotModified(version)) => {
+            Fact::HasVersion(key, Some(version))
+        }
+        (Query::Get(key, _) | Query::Head(key, _), Reply::Failed(problem)) => {
+            match problem.status {
+                404 => Fact::HasVersion(key, None),
+                412 => Fact::HasVersion(key, problem.failed[0].1.as_ref()),
+                _ => return None,
+            }
+        }
+        (Query::Get(..) | Query::Head(..), Reply::Rows(found)) => {
+            Fact::Shows(view(query.keys(), found, ttl))
+        }
+        (Query::Values(_), Reply::Rows(found)) => {
+            Fact::Shows(view(query.keys(), found, TtlShown::Never))
+        }
+        (Query::Backup, Reply::Rows(found)) => {
+            Fact::Shows(view(query.keys(), found, TtlShown::OfCopy))
+        }
+        (Query::Page(page), Reply::Rows(found)) => {
+            Fact::Shows(view_of(&Read::Page(page.clone()), found, ttl))
+        }
+        (
+            Query::List {
+                page,
+                has_session_ttls,
+                ..
+            },
+            Reply::Rows(found),
+        ) => {
+            let ttl = if *has_session_ttls {
+                TtlShown::OfCopy
+            } else {
+                ttl
+            };
+            let keys = readable(page.covered(found.next.as_ref()));
+            Fact::Shows(View {
+                hides_due_keys: !is_of_snapshot,
+                ..view(keys, found, ttl)
+            })
+        }
+        (Query::Count { range, .. } | Query::DryRun(range), Reply::Count(count, _)) => {
+            Fact::HasCount(readable(range.clone()), *count)
+        }
+        _ => return None,
+    })
+}

@@ -1,0 +1,336 @@
+//! Each anomaly in a small history, beside a legal history that differs from it in one detail.
+
+use std::time::Duration;
+
+use super::{Event, History, Moment, Record, Watch, judge};
+use crate::{
+    api::{
+        Call, Change, ChangeKind, Check, Committed, Problem, Query, Range, Reply, Request, Row,
+        Rows, Session, Snapshot, Transaction, Ttl, WatchRequest, WatchStart, Write,
+    },
+    spec::TOKENS,
+};
+
+const KEY: &str = "w/a/1";
+
+fn at(milliseconds: u64) -> Moment {
+    Moment {
+        time: Duration::from_millis(milliseconds),
+        tick: 0,
+    }
+}
+
+/// The key with a value that is also its version.
+fn row(value: &'static str) -> Row {
+    Row {
+        key: KEY.into(),
+        version: Some(value.into()),
+        value: Some(value.into()),
+        size: Some(value.len()),
+        ttl: None,
+    }
+}
+
+fn failure(status: u16, code: &str, reason: &str) -> Reply {
+    Reply::Failed(Problem {
+        status,
+        code: code.into(),
+        reason: reason.into(),
+        ..Problem::default()
+    })
+}
+
+fn put(value: &'static str) -> Write {
+    Write::Put(KEY.into(), value.into(), None, None)
+}
+
+fn of(write: Write) -> Transaction {
+    Transaction {
+        writes: vec![write],
+        ..Transaction::default()
+    }
+}
+
+fn committed(version: &str) -> Reply {
+    Reply::Committed(Committed {
+        versions: [(KEY.into(), version.into())].into(),
+        ..Committed::default()
+    })
+}
+
+impl History {
+    /// Adds a call that takes 10 ms.
+    fn call(mut self, time: u64, call: Call, reply: Reply) -> Self {
+        let request = Request { call, token: None };
+        self.records.push(Record {
+            request,
+            reply,
+            invoked: at(time),
+            completed: at(time + 10),
+        });
+        self
+    }
+
+    fn event(mut self, time: u64, kind: ChangeKind, row: Row) -> Self {
+        self.events.push(Event {
+            arrived: at(time),
+            changes: vec![Change { kind, row }],
+        });
+        self
+    }
+
+    fn removal(self, time: u64, kind: ChangeKind) -> Self {
+        self.event(
+            time,
+            kind,
+            Row {
+                key: KEY.into(),
+                ..Row::default()
+            },
+        )
+    }
+
+    /// Adds a transaction that gives the key `value`, and its event.
+    fn commit(self, time: u64, transaction: Transaction, value: &'static str) -> Self {
+        self.call(time, Call::Commit(transaction), committed(value))
+            .event(time + 11, ChangeKind::Put, row(value))
+    }
+
+    fn put(self, time: u64, value: &'static str) -> Self {
+        self.commit(time, of(put(value)), value)
+    }
+
+    fn read(self, time: u64, snapshot: Option<Snapshot>, value: Option<&'static str>) -> Self {
+        let found = Rows {
+            rows: Vec::from_iter(value.map(row)),
+            ..Rows::default()
+        };
+        self.call(
+            time,
+            Call::Read(Query::Values(vec![KEY.into()]), snapshot),
+            Reply::Rows(found),
+        )
+    }
+}
+
+fn new() -> History {
+    History::default()
+}
+
+#[track_caller]
+fn assert_tells_apart<T>(history: impl Fn(T) -> History, legal: T, illegal: T, anomaly: &str) {
+    assert_eq!(judge(&history(legal)), Ok(()));
+    let found = judge(&history(illegal)).expect_err("an anomaly");
+    assert!(found.starts_with(anomaly), "{found}");
+}
+
+#[test]
+fn read_is_stale_only_after_the_write_has_ended() {
+    let history = |time| new().put(0, "1").put(100, "2").read(time, None, Some("1"));
+    assert_tells_apart(history, 105, 115, "a read has the wrong version");
+}
+
+#[test]
+fn write_has_an_event_unless_its_outcome_is_unknown() {
+    let history = |reply| new().call(0, Call::Commit(of(put("1"))), reply);
+    assert_tells_apart(history, Reply::Lost, committed("1"), "a write has no event");
+}
+
+#[test]
+fn event_needs_a_write_that_was_not_refused() {
+    let history = |reply| {
+        let mut history =
+            new()
+                .call(0, Call::Commit(of(put("1"))), reply)
+                .event(500, ChangeKind::Put, row("1"));
+        history.environment.has_faults = true;
+        history
+    };
+    assert_tells_apart(
+        history,
+        failure(504, "outcome_unknown", ""),
+        failure(503, "overloaded", ""),
+        "an event has no cause",
+    );
+}
+
+#[test]
+fn commit_needs_its_checks() {
+    let checked = |version: &str| Transaction {
+        checks: vec![Check::Value(KEY.into(), version.to_owned().into())],
+        ..of(put("2"))
+    };
+    assert_tells_apart(
+        |value| new().put(0, "1").commit(100, checked(value), "2"),
+        "1",
+        "0",
+        "a transaction commits despite",
+    );
+}
+
+#[test]
+fn key_expires_neither_early_nor_late() {
+    let ttl = Some(Ttl {
+        seconds: 1,
+        is_held: false,
+    });
+    let written = || new().commit(0, of(Write::Put(KEY.into(), "1".into(), ttl, None)), "1");
+    assert_tells_apart(
+        |time| written().removal(time, ChangeKind::Expire),
+        1_001,
+        999,
+        "an event has no cause",
+    );
+    assert_tells_apart(
+        |time| written().read(time, None, Some("1")),
+        1_005,
+        1_015,
+        "a read has the wrong time to live",
+    );
+}
+
+#[test]
+fn session_ends_in_time_and_stays_ended() {
+    let session = Session {
+        id: "s".into(),
+        owner: None,
+    };
+    let opened = || new().call(0, Call::OpenSession(1), Reply::Session("s".into(), 1));
+    let under_it = || {
+        of(Write::Put(
+            KEY.into(),
+            "1".into(),
+            None,
+            Some(session.clone()),
+        ))
+    };
+    let deleted = |time| {
+        opened()
+            .commit(100, under_it(), "1")
+            .removal(time, ChangeKind::Delete)
+    };
+    assert_tells_apart(deleted, 1_001, 999, "an event has no cause");
+    let closed = |time| {
+        let history = opened()
+            .commit(time, under_it(), "1")
+            .removal(time + 12, ChangeKind::Delete);
+        history.call(100, Call::CloseSession(session.clone()), Reply::Done)
+    };
+    assert_tells_apart(
+        closed,
+        95,
+        115,
+        "a transaction commits despite SessionEnded",
+    );
+}
+
+#[test]
+fn snapshot_has_one_moment_until_its_end() {
+    let snapshot = Snapshot {
+        id: "s".into(),
+        prefix: "w/".into(),
+        cursor: String::new(),
+    };
+    let opened = || {
+        let history = new().put(0, "1").put(100, "2");
+        history.call(
+            105,
+            Call::OpenSnapshot("w/".into(), 60),
+            Reply::Snapshot("s".into(), String::new()),
+        )
+    };
+    let read =
+        |history: History, time, value| history.read(time, Some(snapshot.clone()), Some(value));
+    assert_tells_apart(
+        |second| read(read(opened(), 200, "1"), 300, second),
+        "1",
+        "2",
+        "a read has the wrong version",
+    );
+    let ended = |time| {
+        read(
+            opened().call(200, Call::EndSnapshot(snapshot.clone()), Reply::Done),
+            time,
+            "2",
+        )
+    };
+    assert_tells_apart(ended, 205, 215, "a snapshot is read after its end");
+}
+
+#[test]
+fn repeat_has_the_same_outcome() {
+    let transaction = Transaction {
+        id: Some("t".into()),
+        ..of(put("1"))
+    };
+    let repeated = |reply| {
+        new().commit(0, transaction.clone(), "1").call(
+            100,
+            Call::Commit(transaction.clone()),
+            reply,
+        )
+    };
+    assert_tells_apart(
+        repeated,
+        committed("1"),
+        committed("2"),
+        "a repeated transaction has other results",
+    );
+    assert_tells_apart(
+        repeated,
+        committed("1"),
+        failure(409, "conflict", ""),
+        "a transaction has two outcomes",
+    );
+}
+
+#[test]
+fn watch_has_every_change_since_its_beginning() {
+    let history = |values: &[&'static str]| {
+        let mut history = new().put(0, "1").put(100, "2").put(200, "3");
+        let request = WatchRequest {
+            keys: Range::key(KEY),
+            start: WatchStart::Now,
+            is_full: false,
+        };
+        let events = values
+            .iter()
+            .map(|value| {
+                vec![Change {
+                    kind: ChangeKind::Put,
+                    row: row(value),
+                }]
+            })
+            .collect();
+        history.watches.push(Watch {
+            request,
+            invoked: at(50),
+            begun: at(60),
+            present: Vec::new(),
+            events,
+        });
+        history
+    };
+    assert_tells_apart(
+        history,
+        &["2", "3"],
+        &["3"],
+        "a watch begins at the wrong moment",
+    );
+    assert_tells_apart(history, &["2", "3"], &["2", "2", "3"], "a watch has a gap");
+}
+
+#[test]
+fn write_needs_the_right() {
+    let history = |name| {
+        let mut history = new().put(0, "1");
+        history.records[0].request.token = TOKENS.into_iter().find(|token| token.name == name);
+        history
+    };
+    assert_tells_apart(
+        history,
+        "tenant",
+        "reader",
+        "a request that must be refused",
+    );
+}

@@ -1,0 +1,18 @@
+//! The specification: a sorted map with versions, times to live and sessions, and the rights to it.
+//!
+//! Everything here happens at one moment. The [judge](crate::judge) has the rules that span several calls: those of
+//! outcomes, snapshots and watches.
+
+mod rights;
+mod sessions;
+mod store;
+mod time;
+mod view;
+
+pub use self::{
+    rights::{ADMIN, STRANGER, TOKENS},
+    sessions::Sessions,
+    store::{Effect, Entry, Refusal, Store},
+    time::{Now, Tolerance},
+    view::{TtlShown, View},
+};

@@ -1,0 +1,134 @@
+//! The tokens of a server under test, and the calls that each may make.
+
+use crate::api::{Call, Check, Query, Range, Read, Session, Token, Transaction, Write};
+
+/// The token with the right `admin`.
+pub static ADMIN: Token = Token {
+    name: "admin",
+    read: &[""],
+    write: &[""],
+};
+
+/// A token that the server does not know.
+pub static STRANGER: Token = Token {
+    name: "stranger",
+    read: &[],
+    write: &[],
+};
+
+/// The tokens that the server knows.
+pub static TOKENS: [&Token; 5] = [
+    &ADMIN,
+    &Token {
+        name: "application",
+        read: &["w/"],
+        write: &["w/"],
+    },
+    &Token {
+        name: "reader",
+        read: &["w/"],
+        write: &[],
+    },
+    &Token {
+        name: "tenant",
+        read: &["w/a/", "w/n/"],
+        write: &["w/a/", "w/b/"],
+    },
+    &Token {
+        name: "monitor",
+        read: &[],
+        write: &[],
+    },
+];
+
+impl Token {
+    /// Whether the token has the right `admin`.
+    pub fn is_admin(&self) -> bool {
+        *self == ADMIN
+    }
+
+    /// The status of the response to a call that the token may not make.
+    pub(crate) fn refusal(&self, call: &Call) -> Option<u16> {
+        if *self == STRANGER {
+            return Some(401);
+        }
+        (!self.permits(call)).then_some(403)
+    }
+
+    /// The parts of a range that a listing shows to this token.
+    pub(crate) fn readable(&self, range: &Range) -> Vec<Range> {
+        if self.reads(&range.prefix) {
+            return vec![range.clone()];
+        }
+        let within = self
+            .read
+            .iter()
+            .filter(|prefix| prefix.starts_with(&range.prefix));
+        within
+            .map(|prefix| Range {
+                prefix: (*prefix).to_owned(),
+                ..range.clone()
+            })
+            .collect()
+    }
+
+    fn permits(&self, call: &Call) -> bool {
+        let uses_keys = !(self.read.is_empty() && self.write.is_empty());
+        match call {
+            Call::Read(Query::Backup, _) => self.is_admin(),
+            Call::Read(Query::DryRun(range), _) => self.updates(&range.prefix),
+            Call::Read(query @ (Query::List { .. } | Query::Count { .. }), _) => {
+                !self.readable(&query.keys()[0]).is_empty()
+            }
+            Call::Read(query, _) => query.keys().iter().all(|range| self.reads(&range.prefix)),
+            Call::Write(transaction) | Call::Commit(transaction) | Call::ReuseId(transaction) => {
+                uses_keys && self.permits_transaction(transaction)
+            }
+            Call::DeleteMany(page) => self.updates(&page.range.prefix),
+            Call::Status(_) | Call::Abort(_) | Call::OpenSession(_) => uses_keys,
+            Call::OpenSnapshot(prefix, _) => self.reads(prefix),
+            Call::EndSnapshot(snapshot) => self.reads(&snapshot.prefix),
+            Call::RenewSession(session) | Call::CloseSession(session) => {
+                uses_keys && self.owns(session)
+            }
+            Call::Probe(probe) => self.is_admin() || !probe.is_for_admins,
+        }
+    }
+
+    fn permits_transaction(&self, transaction: &Transaction) -> bool {
+        let may_check = |check: &Check| match check {
+            Check::Version(key, _) | Check::Exists(key, _) => self.reads(key) || self.writes(key),
+            other => other.keys().is_none_or(|range| self.reads(&range.prefix)),
+        };
+        let may_read = |read: &Read| self.reads(&read.keys().prefix);
+        let may_write = |write: &Write| {
+            let has_right = match write {
+                Write::Update(..) | Write::DeleteRange(_) => self.updates(&write.keys().prefix),
+                Write::Put(key, ..) | Write::SetTtl(key, _) | Write::Delete(key) => {
+                    self.writes(key)
+                }
+            };
+            has_right && write.session().is_none_or(|session| self.owns(session))
+        };
+        transaction.checks.iter().all(may_check)
+            && transaction.reads.iter().all(may_read)
+            && transaction.writes.iter().all(may_write)
+    }
+
+    /// Whether the token may read a key, or all keys of a prefix.
+    fn reads(&self, keys: &str) -> bool {
+        self.read.iter().any(|prefix| keys.starts_with(prefix))
+    }
+
+    fn writes(&self, keys: &str) -> bool {
+        self.write.iter().any(|prefix| keys.starts_with(prefix))
+    }
+
+    fn updates(&self, keys: &str) -> bool {
+        self.reads(keys) && self.writes(keys)
+    }
+
+    fn owns(&self, session: &Session) -> bool {
+        self.is_admin() || session.owner == Some(self)
+    }
+}

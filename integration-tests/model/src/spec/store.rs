@@ -1,0 +1,311 @@
+//! The state of a database, and what a transaction does to it.
+
+use std::{
+    collections::BTreeMap,
+    hash::{Hash, Hasher},
+};
+
+use bytes::Bytes;
+
+use super::{Now, Sessions, time::Deadline};
+use crate::api::{Change, Check, Id, Key, Range, Transaction, Ttl, Update, Version, Write};
+
+/// The state of a database.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub struct Store {
+    entries: BTreeMap<Key, Entry>,
+    /// The sessions.
+    pub sessions: Sessions,
+}
+
+/// The state of a key that has a value.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Entry {
+    /// The value.
+    pub value: Bytes,
+    /// The version, which the server chooses.
+    pub version: Version,
+    pub(super) expiry: Option<Expiry>,
+    pub(super) session: Option<Id>,
+}
+
+impl Hash for Entry {
+    /// The version stands for the value, which may be large.
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        (&self.version, &self.expiry, &self.session).hash(state);
+    }
+}
+
+impl Entry {
+    /// The time at which the key expires. A held key never does.
+    fn deadline(&self) -> Option<Deadline> {
+        self.expiry
+            .filter(|expiry| !expiry.is_held)
+            .map(|expiry| expiry.deadline)
+    }
+
+    pub(crate) fn may_be_due(&self, now: Now) -> bool {
+        self.deadline()
+            .is_some_and(|deadline| deadline.may_have_passed(now))
+    }
+
+    /// Whether the key may be gone soon without a write.
+    pub(crate) fn may_vanish(&self, now: Now) -> bool {
+        self.session.is_some() || self.may_be_due(now)
+    }
+
+    pub(super) fn is_due(&self, now: Now) -> bool {
+        self.deadline()
+            .is_some_and(|deadline| deadline.has_passed(now))
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) struct Expiry {
+    pub(super) deadline: Deadline,
+    is_held: bool,
+}
+
+impl Expiry {
+    fn of(ttl: Option<Ttl>, now: Now) -> Option<Self> {
+        ttl.map(|Ttl { seconds, is_held }| Self {
+            deadline: Deadline::after(seconds, now),
+            is_held,
+        })
+    }
+}
+
+/// The reason why a transaction cannot commit in a state.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Refusal {
+    /// The check with this index does not hold.
+    Check(usize),
+    /// The write with this index does not apply, with the code of the error.
+    Write(usize, &'static str),
+    /// The session has ended.
+    SessionEnded(Id),
+    /// The transaction looks at a key that has certainly expired.
+    Expired(Key),
+}
+
+/// What a transaction does.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Effect {
+    /// The new value of each key that gets one, and `None` for each key that loses its value.
+    pub values: BTreeMap<Key, Option<Bytes>>,
+    /// The new value of each update.
+    pub results: Vec<Bytes>,
+    /// The number of keys of each range that is deleted.
+    pub deleted: Vec<usize>,
+    /// The new state of the keys. That of a key with a new value still lacks the version.
+    entries: BTreeMap<Key, Option<Entry>>,
+}
+
+impl Effect {
+    fn set(&mut self, key: &Key, entry: Option<Entry>) {
+        self.values
+            .insert(key.clone(), entry.as_ref().map(|entry| entry.value.clone()));
+        self.entries.insert(key.clone(), entry);
+    }
+}
+
+impl Store {
+    /// The state of a key.
+    pub fn get(&self, key: &str) -> Option<&Entry> {
+        self.entries.get(key)
+    }
+
+    /// The keys of a range, in byte order.
+    pub fn range<'a>(&'a self, range: &Range) -> impl Iterator<Item = (&'a Key, &'a Entry)> {
+        let following = self.entries.range(range.prefix.clone()..);
+        following
+            .take_while(|(key, _)| key.starts_with(&range.prefix))
+            .filter(|(key, _)| range.includes(key))
+    }
+
+    /// Whether a check holds.
+    pub fn holds(&self, check: &Check, now: Now) -> bool {
+        match check {
+            Check::Version(key, version) => {
+                self.get(key).map(|entry| &entry.version) == version.as_ref()
+            }
+            Check::Exists(key, exists) => self.get(key).is_some() == *exists,
+            Check::Value(key, value) => self.get(key).is_some_and(|entry| entry.value == value),
+            Check::Bounds(key, least, most) => self.integer(key, 0).is_ok_and(|number| {
+                least.is_none_or(|least| least <= number) && most.is_none_or(|most| number <= most)
+            }),
+            Check::Unchanged(range, _, content) => {
+                let present = self.range(range).map(|(key, entry)| (key, &entry.version));
+                present.eq(content.iter().map(|(key, version)| (key, version)))
+            }
+            Check::CountAtMost(range, most) => self.range(range).count() <= *most,
+            Check::Alive(session) => self.sessions.is_alive(&session.id, now),
+        }
+    }
+
+    /// Decides whether a transaction can commit, and what it then does. Its reads see this state.
+    pub fn execute(&self, transaction: &Transaction, now: Now) -> Result<Effect, Refusal> {
+        if let Some(session) = transaction
+            .sessions()
+            .find(|session| !self.sessions.is_alive(&session.id, now))
+        {
+            return Err(Refusal::SessionEnded(session.id.clone()));
+        }
+        if let Some(index) = transaction
+            .checks
+            .iter()
+            .position(|check| !self.holds(check, now))
+        {
+            return Err(Refusal::Check(index));
+        }
+        let mut effect = Effect::default();
+        for (index, write) in transaction.writes.iter().enumerate() {
+            self.write(write, now, &mut effect)
+                .map_err(|code| Refusal::Write(index, code))?;
+        }
+        let dependent = transaction
+            .writes
+            .iter()
+            .filter(|write| matches!(write, Write::Update(..) | Write::SetTtl(..)));
+        let mut looked_at = transaction
+            .checks
+            .iter()
+            .filter_map(Check::keys)
+            .chain(dependent.map(Write::keys));
+        match looked_at.find_map(|range| self.first_due(&range, now)) {
+            Some(key) => Err(Refusal::Expired(key.clone())),
+            None => Ok(effect),
+        }
+    }
+
+    /// The code of the error that a write gets in this state.
+    pub fn error_of(&self, write: &Write) -> Option<&'static str> {
+        self.write(write, Now::default(), &mut Effect::default())
+            .err()
+    }
+
+    /// Carries out an effect. `version` names the new version of each key that gets a value.
+    pub fn apply(&mut self, effect: Effect, mut version: impl FnMut(&Key) -> Version) {
+        for (key, entry) in effect.entries {
+            let Some(mut entry) = entry else {
+                self.entries.remove(&key);
+                continue;
+            };
+            if effect.values.contains_key(&key) {
+                entry.version = version(&key);
+            }
+            self.entries.insert(key, entry);
+        }
+    }
+
+    /// Takes over the versions and values of a watch's changes, whatever has caused them.
+    pub(crate) fn replay(&mut self, changes: &[Change]) {
+        for Change { row, .. } in changes {
+            self.entries.remove(&row.key);
+            if let Some(version) = row.version.clone() {
+                let value = row.value.clone().unwrap_or_default();
+                self.entries.insert(
+                    row.key.clone(),
+                    Entry {
+                        value,
+                        version,
+                        expiry: None,
+                        session: None,
+                    },
+                );
+            }
+        }
+    }
+
+    /// Removes a key whose time to live may have ended. Returns `false` for any other key.
+    pub fn expire(&mut self, key: &str, now: Now) -> bool {
+        self.get(key).is_some_and(|entry| entry.may_be_due(now))
+            && self.entries.remove(key).is_some()
+    }
+
+    /// Ends a session and deletes its keys. Returns `false` unless `keys` are all keys of a session that may end.
+    pub fn delete_session_keys(&mut self, keys: &[&Key], now: Now) -> bool {
+        let session = keys.first().and_then(|key| self.get(key)?.session.clone());
+        let is_legal = session.is_some_and(|id| {
+            self.keys_of(&id).eq(keys.iter().copied()) && self.sessions.end(&id, now)
+        });
+        if is_legal {
+            self.entries
+                .retain(|key, _| keys.binary_search(&key).is_err());
+        }
+        is_legal
+    }
+
+    /// The keys whose last value was written under a session.
+    pub fn keys_of(&self, id: &str) -> impl Iterator<Item = &Key> {
+        let entries = self
+            .entries
+            .iter()
+            .filter(move |(_, entry)| entry.session.as_deref() == Some(id));
+        entries.map(|(key, _)| key)
+    }
+
+    /// The first key of a range whose time to live has certainly ended.
+    pub(crate) fn first_due(&self, range: &Range, now: Now) -> Option<&Key> {
+        self.range(range)
+            .find(|(_, entry)| entry.is_due(now))
+            .map(|(key, _)| key)
+    }
+
+    fn write(&self, write: &Write, now: Now, effect: &mut Effect) -> Result<(), &'static str> {
+        let expiry = Expiry::of(write.ttl(), now);
+        let entry = |value: &Bytes, expiry| Entry {
+            value: value.clone(),
+            version: Version::new(),
+            expiry,
+            session: write.session().map(|session| session.id.clone()),
+        };
+        match write {
+            Write::Put(key, value, ..) => effect.set(key, Some(entry(value, expiry))),
+            Write::Update(key, update, ..) => {
+                let value = self.updated(key, update)?;
+                let kept = self.get(key).and_then(|old| old.expiry);
+                effect.set(key, Some(entry(&value, kept.or(expiry))));
+                effect.results.push(value);
+            }
+            Write::SetTtl(key, _) => {
+                let old = self.get(key).ok_or("key_not_found")?.clone();
+                effect
+                    .entries
+                    .insert(key.clone(), Some(Entry { expiry, ..old }));
+            }
+            Write::Delete(key) if self.get(key).is_some() => effect.set(key, None),
+            Write::Delete(_) => {}
+            Write::DeleteRange(range) => {
+                effect.deleted.push(self.range(range).count());
+                self.range(range).for_each(|(key, _)| effect.set(key, None));
+            }
+        }
+        Ok(())
+    }
+
+    fn updated(&self, key: &str, update: &Update) -> Result<Bytes, &'static str> {
+        let number = match update {
+            Update::Add(amount) => self
+                .integer(key, 0)?
+                .checked_add(*amount)
+                .ok_or("integer_overflow")?,
+            Update::Max(least) => self.integer(key, *least)?.max(*least),
+            Update::Append(suffix) => {
+                let old = self.get(key).map_or(&[][..], |entry| &entry.value);
+                return Ok([old, suffix].concat().into());
+            }
+        };
+        Ok(number.to_string().into())
+    }
+
+    /// The value of a key as an integer, or `absent` if it has none.
+    fn integer(&self, key: &str, absent: i64) -> Result<i64, &'static str> {
+        let Some(entry) = self.get(key) else {
+            return Ok(absent);
+        };
+        let text = std::str::from_utf8(entry.value.trim_ascii()).ok();
+        text.and_then(|text| text.parse().ok())
+            .ok_or("not_an_integer")
+    }
+}

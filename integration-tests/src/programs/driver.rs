@@ -1,0 +1,396 @@
+//! Sends the calls of a program to random nodes, and records their replies.
+
+use std::{
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use fastrand::Rng;
+use futures_util::{
+    StreamExt as _,
+    future::{join, join_all, join3},
+    stream,
+};
+use tokio::{
+    sync::mpsc,
+    time::{sleep, timeout},
+};
+use trandb_client::{Client, ClientBuilder, Endpoint, Transport as _};
+use trandb_model::{
+    api::{
+        Call, PREFIX, Page, Query, Range, Reply, Request, Transaction, WatchRequest, WatchStart,
+        Write,
+    },
+    generator::{Choices, Feature, Generator, Move, Program},
+    judge::{Environment, Event, History, Record},
+};
+
+use super::{
+    timeline::Timeline,
+    transport::LossyTransport,
+    watchers::{END, Ending, Watcher},
+};
+use crate::{counts::Tally, faults::network::Backend, seed::Seed};
+
+/// The share of the calls' requests and responses that are lost, in percent.
+const LOSS_PERCENT: u8 = 3;
+
+/// The same for a watcher, whose chunks are also cut.
+const WATCHER_LOSS_PERCENT: [u8; 4] = [0, 0, 5, 40];
+
+/// A crashed coordinator never responds.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// The copies of a request with an id after which the client aborts it.
+const TRIES_MAX: usize = 3;
+
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// The longest time to live of a session in a program, in seconds.
+const SESSION_TTL_MAX: u64 = 4;
+
+/// The time in which the keys of all sessions must go after the last call.
+const SESSION_END_MAX: Duration = Duration::from_mins(2);
+
+/// The clients of one program.
+pub(super) struct Driver<'a, D> {
+    backend: Arc<D>,
+    transport: LossyTransport<D>,
+    endpoints: &'a [String],
+    program: &'a Program,
+    environment: Environment,
+    tally: &'a Tally,
+    timeline: Timeline,
+    generator: Mutex<Generator>,
+    records: Mutex<Vec<Record>>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn received<T>(mut receiver: mpsc::UnboundedReceiver<T>) -> impl stream::Stream<Item = T> {
+    stream::poll_fn(move |context| receiver.poll_recv(context))
+}
+
+fn all_keys(limit: usize) -> Page {
+    Page {
+        range: Range::prefix(PREFIX),
+        limit: Some(limit),
+        is_reverse: false,
+    }
+}
+
+impl<'a, D: Backend> Driver<'a, D> {
+    pub(super) fn new(
+        backend: Arc<D>,
+        endpoints: &'a [String],
+        program: &'a Program,
+        seed: Seed,
+        environment: Environment,
+        tally: &'a Tally,
+    ) -> Self {
+        let choices = match &program.decisions {
+            Some(bytes) => Choices::Bytes(bytes.clone().into_iter()),
+            None => Choices::Random(seed.rng("calls")),
+        };
+        Self {
+            transport: LossyTransport::new(
+                Arc::clone(&backend),
+                seed.rng("losses"),
+                LOSS_PERCENT,
+                tally.clone(),
+            ),
+            backend,
+            endpoints,
+            program,
+            environment,
+            tally,
+            timeline: Timeline::start(),
+            generator: Mutex::new(Generator::new(program.clone(), choices)),
+            records: Mutex::default(),
+        }
+    }
+
+    /// Runs the program, and removes its keys. Returns `None` if the history lacks events for a good reason.
+    pub(super) async fn run(self) -> Result<Option<History>, String> {
+        let all = WatchRequest {
+            keys: Range::prefix(PREFIX),
+            start: WatchStart::Now,
+            is_full: false,
+        };
+        let first = loop {
+            match self.begin_watch(all.clone()).await? {
+                Some(watcher) => break watcher,
+                None => sleep(RETRY_PAUSE).await,
+            }
+        };
+        let (begun, watchers) = mpsc::unbounded_channel();
+        let follow = |watcher: Watcher| watcher.follow(&self.timeline);
+        let (called, first, others) = join3(
+            async {
+                let called = self.make_calls(begun).await;
+                called.and(self.finish().await)
+            },
+            follow(first),
+            received(watchers)
+                .map(follow)
+                .buffer_unordered(usize::MAX)
+                .collect::<Vec<_>>(),
+        )
+        .await;
+        let records = std::mem::take(&mut *lock(&self.records));
+        self.delete_all_keys().await;
+        called?;
+        let Some((first, arrivals)) = self.unless_lost(first)? else {
+            return Ok(None);
+        };
+        let events = arrivals
+            .into_iter()
+            .zip(first.events)
+            .map(|(arrived, changes)| Event { arrived, changes });
+        let mut history = History {
+            environment: self.environment,
+            records,
+            events: events.collect(),
+            watches: Vec::new(),
+        };
+        for other in others {
+            history
+                .watches
+                .extend(self.unless_lost(other)?.map(|(watch, _)| watch));
+        }
+        Ok(Some(history))
+    }
+
+    /// Only a small change log may drop the changes that a watch needs.
+    fn unless_lost<T>(&self, followed: Result<T, Ending>) -> Result<Option<T>, String> {
+        match followed {
+            Ok(followed) => Ok(Some(followed)),
+            Err(Ending::Lost)
+                if self.environment.has_small_budgets || self.environment.has_large_results =>
+            {
+                Ok(None)
+            }
+            Err(Ending::Lost) => Err("a watch has lost its changes".to_owned()),
+            Err(Ending::Unavailable) => Ok(None),
+            Err(Ending::Failed(why)) => Err(why),
+        }
+    }
+
+    /// Runs all clients, with their late requests and the beginnings of their watches.
+    async fn make_calls(&self, begun: mpsc::UnboundedSender<Watcher>) -> Result<(), String> {
+        let (detach, detached) = mpsc::unbounded_channel();
+        let clients = join_all((0..self.program.clients).map(|_| self.run_client(detach.clone())));
+        drop(detach);
+        let begun = &begun;
+        let beside = received(detached).map(|next| async move {
+            match next {
+                Move::SendLate(request, delay) => {
+                    sleep(delay).await;
+                    self.send(&request).await;
+                }
+                Move::Watch(request) => {
+                    let watcher = self.begin_watch(request).await?;
+                    drop(watcher.map(|watcher| begun.send(watcher)));
+                }
+                Move::Send(_) | Move::Pause(_) => unreachable!("the client waits for it"),
+            }
+            Ok(())
+        });
+        let (_, results) = join(
+            clients,
+            beside.buffer_unordered(usize::MAX).collect::<Vec<_>>(),
+        )
+        .await;
+        results.into_iter().collect()
+    }
+
+    async fn run_client(&self, detach: mpsc::UnboundedSender<Move>) {
+        loop {
+            let next = lock(&self.generator).next_move();
+            match next {
+                None => return,
+                Some(Move::Pause(time)) => sleep(time).await,
+                Some(Move::Send(request)) => self.send_until_decided(&request).await,
+                Some(other) => drop(detach.send(other)),
+            }
+        }
+    }
+
+    /// Repeats a request with an id while its outcome is open, and finally aborts it.
+    async fn send_until_decided(&self, request: &Request) {
+        for _ in 0..TRIES_MAX {
+            if !self.send(request).await.is_undecided() || request.call.id().is_none() {
+                return;
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+        let call = Call::Abort(request.call.id().cloned().unwrap_or_default());
+        self.send(&Request {
+            call,
+            token: request.token,
+        })
+        .await;
+    }
+
+    /// Sends a request once, and records it.
+    async fn send(&self, request: &Request) -> Reply {
+        let record = self.exchange(request.clone()).await;
+        lock(&self.generator).observe(request, &record.reply);
+        let reply = record.reply.clone();
+        lock(&self.records).push(record);
+        reply
+    }
+
+    async fn exchange(&self, request: Request) -> Record {
+        let mut rng = self.transport.fork_rng();
+        sleep(Duration::from_millis(rng.u64(..3))).await;
+        let endpoint: Endpoint = rng
+            .choice(self.endpoints)
+            .expect("an endpoint")
+            .parse()
+            .expect("a legal endpoint");
+        let invoked = self.timeline.now();
+        let response = timeout(
+            RESPONSE_TIMEOUT,
+            self.transport.send(&endpoint, request.to_http()),
+        )
+        .await;
+        let reply = response
+            .ok()
+            .and_then(Result::ok)
+            .map_or(Reply::Lost, |response| request.call.decode(&response));
+        Record {
+            request,
+            reply,
+            invoked,
+            completed: self.timeline.now(),
+        }
+    }
+
+    /// Repeats a call until the faults let it have a result. The runner limits the time.
+    async fn insist(&self, call: Call) -> Reply {
+        let request = lock(&self.generator).as_admin(call);
+        loop {
+            match self.send(&request).await {
+                reply if reply.is_undecided() => sleep(RETRY_PAUSE).await,
+                reply => return reply,
+            }
+        }
+    }
+
+    /// Returns `None` if faults or limits prevent the watch.
+    async fn begin_watch(&self, request: WatchRequest) -> Result<Option<Watcher>, String> {
+        let mut rng = self.transport.fork_rng();
+        let is_lossy = !(self.environment.has_small_budgets || self.environment.has_large_results);
+        let loss_percent = rng
+            .choice(WATCHER_LOSS_PERCENT)
+            .filter(|_| is_lossy)
+            .unwrap_or(0);
+        self.unless_lost(
+            Watcher::begin(&self.client(rng, loss_percent), request, &self.timeline).await,
+        )
+    }
+
+    fn client(&self, mut rng: Rng, loss_percent: u8) -> Client {
+        let mut endpoints = self.endpoints.to_vec();
+        rng.shuffle(&mut endpoints);
+        let builder = endpoints
+            .iter()
+            .fold(Client::builder(), ClientBuilder::endpoint)
+            .jitter_seed(rng.u64(..));
+        let transport = LossyTransport::new(
+            Arc::clone(&self.backend),
+            rng,
+            loss_percent,
+            self.tally.clone(),
+        );
+        builder
+            .transport(transport)
+            .build()
+            .expect("legal settings")
+    }
+
+    /// Reads the final state, ends the snapshots, and then writes the transaction at which all watches end.
+    async fn finish(&self) -> Result<(), String> {
+        if lock(&self.records)
+            .iter()
+            .any(|record| record.reply.is_unknown())
+        {
+            sleep(Duration::from_millis(Transaction::TIMEOUT_MS)).await;
+        }
+        let sessions = timeout(SESSION_END_MAX, self.wait_for_end_of_sessions()).await;
+        let has_ranges = self
+            .program
+            .features
+            .iter()
+            .any(|feature| [Feature::Ranges, Feature::ManyKeys].contains(feature));
+        let last_read = if has_ranges {
+            Query::Page(all_keys(10_000))
+        } else {
+            Query::Values(Generator::watched_keys().collect())
+        };
+        self.insist(Call::Read(last_read, None)).await;
+        let snapshots = lock(&self.generator).snapshots();
+        for snapshot in snapshots {
+            self.insist(Call::EndSnapshot(snapshot)).await;
+        }
+        if self.environment.has_small_budgets {
+            self.delete_all_keys().await;
+        }
+        // With the range it conflicts with every write, so that its event is the last one in a cluster too.
+        let mut writes =
+            Vec::from_iter(has_ranges.then(|| Write::DeleteRange(Range::prefix(PREFIX))));
+        writes.extend(Generator::watched_keys().map(|key| Write::Put(key, END.into(), None, None)));
+        let end = lock(&self.generator).as_admin(Call::Commit(Transaction {
+            writes,
+            ..Transaction::default()
+        }));
+        let mut is_unknown = false;
+        while let reply = self.exchange(end.clone()).await.reply
+            && !matches!(reply, Reply::Committed(_))
+        {
+            is_unknown |= reply.is_unknown();
+            sleep(RETRY_PAUSE).await;
+        }
+        if is_unknown {
+            sleep(Duration::from_millis(Transaction::TIMEOUT_MS)).await;
+        }
+        sessions.map_err(|_| "a key has outlived its session".to_owned())
+    }
+
+    /// Waits until all sessions are over, and no key has a time to live by its session alone.
+    async fn wait_for_end_of_sessions(&self) {
+        if self.program.has(Feature::Sessions) {
+            sleep(Duration::from_secs(SESSION_TTL_MAX + 1)).await;
+        }
+        let short_lived = async |has_session_ttls| {
+            let listing = Query::List {
+                page: all_keys(1_000),
+                is_consistent: false,
+                has_session_ttls,
+            };
+            match self.insist(Call::Read(listing, None)).await {
+                Reply::Rows(found) => found
+                    .rows
+                    .iter()
+                    .filter(|row| row.ttl.is_some_and(|ttl| ttl <= SESSION_TTL_MAX))
+                    .count(),
+                _ => 0,
+            }
+        };
+        while self.program.has(Feature::Sessions)
+            && short_lived(true).await > short_lived(false).await
+        {
+            sleep(Duration::from_secs(1)).await;
+        }
+    }
+
+    async fn delete_all_keys(&self) {
+        while matches!(
+            self.insist(Call::DeleteMany(all_keys(1_000))).await,
+            Reply::Deleted(_, 1.., _)
+        ) {}
+    }
+}

@@ -1,0 +1,88 @@
+//! A transport that loses requests and responses, and cuts streams at any byte.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use bytes::Bytes;
+use fastrand::Rng;
+use futures_util::{StreamExt as _, stream};
+use http::{Request, Response};
+use trandb_client::{BodyStream, Endpoint, Transport, TransportError};
+use trandb_model::coverage;
+
+use crate::{
+    counts::Tally,
+    faults::network::{Backend, Upload},
+};
+
+pub(super) struct LossyTransport<D> {
+    backend: Arc<D>,
+    rng: Mutex<Rng>,
+    loss_percent: u8,
+    tally: Tally,
+}
+
+impl<D> LossyTransport<D> {
+    pub(super) fn new(backend: Arc<D>, rng: Rng, loss_percent: u8, tally: Tally) -> Self {
+        Self {
+            backend,
+            rng: Mutex::new(rng),
+            loss_percent,
+            tally,
+        }
+    }
+
+    pub(super) fn fork_rng(&self) -> Rng {
+        self.rng
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .fork()
+    }
+
+    fn pass(&self) -> Result<(), TransportError> {
+        (self.fork_rng().u8(..100) >= self.loss_percent)
+            .then_some(())
+            .ok_or_else(lost)
+    }
+}
+
+fn lost() -> TransportError {
+    TransportError::maybe_sent("lost by the simulated network")
+}
+
+impl<D: Backend> Transport for LossyTransport<D> {
+    async fn send(
+        &self,
+        endpoint: &Endpoint,
+        request: Request<Bytes>,
+    ) -> Result<Response<Bytes>, TransportError> {
+        self.pass()?;
+        self.tally.cover(coverage::of_request(&request));
+        let response = self.backend.deliver(endpoint, request, Upload::Whole).await;
+        self.pass().and(response)
+    }
+
+    async fn open(
+        &self,
+        endpoint: &Endpoint,
+        request: Request<Bytes>,
+    ) -> Result<Response<BodyStream>, TransportError> {
+        self.pass()?;
+        self.tally.cover(coverage::of_request(&request));
+        let (mut rng, loss_percent, tally) =
+            (self.fork_rng(), self.loss_percent, self.tally.clone());
+        let cut = move |chunk: Result<Bytes, TransportError>| {
+            stream::iter(match chunk {
+                Ok(bytes) if rng.u8(..100) < loss_percent => {
+                    tally.count("watch cut");
+                    vec![Ok(bytes.slice(..rng.usize(..=bytes.len()))), Err(lost())]
+                }
+                chunk => vec![chunk],
+            })
+        };
+        Ok(self
+            .backend
+            .open(endpoint, request)
+            .await?
+            .map(|body| body.flat_map(cut).boxed()))
+    }
+}

@@ -1,0 +1,330 @@
+//! Programs of the whole API against the reference model, and stores with bugs that the model must find.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use serde_json::Value as Json;
+use tokio::time::{Instant, sleep};
+use trandb_common::{KeyRange, predicate::Predicates};
+use trandb_database::{
+    Shards,
+    hook::{Hook, Hooked},
+    shards::ShardError,
+};
+use trandb_engine::{Command, Query, QueryReply, Reply, ShardId};
+use trandb_integration_tests::{
+    campaign::search,
+    counts::Counts,
+    in_process::InProcessServer,
+    programs::{Feature, UNJUDGED, scenario, scenario_with},
+    raw_http::Request,
+    runner::{RunEnd, run_simulated, run_simulated_on},
+    seed::{Seed, Seeds},
+};
+use trandb_model::coverage;
+
+const SEEDS: u64 = 150;
+
+/// The parts of the API that no simulated program reaches, by their endings, and the tests that have them.
+const ELSEWHERE: &[(&str, &[&str])] = &[
+    (
+        "contract",
+        &[
+            " x-request-id",
+            "GET /watch last-event-id",
+            "error key_too_long",
+            "error value_too_large",
+            "error transaction_too_large",
+        ],
+    ),
+    (
+        "simulation::sockets, since a backup uses a thread",
+        &["GET /backup"],
+    ),
+    (
+        "faults",
+        &[
+            "error request_timeout",
+            "error host_not_allowed",
+            "error unsupported_transfer_coding",
+            "error not_ready",
+        ],
+    ),
+    (
+        "access::watches",
+        &[
+            "GET /watch ticket",
+            "GET /watch errors",
+            "/watch/tickets",
+            "/watch/tickets key",
+            "/watch/tickets prefix",
+            "/watch/tickets ttl",
+        ],
+    ),
+    ("cluster", &["error member_not_found"]),
+    ("data_dir", &["error disk_full"]),
+];
+
+#[test]
+fn random_programs() {
+    let seeds = Seeds::from_env(SEEDS);
+    let counts = search("programs::random_programs", &seeds, scenario, run_simulated);
+    let counts = counts.unwrap_or_else(|found| panic!("{found}"));
+    // Other seeds may miss a rare part.
+    if seeds.is_default() {
+        assert_covers_everything(&counts);
+    }
+}
+
+/// Snapshots under contention.
+#[test]
+fn snapshots() {
+    assert_legal(
+        "programs::snapshots",
+        &[
+            Feature::Snapshots,
+            Feature::Watches,
+            Feature::Listings,
+            Feature::Ranges,
+        ],
+    );
+}
+
+/// Sessions with several keys.
+#[test]
+fn sessions() {
+    assert_legal(
+        "programs::sessions",
+        &[Feature::Sessions, Feature::Ranges, Feature::Updates],
+    );
+}
+
+fn assert_legal(test: &str, features: &[Feature]) {
+    let counts = search(
+        test,
+        &Seeds::from_env(15),
+        |seed| scenario_with(seed, features),
+        run_simulated,
+    );
+    counts.unwrap_or_else(|found| panic!("{found}"));
+}
+
+fn assert_covers_everything(counts: &Counts) {
+    let unjudged = counts.faults.get(UNJUDGED).copied().unwrap_or(0);
+    assert!(unjudged * 10 < counts.runs, "{counts}");
+    let features = || {
+        Feature::ALL
+            .into_iter()
+            .filter(|feature| *feature != Feature::Backups)
+    };
+    let mut missing = parts_of_the_description();
+    missing.extend(
+        features().flat_map(|one| features().map(move |other| coverage::meeting(one, other))),
+    );
+    missing.extend(
+        [
+            "snapshot_ended",
+            "snapshot_lost",
+            "outside_snapshot",
+            "session_ended",
+        ]
+        .map(coverage::error),
+    );
+    missing.retain(|part| !counts.coverage.contains(part));
+    for ending in ELSEWHERE.iter().flat_map(|(_, endings)| *endings) {
+        let before = missing.len();
+        missing.retain(|part| !part.ends_with(ending));
+        assert!(missing.len() < before, "programs now reach {ending:?}");
+    }
+    let faults = [
+        "watch cut",
+        "coordinator crashed",
+        "lock round crashed",
+        "shard response lost",
+    ];
+    missing.extend(
+        faults
+            .into_iter()
+            .filter(|fault| !counts.faults.contains_key(*fault))
+            .map(str::to_owned),
+    );
+    assert!(missing.is_empty(), "never occurred: {missing:#?}");
+}
+
+/// All operations, options and errors of `/openapi.json`, as [`coverage`] names them.
+fn parts_of_the_description() -> BTreeSet<String> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .build()
+        .expect("a runtime");
+    let response = runtime.block_on(async {
+        InProcessServer::new(&[])
+            .send_request(&Request::get("/openapi.json"))
+            .await
+    });
+    let description: Json = serde_json::from_slice(&response.body).expect("JSON");
+    let mut parts = BTreeSet::new();
+    for (path, methods) in entries(&description["paths"]) {
+        // A `HEAD` is its `GET` without the body, except that of a key.
+        for (method, operation) in
+            entries(methods).filter(|(method, _)| *method != "head" || path == "/keys/{key}")
+        {
+            let name = format!(
+                "{} {}",
+                method.to_uppercase(),
+                path.replace("{key}", "{}").replace("{id}", "{}")
+            );
+            let parameters =
+                elements(&operation["parameters"]).filter(|parameter| parameter["in"] != "path");
+            let mut options: Vec<_> = parameters
+                .map(|parameter| text(&parameter["name"]).to_lowercase())
+                .collect();
+            let body = resolve(
+                &operation["requestBody"]["content"]["application/json"]["schema"],
+                &description,
+            );
+            for (field, schema) in entries(&body["properties"]) {
+                options.push(field.clone());
+                for (inner, schema) in
+                    entries(&resolve(&schema["items"], &description)["properties"])
+                {
+                    options.push(format!("{field}.{inner}"));
+                    let values = elements(&resolve(schema, &description)["enum"]);
+                    options.extend(values.map(|value| format!("{field}.{inner}={}", text(value))));
+                }
+            }
+            parts.extend(options.iter().map(|option| format!("{name} {option}")));
+            parts.insert(name);
+            for (_, response) in entries(&operation["responses"]) {
+                let codes = &response["content"]["application/problem+json"]["schema"]["properties"]
+                    ["code"]["enum"];
+                parts.extend(elements(codes).map(|code| coverage::error(text(code))));
+            }
+        }
+    }
+    parts
+}
+
+fn resolve<'a>(schema: &'a Json, description: &'a Json) -> &'a Json {
+    let target = schema["$ref"]
+        .as_str()
+        .and_then(|reference| description.pointer(&reference[1..]));
+    target.unwrap_or(schema)
+}
+
+fn entries(object: &Json) -> impl Iterator<Item = (&String, &Json)> {
+    object.as_object().into_iter().flatten()
+}
+
+fn elements(list: &Json) -> impl Iterator<Item = &Json> {
+    list.as_array().into_iter().flatten()
+}
+
+fn text(field: &Json) -> &str {
+    field.as_str().expect("a text")
+}
+
+#[test]
+fn a_seed_repeats_its_run() {
+    let [first, second] = [(); 2].map(|()| run_simulated(&scenario(Seed(1))).trace);
+    assert!(first == second, "the traces differ");
+}
+
+/// A deliberate bug of the first shard.
+#[derive(Debug, Clone, Copy)]
+enum Bug {
+    /// It changes the conditions and ranges of each command.
+    Predicates(fn(&mut Predicates)),
+    /// It confirms the ranges of an optimistic read whatever has changed.
+    RangesUnconfirmed,
+}
+
+impl<S: Shards> Hook<S> for Bug {
+    async fn execute(
+        &self,
+        inner: &Arc<S>,
+        shard: ShardId,
+        command: &Command,
+        deadline: Instant,
+    ) -> Result<Reply, ShardError> {
+        let mut command = command.clone();
+        if let (Self::Predicates(change), ShardId(0), Command::Extended(extension, _)) =
+            (self, shard, &mut command)
+        {
+            change(Arc::make_mut(&mut Arc::make_mut(extension).predicates));
+        }
+        inner.execute(shard, &command, deadline).await
+    }
+
+    async fn query(
+        &self,
+        inner: &Arc<S>,
+        shard: ShardId,
+        query: &Query,
+        deadline: Instant,
+    ) -> Result<QueryReply, ShardError> {
+        match (self, query) {
+            (Self::RangesUnconfirmed, Query::ConfirmRanges { .. }) => {
+                Ok(QueryReply::Confirm(Ok(())))
+            }
+            // Writes must fall between the observations of two shards.
+            (Self::RangesUnconfirmed, Query::ObserveRanges { .. }) if shard == ShardId(0) => {
+                sleep(Duration::from_millis(20)).await;
+                inner.query(shard, query, deadline).await
+            }
+            _ => inner.query(shard, query, deadline).await,
+        }
+    }
+}
+
+/// Asserts that a run on a store with `bug` has a violation that begins with `anomaly`.
+fn assert_found(bug: Bug, anomaly: &str) {
+    let mut others = Vec::new();
+    for seed in Seeds::fixed(Seed(1), 100).iter() {
+        match run_simulated_on(
+            &scenario_with(seed, &[Feature::Ranges, Feature::Conditions]),
+            |local| Hooked::new(local, bug),
+        )
+        .end
+        {
+            RunEnd::InvariantViolated(violation) if violation.starts_with(anomaly) => return,
+            RunEnd::InvariantViolated(violation) => others.push(violation),
+            _ => {}
+        }
+    }
+    panic!("no run shows {anomaly:?}; other violations: {others:#?}");
+}
+
+fn empty_range() -> KeyRange {
+    KeyRange::prefix("unused/")
+}
+
+#[test]
+fn a_shard_left_out_of_a_check_causes_a_phantom() {
+    let bug = Bug::Predicates(|predicates| {
+        for check in &mut predicates.range_checks {
+            check.range = empty_range();
+        }
+    });
+    assert_found(bug, "the events are in no serial order");
+}
+
+#[test]
+fn a_shard_left_out_of_a_read_causes_a_phantom() {
+    let bug = Bug::Predicates(|predicates| {
+        for read in &mut predicates.range_reads {
+            read.range = empty_range();
+        }
+    });
+    assert_found(bug, "a read lacks");
+}
+
+#[test]
+fn an_ignored_condition_is_found() {
+    let bug = Bug::Predicates(|predicates| predicates.conditions.clear());
+    assert_found(bug, "a transaction commits despite Check");
+}
+
+#[test]
+fn an_unconfirmed_page_is_found() {
+    assert_found(Bug::RangesUnconfirmed, "a read has");
+}
