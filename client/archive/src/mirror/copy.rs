@@ -67,6 +67,7 @@ impl Survey {
         };
         let own = target.state.as_ref().filter(is_own);
         match own.map(|state| source.fate_since(&state.source)) {
+            None if target.was_promoted(prefix, source) => Some("the target was promoted"),
             _ if self.deleted + self.overwritten == 0 => None,
             None => Some("the target is no mirror of this prefix, or was promoted"),
             Some(Fate::Replaced) => {
@@ -85,8 +86,10 @@ impl Survey {
         }
     }
 
-    fn code(&self, source: &Database) -> String {
-        let facts = format!("{:?} {source:?}", self.versions);
+    fn code(&self, source: &Database, target: &Target<'_>) -> String {
+        // Each promotion has a version of its own.
+        let promotion = target.version.filter(|_| target.state.is_none());
+        let facts = format!("{:?} {source:?} {promotion:?}", self.versions);
         format!("{:08x}", hash(&state_key(), facts.as_bytes()) >> 32)
     }
 }
@@ -124,7 +127,7 @@ impl Mirror {
                 writer: self.claim(target),
                 ..MirrorState::default()
             };
-            target.commit(Vec::new(), Some(state)).await?;
+            target.commit(Vec::new(), state).await?;
             self.memory().start_over = None;
             if deleted > 0 {
                 delete_surplus(self.pairs(&base), target).await?;
@@ -159,7 +162,7 @@ impl Mirror {
         let Some(why) = survey.risk(target, &self.prefix, source) else {
             return Ok(());
         };
-        let code = survey.code(source);
+        let code = survey.code(source, target);
         let start_over = self.memory().start_over.clone();
         if start_over.and_then(|it| it.confirmation).as_ref() == Some(&code) {
             return Ok(());
@@ -202,7 +205,7 @@ async fn copy_base(base: &mut Base, target: &mut Target<'_>) -> Result<(), Error
                 )
             };
             let puts = block.into_iter().map(put).collect();
-            target.commit(puts, Some(state)).await?;
+            target.commit(puts, state).await?;
         }
     }
     Ok(())

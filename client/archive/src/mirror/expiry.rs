@@ -97,7 +97,7 @@ impl Sweep {
         let writes: Vec<_> = expiring.into_iter().filter_map(correct).collect();
         state.has_true_ttls |= next.is_none() && target.database.can_hold;
         if !writes.is_empty() || target.state.as_ref() != Some(&state) {
-            target.commit(writes, Some(state)).await?;
+            target.commit(writes, state).await?;
         }
         Ok(next.map(|last| Self { after: Some(last) }))
     }

@@ -17,6 +17,7 @@ use std::{
 
 use futures_util::FutureExt as _;
 use tokio::time::Instant;
+use trandb_backup::RESTORE_KEY;
 use trandb_client::{Client, Reason};
 
 pub(crate) use self::promotion::promote_copy;
@@ -207,6 +208,7 @@ impl Mirror {
         )
         .await?;
         self.check_source_shows_true_ttls().await?;
+        target.is_source_being_restored = self.is_source_being_restored().await?;
         if !target.database.can_hold {
             report(MirrorProgress::Postponing);
         }
@@ -244,6 +246,17 @@ impl Mirror {
         match entry.and_then(|entry| MirrorState::parse(&entry.value)) {
             Some(state) if !state.has_true_ttls => Err(MirrorError::SourcePostpones.into()),
             _ => Ok(()),
+        }
+    }
+
+    /// Looks for the record of a restore, if that lies outside the mirrored prefix and the source's token may read it.
+    async fn is_source_being_restored(&self) -> Result<Option<bool>, Error> {
+        if RESTORE_KEY.starts_with(&self.prefix) {
+            return Ok(None);
+        }
+        match self.source.get(RESTORE_KEY).await {
+            Err(error) if error.code() == Some("forbidden") => Ok(None),
+            found => Ok(Some(found?.is_some())),
         }
     }
 
@@ -295,7 +308,7 @@ impl Mirror {
         }
         state.has_true_ttls &= target.database.can_hold;
         state.writer = self.claim(target);
-        target.commit(Vec::new(), Some(state)).await?;
+        target.commit(Vec::new(), state).await?;
         Ok(changes)
     }
 
@@ -358,7 +371,7 @@ impl Mirror {
     }
 
     /// Whether the target has lost data or has learned to hold keys, or the source is another process than the state
-    /// names.
+    /// names, or a restore of the source has begun or ended.
     async fn needs_new_look(&self, target: &Target<'_>) -> Result<bool, Error> {
         let present = Database::of(&self.target).await.map_err(Error::Target)?;
         let (source, state) = (
@@ -369,7 +382,10 @@ impl Mirror {
             present.fate_since(&target.database),
             Fate::Recovered | Fate::Replaced
         ) || present.can_hold && !target.database.can_hold
-            || source.runs.first() != state.source.runs.first())
+            || source.runs.first() != state.source.runs.first()
+            // Each refusal of a narrow token would be an entry of the source's audit log.
+            || target.is_source_being_restored.is_some()
+                && self.is_source_being_restored().await? != target.is_source_being_restored)
     }
 }
 

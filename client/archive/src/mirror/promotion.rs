@@ -73,7 +73,7 @@ pub async fn release_keys(client: &Client) -> Result<(), Error> {
             promoted_through: Some(String::new()),
             ..MirrorState::default()
         };
-        target.commit(Vec::new(), Some(state)).await?;
+        target.commit(Vec::new(), state).await?;
     }
     promote(client, false).await.map(drop)
 }
@@ -98,7 +98,7 @@ async fn start_expiry(target: &mut Target<'_>, keys: Keys) -> Result<Time, Error
     let mut state = target.state.clone().unwrap_or_default();
     // This ends a process that still mirrors.
     state.promoted_through.get_or_insert_default();
-    target.commit(Vec::new(), Some(state.clone())).await?;
+    target.commit(Vec::new(), state.clone()).await?;
     loop {
         let mut list = target.client.list(&state.prefix).limit(LIST_LIMIT_MAX);
         if let Some(last) = state
@@ -120,11 +120,14 @@ async fn start_expiry(target: &mut Target<'_>, keys: Keys) -> Result<Time, Error
             .filter_map(release)
             .collect();
         let Some(last) = page.next else {
-            return target.commit(writes, None).await.map(|()| state.time());
+            return target
+                .end(writes, keys == Keys::Held)
+                .await
+                .map(|()| state.time());
         };
         state.promoted_through = Some(last.as_str().to_owned());
         if !writes.is_empty() {
-            target.commit(writes, Some(state.clone())).await?;
+            target.commit(writes, state.clone()).await?;
         }
     }
 }

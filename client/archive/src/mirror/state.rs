@@ -62,6 +62,15 @@ pub struct MirrorState {
     pub(super) writer: Writer,
 }
 
+/// The value of [`STATE_KEY`] after the promotion of a prefix. Without it the prefix would look like a new target
+/// whenever its clients have emptied it, and a supervisor's restart would make it a mirror again.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Promotion {
+    promoted_prefix: String,
+    source: Database,
+    target: Database,
+}
+
 /// The process that writes a mirror.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Writer {
@@ -129,35 +138,64 @@ pub(super) struct Target<'a> {
     pub(super) client: &'a Client,
     pub(super) database: Database,
     pub(super) state: Option<MirrorState>,
+    promotion: Option<Promotion>,
     pub(super) version: Option<Version>,
     /// A time to live counts from its commit. So a slow commit may have made some too long, and a sweep is due.
     pub(super) had_slow_commit: bool,
+    /// Whether the source was being restored when this attempt began. `None` if the changes tell that, or if the
+    /// source's token may not read it.
+    pub(super) is_source_being_restored: Option<bool>,
 }
 
 pub(super) fn state_key() -> Key {
     Key::new(STATE_KEY).expect("a legal key")
 }
 
+fn to_value(state: &impl Serialize) -> Value {
+    let json = serde_json::to_vec(state).expect("the state is plain data");
+    Value::try_from(json).expect("the state is small")
+}
+
 impl<'a> Target<'a> {
     pub(super) async fn open(client: &'a Client) -> Result<Self, Error> {
         let entry = client.get(STATE_KEY).await.map_err(Error::Target)?;
+        let promotion = entry
+            .as_ref()
+            .and_then(|entry| serde_json::from_slice(&entry.value).ok());
         let state = entry
             .as_ref()
+            .filter(|_| promotion.is_none())
             .map(|entry| MirrorState::parse(&entry.value).ok_or(MirrorError::UnknownState));
         Ok(Self {
             client,
             state: state.transpose()?,
+            promotion,
             version: entry.map(|entry| entry.version),
             had_slow_commit: false,
+            is_source_being_restored: None,
             database: Database::of(client).await.map_err(Error::Target)?,
         })
     }
 
     /// What has become of the target's data since the copy began.
     pub(super) fn fate(&self) -> Fate {
-        let state = self.state.as_ref();
-        state.map_or(Fate::Unknown, |state| {
-            self.database.fate_since(&state.target)
+        match self
+            .state
+            .as_ref()
+            .map(|state| self.database.fate_since(&state.target))
+        {
+            // The state of an earlier release does not tell whether a recovery came before the copy.
+            Some(Fate::Unknown) if self.database.recoveries > 0 => Fate::Recovered,
+            fate => fate.unwrap_or(Fate::Unknown),
+        }
+    }
+
+    /// Whether this database was a mirror of `prefix` in `source`, and has been promoted.
+    pub(super) fn was_promoted(&self, prefix: &str, source: &Database) -> bool {
+        self.promotion.as_ref().is_some_and(|promotion| {
+            promotion.promoted_prefix == prefix
+                && source.fate_since(&promotion.source) != Fate::Replaced
+                && self.database.fate_since(&promotion.target) != Fate::Replaced
         })
     }
 
@@ -174,27 +212,54 @@ impl<'a> Target<'a> {
 
     /// Commits `writes`, and keeps the state.
     pub(super) async fn write(&mut self, writes: Vec<Mutation>) -> Result<(), Error> {
-        self.commit(writes, self.state.clone()).await
+        self.commit_with(writes, self.state.as_ref().map(to_value))
+            .await
     }
 
-    /// Commits `writes` with a new state, or with none. It fails with [`MirrorError::Overtaken`] if the state is no
-    /// longer the one that was last read or written.
+    /// Commits `writes` with a new state. It fails with [`MirrorError::Overtaken`] if the state is no longer the one
+    /// that was last read or written.
     pub(super) async fn commit(
         &mut self,
+        writes: Vec<Mutation>,
+        state: MirrorState,
+    ) -> Result<(), Error> {
+        self.commit_with(writes, Some(to_value(&state))).await?;
+        self.state = Some(state);
+        Ok(())
+    }
+
+    /// Commits the last `writes` of a promotion, and removes the state. With `leaves_trace`, a prefix gets a
+    /// [`Promotion`] in its place.
+    pub(super) async fn end(
+        &mut self,
+        writes: Vec<Mutation>,
+        leaves_trace: bool,
+    ) -> Result<(), Error> {
+        let state = self
+            .state
+            .as_ref()
+            .filter(|state| leaves_trace && !state.prefix.is_empty());
+        let promotion = state.map(|state| Promotion {
+            promoted_prefix: state.prefix.clone(),
+            source: state.source.clone(),
+            target: self.database.without_earlier_runs(),
+        });
+        self.commit_with(writes, promotion.as_ref().map(to_value))
+            .await?;
+        (self.state, self.promotion) = (None, promotion);
+        Ok(())
+    }
+
+    /// Commits `writes` with a new value of [`STATE_KEY`].
+    async fn commit_with(
+        &mut self,
         mut writes: Vec<Mutation>,
-        state: Option<MirrorState>,
+        value: Option<Value>,
     ) -> Result<(), Error> {
         let key = state_key();
         writes.retain(|write| !is_bookkeeping(write.key()));
-        writes.push(match &state {
-            Some(state) => {
-                let json = serde_json::to_vec(state).expect("the state is plain data");
-                Mutation::put(
-                    key.clone(),
-                    Value::try_from(json).expect("the state is small"),
-                    None,
-                )
-            }
+        writes.push(match value {
+            Some(value) => Mutation::put(key.clone(), value, None),
             None => Mutation::Delete { key: key.clone() },
         });
         let check = Check {
@@ -213,7 +278,7 @@ impl<'a> Target<'a> {
             .await
         {
             Ok(committed) => {
-                (self.state, self.version) = (state, committed.version(&key));
+                self.version = committed.version(&key);
                 self.had_slow_commit |= began.elapsed() > PROMPT_COMMIT_MAX;
                 Ok(())
             }

@@ -88,6 +88,12 @@ impl Step {
             .partial_until
             .filter(|_| !self.beginning.is_passed_at(&self.end));
         state.partial_until = Some(self.end.time);
+        // The last writes of a restore that has ended lie before the beginning of this watch.
+        if let Some(is_being_restored) = target.is_source_being_restored
+            && (is_being_restored || self.beginning.is_passed_at(&self.end))
+        {
+            state.is_source_being_restored = is_being_restored;
+        }
         for (key, change) in &changes {
             match change {
                 Change::Put(value, _) => state.note_key_of_source(key, Some(value)),
@@ -102,13 +108,13 @@ impl Step {
                 .map(|(key, change)| to_mutation(target, key, change, now));
             let earlier = mem::replace(&mut writes, group.collect());
             if !earlier.is_empty() {
-                target.commit(earlier, Some(state.clone())).await?;
+                target.commit(earlier, state.clone()).await?;
             }
         }
         (state.cursor, state.time, state.steady_time) =
             (Some(self.end.cursor), self.end.time, self.end.steady_time);
         state.partial_until = inherited;
-        target.commit(writes, Some(state)).await
+        target.commit(writes, state).await
     }
 }
 

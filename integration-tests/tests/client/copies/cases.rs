@@ -16,7 +16,7 @@ use trandb_client::{Client, Ttl};
 use super::{
     Seen,
     followed::{Followed, read},
-    site::{Site, TrueClock},
+    site::{Loss, Site, TrueClock},
 };
 
 const FIFTY_YEARS: Duration = Duration::from_hours(50 * 365 * 24);
@@ -113,6 +113,82 @@ async fn lag_of_a_mirror_lengthens_no_time_to_live() {
     target.delay_commits(Duration::ZERO);
     run_for(9).await;
     assert_is_true("while the target was slow").await;
+}
+
+fn mirror_of_jobs(source: &Site, target: &Site) -> Mirror {
+    Mirror::new(source.client(), target.client(), "jobs/".into(), None)
+}
+
+/// Runs a mirror for some seconds. Returns its failure, if it has one.
+async fn run_for(mirror: &Mirror, time: u64) -> Option<Error> {
+    mirror.run(&|_| {}, sleep(seconds(time))).await.err()
+}
+
+#[tokio::test(start_paused = true)]
+async fn promoted_prefix_stays_promoted_when_it_is_empty() {
+    let clock = TrueClock::start();
+    let [source, other, target] =
+        ["source", "other", "target"].map(|name| Site::start(name, clock));
+    source.client().put("jobs/1", "v").await.expect("written");
+    assert!(
+        run_for(&mirror_of_jobs(&source, &target), 2)
+            .await
+            .is_none()
+    );
+    promote(&target.client(), false).await.expect("promoted");
+    target.client().delete("jobs/1").await.expect("deleted");
+    let refusal = run_for(&mirror_of_jobs(&source, &target), 2).await;
+    assert!(
+        matches!(
+            refusal,
+            Some(Error::Mirror(MirrorError::Unconfirmed { .. }))
+        ),
+        "{refusal:?}"
+    );
+    assert!(matches!(
+        MirrorState::check(&target.client()).await,
+        Err(Error::Mirror(MirrorError::NoMirror))
+    ));
+    assert!(run_for(&mirror_of_jobs(&other, &target), 2).await.is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn mirror_of_a_prefix_holds_no_moment_during_a_restore() {
+    let clock = TrueClock::start();
+    let (source, target) = (Site::start("source", clock), Site::start("standby", clock));
+    let mirror = mirror_of_jobs(&source, &target);
+    let holds_moment = async || {
+        sleep(seconds(4)).await;
+        MirrorState::check(&target.client()).await.is_ok()
+    };
+    let story = async {
+        assert!(holds_moment().await);
+        source
+            .client()
+            .put(RESTORE_KEY, "{}")
+            .await
+            .expect("written");
+        assert!(!holds_moment().await);
+        source.client().delete(RESTORE_KEY).await.expect("deleted");
+        assert!(holds_moment().await);
+    };
+    mirror.run(&|_| {}, story).await.expect("no failure");
+}
+
+#[tokio::test(start_paused = true)]
+async fn mirror_of_the_last_release_holds_no_moment_in_a_recovered_target() {
+    let target = Site::start("standby", TrueClock::start());
+    let state = json!({ "prefix": "", "cursor": "any", "time": 0 }).to_string();
+    target
+        .restart(Loss::Shard, async |client| {
+            drop(client.put(STATE_KEY, state).await)
+        })
+        .await;
+    let refusal = MirrorState::check(&target.client()).await;
+    assert!(
+        matches!(refusal, Err(Error::Mirror(MirrorError::TargetRecovered))),
+        "{refusal:?}"
+    );
 }
 
 #[tokio::test(start_paused = true)]

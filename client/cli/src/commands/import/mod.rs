@@ -23,6 +23,7 @@ use indicatif::HumanCount;
 use serde::Serialize;
 use tokio::{sync::mpsc, task::JoinSet};
 use trandb_archive::{MirrorState, STATE_KEY};
+use trandb_backup::RESTORE_KEY;
 use trandb_client::{Client, Key};
 use trandb_common::limits::TRANSACTION_OPERATIONS_MAX;
 
@@ -94,12 +95,15 @@ pub(crate) async fn import(context: &Context, options: &Import) -> Result<(), Fa
     })
 }
 
-/// The state of a mirror describes the database that was exported. It would make this one pass for that mirror, whose
-/// keys `mirror --start-over` may delete unasked.
-fn is_mirror_state(record: &Result<NumberedRecord, Failure>) -> bool {
-    record.as_ref().is_ok_and(|NumberedRecord { record, .. }| {
-        record.key.as_str() == STATE_KEY && MirrorState::parse(record.value.as_bytes()).is_some()
-    })
+/// Whether a record is the state of a mirror or the record of a restore. Both describe the database that was exported.
+/// The state would make this database pass for that mirror, whose keys `mirror --start-over` may delete unasked.
+fn describes_its_database(record: &Result<NumberedRecord, Failure>) -> bool {
+    record
+        .as_ref()
+        .is_ok_and(|NumberedRecord { record, .. }| match record.key.as_str() {
+            STATE_KEY => MirrorState::parse(record.value.as_bytes()).is_some(),
+            key => key == RESTORE_KEY,
+        })
 }
 
 struct Run {
@@ -177,7 +181,7 @@ impl Run {
                     self.finish(answer.map_err(|error| Failure::internal(&error))?)?;
                 }
                 batch = records.recv(), if !read_all && self.ready.is_empty() => match batch {
-                    Some(batch) => self.ready.extend(batch.into_iter().filter(|record| !is_mirror_state(record))),
+                    Some(batch) => self.ready.extend(batch.into_iter().filter(|record| !describes_its_database(record))),
                     None => read_all = true,
                 },
             }
