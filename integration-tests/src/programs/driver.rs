@@ -18,8 +18,8 @@ use tokio::{
 use trandb_client::{Client, ClientBuilder, Endpoint, Transport as _};
 use trandb_model::{
     api::{
-        Call, PREFIX, Page, Query, Range, Reply, Request, Transaction, WatchRequest, WatchStart,
-        Write,
+        Call, PREFIX, Page, Query, Range, Reply, Request, Snapshot, Transaction, WatchRequest,
+        WatchStart, Write,
     },
     generator::{Choices, Feature, Generator, Move, Program},
     judge::{Environment, Event, History, Record},
@@ -334,7 +334,7 @@ impl<'a, D: Backend> Driver<'a, D> {
         self.insist(Call::Read(last_read, None)).await;
         let snapshots = lock(&self.generator).snapshots();
         for snapshot in snapshots {
-            self.insist(Call::EndSnapshot(snapshot)).await;
+            self.end_snapshot(snapshot).await;
         }
         if self.environment.has_small_budgets {
             self.delete_all_keys().await;
@@ -358,6 +358,18 @@ impl<'a, D: Backend> Driver<'a, D> {
             sleep(Duration::from_millis(Transaction::TIMEOUT_MS)).await;
         }
         sessions.map_err(|_| "a key has outlived its session".to_owned())
+    }
+
+    /// Ends a snapshot. If that takes several tries, each shard is asked whether it still serves the snapshot.
+    async fn end_snapshot(&self, snapshot: Snapshot) {
+        let end = lock(&self.generator).as_admin(Call::EndSnapshot(snapshot.clone()));
+        if self.send(&end).await.is_undecided() {
+            self.insist(end.call).await;
+            for key in Generator::watched_keys().filter(|key| key.starts_with(&snapshot.prefix)) {
+                self.insist(Call::Read(Query::Get(key, None), Some(snapshot.clone())))
+                    .await;
+            }
+        }
     }
 
     /// Waits until all sessions are over, and no key has a time to live by its session alone.

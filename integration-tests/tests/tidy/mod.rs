@@ -22,6 +22,7 @@ const RANKS: &[(&str, u32)] = &[
     ("trandb-trace", 1),
     ("trandb-checker", 0),
     ("trandb-processes", 0),
+    ("trandb-model", 2),
     ("trandb-client", 2),
     ("trandb-database", 2),
     ("trandb-cluster", 3),
@@ -41,7 +42,6 @@ const RANKS: &[(&str, u32)] = &[
     ("trandb-bench", 9),
     ("trandb-container-faults", 9),
     ("trandb-planted", 9),
-    ("trandb-model", 3),
     ("trandb-integration-tests", 9),
     ("trandb-soak", 10),
 ];

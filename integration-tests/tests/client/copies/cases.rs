@@ -192,6 +192,24 @@ async fn mirror_of_the_last_release_holds_no_moment_in_a_recovered_target() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn follower_replaces_a_chain_that_has_lost_its_base() {
+    let clock = TrueClock::start();
+    let (source, mut followed) = (
+        Site::start("source", clock),
+        Followed::new(clock, &Seen::default()),
+    );
+    source.client().put("k", "v").await.expect("written");
+    followed.ensure_running(&source);
+    sleep(seconds(2)).await;
+    std::fs::remove_file(followed.chains()[0].join("base.backup")).expect("removed");
+    sleep(seconds(3)).await;
+    assert_eq!(
+        read(&mut followed.archive().moment(None).expect("a moment"), 0).len(),
+        1
+    );
+}
+
+#[tokio::test(start_paused = true)]
 async fn sweep_reaches_the_keys_behind_a_backlog() {
     let clock = TrueClock::start();
     let (source, target) = (Site::start("source", clock), Site::start("standby", clock));

@@ -8,7 +8,7 @@ use trandb_common::{
         KeyCondition, Predicates, RangeCheck, RangeDelete, RangeRead, RangeTest, ValueTest,
     },
 };
-use trandb_engine::{Check, Mutation, Transaction, TransactionOps, ValidTransaction};
+use trandb_engine::{Check, Mutation, Transaction, TransactionOps, Update, ValidTransaction};
 
 use super::{
     keys::{key, value},
@@ -16,7 +16,7 @@ use super::{
 };
 
 /// Parses a body: `x@0?1` checks for version 1, `x@0?` for absence, `x@0` reads, `x@0=v` puts,
-/// `x@0!` deletes, `x@0>1` checks for at least 1.
+/// `x@0!` deletes, `x@0+2` adds, `x@0>1` checks for at least 1.
 ///
 /// `x*` reads the range with the prefix `x`, `x*+9` its first 9 keys, and `x*-9` its last 9 keys. `x*?` checks that it
 /// is empty, `x*?2` that it has at most 2 keys, and `x*!` deletes it.
@@ -31,6 +31,13 @@ pub(crate) fn body(text: &str, shards: NonZeroU16) -> ValidTransaction {
             });
         } else if let Some((prefix, operation)) = word.split_once('*') {
             add_range(&mut predicates, &operations, prefix, operation);
+        } else if let Some((name, amount)) = word.split_once('+') {
+            let update = Update::Add(amount.parse().expect("a number"));
+            operations.writes.push(Mutation::Update {
+                key: key(name, shards),
+                update,
+                ttl: None,
+            });
         } else if let Some((name, least)) = word.split_once('>') {
             let test = ValueTest::Between(least.parse().expect("a number"), i64::MAX);
             let at = next_check(&predicates, &operations);
@@ -58,7 +65,7 @@ pub(crate) fn body(text: &str, shards: NonZeroU16) -> ValidTransaction {
 }
 
 /// The index of the next check in the request.
-pub(crate) fn next_check(predicates: &Predicates, operations: &TransactionOps) -> usize {
+fn next_check(predicates: &Predicates, operations: &TransactionOps) -> usize {
     operations.checks.len() + predicates.conditions.len() + predicates.range_checks.len()
 }
 

@@ -9,8 +9,13 @@ use trandb_engine::{
     TransactionOutcome, Ttl, ValidTransaction, ViewCommand, ViewError, ViewRead, ViewReply,
     ViewStep, route,
 };
+use trandb_model::spec::TtlShown;
 
-use super::{judge::Contents, world::World};
+use super::{
+    judge::{Contents, between},
+    translation::predicates,
+    world::World,
+};
 
 pub(super) const LOCK_LIFETIME: Duration = Duration::from_secs(2);
 
@@ -50,6 +55,8 @@ pub(super) struct Round {
     view: AttemptId,
     pub(super) prefix: String,
     since: LogTime,
+    /// The time of its last step.
+    opened: LogTime,
     pending: BTreeSet<ShardId>,
     /// The contents at the last grant (I18).
     pub(super) moment: Option<Contents>,
@@ -65,6 +72,7 @@ impl Round {
             view: AttemptId(u128::MAX - number),
             prefix: prefix.to_owned(),
             since: world.now,
+            opened: world.now,
             pending: all_shards(world),
             moment: None,
             opened_with: BTreeSet::new(),
@@ -144,10 +152,12 @@ impl Round {
         let moment = self.moment.as_ref().expect("an open snapshot");
         let expected = moment.versions_in(&read.range);
         let whole = RangeRead::new(0, read.range.clone(), None, read.reverse);
-        let both = moment.0.keys().chain(world.contents.0.keys());
-        let keys: BTreeSet<Key> = both
-            .filter(|key| read.range.contains(key))
+        let both = expected
+            .iter()
             .cloned()
+            .chain(world.contents.versions_in(&read.range));
+        let keys: BTreeSet<Key> = both
+            .map(|(key, _)| Key::new(&key).expect("legal"))
             .collect();
         let (mut parts, mut count, mut listed, mut found) = (Vec::new(), 0, Vec::new(), Vec::new());
         for one in [
@@ -161,16 +171,27 @@ impl Round {
                     ViewReply::Page(part) => parts.push(part),
                     ViewReply::Count(keys) => count += keys,
                     ViewReply::List(rows) => {
-                        listed.extend(rows.into_iter().map(|row| (row.key, row.version)));
+                        listed.extend(
+                            rows.into_iter()
+                                .map(|row| (row.key.to_string(), row.version.to_string())),
+                        );
                     }
                     ViewReply::Keys(rows) => {
-                        found.extend(rows.into_iter().map(|row| (row.key, row.found.version)));
+                        found.extend(
+                            rows.into_iter()
+                                .map(|row| (row.key.to_string(), row.found.version.to_string())),
+                        );
                     }
                     ViewReply::Prefix(_) => unreachable!("not asked for"),
                 }
             }
         }
-        moment.assert_page(read, &Page::merge(read, parts));
+        moment.assert_page(
+            read,
+            &Page::merge(read, parts),
+            TtlShown::OfCopy,
+            between(self.since, self.opened),
+        );
         listed.sort();
         found.sort();
         assert_eq!(
@@ -195,6 +216,7 @@ impl Driver for Round {
     }
 
     fn step(&mut self, world: &mut World, shard: ShardId) {
+        self.opened = world.now;
         let reply = match self.moment {
             None => self.lock(world, shard),
             Some(_) => self.send(world, shard, ViewStep::Open(seconds(60))),
@@ -233,10 +255,28 @@ pub(super) fn session_step(world: &mut World, session: SessionId, step: SessionS
         now: world.now,
     });
     let reply = world.apply(route(&session.key(), world.count), &command);
-    match reply {
-        Reply::Session(SessionState::Ended) => drop(world.sessions.ended.insert(session)),
-        Reply::Session(SessionState::Alive) => {
-            assert!(!world.sessions.ended.contains(&session), "revived");
+    let (contents, id, now) = (
+        &mut world.contents,
+        session.to_string(),
+        between(world.now, world.now),
+    );
+    if step == SessionStep::Close {
+        contents.store.sessions.begin_closing(&id);
+    }
+    match (&reply, step) {
+        (Reply::Session(SessionState::Ended), _) => contents.see_end(session, now),
+        (Reply::Session(SessionState::Alive), SessionStep::Open(_)) => {
+            assert!(
+                contents
+                    .store
+                    .sessions
+                    .open(&id, session.ttl().seconds().into(), now),
+                "revived"
+            );
+            contents.sessions.insert(session);
+        }
+        (Reply::Session(SessionState::Alive), SessionStep::Renew) => {
+            assert!(contents.store.sessions.renew(&id, now), "revived")
         }
         _ => {}
     }
@@ -284,9 +324,8 @@ impl Ending {
     }
 
     fn remove(&self, world: &mut World) -> Stage {
-        assert_eq!(
-            world.sessions.keys_of(self.session, &world.contents),
-            [],
+        assert!(
+            world.contents.keys_of(self.session).is_empty(),
             "keys remain"
         );
         let _ = session_step(world, self.session, SessionStep::Remove);
@@ -297,10 +336,10 @@ impl Ending {
     fn assert_deletion_is_whole(&self, world: &World, actor: usize) {
         let Transaction { id, body, .. } =
             world.actors[actor].transaction.as_ref().expect("a client");
-        if let Some(before) = world.commits.get(id) {
-            let mut deleted: Vec<_> = body.operations().changed().cloned().collect();
+        if let Some((before, _)) = world.commits.get(id) {
+            let mut deleted: Vec<_> = body.operations().changed().map(Key::to_string).collect();
             deleted.sort();
-            assert_eq!(deleted, world.sessions.keys_of(self.session, before));
+            assert_eq!(deleted, before.keys_of(self.session));
         }
     }
 }
@@ -350,7 +389,10 @@ impl Driver for Ending {
     fn abandon(&self, world: &mut World) {
         match self.stage {
             Stage::Deleting(actor) => self.assert_deletion_is_whole(world, actor),
-            Stage::Done => assert_eq!(world.sessions.keys_of(self.session, &world.contents), []),
+            Stage::Done => assert!(
+                world.contents.keys_of(self.session).is_empty(),
+                "keys remain"
+            ),
             Stage::Asking(_) | Stage::Collecting(..) => {}
         }
     }
@@ -359,7 +401,7 @@ impl Driver for Ending {
 /// Puts all writes of values of a transaction under `session`.
 pub(super) fn under(session: SessionId, mut transaction: Transaction) -> Transaction {
     let operations = (**transaction.body.operations()).clone();
-    let mut all = super::judge::predicates(&transaction.body);
+    let mut all = predicates(&transaction.body);
     for (index, write) in operations
         .writes
         .iter()

@@ -113,7 +113,7 @@ fn range_has_at_most_10_000_keys() {
 
         assert!(is_committed(&run(&mut world, "k@0!")));
         assert!(is_committed(&run(&mut world, "k*!")));
-        assert!(world.contents.0.is_empty());
+        assert_eq!(world.contents.len(), 0);
         world.assert_recovers();
     }
 }

@@ -74,9 +74,9 @@ fn explore_with<D: Driver, T: Ord>(
 fn successor(world: &World, event: Event) -> World {
     let mut next = world.clone();
     next.run(event);
-    if let Event::Deliver(actor, call) = event {
+    if let Some(&reply @ Event::Reply(actor, call)) = next.pending.first() {
         next.sent.remove(&(actor, call));
-        next.run(Event::Reply(actor, call));
+        next.run(reply);
     }
     next
 }
@@ -100,6 +100,20 @@ fn write_is_ordered_with_a_condition() {
     assert!(ends.contains(&[true, true]) && ends.contains(&[false, true]));
 }
 
+/// The transfer that the manual recommends, twice from an account that has enough for one.
+#[test]
+fn one_of_two_transfers_at_a_gate_commits() {
+    let mut world = World::new(2);
+    world.transact(world.parse("a@0=5 b@1=0")).expect("no lock");
+    let clients =
+        [(); 2].map(|()| world.start_under_policy(world.parse("a@0>5 a@0+-5 b@1+5"), true));
+    let ends = explore_with(world, (), |world, ()| {
+        assert!(!world.has_waiting_command(), "a deadlock");
+        Some(clients.map(|client| has_committed(world, client)))
+    });
+    assert_eq!(ends, [[false, true], [true, false]]);
+}
+
 #[test]
 fn range_deletion_is_ordered_with_a_range_read() {
     let ends = explore(2, "p1@0=1 p2@1=1", ["p*! p3@0=1", "x@1=1 p*"]);
@@ -115,7 +129,7 @@ fn snapshot_has_all_of_a_transaction_or_nothing() {
     world.start(world.parse("p1@0=2 p2@1=2 p3@1=2"));
     let round = Round::new(0, "p", &world);
     let sizes = explore_with(world, round, |_, round| {
-        Some(round.moment.as_ref().filter(|_| round.is_open())?.0.len())
+        Some(round.moment.as_ref().filter(|_| round.is_open())?.len())
     });
     assert_eq!(sizes, [2, 3]);
 }
@@ -128,7 +142,7 @@ fn snapshot_keeps_the_order_of_writes_in_different_shards() {
     }
     let round = Round::new(0, "p", &world);
     let sizes = explore_with(world, round, |_, round| {
-        Some(round.moment.as_ref().filter(|_| round.is_open())?.0.len())
+        Some(round.moment.as_ref().filter(|_| round.is_open())?.len())
     });
     assert_eq!(sizes, [0, 1, 2]);
 }
@@ -154,7 +168,7 @@ fn explore_ending(text: &str, is_under_session: bool) -> Vec<(bool, usize)> {
         |world, ending| {
             ending
                 .is_done()
-                .then(|| (has_committed(world, client), world.contents.0.len()))
+                .then(|| (has_committed(world, client), world.contents.len()))
         },
     )
 }

@@ -1,147 +1,187 @@
-//! The serial model: a sorted map that changes at each commit point.
+//! Compares the engine with the reference model, which carries out each transaction at its commit point.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    num::NonZeroU16,
-};
+use std::{collections::BTreeSet, num::NonZeroU16, time::Duration};
 
 use trandb_common::{
     Key, KeyRange, RangeVersion, SessionId, Version,
-    predicate::{Predicates, RangeRead, RangeTest, ValueTest},
+    predicate::{RangeCheck, RangeRead, RangeTest, ValueTest},
 };
 use trandb_engine::{
-    FailedPredicate, Mutation, Page, PartVersions, RangeResults, ValidTransaction, VersionedValue,
+    FailedPredicate, LogTime, Mutation, Page, PartVersions, RangeResults, ValidTransaction,
+    VersionedValue,
+};
+use trandb_model::{
+    api::{self, Range},
+    spec::{Effect, Now, Store, TtlShown, View},
 };
 
-/// The keys of all shards, each with its value and whether it expires.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-pub(super) struct Contents(pub(super) BTreeMap<Key, (VersionedValue, bool)>);
+use super::translation::{self, KeyVersions, predicates};
 
-/// The keys of a range with their versions, ascending.
-type KeyVersions = Vec<(Key, Version)>;
+/// The time of something that has happened between two log times.
+pub(super) fn between(earliest: LogTime, latest: LogTime) -> Now {
+    Now {
+        earliest: Duration::from_millis(earliest.0),
+        latest: Duration::from_millis(latest.0),
+        ..Now::default()
+    }
+}
+
+/// The state of the reference model.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub(super) struct Contents {
+    pub(super) store: Store,
+    /// The keys that have ever had a time to live.
+    pub(super) expiring: BTreeSet<Key>,
+    /// The sessions that were ever opened.
+    pub(super) sessions: BTreeSet<SessionId>,
+}
 
 /// The pages that clients have got.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(super) struct SeenPages(pub(super) Vec<(KeyRange, Option<RangeVersion>, KeyVersions)>);
 
 impl Contents {
-    fn found(&self, key: &Key) -> Option<VersionedValue> {
-        self.0.get(key).map(|(found, _)| found.clone())
+    pub(super) fn len(&self) -> usize {
+        self.store.range(&Range::default()).count()
     }
 
     pub(super) fn versions_in(&self, range: &KeyRange) -> KeyVersions {
-        let entries = self.0.iter().filter(|(key, _)| range.contains(key));
-        entries
-            .map(|(key, (found, _))| (key.clone(), found.version))
+        let range = translation::range(range);
+        self.store
+            .range(&range)
+            .map(|(key, entry)| (key.clone(), entry.version.clone()))
             .collect()
     }
 
-    pub(super) fn write(&mut self, write: &Mutation, version: Version) {
-        let old = self.0.remove(write.key());
-        let (value, expires) = match write {
-            Mutation::Delete { .. } => return,
-            Mutation::Put { value, .. } => (value.clone(), false),
-            Mutation::PutExpiring { value, .. } => (value.clone(), true),
-            Mutation::Update { update, .. } => {
-                let value = update.apply(old.as_ref().map(|(found, _)| &found.value));
-                (
-                    value.expect("an integer"),
-                    old.is_some_and(|(_, expires)| expires),
-                )
-            }
-            Mutation::SetTtl { .. } => unreachable!("no expiry is changed"),
-        };
-        self.0.insert(
-            write.key().clone(),
-            (VersionedValue { value, version }, expires),
-        );
+    /// The keys that belong to `session`.
+    pub(super) fn keys_of(&self, session: SessionId) -> Vec<String> {
+        self.store.keys_of(&session.to_string()).cloned().collect()
     }
 
-    /// Applies the deletions of ranges, then the writes of keys.
+    /// Carries out a plain write that has got `version`, or checks that it does not apply.
+    pub(super) fn write(
+        &mut self,
+        mutation: &Mutation,
+        result: Result<Option<Version>, ()>,
+        now: Now,
+    ) {
+        let transaction = api::Transaction {
+            writes: vec![translation::write(mutation, None)],
+            ..api::Transaction::default()
+        };
+        match (self.store.execute(&transaction, now), result) {
+            (Ok(effect), Ok(version)) => self
+                .store
+                .apply(effect, |_| version.expect("a new version").to_string()),
+            (expected, _) => assert_eq!(
+                expected.is_ok(),
+                result.is_ok(),
+                "{mutation:?}: {expected:?}"
+            ),
+        }
+        self.expiring
+            .extend(mutation.ttl().map(|_| mutation.key().clone()));
+    }
+
+    /// What a transaction does. It must be able to commit in this state.
+    fn effect_of(&self, body: &ValidTransaction, seen: &SeenPages, now: Now) -> Effect {
+        let transaction = translation::transaction(body, |check| seen.content_of(check));
+        self.store
+            .execute(&transaction, now)
+            .unwrap_or_else(|refusal| panic!("committed despite {refusal:?}: {transaction:?}"))
+    }
+
+    /// Carries out a transaction whose writes have got `versions`.
     pub(super) fn commit(
         &mut self,
         body: &ValidTransaction,
         versions: &[PartVersions],
         shards: NonZeroU16,
+        seen: &SeenPages,
+        now: Now,
     ) {
-        for delete in &predicates(body).range_deletes {
-            self.0.retain(|key, _| !delete.range.contains(key));
-        }
-        let parts = body.parts(shards);
-        for part in versions {
-            for (index, write) in parts[&part.shard].writes.iter().enumerate() {
-                self.write(write, part.version_of(index));
-            }
-        }
-    }
-
-    /// The indexes of the conditions and checks of ranges that fail.
-    pub(super) fn unmet(&self, body: &ValidTransaction, seen: &SeenPages) -> Vec<usize> {
-        let all = predicates(body);
-        let conditions = all
-            .conditions
+        let (effect, parts) = (self.effect_of(body, seen, now), body.parts(shards));
+        let version_of = |key: &String| {
+            versions.iter().find_map(|part| {
+                let index = parts[&part.shard]
+                    .writes
+                    .iter()
+                    .position(|write| write.key().as_str() == key)?;
+                Some(part.version_of(index).to_string())
+            })
+        };
+        self.store
+            .apply(effect, |key| version_of(key).expect("a new version"));
+        let expiring = body
+            .operations()
+            .writes
             .iter()
-            .filter(|one| one.test.session().is_none());
-        let conditions = conditions.filter(|one| !self.meets(&one.key, &one.test));
-        let checks = all.range_checks.iter().filter(|check| {
-            let actual = self.versions_in(&check.range);
-            match check.test {
-                RangeTest::Version(None) => !actual.is_empty(),
-                RangeTest::Version(version) => seen.keys_of(version) != Some(&actual),
-                RangeTest::CountAtMost(most) => actual.len() as u64 > most,
-                other => unreachable!("{other:?}"),
-            }
-        });
-        conditions
-            .map(|one| one.at)
-            .chain(checks.map(|check| check.at))
-            .collect()
+            .filter(|write| write.ttl().is_some());
+        self.expiring
+            .extend(expiring.map(|write| write.key().clone()));
     }
 
-    fn meets(&self, key: &Key, test: &ValueTest) -> bool {
-        let value = self.found(key).map(|found| found.value);
-        match test {
-            ValueTest::Exists(exists) => value.is_some() == *exists,
-            ValueTest::Equals(expected) => value.as_ref() == Some(expected),
-            ValueTest::Between(least, most) => {
-                let number = value.map_or(Ok(0), |value| {
-                    String::from_utf8_lossy(value.as_bytes()).parse()
-                });
-                number.is_ok_and(|number| (*least..=*most).contains(&number))
-            }
-            other => unreachable!("{other:?}"),
-        }
+    /// Records that a client was told of the end of a session. That must not be early.
+    pub(super) fn see_end(&mut self, session: SessionId, now: Now) {
+        let is_legal = self.store.sessions.end(&session.to_string(), now);
+        assert!(
+            is_legal || !self.sessions.contains(&session),
+            "{session} has ended early"
+        );
     }
 
     /// Checks that each of the `reported` predicates fails, with the reported figures.
-    pub(super) fn assert_unmet(
-        &self,
+    pub(super) fn judge_unmet(
+        &mut self,
         body: &ValidTransaction,
         reported: &[FailedPredicate],
         seen: &SeenPages,
+        now: Now,
     ) {
-        let (all, unmet) = (predicates(body), self.unmet(body, seen));
+        let all = predicates(body);
         for failure in reported {
-            let (FailedPredicate::Condition { at, .. } | FailedPredicate::Range { at, .. }) =
-                *failure;
-            if all
-                .conditions
-                .iter()
-                .any(|one| one.at == at && one.test.session().is_some())
-            {
-                continue;
-            }
-            assert!(unmet.contains(&at), "{failure:?} holds: {body:?}");
             match *failure {
-                FailedPredicate::Condition { actual, .. } => {
-                    let condition = all.conditions.iter().find(|one| one.at == at);
-                    let found = self.found(&condition.expect("a condition").key);
-                    assert_eq!(actual, found.map(|found| found.version));
+                FailedPredicate::Condition { at, actual } => {
+                    let condition = all
+                        .conditions
+                        .iter()
+                        .find(|one| one.at == at)
+                        .expect("a condition");
+                    match condition.test {
+                        ValueTest::SessionAlive(session) => self.see_end(session, now),
+                        // The model has no limit for the keys of a session.
+                        ValueTest::JoinsSession(_) => {}
+                        _ => {
+                            assert!(
+                                !self.store.holds(&translation::condition(condition), now),
+                                "{condition:?} holds"
+                            );
+                            let version = self
+                                .store
+                                .get(condition.key.as_str())
+                                .map(|entry| entry.version.clone());
+                            assert_eq!(actual.map(|actual| actual.to_string()), version);
+                        }
+                    }
                 }
-                FailedPredicate::Range { count, .. } => {
-                    let check = all.range_checks.iter().find(|one| one.at == at);
-                    let keys = self.versions_in(&check.expect("a range").range);
-                    assert_eq!(count, keys.len() as u64, "the count of {check:?}");
+                FailedPredicate::Range { at, count, .. } => {
+                    let check = all
+                        .range_checks
+                        .iter()
+                        .find(|one| one.at == at)
+                        .expect("a range");
+                    assert!(
+                        !self.store.holds(
+                            &translation::range_check(check, seen.content_of(check)),
+                            now
+                        ),
+                        "{check:?} holds"
+                    );
+                    assert_eq!(
+                        count,
+                        self.versions_in(&check.range).len() as u64,
+                        "the count of {check:?}"
+                    );
                 }
             }
         }
@@ -151,41 +191,76 @@ impl Contents {
     pub(super) fn assert_results(
         &self,
         body: &ValidTransaction,
-        reads: &[Option<VersionedValue>],
+        found: &[Option<VersionedValue>],
         ranges: &RangeResults,
         seen: &mut SeenPages,
+        now: Now,
     ) {
-        let (all, keys) = (predicates(body), &body.operations().reads);
-        let expected: Vec<_> = keys.iter().map(|key| self.found(key)).collect();
-        assert_eq!(reads[..keys.len()], expected, "the reads of {body:?}");
-        let deletes = all.range_deletes.iter();
-        let counts = deletes.map(|delete| self.versions_in(&delete.range).len() as u64);
-        assert_eq!(ranges.deleted, counts.collect::<Vec<_>>(), "{body:?}");
+        let (effect, all, keys) = (
+            self.effect_of(body, seen, now),
+            predicates(body),
+            &body.operations().reads,
+        );
+        let (reads, results) = found.split_at(keys.len());
+        let rows: Vec<_> = keys
+            .iter()
+            .zip(reads)
+            .filter_map(|(key, found)| Some(translation::row(key, found.as_ref()?)))
+            .collect();
+        let keys = keys.iter().map(|key| Range::key(key.as_str())).collect();
+        self.assert_shows(
+            &View {
+                keys,
+                rows: &rows,
+                ttl: TtlShown::Never,
+                hides_due_keys: false,
+            },
+            now,
+        );
+        let results: Vec<_> = results
+            .iter()
+            .flatten()
+            .map(|found| found.value.clone().into_bytes())
+            .collect();
+        assert_eq!(results, effect.results, "{body:?}");
+        assert!(
+            ranges
+                .deleted
+                .iter()
+                .copied()
+                .eq(effect.deleted.iter().map(|count| *count as u64)),
+            "{body:?}"
+        );
         assert_eq!(ranges.pages.len(), all.range_reads.len());
         for (read, page) in all.range_reads.iter().zip(&ranges.pages) {
-            self.assert_page(read, page);
+            self.assert_page(read, page, TtlShown::Own, now);
             seen.add(page, self.versions_in(&page.covered));
         }
     }
 
     /// A page is the beginning of its range, and exactly the content of the range that it covers.
-    pub(super) fn assert_page(&self, read: &RangeRead, page: &Page) {
-        let in_order = |range: &KeyRange| {
-            let entries = self.0.iter().filter(|(key, _)| range.contains(key));
-            let mut rows: Vec<_> = entries
-                .map(|(key, (found, expires))| (key, found, *expires))
-                .collect();
-            if read.reverse {
-                rows.reverse();
-            }
-            rows
-        };
-        let rows = page.rows.iter();
-        let rows: Vec<_> = rows
-            .map(|row| (&row.key, &row.found, row.ttl.is_some()))
-            .collect();
-        assert_eq!(rows, in_order(&page.covered), "the page of {read:?}");
-        assert!(in_order(&read.range).starts_with(&rows), "{read:?}");
+    pub(super) fn assert_page(&self, read: &RangeRead, page: &Page, ttl: TtlShown, now: Now) {
+        let rows: Vec<_> = page.rows.iter().map(translation::row_with_ttl).collect();
+        let keys = vec![translation::range(&page.covered)];
+        self.assert_shows(
+            &View {
+                keys,
+                rows: &rows,
+                ttl,
+                hides_due_keys: false,
+            },
+            now,
+        );
+        let mut whole = self.versions_in(&read.range);
+        if read.reverse {
+            whole.reverse();
+        }
+        assert!(
+            rows.iter()
+                .map(|row| &row.key)
+                .eq(whole.iter().take(rows.len()).map(|(key, _)| key)),
+            "{read:?}"
+        );
         if page.has_more {
             assert!((1..=read.limit.expect("a page")).contains(&rows.len()));
         } else {
@@ -193,12 +268,25 @@ impl Contents {
             assert_eq!(page.covered, read.range);
         }
     }
+
+    fn assert_shows(&self, view: &View<'_>, now: Now) {
+        assert_eq!(
+            self.store.compare(view, now),
+            Ok(()),
+            "{view:?} at {now:?} in {:?}",
+            self.store
+        );
+    }
 }
 
 impl SeenPages {
-    fn keys_of(&self, version: Option<RangeVersion>) -> Option<&KeyVersions> {
+    /// The keys of the page whose version a check names. A version that no page had fits no keys.
+    fn content_of(&self, check: &RangeCheck) -> KeyVersions {
+        let RangeTest::Version(version @ Some(_)) = check.test else {
+            return KeyVersions::new();
+        };
         let page = self.0.iter().find(|(_, known, _)| *known == version);
-        page.map(|(.., keys)| keys)
+        page.map_or_else(|| vec![Default::default()], |(.., keys)| keys.clone())
     }
 
     /// Checks that two pages have the same version exactly if they have the same keys and versions.
@@ -209,69 +297,4 @@ impl SeenPages {
         }
         self.0.push((page.covered.clone(), page.version, keys));
     }
-}
-
-/// The sessions that were seen to have ended, and the values that were committed under any session.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-pub(super) struct SessionModel {
-    pub(super) ended: BTreeSet<SessionId>,
-    written: BTreeSet<(SessionId, Key, Version)>,
-}
-
-impl SessionModel {
-    pub(super) fn record_failures(
-        &mut self,
-        body: &ValidTransaction,
-        reported: &[FailedPredicate],
-    ) {
-        for condition in predicates(body).conditions {
-            let is_reported = |one: &_| matches!(one, FailedPredicate::Condition { at, .. } if *at == condition.at);
-            if let ValueTest::SessionAlive(session) = condition.test
-                && reported.iter().any(is_reported)
-            {
-                self.ended.insert(session);
-            }
-        }
-    }
-
-    /// Judges a commit (I19), which has left `contents`.
-    pub(super) fn commit(&mut self, body: &ValidTransaction, contents: &Contents) {
-        let all = predicates(body);
-        for session in all.conditions.iter().filter_map(|one| one.test.session()) {
-            assert!(
-                !self.ended.contains(&session),
-                "committed under an ended session: {body:?}"
-            );
-        }
-        for (key, session) in all.joins() {
-            self.written
-                .insert((session, key.clone(), contents.0[key].0.version));
-        }
-    }
-
-    /// The keys that belong to a session, each with its session.
-    pub(super) fn members(&self, contents: &Contents) -> BTreeSet<(SessionId, Key)> {
-        let present = self.written.iter().filter(|(_, key, version)| {
-            contents
-                .found(key)
-                .is_some_and(|found| found.version == *version)
-        });
-        present
-            .map(|(session, key, _)| (*session, key.clone()))
-            .collect()
-    }
-
-    /// The keys that belong to `session`.
-    pub(super) fn keys_of(&self, session: SessionId, contents: &Contents) -> Vec<Key> {
-        let members = self.members(contents).into_iter();
-        members
-            .filter_map(|(own, key)| (own == session).then_some(key))
-            .collect()
-    }
-}
-
-pub(super) fn predicates(body: &ValidTransaction) -> Predicates {
-    body.predicates()
-        .map(|all| (**all).clone())
-        .unwrap_or_default()
 }

@@ -1,7 +1,7 @@
 //! Conditions, ranges, retained results, views and sessions, with the real coordinators, resolvers and shards.
 //!
-//! `world` connects them. `judge` applies each transaction to one sorted map at its commit point (I4), and compares
-//! all results with that map.
+//! `world` connects them. `judge` lets the reference model carry out each transaction at its commit point (I4), and
+//! compares all results with it.
 
 mod drivers;
 mod examples;
@@ -9,5 +9,6 @@ mod explored;
 mod judge;
 mod random;
 mod sessions;
+mod translation;
 mod views;
 mod world;

@@ -1,21 +1,28 @@
 //! Shards, coordinators, resolvers and optimistic reads, with the messages between them. The test chooses their
 //! order, and each step is judged at once.
 
+mod contention;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     num::NonZeroU16,
     time::Duration,
 };
 
-use trandb_common::{Key, KeyRange, Version, limits::OUTCOME_BYTES_MAX};
+use trandb_common::{Key, KeyRange, SessionId, limits::OUTCOME_BYTES_MAX};
 use trandb_engine::{
     AttemptId, Call, Command, Condition, Coordinator, Effect, HomeDecision, Input, ListQuery,
     LogTime, Mutation, Observation, OptimisticRead, Query, QueryReply, RangeObservation, ReadReply,
-    Reply, ReplyExtension, Resolver, SessionQuery, SessionReply, Shard, ShardId, SnapshotRestorer,
-    TimedWrite, Transaction, TransactionId, TransactionOutcome, ValidTransaction, route,
+    Refusal, Reply, ReplyExtension, Resolver, SessionQuery, SessionReply, Shard, ShardId,
+    SnapshotRestorer, TimedWrite, Transaction, TransactionId, TransactionOutcome, ValidTransaction,
+    route,
 };
 
-use super::judge::{Contents, SeenPages, SessionModel, predicates};
+use self::contention::{Contention, GatedLog};
+use super::{
+    judge::{Contents, SeenPages, between},
+    translation::predicates,
+};
 use crate::transactions::{
     cases::body,
     simulation::{EPOCH, NOW, transaction},
@@ -31,6 +38,8 @@ pub(super) enum Event {
     Reply(usize, Call),
     Deliver(usize, Call),
     Retry(usize),
+    /// The shard applies the next command that has passed its gate.
+    Apply(ShardId),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -46,6 +55,8 @@ pub(super) struct Actor {
     /// `None` for a resolver.
     pub(super) transaction: Option<Transaction>,
     pub(super) retries: u128,
+    /// `None` if the test chooses how the actor waits.
+    contention: Option<Contention>,
     pub(super) outcome: Option<TransactionOutcome>,
 }
 
@@ -61,10 +72,13 @@ pub(super) struct World {
     pub(super) sent: BTreeMap<(usize, Call), Command>,
     replies: BTreeMap<(usize, Call), Reply>,
     pub(super) contents: Contents,
-    /// The contents just before each commit.
-    pub(super) commits: BTreeMap<TransactionId, Contents>,
+    first_sent: BTreeMap<TransactionId, LogTime>,
+    /// The contents just before each commit, and its time.
+    pub(super) commits: BTreeMap<TransactionId, (Contents, LogTime)>,
     pub(super) seen: SeenPages,
-    pub(super) sessions: SessionModel,
+    gates: BTreeMap<ShardId, GatedLog>,
+    /// The commands that are on their way to a gate, with the time that each may wait there.
+    gate_waits: BTreeMap<(usize, Call), Duration>,
 }
 
 impl World {
@@ -85,21 +99,29 @@ impl World {
             contents: Contents::default(),
             commits: BTreeMap::new(),
             seen: SeenPages::default(),
-            sessions: SessionModel::default(),
+            first_sent: BTreeMap::new(),
+            gates: BTreeMap::new(),
+            gate_waits: BTreeMap::new(),
         }
     }
 
     /// Applies a command, and removes the keys that it has expired from the model.
     pub(super) fn apply(&mut self, id: ShardId, command: &Command) -> Reply {
         let shard = &mut self.shards[usize::from(id.0)];
-        let expiring = self.contents.0.iter().filter(|(_, (_, expires))| *expires);
-        let deadlines: Vec<_> = expiring
-            .filter_map(|(key, _)| Some((key.clone(), deadline(shard, key)?)))
+        let deadlines: Vec<_> = self
+            .contents
+            .expiring
+            .iter()
+            .filter_map(|key| Some((key.clone(), deadline(shard, key)?)))
             .collect();
         let reply = shard.apply(command);
         for (key, before) in deadlines {
             if before <= shard.clock() && deadline(shard, &key) != Some(before) {
-                self.contents.0.remove(&key);
+                let is_due = self
+                    .contents
+                    .store
+                    .expire(key.as_str(), between(self.now, self.now));
+                assert!(is_due, "{key} has expired early");
             }
         }
         if let Some(replica) = self.replicas.get_mut(&id) {
@@ -136,13 +158,16 @@ impl World {
             condition: Condition::default(),
             now: self.now,
         }));
-        match self.apply(route(mutation.key(), self.count), &write) {
-            Reply::Written(version) => self.contents.write(mutation, version),
-            Reply::Updated(found) => self.contents.write(mutation, found.version),
-            Reply::Deleted => drop(self.contents.0.remove(mutation.key())),
+        let result = match self.apply(route(mutation.key(), self.count), &write) {
+            Reply::Written(version) => Ok(Some(version)),
+            Reply::Updated(found) => Ok(Some(found.version)),
+            Reply::Deleted => Ok(None),
+            Reply::Refused(Refusal::Inapplicable { .. }) => Err(()),
             Reply::Locked(_) => return false,
             other => panic!("{other:?}"),
-        }
+        };
+        self.contents
+            .write(mutation, result, between(self.now, self.now));
         true
     }
 
@@ -156,12 +181,18 @@ impl World {
 
     /// Starts a coordinator, and returns its index.
     pub(super) fn start(&mut self, transaction: Transaction) -> usize {
+        self.start_with(transaction, None)
+    }
+
+    fn start_with(&mut self, transaction: Transaction, contention: Option<Contention>) -> usize {
+        self.first_sent.entry(transaction.id).or_insert(self.now);
         let attempt = AttemptId(self.actors.len() as u128 * ATTEMPTS_EACH);
         let (coordinator, effects) =
             Coordinator::start(transaction.clone(), self.count, attempt, TIMEOUT, self.now);
         self.add_actor(
             Machine::Coordinator(Box::new(coordinator)),
             Some(transaction),
+            contention,
             effects,
         )
     }
@@ -175,7 +206,7 @@ impl World {
         for (resolver, effects) in
             doubts.chain(commits.map(|one| Resolver::for_commit(id, one, now)))
         {
-            self.add_actor(Machine::Resolver(resolver), None, effects);
+            self.add_actor(Machine::Resolver(resolver), None, None, effects);
         }
     }
 
@@ -183,6 +214,7 @@ impl World {
         &mut self,
         machine: Machine,
         transaction: Option<Transaction>,
+        contention: Option<Contention>,
         effects: Vec<Effect>,
     ) -> usize {
         let index = self.actors.len();
@@ -190,6 +222,7 @@ impl World {
             machine,
             transaction,
             retries: 0,
+            contention,
             outcome: None,
         });
         self.run_effects(index, effects);
@@ -214,6 +247,10 @@ impl World {
     pub(super) fn run(&mut self, event: Event) {
         self.pending.remove(&event);
         match event {
+            Event::Deliver(actor, call) if self.gate_waits.contains_key(&(actor, call)) => {
+                self.arrive_at_gate(actor, call)
+            }
+            Event::Apply(shard) => self.apply_proposed(shard),
             Event::Deliver(actor, call) => {
                 let command = self.sent[&(actor, call)].clone();
                 let prepared = self.shards[usize::from(call.shard.0)].prepared_count();
@@ -234,9 +271,13 @@ impl World {
             Event::Retry(actor) => {
                 self.actors[actor].retries += 1;
                 let attempt = AttemptId(actor as u128 * ATTEMPTS_EACH + self.actors[actor].retries);
-                self.input(actor, Input::Retry { attempt });
+                let input = self
+                    .failed_precheck(actor)
+                    .unwrap_or(Input::Retry { attempt });
+                self.input(actor, input);
             }
         }
+        self.advance_gates();
     }
 
     pub(super) fn input(&mut self, actor: usize, input: Input) {
@@ -253,10 +294,14 @@ impl World {
             match effect {
                 Effect::Send { call, command } => {
                     self.sent.insert((actor, call), command);
+                    self.choose_path(actor, call);
                     self.pending.insert(Event::Deliver(actor, call));
                 }
                 Effect::Respond(outcome) => self.judge_outcome(actor, outcome),
-                Effect::RetryLater { .. } => drop(self.pending.insert(Event::Retry(actor))),
+                Effect::RetryLater { .. } => {
+                    self.plan_retry(actor);
+                    self.pending.insert(Event::Retry(actor));
+                }
                 Effect::Done => self.kill(actor),
             }
         }
@@ -264,24 +309,19 @@ impl World {
 
     fn judge_reply(&mut self, transaction: &Transaction, shard: ShardId, reply: &Reply) {
         let Transaction { id, body, .. } = transaction;
+        let now = between(self.first_sent[id], self.now);
         if let Reply::Detailed(_, details) = reply
             && let ReplyExtension::Failed(unmet) = &**details
         {
-            self.contents.assert_unmet(body, unmet, &self.seen);
-            self.sessions.record_failures(body, unmet);
+            self.contents.judge_unmet(body, unmet, &self.seen, now);
         }
         if let Reply::Decided(decided) = reply.plain()
             && let HomeDecision::Committed { versions, .. } = &**decided
             && !self.commits.contains_key(id)
         {
-            let unmet = self.contents.unmet(body, &self.seen);
-            assert!(
-                unmet.is_empty(),
-                "committed despite the checks {unmet:?}: {body:?}"
-            );
-            self.commits.insert(*id, self.contents.clone());
-            self.contents.commit(body, versions, self.count);
-            self.sessions.commit(body, &self.contents);
+            self.commits.insert(*id, (self.contents.clone(), self.now));
+            self.contents
+                .commit(body, versions, self.count, &self.seen, now);
             self.assert_none_is_due(body, shard);
         }
     }
@@ -289,8 +329,7 @@ impl World {
     /// Checks that the shard has evaluated no predicate with a due key (I11).
     fn assert_none_is_due(&self, body: &ValidTransaction, id: ShardId) {
         let (all, shard) = (predicates(body), &self.shards[usize::from(id.0)]);
-        let expiring = self.contents.0.iter().filter(|(_, (_, expires))| *expires);
-        for (key, _) in expiring {
+        for key in &self.contents.expiring {
             let is_named =
                 all.keys().any(|own| own == key) || all.ranges().any(|range| range.contains(key));
             let is_due = deadline(shard, key).is_some_and(|deadline| deadline <= shard.clock());
@@ -307,7 +346,14 @@ impl World {
                 ranges,
                 ..
             } => {
-                self.commits[id].assert_results(body, reads, ranges, &mut self.seen);
+                let (before, committed_at) = &self.commits[id];
+                before.assert_results(
+                    body,
+                    reads,
+                    ranges,
+                    &mut self.seen,
+                    between(self.first_sent[id], *committed_at),
+                );
             }
             TransactionOutcome::Committed { .. } => assert!(self.commits.contains_key(id)),
             TransactionOutcome::Conflict { .. } => assert!(!self.commits.contains_key(id)),
@@ -338,20 +384,24 @@ impl World {
     pub(super) fn assert_recovers(mut self) {
         (0..self.actors.len()).for_each(|actor| self.kill(actor));
         self.settle();
+        self.gates.clear();
         for shard in (0..self.count.get()).map(ShardId) {
             self.resolve(shard);
             self.settle();
         }
-        let mut stored: Vec<(Key, Version)> = Vec::new();
+        let mut stored = Vec::new();
         for shard in &self.shards {
             assert!(
                 shard.is_unlocked() && shard.prepared_count() == 0,
                 "a lock remains"
             );
             let rows = shard.list(&ListQuery::new("", usize::MAX));
-            stored.extend(rows.into_iter().map(|row| (row.key, row.version)));
+            stored.extend(
+                rows.into_iter()
+                    .map(|row| (row.key.to_string(), row.version.to_string())),
+            );
         }
-        stored.sort_by(|one, other| one.0.cmp(&other.0));
+        stored.sort();
         assert_eq!(stored, self.contents.versions_in(&KeyRange::default()));
         self.assert_sessions_can_end();
     }
@@ -374,10 +424,23 @@ impl World {
                 let SessionReply::Keys(keys) = ask(shard, SessionQuery::Keys(session)) else {
                     panic!("{session} waits for a write that is decided");
                 };
-                members.extend(keys.into_iter().map(|check| (session, check.key)));
+                members.extend(
+                    keys.into_iter()
+                        .map(|check| (session, check.key.to_string())),
+                );
             }
         }
-        assert_eq!(members, self.sessions.members(&self.contents));
+        let keys_of = |session: &SessionId| {
+            let session = *session;
+            self.contents
+                .keys_of(session)
+                .into_iter()
+                .map(move |key| (session, key))
+        };
+        assert_eq!(
+            members,
+            self.contents.sessions.iter().flat_map(keys_of).collect()
+        );
     }
 }
 
@@ -398,6 +461,7 @@ pub(super) struct Reader {
     of_ranges: Vec<RangeObservation>,
     /// The contents between the two rounds (I13).
     between: Option<Contents>,
+    began: LogTime,
 }
 
 /// The state of a [`Reader`] after a query.
@@ -420,6 +484,7 @@ impl Reader {
             of_keys: Vec::new(),
             of_ranges: Vec::new(),
             between: None,
+            began: world.now,
         })
     }
 
@@ -437,29 +502,25 @@ impl Reader {
             self.queries
                 .extend(self.read.confirm_ranges(&self.of_ranges, world.now));
         }
-        let Some(between) = self.between.as_ref().filter(|_| self.queries.is_empty()) else {
+        let Some(contents) = self.between.as_mut().filter(|_| self.queries.is_empty()) else {
             return Progress::Running;
         };
         let outcome = self
             .read
             .outcome(self.of_keys.clone(), self.of_ranges.clone());
+        let now = between(self.began, world.now);
         match &outcome {
             TransactionOutcome::Committed { reads, ranges, .. } => {
-                assert_eq!(
-                    between.unmet(&self.body, &world.seen),
-                    [0; 0],
-                    "{:?}",
-                    self.body
-                );
-                between.assert_results(
+                contents.assert_results(
                     &self.body,
                     reads.as_ref().expect("reads"),
                     ranges,
                     &mut world.seen,
+                    now,
                 );
             }
             TransactionOutcome::Conflict { unmet, .. } => {
-                between.assert_unmet(&self.body, unmet, &world.seen);
+                contents.judge_unmet(&self.body, unmet, &world.seen, now)
             }
             _ => {}
         }

@@ -10,7 +10,7 @@ const LARGE_VALUE_BYTES: usize = 66_000;
 
 impl Generator {
     /// A write for the route of its key.
-    pub(super) fn single_write(&mut self) -> Transaction {
+    pub fn single_write(&mut self) -> Transaction {
         let key = self.key();
         let (mut write, id) = (self.write(key.clone()), self.id());
         // No header holds a key.

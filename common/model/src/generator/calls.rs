@@ -117,7 +117,8 @@ impl Generator {
         }
     }
 
-    pub(super) fn page(&mut self) -> Page {
+    /// Any page.
+    pub fn page(&mut self) -> Page {
         let prefix = self.prefix();
         self.page_within(prefix)
     }

@@ -117,6 +117,11 @@ impl Generator {
         self.known.note_reply(request, reply);
     }
 
+    /// The source of the decisions, for a driver that makes some of its own.
+    pub fn choices(&mut self) -> &mut Choices {
+        &mut self.choices
+    }
+
     /// A request with all rights.
     pub fn as_admin(&self, call: Call) -> Request {
         Request {

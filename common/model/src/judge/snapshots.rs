@@ -39,15 +39,20 @@ fn check_lifetime(
         .iter()
         .filter(is_end)
         .partition(|end| refusal(end).is_none());
-    let may_have_ended = |record: &Record| {
+    let may_have_expired = |record: &Record| {
         opening.invoked.time + ttl <= record.completed.time + environment.tolerance.early
-            || ends.iter().any(|end| end.invoked < record.completed)
     };
+    let may_have_ended = |record: &Record| {
+        may_have_expired(record) || ends.iter().any(|end| end.invoked < record.completed)
+    };
+    // A snapshot expires in each shard at a moment of its own, so an end after its time says nothing.
+    let is_effective = |end: &&&Record| end.reply == Reply::Done && !may_have_expired(end);
     let has_ended = |record: &Record| {
         opening.completed.time + ttl + LATENESS + environment.tolerance.late < record.invoked.time
             || ends
                 .iter()
-                .any(|end| end.reply == Reply::Done && end.completed < record.invoked)
+                .filter(is_effective)
+                .any(|end| end.completed < record.invoked)
     };
     let may_be_lost =
         environment.has_small_budgets || (environment.is_cluster && environment.has_faults);
