@@ -99,6 +99,15 @@ impl Database {
             _ => Fate::Unknown,
         }
     }
+
+    /// Like [`fate_since`](Self::fate_since), for the look in a mirror's state. The state of an earlier release does
+    /// not tell whether a recovery came before its copy, so every recovery counts.
+    pub(crate) fn fate_since_copy(&self, copied: &Self) -> Fate {
+        match self.fate_since(copied) {
+            Fate::Unknown if self.recoveries > 0 => Fate::Recovered,
+            fate => fate,
+        }
+    }
 }
 
 impl From<&ClusterOverview> for Database {

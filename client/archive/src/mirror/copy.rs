@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use tokio::sync::Notify;
+use trandb_backup::RESTORE_KEY;
 use trandb_client::{KeyInfo, Mutation, Version};
 use trandb_common::limits::LIST_LIMIT_MAX;
 
@@ -66,7 +67,7 @@ impl Survey {
                 && target.fate() != Fate::Replaced
         };
         let own = target.state.as_ref().filter(is_own);
-        match own.map(|state| source.fate_since(&state.source)) {
+        match own.map(|state| source.fate_since_copy(&state.source)) {
             None if target.was_promoted(prefix, source) => Some("the target was promoted"),
             _ if self.deleted + self.overwritten == 0 => None,
             None => Some("the target is no mirror of this prefix, or was promoted"),
@@ -129,6 +130,14 @@ impl Mirror {
             };
             target.commit(Vec::new(), state).await?;
             self.memory().start_over = None;
+            if RESTORE_KEY.starts_with(&self.prefix) {
+                // The keys of an unfinished restore are replaced.
+                target
+                    .client
+                    .delete(RESTORE_KEY)
+                    .await
+                    .map_err(Error::Target)?;
+            }
             if deleted > 0 {
                 delete_surplus(self.pairs(&base), target).await?;
             }

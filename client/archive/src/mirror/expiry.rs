@@ -8,6 +8,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use tokio::time::Instant;
 use trandb_client::{Client, Key, KeyInfo, Mutation, Ttl};
 use trandb_common::limits::LIST_LIMIT_MAX;
 
@@ -52,12 +53,19 @@ impl MirrorState {
 ///
 /// The two differ after an outage of a cluster, in which its keys do not age, and after a slow commit. The pass also
 /// holds the keys that were postponed.
-#[derive(Default)]
 pub(super) struct Sweep {
+    pub(super) began: Instant,
     after: Option<Key>,
 }
 
 impl Sweep {
+    pub(super) fn begin() -> Self {
+        Self {
+            began: Instant::now(),
+            after: None,
+        }
+    }
+
     /// Corrects one page of keys. Returns the rest of the pass, if there is one.
     pub(super) async fn advance(
         self,
@@ -99,7 +107,10 @@ impl Sweep {
         if !writes.is_empty() || target.state.as_ref() != Some(&state) {
             target.commit(writes, state).await?;
         }
-        Ok(next.map(|last| Self { after: Some(last) }))
+        Ok(next.map(|last| Self {
+            after: Some(last),
+            ..self
+        }))
     }
 }
 

@@ -47,6 +47,12 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The time between two pages of a sweep while changes are waiting.
 const BUSY_SWEEP_INTERVAL: Duration = Duration::from_millis(200);
 
+/// The least pause between two sweeps. Nothing else shows that the time of a target's shard has stood still.
+const SWEEP_PAUSE_MIN: Duration = Duration::from_secs(15);
+
+/// The pause is also this many times as long as the last sweep, so that a large database is rarely listed.
+const SWEEP_PAUSE_FACTOR: u32 = 20;
+
 /// Keeps the keys of a prefix in a target equal to those in a source.
 #[derive(Debug)]
 pub struct Mirror {
@@ -227,7 +233,7 @@ impl Mirror {
             .map(|state| state.source.clone())
             .unwrap_or_default();
         Err(Error::Mirror(
-            match Database::of(&self.source).await?.fate_since(&copied) {
+            match Database::of(&self.source).await?.fate_since_copy(&copied) {
                 Fate::Replaced => MirrorError::SourceReplaced,
                 Fate::Recovered => MirrorError::SourceRecovered,
                 Fate::Crashed => MirrorError::SourceCrashed,
@@ -319,12 +325,14 @@ impl Mirror {
         target: &mut Target<'_>,
         report: Report<'_>,
     ) -> Result<(), Error> {
-        let (mut sweep, mut swept_at) = (Some(Sweep::default()), None::<Instant>);
+        let (mut sweep, mut swept_at) = (Some(Sweep::begin()), None::<Instant>);
         let (mut checked_at, mut next) = (Instant::now(), None);
-        let mut present = changes.present();
+        let (mut present, mut next_sweep_at) = (changes.present(), Instant::now());
         loop {
-            if sweep.is_none() && mem::take(&mut target.had_slow_commit) {
-                sweep = Some(Sweep::default());
+            if sweep.is_none()
+                && (mem::take(&mut target.had_slow_commit) || Instant::now() >= next_sweep_at)
+            {
+                sweep = Some(Sweep::begin());
             }
             if next.is_none() {
                 next = match sweep {
@@ -336,15 +344,18 @@ impl Mirror {
                 .as_ref()
                 .is_some_and(|received| received.after_step.is_some())
             {
-                (sweep, swept_at) = (Some(Sweep::default()), None);
+                (sweep, swept_at) = (Some(Sweep::begin()), None);
             }
             let is_due =
                 next.is_none() || swept_at.is_none_or(|last| last.elapsed() >= BUSY_SWEEP_INTERVAL);
             if let Some(rest) = sweep.take_if(|_| is_due) {
+                let began = rest.began;
                 (sweep, swept_at) = (
                     rest.advance(&self.source, target).await?,
                     Some(Instant::now()),
                 );
+                next_sweep_at =
+                    Instant::now() + SWEEP_PAUSE_MIN.max(SWEEP_PAUSE_FACTOR * began.elapsed());
             }
             if checked_at.elapsed() >= CHECK_INTERVAL {
                 checked_at = Instant::now();
@@ -370,8 +381,8 @@ impl Mirror {
         }
     }
 
-    /// Whether the target has lost data or has learned to hold keys, or the source is another process than the state
-    /// names, or a restore of the source has begun or ended.
+    /// Whether the target has lost data, was restarted or has learned to hold keys, or the source is another process
+    /// than the state names, or a restore of the source has begun or ended.
     async fn needs_new_look(&self, target: &Target<'_>) -> Result<bool, Error> {
         let present = Database::of(&self.target).await.map_err(Error::Target)?;
         let (source, state) = (
@@ -382,6 +393,7 @@ impl Mirror {
             present.fate_since(&target.database),
             Fate::Recovered | Fate::Replaced
         ) || present.can_hold && !target.database.can_hold
+            || present.runs.first() != target.database.runs.first()
             || source.runs.first() != state.source.runs.first()
             // Each refusal of a narrow token would be an entry of the source's audit log.
             || target.is_source_being_restored.is_some()

@@ -179,15 +179,10 @@ impl<'a> Target<'a> {
 
     /// What has become of the target's data since the copy began.
     pub(super) fn fate(&self) -> Fate {
-        match self
-            .state
-            .as_ref()
-            .map(|state| self.database.fate_since(&state.target))
-        {
-            // The state of an earlier release does not tell whether a recovery came before the copy.
-            Some(Fate::Unknown) if self.database.recoveries > 0 => Fate::Recovered,
-            fate => fate.unwrap_or(Fate::Unknown),
-        }
+        let state = self.state.as_ref();
+        state.map_or(Fate::Unknown, |state| {
+            self.database.fate_since_copy(&state.target)
+        })
     }
 
     /// Whether this database was a mirror of `prefix` in `source`, and has been promoted.

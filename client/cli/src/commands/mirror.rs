@@ -175,7 +175,7 @@ impl Source {
             ),
             count => (
                 count,
-                "the mirror has lost data, or a client has written to it",
+                "the mirror has lost data, a client has written to it, or an outage has shifted times to live, which a running mirror corrects",
             ),
         };
         let what = format!(

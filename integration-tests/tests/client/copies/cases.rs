@@ -8,7 +8,8 @@ use tokio::{
     time::{sleep, timeout},
 };
 use trandb_archive::{
-    Error, Mirror, MirrorError, MirrorState, STATE_KEY, compare, promote, release_keys, restore,
+    Error, Mirror, MirrorError, MirrorState, STATE_KEY, StartOver, compare, promote, release_keys,
+    restore,
 };
 use trandb_backup::RESTORE_KEY;
 use trandb_client::{Client, Ttl};
@@ -192,6 +193,35 @@ async fn mirror_of_the_last_release_holds_no_moment_in_a_recovered_target() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn mirror_of_the_last_release_is_the_last_copy_of_a_recovered_source() {
+    let clock = TrueClock::start();
+    let (source, target) = (Site::start("source", clock), Site::start("standby", clock));
+    source
+        .restart(Loss::Shard, async |client| {
+            drop(client.put("kept", "v").await)
+        })
+        .await;
+    let state = json!({ "prefix": "", "cursor": "any", "time": 0 }).to_string();
+    for (key, value) in [(STATE_KEY, state.as_str()), ("kept", "v"), ("lost", "v")] {
+        target.client().put(key, value).await.expect("written");
+    }
+    let mirror = Mirror::new(
+        source.client(),
+        target.client(),
+        String::new(),
+        Some(StartOver::default()),
+    );
+    let refusal = run_for(&mirror, 2).await;
+    assert!(
+        matches!(
+            refusal,
+            Some(Error::Mirror(MirrorError::Unconfirmed { deleted: 1, .. }))
+        ),
+        "{refusal:?}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
 async fn follower_replaces_a_chain_that_has_lost_its_base() {
     let clock = TrueClock::start();
     let (source, mut followed) = (
@@ -237,6 +267,15 @@ async fn sweep_reaches_the_keys_behind_a_backlog() {
     let _running = mirror(&source, &target);
     sleep(seconds(5)).await;
     assert!(ttl(&target.client(), "lock").await > 590);
+
+    // The next sweep needs no occasion.
+    target
+        .client()
+        .set_ttl("lock", seconds(900))
+        .await
+        .expect("written");
+    sleep(seconds(20)).await;
+    assert!(ttl(&target.client(), "lock").await < 600);
 }
 
 #[tokio::test(start_paused = true)]
