@@ -34,10 +34,10 @@ impl Damage<'_> {
             Self::Cut(at) => file.truncate(place(at)),
             Self::Flip(at, bits) => file[place(at)] ^= bits,
             Self::Remove(at, count) => {
-                drop(file.drain(place(at)..length.min(place(at) + usize::from(count))))
+                drop(file.drain(place(at)..length.min(place(at) + usize::from(count))));
             }
             Self::Insert(at, bytes) => {
-                drop(file.splice(place(at)..place(at), bytes.iter().copied()))
+                drop(file.splice(place(at)..place(at), bytes.iter().copied()));
             }
         }
     }
@@ -52,9 +52,9 @@ pub fn changes_file(data: &[u8]) {
     };
     let batches: Vec<_> = input.batches.iter().map(to_batch).collect();
     let (mut encoder, mut intact) = Encoder::begin(Start::default());
-    batches
-        .iter()
-        .for_each(|batch| intact.extend(encoder.batch(batch.clone())));
+    for batch in &batches {
+        intact.extend(encoder.batch(batch.clone()));
+    }
     intact.extend(encoder.end());
     let mut file = intact.clone();
     input.damage.apply(&mut file);

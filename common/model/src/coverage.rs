@@ -157,7 +157,7 @@ fn uses_of_transaction(transaction: &Transaction) -> Vec<(Feature, Range)> {
         match check {
             Check::Version(..) | Check::Alive(_) => {}
             Check::Unchanged(range, ..) | Check::CountAtMost(range, _) => {
-                uses.push((Feature::Ranges, range.clone()))
+                uses.push((Feature::Ranges, range.clone()));
             }
             condition => uses.extend(condition.keys().map(|key| (Feature::Conditions, key))),
         }

@@ -192,7 +192,9 @@ impl<'a, D: Backend> Driver<'a, D> {
                 }
                 Move::Watch(request) => {
                     let watcher = self.begin_watch(request).await?;
-                    drop(watcher.map(|watcher| begun.send(watcher)));
+                    if let Some(watcher) = watcher {
+                        drop(begun.send(watcher));
+                    }
                 }
                 Move::Send(_) | Move::Pause(_) => unreachable!("the client waits for it"),
             }

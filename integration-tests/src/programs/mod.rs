@@ -8,7 +8,7 @@ mod timeline;
 mod transport;
 mod watchers;
 
-use std::{collections::BTreeSet, ops::Range, sync::Arc, time::Duration};
+use std::{ops::Range, sync::Arc, time::Duration};
 
 use trandb_access::token_file::TokenEntry;
 pub use trandb_model::generator::Feature;
@@ -63,7 +63,7 @@ pub fn scenario(seed: Seed) -> Scenario {
 /// Like [`scenario`], with exactly these features.
 pub fn scenario_with(seed: Seed, features: &[Feature]) -> Scenario {
     let drawn = Program::draw(&mut Choices::Random(seed.rng("program")));
-    let features = BTreeSet::from_iter(features.iter().copied());
+    let features = features.iter().copied().collect();
     with_program(
         seed,
         Program {

@@ -76,7 +76,7 @@ impl Watcher {
                     match event.kind {
                         WatchEventKind::Reset => present.clear(),
                         WatchEventKind::Present => {
-                            present.extend(event.changes.iter().map(|change| of_plain(change).row))
+                            present.extend(event.changes.iter().map(|change| of_plain(change).row));
                         }
                         WatchEventKind::Synced => break Stream::Plain(stream),
                         _ => {

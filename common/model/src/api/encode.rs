@@ -6,8 +6,8 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Map, Value as Json, json};
 
 use super::{
-    Call, Check, Page, Query, Range, Read, ReadCondition, Request, Snapshot, Transaction, Ttl,
-    Update, Write,
+    Call, Check, Page, Query, Range, Read, ReadCondition, Request, Snapshot, Token, Transaction,
+    Ttl, Update, Write,
 };
 
 impl Transaction {
@@ -18,10 +18,8 @@ impl Transaction {
 impl Request {
     /// The request in HTTP, with a target that has no host.
     pub fn to_http(&self) -> http::Request<Bytes> {
-        let message = encode(&self.call).header(
-            "authorization",
-            self.token.map(|token| token.authorization()),
-        );
+        let message =
+            encode(&self.call).header("authorization", self.token.map(Token::authorization));
         let (method, target) = message.line.split_once(' ').expect("a method");
         let mut request = http::Request::builder().method(method).uri(target);
         for (name, value) in message.headers {

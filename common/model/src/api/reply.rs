@@ -102,6 +102,10 @@ pub struct Row {
 
 /// The keys that a read has found, in the order of the response.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[expect(
+    clippy::struct_field_names,
+    reason = "the other fields describe the rows"
+)]
 pub struct Rows {
     /// The keys with a value.
     pub rows: Vec<Row>,

@@ -35,7 +35,7 @@ pub(super) fn attempts(history: &History) -> Result<Vec<Attempt<'_>>, String> {
     {
         match (&record.request.call, record.request.call.id()) {
             (Call::Status(id) | Call::Abort(id), _) | (_, Some(id)) => {
-                by_id.entry(id).or_default().push(record)
+                by_id.entry(id).or_default().push(record);
             }
             (Call::Write(_) | Call::Commit(_), None) => groups.push(vec![record]),
             _ => {}

@@ -228,9 +228,9 @@ impl Search<'_> {
     fn successors(&self, state: &State) -> Vec<State> {
         let after = |store, step: Option<usize>, event: Option<usize>| {
             let mut has_happened = state.has_happened.clone();
-            event
-                .into_iter()
-                .for_each(|event| has_happened[event] = true);
+            if let Some(event) = event {
+                has_happened[event] = true;
+            }
             let pending = state
                 .pending
                 .iter()
@@ -256,7 +256,7 @@ impl Search<'_> {
             match (self.take(step, None, state), step.completed) {
                 (Ok(store), Some(_)) => successors.push(after(store, Some(index), None)),
                 (Ok(store), None) if store != state.store => {
-                    unlikely.push(after(store, Some(index), None))
+                    unlikely.push(after(store, Some(index), None));
                 }
                 _ => {}
             }

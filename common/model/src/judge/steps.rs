@@ -172,13 +172,13 @@ impl<'a> Splitter<'a> {
             (Call::OpenSnapshot(..), Reply::Snapshot(id, _)) => self.add_snapshot(record, id)?,
             (Call::DeleteMany(page), _) => self.add_deletion(record, page),
             (Call::OpenSession(ttl), Reply::Session(id, _)) => {
-                self.add(record, Action::OpenSession(id, *ttl))
+                self.add(record, Action::OpenSession(id, *ttl));
             }
             (Call::RenewSession(session), _) if is_undecided => {
-                self.add_unknown(record, Action::RenewSession(&session.id))
+                self.add_unknown(record, Action::RenewSession(&session.id));
             }
             (Call::RenewSession(session), Reply::Session(..)) => {
-                self.add(record, Action::RenewSession(&session.id))
+                self.add(record, Action::RenewSession(&session.id));
             }
             (Call::RenewSession(session), _) => self.add(record, Action::SeeEnded(&session.id)),
             (Call::CloseSession(session), _) => {

@@ -182,7 +182,7 @@ async fn mirror_of_the_last_release_holds_no_moment_in_a_recovered_target() {
     let state = json!({ "prefix": "", "cursor": "any", "time": 0 }).to_string();
     target
         .restart(Loss::Shard, async |client| {
-            drop(client.put(STATE_KEY, state).await)
+            drop(client.put(STATE_KEY, state).await);
         })
         .await;
     let refusal = MirrorState::check(&target.client()).await;
@@ -198,7 +198,7 @@ async fn mirror_of_the_last_release_is_the_last_copy_of_a_recovered_source() {
     let (source, target) = (Site::start("source", clock), Site::start("standby", clock));
     source
         .restart(Loss::Shard, async |client| {
-            drop(client.put("kept", "v").await)
+            drop(client.put("kept", "v").await);
         })
         .await;
     let state = json!({ "prefix": "", "cursor": "any", "time": 0 }).to_string();

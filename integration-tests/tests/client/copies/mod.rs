@@ -173,7 +173,7 @@ impl World {
                 self.source.site.step_clock(step);
             }
             Event::ClockExcursion(step) => self.mislead_clock(step).await,
-            Event::SourceLoses(loss) => self.lose_source(loss).await,
+            Event::SourceLoses(loss) => Box::pin(self.lose_source(loss)).await,
             Event::TargetLoses(loss) => self.mirrored.lose(loss, &mut self.rng).await,
             Event::Restore => {
                 let mark = *self.followed.marks.last().expect("a mark");

@@ -276,7 +276,7 @@ pub(super) fn session_step(world: &mut World, session: SessionId, step: SessionS
             contents.sessions.insert(session);
         }
         (Reply::Session(SessionState::Alive), SessionStep::Renew) => {
-            assert!(contents.store.sessions.renew(&id, now), "revived")
+            assert!(contents.store.sessions.renew(&id, now), "revived");
         }
         _ => {}
     }

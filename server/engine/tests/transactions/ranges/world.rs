@@ -248,7 +248,7 @@ impl World {
         self.pending.remove(&event);
         match event {
             Event::Deliver(actor, call) if self.gate_waits.contains_key(&(actor, call)) => {
-                self.arrive_at_gate(actor, call)
+                self.arrive_at_gate(actor, call);
             }
             Event::Apply(shard) => self.apply_proposed(shard),
             Event::Deliver(actor, call) => {
@@ -520,7 +520,7 @@ impl Reader {
                 );
             }
             TransactionOutcome::Conflict { unmet, .. } => {
-                contents.judge_unmet(&self.body, unmet, &world.seen, now)
+                contents.judge_unmet(&self.body, unmet, &world.seen, now);
             }
             _ => {}
         }

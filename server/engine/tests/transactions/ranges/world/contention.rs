@@ -156,7 +156,7 @@ impl World {
             {
                 match verdict {
                     Verdict::Propose(command, proposal) => {
-                        log.proposed.push_back((actor, call, command, proposal))
+                        log.proposed.push_back((actor, call, command, proposal));
                     }
                     _ => turned_away.push((actor, call)),
                 }
