@@ -8,7 +8,7 @@
 //! | [`judge`] | decides whether the specification explains a recorded history |
 //! | [`coverage`] | names the parts of the API that a run has used |
 //!
-//! The crate has no clock and no IO, and shares no logic with the server. A driver sends the calls and records the
+//! The crate has no clock and no IO, and depends on nothing of TranDB. A driver sends the calls and records the
 //! replies. A new feature of the API gets a call, a rule of the specification, and a place in the generator.
 
 pub mod api;

@@ -5,12 +5,14 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use fastrand::Rng;
 use futures_util::{
     StreamExt as _,
     future::{join, join_all, join3},
     stream,
 };
+use http::Response;
 use tokio::{
     sync::mpsc,
     time::{sleep, timeout},
@@ -18,8 +20,8 @@ use tokio::{
 use trandb_client::{Client, ClientBuilder, Endpoint, Transport as _};
 use trandb_model::{
     api::{
-        Call, PREFIX, Page, Query, Range, Reply, Request, Snapshot, Transaction, WatchRequest,
-        WatchStart, Write,
+        Call, PREFIX, Page, Query, Range, Reply, Request, Row, Rows, Snapshot, Transaction,
+        WatchRequest, WatchStart, Write,
     },
     generator::{Choices, Feature, Generator, Move, Program},
     judge::{Environment, Event, History, Record},
@@ -262,7 +264,7 @@ impl<'a, D: Backend> Driver<'a, D> {
         let reply = response
             .ok()
             .and_then(Result::ok)
-            .map_or(Reply::Lost, |response| request.call.decode(&response));
+            .map_or(Reply::Lost, |response| decode(&request.call, &response));
         Record {
             request,
             reply,
@@ -407,4 +409,34 @@ impl<'a, D: Backend> Driver<'a, D> {
             Reply::Deleted(_, 1.., _)
         ) {}
     }
+}
+
+fn decode(call: &Call, response: &Response<Bytes>) -> Reply {
+    match (call, call.decode(response)) {
+        (Call::Read(Query::Backup, _), Reply::Done) => read_backup(response.body()).map_or_else(
+            || Reply::Malformed("a damaged backup".to_owned()),
+            Reply::Rows,
+        ),
+        (_, reply) => reply,
+    }
+}
+
+/// The keys of a program in the file of a backup, or `None` if the file is damaged.
+fn read_backup(file: &[u8]) -> Option<Rows> {
+    let (mut decoder, mut rows) = (trandb_backup::Decoder::default(), Vec::new());
+    decoder.push(file);
+    while let Some(block) = decoder.next_block().ok()? {
+        rows.extend(block.into_iter().map(|(key, value, ttl)| Row {
+            key: key.to_string(),
+            value: Some(value.into_bytes()),
+            ttl: ttl.map(|ttl| Duration::from(ttl).as_secs()),
+            ..Row::default()
+        }));
+    }
+    decoder.finish().ok()?;
+    rows.retain(|row| row.key.starts_with(PREFIX));
+    Some(Rows {
+        rows,
+        ..Rows::default()
+    })
 }

@@ -33,6 +33,7 @@ struct Survey {
     deleted: u64,
     overwritten: u64,
     has_source_keys: bool,
+    is_source_being_restored: bool,
     /// The versions of the keys that do not expire, and the greatest version of all.
     versions: (Digest, Option<Version>),
 }
@@ -78,6 +79,7 @@ impl Survey {
             Some(Fate::Crashed) => {
                 Some("the source has crashed, or was started from a copy of its data")
             }
+            Some(_) if self.is_source_being_restored => Some("the source is being restored"),
             Some(_) if !self.has_source_keys => Some("the source is empty"),
             // A state or a source of an earlier release.
             Some(Fate::Unknown) if self.deleted > self.overwritten => {
@@ -107,7 +109,12 @@ impl Mirror {
             source::open(&self.source, &self.prefix, &self.snapshots).await?;
         let is_copied = Notify::new();
         let copied = async {
-            let survey = Survey::take(self.pairs(&base)).await?;
+            // Asked before the survey, during which a restore may end.
+            let is_source_being_restored = self.is_source_being_restored().await? == Some(true);
+            let survey = Survey {
+                is_source_being_restored,
+                ..Survey::take(self.pairs(&base)).await?
+            };
             self.check_confirmation(&survey, target, &source)?;
             let Survey {
                 deleted,

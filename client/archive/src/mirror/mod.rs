@@ -214,7 +214,9 @@ impl Mirror {
         )
         .await?;
         self.check_source_shows_true_ttls().await?;
-        target.is_source_being_restored = self.is_source_being_restored().await?;
+        if !RESTORE_KEY.starts_with(&self.prefix) {
+            target.is_source_being_restored = self.is_source_being_restored().await?;
+        }
         if !target.database.can_hold {
             report(MirrorProgress::Postponing);
         }
@@ -242,7 +244,7 @@ impl Mirror {
         ))
     }
 
-    /// Refuses a source that is itself a mirror with postponed times to live.
+    /// Refuses a source that is itself a mirror with postponed times to live within the prefix.
     async fn check_source_shows_true_ttls(&self) -> Result<(), Error> {
         let entry = match self.source.get(STATE_KEY).await {
             // The token of the source may be limited to the prefix.
@@ -250,16 +252,15 @@ impl Mirror {
             entry => entry?,
         };
         match entry.and_then(|entry| MirrorState::parse(&entry.value)) {
-            Some(state) if !state.has_true_ttls => Err(MirrorError::SourcePostpones.into()),
+            Some(state) if !state.has_true_ttls && state.overlaps(&self.prefix) => {
+                Err(MirrorError::SourcePostpones.into())
+            }
             _ => Ok(()),
         }
     }
 
-    /// Looks for the record of a restore, if that lies outside the mirrored prefix and the source's token may read it.
+    /// Looks for the record of a restore. Returns `None` if the source's token may not read it.
     async fn is_source_being_restored(&self) -> Result<Option<bool>, Error> {
-        if RESTORE_KEY.starts_with(&self.prefix) {
-            return Ok(None);
-        }
         match self.source.get(RESTORE_KEY).await {
             Err(error) if error.code() == Some("forbidden") => Ok(None),
             found => Ok(Some(found?.is_some())),

@@ -68,8 +68,9 @@ async fn promote_keys(client: &Client, accepts_partial: bool, keys: Keys) -> Res
 pub async fn release_keys(client: &Client) -> Result<(), Error> {
     let mut target = Target::open(client).await?;
     if target.state.is_none() {
+        // The lost state may have been one with postponed times to live.
         let state = MirrorState {
-            has_true_ttls: true,
+            has_true_ttls: false,
             promoted_through: Some(String::new()),
             ..MirrorState::default()
         };

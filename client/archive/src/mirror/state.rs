@@ -98,6 +98,16 @@ impl MirrorState {
         &self.prefix
     }
 
+    /// Whether some of the mirrored keys may have this prefix.
+    pub(super) fn overlaps(&self, prefix: &str) -> bool {
+        self.prefix.starts_with(prefix) || prefix.starts_with(&self.prefix)
+    }
+
+    /// Whether a mirror or a promotion has written this value of [`STATE_KEY`].
+    pub fn is_own_value(value: &[u8]) -> bool {
+        Self::parse(value).is_some() || serde_json::from_slice::<Promotion>(value).is_ok()
+    }
+
     /// The moment of the source that the mirror has reached.
     pub fn time(&self) -> Time {
         Time(self.time)

@@ -6,12 +6,11 @@ use http::Response;
 use serde_json::Value as Json;
 
 use super::{
-    Call, Check, Committed, Key, PREFIX, Problem, Query, Range, Read, Reply, Row, Rows,
-    Transaction, Write,
+    Call, Check, Committed, Key, Problem, Query, Range, Read, Reply, Row, Rows, Transaction, Write,
 };
 
 impl Call {
-    /// Reads the response to this call.
+    /// Reads the response to this call. That of a backup is `Done`: the driver replaces it with the rows of the file.
     pub fn decode(&self, response: &Response<Bytes>) -> Reply {
         let json = serde_json::from_slice(response.body()).unwrap_or_default();
         let reply = match response.status().as_u16() {
@@ -170,7 +169,7 @@ fn read(query: &Query, response: &Response<Bytes>, json: &Json) -> Option<Reply>
             return (json["deleted"] == 0)
                 .then_some(Reply::Count(number(&json["remaining"])?, false));
         }
-        Query::Backup => backup(response.body())?,
+        Query::Backup => return Some(Reply::Done),
     };
     Some(Reply::Rows(rows))
 }
@@ -234,25 +233,6 @@ fn page(json: &Json) -> Option<Rows> {
         next: text(&json["next"]),
         covered: Some((range, text(&bounds["version"]))),
         is_consistent: true,
-    })
-}
-
-fn backup(file: &[u8]) -> Option<Rows> {
-    let (mut decoder, mut rows) = (trandb_backup::Decoder::default(), Vec::new());
-    decoder.push(file);
-    while let Some(block) = decoder.next_block().ok()? {
-        rows.extend(block.into_iter().map(|(key, value, ttl)| Row {
-            key: key.to_string(),
-            value: Some(value.into_bytes()),
-            ttl: ttl.map(|ttl| std::time::Duration::from(ttl).as_secs()),
-            ..Row::default()
-        }));
-    }
-    decoder.finish().ok()?;
-    rows.retain(|row| row.key.starts_with(PREFIX));
-    Some(Rows {
-        rows,
-        ..Rows::default()
     })
 }
 

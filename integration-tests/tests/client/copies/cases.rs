@@ -222,6 +222,64 @@ async fn mirror_of_the_last_release_is_the_last_copy_of_a_recovered_source() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn half_restored_source_replaces_no_mirror_unasked() {
+    let clock = TrueClock::start();
+    let (source, target) = (Site::start("source", clock), Site::start("standby", clock));
+    source.client().put("jobs/1", "v").await.expect("written");
+    assert!(
+        run_for(&mirror_of_jobs(&source, &target), 2)
+            .await
+            .is_none()
+    );
+    source
+        .client()
+        .put(RESTORE_KEY, "{}")
+        .await
+        .expect("written");
+    let mirror = Mirror::new(
+        source.client(),
+        target.client(),
+        "jobs/".into(),
+        Some(StartOver::default()),
+    );
+    let refusal = run_for(&mirror, 2).await;
+    assert!(
+        matches!(
+            refusal,
+            Some(Error::Mirror(MirrorError::Unconfirmed { .. }))
+        ),
+        "{refusal:?}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn postponed_keys_matter_only_within_their_prefix() {
+    let clock = TrueClock::start();
+    let (source, target) = (Site::start("source", clock), Site::start("standby", clock));
+    let state = json!({ "prefix": "other/", "cursor": "any", "time": 0 }).to_string();
+    source
+        .client()
+        .put(STATE_KEY, state)
+        .await
+        .expect("written");
+    assert!(
+        run_for(&mirror_of_jobs(&source, &target), 2)
+            .await
+            .is_none()
+    );
+
+    source
+        .client()
+        .put("other/lock", "v")
+        .ttl(FIFTY_YEARS + seconds(600))
+        .await
+        .expect("written");
+    source.client().delete(STATE_KEY).await.expect("deleted");
+    release_keys(&source.client()).await.expect("released");
+    assert_eq!(ttl(&source.client(), "other/lock").await, 600);
+}
+
+#[tokio::test(start_paused = true)]
 async fn follower_replaces_a_chain_that_has_lost_its_base() {
     let clock = TrueClock::start();
     let (source, mut followed) = (

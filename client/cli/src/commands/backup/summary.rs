@@ -3,9 +3,11 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use serde::Serialize;
+use trandb_archive::Time;
 use trandb_backup::Block;
 
 use crate::{
+    commands::following::future_warning,
     failure::Failure,
     io::{
         print::as_json,
@@ -19,6 +21,8 @@ const TIME_MS_MAX: u64 = 253_402_300_799_999;
 #[derive(Serialize)]
 pub(super) struct Summary {
     keys: u64,
+    #[serde(skip)]
+    time: Time,
     pub(super) taken_at: String,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) warnings: Vec<String>,
@@ -39,22 +43,30 @@ impl Summary {
         let time = UNIX_EPOCH + Duration::from_millis(taken_at_ms.min(TIME_MS_MAX));
         Self {
             keys: progress.keys(),
+            time: Time(taken_at_ms),
             taken_at: humantime::format_rfc3339_seconds(time).to_string(),
             warnings: Vec::new(),
             totals: progress.totals(),
         }
     }
 
-    pub(super) fn say(&self, verb: &str, json: bool) -> Result<(), Failure> {
+    pub(super) fn say(mut self, verb: &str, json: bool) -> Result<(), Failure> {
+        // The time of a file is known only now. A restore from an archive has warned at its beginning.
+        if let Some(warning) = future_warning(self.time).filter(|_| self.warnings.is_empty()) {
+            if !json {
+                progress::say(format!("warning: {warning}\n").as_bytes());
+            }
+            self.warnings.push(warning);
+        }
         let Self {
             keys,
             taken_at,
             totals,
             ..
-        } = self;
+        } = &self;
         let keys = progress::format_key_count(*keys);
         let line = if json {
-            as_json(self)?
+            as_json(&self)?
         } else {
             format!("{verb} {keys} as of {taken_at}: {totals}\n").into_bytes()
         };

@@ -101,7 +101,7 @@ fn describes_its_database(record: &Result<NumberedRecord, Failure>) -> bool {
     record
         .as_ref()
         .is_ok_and(|NumberedRecord { record, .. }| match record.key.as_str() {
-            STATE_KEY => MirrorState::parse(record.value.as_bytes()).is_some(),
+            STATE_KEY => MirrorState::is_own_value(record.value.as_bytes()),
             key => key == RESTORE_KEY,
         })
 }
