@@ -1,15 +1,17 @@
 //! What the commands and the server add to followers, restores and mirrors: signals, claims, ids and times to live.
 
-use std::{fs, path::Path, process::Stdio, time::Duration};
+use std::{fs, io::Read as _, path::Path, process::Stdio, time::Duration};
 
 use serde_json::json;
 use trandb_archive::{Archive, STATE_KEY, Time};
 use trandb_backup::RESTORE_KEY;
-use trandb_client::Client;
+use trandb_client::{Client, Key, Mutation, TransactionOps, Ttl, Value};
+use trandb_database::protocol;
 use trandb_integration_tests::{
     cluster::ProcessCluster,
     eventually,
     process::{ServerProcess, cli_command, wait_for_exit},
+    raw_http::{Request, send_request},
 };
 use trandb_processes::{ChildProcess, Signal};
 
@@ -77,6 +79,32 @@ async fn sigterm_completes_the_files_of_both_followers() {
     server.signal(Signal::SIGTERM);
     assert_eq!(server.wait_for_exit().await.code(), Some(0));
     assert_is_sealed(own.path());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sigterm_ends_the_snapshot_of_a_blocked_export() {
+    let server = ServerProcess::start(&[]);
+    // More than a pipe takes.
+    client(server.address())
+        .put("large", "v".repeat(1 << 20))
+        .await
+        .expect("written");
+    let has_snapshot = async || {
+        let metrics = send_request(server.address(), &Request::get("/metrics"))
+            .await
+            .body;
+        let is_open =
+            |line: &str| line.starts_with("trandb_shard_open_snapshots") && !line.ends_with(" 0");
+        String::from_utf8_lossy(&metrics).lines().any(is_open)
+    };
+    let (mut unread, pipe) = std::io::pipe().expect("a pipe");
+    let mut export = ChildProcess::spawn(cli_command(server.address()).arg("export").stdout(pipe))
+        .expect("the command");
+    unread.read_exact(&mut [0]).expect("the first byte");
+    assert!(has_snapshot().await);
+    export.signal(Signal::SIGTERM).expect("our own child");
+    assert_eq!(wait_for_exit(&mut export).await.code(), Some(143));
+    assert!(!has_snapshot().await);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -360,4 +388,24 @@ async fn moment_in_the_future_is_no_lag_of_zero() {
         .expect("written");
     assert!(cli(mirror.address(), "mirror status", 5).contains("in the future"));
     assert!(cli(mirror.address(), "mirror promote", 0).contains("ahead of this machine's clock"));
+}
+
+#[test]
+fn held_time_to_live_needs_its_protocol_version() {
+    let needed = |ttl| {
+        let put = Mutation::put(Key::new("k").expect("legal"), Value::default(), ttl);
+        protocol::operations_added_in(&TransactionOps {
+            writes: vec![put],
+            ..TransactionOps::default()
+        })
+    };
+    let ttl = Ttl::rounded_up(HOUR);
+    assert_eq!(
+        [None, Some(ttl), Some(ttl.held())].map(needed),
+        [
+            None,
+            Some(protocol::KEY_FEATURES),
+            Some(protocol::TRUE_TTLS)
+        ]
+    );
 }

@@ -108,10 +108,10 @@ async fn lag_of_a_mirror_lengthens_no_time_to_live() {
     run_for(1).await;
     assert_is_true("while the mirror was paused").await;
 
-    target.delay_commits(seconds(4));
+    target.delay("/transactions", seconds(4));
     put("while the target was slow").await;
     run_for(9).await;
-    target.delay_commits(Duration::ZERO);
+    target.delay("/transactions", Duration::ZERO);
     run_for(9).await;
     assert_is_true("while the target was slow").await;
 }
@@ -280,6 +280,40 @@ async fn postponed_keys_matter_only_within_their_prefix() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn restore_misses_a_key_only_if_that_has_expired() {
+    let clock = TrueClock::start();
+    let (source, mut followed) = (
+        Site::start("source", clock),
+        Followed::new(clock, &Seen::default()),
+    );
+    for (key, time) in [("short", 4), ("long", 600)] {
+        source
+            .client()
+            .put(key, "v")
+            .ttl(seconds(time))
+            .await
+            .expect("written");
+    }
+    followed.ensure_running(&source);
+    sleep(seconds(2)).await;
+    followed.kill().await;
+    for (deleted, is_restored) in [("another", true), ("long", false)] {
+        let (target, mut moment) = (
+            Site::start("target", clock),
+            followed.archive().moment(None).expect("a moment"),
+        );
+        let client = target.client();
+        // The restore reads its keys back after the short one has expired.
+        target.delay("/values", seconds(4));
+        let (restored, ()) = tokio::join!(restore(&client, &mut moment, false), async {
+            sleep(seconds(1)).await;
+            client.delete(deleted).await.expect("deleted");
+        });
+        assert_eq!(restored.is_ok(), is_restored, "{restored:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn follower_replaces_a_chain_that_has_lost_its_base() {
     let clock = TrueClock::start();
     let (source, mut followed) = (
@@ -357,7 +391,7 @@ async fn copy_of_a_mirror_is_restored_while_its_keys_expire() {
     followed.ensure_running(&standby);
     sleep(seconds(2)).await;
     let mut moment = followed.archive().moment(None).expect("a moment");
-    target.delay_commits(seconds(1));
+    target.delay("/transactions", seconds(1));
     restore(&target.client(), &mut moment, false)
         .await
         .expect("restored");

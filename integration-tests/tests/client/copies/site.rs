@@ -76,8 +76,8 @@ struct State {
     is_upgraded: bool,
     /// The error of the wall clock, in milliseconds.
     clock_error: i64,
-    /// The time that a transaction takes to reach the server.
-    commit_delay: Duration,
+    /// A path, and the time that its requests take to reach the server.
+    delay: (&'static str, Duration),
 }
 
 /// Kills a tool after a number of its requests and responses.
@@ -137,7 +137,7 @@ impl Site {
             runs: vec![new_id().to_string()],
             is_upgraded: true,
             clock_error: 0,
-            commit_delay: Duration::ZERO,
+            delay: ("", Duration::ZERO),
         };
         Self {
             endpoint: format!("http://{name}"),
@@ -162,8 +162,8 @@ impl Site {
         self.state().clock_error += milliseconds;
     }
 
-    pub(super) fn delay_commits(&self, delay: Duration) {
-        self.state().commit_delay = delay;
+    pub(super) fn delay(&self, path: &'static str, time: Duration) {
+        self.state().delay = (path, time);
     }
 
     pub(super) fn set_upgraded(&self, is_upgraded: bool) {
@@ -192,7 +192,7 @@ impl Site {
             .concat(),
             is_upgraded: state.is_upgraded,
             clock_error: state.clock_error,
-            commit_delay: state.commit_delay,
+            delay: state.delay,
         };
         self.restarts.send_replace(());
     }
@@ -267,8 +267,8 @@ impl Transport for Link {
     ) -> Result<Response<Bytes>, TransportError> {
         let (Self(site, fuse), is_overview) = (self, request.uri().path() == "/cluster");
         fuse.step().await;
-        let delay = site.state().commit_delay;
-        if request.uri().path() == "/transactions" && !delay.is_zero() {
+        let (path, delay) = site.state().delay;
+        if request.uri().path() == path && !delay.is_zero() {
             tokio::time::sleep(delay).await;
         }
         let server = TowerTransport::new(site.state().server.app.clone());

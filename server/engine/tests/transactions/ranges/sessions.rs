@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use trandb_common::{SessionId, limits::SESSION_KEYS_MAX};
 use trandb_engine::{
-    AttemptId, Backup, BackupStep, Command, Condition, Mutation, Query, QueryReply, Reply,
-    SessionQuery, SessionReply, SessionState, SessionStep, ShardId, TimedWrite, TransactionOutcome,
-    ViewRead, ViewReply,
+    AttemptId, Backup, BackupStep, Command, Condition, Mutation, Query, QueryReply, Renewals,
+    Reply, SessionQuery, SessionReply, SessionState, SessionStep, ShardId, TimedWrite,
+    TransactionOutcome, ViewRead, ViewReply,
 };
 
 use super::{
@@ -142,4 +142,26 @@ fn copies_of_keys_expire_like_their_session() {
         panic!("no rows");
     };
     assert_eq!(rows.iter().map(|row| row.ttl).collect::<Vec<_>>(), ttls);
+}
+
+#[test]
+fn copies_of_a_prefix_are_renewed_three_times_within_the_session() {
+    let (mut world, session) = with_session();
+    assert!(commits(&mut world, session, "p@0=1 q@0=1"));
+    let renewed_in_second = |second: u64| {
+        let [since, now] =
+            [second, second + 1].map(|second| world.now.after(Duration::from_secs(second)));
+        let renewals = Renewals {
+            prefix: "p".to_owned(),
+            since,
+            now,
+            after: None,
+        };
+        match world.shards[0].query(&Query::Sessions(SessionQuery::Renewals(Box::new(renewals)))) {
+            QueryReply::Sessions(SessionReply::Renewals(keys, None)) => keys,
+            other => panic!("{other:?}"),
+        }
+    };
+    let renewed: Vec<_> = (0..10).flat_map(renewed_in_second).collect();
+    assert_eq!(renewed, vec![(key("p@0", world.count), 10_000); 3]);
 }
