@@ -33,6 +33,7 @@ mod follower;
 mod mirror;
 mod overlay;
 mod restore;
+mod rights;
 mod source;
 mod time;
 

@@ -152,3 +152,27 @@ async fn token_for_the_keys_of_a_backup_can_restore_it() {
     }
     assert_eq!(servers.ok(&servers.at_secured("list")), "app/1\napp/2");
 }
+
+#[tokio::test]
+async fn token_that_cannot_see_the_keys_passes_no_guard() {
+    let blind = json!({ "admin": { "read": ["trandb/"], "write": [""] } });
+    let servers = Servers::start_with(Some(&blind));
+    servers.ok("put app/1 new");
+    servers.ok("backup @backup");
+    let mirror = mirror_to(
+        servers.secured.address(),
+        "--to-ca-cert @ca.pem --to-token-file @admin",
+    );
+    let assert_is_refused = |command: &str| {
+        let refused = servers.run(command);
+        assert!(
+            refused.code == Some(4) && refused.stderr.contains("forbidden"),
+            "{command}: {refused:?}"
+        );
+    };
+    assert_is_refused(&mirror);
+    assert_is_refused(&servers.at_secured("restore @backup"));
+    assert_eq!(servers.ok(&servers.at_secured("list")), "");
+    servers.ok(&servers.at_secured(r#"put trandb/mirror {"prefix":"","cursor":"any","time":0}"#));
+    assert_is_refused(&servers.at_secured("mirror promote"));
+}

@@ -137,7 +137,15 @@ async fn database_that_is_being_restored_gets_no_regular_backup() {
     client.put("k", "v").await.expect("written");
     tokio::time::sleep(Duration::from_millis(2_500)).await;
     assert!(!has_backup());
+    let copying = json!({ "key_prefix": "", "cursor": null, "time": 0 });
+    client
+        .put(STATE_KEY, copying.to_string())
+        .await
+        .expect("written");
     client.delete(RESTORE_KEY).await.expect("deleted");
+    tokio::time::sleep(Duration::from_millis(2_500)).await;
+    assert!(!has_backup());
+    client.delete(STATE_KEY).await.expect("deleted");
     eventually("there is a backup", async || has_backup()).await;
 }
 

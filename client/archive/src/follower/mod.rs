@@ -42,6 +42,7 @@ use crate::{
     },
     database::{Database, Fate, Place},
     error::Error,
+    mirror::{MirrorState, STATE_KEY},
     source::{self, Changes, Snapshots},
     time::Time,
 };
@@ -289,8 +290,16 @@ impl Follower {
         Ok(sample::read(&self.client, RESTORE_KEY).await?.is_some())
     }
 
-    /// Waits while the database is being restored, and while it is empty and the archive is not. A database that has
-    /// lost its data must not displace the chains that hold it.
+    /// Whether the database is a mirror whose copy is incomplete.
+    async fn is_being_mirrored(&self) -> Result<bool, Error> {
+        let state = sample::read(&self.client, STATE_KEY).await?;
+        Ok(state
+            .and_then(|state| MirrorState::parse(&state.value()))
+            .is_some_and(|state| !state.is_consistent()))
+    }
+
+    /// Waits while the database is being restored or copied into, and while it is empty and the archive is not. A
+    /// database that lacks data must not displace the chains that hold it.
     async fn wait_for_data(
         &self,
         archive: &LockedArchive,
@@ -301,7 +310,7 @@ impl Follower {
         loop {
             // In this order, since the first key may be that of a restore.
             if !(has_chains && self.is_empty().await?) {
-                if !self.is_being_restored().await? {
+                if !(self.is_being_restored().await? || self.is_being_mirrored().await?) {
                     return Ok(());
                 } else if !has_reported {
                     report(Progress::AwaitsRestore);

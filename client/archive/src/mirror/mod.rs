@@ -34,6 +34,7 @@ use self::{
 use crate::{
     database::{Database, Fate},
     error::{Error, MirrorError},
+    rights::check_may_read,
     source::{Changes, Snapshots},
     time::Time,
 };
@@ -221,6 +222,9 @@ impl Mirror {
             report(MirrorProgress::Postponing);
         }
         let changes = if self.needs_copy(target, report).await? {
+            check_may_read(&self.target, &self.prefix)
+                .await
+                .map_err(Error::Target)?;
             Ok(self.copy(target, report).await?)
         } else {
             self.resume(target, source).await

@@ -9,6 +9,7 @@ use super::{
 };
 use crate::{
     error::{Error, MirrorError},
+    rights::check_may_read,
     time::Time,
 };
 
@@ -68,6 +69,7 @@ async fn promote_keys(client: &Client, accepts_partial: bool, keys: Keys) -> Res
 pub async fn release_keys(client: &Client) -> Result<(), Error> {
     let mut target = Target::open(client).await?;
     if target.state.is_none() {
+        check_may_read(client, "").await.map_err(Error::Target)?;
         // The lost state may have been one with postponed times to live.
         let state = MirrorState {
             has_true_ttls: false,
@@ -97,6 +99,12 @@ pub(crate) async fn promote_copy(client: &Client) -> Result<bool, Error> {
 
 async fn start_expiry(target: &mut Target<'_>, keys: Keys) -> Result<Time, Error> {
     let mut state = target.state.clone().unwrap_or_default();
+    if keys == Keys::Held {
+        // A key that the listing left out would never expire.
+        check_may_read(target.client, &state.prefix)
+            .await
+            .map_err(Error::Target)?;
+    }
     // This ends a process that still mirrors.
     state.promoted_through.get_or_insert_default();
     target.commit(Vec::new(), state.clone()).await?;

@@ -21,6 +21,7 @@ use crate::{
     digest::{Digest, hash},
     error::{Error, RestoreError},
     mirror::{self, STATE_KEY},
+    rights::check_may_read,
     time::Time,
 };
 
@@ -97,6 +98,14 @@ pub async fn restore<O: Origin>(
     }
     let contents = contents_of(reader).await?;
     let mut block = reader.next_block().await?;
+    // The target may have keys that a narrow token cannot list. So each key is read before it is written.
+    let is_narrow = match check_may_read(target, "").await {
+        Err(error) if error.code() == Some("forbidden") => true,
+        checked => checked.map(|()| false).map_err(Error::from)?,
+    };
+    if let Some(block) = block.as_ref().filter(|_| is_narrow) {
+        read_block(target, block).await?;
+    }
     let record = RestoreRecord {
         time: reader.origin.time(),
         contents,
@@ -107,7 +116,11 @@ pub async fn restore<O: Origin>(
     let mut written = async {
         while let Some(next) = block.take() {
             expected.add(&next);
-            in_flight.spawn(write_block(target.clone(), next, first_key.is_some()));
+            in_flight.spawn(write_block(
+                target.clone(),
+                next,
+                first_key.is_some() || is_narrow,
+            ));
             if in_flight.len() >= CONCURRENCY {
                 join_next(&mut in_flight).await?;
             }

@@ -16,7 +16,7 @@ use trandb_client::{Client, Ttl};
 
 use super::{
     Seen,
-    followed::{Followed, read},
+    followed::{Followed, KEEP, read},
     site::{Loss, Site, TrueClock},
 };
 
@@ -311,6 +311,29 @@ async fn restore_misses_a_key_only_if_that_has_expired() {
         });
         assert_eq!(restored.is_ok(), is_restored, "{restored:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn half_copied_mirror_displaces_no_chain() {
+    let clock = TrueClock::start();
+    let (standby, mut followed) = (
+        Site::start("standby", clock),
+        Followed::new(clock, &Seen::default()),
+    );
+    standby.client().put("k", "v").await.expect("written");
+    followed.ensure_running(&standby);
+    sleep(seconds(2)).await;
+    let (copying, whole) = (
+        json!({ "key_prefix": "", "cursor": null, "time": 0 }),
+        followed.chains(),
+    );
+    standby
+        .client()
+        .put(STATE_KEY, copying.to_string())
+        .await
+        .expect("written");
+    sleep(3 * KEEP).await;
+    assert_eq!(followed.chains(), whole);
 }
 
 #[tokio::test(start_paused = true)]

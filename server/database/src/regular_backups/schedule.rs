@@ -30,6 +30,9 @@ use crate::{
     shards::Shards,
 };
 
+/// The key in which a mirror keeps its state, as JSON.
+const MIRROR_KEY: &str = "trandb/mirror";
+
 /// The longest time between two looks at the directory, also after a failed backup.
 const CHECK_INTERVAL: Duration = Duration::from_mins(1);
 
@@ -155,7 +158,7 @@ impl BackupTask {
         if let Some(left) = self.time_left().await? {
             return Ok(Outcome::NotDue(left));
         }
-        if is_being_restored(database).await? {
+        if is_incomplete(database).await? {
             return Ok(Outcome::Empty);
         }
         self.write(partial, database.begin_backup().await?).await
@@ -220,11 +223,23 @@ impl BackupTask {
     }
 }
 
-async fn is_being_restored<S: Shards>(database: &Database<S>) -> anyhow::Result<bool> {
-    let record = database.get(&Key::new(RESTORE_KEY)?).await;
-    Ok(record
-        .map_err(|error| anyhow!("cannot read {RESTORE_KEY}: {error:?}"))?
-        .is_some())
+/// Whether a restore or a mirror has written only a part of the keys.
+async fn is_incomplete<S: Shards>(database: &Database<S>) -> anyhow::Result<bool> {
+    let read = async |key| {
+        database
+            .get(&Key::new(key)?)
+            .await
+            .map_err(|error| anyhow!("cannot read {key}: {error:?}"))
+    };
+    let state = read(MIRROR_KEY)
+        .await?
+        .and_then(|found| serde_json::from_slice(found.value.as_bytes()).ok());
+    let holds_no_moment = |state: serde_json::Value| {
+        state.get("cursor").is_some_and(serde_json::Value::is_null)
+            || state["is_source_incomplete"] == true
+            || state["is_source_being_restored"] == true
+    };
+    Ok(read(RESTORE_KEY).await?.is_some() || state.is_some_and(holds_no_moment))
 }
 
 /// Converts a time in milliseconds since 1970.
