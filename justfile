@@ -211,7 +211,7 @@ sim SEED:
 sim-many N:
     TRANDB_SEEDS={{ N }} {{ integration }} simulation::seeds:: --nocapture
 
-# Run groups, nodes and transactions in the simulated network with N seeds of each kind
+# Run nodes and transactions in the simulated network with N seeds of each kind
 cluster-sim N="20" *NAME:
     @TRANDB_SEEDS={{ N }} integration-tests/simulation/run "replication cluster_simulation" {{ NAME }}
 
@@ -223,7 +223,7 @@ node-sim N="20" *NAME:
 transaction-sim N="20" *NAME:
     @TRANDB_SEEDS={{ N }} integration-tests/simulation/run cluster_simulation {{ NAME }}
 
-# Run groups of replicas in the simulated network with one SEED, and print its plan
+# Run nodes in the simulated network with one SEED, and print its plan
 cluster-sim-seed SEED:
     TRANDB_SEED={{ SEED }} just cluster-sim 1 random_faults
 

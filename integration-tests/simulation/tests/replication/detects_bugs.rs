@@ -25,14 +25,12 @@ use trandb_simulation::{
     StateMachineSafety, UniqueNodeIds, find_orphaned_locks,
 };
 
-use super::{
-    invariants::{
-        History, HonestStatus, no_invented_values,
-        real_time::{Kept, Promise, Promises},
-    },
-    node::GROUP,
+use super::invariants::{
+    History, HonestStatus, no_invented_values,
+    real_time::{Kept, Promise, Promises},
 };
 
+const GROUP: GroupId = GroupId(1);
 const EPOCH: Epoch = Epoch::FIRST;
 
 #[test]

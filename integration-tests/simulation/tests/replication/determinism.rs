@@ -5,11 +5,12 @@ use std::process::Command;
 
 use super::{plan::Plan, run::run};
 
-const SEEDS: std::ops::Range<u64> = 0..4;
+/// The second seed has leases, and so its clocks drift.
+const SEEDS: [u64; 2] = [1_001, 1_002];
 
 /// A fingerprint of the run of one seed.
 fn trace(seed: u64) -> String {
-    let outcome = run(&Plan::from_seed(seed));
+    let outcome = run(&Plan::from_seed(seed).with_drift());
     format!("{:016x} {:?}", outcome.trace, outcome.counts)
 }
 
@@ -42,6 +43,6 @@ fn elsewhere(seed: u64) -> String {
 
 #[test]
 fn different_seeds_give_different_runs() {
-    let of = |seed| run(&Plan::fault_free(seed, 3)).trace;
+    let of = |seed| run(&Plan::fault_free(seed)).trace;
     assert_ne!(of(1), of(2));
 }

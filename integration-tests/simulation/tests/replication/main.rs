@@ -1,27 +1,37 @@
-//! Raft groups and whole nodes in a simulated network: `just cluster-sim 20`.
+//! Whole nodes in a simulated network: `just node-sim 20`. They use the real peer protocol, bootstrap their cluster and
+//! replace each other.
 //!
 //! One seed determines the network's latencies and faults ([turmoil]), the election timeouts and
 //! the clients' requests. tokio's random choices follow from it only with `--cfg tokio_unstable`,
 //! which `.cargo/config.toml` sets.
 //!
-//! A [`plan`] describes the load and the faults of a run. [`run`] plays it on processes ([`node`]),
-//! checks the [`invariants`] after every tick, ends the faults and waits for agreement. The module
-//! `nodes` does the same with whole nodes, which bootstrap their cluster themselves.
+//! A [`plan`] describes the load and the faults of a run. [`run`] plays it on processes ([`host`]),
+//! checks the [`invariants`] after every tick, ends the faults and waits for agreement.
 
 #[cfg(not(tokio_unstable))]
 compile_error!(
     "a seed repeats its run only with --cfg tokio_unstable: add it to RUSTFLAGS, or unset them"
 );
 
+mod bandwidth;
+mod client;
+mod clocks;
+mod conversion;
 mod detects_bugs;
 mod determinism;
+mod disasters;
+mod disks;
+mod host;
 mod invariants;
-mod node;
-mod nodes;
+mod membership;
+mod operator;
 mod plan;
+mod resharding;
 mod run;
+mod scale;
 mod scenarios;
 mod seeds;
+mod throughput;
+mod timed_client;
 mod trace;
-mod transport;
 mod world;

@@ -1,99 +1,243 @@
-//! The plan of a run, drawn from its seed.
+//! The plan of a run of whole nodes: cluster, load, faults, membership changes and disasters.
 
-use std::time::Duration;
+use std::{num::NonZeroU8, ops::Range, time::Duration};
 
-use trandb_simulation::{Fault, FaultKind, draw_faults};
+use trandb_cluster::protocol::{ProtocolVersion, SUPPORTED};
+use trandb_simulation::{ClockRate, Fault};
+use trandb_storage::Fsync;
 
-/// A limit of the calls to some hosts.
+/// The loss of every group's quorum, followed by a recovery from one node. The clients are paused
+/// before it, so that the survivor has all acknowledged writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct QuorumLoss {
+    pub(crate) at_ms: u64,
+    /// The host that recovers the cluster.
+    pub(crate) survivor: usize,
+    /// A host that is only isolated for a while, but treated as dead. All other processes crash and
+    /// restart.
+    pub(crate) isolated: Option<usize>,
+}
+
+/// A limit of the bytes that some hosts receive on each connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct BandwidthLimit {
-    pub(crate) bytes_per_second: u64,
+    pub(crate) bytes_per_second: u32,
     /// The first of the hosts. All later ones are limited, too.
     pub(crate) first_host: usize,
 }
 
-/// The load and the faults of a run.
+/// The cluster, the load and the faults of a run.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "independent settings")]
 pub(crate) struct Plan {
     pub(crate) seed: u64,
+    /// The number of hosts. The initial members are the first ones.
     pub(crate) hosts: usize,
+    pub(crate) founders: usize,
+    /// When the other nodes start.
+    pub(crate) newcomers_ms: u64,
+    pub(crate) shards: u16,
+    /// The desired number of voters of each shard.
+    pub(crate) replicas: u8,
     /// The number in each process.
     pub(crate) clients: u64,
     pub(crate) keys: u64,
-    pub(crate) writes_percent: u64,
+    /// The number of writes among ten requests of a client.
+    pub(crate) writes_in_ten: u8,
+    /// Whether each process has a further client, which takes locks and commits under ids.
+    pub(crate) takes_locks: bool,
     /// The average pause between two requests of a client.
     pub(crate) pause_ms: u64,
+    /// The periods in which the clients begin no request, in milliseconds.
+    pub(crate) quiet_ms: Vec<Range<u64>>,
     pub(crate) value_bytes: usize,
     pub(crate) log_compact_at_bytes: usize,
-    /// The size up to which the log keeps entries for lagging replicas. An allowance that grows
-    /// with the state is added. Writes are refused at twice this size plus the allowance.
-    pub(crate) log_pinned_bytes_max: usize,
+    /// The size up to which a log keeps entries for lagging replicas. Writes are refused at twice this size. Both
+    /// limits grow with the shard. `None` for the sizes of the product.
+    pub(crate) log_pinned_bytes_max: Option<usize>,
     pub(crate) bandwidth_limit: Option<BandwidthLimit>,
-    /// Faults with their times in milliseconds.
+    /// Faults with their times in milliseconds. Faults of a leader refer to the first shard.
     pub(crate) faults: Vec<(u64, Fault)>,
+    /// A fault in each membership change of the first shard, as soon as a follower has the joint configuration.
+    pub(crate) joint_fault: Option<Fault>,
     /// When all faults end.
     pub(crate) faults_end_ms: u64,
-    /// A fault during each membership change, injected when a majority has the joint configuration.
-    pub(crate) joint_fault: Option<Fault>,
-    /// Whether a node refuses messages to its host's earlier nodes. Only the test of this check
-    /// disables it.
-    pub(crate) checks_recipient: bool,
+    /// When a host's first process shuts down as planned, and its host.
+    pub(crate) stops: Option<(u64, usize)>,
+    /// Whether processes may also crash during the bootstrap, one at a time.
+    pub(crate) crashes_founders: bool,
+    /// Whether processes may crash during partitions. The plan must leave every shard a live
+    /// majority.
+    pub(crate) crashes_during_partitions: bool,
+    /// When an extra process starts under the name of another host, and that host.
+    pub(crate) duplicate_name: Option<(u64, usize)>,
+    /// The time after which an unresponsive node is marked as dead.
+    pub(crate) dead_after_ms: u64,
+    pub(crate) read_lease: bool,
+    /// A fixed election timeout. `None` for the random one of the product.
+    pub(crate) election_timeout_ms: Option<u64>,
+    /// The latest version of the protocol that host 1 offers. It founds the cluster with that version.
+    pub(crate) first_host_offers: ProtocolVersion,
+    /// Quorum losses, one after another.
+    pub(crate) quorum_losses: Vec<QuorumLoss>,
+    /// Removed members: the time, the host, and the downtime in milliseconds before a new process
+    /// starts there, if any.
+    pub(crate) removals: Vec<(u64, usize, Option<u64>)>,
+    /// Consecutive membership changes. With any of them only the initial members start by
+    /// themselves.
+    pub(crate) changes: Vec<Change>,
+    /// `None` for nodes in memory.
+    pub(crate) disks: Option<DiskPlan>,
 }
 
 impl Plan {
     /// A plan without faults.
-    pub(crate) fn fault_free(seed: u64, hosts: usize) -> Self {
+    pub(crate) fn fault_free(seed: u64) -> Self {
         Self {
             seed,
-            hosts,
+            hosts: 3,
+            founders: 3,
+            newcomers_ms: 0,
+            shards: 2,
+            replicas: 3,
             clients: 2,
-            keys: 3,
-            writes_percent: 60,
+            keys: 4,
+            writes_in_ten: 5,
+            takes_locks: false,
             pause_ms: 20,
+            quiet_ms: Vec::new(),
             value_bytes: 40,
             log_compact_at_bytes: 20_000,
-            log_pinned_bytes_max: 10_000_000,
+            log_pinned_bytes_max: None,
             bandwidth_limit: None,
             faults: Vec::new(),
-            faults_end_ms: 3_000,
             joint_fault: None,
-            checks_recipient: true,
+            faults_end_ms: 4_000,
+            stops: None,
+            crashes_founders: false,
+            crashes_during_partitions: false,
+            duplicate_name: None,
+            dead_after_ms: if seed.is_multiple_of(2) {
+                2_000
+            } else {
+                30_000
+            },
+            read_lease: seed.is_multiple_of(3),
+            election_timeout_ms: None,
+            first_host_offers: SUPPORTED.newest,
+            quorum_losses: Vec::new(),
+            removals: Vec::new(),
+            changes: Vec::new(),
+            disks: None,
         }
     }
 
-    /// Draws the size, the load and some kinds of faults. A tenth of the seeds has none.
-    pub(crate) fn from_seed(seed: u64) -> Self {
-        let mut rng = fastrand::Rng::with_seed(seed);
-        let hosts = if rng.bool() { 3 } else { 5 };
-        let mut plan = Self {
-            clients: rng.u64(1..4),
-            keys: rng.u64(1..6),
-            writes_percent: rng.u64(20..90),
-            pause_ms: rng.u64(5..60),
-            value_bytes: rng.usize(1..400),
-            log_compact_at_bytes: *rng.choice(&[5_000, 20_000, 10_000_000]).expect("some"),
-            faults_end_ms: rng.u64(6_000..12_000),
-            joint_fault: draw_joint_fault(&mut rng, hosts),
-            log_pinned_bytes_max: *rng.choice(&[30_000, 10_000_000]).expect("some"),
-            ..Self::fault_free(seed, hosts)
-        };
-        if rng.u8(..10) > 0 {
-            let kinds: Vec<FaultKind> = [Fault::KINDS, &[Fault::TRANSFER_LEADER]].concat();
-            plan.faults = draw_faults(&mut rng, hosts, (800, plan.faults_end_ms), &kinds);
+    /// Draws a clock rate for each host, in all plans with leases and in a quarter of the others.
+    pub(crate) fn with_drift(mut self) -> Self {
+        let mut rng = fastrand::Rng::with_seed(self.seed.rotate_left(32));
+        if self.read_lease || rng.u8(..4) == 0 {
+            let drift = (1..=self.hosts).map(|host| {
+                let rate = ClockRate::draw(&mut rng);
+                (0, Fault::Drift { host, rate })
+            });
+            self.faults = drift.chain(self.faults).collect();
         }
-        plan
+        self
     }
 
-    pub(crate) fn faults_end(&self) -> Duration {
-        Duration::from_millis(self.faults_end_ms)
+    /// The highest rate of any clock in the run.
+    pub(crate) fn fastest_clock(&self) -> ClockRate {
+        let rates = self.faults.iter().filter_map(|(_, fault)| match fault {
+            Fault::Drift { rate, .. } | Fault::DriftFollowers { rate } => Some(*rate),
+            _ => None,
+        });
+        rates.max().unwrap_or(ClockRate::EXACT)
+    }
+
+    /// Whether the clients begin no request at `now`.
+    pub(crate) fn is_quiet(&self, now: Duration) -> bool {
+        let now_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
+        self.quiet_ms.iter().any(|period| period.contains(&now_ms))
+    }
+
+    /// When the first process of `host` starts.
+    pub(crate) fn start_ms(&self, host: usize) -> u64 {
+        match self.duplicate_name {
+            Some((begins_ms, _)) if host > self.hosts => begins_ms,
+            _ if host > self.founders => self.newcomers_ms,
+            _ => 0,
+        }
+    }
+
+    /// The host whose name the process on `host` uses. It differs only for the duplicate.
+    pub(crate) fn name_host(&self, host: usize) -> usize {
+        let of = self.duplicate_name.map_or(host, |(_, of)| of);
+        if host > self.hosts { of } else { host }
     }
 }
 
-fn draw_joint_fault(rng: &mut fastrand::Rng, hosts: usize) -> Option<Fault> {
-    match rng.u8(..3) {
-        // With three hosts and a dead member, the quorum would be lost.
-        0 if hosts > 3 => Some(Fault::CrashLeader { back_ms: 300 }),
-        1 => Some(Fault::IsolateLeader),
-        _ => None,
-    }
+/// A membership change, or a condition for the next one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Change {
+    /// Starts a node on an unused host, which joins the cluster.
+    Join { host: usize },
+    /// Removes a live node. Other nodes take over its replicas, then its process ends.
+    Leave { host: usize },
+    /// Crashes a process forever, and removes its node afterwards.
+    Die { host: usize, removed_after_ms: u64 },
+    /// Crashes a process, and starts another one under the same name. The live node of
+    /// `leaving` is removed during the downtime.
+    Restart {
+        host: usize,
+        back_ms: u64,
+        leaving: Option<usize>,
+    },
+    /// Changes the number of replicas of each shard.
+    Replicas(NonZeroU8),
+    /// Drops all applied entries from the logs, so that lagging replicas need a snapshot.
+    CompactLogs,
+    /// Waits until every shard has its desired voters.
+    Settle,
+    /// Waits for a fixed time.
+    Pause { ms: u64 },
+    /// Plays a disaster, whose details follow from `seed`.
+    Disaster { disaster: Disaster, seed: u64 },
+}
+
+/// Several faults at once. All of them need nodes with disks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Disaster {
+    /// Members are removed. Before their shards have moved, as many nodes die as can without a loss of
+    /// data. An operator recovers the cluster. Later the dead nodes may start again from their disks.
+    DeathsDuringRemoval,
+    /// A member is removed, and all hosts lose their power before its shards have moved.
+    PowerCutDuringRemoval,
+    /// A majority is down for a while. It restarts apart from the other nodes, and meets them later.
+    MajorityRestartsApart,
+    /// The cluster time of one node leaps by hours, as if it had met a node that has counted them.
+    ClockLeap,
+    /// The disk of one node hangs for a while.
+    StalledDisk,
+    /// The disk of one node is full for a while.
+    FullDisk,
+    /// Some nodes or all of them start at new addresses.
+    Move,
+    /// All nodes start at new addresses, and a removed one too.
+    MoveWithRemovedNode,
+    /// Two nodes swap their addresses.
+    Swap,
+}
+
+/// The disks of a run. Each crash of a process is a power cut for its own disk.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct DiskPlan {
+    pub(crate) fsync: Fsync,
+    /// The times at which all hosts lose their power, in milliseconds.
+    pub(crate) cuts_ms: Vec<u64>,
+    /// A host, and the operation of its disk during which all hosts lose their power.
+    pub(crate) cut_at_operation: Option<(usize, u64)>,
+    /// Whether a bit of a snapshot file flips before each restart.
+    pub(crate) rot: bool,
+    /// Whether host 1 begins with the converted disk of a single server. It must be the only founder.
+    pub(crate) is_converted: bool,
 }

@@ -1,25 +1,49 @@
-//! Runs a plan: first with faults, while the invariants are checked after every tick, then without,
-//! until all replicas agree.
+//! Runs a plan: first with faults, then without, until all nodes are ready and equal.
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeMap, BTreeSet, VecDeque},
     panic::{self, AssertUnwindSafe},
     sync::Arc,
     time::Duration,
 };
 
-use trandb_cluster::group::{Group as _, Role};
-use trandb_simulation::{Driver, Fault, Hosts, ProcessFault};
-
-use super::{
-    invariants::{convergence::find_divergence, group::Invariants},
-    node,
-    plan::Plan,
-    world::{Counts, Shared},
+use trandb_cluster::{
+    cluster_map::{ClusterMap, MemberState},
+    group::Role,
+    node::NodeStatus,
+};
+use trandb_engine::{Layout, ReadReply, ShardId, route};
+use trandb_simulation::{
+    AdminAction, Driver, Fault, Hosts, Invariants, ProcessFault, find_divergence,
+    find_membership_divergence, host_name, replica_hosts,
 };
 
+use super::{
+    host,
+    invariants::{durability, no_invented_values, no_refused_writes},
+    plan::{DiskPlan, Plan, QuorumLoss},
+    world::{Counts, Shared, World},
+};
+
+mod changes;
+mod disasters;
+mod moves;
+mod power_cuts;
+
+/// The interval of checks that take longer than a tick.
+const CHECK_INTERVAL_TICKS: usize = 10;
+
 /// The time limit for agreement after the last fault.
-const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(30);
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(40);
+
+/// The pause of the clients before a quorum loss.
+const PAUSE_BEFORE_LOSS: Duration = Duration::from_secs(1);
+
+/// The isolation of a node that is treated as dead but survives, in milliseconds.
+const ISOLATION_MS: u64 = 6_000;
+
+/// The downtime of the other nodes after a quorum loss, in milliseconds.
+const RESTART_DELAY_MS: u64 = 1_500;
 
 /// The result of a run.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,6 +51,14 @@ pub(crate) struct Outcome {
     /// A hash, equal for equal runs.
     pub(crate) trace: u64,
     pub(crate) counts: Counts,
+    /// The simulated time of the run.
+    pub(crate) duration: Duration,
+    /// The time of the last write through each host.
+    pub(crate) last_written: BTreeMap<usize, Duration>,
+    /// The hosts that have refused a request.
+    pub(crate) refusing: BTreeSet<usize>,
+    /// The number of writes, syncs and renames on the disk of each host.
+    pub(crate) disk_operations: BTreeMap<usize, u64>,
     /// The first violation.
     pub(crate) violation: Option<String>,
 }
@@ -36,21 +68,44 @@ struct Run<'a> {
     plan: Arc<Plan>,
     world: Shared,
     faults: VecDeque<(u64, Fault)>,
+    /// Pending quorum losses.
+    quorum_losses: VecDeque<QuorumLoss>,
+    /// The hosts of the expected members, after the membership changes so far.
+    members: BTreeSet<usize>,
     invariants: Invariants,
+    /// The plan of the disks, without the power cuts that are over.
+    disks: DiskPlan,
+    /// Whether a follower of the first shard had a joint configuration after the last tick.
+    is_joint: bool,
 }
 
 /// Runs `plan` to its end, or to the first violation.
 pub(crate) fn run(plan: &Plan) -> Outcome {
     let world = Shared::default();
-    let played = panic::catch_unwind(AssertUnwindSafe(|| Run::new(plan, &world).play()));
-    let violation = match played {
-        Ok(played) => played.err(),
-        Err(_) => Some("a panic, see above".to_owned()),
+    let mut run = Run::new(plan, &world);
+    let played = panic::catch_unwind(AssertUnwindSafe(|| run.play()));
+    let duration = run.now();
+    let violation = if let Ok(played) = played {
+        played.err()
+    } else {
+        // After a panic the runtime is broken: dropping it would abort this process.
+        std::mem::forget(run);
+        Some("a panic, see above".to_owned())
     };
-    let world = world.lock();
+    let mut world = world.lock();
+    // The remaining nodes must be dropped outside of their runtime.
+    world.nodes.clear();
     Outcome {
         trace: world.trace.hash(),
         counts: world.counts.clone(),
+        duration,
+        disk_operations: world
+            .disks
+            .iter()
+            .map(|(host, (_, disk))| (*host, disk.operations()))
+            .collect(),
+        last_written: world.last_written.clone(),
+        refusing: world.refusing.clone(),
         violation: violation.map(|violation| world.trace.explain(&violation)),
     }
 }
@@ -61,7 +116,11 @@ impl Driver for Run<'_> {
     }
 
     fn advance(&mut self) -> Result<(), String> {
-        self.tick()
+        for _ in 0..CHECK_INTERVAL_TICKS {
+            self.inject();
+            self.tick()?;
+        }
+        Ok(())
     }
 }
 
@@ -70,40 +129,122 @@ impl Run<'_> {
         let plan = Arc::new(plan.clone());
         let process = {
             let (plan, world) = (Arc::clone(&plan), world.clone());
-            move |host| node::run(host, Arc::clone(&plan), world.clone())
+            move |host| host::run(host, Arc::clone(&plan), world.clone())
         };
+        let mut hosts = Hosts::new(plan.seed, plan.hosts, process.clone());
+        if plan.duplicate_name.is_some() {
+            let host = plan.hosts + 1;
+            hosts
+                .simulator()
+                .host(host_name(host), move || process(host));
+        }
+        if !plan.changes.is_empty() {
+            for host in plan.founders + 1..=plan.hosts {
+                // The host starts when it joins.
+                hosts.crash(host);
+            }
+        }
         Self {
-            hosts: Hosts::new(plan.seed, plan.hosts, process),
+            hosts,
             faults: plan.faults.iter().copied().collect(),
+            quorum_losses: plan.quorum_losses.iter().copied().collect(),
+            members: (1..=plan.founders).collect(),
+            disks: plan.disks.clone().unwrap_or_default(),
             plan,
             world: world.clone(),
             invariants: Invariants::default(),
+            is_joint: false,
         }
     }
 
     fn play(&mut self) -> Result<(), String> {
-        while self.now() < self.plan.faults_end() {
+        if !self.plan.changes.is_empty() {
+            self.play_changes()?;
+        }
+        while self.now() < Duration::from_millis(self.plan.faults_end_ms) {
             self.inject();
+            self.interrupt_membership_change();
+            self.lose_quorum();
             self.tick()?;
         }
-        self.end_faults();
+        self.faults.clear();
+        self.hosts.heal_all();
+        {
+            let mut world = self.world.lock();
+            world.clients_paused = true;
+            world.trace.add(format_args!("faults end"));
+        }
+        if let Some((_, host)) = self.plan.stops {
+            self.hosts.start(host);
+        }
         let end = self.now() + CONVERGENCE_TIMEOUT;
         self.advance()?;
         self.run_until(end, "no agreement after the last fault", |run| {
-            find_divergence(&run.world.lock(), run.plan.hosts)
+            let world = run.world.lock();
+            find_divergence(world.members(), run.expected(&world))
         })?;
-        Invariants::check_converged(&self.world.lock())
+        let mut world = self.world.lock();
+        let layout = world
+            .members()
+            .find_map(|(_, node)| node.map())
+            .map(|map| map.layout());
+        let layout = layout.ok_or("no member is left")?;
+        world.counts.splits = usize::from(layout.count().get() - layout.founding().get());
+        check_converged(&world, layout)
+    }
+
+    /// The expected number of members at the end.
+    fn expected(&self, world: &World) -> usize {
+        if self.plan.changes.is_empty() {
+            world.expected_members(&self.plan)
+        } else {
+            self.members.len()
+        }
+    }
+
+    fn compact_logs(&self) {
+        self.world.lock().admin.compact_logs(self.plan.hosts);
     }
 
     fn tick(&mut self) -> Result<(), String> {
+        let now = self.now();
+        let removed = std::mem::take(&mut self.world.lock().removed);
+        for (host, back_ms) in removed {
+            self.hosts.start_after(host, back_ms);
+        }
         self.hosts.step()?;
-        let joint = self.invariants.check_tick(&mut self.world.lock())?;
-        if let Some(fault) = self.plan.joint_fault
-            && joint
-            && self.now() < self.plan.faults_end()
-        {
-            let took_effect = self.inject_one(fault);
-            self.world.lock().counts.joint_faults += usize::from(took_effect);
+        self.cut_power_if_due();
+        let mut world = self.world.lock();
+        let violation = world.history.take_violation();
+        if let Some(violation) = violation.or(world.violation.take()) {
+            return Err(violation);
+        }
+        let nodes = world.nodes.iter();
+        let nodes = nodes.map(|(host, (process, node))| (*host, *process, node));
+        let mut has_applied = false;
+        let report = self.invariants.check_tick(nodes, |node, shard| {
+            has_applied = true;
+            durability::check(node, shard, &world.history)?;
+            no_invented_values::check(node, shard, &world.history)?;
+            no_refused_writes::check(node, shard, &world.history)
+        })?;
+        if has_applied {
+            check_promises(&world, now)?;
+        }
+        if now.as_millis().is_multiple_of(500) {
+            let mut maps = world.nodes.values().filter_map(|(_, node)| node.map());
+            let is_dead = |map: ClusterMap| {
+                map.members()
+                    .values()
+                    .any(|one| one.state == MemberState::Dead)
+            };
+            world.counts.presumed_dead |= maps.any(is_dead);
+        }
+        world.counts.members += report.new_members.len();
+        world.counts.elections += report.elections;
+        world.counts.snapshots += report.snapshots;
+        for line in report.new_members {
+            world.trace.add(format_args!("{line}"));
         }
         Ok(())
     }
@@ -112,82 +253,181 @@ impl Run<'_> {
         let now = self.now();
         let is_due = |(at, _): &mut (u64, Fault)| Duration::from_millis(*at) <= now;
         while let Some((_, fault)) = self.faults.pop_front_if(is_due) {
+            self.world
+                .lock()
+                .trace
+                .add(format_args!("{now:?} {fault:?}"));
             self.inject_one(fault);
         }
     }
 
-    /// Returns whether the fault took effect.
-    fn inject_one(&mut self, fault: Fault) -> bool {
-        let now = self.now();
-        self.world
-            .lock()
-            .trace
-            .add(format_args!("{now:?} {fault:?}"));
-        let led = self.world.lock().hosts_leader_first(self.plan.hosts);
-        match self.hosts.inject(fault, &led) {
-            Some(ProcessFault::Crash { host, back_ms }) => self.crash(host, back_ms),
-            Some(ProcessFault::TransferLeader) => {
-                self.transfer();
-                !led.is_empty()
-            }
-            Some(other) => panic!("unsupported fault: {other:?}"),
-            // Without a leader, its faults do nothing.
-            None => !led.is_empty(),
-        }
-    }
-
-    /// Crashes a process if a majority of the voters survives, and returns whether it did. Without
-    /// a quorum nothing is guaranteed.
-    fn crash(&mut self, host: usize, back_ms: u64) -> bool {
-        let ended = {
-            let mut world = self.world.lock();
-            let most = (self.plan.hosts - 1) / 2;
-            if world.missing_members() >= most || !world.has_quorum_without(host) {
-                return false;
-            }
-            world.end_process(host)
+    /// Injects the plan's joint fault. The successor of the leader then has to complete the change.
+    fn interrupt_membership_change(&mut self) {
+        let Some(fault) = self.plan.joint_fault else {
+            return;
         };
-        if ended.is_some() {
-            self.hosts.crash(host);
+        let is_joint = self.world.lock().nodes().any(|(_, node)| {
+            node.replica(ShardId(0), |status, _| {
+                status.role != Role::Leader && status.membership.is_joint()
+            }) == Some(true)
+        });
+        if std::mem::replace(&mut self.is_joint, is_joint) || !is_joint {
+            return;
+        }
+        let replicas = replica_hosts(self.world.lock().nodes(), ShardId(0));
+        if let Some(ProcessFault::Crash { host, back_ms }) = self.hosts.inject(fault, &replicas) {
+            if !self.world.lock().has_quorum_without(host) {
+                return;
+            }
+            self.end_process(host);
             self.hosts.start_after(host, back_ms);
         }
-        ended.is_some()
+        let mut world = self.world.lock();
+        world.counts.joint_faults += usize::from(!replicas.is_empty());
+        world
+            .trace
+            .add(format_args!("{fault:?} in a joint configuration"));
     }
 
-    fn transfer(&self) {
-        let world = self.world.lock();
-        let leader = world.alive().find_map(|(_, group)| {
-            let status = group.status();
-            (status.role == Role::Leader).then_some((status, group.clone()))
-        });
-        drop(world);
-        if let Some((status, group)) = leader {
-            let mut voters = status.membership.voters.iter().flatten();
-            let to = voters.find(|node| **node != status.node).copied();
-            if let Some(to) = to {
-                self.request_transfer(&group, to);
+    fn lose_quorum(&mut self) {
+        let Some(loss) = self.quorum_losses.front().copied() else {
+            return;
+        };
+        let (at, now) = (Duration::from_millis(loss.at_ms), self.now());
+        if now + PAUSE_BEFORE_LOSS < at {
+            return;
+        }
+        {
+            let mut world = self.world.lock();
+            world.clients_paused = true;
+            // The survivor needs every acknowledged write.
+            let is_diverged = || find_divergence(world.members(), self.plan.hosts).is_some();
+            if now < at || is_diverged() {
+                return;
             }
+            world.survivor = Some(loss.survivor);
+            world.trace.add(format_args!("{now:?} {loss:?}"));
+        }
+        self.quorum_losses.pop_front();
+        if let Some(host) = loss.isolated {
+            self.inject_one(Fault::Isolate { host });
+            let now = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
+            self.faults.push_front((now + ISOLATION_MS, Fault::Heal));
+        }
+        let is_alive = |host: &usize| *host == loss.survivor || Some(*host) == loss.isolated;
+        for host in (1..=self.plan.hosts).filter(|host| !is_alive(host)) {
+            {
+                let mut world = self.world.lock();
+                world.trace.add(format_args!("{now:?} {host} crashes"));
+                world.disks.remove(&host);
+            }
+            self.end_process(host);
+            self.hosts.start_after(host, RESTART_DELAY_MS);
         }
     }
 
-    /// Polls the request once: that is enough to queue it, and no process runs here to await it.
-    #[allow(clippy::unused_self)]
-    fn request_transfer(
-        &self,
-        group: &trandb_cluster::group::RaftGroup<trandb_engine::Shard>,
-        to: trandb_cluster::ids::NodeId,
-    ) {
-        let mut asked = Box::pin(group.transfer_leadership(to));
-        let waker = std::task::Waker::noop();
-        let _ = asked
-            .as_mut()
-            .poll(&mut std::task::Context::from_waker(waker));
+    fn inject_one(&mut self, fault: Fault) {
+        let replicas = replica_hosts(self.world.lock().nodes(), ShardId(0));
+        match self.hosts.inject(fault, &replicas) {
+            Some(ProcessFault::Crash { host, back_ms }) => self.crash(host, back_ms),
+            Some(ProcessFault::TransferLeader) => {
+                self.world
+                    .lock()
+                    .admin
+                    .transfer_leader(ShardId(0), &replicas);
+            }
+            Some(ProcessFault::CompactLogs) => self.compact_logs(),
+            Some(ProcessFault::Reshard { host, doublings }) => {
+                self.world
+                    .lock()
+                    .admin
+                    .send(host, AdminAction::Reshard(doublings));
+            }
+            Some(other) => panic!("unsupported fault: {other:?}"),
+            None => {}
+        }
     }
 
-    fn end_faults(&mut self) {
-        self.hosts.heal_all();
-        let mut world = self.world.lock();
-        world.clients_paused = true;
-        world.trace.add(format_args!("faults end"));
+    fn end_process(&mut self, host: usize) {
+        {
+            let mut world = self.world.lock();
+            let status = world
+                .nodes
+                .remove(&host)
+                .and_then(|(_, node)| node.status());
+            if let Some(status) = status.filter(|_| self.plan.disks.is_some()) {
+                self.invariants.expect_replay(status.me.node);
+            }
+            world.counts.crashes += 1;
+        }
+        self.hosts.crash(host);
     }
+
+    /// Crashes a process if no other one is missing. Without a quorum nothing is guaranteed.
+    fn crash(&mut self, host: usize, back_ms: u64) {
+        {
+            let world = self.world.lock();
+            if !world.nodes.contains_key(&host) || world.nodes.len() < 3 {
+                return;
+            }
+            let is_whole = find_membership_divergence(world.members(), world.nodes.len()).is_none();
+            if !is_whole && !self.plan.crashes_during_partitions {
+                let founds = self.plan.crashes_founders
+                    && world.nodes.len() == self.plan.founders
+                    && world
+                        .nodes
+                        .values()
+                        .all(|(_, node)| node.status().is_none());
+                if !founds {
+                    return;
+                }
+            }
+        }
+        self.end_process(host);
+        self.hosts.start_after(host, back_ms);
+    }
+}
+
+/// Checks all replicas against the promises of their shards.
+fn check_promises(world: &World, now: Duration) -> Result<(), String> {
+    for (host, node) in world.nodes() {
+        let replicas = node.progress().into_iter().flatten();
+        for shard in replicas.filter_map(|replica| replica.group.shard()) {
+            let checked = node.replica(shard, |status, state| {
+                world.promises.check((shard, status.epoch), state, now)
+            });
+            checked
+                .unwrap_or(Ok(()))
+                .map_err(|broken| format!("host {host}: {broken}"))?;
+        }
+    }
+    Ok(())
+}
+
+/// Checks equal nodes: each key has the last version that a client has seen, or a later one.
+fn check_converged(world: &World, layout: Layout) -> Result<(), String> {
+    for (host, node) in world.members() {
+        for key in world.history.keys() {
+            let shard = route(key, layout);
+            let holds = |status: &NodeStatus| {
+                let mut groups = status.groups.iter();
+                groups.any(|group| group.shard == Some(shard) && group.role.is_some())
+            };
+            if !node.status().as_ref().is_some_and(holds) {
+                continue;
+            }
+            let read = node.replica(shard, |_, shard| shard.read(key));
+            let Some(ReadReply::Done(found)) = read else {
+                return Err(format!("{key} is locked at host {host}"));
+            };
+            let has = found.map_or(0, |found| found.version.counter);
+            let floor = world.history.floor(key);
+            if has < floor {
+                return Err(format!(
+                    "lost: version {floor} of {key} was acknowledged or read, host {host} has {has}"
+                ));
+            }
+        }
+    }
+    Ok(())
 }

@@ -1,175 +1,206 @@
-//! The state that the simulated processes share with the test.
+//! The state that the simulated nodes share with their clients and the test.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use trandb_cluster::{
-    group::{Group as _, RaftGroup},
-    ids::NodeId,
-    transport::Address,
+    ids::Epoch,
+    node::{AdminError, Node, NodeStatus},
 };
-use trandb_engine::Shard;
-use trandb_simulation::{SharedState, peer_address};
+use trandb_simulation::{AdminQueues, PEER_PORT, SharedState, SimulatedNetwork, host_name};
+use trandb_storage::disk::SimulatedDisk;
 
-use super::{invariants::History, trace::Trace};
+use super::{
+    invariants::{History, HonestStatus, real_time::Promises},
+    plan::Plan,
+    trace::Trace,
+};
 
-/// One start of a process.
-pub(crate) struct Process {
-    pub(crate) node: NodeId,
-    pub(crate) host: usize,
-    pub(crate) alive: bool,
-    pub(crate) group: Option<RaftGroup<Shard>>,
-}
-
-/// A membership change that replaces dead nodes of a host by its new process.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Replacement {
-    pub(crate) dead: BTreeSet<NodeId>,
-    pub(crate) new: Address,
-}
-
-/// Events of a run. They reveal runs in which nothing happened.
+/// Events of a run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
-    pub(crate) elections: usize,
     pub(crate) written: usize,
     pub(crate) read: usize,
+    pub(crate) listed: usize,
     pub(crate) refused: usize,
-    /// Refusals because of a full log.
+    /// Writes that were refused because of a full log or queue.
     pub(crate) overloaded: usize,
     pub(crate) unknown: usize,
     pub(crate) crashes: usize,
-    pub(crate) replaced: usize,
-    /// Membership changes whose joint configuration reached a majority.
-    pub(crate) joint: usize,
-    /// Faults of [`Plan::joint_fault`](super::plan::Plan::joint_fault) that took effect.
+    pub(crate) elections: usize,
+    /// Membership changes that have met a [`Plan::joint_fault`].
     pub(crate) joint_faults: usize,
+    /// Processes that became members.
+    pub(crate) members: usize,
+    /// Replicas that received a snapshot.
     pub(crate) snapshots: usize,
+    /// Removed members that have stopped.
+    pub(crate) removed: usize,
+    /// Whether a member was marked as dead.
+    pub(crate) presumed_dead: bool,
+    /// Groups that were recovered after the loss of their quorum.
+    pub(crate) recovered: usize,
+    /// Disks that were replaced, because a start found damage.
+    pub(crate) damaged: usize,
+    /// Removed nodes that have started again from their disks.
+    pub(crate) returned: usize,
+    /// Locks that were taken.
+    pub(crate) locks: usize,
+    /// Transactions whose outcomes were retained.
+    pub(crate) outcomes: usize,
+    /// Shards that have split.
+    pub(crate) splits: usize,
 }
 
 impl Counts {
-    pub(crate) fn labelled(&self) -> [(&'static str, usize); 9] {
-        [
-            ("elected", self.elections),
-            ("written", self.written),
-            ("read", self.read),
-            ("refused", self.refused),
-            ("unknown", self.unknown),
-            ("crashed", self.crashes),
-            ("replaced", self.replaced),
-            ("joint", self.joint),
-            ("sent as a snapshot", self.snapshots),
-        ]
-    }
-
     pub(crate) fn add(&mut self, other: &Self) {
-        self.elections += other.elections;
         self.written += other.written;
         self.read += other.read;
+        self.listed += other.listed;
         self.refused += other.refused;
         self.overloaded += other.overloaded;
         self.unknown += other.unknown;
         self.crashes += other.crashes;
-        self.replaced += other.replaced;
-        self.joint += other.joint;
+        self.elections += other.elections;
         self.joint_faults += other.joint_faults;
+        self.members += other.members;
         self.snapshots += other.snapshots;
+        self.removed += other.removed;
+        self.presumed_dead |= other.presumed_dead;
+        self.recovered += other.recovered;
+        self.damaged += other.damaged;
+        self.returned += other.returned;
+        self.locks += other.locks;
+        self.outcomes += other.outcomes;
+        self.splits += other.splits;
     }
+
+    /// The number of client requests that have ended, whatever their result.
+    pub(crate) fn operations(&self) -> usize {
+        let failed = self.refused + self.unknown;
+        self.written + self.read + self.listed + self.locks + self.outcomes + failed
+    }
+
+    /// The events that must occur in enough seeds.
+    pub(crate) fn labelled(&self) -> [(&'static str, usize); 10] {
+        [
+            ("written", self.written),
+            ("read", self.read),
+            ("listed", self.listed),
+            ("refused", self.refused),
+            ("unknown", self.unknown),
+            ("crashed", self.crashes),
+            ("elected", self.elections),
+            ("made a member", self.members),
+            ("sent as a snapshot", self.snapshots),
+            ("removed", self.removed),
+        ]
+    }
+}
+
+/// A recovery that has not succeeded yet.
+#[derive(Debug, Clone)]
+pub(crate) struct PendingRecovery {
+    /// The host that is asked.
+    pub(crate) at: usize,
+    /// The names of the nodes that are declared dead.
+    pub(crate) dead: Vec<String>,
+    /// The last refusal.
+    pub(crate) error: Option<AdminError>,
 }
 
 #[derive(Default)]
 pub(crate) struct World {
-    /// Sorted by node id, from 1.
-    pub(crate) processes: Vec<Process>,
-    /// Pending replacements, oldest first.
-    pub(crate) replacements: VecDeque<Replacement>,
+    /// Whether host 1 has got the disk of a single server.
+    pub(crate) is_converted: bool,
+    /// The live processes by host, each with its number, or with that of the first one on its disk.
+    pub(crate) nodes: BTreeMap<usize, (u64, Node)>,
+    pub(crate) admin: AdminQueues,
+    pub(crate) processes_started: u64,
+    /// The disks by host, each with the number of its first process.
+    pub(crate) disks: BTreeMap<usize, (u64, SimulatedDisk)>,
+    /// How often the node of each host has moved to the next port.
+    pub(crate) moves: BTreeMap<usize, u16>,
+    /// The hosts that run the node of another host, each with that host.
+    pub(crate) guests: BTreeMap<usize, usize>,
+    /// Hosts of stopped, removed members that will start again, with the downtime in milliseconds.
+    pub(crate) removed: Vec<(usize, u64)>,
     pub(crate) history: History,
+    pub(crate) promises: Promises,
+    pub(crate) honest_status: HonestStatus,
+    /// A violation that a process has found itself.
+    pub(crate) violation: Option<String>,
     pub(crate) counts: Counts,
-    /// Whether clients send no requests.
+    /// The time of the last write through each host.
+    pub(crate) last_written: BTreeMap<usize, Duration>,
+    /// The hosts that have refused a request.
+    pub(crate) refusing: BTreeSet<usize>,
+    /// The host that has to recover the cluster.
+    pub(crate) survivor: Option<usize>,
+    pub(crate) recovery: Option<PendingRecovery>,
     pub(crate) clients_paused: bool,
     pub(crate) trace: Trace,
 }
 
 impl World {
-    /// Starts a process on `host`.
-    pub(crate) fn start_process(&mut self, host: usize) -> NodeId {
-        let node = NodeId(self.processes.len() as u64 + 1);
-        let at = peer_address(host);
-        let last = self.processes.iter().rev().find(|one| one.host == host);
-        if let Some(dead) = last.map(|dead| dead.node) {
-            let new = Address { node, addr: at };
-            // The predecessor may have died before it replaced its own predecessor.
-            let open = self
-                .replacements
-                .iter()
-                .position(|one| one.new.node == dead);
-            let earlier = open.and_then(|open| self.replacements.remove(open));
-            let mut all = earlier.map_or_else(BTreeSet::new, |earlier| earlier.dead);
-            all.insert(dead);
-            self.replacements.push_back(Replacement { dead: all, new });
-        }
-        self.processes.push(Process {
-            node,
-            host,
-            alive: true,
-            group: None,
-        });
-        node
+    pub(crate) fn peer_port(&self, host: usize) -> u16 {
+        PEER_PORT + self.moves.get(&host).copied().unwrap_or(0)
     }
 
-    pub(crate) fn process(&mut self, node: NodeId) -> &mut Process {
-        let index = usize::try_from(node.0 - 1).expect("small");
-        &mut self.processes[index]
+    /// The current address of a host for its peers.
+    pub(crate) fn peer_address(&self, host: usize) -> String {
+        format!("{}:{}", host_name(host), self.peer_port(host))
     }
 
-    /// Marks the process on `host` as dead.
-    pub(crate) fn end_process(&mut self, host: usize) -> Option<NodeId> {
-        let mut all = self.processes.iter_mut();
-        let ended = all.find(|process| process.host == host && process.alive)?;
-        ended.alive = false;
-        ended.group = None;
-        self.counts.crashes += 1;
-        Some(ended.node)
+    pub(crate) fn record_refusal(&mut self, host: usize) {
+        self.counts.refused += 1;
+        self.refusing.insert(host);
     }
 
-    pub(crate) fn alive(&self) -> impl Iterator<Item = (&Process, &RaftGroup<Shard>)> {
-        let alive = self.processes.iter().filter(|process| process.alive);
-        alive.filter_map(|process| Some((process, process.group.as_ref()?)))
+    /// The live nodes by host.
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = (usize, &Node)> + Clone {
+        self.nodes.iter().map(|(host, (_, node))| (*host, node))
     }
 
-    /// The number of members that are dead or not yet replaced.
-    pub(crate) fn missing_members(&self) -> usize {
-        let hosts: BTreeMap<usize, bool> = self
-            .processes
-            .iter()
-            .map(|process| (process.host, process.alive))
-            .collect();
-        let dead = hosts.values().filter(|alive| !**alive).count();
-        dead + self.replacements.len()
-    }
-
-    /// Whether a majority of every voter set survives without the process on `host`. A replica that
-    /// missed the end of a membership change still uses both sets.
+    /// Whether a majority of every set of voters survives without the process on `host`. A replica that has missed the
+    /// end of a membership change still uses both sets.
     pub(crate) fn has_quorum_without(&self, host: usize) -> bool {
-        let others = self.alive().filter(|(process, _)| process.host != host);
-        let statuses: Vec<_> = others.map(|(_, group)| group.status()).collect();
-        let lives = |node: &&_| statuses.iter().any(|status| status.node == **node);
-        let mut sets = statuses.iter().flat_map(|status| &status.membership.voters);
+        let others = self.nodes().filter(|(other, _)| *other != host);
+        let statuses: Vec<_> = others.filter_map(|(_, node)| node.status()).collect();
+        let lives = |node: &&_| statuses.iter().any(|status| status.me.node == **node);
+        let groups = statuses.iter().flat_map(|status| &status.groups);
+        let mut sets = groups.flat_map(|group| &group.voters);
         sets.all(|voters| 2 * voters.iter().filter(lives).count() > voters.len())
     }
 
-    /// All hosts, that of the latest leader first. Empty without a leader.
-    pub(crate) fn hosts_leader_first(&self, hosts: usize) -> Vec<usize> {
-        let leads = self.alive().filter_map(|(process, group)| {
-            let status = group.status();
-            let leads = status.role == trandb_cluster::group::Role::Leader;
-            leads.then_some((status.term, process.host))
-        });
-        let Some((_, leader)) = leads.max() else {
-            return Vec::new();
-        };
-        let others = (1..=hosts).filter(|host| *host != leader);
-        std::iter::once(leader).chain(others).collect()
+    /// The number of members after all planned changes.
+    pub(crate) fn expected_members(&self, plan: &Plan) -> usize {
+        let for_good = plan
+            .removals
+            .iter()
+            .filter(|(_, host, back)| back.is_none() && !self.nodes.contains_key(host));
+        plan.hosts - for_good.count()
     }
+
+    /// Live nodes that are members in the newest map, or have not joined yet.
+    pub(crate) fn members(&self) -> impl Iterator<Item = (usize, &Node)> + Clone {
+        let statuses = self.nodes().filter_map(|(_, node)| node.status());
+        let newest = statuses.max_by_key(map_revision);
+        let members = newest.map_or_else(Vec::new, |newest| newest.members);
+        self.nodes().filter(move |(_, node)| {
+            let Some(status) = node.status() else {
+                return true;
+            };
+            members.iter().any(|member| member.node == status.me.node)
+        })
+    }
+}
+
+/// Orders the maps of nodes across recoveries.
+pub(crate) fn map_revision(status: &NodeStatus) -> (Epoch, u64) {
+    (status.groups[0].epoch, status.map_version)
 }
 
 pub(crate) type Shared = SharedState<World>;

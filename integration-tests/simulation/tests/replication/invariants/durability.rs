@@ -20,26 +20,3 @@ pub(crate) fn check(node: NodeId, shard: &Shard, history: &History) -> Result<()
     }
     Ok(())
 }
-
-/// Checks an up-to-date replica: each key has its last acknowledged or read version, or a later
-/// one.
-pub(crate) fn check_converged(
-    node: NodeId,
-    shard: &Shard,
-    history: &History,
-) -> Result<(), String> {
-    check(node, shard, history)?;
-    for key in history.keys() {
-        let ReadReply::Done(found) = shard.read(key) else {
-            return Err(format!("{key} is locked at {node}"));
-        };
-        let has = found.map_or(0, |found| found.version.counter);
-        let floor = history.floor(key);
-        if has < floor {
-            return Err(format!(
-                "lost: version {floor} of {key} was acknowledged or read, {node} has {has}"
-            ));
-        }
-    }
-    Ok(())
-}

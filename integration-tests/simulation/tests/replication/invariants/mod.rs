@@ -1,5 +1,4 @@
-//! Invariants of a Raft group, one in each file. Those that also hold for whole nodes are in
-//! `trandb_simulation`.
+//! Invariants of the clients' histories, one in each file. Those of the nodes alone are in `trandb_simulation`.
 //!
 //! | invariant | Raft (Ongaro and Ousterhout, 2014) | type or module |
 //! |---|---|---|
@@ -12,11 +11,9 @@
 //! | replicas hold no unwritten values | | `no_invented_values` |
 //! | locks and outcomes last as long as promised | | `real_time` |
 //! | a node that is well can write to every shard | | `honest_status` |
-//! | replicas agree without faults | | `convergence` |
+//! | replicas agree without faults | | `find_divergence` |
 
-pub(crate) mod convergence;
 pub(crate) mod durability;
-pub(crate) mod group;
 mod honest_status;
 mod linearizability;
 pub(crate) mod no_invented_values;

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use trandb_simulation::{ClockRate, Fault};
 
-use super::{NodesPlan, SEEDS, run, run_without_violation};
+use super::{Plan, SEEDS, run, run_without_violation};
 
 /// The clients are many and slow, so that some of them are not blocked in a write when the next leader is elected.
 #[test]
 fn isolated_leader_loses_its_lease() {
     let isolate = |at_ms| [(at_ms, Fault::IsolateLeader), (at_ms + 2_000, Fault::Heal)];
-    let plan = NodesPlan {
+    let plan = Plan {
         read_lease: true,
         shards: 1,
         clients: 60,
@@ -22,7 +22,7 @@ fn isolated_leader_loses_its_lease() {
             .flat_map(isolate)
             .collect(),
         faults_end_ms: 14_000,
-        ..NodesPlan::fault_free(1)
+        ..Plan::fault_free(1)
     };
     let counts = run_without_violation(&plan).counts;
     assert!(counts.refused > 0 && counts.read > 100, "{counts:?}");
@@ -38,7 +38,7 @@ fn leadership_transfer_ends_the_lease() {
             (at_ms + 500, Fault::Heal),
         ]
     };
-    let plan = NodesPlan {
+    let plan = Plan {
         read_lease: true,
         shards: 1,
         clients: 8,
@@ -48,7 +48,7 @@ fn leadership_transfer_ends_the_lease() {
             .flat_map(transfer)
             .collect(),
         faults_end_ms: 10_000,
-        ..NodesPlan::fault_free(1)
+        ..Plan::fault_free(1)
     };
     let counts = run_without_violation(&plan).counts;
     assert!(counts.elections > 3 && counts.read > 100, "{counts:?}");
@@ -59,7 +59,7 @@ fn leadership_transfer_ends_the_lease() {
 ///
 /// openraft's voters promise the longest election timeout, and a lease relies on the shortest one. A fixed timeout
 /// removes that slack, so that only the margin for drift remains. It is long, so that the margin exceeds an election.
-fn earliest_successor(seed: u64, rate: ClockRate) -> NodesPlan {
+fn earliest_successor(seed: u64, rate: ClockRate) -> Plan {
     const TIMEOUT_MS: u64 = 2_000;
     const HEARTBEAT_MS: u64 = 100;
     const CUT_MS: u64 = 3_000;
@@ -69,7 +69,7 @@ fn earliest_successor(seed: u64, rate: ClockRate) -> NodesPlan {
     let isolation_ms = CUT_MS + (promise_ms - 1) / HEARTBEAT_MS * HEARTBEAT_MS;
     // Without writes the candidate's log stays complete.
     let quiet = CUT_MS - 300..campaign_ms - HEARTBEAT_MS;
-    NodesPlan {
+    Plan {
         read_lease: true,
         election_timeout_ms: Some(TIMEOUT_MS),
         shards: 1,
@@ -84,7 +84,7 @@ fn earliest_successor(seed: u64, rate: ClockRate) -> NodesPlan {
             (isolation_ms, Fault::IsolateLeader),
         ],
         faults_end_ms: campaign_ms + 600,
-        ..NodesPlan::fault_free(seed)
+        ..Plan::fault_free(seed)
     }
 }
 

@@ -22,15 +22,16 @@ use trandb_simulation::{
 use trandb_storage::disk::{Disk as _, SimulatedDisk};
 
 use super::{
+    bandwidth::Throttled,
     client::{CLIENT_TIMEOUT, Client},
     conversion::convert,
     operator,
-    plan::NodesPlan,
+    plan::Plan,
     timed_client::TimedClient,
     world::{Shared, World},
 };
 
-pub(crate) async fn run(host: usize, plan: Arc<NodesPlan>, world: Shared) -> turmoil::Result {
+pub(crate) async fn run(host: usize, plan: Arc<Plan>, world: Shared) -> turmoil::Result {
     let begins = Duration::from_millis(plan.start_ms(host));
     sleep(begins.saturating_sub(turmoil::sim_elapsed().unwrap_or_default())).await;
     let process = {
@@ -42,7 +43,7 @@ pub(crate) async fn run(host: usize, plan: Arc<NodesPlan>, world: Shared) -> tur
     with_seed(seed, run_process(host, process, plan, world)).await
 }
 
-fn config(host: usize, process: u64, plan: &NodesPlan, world: &World) -> Config {
+fn config(host: usize, process: u64, plan: &Plan, world: &World) -> Config {
     let rng = fastrand::Rng::with_seed(plan.seed ^ (process << 20));
     // A node that bootstrapped alone must not do so again after a restart.
     let is_founder = host <= plan.founders || host > plan.hosts;
@@ -89,7 +90,7 @@ fn config(host: usize, process: u64, plan: &NodesPlan, world: &World) -> Config 
     }
 }
 
-fn settings(plan: &NodesPlan) -> Settings {
+fn settings(plan: &Plan) -> Settings {
     let mut settings = Settings {
         read_lease: plan.read_lease,
         log_compact_at_bytes: plan.log_compact_at_bytes,
@@ -98,6 +99,10 @@ fn settings(plan: &NodesPlan) -> Settings {
         snapshot_chunk_bytes: 500,
         ..Settings::default()
     };
+    if let Some(bytes) = plan.log_pinned_bytes_max {
+        settings.log_pinned_bytes_max = bytes;
+        settings.log_bytes_max = 2 * bytes;
+    }
     if let Some(timeout_ms) = plan.election_timeout_ms {
         settings.election_min = Duration::from_millis(timeout_ms);
         settings.election_max = Duration::from_millis(timeout_ms + 1);
@@ -109,7 +114,7 @@ fn settings(plan: &NodesPlan) -> Settings {
 async fn load_disk(
     host: usize,
     process: u64,
-    plan: &NodesPlan,
+    plan: &Plan,
     world: &Shared,
 ) -> Result<(u64, Option<StoredNode>), LoadError> {
     let Some(disks) = &plan.disks else {
@@ -169,14 +174,12 @@ fn flip_bit_of_snapshot(disk: &SimulatedDisk, rng: &mut fastrand::Rng) {
     }
 }
 
-async fn run_process(
-    host: usize,
-    process: u64,
-    plan: Arc<NodesPlan>,
-    world: Shared,
-) -> turmoil::Result {
+async fn run_process(host: usize, process: u64, plan: Arc<Plan>, world: Shared) -> turmoil::Result {
     let port = world.lock().peer_port(host);
-    let listener = SimulatedListener::bind_at(port).await?;
+    let limit = plan
+        .bandwidth_limit
+        .filter(|limit| host >= limit.first_host);
+    let listener = Throttled::new(SimulatedListener::bind_at(port).await?, limit);
     let (first_process, stored) = load_disk(host, process, &plan, &world).await?;
     let config = config(host, process, &plan, &world.lock());
     let node = Node::start_from(stored, config, SimulatedNetwork, listener)?;
@@ -251,12 +254,7 @@ async fn run_process(
 }
 
 /// Spawns the clients of a process. They begin when its node has joined.
-fn spawn_clients(
-    (host, process): (usize, u64),
-    node: &Node,
-    plan: &Arc<NodesPlan>,
-    world: &Shared,
-) {
+fn spawn_clients((host, process): (usize, u64), node: &Node, plan: &Arc<Plan>, world: &Shared) {
     let rng = |number| fastrand::Rng::with_seed(plan.seed ^ (process << 16) ^ number);
     for number in 0..plan.clients {
         let client = Client {
@@ -296,7 +294,7 @@ fn spawn_clients(
 }
 
 /// Recovers the cluster whenever this node is its only survivor.
-async fn recover_when_survivor(host: usize, node: Node, plan: Arc<NodesPlan>, world: Shared) {
+async fn recover_when_survivor(host: usize, node: Node, plan: Arc<Plan>, world: Shared) {
     loop {
         sleep(Duration::from_millis(500)).await;
         let is_left = |left: &mut usize| *left == host;
@@ -309,7 +307,7 @@ async fn recover_when_survivor(host: usize, node: Node, plan: Arc<NodesPlan>, wo
     }
 }
 
-async fn recover_and_verify(node: &Node, plan: &NodesPlan, world: &Shared) -> Result<(), String> {
+async fn recover_and_verify(node: &Node, plan: &Plan, world: &Shared) -> Result<(), String> {
     let me = node.status().map(|status| status.me.node);
     let others = node.status().map_or_else(Vec::new, |status| status.members);
     let others = others.into_iter().filter(|member| Some(member.node) != me);

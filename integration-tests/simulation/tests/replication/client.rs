@@ -3,12 +3,12 @@
 use std::{sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep};
-use trandb_cluster::node::{ListQuery, Node, Router};
+use trandb_cluster::node::{ListQuery, Node, RequestError, Router};
 use trandb_common::{Key, Value};
 use trandb_engine::{Command, Condition, ReadReply, Refusal, Reply, ShardId, route};
 use trandb_simulation::SimulatedNetwork;
 
-use super::{plan::NodesPlan, world::Shared};
+use super::{plan::Plan, world::Shared};
 
 /// The timeout of a client's request.
 pub(super) const CLIENT_TIMEOUT: Duration = Duration::from_millis(1_500);
@@ -20,7 +20,7 @@ pub(super) struct Client {
     pub(super) node: Node,
     pub(super) rng: fastrand::Rng,
     pub(super) written: u64,
-    pub(super) plan: Arc<NodesPlan>,
+    pub(super) plan: Arc<Plan>,
     pub(super) world: Shared,
 }
 
@@ -36,8 +36,8 @@ impl Client {
             let name = format!("k{}", self.rng.u64(..self.plan.keys));
             let key = Key::new(&name).expect("legal");
             match self.rng.u8(..10) {
-                0..5 => self.put(&router, key).await,
-                5..9 => self.read(&router, key).await,
+                drawn if drawn < self.plan.writes_in_ten => self.put(&router, key).await,
+                0..9 => self.read(&router, key).await,
                 _ => self.list(&router).await,
             }
         }
@@ -90,6 +90,7 @@ impl Client {
                     .trace
                     .add(format_args!("{process} put {key}: {error:?}"));
                 world.record_refusal(self.host);
+                world.counts.overloaded += usize::from(error == RequestError::Overloaded);
                 world.history.refused(&key, &value);
             }
             Err(error) => {

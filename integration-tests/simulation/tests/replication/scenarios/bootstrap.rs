@@ -2,12 +2,12 @@
 
 use trandb_simulation::Fault;
 
-use super::{NodesPlan, SEEDS, run_without_violation};
+use super::{Plan, SEEDS, run_without_violation};
 
 #[test]
 fn bootstrapped_nodes_serve_all_clients() {
     for seed in SEEDS {
-        let outcome = run_without_violation(&NodesPlan::fault_free(seed));
+        let outcome = run_without_violation(&Plan::fault_free(seed));
         let counts = &outcome.counts;
         assert_eq!(counts.members, 3, "{counts:?}");
         assert!(counts.written > 100 && counts.read > 80, "{counts:?}");
@@ -20,10 +20,10 @@ fn bootstrapped_nodes_serve_all_clients() {
 #[test]
 fn single_node_bootstraps_a_cluster() {
     for seed in SEEDS {
-        let plan = NodesPlan {
+        let plan = Plan {
             hosts: 1,
             founders: 1,
-            ..NodesPlan::fault_free(seed)
+            ..Plan::fault_free(seed)
         };
         let counts = run_without_violation(&plan).counts;
         assert!(counts.written > 30, "{counts:?}");
@@ -33,11 +33,11 @@ fn single_node_bootstraps_a_cluster() {
 
 #[test]
 fn five_nodes_bootstrap_a_cluster() {
-    let plan = NodesPlan {
+    let plan = Plan {
         hosts: 5,
         founders: 5,
         replicas: 5,
-        ..NodesPlan::fault_free(1)
+        ..Plan::fault_free(1)
     };
     assert_eq!(run_without_violation(&plan).counts.members, 5);
 }
@@ -46,11 +46,11 @@ fn five_nodes_bootstrap_a_cluster() {
 #[test]
 fn five_nodes_hold_three_replicas_each() {
     for seed in SEEDS {
-        let plan = NodesPlan {
+        let plan = Plan {
             hosts: 5,
             founders: 5,
             shards: 5,
-            ..NodesPlan::fault_free(seed)
+            ..Plan::fault_free(seed)
         };
         let outcome = run_without_violation(&plan);
         assert_eq!(outcome.counts.members, 5);
@@ -62,10 +62,10 @@ fn five_nodes_hold_three_replicas_each() {
 #[test]
 fn duplicate_names_bootstrap_one_cluster() {
     for seed in 1..6 {
-        let plan = NodesPlan {
+        let plan = Plan {
             duplicate_name: Some((seed * 10, 1)),
             faults_end_ms: 6_000,
-            ..NodesPlan::fault_free(seed)
+            ..Plan::fault_free(seed)
         };
         run_without_violation(&plan);
     }
@@ -83,11 +83,11 @@ fn crashes_during_bootstrap_give_one_cluster() {
             };
             (20 + n * 150 + rng.u64(..150), fault)
         };
-        let plan = NodesPlan {
+        let plan = Plan {
             faults: (0..6).map(crash).collect(),
             crashes_founders: true,
             faults_end_ms: 4_000,
-            ..NodesPlan::fault_free(seed)
+            ..Plan::fault_free(seed)
         };
         run_without_violation(&plan);
     }

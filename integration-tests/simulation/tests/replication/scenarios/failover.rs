@@ -4,21 +4,21 @@ use std::time::Duration;
 
 use trandb_simulation::Fault;
 
-use super::{NodesPlan, SEEDS, run_without_violation};
+use super::{Plan, SEEDS, run_without_violation};
 
 /// Other nodes take over its replicas, and it gets its share back later.
 #[test]
 fn dead_node_serves_again_after_partition() {
     for seed in 1..3 {
         let host = [1, 2, 3, 4].into_iter().cycle().nth(seed).expect("endless");
-        let plan = NodesPlan {
+        let plan = Plan {
             hosts: 4,
             founders: 4,
             shards: 4,
             dead_after_ms: 2_000,
             faults: vec![(3_000, Fault::Isolate { host }), (11_000, Fault::Heal)],
             faults_end_ms: 18_000,
-            ..NodesPlan::fault_free(seed as u64)
+            ..Plan::fault_free(seed as u64)
         };
         let outcome = run_without_violation(&plan);
         let counts = &outcome.counts;
@@ -38,10 +38,10 @@ fn rolling_crashes_do_not_stop_clients() {
             let fault = Fault::Crash { host, back_ms: 100 };
             (host as u64 * 4_000, fault)
         };
-        let plan = NodesPlan {
+        let plan = Plan {
             faults: (1..=3).map(crash).collect(),
             faults_end_ms: 17_000,
-            ..NodesPlan::fault_free(seed)
+            ..Plan::fault_free(seed)
         };
         let outcome = run_without_violation(&plan);
         let counts = &outcome.counts;
@@ -58,13 +58,13 @@ fn rolling_crashes_do_not_stop_clients() {
 fn node_without_replica_finds_new_leader() {
     for seed in SEEDS {
         let crash = |n: u64| (n * 3_500, Fault::CrashLeader { back_ms: 100 });
-        let plan = NodesPlan {
+        let plan = Plan {
             hosts: 4,
             founders: 4,
             shards: 1,
             faults: (1..4).map(crash).collect(),
             faults_end_ms: 14_000,
-            ..NodesPlan::fault_free(seed)
+            ..Plan::fault_free(seed)
         };
         let outcome = run_without_violation(&plan);
         assert_eq!(outcome.counts.crashes, 3, "{:?}", outcome.counts);
@@ -80,14 +80,14 @@ fn node_without_replica_finds_new_leader() {
 #[test]
 fn node_without_replica_forgets_a_leader_that_stays_down() {
     for seed in SEEDS {
-        let plan = NodesPlan {
+        let plan = Plan {
             hosts: 5,
             founders: 5,
             shards: 1,
             faults: vec![(3_500, Fault::CrashLeader { back_ms: 7_000 })],
             first_host_offers: trandb_cluster::protocol::READ_LEASES,
             faults_end_ms: 10_000,
-            ..NodesPlan::fault_free(seed)
+            ..Plan::fault_free(seed)
         };
         let outcome = run_without_violation(&plan);
         assert_eq!(outcome.counts.crashes, 1, "{:?}", outcome.counts);
@@ -108,11 +108,11 @@ fn unanswered_writes_have_unknown_outcome() {
             let heals = (begins + 2_200, Fault::Heal);
             [(begins, Fault::OneWay { from, to }), heals]
         };
-        let plan = NodesPlan {
+        let plan = Plan {
             shards: 3,
             faults: (0..).zip(ways).flat_map(cut).collect(),
             faults_end_ms: 18_000,
-            ..NodesPlan::fault_free(seed)
+            ..Plan::fault_free(seed)
         };
         let counts = run_without_violation(&plan).counts;
         assert!(counts.unknown > 5, "{counts:?}");
@@ -123,12 +123,12 @@ fn unanswered_writes_have_unknown_outcome() {
 #[test]
 fn leadership_transfers_do_not_stop_clients() {
     for seed in SEEDS {
-        let plan = NodesPlan {
+        let plan = Plan {
             faults: (0..8)
                 .map(|n| (2_500 + n * 500, Fault::TransferLeader))
                 .collect(),
             faults_end_ms: 7_000,
-            ..NodesPlan::fault_free(seed)
+            ..Plan::fault_free(seed)
         };
         let outcome = run_without_violation(&plan);
         assert!(outcome.counts.elections > 8, "{:?}", outcome.counts);
@@ -143,7 +143,7 @@ fn leadership_transfers_do_not_stop_clients() {
 #[test]
 fn isolated_node_refuses_requests() {
     for seed in SEEDS {
-        let plan = NodesPlan {
+        let plan = Plan {
             faults: vec![
                 (3_000, Fault::IsolateLeader),
                 (8_000, Fault::Heal),
@@ -151,7 +151,7 @@ fn isolated_node_refuses_requests() {
                 (13_000, Fault::Heal),
             ],
             faults_end_ms: 15_000,
-            ..NodesPlan::fault_free(seed)
+            ..Plan::fault_free(seed)
         };
         let outcome = run_without_violation(&plan);
         let counts = &outcome.counts;
@@ -174,7 +174,7 @@ fn minority_serves_no_stale_reads() {
         let cuts = others.flat_map(move |b| pair.map(|a| (at_ms, Fault::Partition { a, b })));
         cuts.chain([(at_ms + 3_000, Fault::Heal)])
     };
-    let plan = NodesPlan {
+    let plan = Plan {
         hosts: 5,
         founders: 5,
         replicas: 5,
@@ -184,7 +184,7 @@ fn minority_serves_no_stale_reads() {
         dead_after_ms: 30_000,
         faults: (1..=3).flat_map(cut_off).collect(),
         faults_end_ms: 16_000,
-        ..NodesPlan::fault_free(1)
+        ..Plan::fault_free(1)
     };
     let counts = run_without_violation(&plan).counts;
     assert!(counts.refused > 0 && counts.read > 100, "{counts:?}");
@@ -193,10 +193,10 @@ fn minority_serves_no_stale_reads() {
 #[test]
 fn stopping_node_hands_over_leadership() {
     for host in 1..=3 {
-        let plan = NodesPlan {
+        let plan = Plan {
             stops: Some((3_000, host)),
             faults_end_ms: 7_000,
-            ..NodesPlan::fault_free(host as u64)
+            ..Plan::fault_free(host as u64)
         };
         let outcome = run_without_violation(&plan);
         let counts = &outcome.counts;
@@ -206,5 +206,32 @@ fn stopping_node_hands_over_leadership() {
             let late = Duration::from_millis(6_500);
             assert!(*last > late, "host {other} goes on: {last:?}");
         }
+    }
+}
+
+/// The responses to a leader's heartbeat are delayed until another leader has accepted writes. They may confirm reads
+/// that began before the heartbeat, but no later ones.
+#[test]
+fn late_reader_waits_for_next_read_barrier() {
+    for seed in SEEDS {
+        let delayed = |n: u64| {
+            let begins = 2_000 + n * 2_500;
+            [
+                (begins, Fault::HoldLeaderMessages),
+                (begins + 850, Fault::Heal),
+            ]
+        };
+        let plan = Plan {
+            shards: 1,
+            clients: 12,
+            keys: 2,
+            pause_ms: 250,
+            writes_in_ten: 4,
+            faults: (0..6).flat_map(delayed).collect(),
+            faults_end_ms: 17_000,
+            ..Plan::fault_free(seed)
+        };
+        let counts = run_without_violation(&plan).counts;
+        assert!(counts.read > 150, "{counts:?}");
     }
 }

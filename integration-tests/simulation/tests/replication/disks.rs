@@ -4,12 +4,12 @@ use trandb_simulation::{Fault, env_number};
 use trandb_storage::Fsync;
 
 use super::{
-    plan::{DiskPlan, NodesPlan, QuorumLoss},
+    plan::{DiskPlan, Plan, QuorumLoss},
     run::{Outcome, run},
     seeds::hold,
 };
 
-fn passing(plan: &NodesPlan) -> Outcome {
+fn passing(plan: &Plan) -> Outcome {
     let outcome = run(plan);
     if let Some(violation) = &outcome.violation {
         panic!("{plan:#?}\n{violation}");
@@ -30,7 +30,7 @@ fn power_cuts_lose_no_write() {
     hold("power_cuts_lose_no_write", |seed| {
         let mut rng = fastrand::Rng::with_seed(!seed);
         let cuts_ms = vec![rng.u64(100..3_500), rng.u64(4_500..6_000)];
-        NodesPlan {
+        Plan {
             disks: Some(DiskPlan {
                 cuts_ms,
                 ..DiskPlan::default()
@@ -39,23 +39,23 @@ fn power_cuts_lose_no_write() {
             crashes_during_partitions: true,
             quorum_losses: Vec::new(),
             removals: Vec::new(),
-            ..NodesPlan::from_seed(seed)
+            ..Plan::from_seed(seed)
         }
     });
 }
 
 #[test]
 fn membership_changes_survive_on_disk() {
-    hold("membership_changes_survive_on_disk", |seed| NodesPlan {
+    hold("membership_changes_survive_on_disk", |seed| Plan {
         disks: Some(DiskPlan::default()),
-        ..NodesPlan::with_membership_changes(seed)
+        ..Plan::with_membership_changes(seed)
     });
 }
 
 /// `TRANDB_SEEDS` operations are tried on each of two disks, evenly spread. 1,000 tries all.
 #[test]
 fn power_cut_at_any_operation_loses_no_write() {
-    let plan = |cut_at_operation| NodesPlan {
+    let plan = |cut_at_operation| Plan {
         disks: Some(DiskPlan {
             cut_at_operation,
             ..DiskPlan::default()
@@ -70,7 +70,7 @@ fn power_cut_at_any_operation_loses_no_write() {
             (3_000, Fault::CompactLogs),
             (3_100, Fault::Heal),
         ],
-        ..NodesPlan::fault_free(1)
+        ..Plan::fault_free(1)
     };
     let uncut = passing(&plan(None));
     assert!(uncut.counts.snapshots > 0, "{:?}", uncut.counts);
@@ -87,7 +87,7 @@ fn power_cut_at_any_operation_loses_no_write() {
 /// The leader and one follower commit writes. The follower loses them, and then reaches only the third node.
 #[test]
 fn shortened_log_elects_no_leader() {
-    let (total, _) = hold("shortened_log_elects_no_leader", |seed| NodesPlan {
+    let (total, _) = hold("shortened_log_elects_no_leader", |seed| Plan {
         disks: Some(lazy()),
         shards: 1,
         crashes_during_partitions: true,
@@ -104,7 +104,7 @@ fn shortened_log_elects_no_leader() {
             ),
         ],
         faults_end_ms: 9_000,
-        ..NodesPlan::fault_free(seed)
+        ..Plan::fault_free(seed)
     });
     assert!(total.crashes > 0);
 }
@@ -112,11 +112,11 @@ fn shortened_log_elects_no_leader() {
 #[test]
 fn lazy_syncs_survive_single_crashes() {
     let (total, all_must_occur) = hold("lazy_syncs_survive_single_crashes", |seed| {
-        let mut plan = NodesPlan {
+        let mut plan = Plan {
             disks: Some(lazy()),
             quorum_losses: Vec::new(),
             faults_end_ms: 7_000,
-            ..NodesPlan::from_seed(seed)
+            ..Plan::from_seed(seed)
         };
         let back_ms = 50 + seed % 900;
         plan.faults.extend([
@@ -131,14 +131,14 @@ fn lazy_syncs_survive_single_crashes() {
 
 #[test]
 fn lazy_cluster_recovers_from_power_cuts() {
-    let outcome = passing(&NodesPlan {
+    let outcome = passing(&Plan {
         disks: Some(DiskPlan {
             cuts_ms: vec![4_000, 11_000],
             ..lazy()
         }),
         pause_ms: 100,
         faults_end_ms: 17_000,
-        ..NodesPlan::fault_free(1)
+        ..Plan::fault_free(1)
     });
     assert_eq!((outcome.counts.crashes, outcome.counts.members), (6, 3));
     assert!(outcome.last_written[&1].as_secs() > 11);
@@ -146,7 +146,7 @@ fn lazy_cluster_recovers_from_power_cuts() {
 
 #[test]
 fn recovered_groups_survive_a_power_cut() {
-    let outcome = passing(&NodesPlan {
+    let outcome = passing(&Plan {
         disks: Some(DiskPlan {
             cuts_ms: vec![10_000],
             ..DiskPlan::default()
@@ -159,20 +159,20 @@ fn recovered_groups_survive_a_power_cut() {
         // So few writes leave the recovery in the log, and not in a snapshot.
         pause_ms: 1_000,
         faults_end_ms: 11_000,
-        ..NodesPlan::fault_free(1)
+        ..Plan::fault_free(1)
     });
     assert_eq!((outcome.counts.recovered, outcome.counts.members), (3, 5));
 }
 
 #[test]
 fn damaged_node_joins_as_a_new_one() {
-    let outcome = passing(&NodesPlan {
+    let outcome = passing(&Plan {
         disks: Some(DiskPlan {
             rot: true,
             ..DiskPlan::default()
         }),
         faults: vec![(3_500, Fault::CrashLeader { back_ms: 100 })],
-        ..NodesPlan::fault_free(1)
+        ..Plan::fault_free(1)
     });
     assert_eq!((outcome.counts.damaged, outcome.counts.members), (1, 4));
 }

@@ -12,8 +12,8 @@ use trandb_engine::{
 use trandb_simulation::{ClockRate, SimulatedNetwork};
 
 use super::{
-    super::invariants::real_time::{Kept, LOCKS, Promise, TRANSACTED},
     client::CLIENT_TIMEOUT,
+    invariants::real_time::{Kept, LOCKS, Promise, TRANSACTED},
     world::Shared,
 };
 

@@ -7,10 +7,10 @@ use trandb_simulation::Fault;
 use trandb_storage::Fsync;
 
 use super::{
-    plan::{Change, Disaster, DiskPlan, NodesPlan},
+    plan::{Change, Disaster, DiskPlan, Plan},
     run::{Outcome, run},
     seeds::hold,
-    world::NodeCounts,
+    world::Counts,
 };
 
 const ALL: [Disaster; 9] = [
@@ -25,7 +25,7 @@ const ALL: [Disaster; 9] = [
     Disaster::Swap,
 ];
 
-impl NodesPlan {
+impl Plan {
     /// Draws a cluster of three to six nodes, and `count` disasters of the `kinds`.
     fn with_disasters(seed: u64, kinds: &[Disaster], count: usize) -> Self {
         let mut rng = Rng::with_seed(seed);
@@ -64,9 +64,9 @@ impl NodesPlan {
 fn survive<const N: usize>(
     test: &str,
     (kinds, count): (&[Disaster], usize),
-    expected: fn(&NodeCounts) -> [(&'static str, usize); N],
+    expected: fn(&Counts) -> [(&'static str, usize); N],
 ) {
-    let (total, all_must_occur) = hold(test, |seed| NodesPlan::with_disasters(seed, kinds, count));
+    let (total, all_must_occur) = hold(test, |seed| Plan::with_disasters(seed, kinds, count));
     for (what, count) in expected(&total) {
         assert!(count > 0 || !all_must_occur, "no event in any run: {what}");
     }
@@ -122,8 +122,8 @@ fn new_addresses_keep_a_removed_node_out() {
 }
 
 /// Host 1 is removed from four nodes, and its shards take about 20 seconds to arrive at the others.
-fn slow_removal() -> NodesPlan {
-    NodesPlan {
+fn slow_removal() -> Plan {
+    Plan {
         hosts: 4,
         shards: 2,
         keys: 400,
@@ -139,11 +139,11 @@ fn slow_removal() -> NodesPlan {
             Change::Leave { host: 1 },
             Change::Pause { ms: 12_000 },
         ],
-        ..NodesPlan::fault_free(1)
+        ..Plan::fault_free(1)
     }
 }
 
-fn assert_passes(plan: &NodesPlan) -> Outcome {
+fn assert_passes(plan: &Plan) -> Outcome {
     let outcome = run(plan);
     assert_eq!(outcome.violation, None);
     assert!(outcome.counts.snapshots > 1, "{:?}", outcome.counts);
@@ -160,7 +160,7 @@ fn ready_node_serves_a_shard_that_it_receives() {
 /// A node of an earlier release would exit at the later version, and take its votes along.
 #[test]
 fn version_waits_for_a_removed_voter() {
-    assert_passes(&NodesPlan {
+    assert_passes(&Plan {
         first_host_offers: READ_LEASES,
         ..slow_removal()
     });

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use trandb_simulation::Fault;
 
-use super::{super::plan::Change, NodesPlan, SEEDS, run_without_violation};
+use super::{super::plan::Change, Plan, SEEDS, run_without_violation};
 
 /// Followers as faults count them: the leader is not one of them.
 const FIRST_FOLLOWER: usize = 0;
@@ -14,13 +14,13 @@ const SECOND_FOLLOWER: usize = 1;
 #[test]
 fn cluster_grows_to_five_nodes() {
     for seed in SEEDS {
-        let plan = NodesPlan {
+        let plan = Plan {
             hosts: 5,
             founders: 1,
             newcomers_ms: 1_500,
             shards: 5,
             faults_end_ms: 9_000,
-            ..NodesPlan::fault_free(seed)
+            ..Plan::fault_free(seed)
         };
         let outcome = run_without_violation(&plan);
         let counts = &outcome.counts;
@@ -36,13 +36,13 @@ fn cluster_grows_to_five_nodes() {
 #[test]
 fn removed_node_stops_and_may_rejoin() {
     for (seed, host) in (1..).zip(1..=4) {
-        let plan = NodesPlan {
+        let plan = Plan {
             hosts: 4,
             founders: 4,
             shards: 4,
             removals: vec![(3_000, host, (host % 2 == 0).then_some(2_000))],
             faults_end_ms: 9_000,
-            ..NodesPlan::fault_free(seed)
+            ..Plan::fault_free(seed)
         };
         let outcome = run_without_violation(&plan);
         let counts = &outcome.counts;
@@ -61,7 +61,7 @@ fn removed_node_stops_and_may_rejoin() {
 fn retired_replica_rejects_votes_for_stale_logs() {
     for seed in SEEDS {
         let cut = |a, b| (2_000, Fault::Partition { a, b });
-        let plan = NodesPlan {
+        let plan = Plan {
             hosts: 4,
             founders: 3,
             newcomers_ms: 2_200,
@@ -69,7 +69,7 @@ fn retired_replica_rejects_votes_for_stale_logs() {
             faults: vec![cut(1, 2), cut(2, 4), (7_000, Fault::Heal)],
             keys: 8,
             faults_end_ms: 9_000,
-            ..NodesPlan::fault_free(seed)
+            ..Plan::fault_free(seed)
         };
         run_without_violation(&plan);
     }
@@ -79,13 +79,13 @@ fn retired_replica_rejects_votes_for_stale_logs() {
 #[test]
 fn a_cluster_shrinks_to_one_node() {
     for seed in 1..6 {
-        let plan = NodesPlan {
+        let plan = Plan {
             removals: vec![(3_000, 1, None), (6_000, 2, None)],
             // High latency lets nodes learn of the removal before the replicas have moved.
             faults: vec![(5_500, Fault::Latency { max_ms: 150 })],
             shards: 6,
             faults_end_ms: 12_000,
-            ..NodesPlan::fault_free(seed)
+            ..Plan::fault_free(seed)
         };
         let outcome = run_without_violation(&plan);
         let counts = &outcome.counts;
@@ -99,13 +99,13 @@ fn a_cluster_shrinks_to_one_node() {
 #[test]
 fn removed_node_of_protocol_6_stays_until_its_votes_have_moved() {
     for seed in 1..6 {
-        let plan = NodesPlan {
+        let plan = Plan {
             first_host_offers: trandb_cluster::protocol::READ_LEASES,
             removals: vec![(3_000, 2, None), (6_000, 3, None)],
             faults: vec![(5_500, Fault::Latency { max_ms: 150 })],
             shards: 6,
             faults_end_ms: 12_000,
-            ..NodesPlan::fault_free(seed)
+            ..Plan::fault_free(seed)
         };
         let outcome = run_without_violation(&plan);
         assert_eq!(outcome.counts.removed, 2, "{:?}", outcome.counts);
@@ -121,7 +121,7 @@ fn removed_node_of_protocol_6_stays_until_its_votes_have_moved() {
 #[test]
 fn removal_during_downtime_keeps_the_quorum() {
     for (seed, host, leaving) in [(1, 1, 2), (2, 2, 3), (3, 3, 1)] {
-        let plan = NodesPlan {
+        let plan = Plan {
             changes: vec![Change::Restart {
                 host,
                 back_ms: 4_000,
@@ -129,7 +129,7 @@ fn removal_during_downtime_keeps_the_quorum() {
             }],
             clients: 1,
             faults_end_ms: 12_000,
-            ..NodesPlan::fault_free(seed)
+            ..Plan::fault_free(seed)
         };
         let counts = run_without_violation(&plan).counts;
         assert_eq!((counts.crashes, counts.removed), (1, 1), "{counts:?}");
@@ -147,7 +147,7 @@ fn removed_node_with_outdated_map_exits() {
         435_955_214_677,
         418_664_398_539,
     ] {
-        run_without_violation(&NodesPlan::with_membership_changes(seed));
+        run_without_violation(&Plan::with_membership_changes(seed));
     }
 }
 
@@ -159,12 +159,12 @@ fn late_replacement_receives_snapshots() {
             host: 2,
             back_ms: 3_000,
         };
-        let plan = NodesPlan {
+        let plan = Plan {
             faults: vec![(3_000, fault)],
             log_compact_at_bytes: 4_000,
             pause_ms: 10,
             faults_end_ms: 9_000,
-            ..NodesPlan::fault_free(seed)
+            ..Plan::fault_free(seed)
         };
         let counts = run_without_violation(&plan).counts;
         assert_eq!((counts.crashes, counts.members), (1, 4), "{counts:?}");
@@ -179,7 +179,7 @@ fn late_replacement_receives_snapshots() {
 #[test]
 fn new_node_refuses_messages_to_its_predecessor() {
     for seed in 1..4 {
-        let plan = NodesPlan {
+        let plan = Plan {
             hosts: 5,
             founders: 5,
             shards: 1,
@@ -204,7 +204,7 @@ fn new_node_refuses_messages_to_its_predecessor() {
                 (9_000, Fault::Heal),
             ],
             faults_end_ms: 11_000,
-            ..NodesPlan::fault_free(seed)
+            ..Plan::fault_free(seed)
         };
         let counts = run_without_violation(&plan).counts;
         assert_eq!((counts.crashes, counts.members), (1, 6), "{counts:?}");
@@ -215,10 +215,10 @@ fn new_node_refuses_messages_to_its_predecessor() {
 #[test]
 fn later_node_takes_over_duplicate_name() {
     for seed in SEEDS {
-        let plan = NodesPlan {
+        let plan = Plan {
             duplicate_name: Some((3_000, 1)),
             faults_end_ms: 8_000,
-            ..NodesPlan::fault_free(seed)
+            ..Plan::fault_free(seed)
         };
         let outcome = run_without_violation(&plan);
         assert_eq!(outcome.counts.members, 4, "{:?}", outcome.counts);
@@ -235,18 +235,73 @@ fn later_node_takes_over_duplicate_name() {
 #[test]
 fn superseded_member_has_no_vote() {
     for seed in SEEDS {
-        let plan = NodesPlan {
+        let plan = Plan {
             faults: vec![(2_500, Fault::Isolate { host: 1 }), (7_000, Fault::Heal)],
             duplicate_name: Some((3_500, 1)),
             pause_ms: 10,
             log_compact_at_bytes: 4_000,
             faults_end_ms: 12_000,
-            ..NodesPlan::fault_free(seed)
+            ..Plan::fault_free(seed)
         };
         let outcome = run_without_violation(&plan);
         assert_eq!(outcome.counts.members, 4, "{:?}", outcome.counts);
         let last = outcome.last_written[&4];
         let late = Duration::from_millis(11_500);
         assert!(last > late, "the new one writes until the end: {last:?}");
+    }
+}
+
+/// Five nodes that all hold the only shard.
+fn five_replicas(seed: u64, faults: Vec<(u64, Fault)>) -> Plan {
+    Plan {
+        hosts: 5,
+        founders: 5,
+        replicas: 5,
+        shards: 1,
+        clients: 1,
+        faults,
+        faults_end_ms: 9_000,
+        ..Plan::fault_free(seed)
+    }
+}
+
+/// A crashed learner must not block the membership change.
+#[test]
+fn crashed_learner_is_replaced() {
+    for seed in SEEDS {
+        let crash = |at_ms| {
+            (
+                at_ms,
+                Fault::Crash {
+                    host: 3,
+                    back_ms: 100,
+                },
+            )
+        };
+        let plan = Plan {
+            crashes_during_partitions: true,
+            ..five_replicas(seed, [2_500, 2_700, 2_950, 3_250].map(crash).into())
+        };
+        let counts = run_without_violation(&plan).counts;
+        assert_eq!(counts.crashes, 4, "{counts:?}");
+    }
+}
+
+/// The successor of the leader has to complete a change whose configuration is joint.
+#[test]
+fn membership_change_survives_its_leader() {
+    for fault in [Fault::CrashLeader { back_ms: 300 }, Fault::IsolateLeader] {
+        for seed in SEEDS {
+            let crash = Fault::CrashFollower {
+                nth: FIRST_FOLLOWER,
+                back_ms: 100,
+            };
+            let plan = Plan {
+                joint_fault: Some(fault),
+                ..five_replicas(seed, vec![(2_500, crash), (7_000, Fault::Heal)])
+            };
+            let counts = run_without_violation(&plan).counts;
+            assert!(counts.joint_faults > 0, "{fault:?}: {counts:?}");
+        }
     }
 }

@@ -8,15 +8,10 @@ use trandb_common::{Key, Value};
 use trandb_engine::{Command, Condition, Layout, Reply, Shard};
 use trandb_storage::{DataDir, Journal, JournalDriver, JournalOptions, disk::SimulatedDisk};
 
-use super::{super::invariants::History, plan::NodesPlan};
+use super::{super::invariants::History, plan::Plan};
 
 /// Fills an empty disk as a conversion leaves it. Each key of the plan has a value that a client has seen.
-pub(super) fn convert(
-    disk: &SimulatedDisk,
-    config: &Config,
-    plan: &NodesPlan,
-    history: &mut History,
-) {
+pub(super) fn convert(disk: &SimulatedDisk, config: &Config, plan: &Plan, history: &mut History) {
     let directory = DataDir::on_disk(Arc::new(disk.clone())).expect("an empty disk");
     let options = JournalOptions {
         driver: JournalDriver::Owner,

@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, num::NonZeroU8};
 use fastrand::Rng;
 use trandb_simulation::{Fault, FaultKind, draw_faults};
 
-use super::plan::{Change, NodesPlan};
+use super::plan::{Change, Plan};
 
 /// The largest cluster.
 const HOSTS: usize = 5;
@@ -16,7 +16,7 @@ const HOSTS: usize = 5;
 /// When the link faults end, in milliseconds.
 const FAULTS_MS: u64 = 15_000;
 
-impl NodesPlan {
+impl Plan {
     /// Draws a cluster and its membership changes. Two thirds of the seeds have no other faults.
     pub(crate) fn with_membership_changes(seed: u64) -> Self {
         let mut rng = Rng::with_seed(seed);

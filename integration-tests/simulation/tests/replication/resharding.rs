@@ -4,12 +4,12 @@ use fastrand::Rng;
 use trandb_simulation::Fault;
 
 use super::{
-    plan::{DiskPlan, NodesPlan},
+    plan::{DiskPlan, Plan},
     seeds::hold,
 };
 
 /// Asks for the same doubling every second, since a node may be down or without a leader.
-fn with_resharding(mut plan: NodesPlan, rng: &mut Rng) -> NodesPlan {
+fn with_resharding(mut plan: Plan, rng: &mut Rng) -> Plan {
     let doublings = if plan.shards <= 2 {
         rng.usize(1..=2)
     } else {
@@ -30,7 +30,7 @@ fn power_cuts_during_splits_lose_no_write() {
     let (total, all_must_occur) = hold("power_cuts_during_splits_lose_no_write", |seed| {
         let rng = &mut Rng::with_seed(!seed);
         let cuts_ms = vec![rng.u64(1_200..3_500), rng.u64(4_500..6_000)];
-        let plan = NodesPlan {
+        let plan = Plan {
             disks: Some(DiskPlan {
                 cuts_ms,
                 ..DiskPlan::default()
@@ -39,7 +39,7 @@ fn power_cuts_during_splits_lose_no_write() {
             crashes_during_partitions: true,
             quorum_losses: Vec::new(),
             removals: Vec::new(),
-            ..NodesPlan::from_seed(seed)
+            ..Plan::from_seed(seed)
         };
         with_resharding(plan, rng)
     });
@@ -49,9 +49,9 @@ fn power_cuts_during_splits_lose_no_write() {
 #[test]
 fn membership_changes_during_splits_lose_no_write() {
     let (total, all_must_occur) = hold("membership_changes_during_splits_lose_no_write", |seed| {
-        let plan = NodesPlan::with_replica_changes(seed);
+        let plan = Plan::with_replica_changes(seed);
         with_resharding(
-            NodesPlan {
+            Plan {
                 shards: plan.shards.min(3),
                 ..plan
             },
@@ -67,7 +67,7 @@ fn converted_server_grows_without_a_loss() {
     let (total, all_must_occur) = hold("converted_server_grows_without_a_loss", |seed| {
         let rng = &mut Rng::with_seed(!seed);
         let cuts_ms = vec![rng.u64(100..3_500), rng.u64(4_500..6_000)];
-        let plan = NodesPlan {
+        let plan = Plan {
             disks: Some(DiskPlan {
                 cuts_ms,
                 is_converted: true,
@@ -80,7 +80,7 @@ fn converted_server_grows_without_a_loss() {
             crashes_during_partitions: true,
             quorum_losses: Vec::new(),
             removals: Vec::new(),
-            ..NodesPlan::from_seed(seed)
+            ..Plan::from_seed(seed)
         };
         with_resharding(plan, rng)
     });

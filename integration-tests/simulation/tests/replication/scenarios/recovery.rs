@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use trandb_simulation::Fault;
 
-use super::{super::plan::QuorumLoss, NodesPlan, run_without_violation};
+use super::{super::plan::QuorumLoss, Plan, run_without_violation};
 
 /// The cluster loses its quorum again after the first recovery, with another survivor.
 #[test]
 fn cluster_recovers_from_one_survivor() {
     let hosts = || (1..=3).flat_map(|first| [1, 2, 3].map(|second| (first, second)));
     for (seed, (first, second)) in (1..).zip(hosts()) {
-        let plan = NodesPlan {
+        let plan = Plan {
             quorum_losses: [(3_000, first), (12_000, second)]
                 .map(|(at_ms, left)| QuorumLoss {
                     at_ms,
@@ -20,7 +20,7 @@ fn cluster_recovers_from_one_survivor() {
                 })
                 .to_vec(),
             faults_end_ms: 18_000,
-            ..NodesPlan::fault_free(seed)
+            ..Plan::fault_free(seed)
         };
         let outcome = run_without_violation(&plan);
         let counts = &outcome.counts;
@@ -37,7 +37,7 @@ fn cluster_recovers_from_one_survivor() {
 /// but does not respond yet.
 #[test]
 fn joining_node_does_not_abort_recovery() {
-    let plan = NodesPlan {
+    let plan = Plan {
         hosts: 5,
         founders: 5,
         replicas: 5,
@@ -64,7 +64,7 @@ fn joining_node_does_not_abort_recovery() {
             isolated: None,
         }],
         faults_end_ms: 25_566,
-        ..NodesPlan::fault_free(903_782_872_200)
+        ..Plan::fault_free(903_782_872_200)
     };
     let outcome = run_without_violation(&plan);
     assert!(outcome.counts.recovered > 0, "{:?}", outcome.counts);
@@ -75,14 +75,14 @@ fn joining_node_does_not_abort_recovery() {
 fn isolated_node_joins_the_recovered_cluster() {
     let hosts = [(1, 2), (1, 3), (2, 1), (2, 3), (3, 1), (3, 2)];
     for (seed, (left, cut_off)) in (1..).zip(hosts) {
-        let plan = NodesPlan {
+        let plan = Plan {
             quorum_losses: vec![QuorumLoss {
                 at_ms: 3_000,
                 survivor: left,
                 isolated: Some(cut_off),
             }],
             faults_end_ms: 14_000,
-            ..NodesPlan::fault_free(seed)
+            ..Plan::fault_free(seed)
         };
         let outcome = run_without_violation(&plan);
         let counts = &outcome.counts;
