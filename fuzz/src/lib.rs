@@ -16,6 +16,7 @@ mod changes_file;
 mod client_answer;
 mod configuration;
 mod connection_bytes;
+mod engine;
 mod event_stream;
 mod history;
 mod import_lines;
@@ -28,9 +29,7 @@ mod precondition;
 mod program;
 mod request;
 mod response;
-mod shard;
 mod transaction_body;
-mod transactions;
 
 use std::{future::Future, num::NonZeroU16, sync::Arc, time::Duration};
 
@@ -42,6 +41,7 @@ pub use self::{
     client_answer::client_answer,
     configuration::configuration,
     connection_bytes::{compare_paths, connection_bytes},
+    engine::{shard, transactions},
     event_stream::event_stream,
     history::{history_edn, history_json, history_log},
     import_lines::import_lines,
@@ -53,9 +53,7 @@ pub use self::{
     precondition::version_and_etag,
     program::program,
     request::request,
-    shard::shard,
     transaction_body::transaction_body,
-    transactions::transactions,
 };
 
 /// The function of a fuzz target.

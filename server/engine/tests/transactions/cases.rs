@@ -4,6 +4,7 @@ use std::num::NonZeroU16;
 
 use trandb_common::{
     KeyRange, Version,
+    limits::OUTCOME_BYTES_MAX,
     predicate::{
         KeyCondition, Predicates, RangeCheck, RangeDelete, RangeRead, RangeTest, ValueTest,
     },
@@ -12,7 +13,7 @@ use trandb_engine::{Check, Mutation, Transaction, TransactionOps, Update, ValidT
 
 use super::{
     keys::{key, value},
-    simulation::{Config, EPOCH, transaction},
+    world::{EPOCH, Limits, World, transaction},
 };
 
 /// Parses a body: `x@0?1` checks for version 1, `x@0?` for absence, `x@0` reads, `x@0=v` puts,
@@ -98,16 +99,58 @@ fn add_range(
     }
 }
 
+impl World {
+    /// A transaction with an unused id and retained results.
+    pub(crate) fn parse(&self, text: &str) -> Transaction {
+        transaction(
+            self.clients.len() as u128,
+            body(text, self.count).retaining_results(),
+        )
+    }
+}
+
+/// The beginning of a run.
+#[derive(Debug, Clone)]
+pub(crate) struct Case {
+    pub(crate) shards: NonZeroU16,
+    /// The writes before the run. Versions start at 1 in each shard.
+    initial: Vec<Mutation>,
+    pub(crate) clients: Vec<Transaction>,
+    /// Plain writes during the run.
+    puts: Vec<Mutation>,
+    /// The memory for outcomes of each shard, in bytes.
+    pub(crate) outcome_budget: u64,
+    /// Whether the clients follow the contention policy, and begin at the gates.
+    pub(crate) has_gates: bool,
+}
+
+impl Case {
+    /// Starts all clients.
+    pub(crate) fn start(&self, limits: Limits) -> World {
+        let mut world = World::with_outcome_budget(self.shards.get(), self.outcome_budget);
+        assert!(self.initial.iter().all(|put| world.write(put)));
+        for client in self.clients.iter().cloned() {
+            if self.has_gates {
+                world.start_under_policy(client, true);
+            } else {
+                world.start(client);
+            }
+        }
+        (world.pending_writes, world.remaining) = (self.puts.clone(), limits);
+        world
+    }
+}
+
 /// Creates clients with these bodies. `initial` and `puts` contain words like `x@0=v`. The prefix
 /// `#n` sets the transaction's id, so that two clients can share one.
-pub(crate) fn config(shards: u16, initial: &str, bodies: &[&str], puts: &str) -> Config {
+pub(crate) fn case(shards: u16, initial: &str, bodies: &[&str], puts: &str) -> Case {
     let shards = NonZeroU16::new(shards).expect("not 0");
     let pairs = |text: &str| {
         let words = text.split_whitespace();
         words
             .map(|word| {
                 let (name, text) = word.split_once('=').expect("key=value");
-                (key(name, shards), value(text))
+                Mutation::put(key(name, shards), value(text), None)
             })
             .collect()
     };
@@ -118,19 +161,26 @@ pub(crate) fn config(shards: u16, initial: &str, bodies: &[&str], puts: &str) ->
         }
     };
     let clients = bodies.iter().enumerate().map(client).collect();
-    Config::new(shards, pairs(initial), clients, pairs(puts))
+    Case {
+        shards,
+        initial: pairs(initial),
+        clients,
+        puts: pairs(puts),
+        outcome_budget: OUTCOME_BYTES_MAX,
+        has_gates: false,
+    }
 }
 
 /// Sets that cover every kind of conflict in the protocol.
-pub(crate) fn all() -> Vec<(&'static str, Config)> {
+pub(crate) fn all() -> Vec<(&'static str, Case)> {
     let mut all = vec![
         (
             "one shard",
-            config(2, "x@0=0", &["x@0?1 x@0 x@0=a", "x@0 x@0=b"], ""),
+            case(2, "x@0=0", &["x@0?1 x@0 x@0=a", "x@0 x@0=b"], ""),
         ),
         (
             "two writers of two shards",
-            config(
+            case(
                 2,
                 "x@0=0 y@1=0",
                 &["x@0 y@1 x@0=a y@1=a", "x@0 y@1 y@1=b x@0=b"],
@@ -139,7 +189,7 @@ pub(crate) fn all() -> Vec<(&'static str, Config)> {
         ),
         (
             "two transfers with checks",
-            config(
+            case(
                 2,
                 "x@0=0 y@1=0",
                 &["x@0?1 y@1?1 x@0=a y@1=a", "y@1?1 x@0?1 y@1=b x@0=b"],
@@ -148,39 +198,39 @@ pub(crate) fn all() -> Vec<(&'static str, Config)> {
         ),
         (
             "write skew",
-            config(2, "x@0=0 y@1=0", &["y@1?1 x@0=a", "x@0?1 y@1=b"], ""),
+            case(2, "x@0=0 y@1=0", &["y@1?1 x@0=a", "x@0?1 y@1=b"], ""),
         ),
         (
             "a reader, a writer and a plain write",
-            config(2, "x@0=0 y@1=0", &["x@0=a y@1=a", "x@0 y@1"], "y@1=p"),
+            case(2, "x@0=0 y@1=0", &["x@0=a y@1=a", "x@0 y@1"], "y@1=p"),
         ),
         (
             "a check and a plain write",
-            config(2, "x@0=0 y@1=0", &["x@0=a y@1?1"], "y@1=p"),
+            case(2, "x@0=0 y@1=0", &["x@0=a y@1?1"], "y@1=p"),
         ),
         (
             "sent twice under one id",
-            config(2, "", &["#7 x@0=a y@1=a", "#7 x@0=a y@1=a"], ""),
+            case(2, "", &["#7 x@0=a y@1=a", "#7 x@0=a y@1=a"], ""),
         ),
         (
             "one id, two bodies",
-            config(2, "", &["#7 x@0=a y@1=a", "#7 x@0=b y@1=b"], ""),
+            case(2, "", &["#7 x@0=a y@1=a", "#7 x@0=b y@1=b"], ""),
         ),
         (
             "sent twice, with a check that fails until a plain write",
-            config(2, "y@1=0", &["#7 x@0=a y@1?2", "#7 x@0=a y@1?2"], "y@1=p"),
+            case(2, "y@1=0", &["#7 x@0=a y@1?2", "#7 x@0=a y@1?2"], "y@1=p"),
         ),
         (
             "one id, two bodies, one shard",
-            config(2, "", &["#7 x@0=a", "#7 x@0=b"], ""),
+            case(2, "", &["#7 x@0=a", "#7 x@0=b"], ""),
         ),
         (
             "one shard and two shards",
-            config(2, "", &["x@0=a y@1=a", "y@1=b"], ""),
+            case(2, "", &["x@0=a y@1=a", "y@1=b"], ""),
         ),
         (
             "deletes and creates",
-            config(
+            case(
                 2,
                 "x@0=0 y@1=0",
                 &["x@0! y@1!", "x@0? y@1? x@0=b y@1=b"],
@@ -189,7 +239,7 @@ pub(crate) fn all() -> Vec<(&'static str, Config)> {
         ),
         (
             "three shards, a ring",
-            config(
+            case(
                 3,
                 "x@0=0 y@1=0 z@2=0",
                 &["x@0=a y@1=a z@2", "y@1=b z@2=b x@0", "z@2=c x@0=c y@1"],
@@ -197,13 +247,10 @@ pub(crate) fn all() -> Vec<(&'static str, Config)> {
             ),
         ),
     ];
-    let mut generated_ids = config(2, "x@0=0", &["x@0 x@0=a y@1=a", "x@0 x@0=b"], "");
+    let mut generated_ids = case(2, "x@0=0", &["x@0 x@0=a y@1=a", "x@0 x@0=b"], "");
     for client in &mut generated_ids.clients {
         client.retain_outcome = false;
     }
     all.push(("generated ids", generated_ids));
-    for (_, config) in &mut all {
-        config.limits.retries = 4;
-    }
     all
 }

@@ -13,7 +13,7 @@ use trandb_engine::{
 use super::{
     cases::body,
     keys::key,
-    simulation::{EPOCH, transaction},
+    world::{EPOCH, transaction},
 };
 
 pub(crate) const NOW: LogTime = LogTime(1_000);

@@ -1,124 +1,99 @@
 //! Fault injection after every step of every path, once and twice. Each run then continues to its
 //! end, and resolvers must clean up (omicron tests its sagas in the same way).
 
+use std::panic::{self, AssertUnwindSafe};
+
 use super::{
     cases,
-    simulation::{Action, Config, Limits, Simulation},
+    world::{Action, Limits, World},
 };
 
 /// Enough of every fault.
 const ALL: Limits = Limits {
-    duplicates: 9,
-    faults: 9,
-    crashes: 9,
-    time_outs: 9,
-    retries: 4,
-    resolvers: 9,
-    ticks: 9,
     waiters: 0,
+    aborts: 0,
+    ..Limits::all(9)
 };
 
-/// The faults that are possible now.
-fn possible_faults(system: &Simulation) -> Vec<Action> {
-    let mut actions = system.actions();
-    actions.retain(|action| !action.is_fault_free());
-    actions
+/// Runs without faults to the end.
+fn finish(world: &mut World) {
+    for _ in 0..1_000 {
+        match world.next_fault_free_action() {
+            Some(action) => world.act(&action),
+            None => return,
+        }
+    }
+    panic!("the run does not end");
 }
 
-/// Runs to the end without further faults and checks the invariants.
-fn finish(config: &Config, mut system: Simulation, what: &dyn Fn() -> String) {
-    let rest = system.run_without_faults(config);
-    system.assert_no_violations(|| format!("{}then {rest:#?}", what()));
-    let end = system.recover_without_clients(config);
-    end.assert_no_violations(|| format!("{}then {rest:#?}, and resolvers", what()));
-}
-
-/// Runs every path with up to `depth` faults, and returns the number of runs.
-fn explore_faults(name: &str, config: &Config, depth: usize) -> usize {
-    let mut config = config.clone();
-    config.limits = ALL;
-    let mut runs = 0;
-    walk(
-        &config,
-        Simulation::new(&config),
-        &mut Vec::new(),
-        depth,
-        &mut |system, path| {
-            runs += 1;
-            finish(&config, system, &|| format!("{name}: {path:#?}\n"));
-        },
-    );
+/// Runs every path that contains exactly `depth` faults, and returns the number of runs.
+fn walk(mut world: World, path: &mut Vec<Action>, depth: usize) -> usize {
+    if depth == 0 {
+        finish(&mut world);
+        world.assert_recovers();
+        return 1;
+    }
+    let (begun, mut runs) = (path.len(), 0);
+    loop {
+        for fault in world
+            .actions()
+            .into_iter()
+            .filter(|action| !action.is_fault_free())
+        {
+            let mut other = world.clone();
+            path.push(fault);
+            other.act(&fault);
+            runs += walk(other, path, depth - 1);
+            path.pop();
+        }
+        let Some(action) = world.next_fault_free_action() else {
+            break;
+        };
+        path.push(action);
+        world.act(&action);
+    }
+    path.truncate(begun);
     runs
 }
 
-/// Visits every path that contains exactly `depth` faults.
-fn walk(
-    config: &Config,
-    mut system: Simulation,
-    path: &mut Vec<Action>,
-    depth: usize,
-    found: &mut impl FnMut(Simulation, &[Action]),
-) {
-    let begun = path.len();
-    if depth == 0 {
-        found(system, path);
-        return;
-    }
-    loop {
-        for trouble in possible_faults(&system) {
-            let mut other = system.clone();
-            other.act(config, &trouble);
-            path.push(trouble);
-            walk(config, other, path, depth - 1, found);
-            path.pop();
-        }
-        let Some(action) = system.next_fault_free_action() else {
-            break;
-        };
-        system.act(config, &action);
-        path.push(action);
-    }
-    path.truncate(begun);
+fn explore_faults(name: &str, world: World, depth: usize) -> usize {
+    let mut path = Vec::new();
+    let runs = panic::catch_unwind(AssertUnwindSafe(|| walk(world, &mut path, depth)));
+    runs.unwrap_or_else(|_| panic!("{name} fails after {path:#?}"))
 }
 
 #[test]
 fn fault_free_run_answers_every_client() {
-    for (name, config) in cases::all() {
-        let mut system = Simulation::new(&config);
-        let taken = system.run_without_faults(&config);
-        system.assert_no_violations(|| format!("{name}: {taken:#?}"));
-        for client in 0..config.clients.len() {
-            assert!(
-                system.outcome(client).is_some(),
-                "{name}: {client} {taken:#?}"
-            );
-        }
-        for shard in &system.shards {
+    for (name, case) in cases::all() {
+        let mut world = case.start(ALL);
+        finish(&mut world);
+        assert!(
+            world.clients.iter().all(|client| client.outcome.is_some()),
+            "{name}"
+        );
+        for shard in &world.shards {
             assert!(shard.is_unlocked() && shard.prepared_count() == 0, "{name}");
         }
-        system
-            .recover_without_clients(&config)
-            .assert_no_violations(|| name.to_owned());
+        world.assert_recovers();
     }
 }
 
 #[test]
 fn single_fault_after_every_step() {
-    for (name, config) in cases::all() {
-        let runs = explore_faults(name, &config, 1);
-        println!("{name}: {runs} runs");
+    for (name, case) in cases::all() {
+        let runs = explore_faults(name, case.start(ALL), 1);
         assert!(runs > 20, "{name}: {runs} runs");
     }
 }
 
+/// Three shards are for the model and for walks.
 #[test]
 fn two_faults_after_every_two_steps() {
-    for (name, config) in cases::all() {
-        if config.shards.get() > 2 {
-            continue; // Three shards are for the model and for random walks.
-        }
-        let runs = explore_faults(name, &config, 2);
-        println!("{name}: {runs} runs");
+    for (name, case) in cases::all()
+        .into_iter()
+        .filter(|(_, case)| case.shards.get() < 3)
+    {
+        let runs = explore_faults(name, case.start(ALL), 2);
         assert!(runs > 400, "{name}: {runs} runs");
     }
 }

@@ -10,7 +10,7 @@ use trandb_engine::{
 
 use super::{
     cases::body,
-    simulation::{EPOCH, transaction},
+    world::{EPOCH, transaction},
 };
 
 const EXPIRES: LogTime = LogTime(5_000);

@@ -13,7 +13,7 @@ use trandb_engine::{
 use super::{
     cases::body,
     keys::key,
-    simulation::{EPOCH, NOW, TIMEOUT},
+    world::{EPOCH, NOW, TIMEOUT},
 };
 
 const SHARDS: NonZeroU16 = NonZeroU16::new(6).expect("not 0");

@@ -12,7 +12,7 @@ use trandb_engine::{
 use super::{
     cases::body,
     keys::{key, value},
-    simulation::{EPOCH, EXPIRED, NOW},
+    world::{EPOCH, EXPIRED, NOW, request_for},
 };
 
 const WAIT: Duration = Duration::from_millis(100);
@@ -55,13 +55,6 @@ fn finalize(attempt: u128, decision: Decision) -> Command {
         expires: EXPIRED,
         now: NOW,
     })
-}
-
-pub(crate) fn request_for(command: Command) -> GateRequest {
-    match Decisions::in_command(&command) {
-        Some(decisions) => GateRequest::Decided(command, decisions),
-        None => GateRequest::Command(command),
-    }
 }
 
 /// A shard behind its gate. `x@0` has the value 5 and the version 1.

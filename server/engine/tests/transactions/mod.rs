@@ -1,25 +1,26 @@
 //! Transactions across several shards, with the real coordinators, resolvers and shards.
 //!
-//! `simulation` connects them without a runtime: it lists the possible next actions and executes
-//! the chosen one. `oracle` checks every command, reply and outcome.
+//! `world` connects them without a runtime, and judges each step. Three kinds of tests choose its steps: `crash` puts
+//! faults after every step, `model` and `explored` try every order, and `walks` draws them.
 
 mod cases;
 mod change_logs;
 mod coordinator;
 mod crash;
 mod expiry;
+mod explored;
 mod fairness;
 mod gates;
 mod keys;
 mod log_time;
 mod model;
 mod optimistic_reads;
-mod oracle;
 mod outcome_budget;
-mod random;
 mod ranges;
 mod resolver;
 mod scripts;
-mod simulation;
-mod snapshot;
+mod sessions;
+mod views;
+pub(crate) mod walks;
 mod without_outcome;
+mod world;

@@ -2,19 +2,18 @@
 
 use std::num::NonZeroU16;
 
-use proptest::prelude::*;
 use trandb_common::Key;
 use trandb_engine::{
     Command, Condition, LogTime, Mutation, Observation, OptimisticRead, Query, QueryReply,
-    RangeResults, Shard, ShardId, SnapshotRestorer, TimedWrite, TransactionOutcome, Unsettled,
-    route,
+    RangeResults, Shard, ShardId, SnapshotRestorer, TimedWrite, TransactionOps, TransactionOutcome,
+    Unsettled, ValidTransaction, route,
 };
 
 use super::{
     cases::body,
     keys::{key, value},
-    random::any_config,
-    simulation::{EPOCH, NOW, Simulation},
+    walks::seeded,
+    world::{EPOCH, NOW, Walk},
 };
 
 const TWO: NonZeroU16 = NonZeroU16::new(2).expect("not 0");
@@ -30,7 +29,11 @@ struct Reader {
 
 impl Reader {
     fn new(text: &str, shards: NonZeroU16) -> Self {
-        let read = OptimisticRead::new(&body(text, shards), shards).expect("no writes");
+        Self::of(&body(text, shards), shards)
+    }
+
+    fn of(body: &ValidTransaction, shards: NonZeroU16) -> Self {
+        let read = OptimisticRead::new(body, shards).expect("no writes");
         Self {
             queries: read.observe(NOW),
             observations: Vec::new(),
@@ -72,45 +75,50 @@ impl Reader {
     }
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig::with_cases(1000))]
-
-    /// Each try peeks at the shards as they were when the try before it began.
-    #[test]
-    fn confirmed_read_shows_one_moment_of_its_try(
-        config in any_config(),
-        choices in prop::collection::vec(any::<(bool, prop::sample::Index)>(), 0..160),
-        peeks: bool,
-    ) {
-        let names = (0..config.shards.get()).map(|shard| format!("x@{shard} y@{shard}"));
-        let text = names.collect::<Vec<_>>().join(" ");
-        let keys = body(&text, config.shards).operations().reads.clone();
-        let mut system = Simulation::new(&config);
-        let (mut reader, mut copies) = (Reader::new(&text, config.shards), system.shards.clone());
-        let mut moments: Vec<Vec<_>> = Vec::new();
-        for (is_readers_turn, choice) in choices {
-            moments.push(keys.iter().map(|key| system.oracle.value(key)).collect());
-            let actions = system.actions();
-            if !is_readers_turn && !actions.is_empty() {
-                system.act(&config, choice.get(&actions));
+/// Half of the tries peek at the shards as they were when the try before it began.
+#[test]
+fn confirmed_read_shows_one_moment_of_its_try() {
+    let mut confirmed = 0;
+    for choices in seeded(100) {
+        let mut walk = Walk::new(choices, &[]);
+        let mut copies = walk.world.shards.clone();
+        for _ in 0..100 {
+            walk.step();
+            let named = walk.world.keys.keys().cloned().collect::<Vec<_>>();
+            let keys: Vec<_> = named.into_iter().filter(|_| walk.below(2) == 0).collect();
+            let Ok(body) = ValidTransaction::new(TransactionOps {
+                reads: keys.clone(),
+                ..TransactionOps::default()
+            }) else {
                 continue;
+            };
+            let earlier = std::mem::replace(&mut copies, walk.world.shards.clone());
+            let mut reader = Reader::of(&body, walk.world.count);
+            if walk.below(2) == 0 {
+                reader = reader.peek(&earlier);
             }
-            let stepped = reader.step(&system.shards, NOW);
-            if let Some(outcome) = stepped.is_ok().then(|| reader.outcome()).flatten() {
-                let TransactionOutcome::Committed { reads: Some(reads), .. } = outcome else {
-                    panic!("{outcome:?}");
-                };
-                prop_assert!(moments.contains(&reads), "{reads:?} is none of {moments:?}");
-            }
-            if stepped.is_err() || reader.queries.is_empty() {
-                reader = Reader::new(&text, config.shards);
-                if peeks {
-                    reader = reader.peek(&std::mem::replace(&mut copies, system.shards.clone()));
+            let mut moments = vec![walk.world.contents.clone()];
+            while !reader.queries.is_empty() && reader.step(&walk.world.shards, NOW).is_ok() {
+                if let Some(TransactionOutcome::Committed {
+                    reads: Some(reads), ..
+                }) = reader.outcome()
+                {
+                    let is_shown = moments.iter().any(|moment| {
+                        keys.iter()
+                            .zip(&reads)
+                            .all(|(key, found)| moment.has(key, found.as_ref()))
+                    });
+                    assert!(is_shown, "{reads:?} is none of {moments:?}");
+                    confirmed += 1;
                 }
-                moments.clear();
+                for _ in 0..walk.below(4) {
+                    walk.step();
+                    moments.push(walk.world.contents.clone());
+                }
             }
         }
     }
+    assert!(confirmed > 1_000, "{confirmed}");
 }
 
 fn write(shards: &mut [Shard], mutation: Mutation) {

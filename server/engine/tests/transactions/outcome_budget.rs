@@ -10,7 +10,7 @@ use trandb_engine::{
 
 use super::{
     cases::body,
-    simulation::{EPOCH, NOW, TIMEOUT},
+    world::{EPOCH, NOW, TIMEOUT},
 };
 
 const SHARDS: NonZeroU16 = NonZeroU16::new(3).expect("not 0");

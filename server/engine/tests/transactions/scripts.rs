@@ -37,8 +37,7 @@ use trandb_engine::{
 use super::{
     cases,
     keys::{key, name, value},
-    oracle::{ATTEMPTS_EACH, client_of},
-    simulation::{EPOCH, NOW, TIMEOUT},
+    world::{ATTEMPTS_EACH, EPOCH, NOW, TIMEOUT, client_of},
 };
 
 #[test]

@@ -10,7 +10,7 @@ use trandb_engine::{
 
 use super::{
     cases::body,
-    simulation::{EPOCH, transaction},
+    world::{EPOCH, transaction},
 };
 
 const ID: TransactionId = TransactionId(100);

@@ -1,84 +1,39 @@
-//! Every order of the commands of small cases, with one retry for each client. From each state resolvers alone must
-//! clean up, as after the death of all coordinators.
+//! Every order of the commands of small cases with conditions, ranges, views and sessions. Each client has one retry.
 
-use std::{
-    collections::{BTreeSet, HashSet},
-    hash::{DefaultHasher, Hash as _, Hasher as _},
-};
+use std::collections::BTreeSet;
 
-use trandb_engine::{SessionStep, TransactionOutcome};
+use trandb_engine::SessionStep;
 
-use super::{
+use super::world::{
+    self, World,
     drivers::{Driver, Ending, Round, session, session_step, under},
-    world::{Event, World},
 };
-
-/// The most actors of a run. A session's end starts one for each try of its deletion.
-const ACTORS_MAX: usize = 5;
 
 /// Returns the sets of clients that commit in the complete runs.
 fn explore(shards: u16, initial: &str, bodies: [&str; 2]) -> Vec<[bool; 2]> {
     let mut world = World::new(shards);
     world.transact(world.parse(initial)).expect("no lock");
     let clients = bodies.map(|text| world.start(world.parse(text)));
-    explore_with(world, (), |world, ()| {
-        Some(clients.map(|client| has_committed(world, client)))
+    explore_with(world, &(), |world, ()| {
+        Some(clients.map(|client| world.has_committed(client)))
     })
 }
 
-fn has_committed(world: &World, client: usize) -> bool {
-    matches!(
-        world.actors[client].outcome,
-        Some(TransactionOutcome::Committed { .. })
-    )
-}
-
 /// Explores the transactions of `world` beside a driver. Returns the results of `describe` for the states in which no
-/// command of a transaction is pending.
+/// transaction can go on.
 fn explore_with<D: Driver, T: Ord>(
-    world: World,
-    driver: D,
+    mut world: World,
+    driver: &D,
     describe: impl Fn(&World, &D) -> Option<T>,
 ) -> Vec<T> {
-    let (mut open, mut visited, mut ends) =
-        (vec![(world, driver)], HashSet::new(), BTreeSet::new());
-    while let Some((mut world, driver)) = open.pop() {
-        let is_allowed = |event: &&Event| !matches!(event, Event::Retry(actor) if world.actors[*actor].retries > 0);
-        let events: Vec<_> = world.pending.iter().filter(is_allowed).copied().collect();
-        if events.is_empty() {
-            ends.extend(describe(&world, &driver));
+    let mut ends = BTreeSet::new();
+    world.remaining.retries = 1;
+    world::explore(world, driver, |world, driver| {
+        if world.actions().is_empty() {
+            ends.extend(describe(world, driver));
         }
-        let after_events = events
-            .into_iter()
-            .map(|event| (successor(&world, event), driver.clone()));
-        let after_steps = driver.next_shards().into_iter().map(|shard| {
-            let (mut world, mut driver) = (world.clone(), driver.clone());
-            driver.step(&mut world, shard);
-            (world, driver)
-        });
-        for next in after_events.chain(after_steps) {
-            let mut hasher = DefaultHasher::new();
-            next.hash(&mut hasher);
-            if next.0.actors.len() <= ACTORS_MAX && visited.insert(hasher.finish()) {
-                open.push(next);
-            }
-        }
-        driver.abandon(&mut world);
-        world.assert_recovers();
-    }
-    println!("{} states", visited.len());
+    });
     ends.into_iter().collect()
-}
-
-/// A reply affects only its receiver, so it follows its command at once.
-fn successor(world: &World, event: Event) -> World {
-    let mut next = world.clone();
-    next.run(event);
-    if let Some(&reply @ Event::Reply(actor, call)) = next.pending.first() {
-        next.sent.remove(&(actor, call));
-        next.run(reply);
-    }
-    next
 }
 
 #[test]
@@ -100,20 +55,6 @@ fn write_is_ordered_with_a_condition() {
     assert!(ends.contains(&[true, true]) && ends.contains(&[false, true]));
 }
 
-/// The transfer that the manual recommends, twice from an account that has enough for one.
-#[test]
-fn one_of_two_transfers_at_a_gate_commits() {
-    let mut world = World::new(2);
-    world.transact(world.parse("a@0=5 b@1=0")).expect("no lock");
-    let clients =
-        [(); 2].map(|()| world.start_under_policy(world.parse("a@0>5 a@0+-5 b@1+5"), true));
-    let ends = explore_with(world, (), |world, ()| {
-        assert!(!world.has_waiting_command(), "a deadlock");
-        Some(clients.map(|client| has_committed(world, client)))
-    });
-    assert_eq!(ends, [[false, true], [true, false]]);
-}
-
 #[test]
 fn range_deletion_is_ordered_with_a_range_read() {
     let ends = explore(2, "p1@0=1 p2@1=1", ["p*! p3@0=1", "x@1=1 p*"]);
@@ -128,7 +69,7 @@ fn snapshot_has_all_of_a_transaction_or_nothing() {
         .expect("no lock");
     world.start(world.parse("p1@0=2 p2@1=2 p3@1=2"));
     let round = Round::new(0, "p", &world);
-    let sizes = explore_with(world, round, |_, round| {
+    let sizes = explore_with(world, &round, |_, round| {
         Some(round.moment.as_ref().filter(|_| round.is_open())?.len())
     });
     assert_eq!(sizes, [2, 3]);
@@ -141,7 +82,7 @@ fn snapshot_keeps_the_order_of_writes_in_different_shards() {
         world.start(world.parse(text));
     }
     let round = Round::new(0, "p", &world);
-    let sizes = explore_with(world, round, |_, round| {
+    let sizes = explore_with(world, &round, |_, round| {
         Some(round.moment.as_ref().filter(|_| round.is_open())?.len())
     });
     assert_eq!(sizes, [0, 1, 2]);
@@ -164,11 +105,11 @@ fn explore_ending(text: &str, is_under_session: bool) -> Vec<(bool, usize)> {
     });
     explore_with(
         world,
-        Ending::new(session, SessionStep::Close),
+        &Ending::new(session, SessionStep::Close),
         |world, ending| {
             ending
                 .is_done()
-                .then(|| (has_committed(world, client), world.contents.len()))
+                .then(|| (world.has_committed(client), world.contents.len()))
         },
     )
 }

@@ -12,10 +12,13 @@ use trandb_engine::{
     TransactionOps, TransactionOutcome, Ttl, ValidTransaction,
 };
 
-use super::world::{Event, Progress, Reader, World};
-use crate::transactions::{cases::body, keys::key, simulation::transaction};
+use super::{
+    cases::body,
+    keys::key,
+    world::{Action, Progress, Reader, World, transaction},
+};
 
-pub(super) fn put(world: &mut World, name: &str, bytes: usize, ttl: Option<Ttl>) {
+pub(crate) fn put(world: &mut World, name: &str, bytes: usize, ttl: Option<Ttl>) {
     let key = if name.contains('@') {
         key(name, world.count)
     } else {
@@ -31,7 +34,7 @@ fn run(world: &mut World, text: &str) -> TransactionOutcome {
 
 fn with_predicates(world: &World, predicates: Predicates) -> Transaction {
     let body = ValidTransaction::with_predicates(TransactionOps::default(), predicates);
-    transaction(world.actors.len() as u128, body.expect("legal"))
+    transaction(world.clients.len() as u128, body.expect("legal"))
 }
 
 /// Runs a transaction without writes with locks and optimistically. Both must have the same outcome.
@@ -83,12 +86,12 @@ fn page_sizes(world: &mut World, limit: usize, reverse: bool) -> Vec<usize> {
 }
 
 /// Starts a transaction whose home is shard 0, and runs its prepare at shard 1.
-fn prepare(world: &mut World, text: &str) -> Event {
+fn prepare(world: &mut World, text: &str) -> Action {
     world.start(world.parse(text));
-    let event = *world.pending.first().expect("a prepare");
-    world.run(event);
+    let action = world.actions()[0];
+    world.act(&action);
     assert_eq!(world.shards[1].prepared_count(), 1);
-    event
+    action
 }
 
 #[test]
@@ -271,7 +274,7 @@ fn waiting_request_keeps_out_younger_conflicting_locks() {
     ] {
         let mut world = World::new(2);
         let waiter = world.start(world.parse(&format!("x@0=1 {waiting}")));
-        world.pending.clear();
+        world.sent.clear();
         world.enqueue(waiter);
         world.restore(ShardId(1));
         let outcome = world.transact(world.parse(&format!("y@0=1 {younger}")));
@@ -318,9 +321,9 @@ fn many_due_keys_expire_over_several_attempts() {
     let reader = Reader::new(body("k*?", world.count), &world).expect("no writes");
     assert_eq!(reader.finish(&mut world), Progress::Unsettled);
     assert_eq!(world.transact(world.parse("k*?")), None);
-    world.run(Event::Retry(0));
+    world.act(&Action::Retry(0));
     world.settle();
-    assert!(world.actors[0].outcome.as_ref().is_some_and(is_committed));
+    assert!(world.clients[0].outcome.as_ref().is_some_and(is_committed));
 }
 
 #[test]
@@ -344,12 +347,13 @@ fn backup_lock_blocks_the_deletion_of_a_range() {
 fn repeated_vote_keeps_the_expiry_of_a_due_key() {
     let mut world = World::new(2);
     put(&mut world, "p@1", 1, Ttl::try_from(1).ok());
+    world.remaining.duplicates = 1;
     let vote = prepare(&mut world, "x@0=1 p*");
     world.now.0 += 1_000;
     put(&mut world, "q@1", 1, None);
-    world.run(vote);
+    world.act(&vote);
     world.settle();
-    let page = only_page(world.actors[0].outcome.clone().expect("an outcome"));
+    let page = only_page(world.clients[0].outcome.clone().expect("an outcome"));
     assert_eq!(page.rows[0].ttl.map(Ttl::seconds), Some(1));
 }
 
@@ -357,7 +361,7 @@ fn repeated_vote_keeps_the_expiry_of_a_due_key() {
 fn growth_includes_the_locks_of_conditions_and_ranges() {
     let mut world = World::new(2);
     world.start(world.parse("x@0=1 y@1=1 a@1>0 p*"));
-    let command = world.sent.values().next().expect("a prepare");
+    let command = &world.sent.values().next().expect("a prepare").command;
     let growth = world.shards[1].growth(command);
     let _ = world.shards[1].apply(command);
     assert_eq!(growth, world.shards[1].bytes());

@@ -10,11 +10,13 @@ use trandb_engine::{
 };
 
 use super::{
-    drivers::{Round, seconds, session, session_step, under},
-    examples::put,
-    world::World,
+    keys::key,
+    ranges::put,
+    world::{
+        World,
+        drivers::{Round, seconds, session, session_step, under},
+    },
 };
-use crate::transactions::keys::key;
 
 const ALIVE: Reply = Reply::Session(SessionState::Alive);
 const ENDED: Reply = Reply::Session(SessionState::Ended);

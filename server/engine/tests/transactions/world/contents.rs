@@ -7,8 +7,8 @@ use trandb_common::{
     predicate::{RangeCheck, RangeRead, RangeTest, ValueTest},
 };
 use trandb_engine::{
-    FailedPredicate, LogTime, Mutation, Page, PartVersions, RangeResults, ValidTransaction,
-    VersionedValue,
+    FailedCheck, FailedPredicate, LogTime, Mutation, Page, PartVersions, RangeResults, ShardId,
+    ValidTransaction, VersionedValue,
 };
 use trandb_model::{
     api::{self, Range},
@@ -18,7 +18,7 @@ use trandb_model::{
 use super::translation::{self, KeyVersions, predicates};
 
 /// The time of something that has happened between two log times.
-pub(super) fn between(earliest: LogTime, latest: LogTime) -> Now {
+pub(crate) fn between(earliest: LogTime, latest: LogTime) -> Now {
     Now {
         earliest: Duration::from_millis(earliest.0),
         latest: Duration::from_millis(latest.0),
@@ -27,25 +27,25 @@ pub(super) fn between(earliest: LogTime, latest: LogTime) -> Now {
 }
 
 /// The state of the reference model.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-pub(super) struct Contents {
-    pub(super) store: Store,
+#[derive(Debug, Clone, Default, Hash)]
+pub(crate) struct Contents {
+    pub(crate) store: Store,
     /// The keys that have ever had a time to live.
-    pub(super) expiring: BTreeSet<Key>,
+    pub(crate) expiring: BTreeSet<Key>,
     /// The sessions that were ever opened.
-    pub(super) sessions: BTreeSet<SessionId>,
+    pub(crate) sessions: BTreeSet<SessionId>,
 }
 
 /// The pages that clients have got.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-pub(super) struct SeenPages(pub(super) Vec<(KeyRange, Option<RangeVersion>, KeyVersions)>);
+#[derive(Debug, Clone, Default, Hash)]
+pub(crate) struct SeenPages(pub(super) Vec<(KeyRange, Option<RangeVersion>, KeyVersions)>);
 
 impl Contents {
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.store.range(&Range::default()).count()
     }
 
-    pub(super) fn versions_in(&self, range: &KeyRange) -> KeyVersions {
+    pub(crate) fn versions_in(&self, range: &KeyRange) -> KeyVersions {
         let range = translation::range(range);
         self.store
             .range(&range)
@@ -54,12 +54,12 @@ impl Contents {
     }
 
     /// The keys that belong to `session`.
-    pub(super) fn keys_of(&self, session: SessionId) -> Vec<String> {
+    pub(crate) fn keys_of(&self, session: SessionId) -> Vec<String> {
         self.store.keys_of(&session.to_string()).cloned().collect()
     }
 
     /// Carries out a plain write that has got `version`, or checks that it does not apply.
-    pub(super) fn write(
+    pub(crate) fn write(
         &mut self,
         mutation: &Mutation,
         result: Result<Option<Version>, ()>,
@@ -91,27 +91,29 @@ impl Contents {
             .unwrap_or_else(|refusal| panic!("committed despite {refusal:?}: {transaction:?}"))
     }
 
-    /// Carries out a transaction whose writes have got `versions`.
-    pub(super) fn commit(
+    /// Carries out a transaction whose parts have got `versions`. Returns the shard and the version of each write that
+    /// sets a value.
+    pub(crate) fn commit(
         &mut self,
         body: &ValidTransaction,
         versions: &[PartVersions],
         shards: NonZeroU16,
         seen: &SeenPages,
         now: Now,
-    ) {
+    ) -> Vec<Option<(ShardId, Version)>> {
         let (effect, parts) = (self.effect_of(body, seen, now), body.parts(shards));
-        let version_of = |key: &String| {
+        let version_of = |key: &str| {
             versions.iter().find_map(|part| {
                 let index = parts[&part.shard]
                     .writes
                     .iter()
                     .position(|write| write.key().as_str() == key)?;
-                Some(part.version_of(index).to_string())
+                Some((part.shard, part.version_of(index)))
             })
         };
-        self.store
-            .apply(effect, |key| version_of(key).expect("a new version"));
+        self.store.apply(effect, |key| {
+            version_of(key).expect("a new version").1.to_string()
+        });
         let expiring = body
             .operations()
             .writes
@@ -119,10 +121,45 @@ impl Contents {
             .filter(|write| write.ttl().is_some());
         self.expiring
             .extend(expiring.map(|write| write.key().clone()));
+        let writes = body.operations().writes.iter();
+        writes
+            .map(|write| version_of(write.key().as_str()).filter(|_| write.sets_value()))
+            .collect()
+    }
+
+    /// Whether `key` has exactly this value and version.
+    pub(crate) fn has(&self, key: &Key, found: Option<&VersionedValue>) -> bool {
+        let expected = self
+            .store
+            .get(key.as_str())
+            .map(|entry| (&*entry.value, entry.version.parse().ok()));
+        expected == found.map(|found| (found.value.as_bytes(), Some(found.version)))
+    }
+
+    pub(crate) fn assert_has(&self, key: &Key, found: Option<&VersionedValue>) {
+        assert!(
+            self.has(key, found),
+            "I3: a read of {key} finds {found:?}, not {:?}",
+            self.store.get(key.as_str())
+        );
+    }
+
+    /// Checks that each of the `reported` checks fails, with the reported version.
+    pub(crate) fn judge_failed(&self, reported: &[FailedCheck]) {
+        for check in reported {
+            let actual = self
+                .store
+                .get(check.key.as_str())
+                .and_then(|entry| entry.version.parse().ok());
+            assert!(
+                check.actual == actual && check.expected != actual,
+                "I3: {check:?}, but the key has {actual:?}"
+            );
+        }
     }
 
     /// Records that a client was told of the end of a session. That must not be early.
-    pub(super) fn see_end(&mut self, session: SessionId, now: Now) {
+    pub(crate) fn see_end(&mut self, session: SessionId, now: Now) {
         let is_legal = self.store.sessions.end(&session.to_string(), now);
         assert!(
             is_legal || !self.sessions.contains(&session),
@@ -131,7 +168,7 @@ impl Contents {
     }
 
     /// Checks that each of the `reported` predicates fails, with the reported figures.
-    pub(super) fn judge_unmet(
+    pub(crate) fn judge_unmet(
         &mut self,
         body: &ValidTransaction,
         reported: &[FailedPredicate],
@@ -188,7 +225,7 @@ impl Contents {
     }
 
     /// Checks the results of a transaction that has committed in this state.
-    pub(super) fn assert_results(
+    pub(crate) fn assert_results(
         &self,
         body: &ValidTransaction,
         found: &[Option<VersionedValue>],
@@ -239,7 +276,7 @@ impl Contents {
     }
 
     /// A page is the beginning of its range, and exactly the content of the range that it covers.
-    pub(super) fn assert_page(&self, read: &RangeRead, page: &Page, ttl: TtlShown, now: Now) {
+    pub(crate) fn assert_page(&self, read: &RangeRead, page: &Page, ttl: TtlShown, now: Now) {
         let rows: Vec<_> = page.rows.iter().map(translation::row_with_ttl).collect();
         let keys = vec![translation::range(&page.covered)];
         self.assert_shows(

@@ -11,10 +11,10 @@ use trandb_engine::{Mutation, RangeRow, Update, ValidTransaction, VersionedValue
 use trandb_model::api::{self, Call, Check, Request, Row, Session, Write};
 
 /// The keys of a range with their versions, ascending.
-pub(super) type KeyVersions = Vec<(String, String)>;
+pub(crate) type KeyVersions = Vec<(String, String)>;
 
 /// The body of a transaction that the generator has drawn, as a server reads it from the request.
-pub(super) fn to_body(transaction: api::Transaction) -> ValidTransaction {
+pub(crate) fn to_body(transaction: api::Transaction) -> ValidTransaction {
     let http = Request {
         call: Call::Commit(transaction),
         token: None,
@@ -25,14 +25,14 @@ pub(super) fn to_body(transaction: api::Transaction) -> ValidTransaction {
     ValidTransaction::with_predicates(operations, predicates).expect("a legal transaction")
 }
 
-pub(super) fn predicates(body: &ValidTransaction) -> Predicates {
+pub(crate) fn predicates(body: &ValidTransaction) -> Predicates {
     body.predicates()
         .map(|all| (**all).clone())
         .unwrap_or_default()
 }
 
 /// The checks and writes of a body. `content` finds the keys of the page whose version a check names.
-pub(super) fn transaction(
+pub(crate) fn transaction(
     body: &ValidTransaction,
     content: impl Fn(&RangeCheck) -> KeyVersions,
 ) -> api::Transaction {
@@ -63,7 +63,7 @@ pub(super) fn transaction(
     }
 }
 
-pub(super) fn condition(condition: &KeyCondition) -> Check {
+pub(crate) fn condition(condition: &KeyCondition) -> Check {
     let key = condition.key.to_string();
     match &condition.test {
         ValueTest::Exists(exists) => Check::Exists(key, *exists),
@@ -73,7 +73,7 @@ pub(super) fn condition(condition: &KeyCondition) -> Check {
     }
 }
 
-pub(super) fn range_check(check: &RangeCheck, content: KeyVersions) -> Check {
+pub(crate) fn range_check(check: &RangeCheck, content: KeyVersions) -> Check {
     match check.test {
         RangeTest::CountAtMost(most) => {
             Check::CountAtMost(range(&check.range), most.try_into().expect("few keys"))
@@ -82,7 +82,7 @@ pub(super) fn range_check(check: &RangeCheck, content: KeyVersions) -> Check {
     }
 }
 
-pub(super) fn write(mutation: &Mutation, session: Option<Session>) -> Write {
+pub(crate) fn write(mutation: &Mutation, session: Option<Session>) -> Write {
     let key = mutation.key().to_string();
     let ttl = mutation.ttl().map(|ttl| api::Ttl {
         seconds: Duration::from(ttl).as_secs(),
@@ -112,7 +112,7 @@ fn session(id: SessionId) -> Session {
     }
 }
 
-pub(super) fn range(range: &KeyRange) -> api::Range {
+pub(crate) fn range(range: &KeyRange) -> api::Range {
     let bound = |key: &Option<Key>| key.as_ref().map(Key::to_string);
     api::Range {
         prefix: range.prefix.clone(),
@@ -123,7 +123,7 @@ pub(super) fn range(range: &KeyRange) -> api::Range {
     }
 }
 
-pub(super) fn row(key: &Key, found: &VersionedValue) -> Row {
+pub(crate) fn row(key: &Key, found: &VersionedValue) -> Row {
     Row {
         key: key.to_string(),
         version: Some(found.version.to_string()),
@@ -132,7 +132,7 @@ pub(super) fn row(key: &Key, found: &VersionedValue) -> Row {
     }
 }
 
-pub(super) fn row_with_ttl(RangeRow { key, found, ttl }: &RangeRow) -> Row {
+pub(crate) fn row_with_ttl(RangeRow { key, found, ttl }: &RangeRow) -> Row {
     Row {
         ttl: ttl.map(|ttl| ttl.seconds().into()),
         ..row(key, found)

@@ -12,11 +12,13 @@ use trandb_engine::{
 };
 
 use super::{
-    drivers::{Driver as _, LOCK_LIFETIME, Round, seconds},
-    examples::put,
-    world::World,
+    keys::key,
+    ranges::put,
+    world::{
+        World,
+        drivers::{Driver as _, LOCK_LIFETIME, Round, seconds},
+    },
 };
-use crate::transactions::keys::key;
 
 const SHARD: ShardId = ShardId(0);
 
@@ -157,8 +159,8 @@ fn waiting_rounds_do_not_keep_each_other_from_a_due_key() {
     let mut world = World::new(2);
     put(&mut world, "p1@0", 1, Some(seconds(1)));
     world.start(world.parse("x@1=1 p2@0=1"));
-    let prepare = *world.pending.first().expect("a prepare");
-    world.run(prepare);
+    let prepare = world.actions()[0];
+    world.act(&prepare);
     world.now = world.now.after(Duration::from_secs(1));
     let rounds = [0, 1].map(|number| Round::new(number, "p", &world));
     for round in &rounds {

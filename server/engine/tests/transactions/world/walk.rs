@@ -1,12 +1,14 @@
-//! Seeded walks: the generator's transactions under the contention policy, beside lock rounds and the ends of sessions.
+//! Walks: the generator's transactions under the contention policy, beside lock rounds and the ends of sessions.
 //! Messages are lost, duplicated and delayed, and coordinators die after any step.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::{BTreeMap, HashMap},
+    mem::discriminant,
+};
 
-use trandb_common::SessionId;
+use trandb_common::{SessionId, limits::OUTCOME_BYTES_MAX};
 use trandb_engine::{
-    Command, Input, SendFailure, SessionStep, ShardId, Transaction, TransactionId,
-    TransactionOutcome, route,
+    Command, SessionStep, ShardId, Transaction, TransactionId, TransactionOutcome, route,
 };
 use trandb_model::{
     api::{self, Call, PREFIX, Read, Reply, Request, Row, Rows},
@@ -14,54 +16,77 @@ use trandb_model::{
 };
 
 use super::{
+    Action, Limits, Progress, Reader, World,
+    copy::RunningCopy,
     drivers::{Driver as _, Ending, Round, session, session_step},
     translation::{self, predicates, to_body},
-    world::{Event, Progress, Reader, World},
 };
 
-const SEEDS: u64 = 400;
-const STEPS: usize = 500;
-
-/// The features that a walk may have. The others lie above the engine.
-const FEATURES: [Feature; 6] = [
-    Feature::Updates,
-    Feature::Expiry,
-    Feature::Conditions,
-    Feature::Ranges,
-    Feature::Snapshots,
-    Feature::Sessions,
-];
-
 /// The number of times that each case has occurred.
-type Tally = BTreeMap<&'static str, usize>;
+pub(crate) type Tally = BTreeMap<&'static str, usize>;
 
-struct Walk<'a> {
+pub(crate) struct Walk {
     program: Program,
     generator: Generator,
-    world: World,
+    pub(crate) world: World,
     /// Whether the coordinators follow the contention policy of a cluster.
     has_policy: bool,
     reader: Option<Reader>,
     rounds: Vec<Round>,
     sessions: Vec<SessionId>,
     endings: Vec<Ending>,
-    tally: &'a mut Tally,
+    /// The copy of a shard, which goes on an item at a time.
+    copy: Option<(ShardId, RunningCopy)>,
+    /// Whether the shards have room for all outcomes and their results.
+    has_room: bool,
+    steps: u128,
+    tally: Tally,
 }
 
 fn pick<T>(choices: &mut Choices, mut all: impl ExactSizeIterator<Item = T>) -> Option<T> {
     all.nth(choices.below(all.len().max(1)))
 }
 
-impl<'a> Walk<'a> {
-    fn new(seed: u64, tally: &'a mut Tally) -> Self {
-        let mut choices = Choices::Random(fastrand::Rng::with_seed(seed));
+impl Walk {
+    /// The features that a walk may have. The others lie above the engine.
+    pub(crate) const FEATURES: [Feature; 6] = [
+        Feature::Updates,
+        Feature::Expiry,
+        Feature::Conditions,
+        Feature::Ranges,
+        Feature::Snapshots,
+        Feature::Sessions,
+    ];
+
+    /// Begins a walk with some of `features`.
+    pub(crate) fn new(mut choices: Choices, features: &[Feature]) -> Self {
         let mut program = Program::draw(&mut choices);
+        let is_plain = choices.one_in(4);
         program
             .features
-            .retain(|feature| FEATURES.contains(feature));
-        println!("seed {seed}: {:?}", program.features);
+            .retain(|feature| features.contains(feature) && !is_plain);
+        // Views share the budget of the outcomes.
+        let has_room = program.has(Feature::Snapshots) || choices.one_in(2);
+        let budget = if has_room {
+            OUTCOME_BYTES_MAX
+        } else {
+            choices.below(2_000) as u64
+        };
+        let mut world = World::with_outcome_budget(*choices.pick(&[1, 2, 3, 4]), budget);
+        // The model has one time for all shards.
+        let is_timed = [Feature::Expiry, Feature::Snapshots, Feature::Sessions]
+            .into_iter()
+            .any(|timed| program.has(timed));
+        world.remaining = Limits {
+            ticks: if is_timed {
+                0
+            } else {
+                *choices.pick(&[0, 0, 1, 2])
+            },
+            ..Limits::all(u8::MAX)
+        };
         Self {
-            world: World::new(*choices.pick(&[1, 2, 3, 4])),
+            world,
             has_policy: choices.one_in(2),
             generator: Generator::new(program.clone(), choices),
             program,
@@ -69,11 +94,14 @@ impl<'a> Walk<'a> {
             rounds: Vec::new(),
             sessions: Vec::new(),
             endings: Vec::new(),
-            tally,
+            copy: None,
+            has_room,
+            steps: 0,
+            tally: Tally::new(),
         }
     }
 
-    fn below(&mut self, count: usize) -> usize {
+    pub(crate) fn below(&mut self, count: usize) -> usize {
         self.generator.choices().below(count)
     }
 
@@ -81,20 +109,33 @@ impl<'a> Walk<'a> {
         *self.tally.entry(case).or_default() += usize::from(has_occurred);
     }
 
-    fn step(&mut self, number: u128) {
+    pub(crate) fn step(&mut self) {
+        self.steps += 1;
         let shard =
             ShardId(pick(self.generator.choices(), 0..self.world.count.get()).expect("a shard"));
         match self.below(100) {
-            0..8 if self.world.pending.len() < 8 => self.start(),
+            0..8 if self
+                .world
+                .clients
+                .iter()
+                .filter(|client| client.coordinator.is_some())
+                .count()
+                < 6 =>
+            {
+                self.start()
+            }
             8..15 => {
                 let body = to_body(self.generator.single_write());
                 self.world.write(&body.operations().writes[0]);
             }
             15..18 => self.learn(),
             18..32 => self.read(),
-            32..37 => self.fault(),
-            37 => self.world.resolve(shard),
-            38 => self.world.restore(shard),
+            32..38 => self.fault(),
+            38 => {
+                // A snapshot cancels the one before it.
+                self.copy = None;
+                self.world.restore(shard);
+            }
             39 | 40 => self.world.now.0 += 400,
             41 => {
                 if let Some(key) = pick(
@@ -114,13 +155,20 @@ impl<'a> Walk<'a> {
                 }
             }
             _ => {
-                if let Some(&event) = pick(self.generator.choices(), self.world.pending.iter()) {
-                    self.world.run(event);
+                let actions: Vec<_> = self
+                    .world
+                    .actions()
+                    .into_iter()
+                    .filter(Action::is_fault_free)
+                    .collect();
+                if let Some(action) = pick(self.generator.choices(), actions.iter()) {
+                    self.world.act(action);
                 }
             }
         }
+        self.step_of_a_copy(shard);
         if self.program.has(Feature::Snapshots) {
-            self.step_of_a_round(number, shard);
+            self.step_of_a_round(shard);
         }
         if self.program.has(Feature::Sessions) {
             self.step_of_a_session();
@@ -129,26 +177,41 @@ impl<'a> Walk<'a> {
         self.count("wait at a gate", self.world.has_waiting_command());
     }
 
-    /// Starts a new transaction, or repeats an earlier one under its id.
+    /// Starts a new transaction. Some repeat an earlier one, or reuse its id.
     fn start(&mut self) {
-        let earlier = pick(self.generator.choices(), self.world.actors.iter())
-            .and_then(|actor| actor.transaction.clone());
-        let transaction = earlier
-            .filter(|earlier| earlier.retain_outcome && self.below(3) == 0)
-            .unwrap_or_else(|| {
-                let is_transfer = self.program.has(Feature::Conditions) && self.below(3) == 0;
-                let drawn = if is_transfer {
-                    self.generator.transfer()
-                } else {
-                    self.generator.transaction()
-                };
-                let id = TransactionId(self.world.actors.len() as u128);
-                Transaction {
-                    id,
-                    retain_outcome: self.below(4) > 0,
-                    body: to_body(drawn).retaining_results(),
+        let is_transfer = self.program.has(Feature::Conditions) && self.below(3) == 0;
+        let drawn = if is_transfer {
+            self.generator.transfer()
+        } else {
+            self.generator.transaction()
+        };
+        let mut transaction = Transaction {
+            id: TransactionId(self.world.clients.len() as u128),
+            retain_outcome: self.below(4) > 0,
+            body: to_body(drawn).retaining_results(),
+        };
+        let earlier = pick(
+            self.generator.choices(),
+            self.world.clients.iter().rev().take(6),
+        );
+        if let Some(earlier) = earlier
+            .map(|client| (*client.transaction).clone())
+            .filter(|earlier| earlier.retain_outcome)
+        {
+            // No home can detect an id that is reused with another home.
+            let has_same_home =
+                earlier.body.home(self.world.count) == transaction.body.home(self.world.count);
+            match self.below(8) {
+                0 | 1 => transaction = earlier,
+                2 if has_same_home => {
+                    transaction = Transaction {
+                        body: transaction.body,
+                        ..earlier
+                    }
                 }
-            });
+                _ => {}
+            }
+        }
         if self.has_policy {
             let has_hot_keys = self.below(3) > 0;
             self.world.start_under_policy(transaction, has_hot_keys);
@@ -211,38 +274,40 @@ impl<'a> Walk<'a> {
         self.reader = None;
     }
 
+    /// Draws a kind of fault first, since some kinds have many more places than others.
     fn fault(&mut self) {
-        let (choices, world) = (self.generator.choices(), &mut self.world);
-        let Some(&event) = pick(choices, world.pending.iter()) else {
-            return;
-        };
-        match (choices.below(6), event) {
-            (0 | 1, _) => {
-                if let Some(&(actor, call)) = pick(choices, world.sent.keys().rev().take(12)) {
-                    world.run(Event::Deliver(actor, call));
-                }
+        let (choices, mut faults) = (self.generator.choices(), self.world.actions());
+        faults.retain(|action| !action.is_fault_free());
+        let mut kinds = Vec::new();
+        for kind in faults.iter().map(discriminant) {
+            if !kinds.contains(&kind) {
+                kinds.push(kind);
             }
-            (_, Event::Apply(_)) => {}
-            (2, Event::Retry(actor)) => world.enqueue(actor),
-            (_, Event::Retry(actor)) => world.input(actor, Input::Timeout),
-            (2, Event::Deliver(actor, _) | Event::Reply(actor, _)) => world.kill(actor),
-            (kind, Event::Deliver(actor, call) | Event::Reply(actor, call)) => {
-                // Otherwise the message arrives after its sender has given up.
-                if kind > 3 {
-                    world.pending.remove(&event);
-                }
-                let failure = SendFailure::Unknown;
-                world.input(actor, Input::Failed { call, failure });
-            }
+        }
+        let kind = pick(choices, kinds.into_iter());
+        faults.retain(|fault| Some(discriminant(fault)) == kind);
+        if let Some(fault) = pick(choices, faults.iter().rev().take(12)) {
+            self.world.act(fault);
         }
     }
 
-    fn step_of_a_round(&mut self, number: u128, shard: ShardId) {
+    fn step_of_a_copy(&mut self, next: ShardId) {
+        let shards = &mut self.world.shards;
+        let (id, copy) = self
+            .copy
+            .get_or_insert_with(|| (next, RunningCopy::begin(&mut shards[usize::from(next.0)])));
+        if copy.step(&shards[usize::from(id.0)], 1).is_some() {
+            self.copy = None;
+        }
+    }
+
+    fn step_of_a_round(&mut self, shard: ShardId) {
         let index = self.below(self.rounds.len().max(1));
         match (self.below(24), self.rounds.len()) {
             (0, ..5) | (_, 0) => {
                 let prefix = *self.generator.choices().pick(&["", PREFIX, "w/a", "w/n/"]);
-                self.rounds.push(Round::new(number, prefix, &self.world));
+                self.rounds
+                    .push(Round::new(self.steps, prefix, &self.world));
             }
             (1, _) => self.rounds.remove(index).end(&mut self.world),
             // A late copy.
@@ -322,7 +387,8 @@ impl<'a> Walk<'a> {
         }
     }
 
-    fn finish(mut self) {
+    /// Judges the end, and returns the cases that have occurred.
+    pub(crate) fn finish(mut self) -> Tally {
         self.judge_repeats();
         let keys_of_sessions = self
             .sessions
@@ -342,24 +408,25 @@ impl<'a> Walk<'a> {
             ending.abandon(&mut self.world);
         }
         self.world.assert_recovers();
+        self.tally
     }
 
     /// Checks that all copies of a transaction have got the same decision and the same results.
     fn judge_repeats(&mut self) {
-        let mut first = BTreeMap::new();
-        for actor in &self.world.actors {
-            let (Some(transaction), Some(outcome)) = (&actor.transaction, &actor.outcome) else {
+        let mut first = HashMap::new();
+        for client in &self.world.clients {
+            let (transaction, Some(outcome)) = (&client.transaction, &client.outcome) else {
                 continue;
             };
             let (commit, case) = match outcome {
                 TransactionOutcome::Committed { reads, ranges, .. } => {
                     assert!(
-                        reads.is_some() || !transaction.retain_outcome,
+                        reads.is_some() || !(transaction.retain_outcome && self.has_room),
                         "{transaction:?}"
                     );
                     let has_deleted = ranges.deleted.iter().any(|count| *count > 0);
                     (
-                        Some(outcome),
+                        Some(outcome).filter(|_| self.has_room),
                         if has_deleted {
                             "deleted range"
                         } else {
@@ -368,27 +435,18 @@ impl<'a> Walk<'a> {
                     )
                 }
                 TransactionOutcome::Conflict { .. } => (None, "conflict"),
+                TransactionOutcome::IdReused => {
+                    *self.tally.entry("reused id").or_default() += 1;
+                    continue;
+                }
                 _ => continue,
             };
             *self.tally.entry(case).or_default() += 1;
-            if let Some(earlier) = first.insert(transaction.id, commit) {
+            if let Some(earlier) = first.insert((transaction.id, transaction.body.digest()), commit)
+            {
                 assert_eq!(earlier, commit, "{transaction:?}");
                 *self.tally.entry("repeat").or_default() += 1;
             }
         }
     }
-}
-
-#[test]
-fn walks_match_the_model() {
-    let mut tally = Tally::new();
-    for seed in 0..SEEDS {
-        let mut walk = Walk::new(seed, &mut tally);
-        (0..STEPS as u128).for_each(|number| walk.step(number));
-        walk.finish();
-    }
-    assert!(
-        tally.len() == 10 && tally.values().all(|times| *times > 50),
-        "{tally:?}"
-    );
 }

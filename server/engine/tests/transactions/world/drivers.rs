@@ -12,15 +12,15 @@ use trandb_engine::{
 use trandb_model::spec::TtlShown;
 
 use super::{
-    judge::{Contents, between},
+    World,
+    contents::{Contents, between},
     translation::predicates,
-    world::World,
 };
 
-pub(super) const LOCK_LIFETIME: Duration = Duration::from_secs(2);
+pub(crate) const LOCK_LIFETIME: Duration = Duration::from_secs(2);
 
 /// A sequence of commands beside the transactions of a world.
-pub(super) trait Driver: Clone + Hash {
+pub(crate) trait Driver: Clone + Hash {
     /// The shards at which it can go on.
     fn next_shards(&self) -> Vec<ShardId>;
 
@@ -41,33 +41,33 @@ impl Driver for () {
     fn abandon(&self, _: &mut World) {}
 }
 
-pub(super) fn all_shards(world: &World) -> BTreeSet<ShardId> {
+pub(crate) fn all_shards(world: &World) -> BTreeSet<ShardId> {
     (0..world.count.get()).map(ShardId).collect()
 }
 
-pub(super) fn seconds(count: u64) -> Ttl {
+pub(crate) fn seconds(count: u64) -> Ttl {
     Ttl::try_from(count).expect("legal")
 }
 
 /// A lock round, and then its snapshot.
 #[derive(Debug, Clone, Hash)]
-pub(super) struct Round {
+pub(crate) struct Round {
     view: AttemptId,
-    pub(super) prefix: String,
+    pub(crate) prefix: String,
     since: LogTime,
     /// The time of its last step.
     opened: LogTime,
     pending: BTreeSet<ShardId>,
     /// The contents at the last grant (I18).
-    pub(super) moment: Option<Contents>,
+    pub(crate) moment: Option<Contents>,
     /// The keys that each view had when it opened. A shard's hash omits the before-images, so only this field tells
     /// a write before an `Open` from a write after it.
     opened_with: BTreeSet<(Key, Version)>,
-    pub(super) has_failed: bool,
+    pub(crate) has_failed: bool,
 }
 
 impl Round {
-    pub(super) fn new(number: u128, prefix: &str, world: &World) -> Self {
+    pub(crate) fn new(number: u128, prefix: &str, world: &World) -> Self {
         Self {
             view: AttemptId(u128::MAX - number),
             prefix: prefix.to_owned(),
@@ -81,7 +81,7 @@ impl Round {
     }
 
     /// Runs a round that meets no lock.
-    pub(super) fn opened(number: u128, prefix: &str, world: &mut World) -> Self {
+    pub(crate) fn opened(number: u128, prefix: &str, world: &mut World) -> Self {
         let mut round = Self::new(number, prefix, world);
         for shard in [all_shards(world), all_shards(world)].into_iter().flatten() {
             round.step(world, shard);
@@ -90,11 +90,11 @@ impl Round {
         round
     }
 
-    pub(super) fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         self.pending.is_empty() && !self.has_failed
     }
 
-    pub(super) fn lock(&self, world: &mut World, shard: ShardId) -> Reply {
+    pub(crate) fn lock(&self, world: &mut World, shard: ShardId) -> Reply {
         self.send(
             world,
             shard,
@@ -105,7 +105,7 @@ impl Round {
         )
     }
 
-    pub(super) fn send(&self, world: &mut World, shard: ShardId, step: ViewStep) -> Reply {
+    pub(crate) fn send(&self, world: &mut World, shard: ShardId, step: ViewStep) -> Reply {
         let command = ViewCommand {
             view: self.view,
             step,
@@ -115,14 +115,14 @@ impl Round {
         world.apply(shard, &Command::View(Box::new(command)))
     }
 
-    pub(super) fn end(&self, world: &mut World) {
+    pub(crate) fn end(&self, world: &mut World) {
         for shard in all_shards(world) {
             assert_eq!(self.send(world, shard, ViewStep::End), Reply::Finalized);
         }
     }
 
     /// The replies of all shards.
-    pub(super) fn read(&self, world: &World, read: &ViewRead) -> Result<Vec<ViewReply>, ViewError> {
+    pub(crate) fn read(&self, world: &World, read: &ViewRead) -> Result<Vec<ViewReply>, ViewError> {
         let query = Query::View(self.view, Box::new(read.clone()));
         let replies = world.shards.iter().map(|shard| match shard.query(&query) {
             QueryReply::View(reply) => reply,
@@ -144,7 +144,7 @@ impl Round {
     }
 
     /// Checks that every kind of read of a range shows the snapshot's moment.
-    pub(super) fn assert_shows_moment(
+    pub(crate) fn assert_shows_moment(
         &self,
         world: &World,
         read: &RangeRead,
@@ -202,7 +202,7 @@ impl Round {
         Ok(())
     }
 
-    pub(super) fn assert_shows_prefix(&self, world: &World) -> Result<(), ViewError> {
+    pub(crate) fn assert_shows_prefix(&self, world: &World) -> Result<(), ViewError> {
         self.assert_shows_moment(
             world,
             &RangeRead::new(0, KeyRange::prefix(&self.prefix), Some(100), false),
@@ -243,12 +243,12 @@ impl Driver for Round {
     }
 }
 
-pub(super) fn session(number: u64, ttl: u64) -> SessionId {
+pub(crate) fn session(number: u64, ttl: u64) -> SessionId {
     SessionId::new(number, SessionOwner::default(), seconds(ttl))
 }
 
 /// Runs a step at the session's shard.
-pub(super) fn session_step(world: &mut World, session: SessionId, step: SessionStep) -> Reply {
+pub(crate) fn session_step(world: &mut World, session: SessionId, step: SessionStep) -> Reply {
     let command = Command::Session(SessionCommand {
         session,
         step,
@@ -285,7 +285,7 @@ pub(super) fn session_step(world: &mut World, session: SessionId, step: SessionS
 
 /// The end of a session.
 #[derive(Debug, Clone, Hash)]
-pub(super) struct Ending {
+pub(crate) struct Ending {
     session: SessionId,
     stage: Stage,
 }
@@ -294,20 +294,20 @@ pub(super) struct Ending {
 enum Stage {
     Asking(SessionStep),
     Collecting(BTreeSet<ShardId>, Vec<Check>),
-    /// The actor with this index runs the transaction.
+    /// The client with this index runs the transaction.
     Deleting(usize),
     Done,
 }
 
 impl Ending {
-    pub(super) fn new(session: SessionId, first: SessionStep) -> Self {
+    pub(crate) fn new(session: SessionId, first: SessionStep) -> Self {
         Self {
             session,
             stage: Stage::Asking(first),
         }
     }
 
-    pub(super) fn is_done(&self) -> bool {
+    pub(crate) fn is_done(&self) -> bool {
         matches!(self.stage, Stage::Done)
     }
 
@@ -315,7 +315,7 @@ impl Ending {
         let Some(body) = ValidTransaction::deleting(checks) else {
             return self.remove(world);
         };
-        let id = TransactionId(world.actors.len() as u128);
+        let id = TransactionId(world.clients.len() as u128);
         Stage::Deleting(world.start(Transaction {
             id,
             retain_outcome: false,
@@ -333,13 +333,12 @@ impl Ending {
     }
 
     /// Checks that a committed deletion has had exactly the keys of the session (I19).
-    fn assert_deletion_is_whole(&self, world: &World, actor: usize) {
-        let Transaction { id, body, .. } =
-            world.actors[actor].transaction.as_ref().expect("a client");
-        if let Some((before, _)) = world.commits.get(id) {
+    fn assert_deletion_is_whole(&self, world: &World, client: usize) {
+        let Transaction { id, body, .. } = &*world.clients[client].transaction;
+        if let Some(commit) = world.oracle.commits.get(id) {
             let mut deleted: Vec<_> = body.operations().changed().map(Key::to_string).collect();
             deleted.sort();
-            assert_eq!(deleted, before.keys_of(self.session));
+            assert_eq!(deleted, commit.before.keys_of(self.session));
         }
     }
 }
@@ -374,9 +373,9 @@ impl Driver for Ending {
                     Stage::Collecting(pending, checks)
                 }
             }
-            Stage::Deleting(actor) => {
-                self.assert_deletion_is_whole(world, actor);
-                match world.actors[actor].outcome {
+            Stage::Deleting(client) => {
+                self.assert_deletion_is_whole(world, client);
+                match world.clients[client].outcome {
                     None => return,
                     Some(TransactionOutcome::Committed { .. }) => self.remove(world),
                     Some(_) => collecting,
@@ -388,7 +387,7 @@ impl Driver for Ending {
 
     fn abandon(&self, world: &mut World) {
         match self.stage {
-            Stage::Deleting(actor) => self.assert_deletion_is_whole(world, actor),
+            Stage::Deleting(client) => self.assert_deletion_is_whole(world, client),
             Stage::Done => assert!(
                 world.contents.keys_of(self.session).is_empty(),
                 "keys remain"
@@ -399,7 +398,7 @@ impl Driver for Ending {
 }
 
 /// Puts all writes of values of a transaction under `session`.
-pub(super) fn under(session: SessionId, mut transaction: Transaction) -> Transaction {
+pub(crate) fn under(session: SessionId, mut transaction: Transaction) -> Transaction {
     let operations = (**transaction.body.operations()).clone();
     let mut all = predicates(&transaction.body);
     for (index, write) in operations

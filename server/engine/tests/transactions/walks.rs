@@ -1,0 +1,34 @@
+//! Seeded walks through the world. `PROPTEST_RNG_SEED` selects others.
+
+use trandb_model::generator::Choices;
+
+use super::world::{Tally, Walk};
+
+const STEPS: usize = 500;
+
+/// The choices of `count` walks. Each prints its seed.
+pub(crate) fn seeded(count: u64) -> impl Iterator<Item = Choices> {
+    let first =
+        std::env::var("PROPTEST_RNG_SEED").map_or(0, |seed| seed.parse().expect("a number"));
+    (0..count).map(move |number| {
+        let seed = number ^ u64::rotate_left(first, 32);
+        println!("walk {number} of PROPTEST_RNG_SEED={first}");
+        Choices::Random(fastrand::Rng::with_seed(seed))
+    })
+}
+
+#[test]
+fn walks_match_the_model() {
+    let mut tally = Tally::new();
+    for choices in seeded(500) {
+        let mut walk = Walk::new(choices, &Walk::FEATURES);
+        (0..STEPS).for_each(|_| walk.step());
+        for (case, times) in walk.finish() {
+            *tally.entry(case).or_default() += times;
+        }
+    }
+    assert!(
+        tally.len() == 11 && tally.values().all(|times| *times > 50),
+        "{tally:?}"
+    );
+}
