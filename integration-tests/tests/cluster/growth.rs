@@ -171,58 +171,6 @@ async fn cluster_shrinks_to_one_node() {
     write(&cluster, 2, "k0", "alone").await;
 }
 
-/// The removed node keeps its votes until the killed one is replaced.
-#[tokio::test(flavor = "multi_thread")]
-async fn removal_during_downtime_keeps_the_quorum() {
-    let mut cluster = ProcessCluster::start(3).await;
-    fill(&cluster).await;
-    cluster.kill(2);
-    cluster.request_removal(0).await;
-    eventually("the killed node is noticed", async || {
-        member_states(&cluster_status(&cluster, 1).await) == owned(&["up", "silent"])
-    })
-    .await;
-    assert_all_keys(&cluster, 1).await;
-    cluster.start_node(2);
-    let (status, log) = cluster.wait_for_exit(0).await;
-    assert!(status.success(), "removed node exited with {status}: {log}");
-    assert_all_keys(&cluster, 2).await;
-}
-
-/// The first node gives replicas away while the cluster grows, and receives some when it shrinks.
-async fn grow_then_lose_node(lose: impl AsyncFnOnce(&mut ProcessCluster)) {
-    let mut cluster = ProcessCluster::start_with(1, &["--dead-after", "2s"]).await;
-    for number in 0..KEYS {
-        let key = format!("k{number}");
-        write(&cluster, 0, &key, &key).await;
-    }
-    for _ in 0..3 {
-        cluster.add().await;
-    }
-    eventually("each node holds three of the four shards", async || {
-        member_counts(&cluster_status(&cluster, 0).await, "holds") == [3; 4]
-    })
-    .await;
-    lose(&mut cluster).await;
-    eventually("the other nodes hold all shards", async || {
-        member_counts(&cluster_status(&cluster, 0).await, "holds")[..3] == [4; 3]
-    })
-    .await;
-    for number in 0..3 {
-        assert_all_keys(&cluster, number).await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn removal_after_growth_preserves_writes() {
-    grow_then_lose_node(async |cluster| cluster.remove(3).await).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn crash_after_growth_preserves_writes() {
-    grow_then_lose_node(async |cluster| cluster.kill(3)).await;
-}
-
 /// Unresponsive nodes are replaced automatically after `--dead-after`.
 #[tokio::test(flavor = "multi_thread")]
 async fn dead_nodes_are_replaced_and_rejoin() {

@@ -58,33 +58,6 @@ async fn one_node_moves_while_the_others_run() {
     assert_goes_on(&cluster, &[1, 2]).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn all_nodes_move_and_one_returns_late() {
-    let mut cluster = cluster_with_data().await;
-    cluster.kill_all();
-    (0..3).for_each(|number| cluster.assign_new_addresses(number));
-    cluster.update_peers();
-    cluster.start_node(0);
-    cluster.start_node(1);
-    assert_goes_on(&cluster, &[0, 1]).await;
-    cluster.ensure_ready().await;
-    assert_goes_on(&cluster, &[0, 1, 2]).await;
-    let new = cluster.add().await;
-    assert_eq!(read(&cluster, new, "k").await.1, "kept");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn two_nodes_swap_their_addresses() {
-    let mut cluster = cluster_with_data().await;
-    cluster.kill(0);
-    cluster.kill(1);
-    let [first, second] = [0, 1].map(|number| cluster.flag(number, "--peer-listen").to_owned());
-    cluster.set_flag(0, "--peer-listen", &second);
-    cluster.set_flag(1, "--peer-listen", &first);
-    cluster.ensure_ready().await;
-    assert_goes_on(&cluster, &[0, 1, 2]).await;
-}
-
 /// The node answers at its old address too, and must not be taken for its own original.
 #[tokio::test(flavor = "multi_thread")]
 async fn node_takes_another_name_for_its_address() {

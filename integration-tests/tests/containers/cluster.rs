@@ -17,7 +17,18 @@ use testcontainers::{
     core::IntoContainerPort,
     runners::AsyncRunner,
 };
-use trandb_integration_tests::eventually;
+use trandb_integration_tests::{
+    campaign::search_without_shrinking,
+    cluster::TestCluster,
+    eventually,
+    faults::nodes::NodeFault,
+    programs,
+    runner::{
+        real_cluster::{ClusterFixture, adapt_scenario},
+        run_on_cluster,
+    },
+    seed::Seeds,
+};
 use trandb_processes::free_port;
 
 use super::node::{NAME, PORT, TAG, docker_with_image, http_client};
@@ -31,7 +42,7 @@ const COUNT: usize = 3;
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Docker and the image: just integration-test"]
 async fn isolated_node_serves_no_stale_reads() {
-    let nodes = ContainerCluster::start(COUNT).await;
+    let mut nodes = ContainerCluster::start(COUNT).await;
     let http = http_client();
     let put = async |number: usize, value: &'static str| {
         let url = format!("{}/keys/k", nodes.endpoints()[number]);
@@ -71,6 +82,20 @@ async fn isolated_node_serves_no_stale_reads() {
     })
     .await;
     nodes.ensure_ready().await;
+}
+
+#[test]
+#[ignore = "needs Docker and the image: just integration-test"]
+fn programs_in_containers_are_legal() {
+    let fixture = ClusterFixture::start(ContainerCluster::start(COUNT));
+    let counts = search_without_shrinking(
+        "containers::cluster::programs_in_containers_are_legal",
+        &Seeds::from_env(2),
+        |seed| adapt_scenario(programs::real_scenario(seed)),
+        |scenario| run_on_cluster(&fixture, scenario),
+    );
+    let counts = counts.unwrap_or_else(|found| panic!("{found}"));
+    assert!(!counts.faults.contains_key(programs::UNJUDGED), "{counts}");
 }
 
 /// A cluster of containers. They are removed on drop.
@@ -144,6 +169,24 @@ impl ContainerCluster {
     async fn disconnect(&self, number: usize) {
         self.peers.disconnect(self.container(number).id()).await;
     }
+}
+
+impl TestCluster for ContainerCluster {
+    fn supported_faults(&self) -> &'static [NodeFault] {
+        &[NodeFault::Isolate; 3]
+    }
+
+    fn len(&self) -> usize {
+        self.members.len()
+    }
+
+    async fn inject(&mut self, number: usize, _: NodeFault) {
+        self.disconnect(number).await;
+    }
+
+    async fn end_fault(&mut self, number: usize, _: NodeFault) {
+        self.connect(number).await;
+    }
 
     fn endpoints(&self) -> Vec<String> {
         let places = self.members.iter();
@@ -152,7 +195,7 @@ impl ContainerCluster {
             .collect()
     }
 
-    async fn ensure_ready(&self) {
+    async fn ensure_ready(&mut self) {
         let http = http_client();
         for endpoint in self.endpoints() {
             let what = format!("the node at {endpoint} is ready");
