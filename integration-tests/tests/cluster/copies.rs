@@ -145,6 +145,14 @@ async fn database_that_is_being_restored_gets_no_regular_backup() {
     client.delete(RESTORE_KEY).await.expect("deleted");
     tokio::time::sleep(Duration::from_millis(2_500)).await;
     assert!(!has_backup());
+    let in_a_transaction =
+        json!({ "key_prefix": "", "cursor": "any", "time": 0, "partial_until": 1 });
+    client
+        .put(STATE_KEY, in_a_transaction.to_string())
+        .await
+        .expect("written");
+    tokio::time::sleep(Duration::from_millis(1_500)).await;
+    assert!(!has_backup());
     client.delete(STATE_KEY).await.expect("deleted");
     eventually("there is a backup", async || has_backup()).await;
 }

@@ -12,6 +12,7 @@ mod tests;
 mod timeline;
 
 use std::{
+    collections::BTreeMap,
     fs::{File, TryLockError},
     num::NonZeroUsize,
     path::{Path, PathBuf},
@@ -75,6 +76,8 @@ pub struct Gaps {
     pub last: Time,
     /// Whether a gap lies right before the newest chain.
     pub is_recent: bool,
+    /// Whether the chains come from several directories. Only a clock then says which of them has the last moment.
+    pub is_mixed: bool,
 }
 
 impl Archive {
@@ -130,7 +133,8 @@ impl Archive {
     }
 
     /// The published chains, oldest first. A chain without a manifest gets its place by the age of the archive at
-    /// its beginning. Only if that is unknown too does its name decide.
+    /// its beginning. Only if that is unknown too does its name decide. The chains of a lineage stay together, and the
+    /// lineage with the latest name comes last.
     pub(crate) fn chains(&self) -> Result<Vec<ListedChain>, Error> {
         let (mut chains, mut unnumbered) = (Vec::new(), Vec::new());
         for chain in self.directories()?.into_iter().filter(Chain::is_published) {
@@ -143,7 +147,11 @@ impl Archive {
                 None => unnumbered.push(chain),
             }
         }
-        chains.sort_by_key(|listed| listed.manifest.number);
+        let latest: BTreeMap<_, _> = chains
+            .iter()
+            .map(|listed| (listed.manifest.lineage.clone(), listed.chain.begin))
+            .collect();
+        chains.sort_by_key(|listed| (latest[&listed.manifest.lineage], listed.manifest.number));
         for chain in unnumbered {
             let age = chain.age_at_beginning();
             let previous = chains.iter().rposition(|listed| {
@@ -152,6 +160,9 @@ impl Archive {
             let mut manifest = previous
                 .map(|index| derive_manifest(&chains[index], &chain))
                 .unwrap_or_default();
+            if let Some(neighbour) = chains.get(previous.unwrap_or(0)) {
+                manifest.lineage.clone_from(&neighbour.manifest.lineage);
+            }
             manifest.followed_ms = age.unwrap_or(manifest.followed_ms);
             let listed = ListedChain {
                 chain,
@@ -229,7 +240,8 @@ impl Archive {
 
     /// Returns the gaps, if there are any.
     pub fn gaps(&self) -> Result<Option<Gaps>, Error> {
-        let timeline = Timeline::read(&self.chains()?, self.now(), false);
+        let chains = self.chains()?;
+        let timeline = Timeline::read(&chains, self.now(), false);
         let periods = timeline.periods();
         let pairs = periods
             .windows(2)
@@ -242,6 +254,9 @@ impl Archive {
                 ends_before,
                 last: last.last,
                 is_recent: timeline.ends_after_a_gap(),
+                is_mixed: chains
+                    .windows(2)
+                    .any(|pair| pair[0].manifest.lineage != pair[1].manifest.lineage),
             }))
     }
 

@@ -7,6 +7,8 @@
 //! series may be the last copy of that data. It stays until the operator deletes it. There is one exception, which
 //! bounds the archive of a follower that often falls behind: the database has lost nothing in the gap, the next series
 //! has a whole chain, and another gap has followed.
+//!
+//! The chains of another directory are never deleted.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -38,7 +40,9 @@ impl Pruner {
     /// Prunes an archive that has been followed for `followed_ms`, and whose newest chain is whole. Blocks for the
     /// disk.
     pub(crate) fn prune(&mut self, archive: &Archive, followed_ms: u64) -> Result<Pruned, Error> {
-        let chains = archive.chains()?;
+        let mut chains = archive.chains()?;
+        let own = chains.last().map(|newest| newest.manifest.lineage.clone());
+        chains.retain(|listed| Some(&listed.manifest.lineage) == own.as_ref());
         let is_expired = |next: &ListedChain| {
             Duration::from_millis(followed_ms.saturating_sub(next.manifest.followed_ms)) > self.keep
         };

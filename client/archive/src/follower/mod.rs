@@ -332,6 +332,10 @@ impl Follower {
         let (base, mut changes, database) = source::open(&self.client, "", &self.snapshots).await?;
         let chains = self.chains_of(archive, &database).await?;
         let manifest = Manifest {
+            lineage: chains.last().map_or_else(
+                || self.client.new_id().to_string(),
+                |newest| newest.manifest.lineage.clone(),
+            ),
             number: chains.last().map_or(0, |newest| newest.manifest.number + 1),
             continues: false,
             followed_ms: self.memory().followed_ms,

@@ -113,7 +113,7 @@ impl MirrorState {
         Time(self.time)
     }
 
-    /// Whether the keys beside this state were those of one moment.
+    /// Whether the keys beside this state were those of one moment. The regular backups of a server read the same fields.
     pub fn is_consistent(&self) -> bool {
         self.cursor.is_some()
             && self.partial_until.is_none()

@@ -7,7 +7,7 @@ use std::{
 };
 
 use tempfile::TempDir;
-use trandb_backup::{Block, Encoder};
+use trandb_backup::{Block, Encoder, RESTORE_KEY};
 use trandb_common::{ErrorCode, Key, Problem, Value};
 use wiremock::{Mock, MockServer, ResponseTemplate, matchers::path};
 
@@ -241,4 +241,34 @@ async fn backup_is_saved_from_the_first_node_that_has_one() {
     fs::remove_file(&file.path).expect("own files");
     trandb_at(&endpoints, &["backup", &file.path]).ok();
     assert_eq!(file.mode(), 0o600);
+}
+
+#[tokio::test]
+async fn backup_without_all_keys_replaces_no_whole_one() {
+    let record = (
+        Key::new(RESTORE_KEY).expect("legal"),
+        Value::default(),
+        None,
+    );
+    for (blocks_now, is_incomplete) in [(Vec::new(), false), (vec![vec![record]], true)] {
+        let server =
+            serve(ResponseTemplate::new(200).set_body_bytes(frames(blocks_now).concat())).await;
+        let whole = frames(blocks()).concat();
+        let file = File::with(&whole);
+        trandb_at(&server.uri(), &["backup", &file.path]).fails_with(4);
+        assert_eq!(fs::read(&file.path).expect("it exists"), whole);
+
+        fs::remove_file(&file.path).expect("removed");
+        let saved = [(); 2].map(|()| trandb_at(&server.uri(), &["backup", &file.path]));
+        for ran in saved
+            .into_iter()
+            .chain([trandb(&["backup", "verify", &file.path])])
+        {
+            assert_eq!(
+                (ran.code, ran.stderr.contains("lacks keys")),
+                (Some(0), is_incomplete),
+                "{ran:?}"
+            );
+        }
+    }
 }

@@ -303,10 +303,10 @@ async fn restore_misses_a_key_only_if_that_has_expired() {
             followed.archive().moment(None).expect("a moment"),
         );
         let client = target.client();
-        // The restore reads its keys back after the short one has expired.
+        // The restore tries a page before it writes. It reads its keys back after the short one has expired.
         target.delay("/values", seconds(4));
         let (restored, ()) = tokio::join!(restore(&client, &mut moment, false), async {
-            sleep(seconds(1)).await;
+            sleep(seconds(5)).await;
             client.delete(deleted).await.expect("deleted");
         });
         assert_eq!(restored.is_ok(), is_restored, "{restored:?}");
@@ -334,6 +334,52 @@ async fn half_copied_mirror_displaces_no_chain() {
         .expect("written");
     sleep(3 * KEEP).await;
     assert_eq!(followed.chains(), whole);
+}
+
+/// A bucket keeps the chains of a directory that was lost, and gets those of its successor.
+#[tokio::test(start_paused = true)]
+async fn chains_of_two_directories_stay_apart() {
+    let clock = TrueClock::start();
+    let (source, mut directories) = (Site::start("source", clock), Vec::new());
+    for (key, time) in [("old", 2 * KEEP), ("new", KEEP / 3)] {
+        let mut followed = Followed::new(clock, &Seen::default());
+        source.client().put(key, "v").await.expect("written");
+        followed.ensure_running(&source);
+        sleep(time).await;
+        followed.stop().await;
+        directories.push(followed);
+    }
+    let mut bucket = directories.pop().expect("two");
+    let folder = bucket.chains()[0].parent().expect("an archive").to_owned();
+    let old: Vec<_> = directories[0]
+        .chains()
+        .iter()
+        .map(|chain| {
+            let moved = folder.join(chain.file_name().expect("a name"));
+            std::fs::rename(chain, &moved)
+                .map(|()| moved)
+                .expect("moved")
+        })
+        .collect();
+    let archive = bucket.archive();
+    assert!(
+        archive
+            .gaps()
+            .expect("readable")
+            .is_some_and(|gaps| gaps.is_mixed && gaps.ends_before.len() == 1)
+    );
+    assert_eq!(
+        read(&mut archive.moment(None).expect("a moment"), 0).len(),
+        2
+    );
+    let own: Vec<_> = bucket
+        .chains()
+        .into_iter()
+        .filter(|chain| !old.contains(chain))
+        .collect();
+    bucket.ensure_running(&source);
+    sleep(2 * KEEP).await;
+    assert!(old.iter().all(|chain| chain.exists()) && !own[0].exists());
 }
 
 #[tokio::test(start_paused = true)]

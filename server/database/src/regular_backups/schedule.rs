@@ -73,9 +73,10 @@ enum Outcome {
     /// Another process is writing a backup.
     Busy,
     Written,
-    /// The database is empty, or is being restored. A server that has lost its data must not displace the backups that
-    /// hold it.
+    /// The database is empty. A server that has lost its data must not displace the backups that hold it.
     Empty,
+    /// A restore or a mirror has written only a part of the keys.
+    Incomplete,
 }
 
 impl BackupTask {
@@ -125,9 +126,11 @@ impl BackupTask {
         let mut was_empty = false;
         loop {
             let outcome = self.write_if_due(database).await;
-            let is_empty = matches!(outcome, Ok(Outcome::Empty));
+            let is_empty = matches!(outcome, Ok(Outcome::Empty | Outcome::Incomplete));
             if is_empty && !was_empty {
-                info!("no backup was written: the database is empty, or is being restored");
+                info!(
+                    "no backup was written: the database is empty, or has only a part of its keys"
+                );
             }
             was_empty = is_empty;
             let delay = match outcome {
@@ -135,7 +138,7 @@ impl BackupTask {
                 Ok(Outcome::Written) => Duration::ZERO,
                 // Leaves the time to restore one of them.
                 Ok(Outcome::Empty) if self.countdown.has_backups() => self.schedule.every,
-                Ok(Outcome::Empty | Outcome::Busy) => retry_delay,
+                Ok(Outcome::Empty | Outcome::Incomplete | Outcome::Busy) => retry_delay,
                 Err(error) => {
                     error!(error = format!("{error:#}"), "no backup was written");
                     retry_delay
@@ -159,7 +162,7 @@ impl BackupTask {
             return Ok(Outcome::NotDue(left));
         }
         if is_incomplete(database).await? {
-            return Ok(Outcome::Empty);
+            return Ok(Outcome::Incomplete);
         }
         self.write(partial, database.begin_backup().await?).await
     }
@@ -236,6 +239,7 @@ async fn is_incomplete<S: Shards>(database: &Database<S>) -> anyhow::Result<bool
         .and_then(|found| serde_json::from_slice(found.value.as_bytes()).ok());
     let holds_no_moment = |state: serde_json::Value| {
         state.get("cursor").is_some_and(serde_json::Value::is_null)
+            || state["partial_until"].is_number()
             || state["is_source_incomplete"] == true
             || state["is_source_being_restored"] == true
     };

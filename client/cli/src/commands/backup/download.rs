@@ -8,7 +8,10 @@ use reqwest::{Client, Response};
 use trandb_backup::Decoder;
 use trandb_client::Endpoint;
 
-use super::summary::{Summary, count_block};
+use super::{
+    file,
+    summary::{Summary, count_block, shows_missing_keys},
+};
 use crate::{
     context::Context,
     failure::{Exit, Failure},
@@ -37,8 +40,24 @@ pub(super) async fn download(global: &Global, path: Option<&Path>) -> Result<Sum
         () = interrupt.pressed() => return Err(Failure::new(interrupt.exit(), "interrupted: no backup was saved")),
         copied = async { copy(request_any(global).await?, &mut output).await } => copied?,
     };
+    if let Some(path) = path.filter(|_| output.appears_at_the_end() && !summary.is_worth_keeping())
+    {
+        check_is_dispensable(path)?;
+    }
     output.finish()?;
     Ok(summary)
+}
+
+/// Fails if the file at `path` may be the last copy of a database that has lost its data.
+fn check_is_dispensable(path: &Path) -> Result<(), Failure> {
+    if !file::verify(path).is_ok_and(|earlier| earlier.is_worth_keeping()) {
+        return Ok(());
+    }
+    let what = format!(
+        "no backup was saved: the database is empty or has only a part of its keys, and {} may be their last copy",
+        path.display()
+    );
+    Err(Failure::new(Exit::Refused, what).with_hint("name another file"))
 }
 
 /// Asks one endpoint after another.
@@ -94,14 +113,17 @@ async fn copy(mut response: Response, output: &mut Output) -> Result<Summary, Fa
     };
     let invalid = |error| Failure::new(Exit::RetryLater, format!("the response {error}"));
     let mut progress = KeyProgress::new(None, false);
-    let mut decoder = Decoder::default();
+    let (mut decoder, mut lacks_keys) = (Decoder::default(), false);
     while let Some(bytes) = response.chunk().await.map_err(cut_off)? {
         decoder.push(&bytes);
         while let Some(block) = decoder.next_block().map_err(invalid)? {
             count_block(&mut progress, &block);
+            lacks_keys |= shows_missing_keys(&block);
         }
         output.write(&bytes)?;
         progress.advance_bar(bytes.len() as u64);
     }
-    Ok(Summary::new(&progress, decoder.finish().map_err(invalid)?))
+    let mut summary = Summary::new(&progress, decoder.finish().map_err(invalid)?);
+    summary.lacks_keys = lacks_keys;
+    Ok(summary)
 }

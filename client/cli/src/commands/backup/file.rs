@@ -7,7 +7,7 @@ use std::{
 
 use trandb_backup::{Block, Decoder, InvalidBackup};
 
-use super::summary::{Summary, count_block};
+use super::summary::{Summary, count_block, shows_missing_keys};
 use crate::{
     failure::{Exit, Failure},
     io::{
@@ -30,8 +30,13 @@ pub(super) struct BackupFile {
 /// Reads a whole backup.
 pub(super) fn verify(path: &Path) -> Result<Summary, Failure> {
     let mut file = BackupFile::open(path)?;
-    while file.next_block()?.is_some() {}
-    Ok(file.summary())
+    let mut lacks_keys = false;
+    while let Some(block) = file.next_block()? {
+        lacks_keys |= shows_missing_keys(&block);
+    }
+    let mut summary = file.summary();
+    summary.lacks_keys = lacks_keys;
+    Ok(summary)
 }
 
 impl BackupFile {

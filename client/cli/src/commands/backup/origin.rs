@@ -61,7 +61,7 @@ fn find(archive: &Archive, choice: Choice, warnings: &mut Vec<String>) -> Result
             "changes are missing after {}: the database may have lost data then",
             ends.join(", and after ")
         );
-        if gaps.is_recent {
+        if gaps.is_recent || gaps.is_mixed {
             let hint = format!(
                 "choose --at with the last moment before the loss, or --at {} for the last of all",
                 gaps.last

@@ -3,8 +3,8 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use serde::Serialize;
-use trandb_archive::Time;
-use trandb_backup::Block;
+use trandb_archive::{MirrorState, STATE_KEY, Time};
+use trandb_backup::{Block, RESTORE_KEY};
 
 use crate::{
     commands::following::future_warning,
@@ -23,11 +23,24 @@ pub(super) struct Summary {
     keys: u64,
     #[serde(skip)]
     time: Time,
+    /// Whether a restore or a mirror had written only a part of the keys.
+    #[serde(skip)]
+    pub(super) lacks_keys: bool,
     pub(super) taken_at: String,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) warnings: Vec<String>,
     #[serde(flatten)]
     totals: Totals,
+}
+
+/// Whether the block shows that a restore or a mirror had written only a part of the keys.
+pub(super) fn shows_missing_keys(block: &Block) -> bool {
+    block.iter().any(|(key, value, _)| match key.as_str() {
+        STATE_KEY => {
+            MirrorState::parse(value.as_bytes()).is_some_and(|state| !state.is_consistent())
+        }
+        key => key == RESTORE_KEY,
+    })
 }
 
 pub(super) fn count_block(progress: &mut KeyProgress, block: &Block) {
@@ -45,14 +58,24 @@ impl Summary {
             keys: progress.keys(),
             time: Time(taken_at_ms),
             taken_at: humantime::format_rfc3339_seconds(time).to_string(),
+            lacks_keys: false,
             warnings: Vec::new(),
             totals: progress.totals(),
         }
     }
 
+    /// Whether the backup has keys, and holds a moment of its database.
+    pub(super) fn is_worth_keeping(&self) -> bool {
+        self.keys > 0 && !self.lacks_keys
+    }
+
     pub(super) fn say(mut self, verb: &str, json: bool) -> Result<(), Failure> {
         // The time of a file is known only now. A restore from an archive has warned at its beginning.
-        if let Some(warning) = future_warning(self.time).filter(|_| self.warnings.is_empty()) {
+        let of_time = future_warning(self.time).filter(|_| self.warnings.is_empty());
+        let of_keys = self.lacks_keys.then(|| {
+            "the backup lacks keys: its database was being restored, or was a mirror that held no moment".to_owned()
+        });
+        for warning in of_time.into_iter().chain(of_keys) {
             if !json {
                 progress::say(format!("warning: {warning}\n").as_bytes());
             }
