@@ -13,8 +13,9 @@ previous := target_dir / "previous"
 # With a test, the dependencies have the features of `cargo test` and are not built again. This is the smallest test.
 build_as_for_tests := "cargo build --workspace --locked --test common"
 integration := "cargo test --workspace --locked --test integration --"
-# `--all-targets` would leave out the simulated clusters, which `cargo test` does not run.
-all_targets := "--lib --bins --tests --examples --test replication --test cluster_simulation"
+all_targets := "--lib --bins --tests --examples"
+# `--tests` leaves out the simulated clusters, which `cargo test` does not run. It does so even beside their names.
+simulations := "--test replication --test cluster_simulation"
 # RUSTFLAGS replaces the flags of .cargo/config.toml, which are for simulations.
 build_as_shipped := 'RUSTFLAGS="-C target-feature=+crt-static" cargo build --locked --profile shipped'
 shipped := target_dir / host / "shipped"
@@ -443,6 +444,7 @@ _cloud-tools:
 verify:
     cargo fmt --all --check
     cargo clippy --workspace {{ all_targets }} --locked -- -D warnings
+    cargo clippy --workspace {{ simulations }} --locked -- -D warnings
     RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --locked --lib --bins --examples
     cargo deny --workspace check --hide-inclusion-graph licenses bans sources
 

@@ -410,7 +410,9 @@ fn restore_hint(error: &trandb_archive::RestoreError) -> &'static str {
         RestoreError::IncompleteMirror => {
             "a restore has written all that it has, and `trandb mirror promote --yes` accepts that"
         }
-        RestoreError::IncompleteRestore => "the database now has all keys of that backup",
+        RestoreError::IncompleteRestore => {
+            "a restore has written all that it has, and `trandb delete trandb/restore` accepts that"
+        }
         RestoreError::Unfinished(_) => "--resume continues it",
         RestoreError::OtherOrigin(_) => {
             "name the same backup, and leave --at out; or restore into an empty database"

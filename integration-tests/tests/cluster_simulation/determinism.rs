@@ -17,7 +17,7 @@ const PRINT: &str = "TRANDB_PRINT_TRACE";
 const MARK: &str = "=== trace ===\n";
 
 fn trace(number: u64) -> String {
-    let name = WORKLOADS[number as usize % WORKLOADS.len()];
+    let name = WORKLOADS[usize::try_from(number).expect("small") % WORKLOADS.len()];
     run_on_simulated_cluster(&draw_scenario(
         workloads::by_name(name),
         Seed(77).nth(number),

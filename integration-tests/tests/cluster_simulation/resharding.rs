@@ -11,7 +11,7 @@ use trandb_integration_tests::{
 use trandb_simulation::Fault;
 
 use crate::{
-    scenarios::assert_legal_scenarios,
+    scenarios::{assert_legal_at_each_stage, assert_legal_scenarios},
     seeds::{of_ranges, of_sessions, of_snapshots},
 };
 
@@ -44,11 +44,7 @@ fn without_snapshots(mut scenario: Scenario) -> Scenario {
 
 /// Runs each workload with a doubling, until `action` has hit each stage.
 fn assert_survives(test: &str, action: FaultAction) {
-    let faults: Vec<_> = CommitStage::OF_SPLIT
-        .iter()
-        .map(|stage| format!("{stage:?} {action:?}"))
-        .collect();
-    assert_legal_scenarios(test, &faults, |seed| {
+    assert_legal_at_each_stage(test, CommitStage::OF_SPLIT, action, |seed| {
         let mut rng = seed.rng("failpoint");
         let stage = *rng.choice(CommitStage::OF_SPLIT).expect("a stage");
         let failpoint = Failpoint {

@@ -1,7 +1,5 @@
 //! Faults at critical stages of a transaction, which random seeds rarely hit.
 
-use std::fmt::Debug;
-
 use trandb_integration_tests::{
     campaign::{is_single_run, search_with_shrink_time},
     counts::Counts,
@@ -29,11 +27,7 @@ fn assert_legal(test: &str, workload: &str, faults: &[&str], plan: impl Fn(Seed)
     assert_legal_scenarios(test, faults, draw);
 }
 
-pub(crate) fn assert_legal_scenarios(
-    test: &str,
-    faults: &[impl AsRef<str> + Debug],
-    draw: impl Fn(Seed) -> Scenario,
-) {
+pub(crate) fn assert_legal_scenarios(test: &str, faults: &[&str], draw: impl Fn(Seed) -> Scenario) {
     let mut seeds = Seeds::from_env(SEEDS);
     let mut counts = Counts::default();
     for _ in 0..ROUNDS_MAX {
@@ -43,13 +37,47 @@ pub(crate) fn assert_legal_scenarios(
         if is_single_run(&seeds)
             || faults
                 .iter()
-                .all(|fault| counts.faults.contains_key(fault.as_ref()))
+                .all(|fault| counts.faults.contains_key(*fault))
         {
             return;
         }
         seeds = seeds.next_series();
     }
     panic!("some of {faults:?} never occurred:\n{counts}");
+}
+
+/// Runs scenarios with one failpoint each, until `action` has hit each of the `stages`. After the first series it skips
+/// the seeds whose stage has been hit.
+pub(crate) fn assert_legal_at_each_stage(
+    test: &str,
+    stages: &[CommitStage],
+    action: FaultAction,
+    draw: impl Fn(Seed) -> Scenario,
+) {
+    let run = |seeds: &Seeds| {
+        let series =
+            search_with_shrink_time(SHRINK_TIME, test, seeds, &draw, run_on_simulated_cluster);
+        series.unwrap_or_else(|found| panic!("{found}"))
+    };
+    let is_hit = |counts: &Counts, stage: &CommitStage| {
+        counts
+            .faults
+            .contains_key(format!("{stage:?} {action:?}").as_str())
+    };
+    let seeds = Seeds::from_env(SEEDS);
+    let mut counts = run(&seeds);
+    for seed in Seeds::fixed(seeds.next_series().base, (ROUNDS_MAX * stages.len()) as u64).iter() {
+        if is_single_run(&seeds) || stages.iter().all(|stage| is_hit(&counts, stage)) {
+            return;
+        }
+        if !is_hit(
+            &counts,
+            &draw(seed).cluster_plan.expect("a cluster").failpoints[0].stage,
+        ) {
+            counts.merge(&run(&Seeds::fixed(seed, 1)));
+        }
+    }
+    panic!("{action:?} never occurred at some of {stages:?}:\n{counts}");
 }
 
 /// Creates a plan that triggers a failpoint three times, with time for recovery in between.
@@ -211,7 +239,7 @@ fn in_doubt_transactions_survive_node_replacement() {
         |_| ClusterPlan {
             faults: (0..3)
                 .map(|n| {
-                    let host = n as usize + 1;
+                    let host = usize::try_from(n).expect("small") + 1;
                     (
                         1_500 + n * 5_000,
                         Fault::Crash {
@@ -284,9 +312,8 @@ fn clock_skew_of_hours_is_tolerated() {
 /// without an anomaly, and no lock and no session may remain.
 fn assert_survives_coordinator(test: &str, scenario: fn(Seed) -> Scenario, steps: &[Step]) {
     let action = FaultAction::CrashCoordinator;
-    let name = |(stage, _): &Step| format!("{stage:?} {action:?}");
-    let faults: Vec<_> = steps.iter().map(name).collect();
-    assert_legal_scenarios(test, &faults, |seed| {
+    let stages: Vec<_> = steps.iter().map(|(stage, _)| *stage).collect();
+    assert_legal_at_each_stage(test, &stages, action, |seed| {
         let (stage, kind) = *seed.rng("step").choice(steps).expect("a step");
         let mut rng = seed.rng("failpoint");
         let failpoint = Failpoint {

@@ -85,7 +85,15 @@ impl MirrorState {
     pub async fn check(target: &Client) -> Result<Self, Error> {
         let target = Target::open(target).await?;
         target.check_moment()?;
-        Ok(target.state.unwrap_or_default())
+        let state = target.state.unwrap_or_default();
+        // A shard that is down may have lost its keys. A listing needs all shards.
+        target
+            .client
+            .list(&state.prefix)
+            .limit(1)
+            .await
+            .map_err(Error::Target)?;
+        Ok(state)
     }
 
     /// Parses the value of [`STATE_KEY`]; `None` if it is something else.

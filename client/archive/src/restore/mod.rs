@@ -135,13 +135,17 @@ pub async fn restore<O: Origin>(
     written?;
     expected.verify(target).await?;
     let is_whole = mirror::promote_copy(target).await?;
+    if reader.has_found_record {
+        // The record stays, so that no backup of this database displaces a whole one.
+        return Err(Error::from(RestoreError::IncompleteRestore).into());
+    }
     if let Some(version) = version {
         RestoreRecord::delete(target, version).await?;
     }
-    match (is_whole, reader.has_found_record) {
-        (true, false) => Ok(()),
-        (false, _) => Err(Error::from(RestoreError::IncompleteMirror).into()),
-        (true, true) => Err(Error::from(RestoreError::IncompleteRestore).into()),
+    if is_whole {
+        Ok(())
+    } else {
+        Err(Error::from(RestoreError::IncompleteMirror).into())
     }
 }
 

@@ -254,11 +254,13 @@ async fn backup_without_all_keys_replaces_no_whole_one() {
         let server =
             serve(ResponseTemplate::new(200).set_body_bytes(frames(blocks_now).concat())).await;
         let whole = frames(blocks()).concat();
-        let file = File::with(&whole);
-        trandb_at(&server.uri(), &["backup", &file.path]).fails_with(4);
-        assert_eq!(fs::read(&file.path).expect("it exists"), whole);
+        for earlier in [&whole[..], &whole[..whole.len() - 1]] {
+            let file = File::with(earlier);
+            trandb_at(&server.uri(), &["backup", &file.path]).fails_with(4);
+            assert_eq!(fs::read(&file.path).expect("it exists"), earlier);
+        }
 
-        fs::remove_file(&file.path).expect("removed");
+        let file = File::with(b"");
         let saved = [(); 2].map(|()| trandb_at(&server.uri(), &["backup", &file.path]));
         for ran in saved
             .into_iter()

@@ -6,7 +6,6 @@ use tokio::time::{Instant, sleep};
 use trandb_cluster::node::{ListQuery, Node, RequestError, Router};
 use trandb_common::{Key, Value};
 use trandb_engine::{Command, Condition, ReadReply, Refusal, Reply, ShardId, route};
-use trandb_simulation::SimulatedNetwork;
 
 use super::{plan::Plan, world::Shared};
 
@@ -82,7 +81,7 @@ impl Client {
             }
             // A split has frozen or moved the key.
             Ok(Reply::Locked(_) | Reply::Refused(Refusal::Moved)) => {
-                world.history.refused(&key, &value)
+                world.history.refused(&key, &value);
             }
             Ok(other) => panic!("unexpected reply to an unconditional write: {other:?}"),
             Err(error) if error.changed_nothing() => {

@@ -8,7 +8,7 @@ use trandb_common::{Key, Value};
 use trandb_engine::{Command, Condition, Layout, Reply, Shard};
 use trandb_storage::{DataDir, Journal, JournalDriver, JournalOptions, disk::SimulatedDisk};
 
-use super::{super::invariants::History, plan::Plan};
+use super::{invariants::History, plan::Plan};
 
 /// Fills an empty disk as a conversion leaves it. Each key of the plan has a value that a client has seen.
 pub(super) fn convert(disk: &SimulatedDisk, config: &Config, plan: &Plan, history: &mut History) {
@@ -38,7 +38,7 @@ pub(super) fn convert(disk: &SimulatedDisk, config: &Config, plan: &Plan, histor
         }
         node.store_shard(&journal, id, shard).expect("stored");
     }
-    node.store_identity(&journal).expect("stored");
+    node.store_identity(&journal, 1).expect("stored");
     let (property, value) = FirstNode::PROPERTY;
     directory.set_property(property, value).expect("stored");
 }

@@ -2,6 +2,7 @@
 
 use std::{
     num::{NonZeroU8, NonZeroU16},
+    sync::Arc,
     time::Duration,
 };
 
@@ -197,7 +198,7 @@ fn commit(attempt: AttemptId) -> Command {
         home: ShardId(0),
         expires: LogTime(9),
         now: LogTime(1),
-        part: Default::default(),
+        part: Arc::default(),
         participants: Vec::new(),
         read_bytes: 0,
     }))

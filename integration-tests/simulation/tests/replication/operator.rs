@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use trandb_cluster::node::{AdminError, Node};
-use trandb_simulation::{SimulatedNetwork, host_name};
+use trandb_simulation::host_name;
 
 use super::world::Shared;
 

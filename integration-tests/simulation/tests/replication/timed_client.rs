@@ -9,7 +9,7 @@ use trandb_engine::{
     AttemptId, Command, Commit, Condition, Digest, HomeDecision, Mutation, Reply, ShardId,
     TimedWrite, TransactionId, TransactionOps, route,
 };
-use trandb_simulation::{ClockRate, SimulatedNetwork};
+use trandb_simulation::ClockRate;
 
 use super::{
     client::CLIENT_TIMEOUT,

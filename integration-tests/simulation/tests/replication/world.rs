@@ -9,7 +9,7 @@ use trandb_cluster::{
     ids::Epoch,
     node::{AdminError, Node, NodeStatus},
 };
-use trandb_simulation::{AdminQueues, PEER_PORT, SharedState, SimulatedNetwork, host_name};
+use trandb_simulation::{AdminQueues, PEER_PORT, SharedState, host_name};
 use trandb_storage::disk::SimulatedDisk;
 
 use super::{

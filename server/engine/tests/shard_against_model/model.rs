@@ -82,7 +82,7 @@ impl ShardAndModel {
                 after: keys(choices).pop(),
                 before: keys(choices).pop(),
                 ..ListQuery::new(
-                    *choices.pick(&["", "a", "a/", "a/b", "ab"]),
+                    choices.pick(&["", "a", "a/", "a/b", "ab"]),
                     choices.below(6),
                 )
             }),

@@ -2,7 +2,7 @@
 //!
 //! The request bypasses the client library, which holds whole responses in memory.
 
-use std::{path::Path, time::Duration};
+use std::{fs, io::ErrorKind, path::Path, time::Duration};
 
 use reqwest::{Client, Response};
 use trandb_backup::Decoder;
@@ -50,7 +50,12 @@ pub(super) async fn download(global: &Global, path: Option<&Path>) -> Result<Sum
 
 /// Fails if the file at `path` may be the last copy of a database that has lost its data.
 fn check_is_dispensable(path: &Path) -> Result<(), Failure> {
-    if !file::verify(path).is_ok_and(|earlier| earlier.is_worth_keeping()) {
+    let is_blank = match fs::metadata(path) {
+        Ok(metadata) => metadata.len() == 0,
+        Err(error) => error.kind() == ErrorKind::NotFound,
+    };
+    // A file that cannot be read to its end may still have keys.
+    if is_blank || file::verify(path).is_ok_and(|earlier| !earlier.is_worth_keeping()) {
         return Ok(());
     }
     let what = format!(

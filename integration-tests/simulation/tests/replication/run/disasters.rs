@@ -5,9 +5,7 @@ use std::time::Duration;
 use fastrand::Rng;
 use trandb_cluster::node::Node;
 use trandb_engine::ShardId;
-use trandb_simulation::{
-    AdminAction, Driver as _, Fault, SimulatedNetwork, host_name, replica_hosts,
-};
+use trandb_simulation::{AdminAction, Driver as _, Fault, host_name, replica_hosts};
 
 use super::{
     super::{plan::Disaster, world::PendingRecovery},

@@ -169,7 +169,7 @@ impl World {
         self.remaining.spend(action);
         match *action {
             Action::Deliver(sender, call) | Action::Duplicate(sender, call) => {
-                self.deliver(sender, call)
+                self.deliver(sender, call);
             }
             Action::Reply(sender, call) => {
                 let reply = self
@@ -210,7 +210,7 @@ impl World {
             Action::Crash(client) => self.clients[client].coordinator = None,
             Action::Abort(client) => self.abort(client),
             Action::Resolve(shard, attempt) | Action::FinishCommit(shard, attempt) => {
-                self.resolve(shard, attempt)
+                self.resolve(shard, attempt);
             }
             Action::Tick(shard) => {
                 let tick = Forget {

@@ -202,7 +202,7 @@ impl World {
             let (sender, call) = place.expect("a command");
             match verdict {
                 Verdict::Propose(command, proposal) => {
-                    log.proposed.push_back((sender, call, command, proposal))
+                    log.proposed.push_back((sender, call, command, proposal));
                 }
                 _ => turned_away.push((sender, call)),
             }

@@ -418,7 +418,7 @@ impl World {
                     self.clients[client].coordinator = None;
                 }
                 (Effect::Done, Sender::Resolver(shard, attempt)) => {
-                    drop(self.resolvers.remove(&(shard, attempt)))
+                    drop(self.resolvers.remove(&(shard, attempt)));
                 }
                 (effect, Sender::Resolver(..)) => {
                     panic!("unexpected effect of a resolver: {effect:?}")

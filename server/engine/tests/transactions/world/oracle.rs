@@ -221,7 +221,7 @@ impl Oracle {
                 );
             }
             (Command::Commit(commit), _) => {
-                self.observe_answer(commit.transaction, Some(commit.attempt), reply)
+                self.observe_answer(commit.transaction, Some(commit.attempt), reply);
             }
             (
                 Command::Resolve(Resolve {

@@ -122,7 +122,7 @@ impl Walk {
                 .count()
                 < 6 =>
             {
-                self.start()
+                self.start();
             }
             8..15 => {
                 let body = to_body(self.generator.single_write());
