@@ -82,7 +82,7 @@ impl ShardAndModel {
                 after: keys(choices).pop(),
                 before: keys(choices).pop(),
                 ..ListQuery::new(
-                    choices.pick(&["", "a", "a/", "a/b", "ab"]),
+                    ["", "a", "a/", "a/b", "ab"][choices.below(5)],
                     choices.below(6),
                 )
             }),
