@@ -153,7 +153,15 @@ async fn database_that_is_being_restored_gets_no_regular_backup() {
         .expect("written");
     tokio::time::sleep(Duration::from_millis(1_500)).await;
     assert!(!has_backup());
-    client.delete(STATE_KEY).await.expect("deleted");
+    client.delete("k").await.expect("deleted");
+    let empty = json!({ "key_prefix": "", "cursor": "any", "time": 0 });
+    client
+        .put(STATE_KEY, empty.to_string())
+        .await
+        .expect("written");
+    tokio::time::sleep(Duration::from_millis(1_500)).await;
+    assert!(!has_backup());
+    client.put("k", "v").await.expect("written");
     eventually("there is a backup", async || has_backup()).await;
 }
 

@@ -42,7 +42,7 @@ use crate::{
     },
     database::{Database, Fate, Place},
     error::Error,
-    mirror::{MirrorState, STATE_KEY},
+    mirror::{MirrorState, STATE_KEY, is_bookkeeping},
     source::{self, Changes, Snapshots},
     time::Time,
 };
@@ -282,8 +282,10 @@ impl Follower {
         Ok(sample.is_empty() || sample.has_key_in(&self.client).await?)
     }
 
+    /// Whether the database has no keys, apart from the two of the tools.
     async fn is_empty(&self) -> Result<bool, Error> {
-        Ok(self.client.list("").limit(1).await?.keys.is_empty())
+        let first = self.client.list("").limit(3).await?.keys;
+        Ok(first.iter().all(|listed| is_bookkeeping(&listed.key)))
     }
 
     async fn is_being_restored(&self) -> Result<bool, Error> {
@@ -308,7 +310,7 @@ impl Follower {
         let has_chains = !archive.work(Archive::chains).await?.is_empty();
         let mut has_reported = false;
         loop {
-            // In this order, since the first key may be that of a restore.
+            // In this order, since a restore may write its first keys meanwhile.
             if !(has_chains && self.is_empty().await?) {
                 if !(self.is_being_restored().await? || self.is_being_mirrored().await?) {
                     return Ok(());
@@ -396,8 +398,11 @@ impl Follower {
             both = async { tokio::try_join!(successor, recorded) } => both?,
             Err(error) = maintained => return Err(error),
         };
-        // If the database has just lost data, the old chain ends in a gap here.
         current.recorder.record_beyond(&successor.start).await?;
+        // If the database has just lost data, the old chain ends in a gap here. Its own watch may not have noticed that
+        // yet, and the loss may have set the steady time back.
+        let end = current.recorder.position().clone();
+        Changes::resume(&self.client, "", end).await?.next().await?;
         manifest.continues = true;
         self.publish(successor, manifest, report).await
     }

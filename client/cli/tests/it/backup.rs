@@ -245,12 +245,18 @@ async fn backup_is_saved_from_the_first_node_that_has_one() {
 
 #[tokio::test]
 async fn backup_without_all_keys_replaces_no_whole_one() {
-    let record = (
-        Key::new(RESTORE_KEY).expect("legal"),
-        Value::default(),
-        None,
-    );
-    for (blocks_now, is_incomplete) in [(Vec::new(), false), (vec![vec![record]], true)] {
+    let only = |key| {
+        vec![vec![(
+            Key::new(key).expect("legal"),
+            Value::default(),
+            None,
+        )]]
+    };
+    for (blocks_now, is_incomplete) in [
+        (Vec::new(), false),
+        (only("trandb/mirror"), false),
+        (only(RESTORE_KEY), true),
+    ] {
         let server =
             serve(ResponseTemplate::new(200).set_body_bytes(frames(blocks_now).concat())).await;
         let whole = frames(blocks()).concat();

@@ -314,7 +314,7 @@ async fn restore_misses_a_key_only_if_that_has_expired() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn half_copied_mirror_displaces_no_chain() {
+async fn half_copied_or_empty_mirror_displaces_no_chain() {
     let clock = TrueClock::start();
     let (standby, mut followed) = (
         Site::start("standby", clock),
@@ -330,6 +330,15 @@ async fn half_copied_mirror_displaces_no_chain() {
     standby
         .client()
         .put(STATE_KEY, copying.to_string())
+        .await
+        .expect("written");
+    sleep(3 * KEEP).await;
+    assert_eq!(followed.chains(), whole);
+    standby.client().delete("k").await.expect("deleted");
+    let copied = json!({ "key_prefix": "", "cursor": "any", "time": 0 });
+    standby
+        .client()
+        .put(STATE_KEY, copied.to_string())
         .await
         .expect("written");
     sleep(3 * KEEP).await;

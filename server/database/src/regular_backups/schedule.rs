@@ -3,20 +3,18 @@
 use std::{
     num::NonZeroUsize,
     path::PathBuf,
-    pin::pin,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use anyhow::{Context as _, anyhow};
-use futures_util::TryStreamExt as _;
 use tokio::{
     sync::watch,
     task::spawn_blocking,
     time::{Instant, sleep},
 };
 use tracing::{error, info};
-use trandb_backup::RESTORE_KEY;
-use trandb_common::Key;
+use trandb_backup::{Encoder, RESTORE_KEY};
+use trandb_common::{Key, Value};
 
 use super::{
     claim::Claim,
@@ -25,7 +23,7 @@ use super::{
 };
 use crate::{
     Database,
-    backup::{BackupReader, encode},
+    backup::BackupReader,
     clock::{new_epoch, wall_clock},
     shards::Shards,
 };
@@ -205,22 +203,37 @@ impl BackupTask {
     async fn write<S: Shards>(
         &self,
         mut partial: PartialBackup,
-        reader: BackupReader<S>,
+        mut reader: BackupReader<S>,
     ) -> anyhow::Result<Outcome> {
-        /// The frames of a backup without keys: its header and its end.
-        const EMPTY_FRAMES: usize = 2;
         let context = || format!("cannot write to {}", self.schedule.directory.display());
         let (taken_at_ms, keep) = (wall_clock(), self.schedule.keep);
-        let (mut frames, mut count) = (pin!(encode(reader, taken_at_ms)), 0);
-        while let Some(frame) = frames.try_next().await? {
-            let written = spawn_blocking(move || partial.write(&frame).map(|()| partial));
-            partial = written.await?.with_context(context)?;
-            count += 1;
+        let (mut encoder, header) = Encoder::begin(taken_at_ms);
+        let written = spawn_blocking(move || partial.write(&header).map(|()| partial));
+        partial = written.await?.with_context(context)?;
+        let mut has_data = false;
+        while let Some(block) = reader.next_block().await? {
+            // A restore or a copy may have begun since the first look.
+            if block
+                .iter()
+                .any(|(key, value, _)| shows_missing_keys(key.as_str(), value))
+            {
+                return Ok(Outcome::Incomplete);
+            }
+            has_data |= block.iter().any(|(key, ..)| key.as_str() != MIRROR_KEY);
+            let written = spawn_blocking(move || {
+                partial
+                    .write(&encoder.block(block))
+                    .map(|()| (partial, encoder))
+            });
+            (partial, encoder) = written.await?.with_context(context)?;
         }
-        if count == EMPTY_FRAMES {
+        if !has_data {
             return Ok(Outcome::Empty);
         }
-        let published = spawn_blocking(move || partial.publish(system_time(taken_at_ms), keep));
+        let published = spawn_blocking(move || {
+            partial.write(&encoder.end())?;
+            partial.publish(system_time(taken_at_ms), keep)
+        });
         published.await?.with_context(context)?;
         Ok(Outcome::Written)
     }
@@ -228,22 +241,28 @@ impl BackupTask {
 
 /// Whether a restore or a mirror has written only a part of the keys.
 async fn is_incomplete<S: Shards>(database: &Database<S>) -> anyhow::Result<bool> {
-    let read = async |key| {
-        database
+    for key in [RESTORE_KEY, MIRROR_KEY] {
+        let found = database
             .get(&Key::new(key)?)
             .await
-            .map_err(|error| anyhow!("cannot read {key}: {error:?}"))
-    };
-    let state = read(MIRROR_KEY)
-        .await?
-        .and_then(|found| serde_json::from_slice(found.value.as_bytes()).ok());
+            .map_err(|error| anyhow!("cannot read {key}: {error:?}"))?;
+        if found.is_some_and(|found| shows_missing_keys(key, &found.value)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Whether this is the record of a restore, or the state of a mirror that holds no moment.
+fn shows_missing_keys(key: &str, value: &Value) -> bool {
     let holds_no_moment = |state: serde_json::Value| {
         state.get("cursor").is_some_and(serde_json::Value::is_null)
             || state["partial_until"].is_number()
             || state["is_source_incomplete"] == true
             || state["is_source_being_restored"] == true
     };
-    Ok(read(RESTORE_KEY).await?.is_some() || state.is_some_and(holds_no_moment))
+    key == RESTORE_KEY
+        || key == MIRROR_KEY && serde_json::from_slice(value.as_bytes()).is_ok_and(holds_no_moment)
 }
 
 /// Converts a time in milliseconds since 1970.

@@ -10,7 +10,7 @@ use trandb_client::Endpoint;
 
 use super::{
     file,
-    summary::{Summary, count_block, shows_missing_keys},
+    summary::{Contents, Summary, count_block},
 };
 use crate::{
     context::Context,
@@ -118,17 +118,17 @@ async fn copy(mut response: Response, output: &mut Output) -> Result<Summary, Fa
     };
     let invalid = |error| Failure::new(Exit::RetryLater, format!("the response {error}"));
     let mut progress = KeyProgress::new(None, false);
-    let (mut decoder, mut lacks_keys) = (Decoder::default(), false);
+    let (mut decoder, mut contents) = (Decoder::default(), Contents::default());
     while let Some(bytes) = response.chunk().await.map_err(cut_off)? {
         decoder.push(&bytes);
         while let Some(block) = decoder.next_block().map_err(invalid)? {
             count_block(&mut progress, &block);
-            lacks_keys |= shows_missing_keys(&block);
+            contents.add(&block);
         }
         output.write(&bytes)?;
         progress.advance_bar(bytes.len() as u64);
     }
     let mut summary = Summary::new(&progress, decoder.finish().map_err(invalid)?);
-    summary.lacks_keys = lacks_keys;
+    summary.contents = contents;
     Ok(summary)
 }

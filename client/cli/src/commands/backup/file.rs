@@ -7,7 +7,7 @@ use std::{
 
 use trandb_backup::{Block, Decoder, InvalidBackup};
 
-use super::summary::{Summary, count_block, shows_missing_keys};
+use super::summary::{Contents, Summary, count_block};
 use crate::{
     failure::{Exit, Failure},
     io::{
@@ -30,12 +30,12 @@ pub(super) struct BackupFile {
 /// Reads a whole backup.
 pub(super) fn verify(path: &Path) -> Result<Summary, Failure> {
     let mut file = BackupFile::open(path)?;
-    let mut lacks_keys = false;
+    let mut contents = Contents::default();
     while let Some(block) = file.next_block()? {
-        lacks_keys |= shows_missing_keys(&block);
+        contents.add(&block);
     }
     let mut summary = file.summary();
-    summary.lacks_keys = lacks_keys;
+    summary.contents = contents;
     Ok(summary)
 }
 

@@ -23,9 +23,8 @@ pub(super) struct Summary {
     keys: u64,
     #[serde(skip)]
     time: Time,
-    /// Whether a restore or a mirror had written only a part of the keys.
     #[serde(skip)]
-    pub(super) lacks_keys: bool,
+    pub(super) contents: Contents,
     pub(super) taken_at: String,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) warnings: Vec<String>,
@@ -33,14 +32,28 @@ pub(super) struct Summary {
     totals: Totals,
 }
 
-/// Whether the block shows that a restore or a mirror had written only a part of the keys.
-pub(super) fn shows_missing_keys(block: &Block) -> bool {
-    block.iter().any(|(key, value, _)| match key.as_str() {
-        STATE_KEY => {
-            MirrorState::parse(value.as_bytes()).is_some_and(|state| !state.is_consistent())
+/// What the keys of a backup say about its database.
+#[derive(Default, Clone, Copy)]
+pub(super) struct Contents {
+    /// Whether it had keys, apart from those of the tools.
+    has_data: bool,
+    /// Whether a restore or a mirror had written only a part of the keys.
+    lacks_keys: bool,
+}
+
+impl Contents {
+    pub(super) fn add(&mut self, block: &Block) {
+        for (key, value, _) in block {
+            match key.as_str() {
+                STATE_KEY => {
+                    self.lacks_keys |= MirrorState::parse(value.as_bytes())
+                        .is_some_and(|state| !state.is_consistent());
+                }
+                RESTORE_KEY => self.lacks_keys = true,
+                _ => self.has_data = true,
+            }
         }
-        key => key == RESTORE_KEY,
-    })
+    }
 }
 
 pub(super) fn count_block(progress: &mut KeyProgress, block: &Block) {
@@ -58,7 +71,7 @@ impl Summary {
             keys: progress.keys(),
             time: Time(taken_at_ms),
             taken_at: humantime::format_rfc3339_seconds(time).to_string(),
-            lacks_keys: false,
+            contents: Contents::default(),
             warnings: Vec::new(),
             totals: progress.totals(),
         }
@@ -66,13 +79,13 @@ impl Summary {
 
     /// Whether the backup has keys, and holds a moment of its database.
     pub(super) fn is_worth_keeping(&self) -> bool {
-        self.keys > 0 && !self.lacks_keys
+        self.contents.has_data && !self.contents.lacks_keys
     }
 
     pub(super) fn say(mut self, verb: &str, json: bool) -> Result<(), Failure> {
         // The time of a file is known only now. A restore from an archive has warned at its beginning.
         let of_time = future_warning(self.time).filter(|_| self.warnings.is_empty());
-        let of_keys = self.lacks_keys.then(|| {
+        let of_keys = self.contents.lacks_keys.then(|| {
             "the backup lacks keys: its database was being restored, or was a mirror that held no moment".to_owned()
         });
         for warning in of_time.into_iter().chain(of_keys) {
