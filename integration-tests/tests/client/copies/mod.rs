@@ -253,10 +253,13 @@ impl World {
             tokio::join!(self.followed.kill(), self.mirrored.kill());
         }
         let mark = *self.followed.marks.last().expect("a mark");
-        self.mirrored.has_gap = true;
+        let had_gap = std::mem::replace(&mut self.mirrored.has_gap, true);
         if loss != Loss::Changes {
             self.followed.before_loss(&self.source);
-            self.mirrored.become_last_copy().await;
+            // A crash loses only writes since the last start. A mirror that stands at an earlier gap has none of them.
+            if !(loss == Loss::Writes && had_gap) {
+                self.mirrored.become_last_copy().await;
+            }
         }
         self.source.lose(loss, &mut self.rng).await;
         if loss != Loss::All {
