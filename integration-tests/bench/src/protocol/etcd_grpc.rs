@@ -1,10 +1,13 @@
 //! The codec for etcd's gRPC calls `KV/Range` and `KV/Put`.
 
+use prost::Message as _;
+
 use super::{
-    Codec, Response, ResponseError, find,
+    Codec, Response, ResponseError,
+    etcd_messages::{KeyRequest, KeyValue},
+    find,
     grpc::{self, encode_headers, encode_preface},
     holds_prefix,
-    protobuf::{write_bytes, write_field_prefix},
 };
 use crate::workload::{KeyPrefix, Operation, Request, Values, key_text};
 
@@ -38,10 +41,9 @@ impl EtcdGrpcCodec {
 
     /// Encodes the value of `key` like etcd's responses do: in field 5.
     fn encode_value_field(&self, key: u64) -> Vec<u8> {
-        let mut field = Vec::with_capacity(self.values.size() + 8);
-        write_field_prefix(5, self.values.size(), &mut field);
-        self.values.write(key, &mut field);
-        field
+        let mut entry = KeyValue::default();
+        self.values.write(key, &mut entry.value);
+        entry.encode_to_vec()
     }
 }
 
@@ -59,20 +61,18 @@ impl Codec for EtcdGrpcCodec {
             Operation::Get => &self.range_headers,
             Operation::Put => &self.put_headers,
         };
-        let mut message = Vec::new();
-        let mut write_key = |field, key| write_bytes(field, &key_text(key), &mut message);
+        let mut message = KeyRequest {
+            key: key_text(request.key).into(),
+            operand: Vec::new(),
+        };
         if self.reads_prefixes {
             let keys = KeyPrefix(request.key).keys();
-            write_key(1, keys.start);
-            write_key(2, keys.end);
-        } else {
-            write_key(1, request.key);
+            (message.key, message.operand) =
+                (key_text(keys.start).into(), key_text(keys.end).into());
+        } else if request.operation == Operation::Put {
+            self.values.write(request.key, &mut message.operand);
         }
-        if request.operation == Operation::Put {
-            write_field_prefix(2, self.values.size(), &mut message);
-            self.values.write(request.key, &mut message);
-        }
-        grpc::write_call(nth, headers, &message, out);
+        grpc::write_call(nth, headers, &message.encode_to_vec(), out);
     }
 
     fn unsolicited_length(&self, input: &[u8]) -> anyhow::Result<usize> {

@@ -11,10 +11,10 @@
 
 mod etcd_grpc;
 mod etcd_json;
+mod etcd_messages;
 mod grpc;
 mod http;
 mod memcached;
-mod protobuf;
 mod redis;
 pub mod transactions;
 pub(crate) mod transfers;

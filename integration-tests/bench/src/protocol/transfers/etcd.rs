@@ -1,41 +1,18 @@
-//! Transfers as calls of etcd's `KV/Txn`. The field numbers are those of its `rpc.proto` and `kv.proto`.
+//! Transfers as calls of etcd's `KV/Txn`.
 
 use anyhow::{Context, bail, ensure};
+use prost::Message as _;
 
 use super::{Account, Outcome, Transaction, TransferCodec, parse_balance};
 use crate::protocol::{
+    etcd_messages::{Compare, KeyRequest, RequestOp, TxnRequest, TxnResponse},
     grpc,
-    protobuf::{find_field, parse_fields, write_bytes, write_message, write_varint},
 };
 
-// `TxnRequest`.
-const COMPARE: u8 = 1;
-const SUCCESS: u8 = 2;
+/// The target of a comparison that is the `mod_revision`.
+const TARGET_MOD: i32 = 2;
 
-// `Compare`. Its result is `EQUAL` by default.
-const COMPARE_TARGET: u8 = 2;
-const COMPARE_KEY: u8 = 3;
-const COMPARE_MOD_REVISION: u8 = 6;
-/// The value `MOD` of [`COMPARE_TARGET`].
-const TARGET_MOD: u8 = 2;
-
-// `RequestOp` and `ResponseOp`.
-const RANGE: u8 = 1;
-const PUT: u8 = 2;
-
-// `RangeRequest`, `PutRequest` and `KeyValue`.
-const KEY: u8 = 1;
-const PUT_VALUE: u8 = 2;
-const MOD_REVISION: u8 = 3;
-const VALUE: u8 = 5;
-
-// `TxnResponse` and `RangeResponse`.
-const HEADER: u8 = 1;
-const SUCCEEDED: u8 = 2;
-const RESPONSES: u8 = 3;
-const KEY_VALUES: u8 = 2;
-
-/// The codec for etcd. The version of an account is its `mod_revision`, as a varint.
+/// The codec for etcd. The version of an account is its `mod_revision`, in decimal.
 pub(crate) struct EtcdTransferCodec {
     headers: Vec<u8>,
     /// Number of calls so far.
@@ -51,58 +28,56 @@ impl EtcdTransferCodec {
     }
 }
 
-/// Encodes a `TxnRequest`.
 fn encode_request(transaction: Transaction<'_>) -> anyhow::Result<Vec<u8>> {
-    let mut request = Vec::new();
+    let of_key = |key: &str, operand: String| {
+        Some(KeyRequest {
+            key: key.into(),
+            operand: operand.into(),
+        })
+    };
+    let mut request = TxnRequest::default();
     match transaction {
         Transaction::Read(keys) => {
-            for key in keys {
-                write_message(SUCCESS, &mut request, |operation| {
-                    write_message(RANGE, operation, |range| {
-                        write_bytes(KEY, key.as_bytes(), range);
-                    });
-                });
-            }
+            let read = |key: &&str| RequestOp {
+                range: of_key(key, String::new()),
+                put: None,
+            };
+            request.success.extend(keys.iter().map(read));
         }
         Transaction::Write(updates) => {
-            for (key, version) in updates.iter().filter_map(|u| Some((u.key, u.version?))) {
-                write_message(COMPARE, &mut request, |compare| {
-                    write_varint(COMPARE_TARGET, &[TARGET_MOD], compare);
-                    write_bytes(COMPARE_KEY, key.as_bytes(), compare);
-                    write_varint(COMPARE_MOD_REVISION, version, compare);
-                });
-            }
             for update in updates {
-                write_message(SUCCESS, &mut request, |operation| {
-                    write_message(PUT, operation, |put| {
-                        write_bytes(KEY, update.key.as_bytes(), put);
-                        write_bytes(PUT_VALUE, update.balance.to_string().as_bytes(), put);
+                if let Some(version) = update.version {
+                    request.compare.push(Compare {
+                        target: TARGET_MOD,
+                        key: update.key.into(),
+                        mod_revision: Some(str::from_utf8(version)?.parse()?),
                     });
-                });
+                }
+                let put = of_key(update.key, update.balance.to_string());
+                request.success.push(RequestOp { range: None, put });
             }
         }
         Transaction::Move { .. } => bail!("etcd cannot add to a value"),
     }
-    Ok(request)
+    Ok(request.encode_to_vec())
 }
 
-/// Parses a `TxnResponse` to a transaction that reads `keys`.
+/// Parses the response to a transaction that reads `keys`.
 fn parse_response(response: &[u8], keys: &[&str]) -> anyhow::Result<Outcome> {
-    let fields = parse_fields(response)?;
-    let has = |number| fields.iter().any(|field| field.number == number);
-    ensure!(has(HEADER), "it has no header");
-    // Protobuf omits a field that is `false`.
-    if !has(SUCCEEDED) {
+    let response = TxnResponse::decode(response)?;
+    ensure!(response.header.is_some(), "it has no header");
+    if !response.succeeded {
         return Ok(Outcome::Conflict);
     }
-    let mut operations = fields.iter().filter(|field| field.number == RESPONSES);
+    let mut operations = response.responses.into_iter();
     let account = |key: &&str| {
         let operation = operations.next().context("it has too few results")?;
-        let entry = find_field(find_field(operation.value, RANGE)?, KEY_VALUES)?;
-        ensure!(find_field(entry, KEY)? == key.as_bytes(), "it lacks {key}");
+        let mut entries = operation.range.into_iter().flat_map(|range| range.entries);
+        let entry = entries.find(|entry| entry.key == key.as_bytes());
+        let entry = entry.with_context(|| format!("it lacks {key}"))?;
         Ok(Account {
-            balance: parse_balance(find_field(entry, VALUE)?)?,
-            version: find_field(entry, MOD_REVISION)?.to_vec(),
+            balance: parse_balance(&entry.value)?,
+            version: entry.mod_revision.to_string().into(),
         })
     };
     let accounts = keys.iter().map(account).collect::<anyhow::Result<_>>()?;
@@ -161,7 +136,7 @@ mod tests {
             b"\x12\x05\x0a\x03\x0a\x01a\x12\x05\x0a\x03\x0a\x01b"
         );
         assert_eq!(
-            encode_request(write(b"\xac\x02")).unwrap(),
+            encode_request(write(b"300")).unwrap(),
             b"\x0a\x08\x10\x02\x1a\x01a\x30\xac\x02\
               \x12\x08\x12\x06\x0a\x01a\x12\x019\x12\x09\x12\x07\x0a\x01b\x12\x0211"
         );
@@ -181,12 +156,12 @@ mod tests {
 
     #[test]
     fn commits_and_conflicts_are_decoded() {
-        let accounts = vec![account(10, b"\xac\x02"), account(-3, b"\x05")];
+        let accounts = vec![account(10, b"300"), account(-3, b"5")];
         let outcome = decode(READ, &[COMMITTED, A, B]);
         assert_eq!(outcome.unwrap(), Outcome::Committed(accounts));
-        let outcome = decode(write(b"\x05"), &[COMMITTED]);
+        let outcome = decode(write(b"5"), &[COMMITTED]);
         assert_eq!(outcome.unwrap(), Outcome::Committed(Vec::new()));
-        let outcome = decode(write(b"\x05"), &[HEADER_ONLY]);
+        let outcome = decode(write(b"5"), &[HEADER_ONLY]);
         assert_eq!(outcome.unwrap(), Outcome::Conflict);
     }
 
