@@ -10,7 +10,7 @@ use std::{
 use tokio::{sync::mpsc, time::Instant};
 use trandb_engine::ShardId;
 
-use super::{host_name, spawn};
+use super::{SharedState, host_name, spawn};
 use trandb_cluster::node::Node;
 
 /// The timeout of an action, the search for a leader included.
@@ -43,27 +43,36 @@ pub enum AdminAction {
 
 /// The queues of actions for the nodes, by host.
 #[derive(Default)]
-pub struct AdminQueues(BTreeMap<usize, mpsc::UnboundedSender<AdminAction>>);
+pub struct AdminQueues {
+    queues: BTreeMap<usize, mpsc::UnboundedSender<AdminAction>>,
+    sent: SharedState<Vec<AdminAction>>,
+}
 
 impl AdminQueues {
     /// Opens the queue of a host, and spawns the task that serves it. The process of that host must
     /// be the caller.
     pub fn open(&mut self, host: usize, node: &Node) {
         let (queue, actions) = mpsc::unbounded_channel();
-        self.0.insert(host, queue);
+        self.queues.insert(host, queue);
         spawn(run_admin_actions(node.clone(), actions));
     }
 
     /// Closes the queue of a host, which ends its task.
     pub fn close(&mut self, host: usize) {
-        self.0.remove(&host);
+        self.queues.remove(&host);
     }
 
     /// Sends an action to the node of a host. A stopped node ignores it.
     pub fn send(&self, host: usize, action: AdminAction) {
-        if let Some(queue) = self.0.get(&host) {
+        if let Some(queue) = self.queues.get(&host) {
+            self.sent.lock().push(action);
             let _ = queue.send(action);
         }
+    }
+
+    /// Returns all actions that were sent to a running node.
+    pub fn sent(&self) -> Vec<AdminAction> {
+        self.sent.lock().clone()
     }
 
     /// Compacts the logs on the first `hosts` hosts.

@@ -33,8 +33,8 @@ pub use fault::{Fault, FaultKind, ProcessFault, draw_faults};
 pub use hosts::Hosts;
 pub use invariants::{
     AtomicCommitment, ElectionSafety, Invariants, KnownVoters, LogMatching, PersistentState,
-    StateMachineSafety, TickReport, UniqueNodeIds, find_divergence, find_membership_divergence,
-    find_orphaned_locks, replica_hosts,
+    RequestedSettings, StateMachineSafety, TickReport, UniqueNodeIds, find_divergence,
+    find_membership_divergence, find_orphaned_locks, replica_hosts,
 };
 pub use seeds::{env_number, for_each_seed};
 pub use shared_state::SharedState;

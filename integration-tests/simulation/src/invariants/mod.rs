@@ -7,6 +7,7 @@
 //! | at most one leader per term | after each tick | `election_safety` |
 //! | replicas keep their term and applied entries | after each tick | `persistent_state` |
 //! | the map knows every running voter | after each tick | `known_voters` |
+//! | settings change only on request | after each tick | `requested_settings` |
 //! | logs match | after each tick, for applied entries | `log_matching` |
 //! | replicas with the same applied entries are equal | after each tick | `state_machine_safety` |
 //! | no lock without a prepared attempt | after each tick | `no_orphaned_locks` |
@@ -26,6 +27,8 @@ use trandb_cluster::{
 };
 use trandb_engine::{Shard, ShardId};
 
+use crate::AdminQueues;
+
 mod atomic_commitment;
 mod convergence;
 mod election_safety;
@@ -33,6 +36,7 @@ mod known_voters;
 mod log_matching;
 mod no_orphaned_locks;
 mod persistent_state;
+mod requested_settings;
 mod state_machine_safety;
 mod unique_node_ids;
 
@@ -44,6 +48,7 @@ pub use self::{
     log_matching::LogMatching,
     no_orphaned_locks::find_orphaned_locks,
     persistent_state::PersistentState,
+    requested_settings::RequestedSettings,
     state_machine_safety::StateMachineSafety,
     unique_node_ids::UniqueNodeIds,
 };
@@ -69,6 +74,7 @@ pub struct Invariants {
     election_safety: ElectionSafety,
     known_voters: KnownVoters,
     persistent_state: PersistentState,
+    requested_settings: RequestedSettings,
     shard_logs: BTreeMap<(ShardId, Epoch), (LogMatching, StateMachineSafety)>,
     log_extents: BTreeMap<(NodeId, ShardId, Epoch), LogExtent>,
     /// The last checked progress of each process.
@@ -94,6 +100,7 @@ impl Invariants {
     pub fn check_tick<'a>(
         &mut self,
         nodes: impl Iterator<Item = (usize, u64, &'a Node)>,
+        admin: &AdminQueues,
         mut check: impl FnMut(NodeId, &Shard) -> Result<(), String>,
     ) -> Result<TickReport, String> {
         let mut report = TickReport::default();
@@ -118,7 +125,11 @@ impl Invariants {
                 }
             }
             let revision = node.map_revision();
-            is_reconfigured |= self.map_revisions.insert(process, revision) != Some(revision)
+            let has_new_map = self.map_revisions.insert(process, revision) != Some(revision);
+            if has_new_map && let Some(map) = node.map() {
+                self.requested_settings.check(&map, &admin.sent())?;
+            }
+            is_reconfigured |= has_new_map
                 || !progress
                     .iter()
                     .map(without_log)

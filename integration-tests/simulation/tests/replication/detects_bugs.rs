@@ -22,8 +22,8 @@ use trandb_engine::{
     Reply, Resolve, ResolveScope, Shard, ShardId, TransactionId, VersionedValue,
 };
 use trandb_simulation::{
-    AtomicCommitment, ElectionSafety, KnownVoters, LogMatching, PersistentState,
-    StateMachineSafety, UniqueNodeIds, find_orphaned_locks,
+    AdminAction, AtomicCommitment, ElectionSafety, KnownVoters, LogMatching, PersistentState,
+    RequestedSettings, StateMachineSafety, UniqueNodeIds, find_orphaned_locks,
 };
 
 use super::invariants::{
@@ -45,8 +45,8 @@ fn detects_two_leaders_in_a_term() {
     assert_eq!(invariant.check(GroupId(2), EPOCH, 1, NodeId(3)), Ok(true));
 }
 
-#[test]
-fn detects_a_forgotten_voter() {
+/// The map of a new cluster with two members, one replica and one shard.
+fn new_map() -> ClusterMap {
     let member = |name: &str| InitialMember {
         incarnation: IncarnationId(1),
         info: NodeInfo {
@@ -56,7 +56,7 @@ fn detects_a_forgotten_voter() {
             zone: String::new(),
         },
     };
-    let mut map = ClusterMap::new(&BootstrapPlan {
+    ClusterMap::new(&BootstrapPlan {
         cluster: ClusterId(1),
         config: ClusterConfig {
             shards: NonZeroU16::MIN,
@@ -66,7 +66,31 @@ fn detects_a_forgotten_voter() {
             protocol: SUPPORTED.newest,
         },
         members: vec![member("a"), member("b")],
-    });
+    })
+}
+
+#[test]
+fn detects_a_setting_that_nobody_has_requested() {
+    let replicas = NonZeroU8::MIN.saturating_add(1);
+    let shards = NonZeroU16::MIN.saturating_add(1);
+    for (command, request) in [
+        (
+            MapCommand::SetReplicas(replicas),
+            AdminAction::SetReplicas(replicas),
+        ),
+        (MapCommand::Reshard(shards), AdminAction::Reshard(1)),
+    ] {
+        let (mut map, mut invariant) = (new_map(), RequestedSettings::default());
+        assert_eq!(invariant.check(&map, &[]), Ok(()));
+        let _ = map.apply(&command);
+        assert!(invariant.check(&map, &[AdminAction::Reshard(2)]).is_err());
+        assert_eq!(invariant.check(&map, &[request]), Ok(()));
+    }
+}
+
+#[test]
+fn detects_a_forgotten_voter() {
+    let mut map = new_map();
     let (mut invariant, node) = (KnownVoters::default(), NodeId(2));
     let mut check =
         |term, map: &ClusterMap| invariant.check((GROUP, (EPOCH, term)), &[node].into(), map);

@@ -222,12 +222,14 @@ impl Run<'_> {
         let nodes = world.nodes.iter();
         let nodes = nodes.map(|(host, (process, node))| (*host, *process, node));
         let mut has_applied = false;
-        let report = self.invariants.check_tick(nodes, |node, shard| {
-            has_applied = true;
-            durability::check(node, shard, &world.history)?;
-            no_invented_values::check(node, shard, &world.history)?;
-            no_refused_writes::check(node, shard, &world.history)
-        })?;
+        let report = self
+            .invariants
+            .check_tick(nodes, &world.admin, |node, shard| {
+                has_applied = true;
+                durability::check(node, shard, &world.history)?;
+                no_invented_values::check(node, shard, &world.history)?;
+                no_refused_writes::check(node, shard, &world.history)
+            })?;
         if has_applied {
             check_promises(&world, now)?;
         }

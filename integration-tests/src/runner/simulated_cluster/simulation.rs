@@ -293,7 +293,8 @@ impl Simulation<'_> {
             let processes = cluster.processes.iter();
             let nodes =
                 processes.map(|(host, process)| (*host, process.incarnation, &process.node));
-            self.invariants.check_tick(nodes, |_, _| Ok(()))?
+            self.invariants
+                .check_tick(nodes, &cluster.admin, |_, _| Ok(()))?
         };
         let tally = &self.context.instrumentation.tally;
         for member in &report.new_members {
