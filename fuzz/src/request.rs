@@ -1,7 +1,8 @@
-//! Arbitrary sequences of requests, sent directly to the service and compared with a map.
+//! Arbitrary sequences of requests with slow and broken bodies, sent directly to the service. Exactly the
+//! acknowledged writes take effect. The targets `version_and_etag` and `program` predict conditions and pages.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeMap, VecDeque},
     future::Future,
     num::NonZeroU16,
     pin::Pin,
@@ -14,12 +15,7 @@ use bytes::Bytes;
 use http::{HeaderName, HeaderValue, Method, Request, Uri, header};
 use http_body::{Frame, SizeHint};
 use tokio::time::{Instant, Sleep};
-use trandb_common::{
-    InvalidKey, Key, Version,
-    limits::{LIST_LIMIT_DEFAULT, VALUE_BYTES_MAX},
-    path,
-    wire::ListPage,
-};
+use trandb_common::{InvalidKey, Key, Version, limits::VALUE_BYTES_MAX, path, wire::ListPage};
 use trandb_server::{App, LocalShards};
 
 use super::{BODY_TIMEOUT, key::expected_of_segment, response::CheckedResponse};
@@ -55,44 +51,22 @@ enum Target<'a> {
     Segment(&'a str),
     KeyAndQuery(u8, &'a str),
     List(&'a str),
-    /// A page whose contents the map predicts.
-    Page(Page),
+    /// The prefix, the key before it and the limit of a page.
+    Page([Option<u8>; 3]),
     Operation(u8),
     Raw(&'a str),
 }
 
 const OPERATIONS: [&str; 5] = ["/livez", "/readyz", "/limits", "/metrics", "/openapi.json"];
 
-#[derive(Debug, Clone, Copy, Arbitrary)]
-struct Page {
-    prefix: Option<u8>,
-    after: Option<u8>,
-    limit: Option<u8>,
-}
-
 #[derive(Debug, Arbitrary)]
 enum Header<'a> {
     Deciding(u8, &'a [u8]),
     Any(&'a str, &'a [u8]),
-    /// A line of `If-Match` or `If-None-Match` whose result the map predicts.
-    Condition {
+    /// `If-Match` or `If-None-Match` with the current version of the key.
+    Current {
         is_match: bool,
-        tag: Option<Tag>,
-        second: Option<Tag>,
     },
-}
-
-/// An entity tag of a condition. A missing first tag stands for `*`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Arbitrary)]
-enum Tag {
-    /// The key's current version.
-    Current,
-    /// The key's current version as a weak tag.
-    Weak,
-    /// An earlier version of any key.
-    Former(u8),
-    /// A tag that no server of TranDB creates.
-    Foreign,
 }
 
 /// The headers whose value can cause a refusal.
@@ -141,32 +115,6 @@ enum Length {
 /// Keys as path segments.
 const KEYS: [&str; 5] = ["a", "a%2Fb", "%C3%A4", "%00", "b"];
 
-impl Page {
-    const PREFIXES: [(&str, &str); 4] = [("", ""), ("a", "a"), ("a%2F", "a/"), ("%C3%A4", "ä")];
-
-    fn prefix(self) -> Option<(&'static str, &'static str)> {
-        let index = usize::from(self.prefix?) % Self::PREFIXES.len();
-        Some(Self::PREFIXES[index])
-    }
-
-    fn after(self) -> Option<&'static str> {
-        Some(KEYS[usize::from(self.after?) % KEYS.len()])
-    }
-
-    /// From 1 to 6, close to the number of keys.
-    fn limit(self) -> Option<usize> {
-        Some(usize::from(self.limit?) % 6 + 1)
-    }
-
-    fn query(self) -> String {
-        let prefix = self.prefix().map(|(text, _)| format!("prefix={text}"));
-        let after = self.after().map(|text| format!("after={text}"));
-        let limit = self.limit().map(|limit| format!("limit={limit}"));
-        let parts: Vec<_> = [prefix, after, limit].into_iter().flatten().collect();
-        parts.join("&")
-    }
-}
-
 impl Target<'_> {
     /// The URI; `None` if it cannot be sent.
     fn uri(&self) -> Option<Uri> {
@@ -176,7 +124,15 @@ impl Target<'_> {
             Self::Segment(segment) => format!("/keys/{segment}"),
             Self::KeyAndQuery(index, query) => format!("/keys/{}?{query}", key(index)),
             Self::List(query) => format!("/keys?{query}"),
-            Self::Page(page) => format!("/keys?{}", page.query()),
+            Self::Page([prefix, after, limit]) => {
+                let parameters = [
+                    prefix.map(|index| format!("prefix={}", key(&index))),
+                    after.map(|index| format!("after={}", key(&index))),
+                    limit.map(|limit| format!("limit={limit}")),
+                ];
+                let parameters: Vec<_> = parameters.into_iter().flatten().collect();
+                format!("/keys?{}", parameters.join("&"))
+            }
             Self::Operation(index) => OPERATIONS[usize::from(*index) % OPERATIONS.len()].to_owned(),
             Self::Raw(text) => (*text).to_owned(),
         };
@@ -206,7 +162,6 @@ pub fn request(data: &[u8]) {
         let mut run = Run {
             app: super::app(NonZeroU16::new(3).expect("not 0"), MEMORY_BYTES_MAX),
             stored: BTreeMap::new(),
-            versions: BTreeSet::new(),
         };
         for step in steps.iter().take(STEPS_MAX) {
             // Requests that are not valid HTTP cannot reach the service.
@@ -223,8 +178,6 @@ pub fn request(data: &[u8]) {
 struct Run {
     app: App<LocalShards>,
     stored: BTreeMap<Key, (Vec<u8>, Version)>,
-    /// All versions that were ever assigned. Keys of different shards may have equal versions.
-    versions: BTreeSet<(Key, Version)>,
 }
 
 /// The expected response.
@@ -245,26 +198,22 @@ impl Run {
         let mut request = Request::new(ScriptedBody::new(&step.payload));
         *request.method_mut() = method.clone();
         *request.uri_mut() = uri.clone();
-        let conditions = Conditions::of(&step.headers);
         for header in &step.headers {
             let current = key_of(uri).and_then(|key| self.version_of(&key.ok()?));
-            if let Some((name, value)) = header.pair(current, &self.versions) {
+            if let Some((name, value)) = header.pair(current) {
                 request.headers_mut().append(name, value);
             }
         }
         if is_beyond_model(&request) {
             return;
         }
-        // A listing has no version to compare.
-        let is_conditional_listing = uri.path() == path::KEYS
-            && [Method::GET, Method::HEAD].contains(&method)
-            && [header::IF_MATCH, header::IF_UNMODIFIED_SINCE]
-                .iter()
-                .any(|name| request.headers().contains_key(name));
-        let expected = if is_conditional_listing {
-            error(400, "invalid_header")
+        let expected = if DECIDING
+            .iter()
+            .any(|name| request.headers().contains_key(name))
+        {
+            Expected::Anything
         } else {
-            self.expected(&method, uri, &conditions, &step.payload)
+            self.expected(&method, uri, &step.payload)
         };
 
         let begun = Instant::now();
@@ -291,37 +240,9 @@ impl Run {
                 "{method} {uri}: {response:?} instead of {status} {code:?} after {step:?}"
             );
         }
-        if let (Target::Page(page), true) = (&step.target, method == Method::GET)
-            && !is_conditional_listing
-        {
-            self.compare_page(*page, &response);
-        }
         if let Some(Ok(key)) = key_of(uri) {
             self.track(&method, key, &step.payload, &response);
         }
-    }
-
-    /// Checks that a page matches the map and announces further pages correctly.
-    fn compare_page(&self, page: Page, response: &CheckedResponse) {
-        let listed: ListPage = serde_json::from_slice(&response.body).expect("a page");
-        let (_, prefix) = page.prefix().unwrap_or_default();
-        let after = page.after().map(|text| match expected_of_segment(text) {
-            Ok(key) => key,
-            Err(error) => panic!("{text}: {error}"),
-        });
-        let wanted = self.stored.iter().filter(|(key, _)| {
-            key.as_str().starts_with(prefix) && after.as_ref().is_none_or(|after| *key > after)
-        });
-        let limit = page.limit().unwrap_or(LIST_LIMIT_DEFAULT);
-        let expected: Vec<_> = wanted
-            .take(limit)
-            .map(|(key, (value, version))| (key.clone(), *version, value.len() as u64))
-            .collect();
-        let last = expected.last().filter(|_| expected.len() == limit);
-        assert_eq!(listed.next, last.map(|(key, ..)| key.clone()), "{page:?}");
-        let rows = listed.keys.into_iter();
-        let rows = rows.map(|row| (row.key, row.version, row.size));
-        assert_eq!(rows.collect::<Vec<_>>(), expected, "{page:?}");
     }
 
     fn version_of(&self, key: &Key) -> Option<Version> {
@@ -340,8 +261,6 @@ impl Run {
         match (method, response.status) {
             (&Method::PUT, 200) => {
                 let version = response.version().expect("a version");
-                let is_new = self.versions.insert((key.clone(), version));
-                assert!(is_new, "{version} was assigned before");
                 self.stored.insert(key, (payload.bytes(), version));
                 let values = self.stored.values().map(|(value, _)| value.len() as u64);
                 let bytes: u64 = values.sum();
@@ -374,21 +293,12 @@ impl Run {
         }
     }
 
-    fn expected(
-        &self,
-        method: &Method,
-        uri: &Uri,
-        conditions: &Conditions,
-        payload: &Payload<'_>,
-    ) -> Expected {
+    fn expected(&self, method: &Method, uri: &Uri, payload: &Payload<'_>) -> Expected {
         let Some(key) = key_of(uri) else {
             return expected_for_other_path(method, uri);
         };
         if ![Method::GET, Method::HEAD, Method::PUT, Method::DELETE].contains(method) {
             return error(405, "method_not_allowed");
-        }
-        if conditions.unpredictable {
-            return Expected::Anything;
         }
         let key = match key {
             Ok(key) => key,
@@ -399,29 +309,11 @@ impl Run {
         if uri.query().is_some() {
             return error(400, "invalid_query");
         }
-        if conditions.malformed {
-            return error(400, "invalid_header");
-        }
-        let reads = [Method::GET, Method::HEAD].contains(method);
-        let current = self.version_of(&key);
-        if reads && current.is_none() {
-            return error(404, "key_not_found");
-        }
-        let wanted = conditions.if_match.as_ref();
-        let is_wanted = wanted.is_none_or(|tags| current.is_some() && tags.holds(false));
-        let known = conditions.if_none_match.as_ref();
-        let is_known = current.is_some() && known.is_some_and(|tags| tags.holds(true));
-        let done = match *method {
+        match *method {
             Method::PUT => payload.expected(),
             Method::DELETE => Expected::Exactly(204, None),
-            _ => Expected::Exactly(200, None),
-        };
-        match (is_wanted, is_known) {
-            // The server reads the whole body before it evaluates the condition.
-            _ if *method == Method::PUT && done != Expected::Exactly(200, None) => done,
-            (true, false) => done,
-            (true, true) if reads => Expected::Exactly(304, None),
-            _ => error(412, "precondition_failed"),
+            _ if self.stored.contains_key(&key) => Expected::Exactly(200, None),
+            _ => error(404, "key_not_found"),
         }
     }
 
@@ -496,125 +388,22 @@ fn expected_for_other_path(method: &Method, uri: &Uri) -> Expected {
         "/cluster/remove" | "/cluster/transfer" => error(405, "method_not_allowed"),
         path if path != path::KEYS && !OPERATIONS.contains(&path) => error(404, "route_not_found"),
         _ if !reads => error(405, "method_not_allowed"),
-        // The query is arbitrary. `compare_page` checks the predictable ones.
         path::KEYS if uri.query().is_some() => Expected::Anything,
         _ => Expected::Exactly(200, None),
     }
 }
 
-/// The preconditions of a request, as far as they are known without parsing their text.
-#[derive(Debug, Default)]
-struct Conditions {
-    /// Whether headers with arbitrary values may cause a refusal.
-    unpredictable: bool,
-    /// Whether `*` is combined with other elements.
-    malformed: bool,
-    if_match: Option<Tags>,
-    if_none_match: Option<Tags>,
-}
-
-/// All lines of one header.
-#[derive(Debug, Default)]
-struct Tags {
-    star: bool,
-    current: bool,
-    weak: bool,
-    /// The number of tags, including `*`.
-    elements: usize,
-}
-
-impl Tags {
-    /// Whether the tags match the version of an existing key.
-    fn holds(&self, weak_counts: bool) -> bool {
-        self.star || self.current || (self.weak && weak_counts)
-    }
-}
-
-impl Conditions {
-    fn of(headers: &[Header<'_>]) -> Self {
-        let mut conditions = Self::default();
-        for header in headers {
-            let (is_match, tag, second) = match header {
-                Header::Condition {
-                    is_match,
-                    tag,
-                    second,
-                } => (is_match, tag, second),
-                Header::Deciding(..) | Header::Any(..) => {
-                    let name = header.pair(None, &BTreeSet::new()).map(|(name, _)| name);
-                    conditions.unpredictable |= name.is_some_and(|n| DECIDING.contains(&n));
-                    continue;
-                }
-            };
-            let all = if *is_match {
-                &mut conditions.if_match
-            } else {
-                &mut conditions.if_none_match
-            };
-            let all = all.get_or_insert_default();
-            all.star |= tag.is_none();
-            all.elements += 1 + usize::from(second.is_some());
-            for tag in tag.iter().chain(second) {
-                match tag {
-                    Tag::Current => all.current = true,
-                    Tag::Weak => all.weak = true,
-                    Tag::Former(_) | Tag::Foreign => {}
-                }
-            }
-            conditions.malformed |= all.star && all.elements > 1;
-        }
-        conditions
-    }
-}
-
-impl Tag {
-    /// The text of the tag in a header.
-    fn text(self, current: Option<Version>, former: &BTreeSet<(Key, Version)>) -> String {
-        let version = match self {
-            Self::Current | Self::Weak => current,
-            Self::Former(index) => {
-                let index = usize::from(index) % former.len().max(1);
-                let old = former.iter().nth(index).map(|(_, version)| *version);
-                old.filter(|old| Some(*old) != current)
-            }
-            Self::Foreign => None,
-        };
-        let weak = if self == Self::Weak { "W/" } else { "" };
-        version.map_or_else(
-            || format!("{weak}\"foreign\""),
-            |version| format!("{weak}\"{version}\""),
-        )
-    }
-}
-
 impl Header<'_> {
     /// The name and value of the header. `current` is the version of the requested key.
-    fn pair(
-        &self,
-        current: Option<Version>,
-        former: &BTreeSet<(Key, Version)>,
-    ) -> Option<(HeaderName, HeaderValue)> {
+    fn pair(&self, current: Option<Version>) -> Option<(HeaderName, HeaderValue)> {
+        let deciding = |index: usize| DECIDING[index % DECIDING.len()].clone();
         let (name, value) = match self {
-            Self::Deciding(index, value) => (
-                DECIDING[usize::from(*index) % DECIDING.len()].clone(),
-                value.to_vec(),
-            ),
+            Self::Deciding(index, value) => (deciding(usize::from(*index)), value.to_vec()),
             Self::Any(name, value) => (name.parse().ok()?, value.to_vec()),
-            Self::Condition {
-                is_match,
-                tag,
-                second,
-            } => {
-                let name = if *is_match {
-                    header::IF_MATCH
-                } else {
-                    header::IF_NONE_MATCH
-                };
-                let text = |tag: Tag| tag.text(current, former);
-                let first = tag.map_or_else(|| "*".to_owned(), text);
-                let second = second.map(|tag| format!(", {}", text(tag)));
-                (name, (first + &second.unwrap_or_default()).into_bytes())
-            }
+            Self::Current { is_match } => (
+                deciding(usize::from(!is_match)),
+                format!("\"{}\"", current?).into(),
+            ),
         };
         Some((name, HeaderValue::from_bytes(&value).ok()?))
     }

@@ -1,9 +1,9 @@
-//! One client against a sorted map, in simulated time.
+//! The methods of one client against the reference model, in simulated time.
 //!
 //! Each write is sent in all of its forms: plain, with an id, and in a transaction. Each range is listed, counted
 //! and deleted. Nothing runs concurrently, so every value, error and time to live is known exactly.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use fastrand::Rng;
 use futures_util::TryStreamExt as _;
@@ -11,6 +11,10 @@ use tokio::time::{Instant, sleep};
 use trandb_client::{
     Client, Delete, Error, Key, KeyInfo, KeyUpdate, List, Mutation, Put, SetTtl, Transaction, Ttl,
     Update, Value, Version,
+};
+use trandb_model::{
+    api::{self, Page, Range, Row, Write},
+    spec::{Effect, Now, Refusal, Store, TtlShown, View},
 };
 
 use super::single_keys::in_process;
@@ -24,13 +28,14 @@ const NUMBERS: [i64; 6] = [0, 1, -5, 20, i64::MAX, i64::MIN];
 const PAUSES_MS: [u64; 5] = [1, 499, 500, 999, 1_000];
 
 #[tokio::test(start_paused = true)]
-async fn client_and_server_behave_like_a_sorted_map() {
+async fn client_and_server_behave_like_the_model() {
     for seed in 0..SEEDS {
         let (_server, client) = in_process(&[["--shards=1", "--shards=3"][usize::from(seed > 1)]]);
         let mut run = Run {
             client,
             rng: Rng::with_seed(seed),
-            model: BTreeMap::new(),
+            model: Store::default(),
+            start: Instant::now(),
         };
         for step in 0..STEPS {
             println!("seed {seed}, step {step}");
@@ -38,9 +43,6 @@ async fn client_and_server_behave_like_a_sorted_map() {
         }
     }
 }
-
-/// The value of a key and its deadline.
-type Content = (String, Option<Instant>);
 
 #[derive(Debug, Clone, Copy)]
 enum Condition {
@@ -51,21 +53,43 @@ enum Condition {
 struct Run {
     client: Client,
     rng: Rng,
-    model: BTreeMap<Key, (Content, Version)>,
+    model: Store,
+    start: Instant,
 }
 
-fn time_left(deadline: Option<Instant>) -> Option<Ttl> {
-    let ms = (deadline? - Instant::now()).as_millis();
-    Ttl::try_from(u64::try_from(ms.div_ceil(1_000)).expect("short")).ok()
+fn in_model(write: &Mutation) -> Write {
+    let key = write.key().to_string();
+    let ttl = write.ttl().map(|ttl| api::Ttl {
+        seconds: Duration::from(ttl).as_secs(),
+        is_held: false,
+    });
+    let update = match write.clone() {
+        Mutation::Delete { .. } => return Write::Delete(key),
+        Mutation::SetTtl { .. } => return Write::SetTtl(key, ttl),
+        Mutation::Put { value, .. } | Mutation::PutExpiring { value, .. } => {
+            return Write::Put(key, value.into_bytes(), ttl, None);
+        }
+        Mutation::Update { update, .. } => match update {
+            Update::Add(amount) => api::Update::Add(amount),
+            Update::Max(least) => api::Update::Max(least),
+            Update::Append(suffix) => api::Update::Append(suffix.into_bytes()),
+        },
+    };
+    Write::Update(key, update, ttl, None)
+}
+
+fn row(key: &Key, version: Version, ttl: Option<Ttl>) -> Row {
+    Row {
+        key: key.to_string(),
+        version: Some(version.to_string()),
+        ttl: ttl.map(|ttl| Duration::from(ttl).as_secs()),
+        ..Row::default()
+    }
 }
 
 /// Returns a time that is rounded up to `ttl`.
 fn nearly(ttl: Ttl) -> Duration {
     Duration::from(ttl).saturating_sub(Duration::from_millis(900))
-}
-
-fn text(value: &Value) -> &str {
-    str::from_utf8(value.as_bytes()).expect("text")
 }
 
 impl Run {
@@ -106,59 +130,69 @@ impl Run {
             8 => self.read_many().await,
             _ => {
                 sleep(Duration::from_millis(self.draw(&PAUSES_MS))).await;
-                let is_alive = |deadline: Instant| deadline > Instant::now();
-                self.model
-                    .retain(|_, ((_, deadline), _)| deadline.is_none_or(is_alive));
+                for key in KEYS {
+                    self.model.expire(key, self.now());
+                }
             }
         }
     }
 
-    /// Returns the content that `write` leaves, or its error code.
-    fn effect_of(&self, write: &Mutation) -> Result<Option<Content>, &'static str> {
-        let old = self.model.get(write.key()).map(|(old, _)| old.clone());
-        let deadline = write.ttl().map(|ttl| Instant::now() + Duration::from(ttl));
-        let update = match write {
-            Mutation::Delete { .. } => return Ok(None),
-            Mutation::SetTtl { .. } => return Ok(Some((old.ok_or("key_not_found")?.0, deadline))),
-            Mutation::Put { value, .. } | Mutation::PutExpiring { value, .. } => {
-                return Ok(Some((text(value).to_owned(), deadline)));
-            }
-            Mutation::Update { update, .. } => update,
-        };
-        let (old, old_deadline) = old.unzip();
-        let integer = |absent: i64| match &old {
-            None => Ok(absent),
-            Some(old) => old.trim().parse().map_err(|_| "not_an_integer"),
-        };
-        let new = match update {
-            Update::Add(amount) => {
-                let sum = integer(0)?.checked_add(*amount);
-                sum.ok_or("integer_overflow")?.to_string()
-            }
-            Update::Max(least) => integer(*least)?.max(*least).to_string(),
-            Update::Append(suffix) => old.clone().unwrap_or_default() + text(suffix),
-        };
-        Ok(Some((new, old_deadline.flatten().or(deadline))))
+    fn now(&self) -> Now {
+        let now = self.start.elapsed();
+        Now {
+            earliest: now,
+            latest: now,
+            ..Now::default()
+        }
     }
 
-    /// Compares the key of a write that has happened with its expected content, and records it.
-    async fn record(&mut self, write: &Mutation, content: Option<Content>) {
-        let old = self.model.remove(write.key()).map(|(_, version)| version);
-        let found = self.client.get_with_ttl(write.key()).await.expect("read");
-        assert_eq!(found.is_some(), content.is_some(), "{write:?}");
-        if let (Some((entry, ttl)), Some(content)) = (found, content) {
-            assert_eq!(entry.value, content.0, "{write:?}");
-            assert_eq!(ttl, time_left(content.1), "{write:?}");
-            let keeps_version = matches!(write, Mutation::SetTtl { .. });
-            assert_eq!(old == Some(entry.version), keeps_version, "{write:?}");
-            self.model
-                .insert(write.key().clone(), (content, entry.version));
-        }
+    fn version_of(&self, key: &Key) -> Option<Version> {
+        self.model.get(key.as_str())?.version.parse().ok()
+    }
+
+    /// Returns what a write does, or its error code.
+    fn effect_of(&self, write: Write) -> Result<Effect, &'static str> {
+        let transaction = api::Transaction {
+            writes: vec![write],
+            ..api::Transaction::default()
+        };
+        self.model
+            .execute(&transaction, self.now())
+            .map_err(|refusal| match refusal {
+                Refusal::Write(_, code) => code,
+                other => panic!("{other:?}"),
+            })
+    }
+
+    fn assert_shows(&self, keys: Range, rows: &[Row]) {
+        let view = View {
+            keys: vec![keys],
+            rows,
+            ttl: TtlShown::Own,
+            hides_due_keys: false,
+        };
+        assert_eq!(self.model.compare(&view, self.now()), Ok(()), "{view:?}");
+    }
+
+    /// Applies the effect of a write that has happened, and compares its key.
+    async fn record(&mut self, key: &Key, effect: Effect) {
+        let found = self.client.get_with_ttl(key).await.expect("read");
+        let old = self.version_of(key);
+        self.model.apply(effect, |_| {
+            let new = found.as_ref().expect("a value").0.version;
+            assert_ne!(old, Some(new));
+            new.to_string()
+        });
+        let found = found.map(|(entry, ttl)| Row {
+            value: Some(entry.value),
+            ..row(key, entry.version, ttl)
+        });
+        self.assert_shows(Range::key(key.as_str()), found.as_slice());
     }
 
     async fn write_one(&mut self) {
         let key = self.draw_key();
-        let current = self.model.get(&key).map(|(_, version)| *version);
+        let current = self.version_of(&key);
         let write = self.draw_write(key);
         let foreign = "e1-1".parse().expect("a version");
         let condition = match (self.rng.u8(..6), &write) {
@@ -173,18 +207,19 @@ impl Run {
                 Err("precondition_failed")
             }
             Some(Condition::Absent) if current.is_some() => Err("precondition_failed"),
-            _ => self.effect_of(&write),
+            _ => self.effect_of(in_model(&write)),
         };
         match (
             send(&self.client, &write, condition, self.rng.bool()).await,
             expected,
         ) {
             (Ok(None), Err("key_not_found")) => {}
-            (Ok(Some(result)), Ok(content)) => {
-                if write.is_update() {
-                    assert_eq!(Some(&result), content.as_ref().map(|(value, _)| value));
-                }
-                self.record(&write, content).await;
+            (Ok(Some(result)), Ok(effect)) => {
+                assert!(
+                    effect.results.iter().all(|expected| *expected == result),
+                    "{write:?}: {result}"
+                );
+                self.record(write.key(), effect).await;
             }
             (Err(error), Err(code)) => {
                 assert_eq!(error.code(), Some(code), "{write:?}");
@@ -209,10 +244,12 @@ impl Run {
                 write => write,
             };
             buffer(&tx, &write).expect("one write per key");
-            let effect = self.effect_of(&write);
-            if let (Ok(content), true) = (&effect, self.rng.bool()) {
-                let expected = content.clone().map(|(value, _)| value.into());
-                assert_eq!(tx.get(key).await.expect("read"), expected, "{write:?}");
+            let effect = self.effect_of(in_model(&write));
+            if let (Ok(effect), true) = (&effect, self.rng.bool()) {
+                let old = self.model.get(key.as_str()).map(|old| old.value.clone());
+                let expected = effect.values.get(key.as_str()).cloned().unwrap_or(old);
+                let found = tx.get(key).await.expect("read");
+                assert_eq!(found, expected, "{write:?}");
             }
             writes.push((write, effect));
         }
@@ -228,78 +265,85 @@ impl Run {
             }
         };
         for (write, effect) in writes {
-            let (key, content) = (write.key(), effect.expect("it was committed"));
-            let result = content.clone().filter(|_| write.is_update());
-            assert_eq!(
-                committed.result(key).cloned(),
-                result.map(|(value, _)| value.into())
-            );
-            self.record(&write, content).await;
-            let version = self.model.get(key).map(|(_, version)| *version);
-            assert_eq!(
-                committed.version(key),
-                version.filter(|_| write.sets_value())
-            );
+            let (key, effect) = (write.key(), effect.expect("it was committed"));
+            let result = committed.result(key).cloned();
+            assert_eq!(result.as_ref(), effect.results.first());
+            self.record(key, effect).await;
+            let version = self.version_of(key).filter(|_| write.sets_value());
+            assert_eq!(committed.version(key), version);
         }
     }
 
     async fn read_many(&mut self) {
         let keys = self.draw_keys();
         let found = self.client.get_many(&keys).await.expect("read");
-        let found = found
-            .into_iter()
-            .map(|entry| entry.map(|entry| (entry.value, entry.version)));
-        let expected = keys.iter().map(|key| self.model.get(key).cloned());
-        let expected =
-            expected.map(|entry| entry.map(|((value, _), version)| (value.into(), version)));
-        assert_eq!(found.collect::<Vec<_>>(), expected.collect::<Vec<_>>());
+        assert_eq!(found.len(), keys.len());
+        for (key, found) in keys.iter().zip(found) {
+            let expected = self.model.get(key.as_str()).cloned();
+            assert_eq!(
+                found.map(|entry| (entry.value, entry.version.to_string())),
+                expected.map(|entry| (entry.value, entry.version))
+            );
+        }
     }
 
-    /// Returns a range and its keys, in the order of the listing.
-    fn draw_range(&mut self, reverse: bool) -> (List, Vec<KeyInfo>) {
+    /// Returns a range for the client, and the same one for the model.
+    fn draw_range(&mut self, is_reverse: bool) -> (List, Range) {
         let prefix = self.draw(&["", "", "a", "a", "a/", "a ", "b", "c"]);
         let [start, end, after] =
-            [(); 3].map(|()| (self.rng.u8(..3) == 0).then(|| self.draw_key()));
+            [(); 3].map(|()| (self.rng.u8(..3) == 0).then(|| self.draw(&KEYS).to_owned()));
         let list = start.iter().fold(self.client.list(prefix), List::start);
         let list = after
             .iter()
             .fold(end.iter().fold(list, List::end), List::after);
-        let selected = self.model.iter().filter(|&(key, _)| {
-            let follows = |after: &Key| if reverse { key < after } else { key > after };
-            key.as_str().starts_with(prefix)
-                && start.as_ref().is_none_or(|start| key >= start)
-                && end.as_ref().is_none_or(|end| key < end)
-                && after.as_ref().is_none_or(follows)
+        let range = Range {
+            start,
+            after,
+            end,
+            ..Range::prefix(prefix)
+        };
+        let page = Page {
+            range,
+            limit: None,
+            is_reverse,
+        };
+        (
+            if is_reverse { list.reverse() } else { list },
+            page.covered(None),
+        )
+    }
+
+    /// Lists all pages, and compares them with the keys of the model.
+    async fn list_all(&self, list: List, keys: Range) -> Vec<KeyInfo> {
+        let all: Vec<KeyInfo> = list.stream_with_ttl().try_collect().await.expect("listed");
+        let rows = all.iter().map(|info| Row {
+            size: info.size.try_into().ok(),
+            ..row(&info.key, info.version, info.ttl)
         });
-        let rows = selected.map(|(key, ((value, deadline), version))| {
-            KeyInfo::new(
-                key.clone(),
-                *version,
-                value.len() as u64,
-                time_left(*deadline),
-            )
-        });
-        if reverse {
-            (list.reverse(), rows.rev().collect())
-        } else {
-            (list, rows.collect())
-        }
+        self.assert_shows(keys, &rows.collect::<Vec<_>>());
+        all
     }
 
     async fn use_range(&mut self) {
         let (reverse, limit) = (self.rng.bool(), self.rng.usize(1..4));
-        let (range, rows) = self.draw_range(reverse);
-        let (range, first) = (range.limit(limit), &rows[..limit.min(rows.len())]);
+        let (range, keys) = self.draw_range(reverse);
+        let range = range.limit(limit);
         let consistent = self.rng.bool().then_some(true);
         let read = consistent.map_or(range.clone(), |_| range.clone().consistent());
-        let page = read.page().await.expect("listed");
+        let rows = self.list_all(read.clone(), keys).await;
+        assert!(
+            rows.is_sorted_by(|one, next| (one.key < next.key) != reverse),
+            "{range:?}"
+        );
+        let (page, first) = (
+            read.page().await.expect("listed"),
+            &rows[..limit.min(rows.len())],
+        );
         assert_eq!(
             (&page.keys[..], page.consistent),
             (first, consistent),
             "{range:?}"
         );
-        let all: Result<Vec<_>, _> = read.clone().stream_with_ttl().try_collect().await;
-        assert_eq!(all.expect("listed"), rows, "{range:?}");
         if reverse {
             return;
         }
@@ -331,13 +375,10 @@ impl Run {
             _ => &[],
         };
         for row in deleted {
-            self.model.remove(&row.key);
+            let effect = self.effect_of(Write::Delete(row.key.to_string()));
+            self.record(&row.key, effect.expect("legal")).await;
         }
-        let left = self.client.list("").await.expect("listed").keys;
-        assert!(
-            left.iter().map(|row| &row.key).eq(self.model.keys()),
-            "{left:?}"
-        );
+        self.list_all(self.client.list(""), Range::prefix("")).await;
     }
 }
 
