@@ -192,8 +192,11 @@ openapi-test: _programs (_python-tools "openapi" "--requirement integration-test
         python -B -m pytest -p no:cacheprovider --quiet integration-tests/openapi
 
 # Judge the histories of the Rust, Python and JavaScript clients under faults (needs Python and Node.js)
-clients-proof SEED="1": _python-client _javascript-client _programs
-    TRANDB_SEED={{ SEED }} {{ integration }} --include-ignored --show-output --test-threads 2 drivers::
+clients-proof SEED="1": (_clients-proof SEED "--include-ignored")
+
+# With `--ignored` it leaves out the runs of the Rust client, which `cargo test` has
+_clients-proof SEED SELECTION: _python-client _javascript-client _programs
+    TRANDB_SEED={{ SEED }} {{ integration }} {{ SELECTION }} --show-output --test-threads 2 drivers::
 
 # Run `trandb verify` against etcd and Redis (needs etcd-server and redis-server)
 verify-others: _programs
@@ -451,6 +454,7 @@ verify:
 # Repair what can be repaired by itself: format and simple lints
 fix:
     cargo clippy --fix --allow-dirty --allow-staged --workspace {{ all_targets }}
+    cargo clippy --fix --allow-dirty --allow-staged --workspace {{ simulations }}
     cargo fmt --all
 
 # Check the dependencies against the RustSec advisories (needs the internet)

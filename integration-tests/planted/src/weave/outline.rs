@@ -278,7 +278,11 @@ impl Visit<'_> for OpaqueSearch {
     }
 
     fn visit_expr_closure(&mut self, closure: &syn::ExprClosure) {
-        self.closures.push(closure.body.span().byte_range());
+        // Two `async` blocks have different types, so the switch must stand inside the block.
+        match &*closure.body {
+            syn::Expr::Async(block) => self.visit_expr_async(block),
+            body => self.closures.push(body.span().byte_range()),
+        }
     }
 
     fn visit_expr_async(&mut self, block: &syn::ExprAsync) {
