@@ -1,16 +1,12 @@
 //! Validation of runs. Each rule is a file here and an entry in `RULES`.
 //!
-//! The assumptions of the checkers come first, then the checkers, then TranDB's own rules.
+//! The assumptions of the checkers come first, then the checkers, then TranDB's own rules. Each rule holds for
+//! every workload.
 //! `tests/simulation/detects_bugs.rs` verifies each rule with a store that violates it.
 
 mod assumptions;
-mod bank;
-mod counters;
-mod creates;
 mod linearizable;
-mod list_append;
 mod listings;
-mod long_fork;
 mod lost_writes;
 mod monotonic_versions;
 mod no_leaks;
@@ -36,11 +32,6 @@ const RULES: &[Rule] = &[
     linearizable::check,
     serializable::check,
     single_outcome::check,
-    list_append::check,
-    bank::check,
-    long_fork::check,
-    counters::check,
-    creates::check,
     unique_versions::check,
     monotonic_versions::check,
     lost_writes::check,

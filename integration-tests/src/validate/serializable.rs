@@ -55,7 +55,7 @@ fn check_history(run: &Run) -> Result<Verdict, Evidence> {
 }
 
 /// Converts the operations for the checker.
-pub(super) fn transactions(run: &Run) -> Result<Vec<Transaction<RegisterOp>>, Evidence> {
+fn transactions(run: &Run) -> Result<Vec<Transaction<RegisterOp>>, Evidence> {
     let events = run.history.transaction_events().into_iter().map(Ok);
     decode::transactions(&decode::RwRegister, Operations::new(events))
         .map_err(|bad| new_evidence("unusable-history", bad.reason, &[]))

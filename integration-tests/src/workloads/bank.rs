@@ -1,4 +1,4 @@
-//! Transfers between accounts, and reads of all accounts. Checked by `validate::bank`.
+//! Transfers between accounts, and reads of all accounts.
 
 use super::{Call, Content, Transaction, Workload, Write, numbered_keys, pick_key, sample_keys};
 

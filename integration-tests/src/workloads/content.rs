@@ -22,24 +22,19 @@ pub enum Content {
         /// Unique name.
         name: String,
     },
-    /// `number@name`: the number last seen plus `amount`. The first number is [`INITIAL_BALANCE`].
+    /// `number@name`: the number last seen plus `amount`. The first number is 100.
     Add {
         /// Unique name.
         name: String,
         /// Amount to add.
         amount: i64,
     },
-    /// `name,name,…`: the list last seen with another element.
-    Append {
-        /// Unique name.
-        name: String,
-    },
     /// The empty value, the only one that is not unique.
     Empty,
 }
 
 /// Balance of an account without a value.
-pub const INITIAL_BALANCE: i64 = 100;
+const INITIAL_BALANCE: i64 = 100;
 
 impl Content {
     /// Creates a value of about `bytes` bytes.
@@ -63,21 +58,11 @@ impl Content {
         Self::Add { name, amount }
     }
 
-    /// Creates an append to a list.
-    pub fn append(id: StepId) -> Self {
-        Self::Append {
-            name: unique_name(id),
-        }
-    }
-
     /// Returns the content for a retry. Its name stays unique.
     #[must_use]
     pub fn for_attempt(mut self, retry: usize) -> Self {
         match &mut self {
-            Self::Named { name, .. }
-            | Self::Increment { name }
-            | Self::Add { name, .. }
-            | Self::Append { name } => {
+            Self::Named { name, .. } | Self::Increment { name } | Self::Add { name, .. } => {
                 if retry > 0 {
                     *name = format!("{name}.{retry}");
                 }
@@ -92,8 +77,6 @@ impl Content {
         match self {
             Self::Named { bytes, name } => bytes.max(&name.len()).to_owned() as u64,
             Self::Increment { name } | Self::Add { name, .. } => name.len() as u64 + 3,
-            // The length of the list is unknown.
-            Self::Append { name } => 8 * name.len() as u64,
             Self::Empty => 0,
         }
     }
@@ -114,10 +97,6 @@ impl Content {
                 format!("{}@{name}", seen.and_then(parse_number).unwrap_or(0) + 1)
             }
             Self::Add { name, amount } => format!("{}@{name}", parse_balance(seen) + amount),
-            Self::Append { name } => match seen {
-                Some(list) => format!("{list},{name}"),
-                None => name.clone(),
-            },
             Self::Empty => String::new(),
         }
     }
@@ -131,12 +110,12 @@ fn unique_name(StepId { client, step }: StepId) -> String {
 }
 
 /// Parses the number of a counter.
-pub fn parse_number(text: &str) -> Option<i64> {
+fn parse_number(text: &str) -> Option<i64> {
     text.split_once('@')?.0.parse().ok()
 }
 
 /// Parses the balance of an account.
-pub fn parse_balance(text: Option<&str>) -> i64 {
+fn parse_balance(text: Option<&str>) -> i64 {
     text.and_then(parse_number).unwrap_or(INITIAL_BALANCE)
 }
 
@@ -176,7 +155,7 @@ pub fn to_bytes(text: &str) -> Vec<u8> {
 pub fn to_text(bytes: &[u8]) -> String {
     let head = &bytes[..bytes.len().min(64)];
     let end = head.iter().position(|byte| *byte == b'|');
-    // A list has no terminator.
+    // A number has no terminator.
     let text = std::str::from_utf8(end.map_or(bytes, |end| &head[..end]));
     match text {
         Ok(text) if to_bytes(text) == bytes => text.to_owned(),
@@ -235,16 +214,5 @@ mod tests {
         let more = Content::add(STEP, -5).for_attempt(1);
         assert_eq!(more.text(None), "95@2.7.1");
         assert_eq!(more.text(Some("41@0.3")), "36@2.7.1");
-    }
-
-    #[test]
-    fn lists_of_any_length_are_recognized() {
-        let list = (0..100).fold(None, |list: Option<String>, step| {
-            let id = StepId { client: 1, step };
-            Some(Content::append(id).text(list.as_deref()))
-        });
-        let list = list.expect("a list");
-        assert!(list.starts_with("1.0,1.1,1.2") && list.len() > 64);
-        assert_eq!(to_text(&to_bytes(&list)), list);
     }
 }

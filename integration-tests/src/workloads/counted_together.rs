@@ -1,4 +1,4 @@
-//! Counters that transactions increment, several at a time. Checked by `validate::counters`.
+//! Counters that transactions increment, several at a time.
 
 use super::{Call, Content, Transaction, Workload, Write, numbered_keys, pick_key, sample_keys};
 

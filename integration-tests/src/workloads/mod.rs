@@ -11,13 +11,9 @@ mod blind_writes;
 mod compare_and_set;
 pub mod content;
 mod counted_together;
-mod counters;
-mod creates;
 mod delivery;
 mod hot_key;
 mod large_values;
-mod list_append;
-mod long_fork;
 mod many_keys;
 mod mixed;
 mod put_delete_list;
@@ -25,7 +21,6 @@ mod registers;
 mod table;
 pub mod transaction;
 mod write_skew;
-mod zipfian;
 
 use std::{collections::BTreeSet, ops::RangeInclusive};
 
@@ -82,16 +77,11 @@ pub const ALL: &[&Workload] = &[
     &registers::REGISTERS,
     &compare_and_set::COMPARE_AND_SET,
     &put_delete_list::PUT_DELETE_LIST,
-    &counters::COUNTERS,
-    &creates::CREATES,
     &large_values::LARGE_VALUES,
     &hot_key::HOT_KEY,
     &many_keys::MANY_KEYS,
-    &zipfian::ZIPFIAN,
-    &list_append::LIST_APPEND,
     &bank::BANK,
     &write_skew::WRITE_SKEW,
-    &long_fork::LONG_FORK,
     &blind_writes::BLIND_WRITES,
     &counted_together::COUNTED_TOGETHER,
     &mixed::MIXED,

@@ -81,7 +81,6 @@ impl fmt::Display for Content {
             Self::Named { name, bytes } => write!(f, "{name} ({bytes} bytes)"),
             Self::Increment { name } => write!(f, "the next number ({name})"),
             Self::Add { name, amount } => write!(f, "{amount:+} ({name})"),
-            Self::Append { name } => write!(f, "…,{name}"),
             Self::Empty => f.write_str("nothing (0 bytes)"),
         }
     }

@@ -148,7 +148,7 @@ macro_rules! with_stale_nodes {
 
 with_stale_nodes! {
     listings_miss_no_child: |seed| Scenario::for_workload(workloads::by_name("put-delete-list"), seed),
-    transactions_stay_serializable: |seed| Scenario::for_workload(workloads::by_name("list-append"), seed),
+    transactions_stay_serializable: |seed| Scenario::for_workload(workloads::by_name("mixed"), seed),
     programs_notice_no_split: programs::scenario,
     ranges_have_no_phantoms: of_ranges,
     snapshots_keep_their_moment: of_snapshots,

@@ -36,21 +36,16 @@ macro_rules! workloads {
 
 workloads! {
     bank: "bank",
-    list_append: "list-append",
     write_skew: "write-skew",
-    long_fork: "long-fork",
     blind_writes: "blind-writes",
     counted_together: "counted-together",
     mixed: "mixed",
     registers: "registers",
     compare_and_set: "compare-and-set",
     put_delete_list: "put-delete-list",
-    counters: "counters",
-    creates: "creates",
     large_values: "large-values",
     hot_key: "hot-key",
     many_keys: "many-keys",
-    zipfian: "zipfian",
 }
 
 #[test]
