@@ -47,7 +47,7 @@ use std::{collections::BTreeMap, fmt, sync::Arc};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use trandb_common::{
-    InvalidTransaction, Key, Mutation, TransactionOps, Update, Version, predicate::Predicates,
+    InvalidTransaction, Key, Mutation, TransactionOps, Ttl, Update, Version, predicate::Predicates,
 };
 
 use crate::{Check, Extension, Layout, ShardId, route};
@@ -295,7 +295,8 @@ fn hash_write(hash: &mut Sha256, write: &Mutation) {
         hash.update(number.to_le_bytes());
     }
     if tag > 1 {
-        hash.update(write.ttl().map_or(0, u64::from).to_le_bytes());
+        let number = |ttl: Ttl| u64::from(ttl) | u64::from(ttl.is_held()) << 32;
+        hash.update(write.ttl().map_or(0, number).to_le_bytes());
     }
 }
 
@@ -396,7 +397,11 @@ mod tests {
     #[test]
     fn different_bodies_have_different_digests() {
         let delete = |name| Mutation::Delete { key: key(name) };
+        let ttl = Ttl::try_from(1).expect("legal");
+        let set_ttl = |ttl| Mutation::SetTtl { key: key("a"), ttl };
         let bodies = [
+            body(vec![], &[], vec![set_ttl(Some(ttl))]),
+            body(vec![], &[], vec![set_ttl(Some(ttl.held()))]),
             body(vec![], &["a", "b"], vec![]),
             body(vec![], &["b", "a"], vec![]),
             body(vec![], &["ab"], vec![]),
