@@ -20,11 +20,12 @@ use tokio::{
 use trandb_client::{Client, ClientBuilder, Endpoint, Transport as _};
 use trandb_model::{
     api::{
-        Call, PREFIX, Page, Query, Range, Reply, Request, Row, Rows, Snapshot, Transaction,
+        Call, PREFIX, Page, Query, Range, Reply, Request, Row, Rows, Snapshot, Token, Transaction,
         WatchRequest, WatchStart, Write,
     },
     generator::{Choices, Feature, Generator, Move, Program},
     judge::{Environment, Event, History, Record},
+    spec::ADMIN,
 };
 
 use super::{
@@ -120,6 +121,7 @@ impl<'a, D: Backend> Driver<'a, D> {
             keys: Range::prefix(PREFIX),
             start: WatchStart::Now,
             is_full: false,
+            token: self.program.has(Feature::Rights).then_some(&ADMIN),
         };
         let first = loop {
             match self.begin_watch(all.clone()).await? {
@@ -176,6 +178,7 @@ impl<'a, D: Backend> Driver<'a, D> {
             }
             Err(Ending::Lost) => Err("a watch has lost its changes".to_owned()),
             Err(Ending::Unavailable) => Ok(None),
+            Err(Ending::Refused(status)) => Err(format!("a watch is refused with {status}")),
             Err(Ending::Failed(why)) => Err(why),
         }
     }
@@ -284,7 +287,7 @@ impl<'a, D: Backend> Driver<'a, D> {
         }
     }
 
-    /// Returns `None` if faults or limits prevent the watch.
+    /// Returns `None` if faults, limits or rights prevent the watch.
     async fn begin_watch(&self, request: WatchRequest) -> Result<Option<Watcher>, String> {
         let mut rng = self.transport.fork_rng();
         let is_lossy = !(self.environment.has_small_budgets || self.environment.has_large_results);
@@ -292,12 +295,23 @@ impl<'a, D: Backend> Driver<'a, D> {
             .choice(WATCHER_LOSS_PERCENT)
             .filter(|_| is_lossy)
             .unwrap_or(0);
-        self.unless_lost(
-            Watcher::begin(&self.client(rng, loss_percent), request, &self.timeline).await,
-        )
+        let (client, refusal) = (
+            self.client(rng, loss_percent, request.token),
+            request.refusal(),
+        );
+        match (
+            Watcher::begin(&client, request, &self.timeline).await,
+            refusal,
+        ) {
+            (Err(Ending::Refused(status)), Some(expected)) if status == expected => Ok(None),
+            (Ok(_) | Err(Ending::Lost), Some(_)) => {
+                Err("a watch that must be refused has begun".to_owned())
+            }
+            (begun, _) => self.unless_lost(begun),
+        }
     }
 
-    fn client(&self, mut rng: Rng, loss_percent: u8) -> Client {
+    fn client(&self, mut rng: Rng, loss_percent: u8, token: Option<&Token>) -> Client {
         let mut endpoints = self.endpoints.to_vec();
         rng.shuffle(&mut endpoints);
         let builder = endpoints
@@ -310,7 +324,10 @@ impl<'a, D: Backend> Driver<'a, D> {
             loss_percent,
             self.tally.clone(),
         );
-        builder
+        token
+            .iter()
+            .map(|token| token.name)
+            .fold(builder, ClientBuilder::token)
             .transport(transport)
             .build()
             .expect("legal settings")

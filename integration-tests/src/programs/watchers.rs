@@ -27,6 +27,8 @@ pub(super) enum Ending {
     Unavailable,
     /// The server has dropped changes that it needs.
     Lost,
+    /// Its token is refused with this status.
+    Refused(u16),
     Failed(String),
 }
 
@@ -34,6 +36,8 @@ impl From<Error> for Ending {
     fn from(error: Error) -> Self {
         match error.code() {
             Some("cursor_expired") => Self::Lost,
+            Some("unauthorized") => Self::Refused(401),
+            Some("forbidden") => Self::Refused(403),
             _ if error.is_retryable() => Self::Unavailable,
             _ => Self::Failed(format!("a watch has failed: {error}")),
         }

@@ -147,6 +147,8 @@ pub struct WatchRequest {
     pub start: WatchStart,
     /// Whether it is a full watch.
     pub is_full: bool,
+    /// `None` at a server without tokens.
+    pub token: Option<&'static Token>,
 }
 
 /// The beginning of a watch.

@@ -87,6 +87,7 @@ fn problem(call: &Call, status: u16, response: &Response<Bytes>, json: &Json) ->
     }
     problem.code = text(&json["code"])?;
     problem.reason = text(&json["reason"]).unwrap_or_default();
+    problem.names_earlier_request = text(&json["detail"])?.starts_with("An earlier request");
     problem.write = index(&json["at"], "writes").unwrap_or(0);
     let says_unknown = json["outcome"] == "unknown";
     let asks_for_outcome = matches!(call, Call::Status(_) | Call::Abort(_));
@@ -99,6 +100,7 @@ fn problem(call: &Call, status: u16, response: &Response<Bytes>, json: &Json) ->
 fn success(call: &Call, response: &Response<Bytes>, json: &Json) -> Option<Reply> {
     Some(match call {
         Call::Read(query, _) => read(query, response, json)?,
+        Call::Write(transaction) if lacks_fencing_token(transaction, response) => return None,
         Call::Write(transaction) => Reply::Committed(written(&transaction.writes[0], response)),
         Call::Commit(transaction) | Call::ReuseId(transaction) => {
             Reply::Committed(committed(transaction, json)?)
@@ -234,6 +236,20 @@ fn page(json: &Json) -> Option<Rows> {
         covered: Some((range, text(&bounds["version"]))),
         is_consistent: true,
     })
+}
+
+/// Whether a put that may take a lock lacks the fencing token of its version: A × 2⁶⁴ + B for `eA-B`.
+fn lacks_fencing_token(transaction: &Transaction, response: &Response<Bytes>) -> bool {
+    let creates = matches!(transaction.checks[..], [Check::Version(_, None)]);
+    let is_right = || {
+        let version = version(response)?;
+        let (epoch, counter) = version.strip_prefix('e')?.split_once('-')?;
+        let number = |digits| u128::from_str_radix(digits, 16).ok();
+        let token: u128 = header(response, "trandb-fencing-token")?.parse().ok()?;
+        Some(token == (number(epoch)? << 64) + number(counter)?)
+    };
+    matches!(&transaction.writes[0], Write::Put(.., session) if creates || session.is_some())
+        && is_right() != Some(true)
 }
 
 /// The response to a write at the route of its key.

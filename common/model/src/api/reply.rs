@@ -76,6 +76,8 @@ pub struct Problem {
     pub failed: Vec<(usize, Option<Version>)>,
     /// The id of a session that has ended.
     pub session: Option<Id>,
+    /// Whether it says only that an earlier request with the same id has failed.
+    pub names_earlier_request: bool,
 }
 
 impl Problem {

@@ -5,7 +5,7 @@ use super::{
     probes::{MISTAKES, OPERATOR_REQUESTS},
 };
 use crate::api::{
-    Call, PREFIX, Page, Query, Range, ReadCondition, Snapshot, Transaction, WatchRequest,
+    Call, PREFIX, Page, Query, Range, ReadCondition, Snapshot, Transaction, Update, WatchRequest,
     WatchStart, Write,
 };
 
@@ -88,6 +88,7 @@ impl Generator {
 
     pub(super) fn watch(&mut self) -> WatchRequest {
         let is_full = self.uses(Feature::FullWatches, 3);
+        let token = self.has(Feature::Rights).then(|| self.any_token());
         // A full watch cannot begin before the shards have recorded its changes.
         if let Some(snapshot) = self
             .snapshot()
@@ -98,6 +99,7 @@ impl Generator {
                 keys,
                 start: WatchStart::After(snapshot),
                 is_full,
+                token,
             };
         }
         let keys = if !is_full && self.choices.one_in(4) {
@@ -114,6 +116,7 @@ impl Generator {
                 WatchStart::Now
             },
             is_full,
+            token,
         }
     }
 
@@ -226,23 +229,53 @@ impl Generator {
             .cloned()
     }
 
-    /// Another write of the first key of a committed transaction, under the same id.
+    /// A committed transaction again under its id, with one difference.
     fn reuse_of_id(&mut self) -> Option<Call> {
         let sent = self
             .choices
             .pick_recent(&self.known.sent)
             .filter(|sent| sent.is_committed)?;
-        let first = sent.request.call.transaction()?;
-        let writes = vec![Write::Put(
+        let first = sent.request.call.transaction()?.clone();
+        // The outcome is kept at the shard of the first write.
+        let impostor = Write::Put(
             first.writes.first()?.key()?.clone(),
             "impostor".into(),
             None,
             None,
-        )];
-        Some(Call::ReuseId(Transaction {
-            id: first.id.clone(),
-            writes,
-            ..Transaction::default()
-        }))
+        );
+        let mut other = Transaction {
+            acknowledged: Vec::new(),
+            ..first.clone()
+        };
+        let index = self.choices.below(other.writes.len());
+        match (self.choices.below(6), &mut other.writes[index]) {
+            (0, _) => drop(other.checks.pop()),
+            (1, _) => drop(other.reads.pop()),
+            (2 | 3, Write::Put(_, _, Some(ttl), None) | Write::SetTtl(_, Some(ttl)))
+                if self.has(Feature::Holds) =>
+            {
+                ttl.is_held = !ttl.is_held;
+            }
+            (
+                2..=4,
+                Write::Put(_, _, Some(ttl), _)
+                | Write::Update(_, _, Some(ttl), _)
+                | Write::SetTtl(_, Some(ttl)),
+            ) => {
+                ttl.seconds += 1;
+            }
+            (2, Write::Put(.., session) | Write::Update(.., session)) => *session = None,
+            (_, Write::Update(_, Update::Add(number) | Update::Max(number), ..)) => *number ^= 1,
+            (_, Write::Put(_, value, ..) | Write::Update(_, Update::Append(value), ..)) => {
+                *value = "impostor".into();
+            }
+            _ => {}
+        }
+        if (&other.checks, &other.reads, &other.writes)
+            == (&first.checks, &first.reads, &first.writes)
+        {
+            other.writes = vec![impostor];
+        }
+        Some(Call::ReuseId(other))
     }
 }

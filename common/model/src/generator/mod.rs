@@ -178,6 +178,14 @@ impl Generator {
         Some(self.choices.pick_recent(&self.known.sent)?.request.clone())
     }
 
+    fn any_token(&mut self) -> &'static Token {
+        if self.choices.one_in(20) {
+            &STRANGER
+        } else {
+            self.choices.pick::<&Token>(&TOKENS)
+        }
+    }
+
     fn authorize(&mut self, call: Call) -> Request {
         let owner = match &call {
             Call::RenewSession(session) | Call::CloseSession(session) => session.owner,
@@ -187,11 +195,10 @@ impl Generator {
         };
         let token: &'static Token = match (&call, self.choices.below(10)) {
             (Call::ReuseId(_), _) => &ADMIN,
-            (Call::Probe(probe), _) if !probe.is_for_admins => &ADMIN,
+            (Call::Probe(probe), _) if !probe.is_for_admins && !probe.errors.is_empty() => &ADMIN,
             (_, 0..=2) => owner.unwrap_or(&ADMIN),
             (_, 3..=5) => owner.unwrap_or(TOKENS[1]),
-            _ if self.choices.one_in(20) => &STRANGER,
-            _ => self.choices.pick::<&Token>(&TOKENS),
+            _ => self.any_token(),
         };
         Request {
             call,

@@ -118,6 +118,17 @@ impl Action<'_> {
 }
 
 impl Fact<'_> {
+    /// The keys on which the fact depends. A view checks the times of its own.
+    fn keys(&self) -> Vec<Range> {
+        match self {
+            Self::HasVersion(key, _) => vec![Range::key(key)],
+            Self::HasCount(ranges, _) | Self::HasAbout(ranges, ..) => ranges.clone(),
+            Self::Fails(check) => Vec::from_iter(check.keys()),
+            Self::DoesNotApply(write, _) => vec![write.keys()],
+            Self::Shows(_) | Self::IsAt(_) | Self::ShownBy(..) => Vec::new(),
+        }
+    }
+
     /// Checks the fact. `has_happened` tells that for each event.
     pub(super) fn check(
         &self,
@@ -125,6 +136,13 @@ impl Fact<'_> {
         has_happened: &[bool],
         now: Now,
     ) -> Result<(), String> {
+        if let Some(key) = self
+            .keys()
+            .iter()
+            .find_map(|range| store.first_due(range, now))
+        {
+            return Err(format!("a response depends on the expired key {key:?}"));
+        }
         let (holds, anomaly) = match self {
             Self::Shows(view) => return store.compare(view, now),
             Self::ShownBy(record, fact) => {
@@ -141,11 +159,8 @@ impl Fact<'_> {
                 let certain = entries()
                     .filter(|(_, entry)| !entry.may_be_due(now))
                     .count();
-                let is_timely = ranges
-                    .iter()
-                    .all(|range| store.first_due(range, now).is_none());
                 (
-                    is_timely && (certain..=entries().count()).contains(count),
+                    (certain..=entries().count()).contains(count),
                     "a wrong count",
                 )
             }
@@ -159,11 +174,8 @@ impl Fact<'_> {
                 let certain = resting()
                     .filter(|(_, entry)| !entry.may_vanish(now))
                     .count();
-                let is_timely = ranges
-                    .iter()
-                    .all(|range| store.first_due(range, now).is_none());
                 (
-                    is_timely && (certain..=resting().count() + restless.len()).contains(count),
+                    (certain..=resting().count() + restless.len()).contains(count),
                     "a wrong count",
                 )
             }

@@ -167,7 +167,12 @@ fn check_success(call: &Call, reply: &Reply, history: &History) -> Result<(), &'
             Reply::Count(_, false),
         ) => ensure(may_be_inconsistent, "a count is not of one moment"),
         (Call::Write(transaction) | Call::Commit(transaction), Reply::Committed(committed)) => {
+            let copies = history
+                .records
+                .iter()
+                .filter(|other| other.request.call == *call);
             let may_omit = match transaction.id {
+                Some(_) if !environment.has_faults && copies.count() == 1 => false,
                 Some(_) => environment.has_large_results || environment.has_small_budgets,
                 None => environment.has_faults,
             };

@@ -133,7 +133,7 @@ impl<'a> Splitter<'a> {
         }
         // The repeat of an aborted write, or of one whose refusal was lost, gets 412 whatever its condition is.
         if problem.status == 412
-            && transaction.id.is_some()
+            && problem.names_earlier_request
             && (environment.has_faults || !attempt.is_alone)
         {
             return Ok(Vec::new());

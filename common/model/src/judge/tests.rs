@@ -190,6 +190,48 @@ fn key_expires_neither_early_nor_late() {
 }
 
 #[test]
+fn expired_key_fails_no_condition() {
+    let ttl = Some(Ttl {
+        seconds: 1,
+        is_held: false,
+    });
+    let create = Transaction {
+        checks: vec![Check::Version(KEY.into(), None)],
+        ..of(put("2"))
+    };
+    let refusal = Problem {
+        status: 412,
+        code: "precondition_failed".into(),
+        failed: vec![(0, Some("1".into()))],
+        ..Problem::default()
+    };
+    let history = |time| {
+        let written = new().commit(0, of(Write::Put(KEY.into(), "1".into(), ttl, None)), "1");
+        written.call(
+            time,
+            Call::Write(create.clone()),
+            Reply::Failed(refusal.clone()),
+        )
+    };
+    assert_tells_apart(
+        history,
+        1_005,
+        1_015,
+        "a response depends on the expired key",
+    );
+}
+
+#[test]
+fn versions_increase() {
+    assert_tells_apart(
+        |second| new().put(0, "9").put(100, second),
+        "10",
+        "8",
+        "a version does not increase",
+    );
+}
+
+#[test]
 fn session_ends_in_time_and_stays_ended() {
     let session = Session {
         id: "s".into(),
@@ -292,6 +334,7 @@ fn watch_has_every_change_since_its_beginning() {
             keys: Range::key(KEY),
             start: WatchStart::Now,
             is_full: false,
+            token: None,
         };
         let events = values
             .iter()

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Event, History, Record, Watch};
 use crate::{
-    api::{Change, ChangeKind, Check, Key, Reply, Transaction},
+    api::{Call, Change, ChangeKind, Check, Key, Reply, Transaction, Write},
     spec::{Now, Store},
 };
 
@@ -17,18 +17,22 @@ pub(super) struct Cut {
     pub(super) after: Vec<usize>,
 }
 
-/// Checks that no version is used twice, and that the checks of each transaction hold in the order of the events.
+/// Checks that the versions of each key increase, and that the checks of each transaction hold in the order of the events.
 pub(super) fn check_order(history: &History) -> Result<(), String> {
-    let (mut versions, mut store) = (BTreeSet::new(), Store::default());
+    let (mut versions, mut store) = (BTreeMap::new(), Store::default());
     for event in &history.events {
         let mut puts = event
             .changes
             .iter()
             .filter(|change| change.kind == ChangeKind::Put);
-        if !puts.all(|put| {
-            put.row.version.is_some() && versions.insert((&put.row.key, &put.row.version))
-        }) {
-            return Err(format!("a version is used twice: {event}"));
+        let increases = puts.all(|Change { row, .. }| {
+            // The parts of a version are numbers, of which the longer one is the greater.
+            let parts = row.version.iter().flat_map(|version| version.split('-'));
+            let rank: Vec<_> = parts.map(|part| (part.len(), part)).collect();
+            versions.insert(&row.key, rank.clone()).unwrap_or_default() < rank
+        });
+        if !increases {
+            return Err(format!("a version does not increase: {event}"));
         }
         if !event.keys().is_sorted_by(|key, next| key < next) {
             return Err(format!("an event is not in the order of its keys: {event}"));
@@ -70,6 +74,7 @@ fn cause<'a>(event: &Event, history: &'a History) -> Option<(&'a Record, &'a Tra
 /// Finds the beginning of a watch. For each key it must have the last events of the history.
 pub(super) fn cut(watch: &Watch, history: &History) -> Result<Cut, String> {
     check_expiries(watch)?;
+    check_changes_of_ttl(watch, history)?;
     let keys = &watch.request.keys;
     let mut earlier = BTreeMap::<&Key, Vec<usize>>::new();
     for (index, event) in history.events.iter().enumerate() {
@@ -97,11 +102,16 @@ pub(super) fn cut(watch: &Watch, history: &History) -> Result<Cut, String> {
                 && whole
                     .iter()
                     .zip(&changes)
-                    .all(|(one, other)| agree(one, other))
+                    .all(|(one, other)| agree(one, other, watch.request.is_full))
         };
         match Vec::from_iter(indexes)[..] {
             [] => {}
-            [Some(index)] if is_the_event(index) => cut.after.push(index),
+            [Some(index)] if is_the_event(index) => {
+                if watch.request.is_full {
+                    check_ttls_of_puts(&changes, &history.events[index], history)?;
+                }
+                cut.after.push(index);
+            }
             _ => {
                 let changes = format!("{changes:?}");
                 return Err(format!(
@@ -120,14 +130,86 @@ pub(super) fn cut(watch: &Watch, history: &History) -> Result<Cut, String> {
 }
 
 /// Whether two watches show the same change. A full watch has no versions, and others have no large values.
-fn agree(one: &Change, other: &Change) -> bool {
-    fn agree<T: PartialEq>(one: Option<&T>, other: Option<&T>) -> bool {
-        one.zip(other).is_none_or(|(one, other)| one == other)
+fn agree(plain: &Change, other: &Change, is_full: bool) -> bool {
+    let (row, other_row) = (&plain.row, &other.row);
+    (plain.kind, &row.key, row.size) == (other.kind, &other_row.key, other_row.size)
+        && (is_full || row.version == other_row.version)
+        && (row.value == other_row.value || (is_full && row.value.is_none()))
+}
+
+/// Whether a full watch shows the time to live of a write. Faults may delay the commit, and so shorten the time.
+fn shows_ttl(change: &Change, write: &Write, history: &History) -> bool {
+    let (shown, written) = (change.row.ttl, write.ttl().map(|ttl| ttl.seconds));
+    shown == written || (history.environment.has_faults && shown.is_some() && shown < written)
+}
+
+/// Checks the times to live that a full watch shows for the puts of an event.
+fn check_ttls_of_puts(changes: &[&Change], event: &Event, history: &History) -> Result<(), String> {
+    let Some((record, transaction)) = cause(event, history) else {
+        return Ok(());
+    };
+    let is_right = |write: &Write| {
+        let change = changes
+            .iter()
+            .find(|change| write.key() == Some(&change.row.key));
+        change.is_none_or(|change| match write {
+            Write::Put(.., None) => shows_ttl(change, write, history),
+            // The time of the session, or the one that the key has had, may take the place of the write's.
+            _ => change.row.ttl.is_some() || (write.ttl().is_none() && write.session().is_none()),
+        })
+    };
+    if transaction.writes.iter().all(is_right) {
+        return Ok(());
     }
-    let (row, other_row) = (&one.row, &other.row);
-    (one.kind, &row.key, row.size) == (other.kind, &other_row.key, other_row.size)
-        && agree(row.version.as_ref(), other_row.version.as_ref())
-        && agree(row.value.as_ref(), other_row.value.as_ref())
+    Err(format!(
+        "a full watch has a wrong time to live: {changes:?}\n  of {record}"
+    ))
+}
+
+/// Checks that a full watch has a change for each time to live that was set after its beginning.
+fn check_changes_of_ttl(watch: &Watch, history: &History) -> Result<(), String> {
+    let calls = || {
+        history
+            .records
+            .iter()
+            .map(|record| (record, &record.request.call))
+    };
+    let writes = |call: &'_ Call| {
+        call.transaction()
+            .map(|it| it.writes.clone())
+            .unwrap_or_default()
+    };
+    let is_late =
+        |call: &Call| calls().all(|(copy, other)| other != call || watch.begun < copy.invoked);
+    for (record, call) in calls()
+        .filter(|(record, _)| watch.request.is_full && matches!(record.reply, Reply::Committed(_)))
+    {
+        for write in writes(call) {
+            let Write::SetTtl(key, _) = &write else {
+                continue;
+            };
+            // The key of a session shows the session's time.
+            let joins_session =
+                |other: Write| other.key() == Some(key) && other.session().is_some();
+            let mut changes = watch
+                .events
+                .iter()
+                .flatten()
+                .filter(|it| it.kind == ChangeKind::Ttl && it.row.key == *key);
+            if watch.request.keys.includes(key)
+                && !changes.any(|change| shows_ttl(change, &write, history))
+                && is_late(call)
+                && !calls()
+                    .flat_map(|(_, call)| writes(call))
+                    .any(joins_session)
+            {
+                return Err(format!(
+                    "a full watch lacks a change of a time to live: {record}"
+                ));
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Checks that a key expires in a full watch only if its last change there has a time to live.

@@ -1,6 +1,8 @@
 //! The tokens of a server under test, and the calls that each may make.
 
-use crate::api::{Call, Check, Query, Range, Read, Session, Token, Transaction, Write};
+use crate::api::{
+    Call, Check, Query, Range, Read, Session, Token, Transaction, WatchRequest, Write,
+};
 
 /// The token with the right `admin`.
 pub static ADMIN: Token = Token {
@@ -41,6 +43,14 @@ pub static TOKENS: [&Token; 5] = [
     },
 ];
 
+impl WatchRequest {
+    /// The status of the response, if the token may not make this request.
+    pub fn refusal(&self) -> Option<u16> {
+        let token = self.token?;
+        token.refusal_unless(token.reads(&self.keys.prefix))
+    }
+}
+
 impl Token {
     /// Whether the token has the right `admin`.
     pub fn is_admin(&self) -> bool {
@@ -49,10 +59,19 @@ impl Token {
 
     /// The status of the response to a call that the token may not make.
     pub(crate) fn refusal(&self, call: &Call) -> Option<u16> {
+        let is_public =
+            |line: &str| line.starts_with("GET /livez") || line.starts_with("GET /readyz");
+        match call {
+            Call::Probe(probe) if is_public(probe.line) => None,
+            _ => self.refusal_unless(self.permits(call)),
+        }
+    }
+
+    fn refusal_unless(&self, is_permitted: bool) -> Option<u16> {
         if *self == STRANGER {
             return Some(401);
         }
-        (!self.permits(call)).then_some(403)
+        (!is_permitted).then_some(403)
     }
 
     /// The parts of a range that a listing shows to this token.

@@ -166,7 +166,7 @@ impl Store {
         let dependent = transaction
             .writes
             .iter()
-            .filter(|write| matches!(write, Write::Update(..) | Write::SetTtl(..)));
+            .filter(|write| !matches!(write, Write::Put(..) | Write::Delete(_)));
         let mut looked_at = transaction
             .checks
             .iter()

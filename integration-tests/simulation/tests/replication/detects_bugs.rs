@@ -71,20 +71,19 @@ fn new_map() -> ClusterMap {
 
 #[test]
 fn detects_a_setting_that_nobody_has_requested() {
-    let replicas = NonZeroU8::MIN.saturating_add(1);
-    let shards = NonZeroU16::MIN.saturating_add(1);
-    for (command, request) in [
-        (
-            MapCommand::SetReplicas(replicas),
-            AdminAction::SetReplicas(replicas),
-        ),
-        (MapCommand::Reshard(shards), AdminAction::Reshard(1)),
+    let [one, two] = [0, 1].map(|more| NonZeroU8::MIN.saturating_add(more));
+    let requests = [two, one].map(AdminAction::SetReplicas);
+    for last in [
+        MapCommand::SetReplicas(two),
+        MapCommand::Reshard(two.into()),
     ] {
         let (mut map, mut invariant) = (new_map(), RequestedSettings::default());
-        assert_eq!(invariant.check(&map, &[]), Ok(()));
-        let _ = map.apply(&command);
-        assert!(invariant.check(&map, &[AdminAction::Reshard(2)]).is_err());
-        assert_eq!(invariant.check(&map, &[request]), Ok(()));
+        for replicas in [one, two, one] {
+            let _ = map.apply(&MapCommand::SetReplicas(replicas));
+            assert_eq!(invariant.check(&map, &requests), Ok(()));
+        }
+        let _ = map.apply(&last);
+        assert!(invariant.check(&map, &requests).is_err());
     }
 }
 
