@@ -311,6 +311,31 @@ async fn next_commit_acknowledges_the_previous() {
     assert_eq!(told, [(first.id.expect("an id"), key("a"))]);
 }
 
+/// The server would run a late copy again if it had forgotten the outcome.
+#[tokio::test(start_paused = true)]
+async fn commit_with_an_unanswered_copy_is_never_acknowledged() {
+    let retried = (vec![Step::MaybeSent], RetryPolicy::default());
+    let resolved = (
+        vec![Step::NoResponse, status("committed")],
+        RetryPolicy::none(),
+    );
+    for (before, retries) in [retried, resolved] {
+        let script = Script::new(
+            before
+                .into_iter()
+                .chain([(); 2].map(|()| committed(TransactionId(0)))),
+        );
+        let client = script.configure(|builder| builder.retries(retries));
+        client.commit(write_a()).await.expect("committed");
+        client.commit(write_a()).await.expect("committed");
+        assert!(
+            posted(script.sent().last().expect("sent"))
+                .acknowledged
+                .is_empty()
+        );
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn id_of_the_caller_is_never_acknowledged() {
     let script = Script::new([committed(TransactionId(7)), committed(TransactionId(0))]);

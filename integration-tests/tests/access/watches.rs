@@ -33,16 +33,25 @@ async fn watch(address: SocketAddr, query: &str) -> reqwest::Response {
 async fn ticket_opens_only_its_watch_at_any_server() {
     let secrets = Secrets::new();
     let servers = [(); 2].map(|()| secrets.start("--tokens @tokens --audit-log @audit"));
-    let ticket = ticket(servers[0].address(), "prefix=users/me/").await;
     let other = servers[1].address();
-    for (selection, status) in [
-        ("prefix=users/me/", 200),
-        ("prefix=users/", 401),
-        ("key=users/me/", 401),
-    ] {
-        let response = watch(other, &format!("{selection}&ticket={ticket}")).await;
-        assert_eq!(response.status(), status, "{selection}");
+    let selections = [
+        "prefix=users/me/",
+        "key=users/me/",
+        "prefix=users/me/a",
+        "prefix=users/",
+    ];
+    for issued in &selections[..3] {
+        let ticket = ticket(servers[0].address(), issued).await;
+        for used in selections {
+            let response = watch(other, &format!("{used}&ticket={ticket}")).await;
+            assert_eq!(
+                response.status(),
+                if used == *issued { 200 } else { 401 },
+                "{issued}, {used}"
+            );
+        }
     }
+    let ticket = ticket(servers[0].address(), selections[0]).await;
     for request in [
         Request::get(format!("/keys?prefix=users/me/&ticket={ticket}")),
         Request::post(

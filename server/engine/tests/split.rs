@@ -349,6 +349,45 @@ fn repeated_id_gets_its_first_outcome_from_any_layout() {
     }
 }
 
+fn abort(digest: Option<Digest>) -> Command {
+    let scope = ResolveScope::Transaction {
+        retain_outcome: true,
+        expires: FREEZE_END,
+        checks: Vec::new(),
+    };
+    Command::Resolve(Resolve {
+        transaction: TransactionId(1),
+        digest,
+        scope,
+        now: NOW,
+    })
+}
+
+#[test]
+fn late_request_is_refused_after_an_abort_by_id() {
+    for (home, is_during_copy) in [(0, false), (0, true), (1, false), (1, true)] {
+        let mut pair = Pair::new();
+        if is_during_copy {
+            pair.begin(RUN);
+            pair.send_page();
+        }
+        pair.0[0].apply(&abort(None));
+        if !is_during_copy {
+            pair.begin(RUN);
+        }
+        pair.hand_over();
+        let operations = TransactionOps {
+            writes: vec![put(&key_of(home), "1")],
+            ..TransactionOps::default()
+        };
+        let outcome = pair.transact(layouts()[1], 10, &operations);
+        assert!(
+            !matches!(outcome, TransactionOutcome::Committed { .. }),
+            "{outcome:?}"
+        );
+    }
+}
+
 /// An abort by id reaches the parent too, after the child has committed.
 #[test]
 fn former_home_denies_no_commit_of_the_present_one() {
@@ -360,19 +399,6 @@ fn former_home_denies_no_commit_of_the_present_one() {
         ..TransactionOps::default()
     };
     let first = pair.transact(layouts()[1], 10, &operations);
-    let abort = |digest| {
-        let scope = ResolveScope::Transaction {
-            retain_outcome: true,
-            expires: FREEZE_END,
-            checks: Vec::new(),
-        };
-        Command::Resolve(Resolve {
-            transaction: TransactionId(1),
-            digest,
-            scope,
-            now: NOW,
-        })
-    };
     assert_eq!(pair.0[0].apply(&abort(Some(Digest([1; 32])))), MOVED);
     let aborted = HomeDecision::Aborted { failed: Vec::new() };
     assert_eq!(

@@ -2,6 +2,7 @@
 
 use std::{
     io::{BufRead as _, BufReader, Read as _},
+    os::unix::process::ExitStatusExt as _,
     process::{Child, ChildStdout, Stdio},
 };
 
@@ -77,13 +78,18 @@ async fn export_has_an_exact_sum_under_transfers() {
 }
 
 #[tokio::test]
-async fn export_that_ends_early_closes_its_snapshot() {
+async fn export_that_ends_early_closes_only_its_own_snapshot() {
     let shell = accounts(10_100);
-    for (signal, code) in [
+    let endings = [
         (Some(Signal::SIGINT), 130),
         (Some(Signal::SIGTERM), 143),
         (None, 141),
-    ] {
+    ];
+    let cases = [false, true].map(|is_given| endings.map(|ending| (is_given, ending)));
+    for (is_given, (signal, code)) in cases.concat() {
+        let given =
+            is_given.then(|| json(&shell.ok("snapshot open --ttl 1h --json"))["snapshot"].take());
+        let given = given.as_ref().and_then(|id| id.as_str());
         // The second page never arrives, so the export cannot end by itself.
         let timeouts = || {
             shell
@@ -94,10 +100,13 @@ async fn export_that_ends_early_closes_its_snapshot() {
                 .unwrap_or_default()
         };
         let before = timeouts();
-        for fault in ["none", "none", "timeout"] {
+        for fault in &["none", "none", "timeout"][usize::from(is_given)..] {
             shell.0.inject(fault);
         }
-        let (mut export, mut stdout, _) = start(&shell, "export");
+        let (mut export, mut stdout, _) = start(
+            &shell,
+            &given.map_or("export".to_owned(), |id| format!("export --snapshot {id}")),
+        );
         eventually("the second page is requested", async || timeouts() > before).await;
         assert_eq!(open_snapshots(&shell).await, 1);
         let pid = Pid::from_raw(export.id().try_into().expect("a process id"));
@@ -107,8 +116,40 @@ async fn export_that_ends_early_closes_its_snapshot() {
             Some(Signal::SIGINT) => drop(stdout.read_to_end(&mut Vec::new())),
             Some(_) => {}
         }
-        assert_eq!(export.wait().expect("it ends").code(), Some(code));
+        let ended = export.wait().expect("it ends");
+        assert_eq!(
+            ended.code().or(ended.signal().map(|number| 128 + number)),
+            Some(code)
+        );
+        if let Some(id) = given {
+            assert_eq!(
+                shell.ok(&format!("count --snapshot {id}")),
+                "10100",
+                "{signal:?}"
+            );
+            shell.ok(&format!("snapshot close {id}"));
+        }
         assert_eq!(open_snapshots(&shell).await, 0, "{signal:?}");
+    }
+}
+
+/// The rival of `conflict` writes a key that the repair has compared.
+#[test]
+fn repair_overwrites_no_write_that_comes_while_it_runs() {
+    for damage in ["delete p/a", "put p/a 2", "put p/b 2", "ttl p/a 1h"] {
+        let (shell, folder) = (Shell::with(["p/a"]), tempfile::tempdir().expect("a folder"));
+        let backup = folder.path().join("backup").display().to_string();
+        shell.ok(&format!("backup {backup}"));
+        shell.ok(damage);
+        shell.0.inject("conflict");
+        let repair = format!("restore {backup} --prefix p/ --replace");
+        assert_eq!(shell.code(&repair), Some(3), "{damage}");
+        shell.ok(&repair);
+        assert_eq!(
+            shell.ok("export"),
+            r#"{"key":"p/a","text":"1"}"#,
+            "{damage}"
+        );
     }
 }
 

@@ -12,6 +12,7 @@
 
 mod cases;
 mod followed;
+mod long_lists;
 mod mirrored;
 mod restoring;
 mod site;

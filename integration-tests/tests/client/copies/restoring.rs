@@ -20,6 +20,7 @@ struct SmallBlocks {
     moment: Moment,
     size: usize,
     rest: Block,
+    is_pipe: bool,
 }
 
 impl Origin for SmallBlocks {
@@ -34,7 +35,7 @@ impl Origin for SmallBlocks {
     }
 
     fn can_rewind(&self) -> bool {
-        true
+        !self.is_pipe
     }
 
     fn rewind(&mut self) -> Result<(), Error> {
@@ -63,7 +64,12 @@ async fn attempt(
     fuse.arm(dies_at);
     fuse.guard(restore(
         &client,
-        &mut SmallBlocks { moment, size, rest },
+        &mut SmallBlocks {
+            moment,
+            size,
+            rest,
+            is_pipe: rng.u8(..3) == 0,
+        },
         resumes,
     ))
     .await
