@@ -1,7 +1,9 @@
 //! The data commands of `trandb` against the real server: expiry, updates, ranges, and their exit codes.
 
 mod locks;
+mod mirrors;
 mod moments;
+mod repairs;
 mod shell;
 
 use std::{fs, io::Write as _, process::Stdio};
@@ -91,6 +93,9 @@ fn export_and_import_keep_the_remaining_time() {
         assert_eq!(target.ok("list"), "a\np/expires\np/stays");
         assert_eq!(target.hours_left("p/expires"), Some(2), "{import}");
         assert_eq!(target.hours_left("p/stays"), None, "{import}");
+        // A single line needs no transaction.
+        target.feed(import, r#"{"key":"alone","text":"1","ttl":3600}"#);
+        assert_eq!(target.hours_left("alone"), Some(1), "{import}");
     }
 }
 
@@ -353,6 +358,7 @@ fn watch_selects_its_keys_and_reports_a_gap() {
     let watch = |options| shell.ok(&format!("watch {options} --after {id}"));
     assert_eq!(watch("--key a --limit 1"), "delete\ta");
     assert_eq!(watch("a --limit 2"), "put\tab\t1\ndelete\ta");
+    assert_eq!(shell.ok("watch --key a --initial --limit 0"), "synced");
     assert_eq!(shell.code("watch --after AQEBAA"), Some(4));
 }
 
@@ -409,4 +415,51 @@ fn script_checks_conditions_and_deletes_a_prefix() {
         assert!(ran.stdout.contains(part), "{part}: {ran:?}");
     }
     assert_eq!(shell.ok("list"), "n\np/3");
+}
+
+#[test]
+fn later_pages_keep_the_options_of_the_first() {
+    let shell = Shell::with((0..2_100).map(|number| format!("k{number:04}")));
+    let snapshot = format!("--snapshot {}", shell.ok("snapshot open --ttl 1h"));
+    shell.feed("txn", "delete k0000\nput k2099 2\nput l 1");
+    for (command, count, last) in [
+        ("list --limit 1001", 1_001, "k1001"),
+        ("list --start k0500 --end k1600", 1_100, "k1599"),
+        ("list k --reverse --start k0500", 1_600, "k0500"),
+        (&format!("list --reverse {snapshot}"), 2_100, "k0000"),
+        ("get --prefix k", 2_099, "k2099\t2"),
+        (&format!("get --prefix k {snapshot}"), 2_100, "k2099\t1"),
+    ] {
+        let printed = shell.ok(command);
+        let found = (printed.lines().count(), printed.lines().last());
+        assert_eq!(found, (count, Some(last)), "{command}");
+    }
+}
+
+#[test]
+fn write_without_an_id_keeps_its_other_options() {
+    let shell = Shell::with(["a"]);
+    let (old, session) = (shell.ok("put a 1"), shell.ok("session open --ttl 1h"));
+    for (command, code) in [
+        (format!("put a 2 --if-version {old} --session {session}"), 0),
+        (format!("put a 3 --if-version {old}"), 3),
+        (format!("delete a --if-version {old}"), 3),
+        ("put a 3 --if-absent".to_owned(), 3),
+        ("put b 1 --if-absent --ttl 2h".to_owned(), 0),
+    ] {
+        let found = shell.code(&format!("{command} --no-id"));
+        assert_eq!(found, Some(code), "{command}");
+    }
+    shell.ok(&format!("session close {session}"));
+    assert_eq!(shell.ok("list"), "b");
+    assert_eq!(shell.hours_left("b"), Some(2));
+}
+
+#[test]
+fn export_without_keys_replaces_its_file() {
+    for option in ["", " --no-snapshot"] {
+        let (shell, old) = (Shell::with(["a"]), file("old"));
+        shell.ok(&format!("export b -o {}{option}", old.path().display()));
+        assert_eq!(fs::read_to_string(old.path()).expect("a file"), "");
+    }
 }

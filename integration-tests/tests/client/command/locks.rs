@@ -189,3 +189,42 @@ fn next_candidate_follows_a_leader_that_resigns() {
         .or_else(|| observer.line());
     assert_eq!(next.as_deref(), Some("two"));
 }
+
+#[test]
+fn leader_excludes_rivals_until_its_key_is_deleted() {
+    let shell = Shell::with(["a"]);
+    let published = format!("elect e one -- {}/trandb elect e", profile_dir().display());
+    assert_eq!(shell.ok(&published), "one");
+    let mut leader = Background::start(&shell, &["elect", "e", "two", "--ttl=6"]);
+    leader.line().expect("elected");
+    assert_eq!(shell.code("elect e three --no-wait -- true"), Some(3));
+    assert_eq!(shell.ok("elect e"), "two");
+    shell.ok("delete e");
+    assert_eq!(leader.code(), Some(10));
+}
+
+#[test]
+fn command_can_handle_each_signal_and_the_loss_of_its_lock() {
+    let script = "trap 'echo INT; exit 21' INT; trap 'echo HUP; exit 22' HUP; \
+                  trap 'sleep 0.1; echo TERM; exit 0' TERM; echo working; for _ in $(seq 600); do sleep 0.1; done";
+    for (signal, name, code) in [
+        (Some(Signal::SIGINT), "INT", 21),
+        (Some(Signal::SIGHUP), "HUP", 22),
+        (None, "TERM", 10),
+    ] {
+        let (shell, lock) = (
+            Shell::with(["a"]),
+            "lock l --ttl=6 --kill-after=5s --wait=1m -- sh -c",
+        );
+        let arguments: Vec<_> = lock.split(' ').chain([script]).collect();
+        let mut holder = Background::start(&shell, &arguments);
+        assert_eq!(holder.line().as_deref(), Some("working"));
+        match signal {
+            Some(signal) => holder.signal(signal),
+            None => drop(shell.ok("delete l")),
+        }
+        assert_eq!(holder.code(), Some(code));
+        assert_eq!(holder.line().as_deref(), Some(name));
+        assert_eq!(shell.code("get l"), Some(1));
+    }
+}

@@ -11,6 +11,7 @@
 //! A seed repeats its story, but not the timing of the threads that write files.
 
 mod cases;
+mod commands;
 mod followed;
 mod long_lists;
 mod mirrored;

@@ -1,0 +1,116 @@
+//! `trandb restore --prefix` from a single backup.
+
+use std::fs;
+
+use tempfile::NamedTempFile;
+use trandb_common::limits::RANGE_KEYS_MAX;
+
+use super::{Shell, file, json, sum};
+
+pub(super) fn backup_of(shell: &Shell) -> NamedTempFile {
+    let backup = file("");
+    shell.ok(&format!("backup {}", backup.path().display()));
+    backup
+}
+
+pub(super) fn restore(backup: &NamedTempFile, options: &str) -> String {
+    format!("restore {} --json{options}", backup.path().display())
+}
+
+/// Returns the numbers of created, replaced, deleted, unchanged and kept keys, or the exit code of a failure.
+fn repair(shell: &Shell, backup: &NamedTempFile, options: &str) -> Result<[u64; 5], i32> {
+    let ran = shell.feed(&restore(backup, &format!(" --prefix={options}")), "");
+    let count = |name| json(&ran.stderr)[name].as_u64().expect(name);
+    match ran.code.expect("no signal") {
+        0 => Ok(["created", "replaced", "deleted", "unchanged", "kept"].map(count)),
+        code => Err(code),
+    }
+}
+
+#[test]
+fn only_replace_undoes_a_newer_write() {
+    let shell = Shell::with(["p", "p/stays"]);
+    shell.ok("put p/expires 1 --ttl 2h");
+    shell.ok("put p/lost 1 --ttl 3h");
+    let (backup, session) = (backup_of(&shell), shell.ok("session open --ttl 1h"));
+    shell.ok("put p outside");
+    let (changed, added) = ([0, 1, 0, 2, 0], [0, 0, 1, 3, 0]);
+    for (write, undone) in [
+        ("put p/expires 2 --ttl 2h", changed),
+        (&format!("put p/expires 2 --session {session}"), changed),
+        ("ttl p/expires --remove", changed),
+        ("ttl p/stays 1h", changed),
+        ("put p/new 1", added),
+    ] {
+        shell.ok(write);
+        shell.ok("delete p/lost");
+        assert_eq!(repair(&shell, &backup, "p/"), Err(3), "{write}");
+        let kept = repair(&shell, &backup, "p/ --if-absent");
+        assert_eq!(kept, Ok([1, 0, 0, undone[3] - 1, 1]), "{write}");
+        let replaced = repair(&shell, &backup, "p/ --replace");
+        assert_eq!(replaced, Ok(undone), "{write}");
+        let hours = ["p/expires", "p/lost", "p/stays"].map(|key| shell.hours_left(key));
+        assert_eq!(hours, [Some(2), Some(3), None], "{write}");
+    }
+    shell.ok(&format!("session close {session}"));
+    shell.ok("delete p/lost");
+    assert_eq!(repair(&shell, &backup, "p/"), Ok([1, 0, 0, 2, 0]));
+    assert_eq!(shell.ok("get p"), "outside");
+}
+
+#[test]
+fn repair_compares_every_page_and_writes_every_transaction() {
+    let keys = (0..RANGE_KEYS_MAX).map(|number| format!("p/{number:05}"));
+    let shell = Shell::with(keys.chain((0..1_100).map(|number| format!("p/lost/{number}"))));
+    shell.ok("put p/y 1");
+    let (backup, total) = (backup_of(&shell), RANGE_KEYS_MAX as u64);
+    shell.feed("txn", "put p/y 7\nput p/z 7");
+    shell.ok("delete --prefix p/lost/");
+    let repaired = repair(&shell, &backup, "p/ --replace");
+    assert_eq!(repaired, Ok([1_100, 1, 1, total, 0]));
+    assert_eq!(sum(&shell.ok("export")).unsigned_abs(), total + 1_101);
+}
+
+#[test]
+fn repair_neither_copies_nor_deletes_the_keys_of_the_tools() {
+    let (source, shell) = (Shell::with(["a"]), Shell::with(["b", "trandb/restore"]));
+    source.ok(r#"put trandb/mirror {"key_prefix":"","cursor":"any","time":0}"#);
+    let repaired = repair(&shell, &backup_of(&source), " --replace");
+    assert_eq!(repaired, Ok([1, 0, 1, 0, 0]));
+    assert_eq!(shell.ok("list"), "a\ntrandb/restore");
+}
+
+#[test]
+fn repair_beyond_the_prefix_of_a_mirror_only_adds_keys() {
+    let (source, shell) = (Shell::with(["p/m/a"]), Shell::with(["q"]));
+    source.ok(r#"put trandb/mirror {"key_prefix":"p/m/","cursor":"any","time":0}"#);
+    let backup = backup_of(&source);
+    for (options, expected) in [
+        ("p/", Err(4)),
+        ("q --replace", Err(4)),
+        ("p/ --if-absent", Ok([1, 0, 0, 0, 0])),
+        ("p/m/a --replace", Ok([0, 0, 0, 1, 0])),
+    ] {
+        assert_eq!(repair(&shell, &backup, options), expected, "{options}");
+    }
+}
+
+#[test]
+fn empty_backup_empties_a_prefix_and_a_damaged_one_changes_nothing() {
+    let (source, shell) = (Shell::with(["p/a", "z"]), Shell::with(["p/b", "q"]));
+    let damaged = backup_of(&source);
+    let bytes = fs::read(damaged.path()).expect("a backup");
+    fs::write(damaged.path(), &bytes[..bytes.len() - 1]).expect("written");
+    assert_eq!(repair(&shell, &damaged, "p/ --replace"), Err(4));
+    source.ok("delete --all");
+    let empty = backup_of(&source);
+    for (options, code) in [
+        ("p/ --replace --at 2020-01-01T00:00:00Z", 4),
+        ("p/ --replace --if-absent", 2),
+        ("p/ --replace --resume", 2),
+    ] {
+        assert_eq!(repair(&shell, &empty, options), Err(code), "{options}");
+    }
+    assert_eq!(repair(&shell, &empty, "p/ --replace"), Ok([0, 0, 1, 0, 0]));
+    assert_eq!(shell.ok("list"), "q");
+}
