@@ -1,10 +1,23 @@
-//! The flags `--testing`, `--testing-faults` and `--load` of the binary.
+//! The flags `--testing`, `--testing-faults` and `--load` of the binary, and faults that meet other features.
 
+use std::time::Duration;
+
+use tokio::time::sleep;
+use trandb_client::{Client, Error, Outcome, RetryPolicy};
 use trandb_integration_tests::{
     process::{ServerProcess, run_to_exit},
     raw_http::{Connection, Request, send_request},
 };
 use trandb_processes::Signal;
+use trandb_server::TestServer;
+
+const MINUTE: Duration = Duration::from_mins(1);
+
+async fn start_without_retries() -> (TestServer, Client) {
+    let server = TestServer::start_without_port().await;
+    let client = server.client_builder().retries(RetryPolicy::none()).build();
+    (server, client.expect("a client"))
+}
 
 /// Without the header each of these requests would take the fast path.
 #[tokio::test]
@@ -36,8 +49,11 @@ async fn rates_reach_simple_requests_not_probes() {
     let server = ServerProcess::start(&["--testing", "--testing-faults", "503=100%"]);
     let put = send_request(server.address(), &Request::put("/keys/k", "v")).await;
     put.assert_problem(503, "shard_unavailable");
-    let probe = send_request(server.address(), &Request::get("/readyz")).await;
-    probe.assert_status(200);
+    for path in ["/readyz", "/metrics", "/limits", "/backup"] {
+        send_request(server.address(), &Request::get(path))
+            .await
+            .assert_status(200);
+    }
     assert!(server.log().contains("TESTING IS ON"), "{}", server.log());
 }
 
@@ -81,4 +97,63 @@ async fn contradicting_flags_name_the_remedy() {
         assert_eq!(exited.code, Some(1), "{flags:?}: {}", exited.stderr);
         assert!(exited.stderr.contains(remedy), "{}", exited.stderr);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn late_write_meets_the_state_of_its_own_time() -> Result<(), Error> {
+    for fault in ["unknown,committed=later", "delay=30s"] {
+        for guard in ["none", "version", "session"] {
+            let (server, client) = start_without_retries().await;
+            let old = client.put("k", "old").await?;
+            let session = client.open_session(10 * MINUTE).await?;
+            let late = match guard {
+                "version" => client.put("k", "late").if_version(old),
+                "session" => client.put("k", "late").session(session.id()),
+                _ => client.put("k", "late"),
+            };
+            server.inject(fault);
+            assert_eq!(late.await.expect_err(fault).outcome(), Outcome::Unknown);
+            session.close().await?;
+            client.put("k", "new").await?;
+            sleep(MINUTE).await;
+            let expected = if guard == "none" { "late" } else { "new" };
+            assert_eq!(
+                client.get("k").await?.expect("a value").value,
+                expected,
+                "{fault}, {guard}"
+            );
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn rival_takes_a_lock_but_spares_a_key_that_conflicts_already() -> Result<(), Error> {
+    let (server, client) = start_without_retries().await;
+    for renews in [true, false] {
+        server.inject("conflict");
+        assert!(client.try_lock("lock", MINUTE).await?.is_none());
+        sleep(MINUTE).await;
+        let mut lock = client
+            .try_lock("lock", MINUTE)
+            .await?
+            .expect("the rival's has expired");
+        let old = client.get("lock").await?.expect("a value").version;
+        server.inject("conflict");
+        assert!(!if renews {
+            lock.renew().await?
+        } else {
+            lock.release().await?
+        });
+        let rewritten = client.get("lock").await?;
+        server.inject("conflict");
+        client
+            .delete("lock")
+            .if_version(old)
+            .await
+            .expect_err("stale");
+        assert!(rewritten.is_some() && rewritten == client.get("lock").await?);
+        client.delete("lock").await?;
+    }
+    Ok(())
 }

@@ -11,9 +11,9 @@ use std::{
 use bytes::Bytes;
 use clap::Parser as _;
 use futures_util::future::join_all;
-use http_body_util::{BodyExt as _, Full};
+use http_body_util::{BodyExt as _, Full, combinators::UnsyncBoxBody};
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use trandb_access::token_file::Expiry;
 use trandb_common::{Key, wire::Limits};
 use trandb_config::CommandLine;
@@ -24,6 +24,7 @@ use trandb_security::{AccessControl, Principal, Right, TokenCache};
 use trandb_server::{
     App,
     http::{Layers, Settings},
+    testing::{FaultRates, Testing},
 };
 
 use super::secrets::{Secrets, TLS, token};
@@ -50,11 +51,12 @@ impl Service {
     fn new(access: &AccessControl) -> Self {
         let shards = LocalShards::new(NonZeroU16::MIN, 1, Arc::new(MemoryBudget::new(1 << 30)));
         let settings = Settings {
-            limits: Limits::new(1 << 30, 1 << 24, 1),
+            limits: Limits::new(1 << 30, 1 << 24, 16),
             body_timeout: SECOND,
         };
         let layers = Layers {
             access: access.clone(),
+            testing: Some(Arc::new(Testing::new(FaultRates::default()))),
             ..Layers::default()
         };
         let database = Database::new(shards, TransactionContext::new(1, 0));
@@ -62,7 +64,12 @@ impl Service {
     }
 
     /// Sends `METHOD TARGET header=value…` with the token `name`, unless that is empty.
-    async fn send(&self, name: &str, line: &str, body: &str) -> (u16, String) {
+    async fn open(
+        &self,
+        name: &str,
+        line: &str,
+        body: &str,
+    ) -> (u16, UnsyncBoxBody<Bytes, String>) {
         let mut words = line.split(' ');
         let [method, target] = [(); 2].map(|()| words.next().expect("a word"));
         let mut request = http::Request::builder().method(method).uri(target);
@@ -75,13 +82,30 @@ impl Service {
         let request = request.header("content-length", body.len());
         let request = request.body(Full::new(Bytes::from(body.to_owned())));
         let (head, body) = self.0.handle(request.expect("legal")).await.into_parts();
-        let body = body.collect().await.expect("whole").to_bytes();
-        (head.status.into(), String::from_utf8_lossy(&body).into())
+        let body = body.map_err(|error| format!("{error:?}"));
+        (head.status.into(), body.boxed_unsync())
+    }
+
+    async fn send(&self, name: &str, line: &str, body: &str) -> (u16, String) {
+        let (status, body) = self.open(name, line, body).await;
+        (status, rest_of(body).await)
+    }
+
+    /// Returns a field of the response to a POST.
+    async fn created(&self, name: &str, target: &str, field: &str) -> String {
+        let (_, body) = self.send(name, &format!("POST {target}"), "").await;
+        let created: Value = serde_json::from_str(&body).expect("JSON");
+        created[field].as_str().expect(&body).to_owned()
     }
 
     async fn status(&self, name: &str, line: &str) -> u16 {
         self.send(name, line, "").await.0
     }
+}
+
+async fn rest_of(body: UnsyncBoxBody<Bytes, String>) -> String {
+    let body = timeout(60 * SECOND, body.collect()).await.expect("an end");
+    String::from_utf8_lossy(&body.expect("whole").to_bytes()).into()
 }
 
 fn with_tokens(tokens: &Value, flags: &str) -> (Secrets, AccessControl) {
@@ -115,6 +139,26 @@ async fn each_route_needs_its_rights() {
         ("HEAD /watch?prefix=a/", "", readers),
         ("POST /watch/tickets?key=a/1", "", readers),
         ("POST /watch/tickets?prefix=a/", "", readers),
+        ("HEAD /watch?prefix=a/&full=true", "", readers),
+        (
+            "HEAD /watch?key=a/1&initial=true&errors=events",
+            "",
+            readers,
+        ),
+        ("GET /values?prefix=a/&start=a/b/&end=a/b0", "", readers),
+        ("POST /snapshots", r#"{"prefix":"a/"}"#, readers),
+        ("POST /snapshots", "{}", "everything"),
+        ("POST /sessions", "{}", key_users),
+        ("PUT /keys/a%2F1 if-none-match=*", "1", writers),
+        ("DELETE /keys/a%2F1/ttl", "", writers),
+        ("DELETE /keys?start=a/&end=a0", "", "everything"),
+        ("DELETE /keys?all=true", "", "everything"),
+        (
+            commit,
+            r#"{"writes":[{"op":"max","key":"a/1","number":1}]}"#,
+            updaters,
+        ),
+        ("POST /testing/reset", "", ""),
         ("GET /count?prefix=a/1", "", readers),
         ("GET /keys?prefix=a/1", "", readers),
         (commit, r#"{"reads":[{"key":"a/1"}]}"#, readers),
@@ -143,13 +187,15 @@ async fn each_route_needs_its_rights() {
         ("POST /cluster/replicas", "", ""),
         ("POST /cluster/reshard", "", ""),
     ] {
-        let mut admitted = Vec::new();
-        for name in ["none", "other", "read", "write", "both", "everything"] {
-            if service.send(name, line, body).await.0 != 403 {
-                admitted.push(name);
+        for line in [line, &format!("{line} trandb-test=delay=1ms")] {
+            let mut admitted = Vec::new();
+            for name in ["none", "other", "read", "write", "both", "everything"] {
+                if service.send(name, line, body).await.0 != 403 {
+                    admitted.push(name);
+                }
             }
+            assert_eq!(admitted.join(" "), expected, "{line} {body}");
         }
-        assert_eq!(admitted.join(" "), expected, "{line} {body}");
     }
 }
 
@@ -300,7 +346,7 @@ async fn audit_lines(secrets: &Secrets, service: &Service) -> Vec<Value> {
     service.status("", "GET /keys/last origin=null").await;
     tokio::time::resume();
     eventually("the last line is written", async || {
-        let log = secrets.read("audit");
+        let log = fs::read_to_string(&secrets.flags("@audit")[0]).unwrap_or_default();
         log.contains("/keys/last") && log.ends_with('\n')
     })
     .await;
@@ -418,4 +464,175 @@ async fn flush_waits_for_the_audit_log() {
             "line {lines}"
         );
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn session_serves_the_successor_of_its_token_and_admins() {
+    let all = json!({ "read": [""], "write": [""] });
+    let (secrets, access) = with_tokens(&json!({ "app": all }), "");
+    let service = Service::new(&access);
+    let id = service.created("app", "/sessions", "session").await;
+    secrets.set_tokens(&json!({ "next": all, "apps": all, "admin": { "admin": true } }));
+    secrets.write(
+        "tokens",
+        &secrets.read("tokens").replace(r#""next""#, r#""app""#),
+    );
+    sleep(RELOAD_TIME).await;
+    let writes = [
+        "PUT /keys/k",
+        "POST /keys/k/add",
+        "POST /keys/k/max",
+        "POST /keys/k/append",
+    ];
+    let writes = writes.map(|write| format!("{write} trandb-session={id}"));
+    for line in writes.iter().chain([&format!("POST /sessions/{id}/renew")]) {
+        for (name, expected) in [("apps", 403), ("next", 200), ("admin", 200)] {
+            assert_eq!(
+                service.send(name, line, "1").await.0,
+                expected,
+                "{name}: {line}"
+            );
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn injected_conflict_writes_only_what_its_token_may() {
+    let (_secrets, access) = with_tokens(&json!({ "app": { "read": [""], "write": ["own"] } }), "");
+    let service = Service::new(&access);
+    let commit = "POST /transactions content-type=application/json";
+    for (line, body, expected) in [
+        ("PUT /keys/k if-none-match=*", "", 403),
+        (commit, r#"{"checks":[{"key":"k","version":null}]}"#, 400),
+        (
+            commit,
+            r#"{"checks":[{"key":"own","version":null}],"writes":[{"op":"delete","key":"k"}]}"#,
+            403,
+        ),
+    ] {
+        let line = format!("{line} trandb-test=conflict");
+        assert_eq!(service.send("app", &line, body).await.0, expected, "{body}");
+        assert_eq!(
+            service.send("app", "GET /count", "").await.1,
+            r#"{"count":0}"#
+        );
+    }
+}
+
+/// An initial watch has not sent its present keys when the right ends.
+#[tokio::test(start_paused = true)]
+async fn every_kind_of_watch_ends_with_its_right() {
+    let admin = json!({ "admin": true });
+    for query in [
+        "prefix=a/",
+        "key=a/1",
+        "prefix=a/&initial=true",
+        "prefix=a/&full=true",
+    ] {
+        for later in [
+            json!({ "read": ["a/2"], "write": ["a/"] }),
+            json!({ "read": ["a/"], "expires": "2001-01-01" }),
+        ] {
+            let (secrets, access) = with_tokens(&json!({ "app": { "read": ["a/"] } }), "");
+            let service = Service::new(&access);
+            let (status, events) = service
+                .open("app", &format!("GET /watch?{query}"), "")
+                .await;
+            secrets.set_tokens(&json!({ "app": later, "admin": admin }));
+            sleep(RELOAD_TIME).await;
+            let (written, _) = service.send("admin", "PUT /keys/a%2F1", "secret").await;
+            assert_eq!((status, written), (200, 200));
+            let rest = rest_of(events).await;
+            assert_eq!(rest.matches("data:").count(), 1, "{query}, {later}: {rest}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn rate_counts_the_events_of_a_ticket_until_a_reload() {
+    let mut tokens = json!({ "app": { "read": [""], "rate": 5 }, "admin": { "admin": true } });
+    let (secrets, access) = with_tokens(&tokens, "");
+    let service = Service::new(&access);
+    let watch = format!(
+        "GET /watch?ticket={}",
+        service.created("app", "/watch/tickets", "ticket").await
+    );
+    let (_, events) = service.open("", &watch, "").await;
+    service
+        .send("admin", "PUT /keys/k", &"v".repeat(64 << 10))
+        .await;
+    let reader = tokio::spawn(rest_of(events));
+    sleep(SECOND / 10).await;
+    service.send("admin", "PUT /keys/k", "unpaid").await;
+    let events = reader.await.expect("an end");
+    assert!(events.contains("vvvv") && !events.contains("unpaid"));
+    assert_eq!(service.status("", &watch).await, 503);
+    let (status, refusal) = service
+        .send("", &format!("{watch}&errors=events"), "")
+        .await;
+    assert!(
+        status == 200 && refusal.contains("event: unavailable"),
+        "{refusal}"
+    );
+    assert_eq!(service.status("app", "GET /livez").await, 200);
+
+    tokens["new"] = json!({});
+    secrets.set_tokens(&tokens);
+    assert_eq!(service.status("app", "GET /limits").await, 503);
+    sleep(RELOAD_TIME).await;
+    assert_eq!(service.status("app", "GET /limits").await, 200);
+}
+
+#[tokio::test(start_paused = true)]
+async fn watchers_share_seven_eighths_of_the_connections() {
+    let service = Service::new(&AccessControl::default());
+    let kinds = ["prefix=a", "key=a", "initial=true"];
+    let kinds = kinds.map(|query| format!("GET /watch?{query}"));
+    let mut watches = Vec::new();
+    for line in kinds.iter().cycle().take(14) {
+        let (status, events) = service.open("", line, "").await;
+        assert_eq!(status, 200, "watch {}", watches.len());
+        watches.push(events);
+    }
+    for line in &kinds {
+        assert_eq!(service.open("", line, "").await.0, 503, "{line}");
+    }
+    for line in &kinds {
+        drop(watches.remove(0));
+        let (status, events) = service.open("", line, "").await;
+        assert_eq!(status, 200, "{line}");
+        watches.push(events);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn renamed_audit_log_goes_on_in_a_private_file() {
+    let (secrets, access) = with_tokens(&json!({ "app": { "read": ["a"] } }), "--audit-log @audit");
+    let service = Service::new(&access);
+    let paths = secrets.flags("@audit @rotated");
+    fs::rename(&paths[0], &paths[1]).expect("own files");
+    for line in [
+        "GET /keys/a",
+        "GET /values?key=b",
+        "GET /watch?prefix=b&errors=events",
+        "PUT /keys/a trandb-test=delay=1ms",
+        "POST /testing/reset?reload=true",
+    ] {
+        service.status("app", line).await;
+    }
+    let lines = audit_lines(&secrets, &service).await;
+    let fields = |line: &Value| json!([line["path"], line["token"], line["reason"].is_null()]);
+    let expected = json!([
+        ["/values", "app", true],
+        ["/watch", "app", true],
+        ["/keys/a", "app", true],
+        ["/testing/reset", "app", false],
+        ["/keys/last", null, false],
+    ]);
+    assert_eq!(lines.iter().map(fields).collect::<Value>(), expected);
+    let mode = fs::metadata(&paths[0])
+        .expect("it exists")
+        .permissions()
+        .mode();
+    assert_eq!((mode & 0o777, secrets.read("rotated").len()), (0o600, 0));
 }

@@ -1,6 +1,9 @@
 //! Ranges and conditions of the Rust client, across many shards.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::{
+    collections::BTreeMap,
+    sync::atomic::{AtomicUsize, Ordering},
+};
 
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
@@ -197,7 +200,15 @@ async fn deletion_takes_earlier_writes_and_leaves_later_puts() -> Result<(), Err
 #[tokio::test]
 async fn unmet_condition_is_returned_without_a_retry() {
     type Require = fn(&Transaction) -> Result<(), Error>;
-    let cases: [(Require, Require); 7] = [
+    let cases: [(Require, Require); 9] = [
+        (
+            |tx| tx.require_at_least("none", -1),
+            |tx| tx.require_at_most("none", -1),
+        ),
+        (
+            |tx| tx.require_at_most("debt", -2),
+            |tx| tx.require_at_least("debt", -1),
+        ),
         (
             |tx| tx.require_exists("p/1"),
             |tx| tx.require_exists("none"),
@@ -228,9 +239,15 @@ async fn unmet_condition_is_returned_without_a_retry() {
         ),
     ];
     let (_server, client) = with_keys(&["p/1", "p/2"]).await;
+    client.put("debt", "-2").await.expect("written");
     for (case, (met, unmet)) in cases.into_iter().enumerate() {
         let committed = client.transaction(|tx| async move { met(&tx) }).await;
         committed.expect("the condition holds");
+        let alone = client.transaction(|tx| async move { unmet(&tx) }).await;
+        assert!(
+            alone.expect_err("it is sent").is_unmet_condition(),
+            "{case}"
+        );
         let runs = &AtomicUsize::new(0);
         let refused = client.transaction(|tx| async move {
             runs.fetch_add(1, Ordering::Relaxed);
@@ -292,6 +309,96 @@ async fn repeated_commit_returns_its_pages_or_says_that_it_does_not() -> Result<
         let again = client.commit_with(id, &operations, &predicates).await?;
         assert_eq!(again.results_omitted(), is_omitted);
         assert_eq!(again.pages(), if is_omitted { &[] } else { first.pages() });
+    }
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn bounded_reads_follow_any_sequence_of_own_writes() -> Result<(), Error> {
+    const KEYS: [&str; 7] = ["a", "p/1", "p/2", "p/3", "p/4", "p/5", "q"];
+    let (_server, client) = with_keys(&[]).await;
+    let (mut rng, mut model) = (fastrand::Rng::with_seed(1), BTreeMap::new());
+    for round in 0..300 {
+        let tx = client.begin();
+        for step in 0..7 {
+            let mut range = KeyRange::prefix(["", "p/"][rng.usize(..2)]);
+            [range.start, range.after, range.end, range.last] =
+                [(); 4].map(|()| Key::new(KEYS.get(rng.usize(..28))?).ok());
+            let key = Key::new(KEYS[rng.usize(..7)]).expect("legal");
+            let (count, value) = (rng.usize(..4), Bytes::from(format!("{round}.{step}")));
+            let within = model
+                .clone()
+                .into_iter()
+                .filter(|(key, _)| range.contains(key));
+            let (found, expected): (_, Vec<_>) = match rng.u8(..12) {
+                0..5 => {
+                    tx.put(&key, value.clone())?;
+                    model.insert(key, value);
+                    continue;
+                }
+                5 => {
+                    tx.delete(&key)?;
+                    model.remove(&key);
+                    continue;
+                }
+                6 if range != KeyRange::default() => {
+                    model.retain(|key, _| !range.contains(key));
+                    tx.delete_range(range)?;
+                    continue;
+                }
+                7 => {
+                    assert_eq!(tx.get(&key).await?.as_ref(), model.get(&key));
+                    continue;
+                }
+                8 => (tx.get_range(range.clone()).await?, within.collect()),
+                9 => (
+                    tx.get_first(range.clone(), count).await?,
+                    within.take(count).collect(),
+                ),
+                _ => (
+                    tx.get_last(range.clone(), count).await?,
+                    within.rev().take(count).collect(),
+                ),
+            };
+            assert_eq!(found, expected, "{round}.{step}: {range:?}");
+        }
+        tx.commit().await?;
+        let expected: Vec<_> = model.iter().map(|(key, value)| pair(key, value)).collect();
+        assert_eq!(contents(&client, "").await, expected, "round {round}");
+    }
+    Ok(())
+}
+
+/// A page for each deleted key would exceed the 16 ranges of a commit.
+#[tokio::test(start_paused = true)]
+async fn first_key_behind_many_own_deletions_takes_one_range() -> Result<(), Error> {
+    for deletes_range in [false, true] {
+        let keys: Vec<_> = (10..30).map(|number| format!("p/0/{number}")).collect();
+        let (_server, client) = with_keys(&["p/1"]).await;
+        super::snapshots::put_all(&client, keys.clone()).await;
+        let tx = client.begin();
+        if deletes_range {
+            tx.delete_range(KeyRange::prefix("p/0/"))?;
+        } else {
+            keys.into_iter().try_for_each(|key| tx.delete(key))?;
+        }
+        assert_eq!(shown(tx.get_first(range(), 1).await), "p/1=1");
+        tx.commit().await?;
+    }
+    Ok(())
+}
+
+/// The keys lie in different shards, of which any may refuse first.
+#[tokio::test(start_paused = true)]
+async fn condition_is_not_unmet_beside_a_stale_key() -> Result<(), Error> {
+    let (_server, client) = with_keys(&[]).await;
+    for key in ["a", "b", "c", "d", "e", "f", "g", "h"] {
+        let tx = client.begin();
+        tx.get(key).await?;
+        client.put(key, "").await?;
+        tx.require_exists(format!("no {key}"))?;
+        let error = tx.commit().await.expect_err("stale");
+        assert!(error.is_conflict() && !error.is_unmet_condition(), "{key}");
     }
     Ok(())
 }

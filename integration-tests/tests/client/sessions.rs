@@ -2,6 +2,7 @@
 
 use std::{future::pending, time::Duration};
 
+use futures_util::TryStreamExt as _;
 use tokio::time::{Instant, sleep};
 use trandb_client::{Error, KeyRange, Outcome, Reason};
 use trandb_server::TestServer;
@@ -229,4 +230,66 @@ async fn work_under_a_lock_ends_with_its_key_or_its_session() -> Result<(), Erro
     let (held, closed) = tokio::join!(other.hold(sleep(Duration::from_millis(1))), session.close());
     assert_eq!(held, None);
     closed
+}
+
+#[tokio::test(start_paused = true)]
+async fn taking_a_lock_does_not_lengthen_the_work_under_its_session() -> Result<(), Error> {
+    let network = Network::start(&[]);
+    let session = network.client().open_session(TTL).await?;
+    sleep(TTL / 4).await;
+    let mut lock = session.lock("lock").await?;
+    network.set_down(&[A, B]);
+    assert_eq!(lock.hold(pending::<()>()).await, None);
+    assert!(network.direct_client().get("lock").await?.is_some());
+    Ok(())
+}
+
+/// Each lock ends long before the next read of a waiter.
+#[tokio::test(start_paused = true)]
+async fn waiter_is_woken_by_every_end_of_a_lock() -> Result<(), Error> {
+    let second = Duration::from_secs(1);
+    for end in ["expiry", "session", "range"] {
+        let client = Network::start(&[]).client();
+        let session = client.open_session(second).await?;
+        let _held = match end {
+            "expiry" => client.lock("lock", second).await?,
+            "session" => session.lock("lock").await?,
+            _ => client.lock("lock", TTL).await?,
+        };
+        let prefix = if end == "range" { "lo" } else { "other" };
+        let delete = async {
+            sleep(second).await;
+            client.list(prefix).delete_all().await
+        };
+        let began = Instant::now();
+        let _taken = tokio::try_join!(client.lock("lock", TTL), delete)?;
+        assert_eq!(began.elapsed().as_secs(), 1, "{end}");
+    }
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_page_shows_the_time_of_a_session_only_on_request() -> Result<(), Error> {
+    let client = Network::start(&[]).client();
+    let session = client.open_session(Duration::from_millis(8_001)).await?;
+    assert_eq!(session.ttl(), TTL);
+    let tx = client.begin();
+    for key in ["a", "b"] {
+        tx.put_in_session(key, "1", session.id())?;
+        tx.add(key, 1).expect_err("a second write");
+    }
+    tx.commit().await?;
+    let (list, snapshot) = (client.list("").limit(1), client.snapshot("", TTL).await?);
+    for (list, expected) in [
+        (list.clone(), None),
+        (list.clone().session_ttl(), Some(TTL)),
+        (list.session_ttl().reverse().consistent(), Some(TTL)),
+        (snapshot.list("").limit(1), Some(TTL)),
+    ] {
+        let times = list
+            .stream_with_ttl()
+            .map_ok(|key| key.ttl.map(Duration::from));
+        assert_eq!(times.try_collect::<Vec<_>>().await?, [expected; 2]);
+    }
+    Ok(())
 }

@@ -264,3 +264,17 @@ async fn initial_watch_of_a_key_has_only_that_key() -> Result<(), Error> {
     }
     Ok(())
 }
+
+#[tokio::test(start_paused = true)]
+async fn snapshot_beyond_1024_waits_for_the_end_of_another() -> Result<(), Error> {
+    let client = Network::start(&["--shards=1"]).client();
+    let first = client.snapshot("", 10 * TTL).await?;
+    for _ in 1..1_024 {
+        drop(client.snapshot("", 10 * TTL).await?);
+    }
+    let error = client.snapshot("", TTL).await.expect_err("too many");
+    assert_eq!(error.reason(), Some(Reason::TooManySnapshots), "{error}");
+    assert_eq!(first.get("k").await?, None);
+    first.close().await?;
+    client.snapshot("", TTL).await.map(drop)
+}
