@@ -49,7 +49,7 @@ pub struct Lock {
     lease: Lease,
     /// The session that the key belongs to. It shares the lease.
     session: Option<Session>,
-    /// Whether a renewal has found the key gone or replaced. The lease of a session outlasts that.
+    /// Whether a renewal has found the key gone or replaced. The lease may outlast that.
     is_lost: AtomicBool,
 }
 
@@ -216,17 +216,21 @@ impl Lock {
     }
 
     pub(crate) async fn send_renewal(&self) -> Result<bool, Error> {
+        let is_held = self.extend().await?;
+        self.is_lost.store(!is_held, Ordering::Relaxed);
+        Ok(is_held)
+    }
+
+    async fn extend(&self) -> Result<bool, Error> {
         let version = self.entry.version;
         if let Some(session) = &self.session {
             // Another client may have deleted the key while the session lives.
-            let is_held = session.renew().await?
+            return Ok(session.renew().await?
                 && self
                     .client
                     .stat(&self.key)
                     .await?
-                    .is_some_and(|stat| stat.version == version);
-            self.is_lost.store(!is_held, Ordering::Relaxed);
-            return Ok(is_held);
+                    .is_some_and(|stat| stat.version == version));
         }
         let sent_at = Instant::now();
         match self

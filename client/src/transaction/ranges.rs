@@ -74,7 +74,7 @@ impl Transaction {
     }
 
     /// Deletes all keys that `range` has at the commit, and discards the transaction's earlier writes into it. It
-    /// reads nothing, so it causes no conflict. An empty prefix without bounds selects **all keys**.
+    /// reads nothing, so it causes no conflict. The commit refuses an empty prefix without bounds.
     ///
     /// A key of the range can afterwards be put, but not updated. The commit fails if the range has more than 10,000
     /// keys. [`Committed::deleted`](crate::Committed::deleted) has their number.

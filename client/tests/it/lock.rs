@@ -51,6 +51,15 @@ async fn held_for(mut lock: Lock, start: Instant) -> Duration {
 }
 
 #[tokio::test(start_paused = true)]
+async fn no_work_begins_after_a_refused_renewal() {
+    for refusal in [free(), problem(ErrorCode::PreconditionFailed)] {
+        let (_script, mut lock) = acquire([refusal]).await;
+        assert!(!lock.renew().await.expect("answered"));
+        assert_eq!(lock.hold(async {}).await, None);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn every_request_has_its_condition() {
     let script = Script::new([free(), written(), done(), done()]);
     let lock = client(&script)
