@@ -348,8 +348,9 @@ impl<S: Shards> Transactions<S> {
             is_aborted_everywhere = false;
         }
         match failed {
-            None if is_in_progress => Ok(Some(Status::InProgress)),
+            // An abort is final. Other shards may still have locks, and the home before a split an undecided record.
             _ if is_aborted || is_aborted_everywhere => Ok(Some(Status::NotCommitted)),
+            None if is_in_progress => Ok(Some(Status::InProgress)),
             None => Ok(None),
             Some(error) => Err(error),
         }

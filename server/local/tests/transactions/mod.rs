@@ -488,6 +488,20 @@ async fn abort_wins_over_a_delayed_commit() {
     assert_eq!(aborted, Ok(Status::NotCommitted), "nobody has heard of it");
 }
 
+#[tokio::test(start_paused = true)]
+async fn refusal_is_final_while_a_participant_has_its_locks() {
+    let harness = harness_with_old_values().await;
+    let slow = CommandFault::DelayedCommand(Duration::from_secs(2));
+    harness.faults().set_faults(Box::new(move |step, _| {
+        (step == Step::Finalize).then_some(slow)
+    }));
+    let ([_, (_, conflict)], database) = (commit_and_conflict(), std::sync::Arc::clone(&harness.0));
+    let _running = tokio::spawn(async move { database.transact(conflict).await });
+    sleep(Duration::from_secs(1)).await;
+    let status = harness.0.transaction_status(ID).await;
+    assert_eq!(status, Ok(Some(Status::NotCommitted)));
+}
+
 /// The home alone knows the decision.
 #[tokio::test(start_paused = true)]
 async fn home_answers_despite_unavailable_participants() {
