@@ -49,6 +49,20 @@ fn lost() -> TransportError {
     TransportError::maybe_sent("lost by the simulated network")
 }
 
+/// A browser resumes a watch with its first URL, which may ask for the present keys, and names the id in a header.
+fn resume_like_a_browser(mut request: Request<Bytes>) -> Request<Bytes> {
+    let target = request.uri().to_string();
+    if let Some((first, id)) = target.split_once("&after=")
+        && !target.contains("full=true")
+    {
+        *request.uri_mut() = format!("{first}&initial=true").parse().expect("a URI");
+        request
+            .headers_mut()
+            .insert("last-event-id", id.parse().expect("an id"));
+    }
+    request
+}
+
 impl<D: Backend> Transport for LossyTransport<D> {
     async fn send(
         &self,
@@ -67,9 +81,14 @@ impl<D: Backend> Transport for LossyTransport<D> {
         request: Request<Bytes>,
     ) -> Result<Response<BodyStream>, TransportError> {
         self.pass()?;
-        self.tally.cover(coverage::of_request(&request));
         let (mut rng, loss_percent, tally) =
             (self.fork_rng(), self.loss_percent, self.tally.clone());
+        let request = if rng.clone().bool() {
+            resume_like_a_browser(request)
+        } else {
+            request
+        };
+        self.tally.cover(coverage::of_request(&request));
         let cut = move |chunk: Result<Bytes, TransportError>| {
             stream::iter(match chunk {
                 Ok(bytes) if rng.u8(..100) < loss_percent => {

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use serde_json::{Value as Json, json};
 use tokio::time::sleep;
-use trandb_common::Version;
+use trandb_common::{Key, Version};
+use trandb_engine::AttemptId;
 use trandb_integration_tests::{in_process::InProcessServer, raw_http::Request};
 
 use super::{
@@ -102,6 +103,23 @@ async fn close_deletes_more_keys_than_a_client_could() {
         refusal(&server, guarded).await,
         (409, json!("session_ended"))
     );
+}
+
+/// A lock holds the deletion up, and meanwhile one of its keys leaves the session.
+#[tokio::test(start_paused = true)]
+async fn close_deletes_the_other_keys_if_one_leaves_meanwhile() {
+    let server = server_with(["other"]).await;
+    let (session, database) = (open(&server, 60).await, server.app.database());
+    write_under(&server, &session, ["a", "b", "c"]).await;
+    lock(&server, "a").await;
+    let close = Request::delete(format!("/sessions/{session}"));
+    let (closed, ()) = tokio::join!(server.send_request(&close), async {
+        sleep(Duration::from_millis(1)).await;
+        put(&server, "b", "stays").await;
+        let shard = database.shard_of(&Key::new("a").expect("legal"));
+        database.shards().unlock_keys(shard, AttemptId(1)).await;
+    });
+    assert_eq!((closed.status, count(&server).await), (204, json!(2)));
 }
 
 #[tokio::test(start_paused = true)]

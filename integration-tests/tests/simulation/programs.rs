@@ -30,7 +30,6 @@ const ELSEWHERE: &[(&str, &[&str])] = &[
         "contract",
         &[
             " x-request-id",
-            "GET /watch last-event-id",
             "error key_too_long",
             "error value_too_large",
             "error transaction_too_large",

@@ -198,6 +198,25 @@ fn every_read_of_a_snapshot_sees_its_moment() {
 }
 
 #[test]
+fn exported_key_of_a_session_has_the_shorter_time_to_live() {
+    let shell = Shell::with([""; 0]);
+    shell.ok(&format!(
+        "put a 1 --session {}",
+        shell.ok("session open --ttl 1h")
+    ));
+    for (ttl, minutes) in [("--remove", 60), ("5h", 60), ("10m", 10)] {
+        shell.ok(&format!("ttl a {ttl}"));
+        for export in ["export", "export --no-snapshot"] {
+            let seconds = json(&shell.ok(export))["ttl"].as_u64().expect("a time");
+            assert!(
+                ((minutes - 5) * 60..=minutes * 60).contains(&seconds),
+                "{export}, {ttl}: {seconds}"
+            );
+        }
+    }
+}
+
+#[test]
 fn export_without_a_snapshot_says_so() {
     let ran = Shell::with(["a", "b"]).feed("export --no-snapshot", "");
     assert_eq!(sum(&ran.stdout), 2);
