@@ -9,6 +9,7 @@ use std::{
 
 use nix::{sys::stat::Mode, unistd::mkfifo};
 use serde_json::json;
+use trandb_access::text_file;
 use trandb_integration_tests::{
     eventually,
     process::{ServerProcess, run_cli},
@@ -48,6 +49,28 @@ async fn pipe_keeps_its_content_while_a_file_is_reloaded() {
         server.log().contains(r#""reloaded""#)
     })
     .await;
+}
+
+#[test]
+fn each_pipe_keeps_its_own_content_under_any_name() {
+    let folder = tempfile::tempdir().expect("a folder");
+    for name in ["one", "two"] {
+        let (pipe, alias) = (
+            folder.path().join(name),
+            folder.path().join(format!("{name}-alias")),
+        );
+        mkfifo(&pipe, Mode::S_IRWXU).expect("a pipe");
+        std::os::unix::fs::symlink(&pipe, &alias).expect("a link");
+        let written = pipe.clone();
+        thread::spawn(move || fs::write(written, name));
+        assert_eq!(text_file::read(&pipe).expect("read"), name);
+        // A second read of the pipe itself would get this text.
+        let written = pipe.clone();
+        let writer = thread::spawn(move || fs::write(written, "later"));
+        assert_eq!(text_file::read(&alias).expect("read"), name);
+        fs::read(&pipe).expect("read");
+        writer.join().expect("no panic").expect("written");
+    }
 }
 
 #[tokio::test]

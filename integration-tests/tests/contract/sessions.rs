@@ -103,6 +103,14 @@ async fn close_deletes_more_keys_than_a_client_could() {
         refusal(&server, guarded).await,
         (409, json!("session_ended"))
     );
+    let writes = json!([{"op": "delete", "key": "x"}, {"op": "put", "key": "y", "text": "", "session": session}]);
+    let refused = server
+        .send_request(&transaction(&json!({ "writes": writes })))
+        .await;
+    assert!(
+        refused.text().contains(r#""at":"writes[1]""#),
+        "{refused:?}"
+    );
 }
 
 /// A lock holds the deletion up, and meanwhile one of its keys leaves the session.
