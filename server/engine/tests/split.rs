@@ -371,7 +371,7 @@ fn late_request_is_refused_after_an_abort_by_id() {
             pair.begin(RUN);
             pair.send_page();
         }
-        pair.0[0].apply(&abort(None));
+        let _ = pair.0[0].apply(&abort(None));
         if !is_during_copy {
             pair.begin(RUN);
         }

@@ -60,7 +60,7 @@ async fn every_tool_reaches_the_last_page() {
     keys.remove("y");
     source
         .restart(Loss::Changes, async |client| {
-            fill(client, &keys, clock.now()).await
+            fill(client, &keys, clock.now()).await;
         })
         .await;
     mirror(Some(StartOver::default())).await;
