@@ -16,12 +16,16 @@ use trandb_common::limits::LOCK_WAIT_MAX;
 use trandb_engine::{
     AttemptPlan, Backoff, Call, Command, ContentionPolicy, Coordinator, Effect, Input, Lane,
     LogTime, NotCommittedReason, Precheck, Resolver, SendFailure, ShardId, Step, Transaction,
-    TransactionOutcome,
+    TransactionOutcome, TransactionStatus,
 };
 use trandb_trace::Stage;
 
 use super::{QueuePlace, services::Services};
-use crate::{Shards, shards::ShardError, sync};
+use crate::{
+    Shards,
+    shards::{ShardError, ShardQueries as _},
+    sync,
+};
 
 /// A protocol state machine.
 enum Machine {
@@ -397,8 +401,24 @@ async fn execute<S: Shards>(
             let failure = SendFailure::TurnedAway;
             (Input::Failed { call, failure }, None)
         }
+        // An earlier copy of the request is in the log. The coordinator then asks for its outcome, which needs no value.
+        Err(ShardError::DiskFull) if Box::pin(is_repeat(&*shards, shard, &command)).await => {
+            let failure = SendFailure::Unknown;
+            (Input::Failed { call, failure }, None)
+        }
         Err(error) => (failure_input(call, error), Some(error)),
     }
+}
+
+/// Whether `command` is the `Commit` of a transaction that `home` has already decided.
+async fn is_repeat(shards: &impl Shards, home: ShardId, command: &Command) -> bool {
+    let Command::Commit(commit) = command.unstamped() else {
+        return false;
+    };
+    let deadline = sync::Instant::now() + LOCK_WAIT_MAX;
+    let status = shards.transaction_status(home, commit.transaction, deadline);
+    commit.retain_outcome
+        && matches!(status.await, Ok(Some(status)) if status != TransactionStatus::InProgress)
 }
 
 fn failure_input(call: Call, error: ShardError) -> Input {

@@ -9,20 +9,21 @@
 //! | – | [`start`](Coordinator::start), one shard | `Commit` | committing |
 //! | – | `start`, several shards | `Prepare` to all but the home | preparing |
 //! | preparing | last vote: all yes | `Commit` | committing |
-//! | preparing | last vote: at least one no | `Finalize` (abort); `Resolve` of the transaction | resolving |
-//! | preparing | last vote: a permanent refusal | `Resolve` of the transaction | resolving |
+//! | preparing | last vote: a no, or a permanent refusal | `Finalize` (abort); `Resolve` of the transaction | resolving |
 //! | preparing | last vote: busy, with a client's id | `Finalize` (abort); `Resolve` of the attempt | resolving |
 //! | preparing | last vote: busy without one, or turned away | `Finalize` (abort); `RetryLater` | backing off |
-//! | preparing | last vote: otherwise; or `Timeout` | `Resolve` of the attempt | resolving |
+//! | preparing | last vote: otherwise; or `Timeout` | `Finalize` (abort); `Resolve` of the attempt | resolving |
 //! | committing | committed by this attempt | outcome; `Finalize` (commit) | finalizing |
 //! | committing | any other decision | outcome or `RetryLater`; `Finalize` (abort) | done, backing off |
 //! | committing | busy, one shard | `RetryLater` | backing off |
 //! | committing | turned away | `Finalize` (abort); `RetryLater` | backing off |
+//! | committing | not logged, several shards | `Finalize` (abort); `Resolve` of the attempt | resolving |
 //! | committing | expired | outcome or `RetryLater`; `Finalize` (abort) | done, backing off |
 //! | committing | too much was read, or a write does not apply | `Resolve` of the transaction | resolving |
 //! | committing | anything else, or `Timeout` | `Resolve` of the attempt | resolving |
 //! | resolving | committed by this attempt | outcome; `Finalize` (commit) | finalizing |
 //! | resolving | any other decision | outcome or `RetryLater`; `Finalize` (abort) | done, backing off |
+//! | resolving | the `Commit` was not logged, several shards | `Finalize` (abort) | resolving |
 //! | resolving | no room for the abort of the transaction | `Resolve` of the attempt | resolving |
 //! | resolving | the home is splitting, or has split | `Resolve` of the attempt | resolving |
 //! | resolving | no decision available | outcome | done |
@@ -43,8 +44,9 @@
 //! - **Unknown**: a `Commit` entered the log, its result was lost, and the home could not be asked
 //!   ([`SendFailure::Unknown`]).
 //!
-//! Once a `Commit` may be in the log, only the home's decision is finalized (I2). A coordinator that gives up
-//! then asks the home to record the abort first. Without a reply it leaves the attempt to a resolver.
+//! A coordinator that gives up frees its locks at once, so a home that is down keeps no other shard locked. But once a
+//! `Commit` may be in the log, only the home's decision is finalized (I2). The coordinator then asks the home to record
+//! the abort first. Without a reply it leaves the attempt to a resolver.
 
 mod abort_reason;
 mod commands;
@@ -322,6 +324,13 @@ impl Coordinator {
                 }
                 self.give_up(failure.into(), now)
             }
+            // The timeout has overtaken this failure. An attempt with participants sends only one `Commit`.
+            (Step::Commit, State::Resolving(_))
+                if failure != SendFailure::Unknown && self.parts.len() > 1 =>
+            {
+                self.commit_in_log = false;
+                self.send_finalize(Decision::Abort, now)
+            }
             (step, State::Resolving(reason)) if step == reason.step() => {
                 let reason = reason.clone();
                 self.finish_undecided(&reason, failure.reason())
@@ -437,7 +446,7 @@ impl Coordinator {
         }
         match abort_reason.take() {
             None if self.results.read_bytes > TRANSACTION_BYTES_MAX as u64 => {
-                self.send_resolve(AbortReason::TooMuchRead(self.results.read_bytes), now)
+                self.give_up(AbortReason::TooMuchRead(self.results.read_bytes), now)
             }
             None => {
                 let mut votes = std::mem::take(votes);
@@ -448,10 +457,10 @@ impl Coordinator {
         }
     }
 
-    /// Ends an attempt that cannot commit. Under contention its locks go at once, unless a `Commit` may be in the
-    /// home's log (I2). The home is asked only if it has something to record or to tell.
+    /// Ends an attempt that cannot commit. Its locks go at once, unless a `Commit` may be in the home's log (I2).
+    /// The home is asked only if it has something to record or to tell.
     fn give_up(&mut self, reason: AbortReason, now: LogTime) -> Vec<Effect> {
-        if self.commit_in_log || !reason.is_contention() {
+        if self.commit_in_log {
             return self.send_resolve(reason, now);
         }
         let mut effects = self.send_finalize(Decision::Abort, now);
@@ -681,7 +690,7 @@ impl Coordinator {
             State::Preparing { abort_reason, .. } => {
                 let unavailable = AbortReason::Unavailable(NotCommittedReason::ShardUnavailable);
                 let reason = abort_reason.take().unwrap_or(unavailable);
-                self.send_resolve(reason, now)
+                self.give_up(reason, now)
             }
             // The result of the `Commit` is unknown, but the home can tell.
             State::Committing => {

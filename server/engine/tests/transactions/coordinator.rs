@@ -305,10 +305,15 @@ fn reused_id_is_reported_from_commit_and_resolve() {
     assert_eq!(sent(&effects), [(Step::Finalize, 1), (Step::Finalize, 2)]);
 
     let mut later = start_on_three_shards();
-    let _ = later.votes(yes(), Reply::Refused(Refusal::Overloaded));
+    let effects = later.votes(yes(), Reply::Refused(Refusal::Overloaded));
+    let ending = [
+        (Step::Finalize, 1),
+        (Step::Finalize, 2),
+        (Step::Resolve, HOME),
+    ];
+    assert_eq!(sent(&effects), ending);
     let effects = later.replied(Step::Resolve, HOME, reused());
     assert_eq!(outcome(&effects), Some(&TransactionOutcome::IdReused));
-    assert_eq!(sent(&effects), [(Step::Finalize, 1), (Step::Finalize, 2)]);
 }
 
 #[test]

@@ -34,6 +34,8 @@ pub(crate) const SHARDS: NonZeroU16 = NonZeroU16::new(3).expect("not 0");
 pub(crate) enum CommandFault {
     /// The command is rejected and changes nothing.
     Rejected(ShardError),
+    /// The shard turns out to be unavailable after this time, and changes nothing.
+    RejectedLate(Duration),
     /// The command is delayed.
     DelayedCommand(Duration),
     /// The command is applied, and its reply is delayed.
@@ -142,6 +144,10 @@ impl Hook<LocalShards> for CommandFaults {
         match plan(step, shard) {
             None => inner.execute(shard, command, deadline).await,
             Some(CommandFault::Rejected(error)) => Err(error),
+            Some(CommandFault::RejectedLate(time)) => {
+                sleep(time).await;
+                Err(ShardError::Unavailable)
+            }
             Some(CommandFault::DelayedCommand(time)) => {
                 sleep(time).await;
                 inner.execute(shard, command, deadline).await

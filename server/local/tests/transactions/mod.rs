@@ -166,6 +166,55 @@ async fn unreachable_home_leaves_outcome_unknown() {
     }
 }
 
+/// Unless a `Commit` may be in its log, a home that is down keeps no other shard locked.
+#[tokio::test(start_paused = true)]
+async fn refused_transaction_frees_its_locks_without_the_home() {
+    let refused = CommandFault::Rejected(ShardError::Unavailable);
+    let slow = CommandFault::DelayedReply(TIMEOUT * 2);
+    for (about, at_home, at_last_shard) in [
+        ("the commit is refused", refused, None),
+        ("a prepare is refused", refused, Some(refused)),
+        ("a prepare is slow", refused, Some(slow)),
+        (
+            "the refusal is slow",
+            CommandFault::RejectedLate(TIMEOUT * 2),
+            None,
+        ),
+    ] {
+        let harness = harness_with_old_values().await;
+        harness
+            .faults()
+            .set_faults(Box::new(move |step, shard| match shard.0 {
+                0 => Some(at_home),
+                2 if step == Step::Prepare => at_last_shard,
+                _ => None,
+            }));
+        let result = harness.0.transact(write_to_all_shards("new")).await;
+        assert_eq!(result, Err(Error::ShardUnavailable), "{about}");
+        sleep(Duration::from_millis(1)).await;
+        harness.assert_all_resolved(about).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn repeat_on_a_full_disk_gets_its_outcome() {
+    let [first, ..] = keys();
+    let within_one_shard = transaction(Vec::new(), Vec::new(), vec![put(&first, "new")]);
+    for spec in [within_one_shard, write_to_all_shards("new")] {
+        let harness = Harness::new();
+        let committed = harness.0.transact(spec.clone()).await.expect("committed");
+        harness.faults().set_faults(Box::new(|step, _| {
+            let has_values = matches!(step, Step::Prepare | Step::Commit);
+            has_values.then_some(CommandFault::Rejected(ShardError::DiskFull))
+        }));
+        let repeated = harness.0.transact(spec.clone()).await;
+        assert_eq!(repeated.map(|it| it.versions), Ok(committed.versions));
+        let id = Some(TransactionId(8));
+        let other = harness.0.transact(TransactionSpec { id, ..spec }).await;
+        assert_eq!(other, Err(Error::DiskFull));
+    }
+}
+
 /// The reported error depends on the cause, not on the command that failed.
 #[tokio::test(start_paused = true)]
 async fn client_learns_why_it_failed() {

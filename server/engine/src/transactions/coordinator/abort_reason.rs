@@ -57,11 +57,6 @@ impl AbortReason {
         }
     }
 
-    /// Whether other transactions have caused the abort.
-    pub(super) fn is_contention(&self) -> bool {
-        matches!(self, Self::Conflict(..) | Self::Busy(_) | Self::TurnedAway)
-    }
-
     /// The more severe of two votes. Failed checks add up.
     pub(super) fn merge(self, later: Self) -> Self {
         match (self, later) {

@@ -2,7 +2,7 @@
 
 use trandb_engine::{
     AttemptId, Call, Command, Forget, Input, LogTime, NotCommittedReason, Resolve, ResolveScope,
-    Resolver, SendFailure, Shard, ShardId,
+    Resolver, SendFailure, Shard, ShardId, Step,
 };
 
 use super::{EXPIRED, Sender, TIMEOUT, World, attempt_of};
@@ -198,6 +198,9 @@ impl World {
                 self.replies.remove(&(sender, call));
                 if matches!(failure, SendFailure::NotLogged(_)) {
                     self.sent.remove(&(sender, call));
+                    if call.step == Step::Commit {
+                        self.oracle.observe_not_logged(call.attempt);
+                    }
                 }
                 self.input(sender, &Input::Failed { call, failure });
             }

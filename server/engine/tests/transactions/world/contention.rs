@@ -209,7 +209,7 @@ impl World {
         }
         for (sender, call) in turned_away {
             if call.step == Step::Commit {
-                self.oracle.observe_turned_away(call.attempt);
+                self.oracle.observe_not_logged(call.attempt);
             }
             self.input(
                 sender,

@@ -327,8 +327,8 @@ impl Oracle {
         );
     }
 
-    /// Records that a gate has kept a `Commit` out of the log.
-    pub(super) fn observe_turned_away(&mut self, attempt: AttemptId) {
+    /// Records that a `Commit` was kept out of the log.
+    pub(super) fn observe_not_logged(&mut self, attempt: AttemptId) {
         self.sent_commits.remove(&attempt);
     }
 }
