@@ -37,8 +37,8 @@ pub const OUTCOME_RESERVE_BYTES: u64 = 4 * 1024 * 1024;
 /// wait without a place in the queue.
 pub const LOCK_QUEUE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
-/// Memory that read-only and deleting attempts may take per shard when the memory limit is reached,
-/// in bytes. Keeps reads and deletes working.
+/// Memory that attempts whose values do not grow may take per shard when the memory limit is reached,
+/// in bytes. Keeps reads, deletes and such writes working. One deletion may exceed it.
 pub const PREPARED_RESERVE_BYTES: u64 = 4 * 1024 * 1024;
 
 /// Most attempts that a shard holds as prepared or finalized. A finalized attempt is remembered for

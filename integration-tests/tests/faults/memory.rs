@@ -1,5 +1,6 @@
 //! The memory limit rejects writes, while other requests succeed.
 
+use serde_json::{Value, json};
 use trandb_integration_tests::{
     in_process::InProcessServer,
     raw_http::{Body, Request},
@@ -108,6 +109,74 @@ async fn full_memory_allows_identified_writes_that_do_not_grow() {
     let delete = Request::delete("/keys/0").header("idempotency-key", id(3));
     server.send_request(&delete).await.assert_status(204);
     server.send_request(&late).await.assert_status(200);
+}
+
+/// Writes until not even a small value fits.
+async fn fill_completely(server: &InProcessServer) {
+    let mut number = fill(server).await;
+    while server.send_request(&put(number, 10)).await.status == 200 {
+        number += 1;
+    }
+}
+
+fn post(path: &str, body: &Value) -> Request {
+    Request::post(path, body.to_string()).header("content-type", "application/json")
+}
+
+async fn open_session(server: &InProcessServer) -> String {
+    let opened = server
+        .send_request(&post("/sessions", &json!({ "ttl": 600 })))
+        .await;
+    let body: Value = serde_json::from_str(&opened.text()).expect("JSON");
+    body["session"].as_str().expect("an id").to_owned()
+}
+
+#[tokio::test]
+async fn full_memory_allows_each_write_of_the_same_size() {
+    let server = InProcessServer::new(&["--memory-limit", "6000000B"]);
+    let session = open_session(&server).await;
+    let writes = |text: &str| {
+        let put = |number| json!({ "op": "put", "key": format!("k{number}"), "text": text });
+        let wide = json!({ "writes": (0..8).map(put).collect::<Vec<_>>() });
+        [
+            Request::put("/keys/member", text).header("trandb-session", &session),
+            Request::put("/keys/expiring", text).header("ttl", "600"),
+            post("/transactions", &wide),
+        ]
+    };
+    for write in writes("old") {
+        server.send_request(&write).await.assert_status(200);
+    }
+    fill_completely(&server).await;
+    for write in writes("new") {
+        server.send_request(&write).await.assert_status(200);
+    }
+    for write in writes(&"longer".repeat(20)) {
+        let refused = server.send_request(&write).await;
+        refused.assert_problem(507, "memory_full");
+    }
+}
+
+/// The locks of the session's keys in one shard exceed the reserve.
+#[tokio::test]
+async fn full_memory_allows_the_end_of_a_large_session() {
+    let server = InProcessServer::new(&["--memory-limit", "16MiB", "--shards", "2"]);
+    let session = open_session(&server).await;
+    for batch in 0..19 {
+        let put = |number| {
+            let key = format!("s{batch:02}{number:0>1000}");
+            json!({ "op": "put", "key": key, "text": "", "session": session })
+        };
+        let writes = json!({ "writes": (0..100).map(put).collect::<Vec<_>>() });
+        let written = server.send_request(&post("/transactions", &writes)).await;
+        written.assert_status(200);
+    }
+    let mut number = 0;
+    while server.send_request(&put(number, VALUE)).await.status == 200 {
+        number += 1;
+    }
+    let close = Request::delete(format!("/sessions/{session}"));
+    server.send_request(&close).await.assert_status(204);
 }
 
 #[tokio::test]

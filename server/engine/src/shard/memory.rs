@@ -108,8 +108,8 @@ impl Shard {
     /// An upper bound of the bytes by which applying `command` increases [`bytes`](Self::bytes).
     ///
     /// 0 for commands that free memory, and for those that must work even without free memory
-    /// although they may take a little: changes of an expiry, transactions that write no value, commits whose values
-    /// do not grow, repeated commits of a decided transaction, decisions, finalizes and waiting requests. Their memory is limited by the budget for
+    /// although they may take a little: changes of an expiry, transactions whose values do not grow, repeated commits
+    /// of a decided transaction, decisions, finalizes and waiting requests. Their memory is limited by the budget for
     /// outcomes, [`OUTCOME_RESERVE_BYTES`](limits::OUTCOME_RESERVE_BYTES),
     /// [`PREPARED_RESERVE_BYTES`](limits::PREPARED_RESERVE_BYTES),
     /// [`LOCK_QUEUE_BYTES_MAX`](limits::LOCK_QUEUE_BYTES_MAX) and
@@ -122,22 +122,40 @@ impl Shard {
                 self.write_growth(&write.mutation)
             }
             Command::Prepare(prepare) if self.attempts.prepared(prepare.attempt).is_some() => 0,
-            Command::Prepare(prepare) if !writes_values(&prepare.part) => {
+            Command::Prepare(prepare) if self.part_growth(command, &prepare.part) == 0 => {
                 let bytes = Self::growth_max(command);
-                let has_room = self.attempts.bytes() + bytes <= limits::PREPARED_RESERVE_BYTES;
+                // One deletion may exceed the reserve: a session ends by one transaction, however many keys it has.
+                let needed = if only_deletes(&prepare.part) {
+                    0
+                } else {
+                    bytes
+                };
+                let has_room = self.attempts.bytes() + needed <= limits::PREPARED_RESERVE_BYTES;
                 if has_room { 0 } else { bytes }
             }
             Command::Commit(commit) if self.outcomes.is_decided(commit.transaction) => 0,
-            Command::Commit(commit) if writes_values(&commit.part) => {
-                let writes = puts(&commit.part.writes);
-                let joined = command.extension().map_or(0, joined_bytes);
-                match joined + writes.map(|write| self.write_growth(write)).sum::<u64>() {
-                    0 => 0,
-                    entries => entries + record_bytes(commit.participants.len()),
-                }
-            }
+            Command::Commit(commit) => match self.part_growth(command, &commit.part) {
+                0 => 0,
+                entries => entries + record_bytes(commit.participants.len()),
+            },
             _ => Self::growth_max(command),
         }
+    }
+
+    /// The growth of the entries and the sessions by the writes of `part`, which belongs to `command`.
+    fn part_growth(&self, command: &Command, part: &TransactionOps) -> u64 {
+        let is_member = |key: &Key| {
+            let entry = self.entries.get(key);
+            entry.is_some_and(|entry| self.members.session_of(entry.counter).is_some())
+        };
+        let joins = command.extension().into_iter();
+        let joined: u64 = joins
+            .flat_map(|extension| extension.predicates.joins())
+            .filter(|(key, _)| !is_member(key))
+            .map(|(key, _)| member_bytes(key))
+            .sum();
+        let writes = puts(&part.writes).map(|write| self.write_growth(write));
+        joined + writes.sum::<u64>()
     }
 
     fn write_growth(&self, write: &Mutation) -> u64 {
@@ -151,7 +169,12 @@ impl Shard {
             return written_bytes(write);
         }
         let entry = stored_bytes(write.key(), written_value_bytes(write));
-        let deadline = write.ttl().map_or(0, |_| DEADLINE_BYTES);
+        let had_deadline = || {
+            let old = self.entries.get(write.key());
+            old.is_some_and(|old| old.deadline.is_some())
+        };
+        let is_new_deadline = write.ttl().is_some() && !had_deadline();
+        let deadline = if is_new_deadline { DEADLINE_BYTES } else { 0 };
         self.growth_to(write.key(), entry + deadline)
     }
 
@@ -184,4 +207,9 @@ fn puts(writes: &[Mutation]) -> impl Iterator<Item = &Mutation> {
 
 fn writes_values(part: &TransactionOps) -> bool {
     puts(&part.writes).next().is_some()
+}
+
+fn only_deletes(part: &TransactionOps) -> bool {
+    let is_delete = |write: &Mutation| matches!(write, Mutation::Delete { .. });
+    part.reads.is_empty() && !part.writes.is_empty() && part.writes.iter().all(is_delete)
 }
