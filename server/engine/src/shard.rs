@@ -14,7 +14,7 @@
 //! `split`, `split_copy` and `split_guard` give half of the keys to another shard.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, VecDeque},
     hash::{Hash, Hasher},
 };
 
@@ -85,8 +85,12 @@ pub struct Shard {
     copy: Option<Box<SplitCopy>>,
     /// The stamp of the command that is being applied.
     command_stamp: Stamp,
-    /// An upper bound of the counters of all removed values. Replicas may have different bounds.
+    /// An upper bound of the counters of all removed values, and of those that `retimed` has dropped. Replicas may have
+    /// different bounds.
     newest_removed: u64,
+    /// The latest keys whose deadline alone has changed, each after the shard's counter at that time. They are no part
+    /// of the state.
+    retimed: VecDeque<(u64, Key)>,
     /// The memory of the entries if none were packed, in bytes.
     bytes: u64,
     /// The fingerprint of the entries; `None` if it is not maintained.
@@ -150,6 +154,7 @@ impl Shard {
             copy: None,
             command_stamp: Stamp::default(),
             newest_removed: 0,
+            retimed: VecDeque::new(),
             bytes: 0,
             fingerprint: None,
         }

@@ -13,6 +13,9 @@ use crate::{
     store::entry::Entry,
 };
 
+/// The changes of deadlines that a shard remembers. More of them during an optimistic read make it try again.
+const RETIMED_MAX: usize = 64;
+
 /// The entry that a write leaves.
 pub(super) struct NewEntry {
     pub(super) value: Value,
@@ -85,6 +88,7 @@ impl Shard {
         if mutation.sets_value() {
             self.log_put(key, &value, deadline);
         } else {
+            self.note_retimed(key);
             self.log_writes(
                 RecordKind::Local,
                 std::slice::from_ref(mutation),
@@ -142,12 +146,25 @@ impl Shard {
             match self.evaluate(write, counter, now) {
                 Ok(Some(entry)) => {
                     self.set(write.key(), &entry.value, entry.counter, entry.deadline);
+                    if !write.sets_value() {
+                        self.note_retimed(write.key());
+                    }
                 }
                 Ok(None) => drop(self.unset(write.key())),
                 Err(error) => debug_assert!(false, "a locked key has changed: {error}"),
             }
         }
         self.log_deadlines(writes);
+    }
+
+    /// Lets optimistic reads of ranges notice that the deadline of `key` has changed.
+    fn note_retimed(&mut self, key: &Key) {
+        if self.retimed.len() == RETIMED_MAX
+            && let Some((counter, _)) = self.retimed.pop_front()
+        {
+            self.newest_removed = self.newest_removed.max(counter);
+        }
+        self.retimed.push_back((self.counter, key.clone()));
     }
 
     /// Removes those of `keys` that are due. Returns an attempt whose lock has kept one of them.

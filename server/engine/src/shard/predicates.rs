@@ -4,7 +4,10 @@
 //! become ordinary writes of the attempt, under exclusive locks. A key that is due is removed before the range is
 //! evaluated, so all replicas and all later readers agree that it is gone (I11).
 
-use std::{cmp::Ordering, collections::BTreeSet};
+use std::{
+    cmp::Ordering,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use trandb_common::{
     Key, KeyRange, Version,
@@ -59,15 +62,30 @@ impl Shard {
         ranges: &(impl Iterator<Item = &'a KeyRange> + Clone),
         now: LogTime,
     ) -> Vec<Key> {
-        if ranges.clone().next().is_none() {
-            return Vec::new();
-        }
-        let is_selected =
-            |entry: &Entry<'_>| ranges.clone().any(|range| range.locate(entry.key).is_eq());
-        let mut due: Vec<_> = self.due_entries(now).filter(is_selected).collect();
-        due.sort_unstable_by_key(|entry| entry.key);
-        let first = due.into_iter().take(TRANSACTION_OPERATIONS_MAX);
+        let due = ranges.clone().flat_map(|range| self.search_due(range, now));
+        let due: BTreeMap<_, _> = due.map(|entry| (entry.key, entry)).collect();
+        let first = due.into_values().take(TRANSACTION_OPERATIONS_MAX);
         first.map(Entry::to_key).collect()
+    }
+
+    /// Returns due entries of `range`, among them the first [`TRANSACTION_OPERATIONS_MAX`] in byte order.
+    ///
+    /// Few keys may be due in a large range, or very many in the shard. So the search steps through the due entries and
+    /// through the range in turns, and the shorter way gives the result.
+    fn search_due<'a>(&'a self, range: &'a KeyRange, now: LogTime) -> Vec<Entry<'a>> {
+        let (mut by_deadline, mut by_key) = (Vec::new(), Vec::new());
+        let mut in_range = None;
+        for due in self.due_entries(now) {
+            by_deadline.extend(range.locate(due.key).is_eq().then_some(due));
+            let next = in_range
+                .get_or_insert_with(|| self.entries_in(range))
+                .next();
+            match next.filter(|_| by_key.len() < TRANSACTION_OPERATIONS_MAX) {
+                Some(entry) => by_key.extend(entry.is_due(now).then_some(entry)),
+                None => return by_key,
+            }
+        }
+        by_deadline
     }
 
     /// Removes the due keys of the conditions and ranges. Returns an attempt whose lock has kept one of them, or
@@ -284,7 +302,7 @@ impl Shard {
     /// Checks that the ranges have had their keys ever since the shard's latest version was `since`.
     ///
     /// A write shows in a newer version, and a delete in the count. A key that came and went shows in
-    /// `newest_removed`.
+    /// `newest_removed`. A change of a deadline keeps the version, and shows in `retimed`.
     pub(super) fn confirm_ranges(
         &self,
         covered: &[(u64, KeyRange)],
@@ -298,6 +316,10 @@ impl Shard {
             self.count_in(range) as u64 == *count
                 && *count <= RANGE_KEYS_MAX as u64
                 && entries.all(|entry| entry.counter <= since.counter)
+                && !self
+                    .retimed
+                    .iter()
+                    .any(|(counter, key)| *counter > since.counter && range.contains(key))
         };
         let is_unchanged = since == self.version(self.counter)
             || (since.epoch == self.epoch

@@ -204,28 +204,10 @@ impl<'a> Changes<'a> {
                 .range::<[u8], _>((Included(lower), Included(&upper[..])));
             let images = images.filter(|(key, _)| range.contains(&key.0));
             let images = images.map(|(key, image)| (&key.0, image.as_ref().map(Entry::from)));
-            let mut images = in_order(images, reverse).peekable();
-            images.peek().is_some().then_some(images)
+            in_order(images, reverse)
         };
         let generations = self.generations().take_while(|_| *lower <= *upper);
-        let mut sources: Vec<_> = generations.filter_map(of_generation).collect();
-        iter::from_fn(move || {
-            let heads = sources
-                .iter_mut()
-                .filter_map(|source| source.peek().copied());
-            // Of equal keys the oldest generation wins.
-            let next = heads.reduce(|first, other| {
-                if precedes(other.0.as_bytes(), first.0.as_bytes(), reverse) {
-                    other
-                } else {
-                    first
-                }
-            })?;
-            for source in &mut sources {
-                let _ = source.next_if(|(key, _)| *key == next.0);
-            }
-            Some(next)
-        })
+        merge(generations.map(of_generation).collect(), reverse)
     }
 
     /// The entries that `range` had in the view, in byte order or its reverse. `now` has its present ones.
@@ -253,6 +235,40 @@ impl<'a> Changes<'a> {
             }
         })
     }
+}
+
+/// Merges the sorted images of several generations, oldest first. Of equal keys the oldest generation wins.
+fn merge<'a>(
+    mut sources: Vec<impl Iterator<Item = Image<'a>>>,
+    reverse: bool,
+) -> impl Iterator<Item = Image<'a>> {
+    // The next image of each source, with the number of that source.
+    let mut heads = BTreeMap::<&Key, (usize, Option<Entry<'a>>)>::new();
+    let mut without_head: Vec<_> = (0..sources.len()).collect();
+    iter::from_fn(move || {
+        while let Some(number) = without_head.pop() {
+            let Some((key, image)) = sources[number].next() else {
+                continue;
+            };
+            match heads.entry(key) {
+                btree_map::Entry::Vacant(head) => {
+                    head.insert((number, image));
+                }
+                btree_map::Entry::Occupied(mut head) if number < head.get().0 => {
+                    without_head.push(head.insert((number, image)).0);
+                }
+                btree_map::Entry::Occupied(_) => without_head.push(number),
+            }
+        }
+        let next = if reverse {
+            heads.pop_last()
+        } else {
+            heads.pop_first()
+        };
+        let (key, (number, image)) = next?;
+        without_head.push(number);
+        Some((key, image))
+    })
 }
 
 /// Yields `items` from the front, or from the back.

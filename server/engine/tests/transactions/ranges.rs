@@ -8,8 +8,8 @@ use trandb_common::{
     predicate::{Predicates, RangeCheck, RangeRead, RangeTest},
 };
 use trandb_engine::{
-    AttemptId, Backup, BackupStep, Command, LogTime, Mutation, Page, Reply, ShardId, Transaction,
-    TransactionOps, TransactionOutcome, Ttl, ValidTransaction,
+    AttemptId, Backup, BackupStep, Command, LogTime, Mutation, Page, ReadReply, Reply, ShardId,
+    Transaction, TransactionOps, TransactionOutcome, Ttl, ValidTransaction,
 };
 
 use super::{
@@ -309,6 +309,74 @@ fn optimistic_read_notices_a_key_that_came_and_went() {
     assert_eq!(reader.step(&mut world), Progress::Running);
     assert!(is_committed(&run(&mut world, "p@0!")));
     assert_eq!(reader.finish(&mut world), Progress::Unsettled);
+}
+
+#[test]
+fn optimistic_read_notices_a_new_deadline_in_its_range() {
+    for (retimed, others, is_confirmed) in
+        [("p@0", 0, false), ("p@0", 100, false), ("q@0", 10, true)]
+    {
+        for is_transaction in [false, true] {
+            let mut world = World::new(2);
+            put(&mut world, "p@0", 1, None);
+            put(&mut world, "q@0", 1, None);
+            let mut reader = Reader::new(body("p*", world.count), &world).expect("no writes");
+            assert_eq!(reader.step(&mut world), Progress::Running);
+            for name in [vec![retimed], vec!["q@0"; others]].concat() {
+                let write = Mutation::SetTtl {
+                    key: key(name, world.count),
+                    ttl: Ttl::try_from(60).ok(),
+                };
+                if is_transaction {
+                    let operations = TransactionOps {
+                        writes: vec![write],
+                        ..TransactionOps::default()
+                    };
+                    let body = ValidTransaction::new(operations).expect("legal");
+                    let outcome = world.transact(transaction(world.clients.len() as u128, body));
+                    assert!(outcome.as_ref().is_some_and(is_committed));
+                } else {
+                    assert!(world.write(&write));
+                }
+            }
+            let end = reader.finish(&mut world);
+            assert_eq!(
+                end != Progress::Unsettled,
+                is_confirmed,
+                "{retimed}, {others}"
+            );
+        }
+    }
+}
+
+/// Replicas of all releases must remove the same keys, whichever way the search takes.
+#[test]
+fn command_removes_the_first_due_keys_of_its_range() {
+    let count = TRANSACTION_OPERATIONS_MAX + 10;
+    for (lasting, due_elsewhere) in [(0, 0), (0, count), (2 * count, 0)] {
+        let mut world = World::new(1);
+        let second = Ttl::try_from(1).ok();
+        for (prefix, keys, ttl) in [
+            ("k1", count, second),
+            ("k0", lasting, None),
+            ("other", due_elsewhere, second),
+        ] {
+            for number in 0..keys {
+                put(&mut world, &format!("{prefix}{number:04}"), 1, ttl);
+            }
+        }
+        world.now.0 += 1_000;
+        assert_eq!(world.transact(world.parse("k*?")), None);
+        let is_left = |number: &usize| {
+            let key = Key::new(&format!("k1{number:04}")).expect("legal");
+            world.shards[0].read(&key) != ReadReply::Done(None)
+        };
+        let left = (0..count).filter(is_left);
+        assert!(
+            left.eq(TRANSACTION_OPERATIONS_MAX..count),
+            "{lasting}, {due_elsewhere}"
+        );
+    }
 }
 
 #[test]
