@@ -101,7 +101,7 @@ impl<S: Shards> Snapshots<S> {
         ttl: Ttl,
         is_abandoned: impl Fn() -> bool,
     ) -> Result<OwnedSnapshot<S>, Error> {
-        let deadline = Instant::now() + OPEN_TIMEOUT;
+        let (since, deadline) = (self.context.now(), Instant::now() + OPEN_TIMEOUT);
         let mut error = Error::TooManySnapshots;
         while let Ok(mut next_round) =
             tokio::time::timeout_at(deadline, self.next_round.lock()).await
@@ -112,7 +112,8 @@ impl<S: Shards> Snapshots<S> {
             if let Some(at) = next_round.filter(|at| *at > Instant::now()) {
                 tokio::time::sleep_until(at).await;
             }
-            let (round, began) = (Round::new(&*self.shards, &self.context), Instant::now());
+            let round = Round::new(&*self.shards, &self.context, since);
+            let began = Instant::now();
             let opened = round.run(prefix, ttl).await;
             let pause = began.elapsed() * PAUSE_FACTOR;
             *next_round =

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 use trandb_common::{
     Key, SnapshotId,
     limits::{LOCK_WAIT_MAX, TRANSACTION_BYTES_MAX},
@@ -31,6 +31,19 @@ impl<S: Shards> Snapshots<S> {
     pub async fn prefix(&self, snapshot: SnapshotId) -> Result<String, Error> {
         let reply = self.ask(snapshot, ShardId(0), ViewRead::Prefix).await;
         reply.and_then(expect_reply!(Prefix))
+    }
+
+    /// Like [`prefix`](Self::prefix), as long as any shard that responds has a view of the snapshot. A recovery ends only
+    /// the view of its own shard.
+    pub async fn prefix_of_remains(&self, snapshot: SnapshotId) -> Result<String, Error> {
+        let of_first = self.prefix(snapshot).await;
+        if of_first != Err(Error::Snapshot(ViewError::Ended)) {
+            return of_first;
+        }
+        let others = self.shards.layout().shards().skip(1);
+        let replies = join_all(others.map(|shard| self.ask(snapshot, shard, ViewRead::Prefix)));
+        let found = replies.await.into_iter().flatten().next();
+        found.map_or(of_first, expect_reply!(Prefix))
     }
 
     /// Returns the rows of `keys` in their order; `None` for a key without a value.

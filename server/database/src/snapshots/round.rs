@@ -28,13 +28,20 @@ pub(super) struct Round<'a, S> {
     shards: &'a S,
     context: &'a TransactionContext,
     pub(super) view: AttemptId,
+    /// The start of the request, which is its age in the lock queues.
     since: LogTime,
+    expires: LogTime,
     layout: Layout,
 }
 
 impl<'a, S: Shards> Round<'a, S> {
-    pub(super) fn new(shards: &'a S, context: &'a TransactionContext) -> Self {
-        Self::of(shards, context, context.new_attempt_id())
+    /// Creates a round for a request that has begun at `since`. It waits only for older writers, so each round of the
+    /// request has fewer before it (I14).
+    pub(super) fn new(shards: &'a S, context: &'a TransactionContext, since: LogTime) -> Self {
+        Self {
+            since,
+            ..Self::of(shards, context, context.new_attempt_id())
+        }
     }
 
     pub(super) fn of(shards: &'a S, context: &'a TransactionContext, view: AttemptId) -> Self {
@@ -44,6 +51,7 @@ impl<'a, S: Shards> Round<'a, S> {
             context,
             view,
             since,
+            expires: since.after(LOCK_LIFETIME),
             layout: shards.layout(),
         }
     }
@@ -73,7 +81,7 @@ impl<'a, S: Shards> Round<'a, S> {
         self.send_to(self.all_shards(), ViewStep::End).await
     }
 
-    /// Drops the views, that of the first shard last. A snapshot that this shard lacks has thus ended everywhere.
+    /// Drops the views, that of the first shard last. After a failure that shard thus still knows the snapshot.
     pub(super) async fn end_in_order(&self) -> Result<(), Error> {
         self.send_to(self.all_shards().skip(1), ViewStep::End)
             .await?;
@@ -120,7 +128,7 @@ impl<'a, S: Shards> Round<'a, S> {
         let command = Command::View(Box::new(ViewCommand {
             view: self.view,
             step,
-            expires: self.since.after(LOCK_LIFETIME),
+            expires: self.expires,
             now: self.context.now(),
         }));
         let deadline = sync::Instant::now() + LOCK_WAIT_MAX;

@@ -35,7 +35,7 @@ pub enum ViewStep {
     Lock {
         /// The prefix.
         prefix: String,
-        /// The start of the lock round. The view has no key that was due by then.
+        /// The start of the request, and its age in the lock queue. The view has no key that was due by then.
         since: LogTime,
     },
     /// Trades the lock for a view with this time to live. Replies: [`Finalized`](crate::Reply::Finalized), or

@@ -7,7 +7,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 use trandb_database::transactions::TransactionSpec;
-use trandb_engine::{AttemptId, Condition, ShardId, Step};
+use trandb_engine::{AttemptId, Condition, ShardId, Step, Ttl};
 
 use super::{
     harness::{CommandFault, Harness, key, keys, put, transaction, value, write_to_all_shards},
@@ -56,6 +56,36 @@ async fn readers_starve_no_writer() {
         sleep(Duration::from_millis(100)).await;
     }
     assert!(readers.try_join_next().is_none(), "a reader has failed");
+}
+
+/// Each writer waits longer for its turn than a lock round lasts.
+#[tokio::test(start_paused = true)]
+async fn writers_starve_no_snapshot() {
+    let harness = harness_with_old_values().await;
+    let slow = CommandFault::DelayedCommand(Duration::from_millis(100));
+    harness.faults().set_faults(Box::new(move |step, _| {
+        (step == Step::Commit).then_some(slow)
+    }));
+    let mut writers = JoinSet::new();
+    for _ in 0..16 {
+        let database = Arc::clone(&harness.0);
+        let write = TransactionSpec {
+            timeout: Duration::from_mins(1),
+            ..without_id(write_to_all_shards("new"))
+        };
+        writers.spawn(async move {
+            loop {
+                database.transact(write.clone()).await.expect("committed");
+            }
+        });
+    }
+    sleep(Duration::from_secs(3)).await;
+    for _ in 0..3 {
+        let ttl = Ttl::try_from(1).expect("legal");
+        let opened = harness.0.snapshots().open(String::new(), ttl).await;
+        assert_eq!(opened.err(), None);
+    }
+    assert!(writers.try_join_next().is_none(), "a writer has failed");
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,7 +2,10 @@
 
 use trandb_common::{KeyRange, SnapshotId, Ttl, Value, predicate::RangeRead};
 use trandb_database::{Error, Shards as _};
-use trandb_engine::{AttemptId, Condition, Query, QueryReply, ViewError, ViewRead};
+use trandb_engine::{
+    AttemptId, Command, Condition, LogTime, Query, QueryReply, Reply, ViewCommand, ViewError,
+    ViewRead, ViewStep,
+};
 use trandb_storage::Fsync;
 
 use super::{
@@ -151,4 +154,25 @@ async fn snapshots_work_with_full_memory() {
     let snapshot = open_and_change(database).await;
     cluster.fill_memory(database, 0).await;
     assert_snapshots_work(database, snapshot).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn snapshot_that_the_first_shard_has_lost_is_still_found() {
+    let cluster = Cluster::new(3).with_shards(2, 3).run().await;
+    let database = cluster.database(0).await;
+    let snapshot = open_and_change(&database).await;
+    let end = Command::View(Box::new(ViewCommand {
+        view: AttemptId(snapshot.into()),
+        step: ViewStep::End,
+        expires: LogTime::default(),
+        now: LogTime::default(),
+    }));
+    let ended = cluster.router(0).execute(SHARD, &end, after(5)).await;
+    assert_eq!(ended, Ok(Reply::Finalized));
+    let snapshots = database.snapshots();
+    let prefix = snapshots.prefix_of_remains(snapshot).await;
+    assert_eq!(prefix, Ok(PREFIX.to_owned()));
+    assert_eq!(snapshots.end(snapshot).await, Ok(()));
+    let prefix = snapshots.prefix_of_remains(snapshot).await;
+    assert_eq!(prefix, Err(Error::Snapshot(ViewError::Ended)));
 }
