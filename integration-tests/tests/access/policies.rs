@@ -557,15 +557,21 @@ async fn rate_counts_the_events_of_a_ticket_until_a_reload() {
         "GET /watch?ticket={}",
         service.created("app", "/watch/tickets", "ticket").await
     );
-    let (_, events) = service.open("", &watch, "").await;
-    service
-        .send("admin", "PUT /keys/k", &"v".repeat(64 << 10))
-        .await;
-    let reader = tokio::spawn(rest_of(events));
-    sleep(SECOND / 10).await;
-    service.send("admin", "PUT /keys/k", "unpaid").await;
-    let events = reader.await.expect("an end");
-    assert!(events.contains("vvvv") && !events.contains("unpaid"));
+    let (_, mut events) = service.open("", &watch, "").await;
+    let mut await_text = async |text: &str| loop {
+        let frame = events.frame().await.expect("no end").expect("no error");
+        if String::from_utf8_lossy(&frame.into_data().expect("data")).contains(text) {
+            break Instant::now();
+        }
+    };
+    // Each of these values counts as 16 requests.
+    let mut arrivals = Vec::new();
+    for letter in ["a", "b"] {
+        let value = letter.repeat(64 << 10);
+        service.send("admin", "PUT /keys/k", &value).await;
+        arrivals.push(await_text(&value[..100]).await);
+    }
+    assert!(arrivals[1] - arrivals[0] >= 3 * SECOND, "{arrivals:?}");
     assert_eq!(service.status("", &watch).await, 503);
     let (status, refusal) = service
         .send("", &format!("{watch}&errors=events"), "")

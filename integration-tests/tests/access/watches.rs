@@ -120,6 +120,30 @@ async fn watch_ends_when_its_token_loses_the_prefix() {
 }
 
 #[tokio::test]
+async fn rate_slows_a_watch_and_does_not_end_it() {
+    // The first event has 256 keys, which the rate allows in two seconds.
+    const KEYS: usize = 300;
+    let secrets = Secrets::new();
+    let app = json!({ "read": ["config/"], "rate": 128 });
+    secrets.set_tokens(&json!({ "admin": { "admin": true }, "app": app }));
+    let server = secrets.start("--tokens @tokens --shards 1");
+    for number in 0..KEYS {
+        let write = Request::put(format!("/keys/config%2F{number}"), [b'x'; 4_000]);
+        let written = send_request(server.address(), &by("admin", write)).await;
+        written.assert_status(200);
+    }
+    let ticket = ticket(server.address(), "prefix=config/").await;
+    let query = format!("prefix=config/&initial=true&ticket={ticket}");
+    let (mut events, mut text) = (watch(server.address(), &query).await, String::new());
+    while !text.contains("event: synced") {
+        let chunk = events.chunk().await.expect("no error");
+        text += &String::from_utf8_lossy(&chunk.expect("the watch goes on"));
+    }
+    assert_eq!(text.matches("\"key\"").count(), KEYS);
+    assert!(text.contains("\n:\n"), "the watch has not paused");
+}
+
+#[tokio::test]
 async fn challenges_follow_rfc_6750() {
     let secrets = Secrets::new();
     let server = secrets.start("--tokens @tokens");

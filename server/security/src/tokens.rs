@@ -124,7 +124,7 @@ impl Token {
             }
     }
 
-    fn refusal(&self, audience: Audience) -> Option<Problem> {
+    fn audience_refusal(&self, audience: Audience) -> Option<Problem> {
         let TokenEntry {
             read, write, admin, ..
         } = &self.entry;
@@ -138,12 +138,7 @@ impl Token {
             Audience::KeyUsers if !admin && read.is_empty() && write.is_empty() => {
                 Some(forbidden("The token has no right to any key."))
             }
-            _ => self
-                .rate
-                .as_ref()
-                .map(RateLimit::debt)
-                .filter(|debt| !debt.is_zero())
-                .map(rate_exceeded),
+            _ => None,
         }
     }
 }
@@ -170,12 +165,27 @@ impl Principal {
 
     /// Returns the error for a request that this client may not make now.
     pub fn refusal(&self, audience: Audience) -> Option<Problem> {
+        self.audience_refusal(audience).or_else(|| {
+            let rate = self
+                .rate()
+                .filter(|_| !matches!(audience, Audience::Public));
+            let debt = rate.map(RateLimit::debt);
+            debt.filter(|debt| !debt.is_zero()).map(rate_exceeded)
+        })
+    }
+
+    /// Whether the client is among `audience`, whatever its rate allows now.
+    pub fn belongs_to(&self, audience: Audience) -> bool {
+        self.audience_refusal(audience).is_none()
+    }
+
+    fn audience_refusal(&self, audience: Audience) -> Option<Problem> {
         match (self, audience) {
             (Self::Unrestricted, _) | (_, Audience::Public) => None,
             (Self::Anonymous, _) => Some(unauthorized(
                 "The token is missing or unknown. Send it as `Authorization: Bearer TOKEN`.",
             )),
-            (Self::Token(token), _) => token.refusal(audience),
+            (Self::Token(token), _) => token.audience_refusal(audience),
         }
     }
 
@@ -196,6 +206,14 @@ impl Principal {
         if let Some(rate) = self.rate() {
             rate.charge(requests + bytes / BYTES_PER_REQUEST);
         }
+    }
+
+    /// Counts a chunk of a stream against the client's rate, and returns the pause that must follow it. The pause
+    /// outlasts the debt, so that the client's other requests get their turn.
+    pub fn charge_stream(&self, bytes: u64) -> Duration {
+        self.charge(0, bytes);
+        let rate = self.rate().filter(|_| bytes >= BYTES_PER_REQUEST);
+        rate.map_or(Duration::ZERO, RateLimit::recovery_time)
     }
 
     /// Returns whether the client has `right` to `key`.

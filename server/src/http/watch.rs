@@ -1,6 +1,6 @@
 //! `GET /watch`: committed changes as Server-Sent Events.
 
-use std::{convert::Infallible, sync::Arc};
+use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use axum::{
     Extension,
@@ -38,6 +38,9 @@ const RESERVED_CONNECTIONS_DIVISOR: usize = 8;
 
 /// Larger chunks count as in flight. Smaller ones are bounded by the number of connections.
 const UNCOUNTED_BYTES_MAX: usize = 32 * 1024;
+
+/// The longest silence of a stream that waits for its rate.
+const PAUSE_STEP: Duration = Duration::from_secs(1);
 
 /// The media type of the events. Python's `requests` reads text without a charset as Latin-1.
 pub(super) const CONTENT_TYPE_UTF_8: &str = "text/event-stream; charset=utf-8";
@@ -121,6 +124,7 @@ pub(super) async fn watch<S: Shards>(
             selection,
             authorization,
             ticket_expiry: ticket_expiry.map(|Extension(expiry)| expiry),
+            pause: Duration::ZERO,
         }),
         async |events| events?.next().await,
     );
@@ -210,6 +214,8 @@ struct EventStream<S: Shards> {
     selection: Selection,
     authorization: Option<HeaderValue>,
     ticket_expiry: Option<TicketExpiry>,
+    /// The time that the token's rate demands before the next events.
+    pause: Duration,
 }
 
 impl<S: Shards> EventStream<S> {
@@ -219,7 +225,7 @@ impl<S: Shards> EventStream<S> {
         if self.inner.refuses_data() {
             return None;
         }
-        let text = match self.source.next_text().await {
+        let text = match self.next_text().await {
             Ok(text) => text,
             Err(WatchError::Unavailable) => return None,
             Err(error @ WatchError::CursorExpired) => {
@@ -227,7 +233,7 @@ impl<S: Shards> EventStream<S> {
                 return Some((format!("event: lost\ndata: {problem}\n\n").into(), None));
             }
         };
-        // The token may have been revoked or narrowed, have expired, or have exceeded its rate.
+        // The token may have been revoked or narrowed, or have expired.
         let principal = if self.is_own {
             Principal::Unrestricted
         } else {
@@ -236,14 +242,25 @@ impl<S: Shards> EventStream<S> {
                 .access
                 .identify(self.authorization.as_ref())
         };
-        if principal.refusal(Audience::KeyUsers).is_some()
+        if !principal.belongs_to(Audience::KeyUsers)
             || check_right(&principal, &self.selection).is_err()
             || self.ticket_expiry.is_some_and(TicketExpiry::has_passed)
         {
             return None;
         }
-        principal.charge(0, text.len() as u64);
+        self.pause += principal.charge_stream(text.len() as u64);
         Some((self.count_in_flight(text)?, Some(self)))
+    }
+
+    /// During a pause the text is a comment, so that the client does not take the connection for dead.
+    async fn next_text(&mut self) -> Result<Vec<u8>, WatchError> {
+        if self.pause.is_zero() {
+            return self.source.next_text().await;
+        }
+        let step = self.pause.min(PAUSE_STEP);
+        Box::pin(tokio::time::sleep(step)).await;
+        self.pause = self.pause.saturating_sub(step);
+        Ok(b":\n".to_vec())
     }
 
     /// Watchers get half of the limit, so that stalled ones cannot make writes fail.
