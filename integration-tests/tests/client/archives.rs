@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use futures_util::TryStreamExt as _;
 use tempfile::TempDir;
 use tokio::task::JoinSet;
@@ -15,7 +16,7 @@ use trandb_archive::{
     Archive, Error, Follower, Mirror, MirrorError, MirrorProgress, MirrorState, Place, Progress,
     STATE_KEY, StartOver, Time, promote,
 };
-use trandb_client::{Client, FullChangeOp, KeyRange, Ttl};
+use trandb_client::{Client, Endpoint, FullChangeOp, KeyRange, Transport, TransportError, Ttl};
 use trandb_common::limits::FULL_WATCHES_MAX;
 use trandb_integration_tests::{cluster::ProcessCluster, eventually};
 
@@ -604,4 +605,46 @@ async fn database_is_not_mirrored_into_itself() {
         .await;
     assert!(refusal.contains("the same database"), "{refusal}");
     assert_eq!(client.list("").await.expect("a page").keys.len(), 1);
+}
+
+/// A server of a release without ids of databases, which refuses to read snapshots.
+struct Inscrutable(Network);
+
+impl Transport for Inscrutable {
+    async fn send(
+        &self,
+        endpoint: &Endpoint,
+        request: http::Request<Bytes>,
+    ) -> Result<http::Response<Bytes>, TransportError> {
+        let target = request.uri().to_string();
+        if target.contains("snapshot=") {
+            return Err(TransportError::not_sent("snapshots cannot be read"));
+        }
+        let response = self.0.send(endpoint, request).await?;
+        Ok(response.map(|body| {
+            if !target.ends_with("/cluster") {
+                return body;
+            }
+            let mut status: serde_json::Map<_, _> = serde_json::from_slice(&body).expect("JSON");
+            status.remove("database").expect("an id");
+            serde_json::to_vec(&status).expect("JSON").into()
+        }))
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn mirror_does_not_begin_while_the_target_may_be_its_source() {
+    let network = Network::start(&[]);
+    let source = network.client();
+    source.put("k", "v").await.expect("written");
+    let target = Client::builder().transport(Inscrutable(network)).build();
+    let target = target.expect("legal settings");
+    let mirror = Background::mirror_with(&source, &target, Some(StartOver::default()));
+    tokio::time::sleep(Duration::from_mins(1)).await;
+    mirror.kill().await;
+    let keys = source.list("").await.expect("a page").keys;
+    assert_eq!(
+        Vec::from_iter(keys.iter().map(|row| row.key.as_str())),
+        ["k"]
+    );
 }

@@ -99,3 +99,34 @@ fn settings(config: &Config) -> BTreeMap<String, String> {
     let used = all.into_iter().filter(|(_, value)| !value.is_empty());
     used.map(|(name, value)| (name.to_owned(), value)).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+    use crate::CommandLine;
+
+    #[test]
+    fn settings_show_the_values_of_their_flags() {
+        let flags = [
+            ("listen", "127.0.0.1:7000"),
+            ("shards", "3"),
+            ("allowed-hosts", "a.example,b.example"),
+            ("connections-max", "99"),
+            ("header-timeout", "11s"),
+            ("body-timeout", "12s"),
+            ("write-timeout", "13s"),
+            ("tokens", "/etc/tokens"),
+            ("data-dir", "/data"),
+            ("fsync", "everysec"),
+        ];
+        let arguments = flags.map(|(name, value)| format!("--{name}={value}"));
+        let line = CommandLine::parse_from([String::new()].into_iter().chain(arguments));
+        let shown = settings(&line.config);
+        for (name, value) in flags {
+            assert_eq!(shown.get(name).map(String::as_str), Some(value), "{name}");
+        }
+        assert_eq!(shown.get("cors-origin"), None, "it is not set");
+    }
+}

@@ -15,7 +15,7 @@ use trandb_database::{
 use trandb_engine::{
     AttemptId, Check, Command, Commit, Condition, Decision, Digest, Finalize, FinalizedPart,
     Forget, ListQuery, LogTime, Mutation, PartVersions, Prepare, ReadReply, Reply, Resolve,
-    ResolveScope, Shard, ShardId, TransactionOps, ValidTransaction, route,
+    ResolveScope, Shard, ShardId, TransactionOps, ValidTransaction, ViewCommand, ViewStep, route,
 };
 use trandb_storage::{
     DataDir, Fsync, Journal, JournalDriver, JournalOptions, Position, StreamId, disk::SimulatedDisk,
@@ -136,7 +136,7 @@ fn random_command(rng: &mut Rng, now: LogTime) -> Command {
             ..TransactionOps::default()
         })
     };
-    match rng.u8(..12) {
+    match rng.u8(..14) {
         0..4 => put(&name(rng), &"p".repeat(rng.usize(..300))),
         4 => Command::Delete {
             key: name(rng),
@@ -199,6 +199,15 @@ fn random_command(rng: &mut Rng, now: LogTime) -> Command {
             acknowledged: vec![transaction],
             now,
         }),
+        11 | 12 => Command::View(Box::new(ViewCommand {
+            view: AttemptId(100 + id),
+            step: ViewStep::Lock {
+                prefix: name(rng).to_string(),
+                since: now,
+            },
+            expires,
+            now,
+        })),
         _ => Command::Forget(Forget {
             finalized: Vec::new(),
             acknowledged: Vec::new(),

@@ -306,3 +306,39 @@ impl Summary {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::io::BufReader;
+
+    use trandb_client::Value;
+    use trandb_common::{export::Records, limits::VALUE_BYTES_MAX};
+
+    use super::*;
+
+    /// The test never yields, so no request is sent and none ends.
+    #[tokio::test]
+    async fn values_in_flight_are_bounded() {
+        let options = Import {
+            input: None,
+            if_absent: false,
+            from_line: 1,
+            concurrency: Concurrency { requests: 64 },
+        };
+        let client = Client::builder().endpoint("http://127.0.0.1:1").build();
+        let progress = KeyProgress::new(None, true);
+        let mut run = Run::new(client.expect("legal"), &options, progress);
+        let value = Value::try_from(vec![0; VALUE_BYTES_MAX]).expect("legal");
+        for number in 0..20 {
+            let line = format!(r#"{{"key":"{number}","text":""}}"#);
+            let read = Records::new(BufReader::new(line.as_bytes()), 1)
+                .next()
+                .expect("a record");
+            let mut read = read.expect("legal");
+            read.record.value = value.clone();
+            run.ready.push_back(Ok(read));
+            assert!(run.send_what_may_go().is_ok());
+        }
+        assert_eq!((run.in_flight.len(), run.ready.len()), (16, 4));
+    }
+}
