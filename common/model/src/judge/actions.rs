@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// A watch has only the size of a larger value.
-const WATCHED_VALUE_BYTES_MAX: usize = 64 * 1024;
+pub(super) const WATCHED_VALUE_BYTES_MAX: usize = 64 * 1024;
 
 /// Something that happens at one moment.
 #[derive(Debug)]
@@ -172,7 +172,7 @@ impl Fact<'_> {
                         .filter(|(key, _)| !restless.contains(key))
                 };
                 let certain = resting()
-                    .filter(|(_, entry)| !entry.may_vanish(now))
+                    .filter(|(_, entry)| !store.may_vanish(entry, now))
                     .count();
                 (
                     (certain..=resting().count() + restless.len()).contains(count),

@@ -8,9 +8,9 @@ use crate::api::{Call, Committed, Id, Problem, Reply, Transaction};
 /// A transaction, and what its copies and the questions for its id have shown.
 pub(super) struct Attempt<'a> {
     pub(super) transaction: &'a Transaction,
-    /// The copy that was sent first.
+    /// The first copy that may have decided the outcome.
     pub(super) first: &'a Record,
-    /// Whether there was nothing but this copy, not even an abort.
+    /// Whether there was no other copy, and no abort.
     pub(super) is_alone: bool,
     pub(super) outcome: Outcome<'a>,
 }
@@ -67,6 +67,12 @@ fn verdict(record: &Record) -> Option<bool> {
     }
 }
 
+/// Whether a record is a copy of a transaction, and no `503` or `507` has promised that it has changed nothing.
+fn may_be_carried_out(record: &&Record) -> bool {
+    let is_turned_away = record.reply.is_undecided() && !record.reply.is_unknown();
+    record.request.call.transaction().is_some() && !is_turned_away
+}
+
 fn responses<'a>(records: &[&'a Record]) -> impl Iterator<Item = &'a Committed> {
     records.iter().filter_map(|record| match &record.reply {
         Reply::Committed(committed) => Some(committed),
@@ -92,12 +98,8 @@ fn check_agreement(records: &[&Record], has_faults: bool) -> Result<(), &'static
     {
         return Err("a transaction has two outcomes");
     }
-    if is_committed
-        && records
-            .iter()
-            .all(|record| record.request.call.transaction().is_none())
-    {
-        return Err("a transaction is committed without a request");
+    if is_committed && !records.iter().any(may_be_carried_out) {
+        return Err("a transaction is committed without a request that could commit");
     }
     // Under faults the locks of a refused transaction may stay for a while, and make it look as if it were in progress.
     let may_be_in_progress = !is_committed && has_faults;
@@ -136,7 +138,11 @@ fn attempt<'a>(records: &[&'a Record]) -> Option<Attempt<'a>> {
             .copied()
             .filter(|record| record.request.call.transaction().is_some())
     };
-    let first = copies().min_by_key(|record| record.invoked)?;
+    // A copy that was turned away may still have left its refusal at the home.
+    let is_refused = records.iter().any(|record| verdict(record) == Some(false));
+    let first = copies()
+        .filter(|record| is_refused || may_be_carried_out(record))
+        .min_by_key(|record| record.invoked)?;
     let refused = copies().find_map(|record| match &record.reply {
         Reply::Failed(problem) if !problem.is_transient() => {
             Some(Outcome::Refused(record, problem))
@@ -152,10 +158,11 @@ fn attempt<'a>(records: &[&'a Record]) -> Option<Attempt<'a>> {
         None if copies().any(|record| record.reply.is_unknown()) => Outcome::Unknown,
         None => Outcome::NotCommitted,
     };
+    let is_question = |record: &&&Record| matches!(record.request.call, Call::Status(_));
     Some(Attempt {
         transaction: first.request.call.transaction()?,
         first,
-        is_alone: records.len() == 1,
+        is_alone: records.len() - records.iter().filter(is_question).count() == 1,
         outcome,
     })
 }

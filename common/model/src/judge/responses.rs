@@ -20,7 +20,9 @@ pub(super) fn check(record: &Record, history: &History) -> Result<(), &'static s
         }
         // The server finds the prefix of a snapshot before it checks the rights.
         Reply::Failed(problem)
-            if problem.status == 410 && matches!(call, Call::Read(_, Some(_))) =>
+            if problem.status == 410
+                && matches!(call, Call::Read(_, Some(_)))
+                && refusal != Some(401) =>
         {
             Ok(())
         }
@@ -88,6 +90,17 @@ fn check_transient(
 /// Whether some state gives a legal request this error.
 fn is_expected(call: &Call, problem: &Problem) -> bool {
     let codes: &[&str] = match call {
+        Call::Read(
+            Query::Get(_, Some(ReadCondition::Is(sent)))
+            | Query::Head(_, Some(ReadCondition::Is(sent))),
+            _,
+        ) if problem
+            .failed
+            .iter()
+            .any(|(_, current)| current.as_ref() == Some(sent)) =>
+        {
+            &[]
+        }
         Call::Read(Query::Head(_, condition), _) => {
             return problem.status == 404
                 || (problem.status == 412 && matches!(condition, Some(ReadCondition::Is(_))));

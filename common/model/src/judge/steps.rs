@@ -6,12 +6,12 @@
 use std::{collections::BTreeSet, fmt::Display};
 
 use super::{
-    History, Moment, Record, Watch,
+    Event, History, Moment, Record, Watch,
     actions::{Action, Deletion, Fact, view_of},
     outcomes::{Attempt, Outcome, attempts},
     responses::{DELETION_LIMIT, refusal},
     snapshots,
-    watches::{Cut, cut},
+    watches::{Cut, cause, cut},
 };
 use crate::{
     api::{Call, Check, Id, Key, Page, Problem, Query, Range, Read, Reply, Rows, WatchStart},
@@ -181,6 +181,7 @@ impl<'a> Splitter<'a> {
                 self.add(record, Action::RenewSession(&session.id));
             }
             (Call::RenewSession(session), _) => self.add(record, Action::SeeEnded(&session.id)),
+            (Call::CloseSession(_), reply) if is_undecided && !reply.is_unknown() => {}
             (Call::CloseSession(session), _) => {
                 self.add(record, Action::BeginClosing(&session.id));
                 if !is_undecided {
@@ -326,6 +327,7 @@ impl<'a> Splitter<'a> {
     fn restless(&self, record: &Record, ranges: &[Range]) -> BTreeSet<&'a Key> {
         let overlaps = |other: &&Record| {
             !std::ptr::eq(*other, record)
+                && refusal(other).is_none()
                 && other.invoked < record.completed
                 && (record.invoked < other.completed || other.reply.is_unknown())
         };
@@ -333,15 +335,24 @@ impl<'a> Splitter<'a> {
         let written: Vec<_> = others
             .flat_map(|other| other.request.call.written())
             .collect();
-        let later = self
-            .history
-            .events
-            .iter()
-            .filter(|event| record.invoked < event.arrived);
+        // The response with an event's versions tells when it has happened. A copy may have been sent earlier.
+        let may_coincide = |event: &&Event| {
+            cause(event, self.history).is_none_or(|(cause, transaction)| {
+                let records = self.history.records.iter();
+                let mut copies =
+                    records.filter(|it| it.request.call.transaction() == Some(transaction));
+                record.invoked < cause.completed
+                    && copies.any(|copy| copy.invoked < record.completed)
+            })
+        };
+        let events = self.history.events.iter();
+        let later = events.filter(|event| record.invoked < event.arrived);
         let is_within =
             |ranges: &[Range], key: &Key| ranges.iter().any(|range| range.includes(key));
         later
-            .flat_map(super::Event::keys)
+            .filter(|event| event.keys().any(|key| is_within(&written, key)))
+            .filter(may_coincide)
+            .flat_map(Event::keys)
             .filter(|key| is_within(ranges, key) && is_within(&written, key))
             .collect()
     }
@@ -393,12 +404,14 @@ fn fact_of<'a>(record: &'a Record, query: &'a Query, is_of_snapshot: bool) -> Op
             Query::List {
                 page,
                 has_session_ttls,
-                ..
+                is_consistent,
             },
             Reply::Rows(found),
         ) => {
             let ttl = if *has_session_ttls {
                 TtlShown::OfCopy
+            } else if *is_consistent && !is_of_snapshot {
+                TtlShown::Either
             } else {
                 ttl
             };

@@ -5,8 +5,8 @@ use std::time::Duration;
 use super::{Event, History, Moment, Record, Watch, judge};
 use crate::{
     api::{
-        Call, Change, ChangeKind, Check, Committed, Problem, Query, Range, Reply, Request, Row,
-        Rows, Session, Snapshot, Transaction, Ttl, WatchRequest, WatchStart, Write,
+        Call, Change, ChangeKind, Check, Committed, Page, Problem, Query, Range, Read, Reply,
+        Request, Row, Rows, Session, Snapshot, Transaction, Ttl, WatchRequest, WatchStart, Write,
     },
     spec::TOKENS,
 };
@@ -164,7 +164,7 @@ fn commit_needs_its_checks() {
         |value| new().put(0, "1").commit(100, checked(value), "2"),
         "1",
         "0",
-        "a transaction commits despite",
+        "the events are in no serial order",
     );
 }
 
@@ -376,4 +376,138 @@ fn write_needs_the_right() {
         "reader",
         "a request that must be refused",
     );
+}
+
+#[test]
+fn write_that_was_turned_away_never_commits() {
+    let transaction = Transaction {
+        id: Some("t".into()),
+        ..of(put("1"))
+    };
+    let history = |status| {
+        let mut history = new()
+            .call(
+                0,
+                Call::Commit(transaction.clone()),
+                failure(status, "", ""),
+            )
+            .event(11, ChangeKind::Put, row("1"))
+            .call(100, Call::Status("t".into()), Reply::Outcome(Some(true)));
+        history.environment.has_faults = true;
+        history
+    };
+    assert_tells_apart(history, 504, 503, "a transaction is committed without");
+}
+
+#[test]
+fn event_of_a_cluster_follows_the_write_that_it_has_read() {
+    const OTHER: &str = "w/b/1";
+    let reader = Transaction {
+        reads: vec![Read::Key(KEY.into())],
+        ..of(Write::Put(OTHER.into(), "2".into(), None, None))
+    };
+    let response = Reply::Committed(Committed {
+        versions: [(OTHER.into(), "2".into())].into(),
+        reads: vec![Rows {
+            rows: vec![row("1")],
+            ..Rows::default()
+        }],
+        ..Committed::default()
+    });
+    let history = |is_swapped| {
+        let mut rows = [
+            row("1"),
+            Row {
+                key: OTHER.into(),
+                ..row("2")
+            },
+        ];
+        if is_swapped {
+            rows.reverse();
+        }
+        let mut history = new()
+            .call(0, Call::Commit(of(put("1"))), committed("1"))
+            .call(100, Call::Commit(reader.clone()), response.clone());
+        history.environment.is_cluster = true;
+        rows.into_iter().fold(history, |history, row| {
+            history.event(200, ChangeKind::Put, row)
+        })
+    };
+    assert_tells_apart(history, false, true, "the events are in no serial order");
+}
+
+#[test]
+fn lost_write_does_not_excuse_a_later_deletion() {
+    let all = Page {
+        range: Range::prefix("w/"),
+        limit: None,
+        is_reverse: false,
+    };
+    let history = |time_of_put| {
+        new()
+            .call(0, Call::Commit(of(put("0"))), Reply::Lost)
+            .put(time_of_put, "1")
+            .call(
+                200,
+                Call::DeleteMany(all.clone()),
+                Reply::Deleted(0, 0, None),
+            )
+            .put(300, "2")
+    };
+    assert_tells_apart(history, 195, 100, "a wrong count");
+}
+
+#[test]
+fn key_of_a_session_counts_until_the_session_may_end() {
+    let session = Session {
+        id: "s".into(),
+        owner: None,
+    };
+    let count = Query::Count {
+        range: Range::prefix("w/"),
+        is_consistent: false,
+    };
+    let history = |time| {
+        let write = Write::Put(KEY.into(), "1".into(), None, Some(session.clone()));
+        new()
+            .call(0, Call::OpenSession(1), Reply::Session("s".into(), 1))
+            .commit(100, of(write), "1")
+            .call(
+                time,
+                Call::Read(count.clone(), None),
+                Reply::Count(0, false),
+            )
+    };
+    assert_tells_apart(history, 1_100, 200, "a wrong count");
+}
+
+#[test]
+fn full_watch_invents_no_time_to_live() {
+    let history = |ttl| {
+        let mut history = new().put(100, "1");
+        let change = |kind, ttl| {
+            vec![Change {
+                kind,
+                row: Row { ttl, ..row("1") },
+            }]
+        };
+        let invented = Option::map(ttl, |seconds| change(ChangeKind::Ttl, Some(seconds)));
+        history.watches.push(Watch {
+            request: WatchRequest {
+                keys: Range::prefix("w/"),
+                start: WatchStart::Now,
+                is_full: true,
+                token: None,
+            },
+            invoked: at(50),
+            begun: at(60),
+            present: Vec::new(),
+            events: [change(ChangeKind::Put, None)]
+                .into_iter()
+                .chain(invented)
+                .collect(),
+        });
+        history
+    };
+    assert_tells_apart(history, None, Some(5), "a watch has a time to live without");
 }

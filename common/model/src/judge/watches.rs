@@ -2,10 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Event, History, Record, Watch};
+use super::{
+    Event, History, Record, Watch,
+    actions::{WATCHED_VALUE_BYTES_MAX, view_of},
+};
 use crate::{
-    api::{Call, Change, ChangeKind, Check, Key, Reply, Transaction, Write},
-    spec::{Now, Store},
+    api::{Call, Change, ChangeKind, Check, Key, Read, Reply, Row, Rows, Transaction, Write},
+    spec::{Now, Store, TtlShown},
 };
 
 /// The beginning of a watch among the events of the history.
@@ -17,7 +20,8 @@ pub(super) struct Cut {
     pub(super) after: Vec<usize>,
 }
 
-/// Checks that the versions of each key increase, and that the checks of each transaction hold in the order of the events.
+/// Checks that the versions of each key increase, and that each transaction has seen the state after the events
+/// before its own.
 pub(super) fn check_order(history: &History) -> Result<(), String> {
     let (mut versions, mut store) = (BTreeMap::new(), Store::default());
     for event in &history.events {
@@ -37,30 +41,53 @@ pub(super) fn check_order(history: &History) -> Result<(), String> {
         if !event.keys().is_sorted_by(|key, next| key < next) {
             return Err(format!("an event is not in the order of its keys: {event}"));
         }
-        if let Some((record, transaction)) = cause(event, history) {
-            // This state has only versions. The search judges the other checks.
-            let mut checks = transaction.checks.iter().filter(|check| {
-                matches!(
-                    check,
-                    Check::Version(..)
-                        | Check::Exists(..)
-                        | Check::Unchanged(..)
-                        | Check::CountAtMost(..)
-                )
-            });
-            if !checks.all(|check| store.holds(check, Now::default())) {
-                return Err(format!(
-                    "the events are in no serial order: {event}\n  of {record}"
-                ));
-            }
+        if let Some((record, transaction)) = cause(event, history)
+            && !has_seen(&store, transaction, &record.reply)
+        {
+            return Err(format!(
+                "the events are in no serial order: {event}\n  of {record}"
+            ));
         }
         store.replay(&event.changes);
     }
     Ok(())
 }
 
+/// Whether the checks and reads of a committed transaction agree with a state that was replayed from events. That state
+/// has neither sessions nor large values.
+fn has_seen(store: &Store, transaction: &Transaction, reply: &Reply) -> bool {
+    let lacks_value = |key: &Key| store.get(key).is_some_and(|entry| entry.value.is_empty());
+    let holds = |check: &Check| match check {
+        Check::Alive(_) => true,
+        Check::Value(key, _) | Check::Bounds(key, ..) if lacks_value(key) => true,
+        _ => store.holds(check, Now::default()),
+    };
+    let results = match reply {
+        Reply::Committed(committed) => &committed.reads[..],
+        _ => &[],
+    };
+    let has_the_versions = |(read, found): (&Read, &Rows)| {
+        let view = view_of(read, found, TtlShown::Never);
+        let stored = view.keys.iter().flat_map(|range| store.range(range));
+        let stored: BTreeSet<_> = stored
+            .map(|(key, entry)| (key, Some(&entry.version)))
+            .collect();
+        stored
+            == found
+                .rows
+                .iter()
+                .map(|row| (&row.key, row.version.as_ref()))
+                .collect()
+    };
+    transaction.checks.iter().all(holds)
+        && transaction.reads.iter().zip(results).all(has_the_versions)
+}
+
 /// The transaction whose response names a version of the event.
-fn cause<'a>(event: &Event, history: &'a History) -> Option<(&'a Record, &'a Transaction)> {
+pub(super) fn cause<'a>(
+    event: &Event,
+    history: &'a History,
+) -> Option<(&'a Record, &'a Transaction)> {
     let put = &event
         .changes
         .iter()
@@ -73,6 +100,8 @@ fn cause<'a>(event: &Event, history: &'a History) -> Option<(&'a Record, &'a Tra
 
 /// Finds the beginning of a watch. For each key it must have the last events of the history.
 pub(super) fn cut(watch: &Watch, history: &History) -> Result<Cut, String> {
+    check_present_keys(watch)?;
+    check_causes_of_ttls(watch, history)?;
     check_expiries(watch)?;
     check_changes_of_ttl(watch, history)?;
     let keys = &watch.request.keys;
@@ -108,7 +137,7 @@ pub(super) fn cut(watch: &Watch, history: &History) -> Result<Cut, String> {
             [] => {}
             [Some(index)] if is_the_event(index) => {
                 if watch.request.is_full {
-                    check_ttls_of_puts(&changes, &history.events[index], history)?;
+                    check_full_puts(&changes, &history.events[index], history)?;
                 }
                 cut.after.push(index);
             }
@@ -135,6 +164,7 @@ fn agree(plain: &Change, other: &Change, is_full: bool) -> bool {
     (plain.kind, &row.key, row.size) == (other.kind, &other_row.key, other_row.size)
         && (is_full || row.version == other_row.version)
         && (row.value == other_row.value || (is_full && row.value.is_none()))
+        && (!is_full || other_row.value.is_some() == other_row.size.is_some())
 }
 
 /// Whether a full watch shows the time to live of a write. Faults may delay the commit, and so shorten the time.
@@ -143,8 +173,8 @@ fn shows_ttl(change: &Change, write: &Write, history: &History) -> bool {
     shown == written || (history.environment.has_faults && shown.is_some() && shown < written)
 }
 
-/// Checks the times to live that a full watch shows for the puts of an event.
-fn check_ttls_of_puts(changes: &[&Change], event: &Event, history: &History) -> Result<(), String> {
+/// Checks the values and the times to live that a full watch shows for the puts of an event.
+fn check_full_puts(changes: &[&Change], event: &Event, history: &History) -> Result<(), String> {
     let Some((record, transaction)) = cause(event, history) else {
         return Ok(());
     };
@@ -153,6 +183,7 @@ fn check_ttls_of_puts(changes: &[&Change], event: &Event, history: &History) -> 
             .iter()
             .find(|change| write.key() == Some(&change.row.key));
         change.is_none_or(|change| match write {
+            Write::Put(_, value, ..) if change.row.value.as_ref() != Some(value) => false,
             Write::Put(.., None) => shows_ttl(change, write, history),
             // The time of the session, or the one that the key has had, may take the place of the write's.
             _ => change.row.ttl.is_some() || (write.ttl().is_none() && write.session().is_none()),
@@ -162,7 +193,8 @@ fn check_ttls_of_puts(changes: &[&Change], event: &Event, history: &History) -> 
         return Ok(());
     }
     Err(format!(
-        "a full watch has a wrong time to live: {changes:?}\n  of {record}"
+        "a full watch has a wrong value or time to live: {:.700}\n  of {record}",
+        format!("{changes:?}")
     ))
 }
 
@@ -230,4 +262,39 @@ fn check_expiries(watch: &Watch) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// Checks that the present keys of an initial watch come in byte order, each with a value unless that is large.
+fn check_present_keys(watch: &Watch) -> Result<(), String> {
+    let has_value = |row: &Row| row.value.is_some() || row.size > Some(WATCHED_VALUE_BYTES_MAX);
+    let present = &watch.present;
+    if present.is_sorted_by(|row, next| row.key < next.key) && present.iter().all(has_value) {
+        return Ok(());
+    }
+    Err(format!(
+        "the present keys lack their order or a value: {watch}"
+    ))
+}
+
+/// Checks that a watch shows a time to live, or its change, only for one of its keys that a call has given one.
+fn check_causes_of_ttls(watch: &Watch, history: &History) -> Result<(), String> {
+    let calls = history.records.iter().map(|record| &record.request.call);
+    let writes = calls
+        .filter_map(Call::transaction)
+        .flat_map(|it| &it.writes);
+    let timed = writes.filter(|write| {
+        write.ttl().is_some() || write.session().is_some() || matches!(write, Write::SetTtl(..))
+    });
+    let timed: BTreeSet<_> = timed.filter_map(Write::key).collect();
+    let lacks_cause = |Change { kind, row }: &&Change| {
+        (*kind == ChangeKind::Ttl || row.ttl.is_some())
+            && !(watch.request.keys.includes(&row.key) && timed.contains(&row.key))
+    };
+    match watch.events.iter().flatten().find(lacks_cause) {
+        Some(change) => Err(format!(
+            "a watch has a time to live without a cause: {:?} in {:?}",
+            change.row.key, watch.request
+        )),
+        None => Ok(()),
+    }
 }

@@ -61,13 +61,17 @@ impl Sessions {
 
     /// Ends a session. Returns `false` if nothing allows that yet.
     pub fn end(&mut self, id: &str, now: Now) -> bool {
-        let may_end = |session: &&mut State| {
+        let may_end = self.may_end(id, now);
+        if let Some(session) = self.0.get_mut(id).filter(|_| may_end) {
+            session.phase = Phase::Ended;
+        }
+        may_end
+    }
+
+    pub(super) fn may_end(&self, id: &str, now: Now) -> bool {
+        self.0.get(id).is_some_and(|session| {
             session.phase != Phase::Open || session.deadline.may_have_passed(now)
-        };
-        let session = self.0.get_mut(id).filter(may_end);
-        session
-            .map(|session| session.phase = Phase::Ended)
-            .is_some()
+        })
     }
 
     pub(super) fn is_alive(&self, id: &str, now: Now) -> bool {

@@ -30,8 +30,10 @@ pub struct Entry {
 }
 
 impl Hash for Entry {
-    /// The version stands for the value, which may be large.
+    /// A value may be large. Its ends tell those of a program apart.
     fn hash<H: Hasher>(&self, state: &mut H) {
+        let (value, end) = (&self.value, self.value.len().min(32));
+        (&value[..end], &value[value.len() - end..]).hash(state);
         (&self.version, &self.expiry, &self.session).hash(state);
     }
 }
@@ -47,11 +49,6 @@ impl Entry {
     pub(crate) fn may_be_due(&self, now: Now) -> bool {
         self.deadline()
             .is_some_and(|deadline| deadline.may_have_passed(now))
-    }
-
-    /// Whether the key may be gone soon without a write.
-    pub(crate) fn may_vanish(&self, now: Now) -> bool {
-        self.session.is_some() || self.may_be_due(now)
     }
 
     pub(super) fn is_due(&self, now: Now) -> bool {
@@ -121,6 +118,12 @@ impl Store {
         following
             .take_while(|(key, _)| key.starts_with(&range.prefix))
             .filter(|(key, _)| range.includes(key))
+    }
+
+    /// Whether a key may be gone soon without a write.
+    pub(crate) fn may_vanish(&self, entry: &Entry, now: Now) -> bool {
+        let session = entry.session.as_ref();
+        entry.may_be_due(now) || session.is_some_and(|id| self.sessions.may_end(id, now))
     }
 
     /// Whether a check holds.

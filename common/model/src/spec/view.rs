@@ -25,6 +25,8 @@ pub enum TtlShown {
     Own,
     /// That of the key or of its session, whichever is less.
     OfCopy,
+    /// One of those two: the server may have read from a snapshot.
+    Either,
 }
 
 impl Store {
@@ -58,6 +60,10 @@ impl Store {
         shown: TtlShown,
         now: Now,
     ) -> Option<&'static str> {
+        if shown == TtlShown::Either {
+            let of_copy = self.difference(entry, row, TtlShown::OfCopy, now);
+            return self.difference(entry, row, TtlShown::Own, now).and(of_copy);
+        }
         let own = entry.expiry.map(|expiry| expiry.deadline.seconds_left(now));
         let of_session = entry.session.as_ref().map(|id| self.sessions.ttl(id));
         let bounds = match (shown, own, of_session) {
