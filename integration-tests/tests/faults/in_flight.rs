@@ -2,7 +2,7 @@
 
 use trandb_integration_tests::{
     eventually,
-    in_process::LoopbackServer,
+    in_process::{InProcessServer, LoopbackServer},
     raw_http::{Connection, Request},
 };
 
@@ -104,4 +104,32 @@ async fn in_flight_limit_rejects_excess_responses() {
         .send_request(&Request::get("/keys/large"))
         .await
         .assert_status(200);
+}
+
+#[tokio::test]
+async fn in_flight_limit_rejects_excess_pages() {
+    let server = InProcessServer::new(&["--in-flight-limit", "7MiB"]);
+    for key in ["p1", "p2"] {
+        let put = Request::put(format!("/keys/{key}"), vec![b'x'; HALF]);
+        server.send_request(&put).await.assert_status(200);
+    }
+    let transaction = |body: &str| {
+        Request::post("/transactions", body).header("content-type", "application/json")
+    };
+    for read in [
+        Request::get("/values?prefix=p"),
+        // These responses are larger than the limit.
+        Request::get("/values?key=p1&key=p2"),
+        transaction(r#"{"reads":[{"prefix":"p"}]}"#),
+    ] {
+        let other_body = server.app.in_flight().try_acquire(HALF as u64);
+        let refusal = server.send_request(&read).await;
+        refusal.assert_problem(503, "overloaded");
+        drop(other_body);
+        server.send_request(&read).await.assert_status(200);
+    }
+    // A refusal would hide that the write has happened.
+    let _other_body = server.app.in_flight().try_acquire(HALF as u64);
+    let taking = transaction(r#"{"reads":[{"key":"p1"}],"writes":[{"op":"delete","key":"p1"}]}"#);
+    server.send_request(&taking).await.assert_status(200);
 }

@@ -37,7 +37,7 @@ pub mod watch;
 
 pub use self::{
     cluster_admin::ClusterAdmin,
-    database::{Database, PresentKeys, ValueWithTtl, Written},
+    database::{Database, PresentKeys, ShownTtl, ValueWithTtl, Written},
     error::Error,
     shards::Shards,
 };

@@ -37,6 +37,12 @@ impl LogTime {
         Self(deadline.0 | if ttl.is_held() { HELD } else { 0 })
     }
 
+    /// The deadline that shows the shorter time to live now, whether it is held or not.
+    pub(crate) fn earlier_deadline(self, one: Option<Self>, other: Option<Self>) -> Option<Self> {
+        let both = one.into_iter().chain(other);
+        both.min_by_key(|deadline| self.ms_until(*deadline))
+    }
+
     /// The milliseconds until `deadline`, or zero. Every time to live that leaves a shard comes from here, so none
     /// shows a hold.
     pub(crate) fn ms_until(self, deadline: Self) -> u64 {

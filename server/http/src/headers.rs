@@ -271,6 +271,18 @@ pub fn reject_conditions(method: &Method, headers: &HeaderMap) -> Result<(), Rej
     }
 }
 
+/// Rejects an id in a deletion of many keys, each copy of which deletes further ones.
+pub fn reject_id(headers: &HeaderMap) -> Result<(), Rejection> {
+    if !headers.contains_key(IDEMPOTENCY_KEY) {
+        return Ok(());
+    }
+    Err(invalid_header(
+        &IDEMPOTENCY_KEY,
+        "is not supported here. To delete a range exactly once, send a transaction with an id and the write \
+         {\"op\":\"delete\",\"prefix\":…}. This request changed nothing",
+    ))
+}
+
 /// Rejects a transaction with unsupported headers.
 pub fn reject_unsupported_in_transaction(headers: &HeaderMap) -> Result<(), Rejection> {
     let conditions = [

@@ -48,7 +48,17 @@ impl InFlightBytes {
 
     /// Reserves `bytes`, unless that exceeds the limit. 0 bytes always fit.
     pub fn try_acquire(self: &Arc<Self>, bytes: u64) -> Option<Permit> {
-        self.try_add(bytes).then(|| Permit {
+        self.try_add(bytes, bytes).then(|| Permit {
+            bytes,
+            counter: Arc::clone(self),
+        })
+    }
+
+    /// Reserves `bytes` for the response to a read of many values, which may be larger than the limit. So half of the
+    /// limit is room enough for any size, and the count exceeds the limit by less than one response.
+    pub fn try_acquire_any_size(self: &Arc<Self>, bytes: u64) -> Option<Permit> {
+        let room = bytes.min(self.limit / 2);
+        self.try_add(bytes, room).then(|| Permit {
             bytes,
             counter: Arc::clone(self),
         })
@@ -63,9 +73,11 @@ impl InFlightBytes {
         }
     }
 
-    fn try_add(&self, bytes: u64) -> bool {
+    /// Adds `bytes` if `room` is free.
+    fn try_add(&self, bytes: u64, room: u64) -> bool {
         // Atomic, so that a rejected reservation never counts against others.
-        let fitting = |now: u64| now.checked_add(bytes).filter(|sum| *sum <= self.limit);
+        let fitting =
+            |now: u64| (now.saturating_add(room) <= self.limit).then(|| now.saturating_add(bytes));
         bytes == 0
             || self
                 .bytes
@@ -78,7 +90,7 @@ impl Permit {
     /// Reserves `bytes` more. Returns `false` and changes nothing if that exceeds the limit.
     #[must_use]
     pub fn try_grow(&mut self, bytes: u64) -> bool {
-        let fits = self.counter.try_add(bytes);
+        let fits = self.counter.try_add(bytes, bytes);
         if fits {
             self.bytes += bytes;
         }

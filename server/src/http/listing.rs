@@ -17,7 +17,7 @@ use trandb_common::{
     limits::{KEY_BYTES_MAX, LIST_LIMIT_DEFAULT, LIST_LIMIT_MAX},
     wire::keys::{KeyCount, KeyPage},
 };
-use trandb_database::{self as database, Database, Shards};
+use trandb_database::{self as database, Database, Shards, ShownTtl};
 use trandb_engine::ListQuery;
 use trandb_http::{ResponseBody, headers, moment::Moment, query, rejection::Rejection, upload};
 use trandb_security::{Principal, forbidden};
@@ -82,15 +82,17 @@ pub(super) async fn list<S: Shards>(
     let (mut listing, moment, has_session_ttls) =
         parse_listing(head.uri.query().unwrap_or_default())?;
     default_prefix(&inner, moment.snapshot, &mut listing.prefix).await?;
-    let (ranges, snapshot) = (readable_ranges(&principal, &listing)?, moment.snapshot);
-    let read = |snapshot| list_ranges(&inner.database, snapshot, &ranges, listing.limit);
+    let ranges = readable_ranges(&principal, &listing)?;
+    let shown = if has_session_ttls {
+        ShownTtl::OfCopy
+    } else {
+        ShownTtl::Own
+    };
+    let read = |snapshot| list_ranges(&inner.database, snapshot, &ranges, listing.limit, shown);
     let (mut page, consistent) = moment
         .read(&inner.database, &listing, read, |page| page.next.clone())
         .await?;
     page.consistent = consistent;
-    if has_session_ttls && snapshot.is_none() {
-        inner.database.add_session_ttls(&mut page.keys).await?;
-    }
     json_response(&inner, &page)
 }
 
@@ -194,6 +196,7 @@ async fn list_ranges<S: Shards>(
     snapshot: Option<SnapshotId>,
     ranges: &[ListQuery],
     limit: usize,
+    shown: ShownTtl,
 ) -> Result<KeyPage, database::Error> {
     let mut keys = Vec::new();
     for range in ranges {
@@ -201,7 +204,7 @@ async fn list_ranges<S: Shards>(
             limit: limit - keys.len(),
             ..range.clone()
         };
-        keys.extend(database.list_in(snapshot, rest).await?.keys);
+        keys.extend(database.list_in(snapshot, rest, shown).await?.keys);
         if keys.len() == limit {
             break;
         }

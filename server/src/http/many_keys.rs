@@ -23,6 +23,7 @@ use trandb_http::{
     ResponseBody,
     commit::{key_value, range_page},
     commit_request::Format,
+    encode::{encode_read_response, encode_response},
     headers, query,
     rejection::Rejection,
 };
@@ -32,7 +33,7 @@ use utoipa::ToSchema;
 use super::{
     Inner,
     listing::{RangeParameters, default_prefix, parse_limit, parse_limit_up_to, parse_range},
-    transactions::{encode_response, refusal},
+    transactions::refusal,
 };
 
 #[utoipa::path(
@@ -91,7 +92,7 @@ pub(super) async fn get<S: Shards>(
         let values = keys.zip(found).map(key_value).collect();
         Values::Keys(KeyValues { values })
     };
-    Ok(encode_response(&inner, Format::Json, &values))
+    encode_read_response(&inner.in_flight, Format::Json, &values)
 }
 
 /// Runs a transaction that only reads, and returns the values of its keys or the page of its range.
@@ -181,7 +182,7 @@ fn parse_read(query: &str) -> Result<(TransactionOps, Predicates, Option<Snapsho
 #[utoipa::path(
     delete, path = "/keys", tag = "keys", operation_id = "delete_many",
     summary = "Delete the keys of a prefix or a range",
-    description = "Deletes the first `limit` keys in one transaction. Repeat it until `remaining` is 0.",
+    description = "Lists the first `limit` keys, and deletes those in one transaction. Repeat it until `remaining` is 0.",
     params(
         RangeParameters,
         ("limit" = Option<usize>, Query, minimum = 1, maximum = 1000, description = "Keys per request, 1,000 by default"),
@@ -197,6 +198,7 @@ pub(super) async fn delete<S: Shards>(
     head: request::Parts,
 ) -> Result<Response<ResponseBody>, Rejection> {
     headers::reject_conditions(&head.method, &head.headers)?;
+    headers::reject_id(&head.headers)?;
     let (range, is_dry_run) = parse_deletion(head.uri.query().unwrap_or_default())?;
     if let Some(problem) = principal.prefix_refusal(Right::Update, &range.prefix) {
         return Err(problem.into());
@@ -236,7 +238,7 @@ pub(super) async fn delete<S: Shards>(
             error => error.into(),
         })?;
     }
-    Ok(encode_response(&inner, Format::Json, &result))
+    Ok(encode_response(&inner.in_flight, Format::Json, &result))
 }
 
 pub(super) fn deletion_unknown() -> Rejection {

@@ -13,10 +13,13 @@ use trandb_common::{
     wire::sessions::{LiveSession, SessionRequest},
 };
 use trandb_database::{Error, Shards};
-use trandb_http::{ResponseBody, commit_request::Format, id_in_path, json, rejection::Rejection};
+use trandb_http::{
+    ResponseBody, commit_request::Format, encode::encode_response, id_in_path, json,
+    rejection::Rejection,
+};
 use trandb_security::Principal;
 
-use super::{Inner, transactions::encode_response};
+use super::Inner;
 
 #[utoipa::path(
     post, path = "/sessions", tag = "sessions", operation_id = "open_session",
@@ -38,7 +41,7 @@ pub(super) async fn open<S: Shards>(
         .open_session(principal.session_owner(), ttl)
         .await;
     Ok(encode_response(
-        &inner,
+        &inner.in_flight,
         Format::Json,
         &LiveSession::from(session.map_err(as_repeatable)?),
     ))
@@ -63,7 +66,7 @@ pub(super) async fn renew<S: Shards>(
         .await
         .map_err(as_repeatable)?;
     Ok(encode_response(
-        &inner,
+        &inner.in_flight,
         Format::Json,
         &LiveSession::from(session),
     ))

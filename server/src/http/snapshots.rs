@@ -13,10 +13,13 @@ use trandb_common::{
 };
 use trandb_database::{Error, Shards, watch::cursor_text};
 use trandb_engine::ViewError;
-use trandb_http::{ResponseBody, commit_request::Format, id_in_path, json, rejection::Rejection};
+use trandb_http::{
+    ResponseBody, commit_request::Format, encode::encode_response, id_in_path, json,
+    rejection::Rejection,
+};
 use trandb_security::{Principal, Right};
 
-use super::{Inner, listing::parse_prefix, transactions::encode_response};
+use super::{Inner, listing::parse_prefix};
 
 #[utoipa::path(
     post, path = "/snapshots", tag = "snapshots", operation_id = "open_snapshot",
@@ -42,7 +45,7 @@ pub(super) async fn open<S: Shards>(
     let snapshot = inner.database.snapshots().open(prefix, ttl).await?;
     let opened = OpenedSnapshot::new(snapshot.id(), cursor_text(snapshot.cursor()), ttl);
     snapshot.keep();
-    Ok(encode_response(&inner, Format::Json, &opened))
+    Ok(encode_response(&inner.in_flight, Format::Json, &opened))
 }
 
 #[utoipa::path(
@@ -57,7 +60,7 @@ pub(super) async fn end<S: Shards>(
     head: request::Parts,
 ) -> Result<StatusCode, Rejection> {
     let (snapshots, snapshot) = (inner.database.snapshots(), id_in_path(&head)?);
-    match snapshots.prefix(snapshot).await {
+    match snapshots.prefix_of_remains(snapshot).await {
         Ok(prefix) => match principal.prefix_refusal(Right::Read, &prefix) {
             Some(problem) => return Err(problem.into()),
             None => snapshots.end(snapshot).await?,

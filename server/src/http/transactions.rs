@@ -1,23 +1,15 @@
 //! `POST /transactions`, `GET /transactions/{id}`, `POST /transactions/{id}/abort`.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
 use axum::{
     Extension,
     extract::{Request, State},
 };
-use http::{
-    HeaderMap, HeaderValue, Response,
-    header::{CACHE_CONTROL, CONTENT_TYPE},
-    request,
-};
-use serde::Serialize;
+use http::{Response, request};
 use trandb_common::{
     ErrorCode, Problem, TransactionId,
-    wire::transaction::{
-        CBOR_CONTENT_TYPE, Decision, JSON_CONTENT_TYPE, Status, TransactionRequest,
-        TransactionResponse,
-    },
+    wire::transaction::{Decision, Status, TransactionRequest, TransactionResponse},
 };
 use trandb_database::{
     Shards,
@@ -27,6 +19,7 @@ use trandb_engine::ValidTransaction;
 use trandb_http::{
     RequestBody, ResponseBody,
     commit_request::{Format, parse_body, parse_commit_head},
+    encode::{encode_read_response, encode_response},
     headers,
     in_flight::Permit,
     rejection::Rejection,
@@ -87,7 +80,11 @@ pub(super) async fn commit<S: Shards>(
     match committed {
         Ok(committed) => {
             let response = trandb_http::commit::response(&body, committed);
-            Ok(encode_response(&inner, head.format, &response))
+            if has_id || body.has_writes() {
+                Ok(encode_response(&inner.in_flight, head.format, &response))
+            } else {
+                encode_read_response(&inner.in_flight, head.format, &response)
+            }
         }
         Err(error) => Err(trandb_http::commit::rejection(&body, has_id, error)),
     }
@@ -121,45 +118,6 @@ fn body_too_large(limit: u64, actual: Option<u64>) -> Rejection {
     problem.into()
 }
 
-/// Serializes a response. Its bytes count as in flight.
-pub(super) fn encode_response<S>(
-    inner: &Inner<S>,
-    format: Format,
-    body: &impl Serialize,
-) -> Response<ResponseBody> {
-    // Keys, numbers and bytes: serialization cannot fail.
-    let (headers, bytes) = match format {
-        Format::Json => {
-            let mut bytes = Vec::with_capacity(RESPONSE_CAPACITY);
-            let _ = serde_json::to_writer(&mut bytes, body);
-            (&JSON_HEADERS, bytes)
-        }
-        Format::Cbor => (
-            &CBOR_HEADERS,
-            minicbor_serde::to_vec(body).unwrap_or_default(),
-        ),
-    };
-    // The transaction is already decided, so its response counts even above the limit.
-    let permit = inner.in_flight.force_acquire(bytes.len() as u64);
-    let mut response = Response::new(ResponseBody::buffered(bytes, permit));
-    *response.headers_mut() = HeaderMap::clone(headers);
-    response
-}
-
-/// Typical size of a JSON response to a small transaction, in bytes.
-const RESPONSE_CAPACITY: usize = 512;
-
-// Header templates: cloning is faster than inserting.
-static JSON_HEADERS: LazyLock<HeaderMap> = LazyLock::new(|| response_headers(JSON_CONTENT_TYPE));
-static CBOR_HEADERS: LazyLock<HeaderMap> = LazyLock::new(|| response_headers(CBOR_CONTENT_TYPE));
-
-fn response_headers(content_type: &'static str) -> HeaderMap {
-    HeaderMap::from_iter([
-        (CONTENT_TYPE, HeaderValue::from_static(content_type)),
-        (CACHE_CONTROL, HeaderValue::from_static("no-store")),
-    ])
-}
-
 #[utoipa::path(
     get, path = "/transactions/{id}", tag = "transactions", operation_id = "transaction_status",
     summary = "Outcome of a transaction",
@@ -184,7 +142,11 @@ pub(super) async fn status<S: Shards>(
             ));
         }
     };
-    Ok(encode_response(&inner, Format::Json, &Status { outcome }))
+    Ok(encode_response(
+        &inner.in_flight,
+        Format::Json,
+        &Status { outcome },
+    ))
 }
 
 #[utoipa::path(
@@ -206,7 +168,11 @@ pub(super) async fn abort<S: Shards>(
     let id = parse_id(&head)?;
     let status = inner.database.abort_transaction(id).await;
     let outcome = decision(status.map_err(|error| status_unknown(&error))?);
-    Ok(encode_response(&inner, Format::Json, &Status { outcome }))
+    Ok(encode_response(
+        &inner.in_flight,
+        Format::Json,
+        &Status { outcome },
+    ))
 }
 
 /// The error for a transaction whose outcome the reachable shards do not know.

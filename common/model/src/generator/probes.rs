@@ -69,6 +69,12 @@ pub(super) const MISTAKES: &[Probe] = &[
     ),
     with_header(
         "DELETE /keys?prefix=w%2F",
+        "idempotency-key",
+        "0199c2f4-5d1e-7c3a-9a41-2f60c1f0a7d2",
+        &["invalid_header"],
+    ),
+    with_header(
+        "DELETE /keys?prefix=w%2F",
         "if-match",
         "*",
         &["invalid_header"],

@@ -23,7 +23,7 @@ use trandb_engine::{
 use trandb_trace::{Instrument as _, Stage};
 
 use self::key_wait::KeyWait;
-pub use self::present_keys::PresentKeys;
+pub use self::{present_keys::PresentKeys, ranges::ShownTtl};
 use crate::{
     backup::{BackupError, BackupReader},
     cluster_admin::ClusterAdmin,

@@ -40,28 +40,52 @@ const CONSISTENT_OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 /// The lifetime of the change logs for one attempt.
 const CONSISTENT_LIFETIME: Duration = Duration::from_secs(5);
 
+/// The time to live that a listing shows for a key of a session.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ShownTtl {
+    /// The key's own one, if it has any.
+    Own,
+    /// That of a copy of the key: at most the session's.
+    OfCopy,
+}
+
 impl<S: Shards> Database<S> {
     /// Returns a page of keys from all shards.
     ///
     /// Any shard may contain the whole page, so each is asked for a full page, but only for keys before
     /// the last one found so far. With n shards, about log n pages are read in total.
     pub async fn list(&self, listing: ListQuery) -> Result<KeyPage, Error> {
+        self.list_now(listing, ShownTtl::Own).await
+    }
+
+    async fn list_now(&self, listing: ListQuery, shown: ShownTtl) -> Result<KeyPage, Error> {
+        if shown == ShownTtl::OfCopy && !speaks(self.shards(), protocol::TRUE_TTLS) {
+            return Err(Error::NoSessionTtls);
+        }
         if listing.reverse || listing.start.is_some() {
             self.check_key_features()?;
         }
         in_one_layout(self.shards(), |layout| {
-            self.list_shards(layout, listing.clone())
+            self.list_shards(layout, listing.clone(), shown)
         })
         .await
     }
 
-    async fn list_shards(&self, layout: Layout, mut listing: ListQuery) -> Result<KeyPage, Error> {
+    async fn list_shards(
+        &self,
+        layout: Layout,
+        mut listing: ListQuery,
+        shown: ShownTtl,
+    ) -> Result<KeyPage, Error> {
         await_commits(self.shards(), &listing, LOCK_WAIT_MAX).await?;
         listing.now = self.now();
         let deadline = Instant::now() + LOCK_WAIT_MAX;
         let mut keys = Vec::new();
         for shard in layout.shards() {
-            keys.extend(self.shards.list(shard, &listing, deadline).await?);
+            keys.extend(match shown {
+                ShownTtl::Own => self.shards.list(shard, &listing, deadline).await?,
+                ShownTtl::OfCopy => self.shards.list_copies(shard, &listing, deadline).await?,
+            });
             keys.sort_unstable_by(|a, b| listing.order(&a.key, &b.key));
             keys.truncate(listing.limit);
             if keys.len() == listing.limit {
@@ -76,18 +100,19 @@ impl<S: Shards> Database<S> {
         Ok(key_page(keys, listing.limit))
     }
 
-    /// Like [`list`](Self::list), from a snapshot if there is one.
+    /// Like [`list`](Self::list), from a snapshot if there is one. A snapshot always has the times of copies.
     pub async fn list_in(
         &self,
         snapshot: Option<SnapshotId>,
         listing: ListQuery,
+        shown: ShownTtl,
     ) -> Result<KeyPage, Error> {
         match snapshot {
             Some(snapshot) => Ok(key_page(
                 self.snapshots.list(snapshot, &listing).await?,
                 listing.limit,
             )),
-            None => self.list(listing).await,
+            None => self.list_now(listing, shown).await,
         }
     }
 

@@ -18,11 +18,10 @@ use tokio::time::{Instant, sleep, timeout};
 use trandb_common::{
     SessionId, SessionOwner, Ttl,
     limits::{ATTEMPT_GRACE, LOCK_WAIT_MAX, TRANSACTION_TIMEOUT_DEFAULT},
-    wire::keys::KeyInfo,
 };
 use trandb_engine::{
-    Check, Command, Layout, Query, QueryReply, Refusal, Reply, SessionCommand, SessionQuery,
-    SessionReply, SessionState, SessionStep, ShardId, ValidTransaction,
+    Check, Command, Query, QueryReply, Refusal, Reply, SessionCommand, SessionQuery, SessionReply,
+    SessionState, SessionStep, ShardId, ValidTransaction,
 };
 
 use crate::{
@@ -51,35 +50,6 @@ const ORPHAN_INTERVAL: Duration = Duration::from_secs(10);
 const ORPHAN_BATCH: usize = 1024;
 
 impl<S: Shards> Database<S> {
-    /// Limits the `ttl` of each listed key that belongs to a session to the session's time to live, as a snapshot does.
-    pub async fn add_session_ttls(&self, keys: &mut [KeyInfo]) -> Result<(), Error> {
-        if !speaks(self.shards(), protocol::TRUE_TTLS) {
-            return Err(Error::NoSessionTtls);
-        }
-        let (listed, deadline) = (&*keys, sync::Instant::now() + LOCK_WAIT_MAX);
-        let sessions_in = |layout: Layout, shard| async move {
-            let here: Vec<_> = (0..listed.len())
-                .filter(|at| layout.route(&listed[*at].key) == shard)
-                .collect();
-            let versions = here.iter().map(|at| listed[*at].version).collect();
-            let query = Query::Sessions(SessionQuery::OfValues(versions));
-            match self.shards.query(shard, &query, deadline).await? {
-                QueryReply::Sessions(SessionReply::OfValues(sessions)) => {
-                    Ok(here.into_iter().zip(sessions))
-                }
-                _ => Err(Error::ShardUnavailable),
-            }
-        };
-        let found = in_one_layout(self.shards(), |layout| {
-            try_join_all(layout.shards().map(move |shard| sessions_in(layout, shard)))
-        });
-        for (at, session) in found.await?.into_iter().flatten() {
-            let of_session = session.map(SessionId::ttl);
-            keys[at].ttl = keys[at].ttl.into_iter().chain(of_session).min();
-        }
-        Ok(())
-    }
-
     /// Opens a session that ends `ttl` after its last renewal.
     pub async fn open_session(&self, owner: SessionOwner, ttl: Ttl) -> Result<SessionId, Error> {
         let session = SessionId::new(self.transactions.context().random(), owner, ttl);

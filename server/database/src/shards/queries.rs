@@ -3,7 +3,7 @@
 use trandb_common::{Key, TransactionId};
 use trandb_engine::{
     AttemptId, BackupPage, Command, ListQuery, ListedEntry, LogTime, Query, QueryReply, Reply,
-    ShardId, TransactionStatus, Unresolved,
+    SessionQuery, SessionReply, ShardId, TransactionStatus, Unresolved,
 };
 
 use super::{ShardError, Shards};
@@ -43,6 +43,22 @@ pub trait ShardQueries: Shards {
         async move {
             match self.query(shard, &query, deadline).await? {
                 QueryReply::List(keys) => Ok(keys),
+                _ => Err(ShardError::Unavailable),
+            }
+        }
+    }
+
+    /// Like [`list`](Self::list), with the times to live of copies.
+    fn list_copies(
+        &self,
+        shard: ShardId,
+        range: &ListQuery,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<Vec<ListedEntry>, ShardError>> + Send {
+        let query = Query::Sessions(SessionQuery::List(Box::new(range.clone())));
+        async move {
+            match self.query(shard, &query, deadline).await? {
+                QueryReply::Sessions(SessionReply::List(keys)) => Ok(keys),
                 _ => Err(ShardError::Unavailable),
             }
         }

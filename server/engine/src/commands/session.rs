@@ -11,9 +11,9 @@
 //! 4. [`Remove`](SessionStep::Remove) forgets the session.
 
 use serde::{Deserialize, Serialize};
-use trandb_common::{Key, SessionId, Version};
+use trandb_common::{Key, SessionId};
 
-use crate::{Check, LogTime};
+use crate::{Check, ListQuery, ListedEntry, LogTime};
 
 /// A step of a session. Each may be repeated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -72,8 +72,8 @@ pub enum SessionQuery {
     Unknown(Vec<SessionId>),
     /// Lists a session's keys in this shard. Replies: [`SessionReply::Keys`] or [`SessionReply::Joining`].
     Keys(SessionId),
-    /// Finds the session of each of these values. Reply: [`SessionReply::OfValues`].
-    OfValues(Vec<Version>),
+    /// Lists the selected keys with the times to live of their copies. Reply: [`SessionReply::List`].
+    List(Box<ListQuery>),
     /// Finds keys of sessions whose copies need more time. Reply: [`SessionReply::Renewals`].
     Renewals(Box<Renewals>),
 }
@@ -120,8 +120,8 @@ pub enum SessionReply {
     Keys(Vec<Check>),
     /// A write under the session is prepared. Ask again after its finalize.
     Joining,
-    /// The session of each value; `None` for a value that has none, or was replaced.
-    OfValues(Vec<Option<SessionId>>),
+    /// The listed keys.
+    List(Vec<ListedEntry>),
     /// The keys with the milliseconds that their copies have left, and the `after` of the next page if there is one.
     Renewals(Vec<(Key, u64)>, Option<SessionId>),
 }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use trandb_common::{
-    Key, SessionId, Version,
+    Key, SessionId,
     limits::SESSION_KEYS_MAX,
     predicate::{Predicates, ValueTest},
 };
@@ -148,7 +148,7 @@ impl Shard {
     ) -> Option<LogTime> {
         let session = self.members.session_of(counter);
         let of_session = session.map(|session| now.after(session.ttl().into()));
-        deadline.into_iter().chain(of_session).min()
+        now.earlier_deadline(deadline, of_session)
     }
 
     /// Returns the keys of the sessions whose turn has come, as [`SessionReply::Renewals`].
@@ -198,9 +198,13 @@ impl Shard {
                     .filter(|one| !self.sessions.all().contains_key(one))
                     .collect()
             }
-            SessionQuery::OfValues(versions) => {
-                let session = |version: &Version| self.members.session_of(version.counter);
-                return SessionReply::OfValues(versions.iter().map(session).collect());
+            SessionQuery::List(listing) => {
+                let mut rows = self.list(listing);
+                for row in &mut rows {
+                    let session = self.members.session_of(row.version.counter);
+                    row.ttl = row.ttl.into_iter().chain(session.map(SessionId::ttl)).min();
+                }
+                return SessionReply::List(rows);
             }
             SessionQuery::Renewals(renewals) => return self.renewals(renewals),
             SessionQuery::Keys(session) => {

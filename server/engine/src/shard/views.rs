@@ -138,7 +138,7 @@ impl Shard {
         holder
     }
 
-    /// Removes the keys of `range` that were due when the lock round began. Returns an attempt that has kept one.
+    /// Removes the keys of `range` that were due when the request began. Returns an attempt that has kept one.
     ///
     /// The removal passes the locks that are not granted yet. Otherwise two rounds would wait for each other.
     fn expire_for_view(&mut self, ticket: Ticket, range: &KeyRange) -> Option<AttemptId> {
@@ -295,7 +295,7 @@ impl Shard {
         let ttl_of_former_session = changes.session_ttls();
         move |entry| {
             let former = ttl_of_former_session(entry.counter).map(|ttl| opened.after(ttl.into()));
-            let deadline = entry.deadline.into_iter().chain(former).min();
+            let deadline = opened.earlier_deadline(entry.deadline, former);
             self.with_session_deadline(entry.with_deadline(deadline), opened)
         }
     }

@@ -44,9 +44,8 @@ impl OptimisticRead {
     /// Returns `None` if `body` has writes, or conditions on values.
     pub fn new(body: &ValidTransaction, shards: impl Into<Layout>) -> Option<Self> {
         let shards = shards.into();
-        let needs_locks =
-            |all: &Arc<Predicates>| !(all.conditions.is_empty() && all.range_deletes.is_empty());
-        if !body.operations().writes.is_empty() || body.predicates().is_some_and(needs_locks) {
+        let has_conditions = |all: &Arc<Predicates>| !all.conditions.is_empty();
+        if body.has_writes() || body.predicates().is_some_and(has_conditions) {
             return None;
         }
         let mut parts = body.parts(shards);

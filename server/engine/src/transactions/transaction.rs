@@ -178,6 +178,12 @@ impl ValidTransaction {
         self.predicates().is_some_and(|all| all.has_ranges())
     }
 
+    /// Whether the transaction may change a key.
+    pub fn has_writes(&self) -> bool {
+        let deletes_ranges = |all: &Arc<Predicates>| !all.range_deletes.is_empty();
+        !self.operations.writes.is_empty() || self.predicates().is_some_and(deletes_ranges)
+    }
+
     /// Whether the transaction returns more than the versions of its writes.
     pub fn has_results(&self) -> bool {
         let returns_ranges =

@@ -215,7 +215,7 @@ impl ShardRequest {
                 if matches!(
                     **query,
                     Query::SkippedTime
-                        | Query::Sessions(SessionQuery::OfValues(_) | SessionQuery::Renewals(_))
+                        | Query::Sessions(SessionQuery::List(_) | SessionQuery::Renewals(_))
                 ) =>
             {
                 Some(protocol::TRUE_TTLS)
@@ -270,6 +270,7 @@ impl ShardRequest {
             Self::List(range) => Some(range),
             Self::Query(query) => match &**query {
                 Query::Count(range) => Some(range),
+                Query::Sessions(SessionQuery::List(range)) => Some(range),
                 _ => None,
             },
             _ => None,

@@ -356,7 +356,7 @@ fn queries(now: LogTime) -> Vec<(u16, Query)> {
         (4, Query::Count(all())),
         (9, Query::View(AttemptId(9), Box::new(ViewRead::Prefix))),
         (9, Query::Sessions(SessionQuery::Keys(9.into()))),
-        (12, Query::Sessions(SessionQuery::OfValues(Vec::new()))),
+        (12, Query::Sessions(SessionQuery::List(Box::new(all())))),
         (12, Query::SkippedTime),
         (4, Query::LogEnd),
         (
