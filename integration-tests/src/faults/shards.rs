@@ -217,7 +217,7 @@ impl FaultInjector {
         };
         let mut crashed = self.crashed.lock().unwrap_or_else(PoisonError::into_inner);
         // Any node may send the `End` of an open snapshot.
-        let may_crash = matches!(view.step, ViewStep::Lock { .. } | ViewStep::Open(_));
+        let may_crash = matches!(view.step, ViewStep::LockWithAge { .. } | ViewStep::Open(_));
         if may_crash
             && self.occurs(self.faults.coordinator_crash_percent)
             && crashed.insert(view.view)

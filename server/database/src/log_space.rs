@@ -9,7 +9,7 @@
 //! The rest is for the entries of other leaders, and for elections. The journal holds the space for
 //! those snapshots ([`Journal::hold_reserve`]), so only values are ever refused for long.
 
-use trandb_engine::{Command, SessionStep, Shard, ViewStep};
+use trandb_engine::{Command, SessionStep, Shard};
 use trandb_storage::{DiskFull, Journal};
 
 /// The part of a segment that writes of values leave, even before the disk is known to be full.
@@ -39,7 +39,7 @@ pub fn reserve_divisor(journal: &Journal, command: &Command) -> Result<u64, Disk
         Command::Prepare(_) | Command::Commit(_) | Command::Enqueue { .. } | Command::Batch(_) => {
             true
         }
-        Command::View(view) => matches!(view.step, ViewStep::Lock { .. }),
+        Command::View(view) => view.step.locked_prefix().is_some(),
         Command::Session(session) => matches!(session.step, SessionStep::Open(_)),
         command => command.key().is_some(),
     };

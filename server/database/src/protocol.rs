@@ -19,7 +19,7 @@
 //! | 9 | the snapshots and sessions of clients |
 //! | 10 | commands that wait at a gate; a leader's reads see all that its followers have applied; a moving shard has its packed size; change logs filter their pages |
 //! | 11 | another number of replicas; full change logs; splits of shards |
-//! | 12 | held times to live; queries for the skipped time, and for the times to live of the keys of sessions |
+//! | 12 | held times to live; locks of snapshots that keep their age; queries for the skipped time, for due keys that a lock keeps, and for listings with the times of sessions |
 
 use std::fmt;
 
@@ -115,6 +115,9 @@ pub const SPLITS: ProtocolVersion = ProtocolVersion(11);
 
 /// The first version in which every copy of a key can have its true time to live.
 pub const TRUE_TTLS: ProtocolVersion = ProtocolVersion(12);
+
+/// The first version in which listings and snapshots agree with transactions on the moment of an expiry.
+pub const KEPT_KEYS: ProtocolVersion = ProtocolVersion(12);
 
 /// The versions that this release speaks.
 pub const SUPPORTED: VersionRange = VersionRange {

@@ -104,7 +104,7 @@ pub use commands::{
     failed_predicate::FailedPredicate,
     listing::{ListQuery, ListedEntry},
     observation::{Observation, RangeObservation, Unsettled},
-    query::{Prefixes, Query, QueryReply, Unresolved},
+    query::{Expiries, Prefixes, Query, QueryReply, Unresolved},
     reply::{
         Decision, HomeDecision, InDoubtAttempt, PartVersions, ReadReply, Refusal, Reply,
         TransactionStatus, UnfinalizedCommit,

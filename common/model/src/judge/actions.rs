@@ -129,13 +129,20 @@ impl Fact<'_> {
         }
     }
 
-    /// Checks the fact. `has_happened` tells that for each event.
+    /// Checks the fact. `has_happened` tells that for each of the `events`.
     pub(super) fn check(
         &self,
         store: &Store,
-        has_happened: &[bool],
+        (events, has_happened): (&[Event], &[bool]),
         now: Now,
     ) -> Result<(), String> {
+        // A read that leaves out such a key comes after its expiry. Only a write may replace a due key without one.
+        let awaits_expiry = |key: &Key| {
+            let coming = events.iter().zip(has_happened).filter(|(_, has)| !**has);
+            let mut changes = coming.flat_map(|(event, _)| &event.changes);
+            let next = changes.find(|change| change.row.key == *key);
+            next.is_some_and(|change| change.kind == ChangeKind::Expire)
+        };
         if let Some(key) = self
             .keys()
             .iter()
@@ -144,10 +151,19 @@ impl Fact<'_> {
             return Err(format!("a response depends on the expired key {key:?}"));
         }
         let (holds, anomaly) = match self {
-            Self::Shows(view) => return store.compare(view, now),
+            Self::Shows(view) => {
+                store.compare(view, now)?;
+                let stored = view.keys.iter().flat_map(|range| store.range(range));
+                let mut due = stored.filter(|(_, entry)| entry.may_be_due(now));
+                let is_shown = |key: &Key| view.rows.iter().any(|row| row.key == *key);
+                (
+                    due.all(|(key, _)| is_shown(key) || !awaits_expiry(key)),
+                    "a read lacks a key before its expiry",
+                )
+            }
             Self::ShownBy(record, fact) => {
                 return fact
-                    .check(store, has_happened, now)
+                    .check(store, (events, has_happened), now)
                     .map_err(|anomaly| format!("{anomaly}: {record}"));
             }
             Self::HasVersion(key, version) => (
@@ -157,7 +173,7 @@ impl Fact<'_> {
             Self::HasCount(ranges, count) => {
                 let entries = || ranges.iter().flat_map(|range| store.range(range));
                 let certain = entries()
-                    .filter(|(_, entry)| !entry.may_be_due(now))
+                    .filter(|(key, entry)| !entry.may_be_due(now) || awaits_expiry(key))
                     .count();
                 (
                     (certain..=entries().count()).contains(count),

@@ -177,9 +177,10 @@ impl Search<'_> {
             unreachable!("no observation");
         };
         let now = self.time_of(step, None);
+        let events = (&self.history.events[..], &state.has_happened[..]);
         facts
             .iter()
-            .try_for_each(|fact| fact.check(&state.store, &state.has_happened, now))
+            .try_for_each(|fact| fact.check(&state.store, events, now))
     }
 
     fn time_of(&self, step: &Step<'_>, event: Option<&Event>) -> Now {

@@ -14,7 +14,10 @@ use super::{
     watches::{Cut, cause, cut},
 };
 use crate::{
-    api::{Call, Check, Id, Key, Page, Problem, Query, Range, Read, Reply, Rows, WatchStart},
+    api::{
+        Call, ChangeKind, Check, Id, Key, Page, Problem, Query, Range, Read, Reply, Rows,
+        WatchStart,
+    },
     spec::{TtlShown, View},
 };
 
@@ -170,7 +173,7 @@ impl<'a> Splitter<'a> {
         match (&record.request.call, &record.reply) {
             (Call::Read(query, None), _) => self.add_read(record, query),
             (Call::OpenSnapshot(..), Reply::Snapshot(id, _)) => self.add_snapshot(record, id)?,
-            (Call::DeleteMany(page), _) => self.add_deletion(record, page),
+            (Call::DeleteMany(page), _) => self.add_deletion(record, page)?,
             (Call::OpenSession(ttl), Reply::Session(id, _)) => {
                 self.add(record, Action::OpenSession(id, *ttl));
             }
@@ -263,9 +266,22 @@ impl<'a> Splitter<'a> {
         Ok(())
     }
 
-    fn add_deletion(&mut self, record: &'a Record, page: &Page) {
+    fn add_deletion(&mut self, record: &'a Record, page: &Page) -> Result<(), String> {
         match &record.reply {
             Reply::Deleted(deleted, remaining, next) => {
+                let covered = page.covered(next.as_ref());
+                let events = self.history.events.iter();
+                let later = events.filter(|event| record.invoked < event.arrived);
+                let removed: BTreeSet<_> = later
+                    .flat_map(|event| &event.changes)
+                    .filter(|change| {
+                        change.kind != ChangeKind::Put && covered.includes(&change.row.key)
+                    })
+                    .map(|change| &change.row.key)
+                    .collect();
+                if removed.len() < *deleted {
+                    return Err(format!("a deletion counts keys that stay: {record}"));
+                }
                 let ranges = vec![page.range.clone()];
                 let restless = self.restless(record, &ranges);
                 self.add(
@@ -277,7 +293,7 @@ impl<'a> Splitter<'a> {
                     )]),
                 );
                 let deletion = Deletion {
-                    range: page.covered(next.as_ref()),
+                    range: covered,
                     limit: *deleted,
                     restless: Some(restless),
                 };
@@ -293,6 +309,7 @@ impl<'a> Splitter<'a> {
             }
             _ => {}
         }
+        Ok(())
     }
 
     fn add_watch(&mut self, watch: &'a Watch) -> Result<(), String> {

@@ -511,3 +511,45 @@ fn full_watch_invents_no_time_to_live() {
     };
     assert_tells_apart(history, None, Some(5), "a watch has a time to live without");
 }
+
+#[test]
+fn deletion_counts_only_keys_that_go() {
+    let all = Page {
+        range: Range::prefix("w/"),
+        limit: None,
+        is_reverse: false,
+    };
+    let history = |has_event| {
+        let deletion = Call::DeleteMany(all.clone());
+        let history = new()
+            .put(0, "1")
+            .call(100, deletion, Reply::Deleted(1, 0, None));
+        if has_event {
+            history.removal(111, ChangeKind::Delete)
+        } else {
+            history
+        }
+    };
+    assert_tells_apart(history, true, false, "a deletion counts keys that stay");
+}
+
+/// Both reads may be before the deadline or after it.
+#[test]
+fn key_that_a_count_has_missed_stays_gone() {
+    let ttl = Some(Ttl {
+        seconds: 1,
+        is_held: false,
+    });
+    let count = Query::Count {
+        range: Range::prefix("w/"),
+        is_consistent: true,
+    };
+    let history = |value| {
+        new()
+            .commit(0, of(Write::Put(KEY.into(), "1".into(), ttl, None)), "1")
+            .call(991, Call::Read(count.clone(), None), Reply::Count(0, true))
+            .read(1_002, None, value)
+            .removal(1_100, ChangeKind::Expire)
+    };
+    assert_tells_apart(history, None, Some("1"), "a read has a key too many");
+}

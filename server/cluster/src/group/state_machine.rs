@@ -154,7 +154,9 @@ impl StateMachine for Shard {
             Command::Batch(batch) => batch.bytes(),
             Command::Split(step) => usize::try_from(step.bytes()).unwrap_or(usize::MAX / 2),
             Command::View(view) => match &view.step {
-                ViewStep::Lock { prefix, .. } => prefix.len(),
+                ViewStep::Lock { prefix, .. } | ViewStep::LockWithAge { prefix, .. } => {
+                    prefix.len()
+                }
                 ViewStep::Open(_) | ViewStep::End => 0,
             },
             Command::Finalize(_)

@@ -16,7 +16,9 @@ use trandb_common::{
     limits::{LOCK_WAIT_MAX, SNAPSHOT_TTL_DEFAULT},
     wire::keys::{KeyInfo, KeyPage},
 };
-use trandb_engine::{Command, Layout, ListQuery, ListedEntry, Query, QueryReply};
+use trandb_engine::{
+    Command, Expiries, Layout, ListQuery, ListedEntry, LogTime, Query, QueryReply,
+};
 
 use crate::{
     Database, Error, Shards,
@@ -39,6 +41,9 @@ const CONSISTENT_OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The lifetime of the change logs for one attempt.
 const CONSISTENT_LIFETIME: Duration = Duration::from_secs(5);
+
+/// The longest wait for a release before a shard is asked again about its due keys.
+const KEPT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The time to live that a listing shows for a key of a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,7 +83,7 @@ impl<S: Shards> Database<S> {
         shown: ShownTtl,
     ) -> Result<KeyPage, Error> {
         await_commits(self.shards(), &listing, LOCK_WAIT_MAX).await?;
-        listing.now = self.now();
+        listing.now = self.settle_expiries(layout, &listing).await?;
         let deadline = Instant::now() + LOCK_WAIT_MAX;
         let mut keys = Vec::new();
         for shard in layout.shards() {
@@ -139,10 +144,8 @@ impl<S: Shards> Database<S> {
 
     async fn count_shards(&self, layout: Layout, range: ListQuery) -> Result<u64, Error> {
         await_commits(self.shards(), &range, LOCK_WAIT_MAX).await?;
-        let query = Query::Count(ListQuery {
-            now: self.now(),
-            ..range
-        });
+        let now = self.settle_expiries(layout, &range).await?;
+        let query = Query::Count(ListQuery { now, ..range });
         let deadline = Instant::now() + LOCK_WAIT_MAX;
         let counts = layout
             .shards()
@@ -152,6 +155,39 @@ impl<S: Shards> Database<S> {
             _ => Err(Error::ShardUnavailable),
         };
         try_join_all(counts).await?.into_iter().map(count).sum()
+    }
+
+    /// Returns a time at which a read may leave out the due keys of `range`, because no transaction can find them any
+    /// more (I11). Waits for the locks that keep such keys, as the read of one key does.
+    async fn settle_expiries(&self, layout: Layout, range: &ListQuery) -> Result<LogTime, Error> {
+        let (now, deadline) = (self.now(), Instant::now() + LOCK_WAIT_MAX);
+        if !speaks(self.shards(), protocol::KEPT_KEYS) {
+            return Ok(now);
+        }
+        let query = &Query::Expiries(ListQuery {
+            now,
+            ..range.clone()
+        });
+        let settle = |shard| async move {
+            loop {
+                // Subscribed before the query, so that no release is missed.
+                let released = self.shards.lock_released(shard);
+                let limit = Instant::now() + LOCK_WAIT_MAX;
+                match self.shards.query(shard, query, limit).await? {
+                    QueryReply::Expiries(Expiries::Certain) => return Ok(()),
+                    _ if Instant::now() >= deadline => return Err(Error::LockTimeout),
+                    QueryReply::Expiries(Expiries::Undecided) => {
+                        let keys = Vec::new();
+                        let tick = Command::Expire { keys, now };
+                        let reply = self.shards.execute(shard, &tick, limit).await;
+                        drop(reply.or(Err(Error::ShardUnavailable))?);
+                    }
+                    _ => drop(timeout(KEPT_POLL_INTERVAL, released).await),
+                }
+            }
+        };
+        try_join_all(layout.shards().map(settle)).await?;
+        Ok(now)
     }
 
     /// Runs `read`, and again from a snapshot if a key of `range` has changed meanwhile. Returns its last result, and

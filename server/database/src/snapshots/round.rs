@@ -11,7 +11,13 @@ use trandb_engine::{
 use trandb_trace::{Instrument as _, Stage};
 
 use crate::{
-    Shards, error::Error, shards::ShardError, sync, transactions::TransactionContext, watch,
+    Shards,
+    error::Error,
+    protocol,
+    shards::{ShardError, speaks},
+    sync,
+    transactions::TransactionContext,
+    watch,
 };
 
 /// Time to get all locks. Writes wait meanwhile, so it is shorter than their own limit.
@@ -30,7 +36,7 @@ pub(super) struct Round<'a, S> {
     pub(super) view: AttemptId,
     /// The start of the request, which is its age in the lock queues.
     since: LogTime,
-    expires: LogTime,
+    began: LogTime,
     layout: Layout,
 }
 
@@ -51,7 +57,7 @@ impl<'a, S: Shards> Round<'a, S> {
             context,
             view,
             since,
-            expires: since.after(LOCK_LIFETIME),
+            began: since,
             layout: shards.layout(),
         }
     }
@@ -88,15 +94,22 @@ impl<'a, S: Shards> Round<'a, S> {
         self.send_to(self.all_shards().take(1), ViewStep::End).await
     }
 
+    fn lock_step(&self, prefix: &str) -> ViewStep {
+        let prefix = prefix.to_owned();
+        if speaks(self.shards, protocol::KEPT_KEYS) {
+            let since = self.since;
+            ViewStep::LockWithAge { prefix, since }
+        } else {
+            let since = self.began;
+            ViewStep::Lock { prefix, since }
+        }
+    }
+
     async fn lock(&self, shard: ShardId, prefix: &str) -> Result<(), Error> {
         loop {
             // Subscribed before the attempt, so that no release is missed.
             let released = self.shards.lock_released(shard);
-            let lock = ViewStep::Lock {
-                prefix: prefix.to_owned(),
-                since: self.since,
-            };
-            match self.send(shard, lock).await? {
+            match self.send(shard, self.lock_step(prefix)).await? {
                 Reply::Ack => return Ok(()),
                 // Due keys remain, and each command removes some.
                 Reply::Busy { holder } if holder == self.view => tokio::task::yield_now().await,
@@ -128,7 +141,7 @@ impl<'a, S: Shards> Round<'a, S> {
         let command = Command::View(Box::new(ViewCommand {
             view: self.view,
             step,
-            expires: self.expires,
+            expires: self.began.after(LOCK_LIFETIME),
             now: self.context.now(),
         }));
         let deadline = sync::Instant::now() + LOCK_WAIT_MAX;

@@ -146,6 +146,20 @@ pub enum Query {
     Leftovers,
     /// Asks by how much [steady time](crate::Shard::steady_time) lags behind log time.
     SkippedTime,
+    /// Asks whether the selected keys that are due at the reader's time are gone for good, so that a listing may leave
+    /// them out.
+    Expiries(ListQuery),
+}
+
+/// The state of the due keys of a range.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Expiries {
+    /// No command will find one of them.
+    Certain,
+    /// A command with an earlier time could still find one. Ask again after a command with the reader's time.
+    Undecided,
+    /// A lock keeps one, and its holder may still depend on it or renew it. Ask again after its release.
+    Kept,
 }
 
 impl Query {
@@ -213,6 +227,8 @@ pub enum QueryReply {
     Leftovers(Option<Vec<AttemptId>>),
     /// The lag, in milliseconds.
     SkippedTime(u64),
+    /// The state of the due keys.
+    Expiries(Expiries),
 }
 
 impl QueryReply {

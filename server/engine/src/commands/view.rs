@@ -35,7 +35,7 @@ pub enum ViewStep {
     Lock {
         /// The prefix.
         prefix: String,
-        /// The start of the request, and its age in the lock queue. The view has no key that was due by then.
+        /// The start of the lock round, and its age in the lock queue. The view has no key that was due by then.
         since: LogTime,
     },
     /// Trades the lock for a view with this time to live. Replies: [`Finalized`](crate::Reply::Finalized), or
@@ -43,6 +43,24 @@ pub enum ViewStep {
     Open(Ttl),
     /// Drops the lock or the view. Reply: [`Finalized`](crate::Reply::Finalized).
     End,
+    /// Like [`Lock`](Self::Lock), for a request that may have waited through earlier rounds. The view has no key that
+    /// was due at the grant.
+    LockWithAge {
+        /// The prefix.
+        prefix: String,
+        /// The start of the request: its age in the lock queue.
+        since: LogTime,
+    },
+}
+
+impl ViewStep {
+    /// The prefix that the step locks.
+    pub fn locked_prefix(&self) -> Option<&str> {
+        match self {
+            Self::Lock { prefix, .. } | Self::LockWithAge { prefix, .. } => Some(prefix),
+            Self::Open(_) | Self::End => None,
+        }
+    }
 }
 
 /// A read of a view. Its reply has the same name.

@@ -4,8 +4,8 @@ use trandb_common::Key;
 
 use super::Shard;
 use crate::{
-    ChangePage, ChangeRecord, Decisions, ListQuery, ListedEntry, LogTime, Mutation, Query,
-    QueryReply, Stamp, Unresolved,
+    ChangePage, ChangeRecord, Decisions, Expiries, ListQuery, ListedEntry, LogTime, Mutation,
+    Query, QueryReply, Stamp, Unresolved,
     changes::change_log::{PAGE_BYTES, RecordKind},
     contention::locks::Lock,
     store::entry::Entry,
@@ -40,6 +40,23 @@ impl Shard {
         let mut due = self.entries.due(self.to_steady_time(range.now));
         range.now > self.clock
             && due.any(|entry| !entry.is_due(self.steady_time()) && range.locate(entry.key).is_eq())
+    }
+
+    fn expiries(&self, range: &ListQuery) -> Expiries {
+        if self.has_undecided_expiry(range) {
+            return Expiries::Undecided;
+        }
+        let is_backed_up = self.backup_lock().is_some();
+        let is_kept = |entry: Entry<'_>| {
+            range.locate(entry.key).is_eq()
+                && (is_backed_up || self.locks.holder(&entry.to_key()).is_some())
+        };
+        let mut due = self.due_entries(self.to_steady_time(range.now));
+        if (is_backed_up || !self.locks.is_empty()) && due.any(is_kept) {
+            Expiries::Kept
+        } else {
+            Expiries::Certain
+        }
     }
 
     /// Returns the transactions that are unfinished since log time `since` or earlier, at most `limit` of each kind.
@@ -104,6 +121,7 @@ impl Shard {
             } => QueryReply::Confirm(self.confirm_ranges(covered, *since, *now)),
             Query::View(view, read) => QueryReply::View(self.read_view(*view, read)),
             Query::Sessions(query) => QueryReply::Sessions(self.query_sessions(query)),
+            Query::Expiries(range) => QueryReply::Expiries(self.expiries(range)),
             Query::Leftovers => QueryReply::Leftovers(self.readers_of_leftovers()),
             Query::SkippedTime => QueryReply::SkippedTime(self.skipped_ms.unwrap_or(0)),
             Query::LogEnd => QueryReply::LogEnd(log?.end(), self.attempts.writers().collect()),

@@ -16,7 +16,6 @@ use trandb_common::{Key, predicate::Predicates};
 use super::Shard;
 use crate::{
     BackupStep, Command, Extension, HomeDecision, Refusal, Reply, ResolveScope, TransactionOps,
-    ViewStep,
 };
 
 const MOVED: Reply = Reply::Refused(Refusal::Moved);
@@ -65,7 +64,7 @@ impl Shard {
                     self.busy_if_frozen()
                 }
             }
-            Command::View(view) if matches!(view.step, ViewStep::Lock { .. }) => self
+            Command::View(view) if view.step.locked_prefix().is_some() => self
                 .busy_if_frozen()
                 .filter(|_| !self.views.contains_key(&view.view)),
             Command::Backup(backup) if backup.step == BackupStep::Lock => self

@@ -68,30 +68,27 @@ impl Shard {
         let ViewCommand { view, expires, .. } = *command;
         let state = self.views.get(&view).map(|own| own.state);
         let expired = Reply::Refused(Refusal::Expired { clock: self.clock });
+        let is_lock = command.step.locked_prefix().is_some();
+        let ticket = |since| Ticket {
+            since,
+            attempt: view,
+        };
         match (&command.step, state) {
             // A late copy must not take the lock again.
-            (ViewStep::Lock { .. }, Some(State::Open { .. })) => expired,
-            (ViewStep::Lock { .. }, None)
-                if self.clock > expires || self.attempts.is_finalized(view) =>
-            {
+            (_, Some(State::Open { .. })) if is_lock => expired,
+            (_, None) if is_lock && (self.clock > expires || self.attempts.is_finalized(view)) => {
                 expired
             }
-            (ViewStep::Lock { .. }, None) if self.views.len() >= SNAPSHOTS_MAX => {
+            (_, None) if is_lock && self.views.len() >= SNAPSHOTS_MAX => {
                 Reply::Refused(Refusal::Overloaded)
             }
-            (
-                ViewStep::Lock { .. },
-                Some(State::Locked {
-                    is_granted: true, ..
-                }),
-            ) => Reply::Ack,
+            (_, Some(State::Locked { is_granted, .. })) if is_lock && is_granted => Reply::Ack,
             (ViewStep::Lock { prefix, since }, _) => {
-                let ticket = Ticket {
-                    since: *since,
-                    attempt: view,
-                };
-                let holder = self.lock_prefix(ticket, prefix, expires);
-                holder.map_or(Reply::Ack, |holder| Reply::Busy { holder })
+                let due_by = self.to_steady_time(*since).min(self.steady_time());
+                self.lock_prefix(ticket(*since), prefix, due_by, expires)
+            }
+            (ViewStep::LockWithAge { prefix, since }, _) => {
+                self.lock_prefix(ticket(*since), prefix, self.steady_time(), expires)
             }
             (
                 ViewStep::Open(ttl),
@@ -111,19 +108,27 @@ impl Shard {
         }
     }
 
-    /// Takes or keeps the lock of a view. Returns an attempt for which the grant has to wait.
-    fn lock_prefix(&mut self, ticket: Ticket, prefix: &str, expires: LogTime) -> Option<AttemptId> {
+    /// Takes or keeps the lock of a view. It is granted without the keys that are due at the steady time `due_by`.
+    fn lock_prefix(
+        &mut self,
+        ticket: Ticket,
+        prefix: &str,
+        due_by: LogTime,
+        expires: LogTime,
+    ) -> Reply {
         let (view, range) = (ticket.attempt, KeyRange::prefix(prefix));
         if !self.views.contains_key(&view) {
             // Lock rounds that follow each other must not starve a writer (I14).
             if let Some(older) = self.lock_queue.older_writer_in(ticket, &range) {
-                return Some(older.attempt);
+                return Reply::Busy {
+                    holder: older.attempt,
+                };
             }
             let _ = self.keep_change_log(expires);
             self.locks.acquire_ranges(view, vec![range.clone()]);
         }
         let holder = self.locks.writer_in(&range);
-        let holder = holder.or_else(|| self.expire_for_view(ticket, &range));
+        let holder = holder.or_else(|| self.expire_for_view(view, &range, due_by));
         let state = State::Locked {
             expires,
             is_granted: holder.is_none(),
@@ -135,15 +140,19 @@ impl Shard {
                 state,
             },
         );
-        holder
+        holder.map_or(Reply::Ack, |holder| Reply::Busy { holder })
     }
 
-    /// Removes the keys of `range` that were due when the request began. Returns an attempt that has kept one.
+    /// Removes the keys of `range` that are due at the steady time `due_by`. Returns an attempt that has kept one.
     ///
     /// The removal passes the locks that are not granted yet. Otherwise two rounds would wait for each other.
-    fn expire_for_view(&mut self, ticket: Ticket, range: &KeyRange) -> Option<AttemptId> {
-        let since = self.to_steady_time(ticket.since).min(self.steady_time());
-        let due_keys = |shard: &Self| shard.due_in(&[range].into_iter(), since);
+    fn expire_for_view(
+        &mut self,
+        own: AttemptId,
+        range: &KeyRange,
+        due_by: LogTime,
+    ) -> Option<AttemptId> {
+        let due_keys = |shard: &Self| shard.due_in(&[range].into_iter(), due_by);
         let due = due_keys(self);
         due.first()?;
         let is_waiting = |view: &View| {
@@ -156,13 +165,13 @@ impl Shard {
             )
         };
         let waiting = self.views.iter().filter(|(_, view)| is_waiting(view));
-        let waiting = waiting.map(|(id, _)| *id).chain([ticket.attempt]);
+        let waiting = waiting.map(|(id, _)| *id).chain([own]);
         let passed: Vec<_> = waiting.map(|id| (id, self.locks.take_ranges(id))).collect();
         let holder = self.expire(&due);
         for (id, ranges) in passed {
             self.locks.acquire_ranges(id, ranges);
         }
-        holder.or_else(|| (!due_keys(self).is_empty()).then_some(ticket.attempt))
+        holder.or_else(|| (!due_keys(self).is_empty()).then_some(own))
     }
 
     fn open_view(&mut self, id: AttemptId, ttl: Ttl) {

@@ -202,3 +202,18 @@ fn views_are_limited() {
     rounds[7].end(&mut world);
     assert_eq!(excess.lock(&mut world, SHARD), Reply::Ack);
 }
+
+#[test]
+fn old_request_gets_no_key_that_is_due_at_its_lock() {
+    let mut world = World::new(1);
+    put(&mut world, "p1@0", 1, Some(seconds(1)));
+    let (round, since) = (Round::new(0, "p", &world), world.now);
+    world.now = since.after(Duration::from_millis(1_001));
+    let prefix = "p".to_owned();
+    let lock = ViewStep::LockWithAge { prefix, since };
+    assert_eq!(round.send(&mut world, SHARD, lock), Reply::Ack);
+    let opened = round.send(&mut world, SHARD, ViewStep::Open(seconds(9)));
+    assert_eq!(opened, Reply::Finalized);
+    let count = round.read(&world, &ViewRead::Count(KeyRange::prefix("p")));
+    assert_eq!(count, Ok(vec![ViewReply::Count(0)]));
+}

@@ -201,7 +201,7 @@ fn random_command(rng: &mut Rng, now: LogTime) -> Command {
         }),
         11 | 12 => Command::View(Box::new(ViewCommand {
             view: AttemptId(100 + id),
-            step: ViewStep::Lock {
+            step: ViewStep::LockWithAge {
                 prefix: name(rng).to_string(),
                 since: now,
             },

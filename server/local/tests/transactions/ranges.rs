@@ -8,9 +8,11 @@ use std::{
 use tokio::time::{Instant, sleep};
 use trandb_common::{Key, limits::LOCK_WAIT_MAX};
 use trandb_database::{Error, shards::ShardError, transactions::TransactionSpec};
-use trandb_engine::{Condition, ListQuery, Mutation, Step};
+use trandb_engine::{Condition, ListQuery, Mutation, Step, Ttl};
 
-use super::harness::{CommandFault, Harness, key, keys, put, transaction, write_to_all_shards};
+use super::harness::{
+    CommandFault, Harness, key, keys, put, transaction, value, write_to_all_shards,
+};
 
 const DELAY: Duration = Duration::from_millis(300);
 
@@ -142,4 +144,30 @@ async fn consistent_read_notices_a_change_of_expiry() {
         let result = harness.0.at_one_moment(&range, read, |_| None).await;
         assert_eq!(result, Ok((is_in_range, true)), "{prefix}: {writes:?}");
     }
+}
+
+/// The transaction renews a key, and its commit comes after the key's old deadline.
+#[tokio::test(start_paused = true)]
+async fn listing_waits_for_a_due_key_that_a_transaction_keeps() {
+    let harness = with_fault(Step::Commit, CommandFault::DelayedCommand(DELAY));
+    let [home, kept, _] = keys();
+    let expiring = Mutation::put(kept.clone(), value("v"), Ttl::try_from(1).ok());
+    let written = harness.0.write(expiring, Condition::default()).await;
+    drop(written.expect("written"));
+    sleep(Duration::from_millis(900)).await;
+    let renewal = Mutation::SetTtl {
+        key: kept,
+        ttl: Ttl::try_from(60).ok(),
+    };
+    let read = async {
+        sleep(Duration::from_millis(200)).await;
+        let count = harness.0.count(ListQuery::new("b", 0));
+        tokio::join!(listed(&harness, "b"), count)
+    };
+    let renew = harness
+        .0
+        .transact(anonymous(vec![put(&home, "v"), renewal]));
+    let (renewed, found) = tokio::join!(renew, read);
+    renewed.expect("committed");
+    assert_eq!(found, (Ok(1), Ok(1)));
 }

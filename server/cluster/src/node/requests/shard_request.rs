@@ -7,7 +7,7 @@ use trandb_common::{Key, TransactionId, Value, limits::LIST_LIMIT_MAX, wire::Lis
 use trandb_database::protocol::{self, ProtocolVersion, operations_added_in};
 use trandb_engine::{
     AttemptId, BackupPage, Command, ListQuery, ListedEntry, LogTime, Query, QueryReply, ReadReply,
-    Reply, SessionQuery, Shard, TransactionStatus, Unresolved, Unsettled,
+    Reply, SessionQuery, Shard, TransactionStatus, Unresolved, Unsettled, ViewStep,
 };
 
 use crate::{
@@ -219,6 +219,14 @@ impl ShardRequest {
                 ) =>
             {
                 Some(protocol::TRUE_TTLS)
+            }
+            Self::Query(query) if matches!(**query, Query::Expiries(_)) => {
+                Some(protocol::KEPT_KEYS)
+            }
+            Self::Execute(Command::View(view))
+                if matches!(view.step, ViewStep::LockWithAge { .. }) =>
+            {
+                Some(protocol::KEPT_KEYS)
             }
             Self::Execute(Command::Split(_)) => Some(protocol::SPLITS),
             Self::Query(query) if **query == Query::Leftovers => Some(protocol::SPLITS),

@@ -358,6 +358,7 @@ fn queries(now: LogTime) -> Vec<(u16, Query)> {
         (9, Query::Sessions(SessionQuery::Keys(9.into()))),
         (12, Query::Sessions(SessionQuery::List(Box::new(all())))),
         (12, Query::SkippedTime),
+        (12, Query::Expiries(all())),
         (4, Query::LogEnd),
         (
             10,
