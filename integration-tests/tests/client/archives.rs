@@ -643,8 +643,6 @@ async fn mirror_does_not_begin_while_the_target_may_be_its_source() {
     tokio::time::sleep(Duration::from_mins(1)).await;
     mirror.kill().await;
     let keys = source.list("").await.expect("a page").keys;
-    assert_eq!(
-        Vec::from_iter(keys.iter().map(|row| row.key.as_str())),
-        ["k"]
-    );
+    let names: Vec<_> = keys.iter().map(|row| row.key.as_str()).collect();
+    assert_eq!(names, ["k"]);
 }

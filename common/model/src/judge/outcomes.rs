@@ -68,7 +68,7 @@ fn verdict(record: &Record) -> Option<bool> {
 }
 
 /// Whether a record is a copy of a transaction, and no `503` or `507` has promised that it has changed nothing.
-fn may_be_carried_out(record: &&Record) -> bool {
+fn may_be_carried_out(record: &Record) -> bool {
     let is_turned_away = record.reply.is_undecided() && !record.reply.is_unknown();
     record.request.call.transaction().is_some() && !is_turned_away
 }
@@ -98,7 +98,7 @@ fn check_agreement(records: &[&Record], has_faults: bool) -> Result<(), &'static
     {
         return Err("a transaction has two outcomes");
     }
-    if is_committed && !records.iter().any(may_be_carried_out) {
+    if is_committed && !records.iter().copied().any(may_be_carried_out) {
         return Err("a transaction is committed without a request that could commit");
     }
     // Under faults the locks of a refused transaction may stay for a while, and make it look as if it were in progress.
