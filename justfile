@@ -233,7 +233,7 @@ cluster-sim-seed SEED:
 
 # Run all layers of the tests for about SECONDS and report; a SEED repeats what can be repeated; `--only LAYER` chooses
 soak SECONDS="3600" *ARGUMENTS:
-    cargo build --profile checked -p trandb-soak
+    {{ build_as_for_tests }} --profile checked --bin trandb-soak
     {{ target_dir }}/checked/trandb-soak {{ SECONDS }} {{ ARGUMENTS }}
 
 alias prove := soak

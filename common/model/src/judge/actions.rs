@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Event, Record, watches::Cut};
+use super::{Event, Record};
 use crate::{
     api::{
         ChangeKind, Check, Committed, Id, Key, Range, Read, Row, Rows, Transaction, Version, Write,
@@ -49,6 +49,15 @@ pub(super) enum Fact<'a> {
     IsAt(Cut),
     /// A fact that another call has shown.
     ShownBy(&'a Record, Box<Fact<'a>>),
+}
+
+/// The beginning of a watch among the events of the history.
+#[derive(Debug, Default)]
+pub(super) struct Cut {
+    /// The indexes of the events of its keys that it lacks.
+    pub(super) before: Vec<usize>,
+    /// The indexes of the events that it has.
+    pub(super) after: Vec<usize>,
 }
 
 /// A deletion of listed keys.

@@ -7,11 +7,11 @@ use std::{collections::BTreeSet, fmt::Display};
 
 use super::{
     Event, History, Moment, Record, Watch,
-    actions::{Action, Deletion, Fact, view_of},
+    actions::{Action, Cut, Deletion, Fact, view_of},
     outcomes::{Attempt, Outcome, attempts},
     responses::{DELETION_LIMIT, refusal},
     snapshots,
-    watches::{Cut, cause, cut},
+    watches::{cause, cut},
 };
 use crate::{
     api::{

@@ -4,21 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     Event, History, Record, Watch,
-    actions::{WATCHED_VALUE_BYTES_MAX, view_of},
+    actions::{Cut, WATCHED_VALUE_BYTES_MAX, view_of},
 };
 use crate::{
     api::{Call, Change, ChangeKind, Check, Key, Read, Reply, Row, Rows, Transaction, Write},
     spec::{Now, Store, TtlShown},
 };
-
-/// The beginning of a watch among the events of the history.
-#[derive(Debug, Default)]
-pub(super) struct Cut {
-    /// The indexes of the events of its keys that it lacks.
-    pub(super) before: Vec<usize>,
-    /// The indexes of the events that it has.
-    pub(super) after: Vec<usize>,
-}
 
 /// Checks that the versions of each key increase, and that each transaction has seen the state after the events
 /// before its own.
