@@ -17,8 +17,8 @@ use trandb_archive::{
     STATE_KEY, StartOver, Time, promote,
 };
 use trandb_client::{Client, Endpoint, FullChangeOp, KeyRange, Transport, TransportError, Ttl};
-use trandb_common::limits::FULL_WATCHES_MAX;
-use trandb_integration_tests::{cluster::ProcessCluster, eventually};
+use trandb_common::{ErrorCode, Problem, limits::FULL_WATCHES_MAX};
+use trandb_integration_tests::{TEST_TIMEOUT, cluster::ProcessCluster, eventually};
 
 use super::network::Network;
 
@@ -618,7 +618,12 @@ impl Transport for Inscrutable {
     ) -> Result<http::Response<Bytes>, TransportError> {
         let target = request.uri().to_string();
         if target.contains("snapshot=") {
-            return Err(TransportError::not_sent("snapshots cannot be read"));
+            let problem = Problem::new(ErrorCode::Forbidden, "snapshots cannot be read");
+            let refusal = http::Response::builder()
+                .status(403)
+                .header("content-type", "application/problem+json")
+                .body(serde_json::to_vec(&problem).expect("JSON").into());
+            return Ok(refusal.expect("legal"));
         }
         let response = self.0.send(endpoint, request).await?;
         Ok(response.map(|body| {
@@ -632,7 +637,7 @@ impl Transport for Inscrutable {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(flavor = "multi_thread")]
 async fn mirror_does_not_begin_while_the_target_may_be_its_source() {
     let network = Network::start(&[]);
     let source = network.client();
@@ -640,8 +645,9 @@ async fn mirror_does_not_begin_while_the_target_may_be_its_source() {
     let target = Client::builder().transport(Inscrutable(network)).build();
     let target = target.expect("legal settings");
     let mirror = Background::mirror_with(&source, &target, Some(StartOver::default()));
-    tokio::time::sleep(Duration::from_mins(1)).await;
-    mirror.kill().await;
+    let refusal = tokio::time::timeout(TEST_TIMEOUT, mirror.failure()).await;
+    let refusal = refusal.expect("the mirror ends");
+    assert!(refusal.contains("mirror cannot be read"), "{refusal}");
     let keys = source.list("").await.expect("a page").keys;
     let names: Vec<_> = keys.iter().map(|row| row.key.as_str()).collect();
     assert_eq!(names, ["k"]);
