@@ -1,6 +1,7 @@
 //! Rights, rates, origins and the audit log, on a service in this process and in paused time.
 
 use std::{
+    convert::Infallible,
     fs,
     num::NonZeroU16,
     os::unix::fs::PermissionsExt as _,
@@ -10,14 +11,16 @@ use std::{
 
 use bytes::Bytes;
 use clap::Parser as _;
-use futures_util::future::join_all;
-use http_body_util::{BodyExt as _, Full, combinators::UnsyncBoxBody};
+use futures_util::{future::join_all, stream};
+use http_body::Frame;
+use http_body_util::{BodyExt as _, Full, StreamBody, combinators::UnsyncBoxBody};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 use trandb_access::token_file::Expiry;
 use trandb_common::{Key, wire::Limits};
 use trandb_config::CommandLine;
 use trandb_database::{Database, transactions::TransactionContext};
+use trandb_http::RequestBody;
 use trandb_integration_tests::eventually;
 use trandb_local::{LocalShards, MemoryBudget};
 use trandb_security::{AccessControl, Principal, Right, TokenCache};
@@ -52,7 +55,7 @@ impl Service {
         let shards = LocalShards::new(NonZeroU16::MIN, 1, Arc::new(MemoryBudget::new(1 << 30)));
         let settings = Settings {
             limits: Limits::new(1 << 30, 1 << 24, 16),
-            body_timeout: SECOND,
+            body_timeout: 10 * SECOND,
         };
         let layers = Layers {
             access: access.clone(),
@@ -70,6 +73,17 @@ impl Service {
         line: &str,
         body: &str,
     ) -> (u16, UnsyncBoxBody<Bytes, String>) {
+        let line = format!("{line} content-length={}", body.len());
+        self.upload(name, &line, Full::new(Bytes::from(body.to_owned())))
+            .await
+    }
+
+    async fn upload(
+        &self,
+        name: &str,
+        line: &str,
+        body: impl RequestBody,
+    ) -> (u16, UnsyncBoxBody<Bytes, String>) {
         let mut words = line.split(' ');
         let [method, target] = [(); 2].map(|()| words.next().expect("a word"));
         let mut request = http::Request::builder().method(method).uri(target);
@@ -79,8 +93,7 @@ impl Service {
         if !name.is_empty() {
             request = request.header("authorization", format!("Bearer {}", token(name)));
         }
-        let request = request.header("content-length", body.len());
-        let request = request.body(Full::new(Bytes::from(body.to_owned())));
+        let request = request.body(body);
         let (head, body) = self.0.handle(request.expect("legal")).await.into_parts();
         let body = body.map_err(|error| format!("{error:?}"));
         (head.status.into(), body.boxed_unsync())
@@ -179,6 +192,22 @@ async fn each_route_needs_its_rights() {
             commit,
             r#"{"checks":[{"key":"a/1","version":null}]}"#,
             "read write both everything",
+        ),
+        (
+            commit,
+            r#"{"checks":[{"key":"a/1","at_least":0}]}"#,
+            readers,
+        ),
+        (
+            commit,
+            r#"{"checks":[{"prefix":"a/","count_at_most":0}]}"#,
+            readers,
+        ),
+        (commit, r#"{"reads":[{"prefix":"a/"}]}"#, readers),
+        (
+            commit,
+            r#"{"writes":[{"op":"delete","prefix":"a/"}]}"#,
+            updaters,
         ),
         (&status, "", key_users),
         (&abort, "", key_users),
@@ -516,6 +545,50 @@ async fn injected_conflict_writes_only_what_its_token_may() {
             service.send("app", "GET /count", "").await.1,
             r#"{"count":0}"#
         );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn late_body_is_refused_once_its_token_has_changed() {
+    let app = json!({ "read": ["a/"], "write": ["a/"] });
+    let put = r#"{"writes":[{"op":"put","key":"a/1","text":"1"}]}"#;
+    for (line, body) in [
+        ("PUT /keys/a%2F1", "1"),
+        ("PUT /keys/a%2F1 trandb-test=delay=1ms", "1"),
+        ("POST /keys/a%2F1/append", "1"),
+        ("POST /transactions content-type=application/json", put),
+        ("POST /snapshots", r#"{"prefix":"a/"}"#),
+        ("POST /sessions", "{}"),
+    ] {
+        for (later, is_refused) in [
+            (json!({ "app": app, "other": {} }), false),
+            (json!({ "other": app }), true),
+            (json!({ "app": { "read": ["a/"] } }), true),
+            (json!({ "app": { "write": ["a/"] } }), true),
+            (
+                json!({ "app": { "read": ["a/"], "write": ["a/"], "expires": "2001-01-01" } }),
+                true,
+            ),
+        ] {
+            let (secrets, access) = with_tokens(&json!({ "app": app }), "");
+            let (service, case) = (Service::new(&access), format!("{line}, {later}"));
+            let late = stream::once(async move {
+                secrets.set_tokens(&later);
+                sleep(RELOAD_TIME).await;
+                Ok::<_, Infallible>(Frame::data(Bytes::from(body)))
+            });
+            let (status, _) = service
+                .upload("app", line, StreamBody::new(Box::pin(late)))
+                .await;
+            let expected = if is_refused { 401..402 } else { 200..300 };
+            assert!(expected.contains(&status), "{case}: {status}");
+            let found = service
+                .0
+                .database()
+                .get(&Key::new("a/1").expect("legal"))
+                .await;
+            assert!(!is_refused || found == Ok(None), "{case}");
+        }
     }
 }
 

@@ -1,7 +1,10 @@
 //! Request bodies from clients that may be slow, faulty or disconnected.
 
 use std::{
+    error::Error,
+    fmt,
     future::poll_fn,
+    iter,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
@@ -15,14 +18,14 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 use trandb_common::{
-    ErrorCode, Value,
+    ErrorCode, Problem, Value,
     limits::{TRANSACTION_BODY_BYTES_MAX, VALUE_BYTES_MAX},
 };
-use trandb_security::Principal;
+use trandb_security::{Admission, Principal};
 use trandb_trace::{Instrument as _, Stage};
 
 use super::{
-    RequestBody,
+    BoxError, RequestBody,
     rejection::{Rejection, value_too_large},
 };
 use crate::in_flight::{InFlightBytes, Permit};
@@ -72,7 +75,20 @@ pub struct IncomingBody<B: RequestBody> {
     is_sending: bool,
     /// The client that is charged for each chunk.
     payer: Option<Box<Principal>>,
+    admission: Option<Admission>,
 }
+
+/// The error of a body whose request is no longer admitted.
+#[derive(Debug)]
+struct Refused(Problem);
+
+impl fmt::Display for Refused {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0.detail)
+    }
+}
+
+impl Error for Refused {}
 
 impl<B: RequestBody> IncomingBody<B> {
     /// With `Expect: 100-continue` the client sends nothing until hyper polls the body.
@@ -81,7 +97,13 @@ impl<B: RequestBody> IncomingBody<B> {
             body: Some(body),
             is_sending: !expects_continue,
             payer: None,
+            admission: None,
         }
+    }
+
+    /// Lets the body fail as soon as its token no longer has the rights with which it was admitted.
+    pub fn admit(&mut self, admission: Option<Admission>) {
+        self.admission = admission;
     }
 
     /// Counts the request against a client's rate. A body without a declared length counts as it arrives.
@@ -104,12 +126,12 @@ impl<B: RequestBody> IncomingBody<B> {
 
 impl<B: RequestBody> http_body::Body for IncomingBody<B> {
     type Data = Bytes;
-    type Error = B::Error;
+    type Error = BoxError;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         self.is_sending = true;
         let Some(body) = &mut self.body else {
             return Poll::Ready(None);
@@ -123,7 +145,10 @@ impl<B: RequestBody> http_body::Body for IncomingBody<B> {
             }
             Some(Err(_)) | None => self.body = None,
         }
-        Poll::Ready(frame)
+        Poll::Ready(match self.admission.as_ref().and_then(Admission::refusal) {
+            Some(problem) => Some(Err(Refused(problem).into())),
+            None => frame.map(|frame| frame.map_err(Into::into)),
+        })
     }
 
     fn is_end_stream(&self) -> bool {
@@ -156,7 +181,8 @@ fn next_frame<B: RequestBody>(
 ///
 /// # Errors
 ///
-/// `request_timeout` if the body makes no progress, `malformed_body` if it ends early or is malformed.
+/// `request_timeout` if the body makes no progress, `malformed_body` if it ends early or is malformed,
+/// `unauthorized` if its token has ended.
 async fn next_chunk(
     body: &mut impl RequestBody,
     progress: &mut ProgressDeadline,
@@ -179,7 +205,7 @@ async fn next_chunk(
                     return Ok(Some(data));
                 }
             }
-            Some(Err(error)) => return Err(malformed(&error.into())),
+            Some(Err(error)) => return Err(failed(&*error.into())),
             None => return Ok(None),
         }
     }
@@ -312,7 +338,12 @@ fn too_slow() -> Rejection {
     )
 }
 
-fn malformed(error: &super::BoxError) -> Rejection {
+fn failed(error: &(dyn Error + 'static)) -> Rejection {
+    // The router wraps the errors of a body.
+    let mut causes = iter::successors(Some(error), |&error| error.source());
+    if let Some(Refused(problem)) = causes.find_map(|cause| cause.downcast_ref::<Refused>()) {
+        return problem.clone().into();
+    }
     Rejection::new(
         ErrorCode::MalformedBody,
         format!("The body ended early or is malformed ({error}). This request changed nothing."),

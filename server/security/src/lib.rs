@@ -2,7 +2,8 @@
 //!
 //! A request is checked before its body is read: its [origin](OriginPolicy), its token, the token's rate, and
 //! the right to its route. Handlers then check each key with the request's `Principal`, before they use the
-//! database. So a refusal does not depend on stored data.
+//! database. So a refusal does not depend on stored data. The token's [`Admission`] is checked again with each
+//! chunk of the body.
 
 mod audit;
 pub mod challenge;
@@ -24,7 +25,7 @@ pub use self::{
     origins::{Cors, OriginPolicy},
     tarpit::{Penalty, Tarpit},
     token_cache::TokenCache,
-    tokens::{Principal, Right, Token, Tokens, unauthorized},
+    tokens::{Admission, Principal, Right, Token, Tokens, unauthorized},
 };
 use crate::{reload::Reloaded, tls::Tls};
 
@@ -68,6 +69,17 @@ impl AccessControl {
         };
         let token = authorization.and_then(|header| tokens.get().find(header.as_bytes()).cloned());
         token.map_or(Principal::Anonymous, Principal::Token)
+    }
+
+    /// Returns the admission of a client that has a token.
+    pub fn admission(&self, principal: &Principal) -> Option<Admission> {
+        let Principal::Token(token) = principal else {
+            return None;
+        };
+        Some(Admission {
+            tokens: self.tokens.clone()?,
+            token: Arc::clone(token),
+        })
     }
 
     /// Whether a request for one key passes all checks of its token, and needs no accounting.

@@ -79,6 +79,42 @@ pub struct Token {
     pub(super) rate: Option<RateLimit>,
 }
 
+/// The token with which a request was admitted. The request's body may arrive much later.
+#[derive(Debug)]
+pub struct Admission {
+    pub(super) tokens: Arc<Reloaded<Tokens>>,
+    pub(super) token: Arc<Token>,
+}
+
+impl Admission {
+    /// Returns the error if the token has been revoked since, has expired, or has other rights now.
+    pub fn refusal(&self) -> Option<Problem> {
+        let admitted = &self.token.entry;
+        let is_unchanged = |token: &Arc<Token>| {
+            let now = &token.entry;
+            (&now.name, &now.read, &now.write, now.admin)
+                == (
+                    &admitted.name,
+                    &admitted.read,
+                    &admitted.write,
+                    admitted.admin,
+                )
+                && !token.has_expired()
+        };
+        let is_valid = self
+            .tokens
+            .get()
+            .0
+            .get(&admitted.hash)
+            .is_some_and(is_unchanged);
+        (!is_valid).then(|| {
+            unauthorized(
+                "The token was revoked, changed or has expired while the body was arriving.",
+            )
+        })
+    }
+}
+
 /// A right to a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Right {

@@ -157,6 +157,7 @@ impl<S: Shards> App<S> {
             // Probes and scrapes would use up the samples.
             _ => None,
         };
+        body.admit(self.inner.layers.access.admission(&principal));
         let payer = principal.is_metered().then(|| principal.clone());
         if let Some(payer) = &payer {
             body.charge_to(payer);

@@ -22,7 +22,7 @@ use crate::{
 
 const EXAMPLES: &str = "\
 Examples:
-  trandb token new --read users/ --write users/me/
+  trandb token new --name app --read users/ --write users/me/
   token=$(trandb token new --name ops --admin --expires 90d --append tokens.jsonl)
   trandb token new --name prometheus         no keys, only metrics and status";
 
@@ -39,7 +39,7 @@ pub(crate) enum TokenCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct NewToken {
-    /// Name in the audit log
+    /// Name in the audit log; tokens of one name can use each other's sessions
     #[arg(long, default_value = "unnamed")]
     name: String,
 
