@@ -28,7 +28,12 @@ impl LogTime {
 
     /// The time to live of a key with `deadline`; `None` if the key is due.
     pub fn ttl_until(self, deadline: Self) -> Option<Ttl> {
-        (deadline > self).then(|| Ttl::rounded_up(Duration::from_millis(self.ms_until(deadline))))
+        (deadline > self).then(|| self.time_left(deadline))
+    }
+
+    /// The time to live of a key that a reader still sees. It is the shortest one if the key is due.
+    pub(crate) fn time_left(self, deadline: Self) -> Ttl {
+        Ttl::rounded_up(Duration::from_millis(self.ms_until(deadline)))
     }
 
     /// The deadline of a key that gets `ttl` now.

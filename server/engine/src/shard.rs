@@ -76,6 +76,8 @@ pub struct Shard {
     attempts: Attempts,
     outcomes: Outcomes,
     backup: Option<RunningBackup>,
+    /// Like the backup's view, it is no part of the replicated state.
+    backup_moment: Option<LogTime>,
     views: Views,
     sessions: SessionDeadlines,
     members: SessionMembers,
@@ -146,6 +148,7 @@ impl Shard {
             attempts: Attempts::default(),
             outcomes: Outcomes::new(budget),
             backup: None,
+            backup_moment: None,
             views: Views::new(),
             sessions: SessionDeadlines::default(),
             members: SessionMembers::default(),

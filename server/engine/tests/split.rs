@@ -162,13 +162,17 @@ impl Pair {
     }
 }
 
-fn random_write(rng: &mut Rng) -> Command {
+fn random_write(rng: &mut Rng, large_bytes: usize) -> Command {
     let key = key(rng.usize(..4_000));
     let ttl = Ttl::try_from(rng.u64(10..20)).ok();
     write(match rng.u8(..8) {
         0..3 => Mutation::Delete { key },
         3 => Mutation::SetTtl { key, ttl },
-        4 => Mutation::put(key, Value::try_from("x".repeat(2_000)).expect("legal"), ttl),
+        4 => Mutation::put(
+            key,
+            Value::try_from("x".repeat(large_bytes)).expect("legal"),
+            ttl,
+        ),
         _ => put(&key, &rng.u32(..).to_string()),
     })
 }
@@ -199,9 +203,11 @@ fn assert_shows(pair: &Pair, whole: &Shard) {
 fn child_has_every_change_of_the_copy() {
     for seed in 0..8 {
         let (mut pair, rng) = (Pair::new(), &mut Rng::with_seed(seed));
+        // With the larger values, pages end by their size.
+        let large_bytes = if seed % 4 == 0 { 10_000 } else { 2_000 };
         let mut write_some = |pair: &mut Pair, count| {
             for _ in 0..count {
-                let _ = pair.0[0].apply(&random_write(rng));
+                let _ = pair.0[0].apply(&random_write(rng, large_bytes));
             }
         };
         write_some(&mut pair, 8_000);
@@ -294,6 +300,19 @@ fn freeze_waits_for_prepared_writes() {
     pair.hand_over();
     assert_eq!(whole.len(), 1);
     assert_shows(&pair, &whole);
+}
+
+#[test]
+fn frozen_key_is_listed_with_a_time_to_live_beyond_its_deadline() {
+    let (mut pair, shortest) = (Pair::new(), Ttl::try_from(1).ok());
+    let _ = pair.0[0].apply(&write(Mutation::put(key_of(1), Value::default(), shortest)));
+    pair.begin(RUN);
+    assert_eq!(pair.freeze(), Reply::Ack);
+    let listed = pair.0[0].list(&ListQuery {
+        now: FREEZE_END,
+        ..ListQuery::new("", 1)
+    });
+    assert_eq!(listed[0].ttl, shortest);
 }
 
 #[test]

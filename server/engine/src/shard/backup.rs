@@ -9,8 +9,6 @@
 //! Prepared attempts cannot wait for the backup in turn: a locked home answers `Busy`, which aborts them.
 //! A running backup is replicated state. The view is not, so a replica that starts from a snapshot lacks it.
 
-use std::time::Duration;
-
 use serde::{Deserialize, Serialize};
 use trandb_common::{Key, Value, limits::TRANSACTION_OPERATIONS_MAX};
 
@@ -32,7 +30,7 @@ pub(super) struct RunningBackup {
 /// Consecutive entries of a backup, which fit into one transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupPage {
-    /// The entries in byte order, each with the time that it has left; none after the shard's last key.
+    /// The entries in byte order, each with the time that it had left at the moment; none after the shard's last key.
     pub entries: Vec<(Key, Value, Option<Ttl>)>,
 }
 
@@ -60,6 +58,7 @@ impl Shard {
                     expires,
                     blocks_writes: true,
                 });
+                self.backup_moment = Some(self.steady_time());
                 self.attempts
                     .writers()
                     .next()
@@ -69,6 +68,7 @@ impl Shard {
             (BackupStep::Read, Some(running)) => {
                 if running.blocks_writes {
                     self.entries.begin_backup();
+                    self.backup_moment = Some(self.backup_moment());
                 }
                 let expires = expires.max(running.expires);
                 self.backup = Some(RunningBackup {
@@ -91,6 +91,11 @@ impl Shard {
         running.blocks_writes.then_some(running.attempt)
     }
 
+    /// The steady time from which a backup counts times to live: that of its lock, if this replica has seen it.
+    pub(super) fn backup_moment(&self) -> LogTime {
+        self.backup_moment.unwrap_or_else(|| self.steady_time())
+    }
+
     pub(super) fn running_backup(&self) -> Option<AttemptId> {
         self.backup.map(|running| running.attempt)
     }
@@ -107,6 +112,7 @@ impl Shard {
     fn end_backup_if(&mut self, has_ended: impl FnOnce(&mut RunningBackup) -> bool) {
         if self.backup.take_if(has_ended).is_some() {
             self.entries.end_backup();
+            self.backup_moment = None;
         }
     }
 
@@ -114,22 +120,20 @@ impl Shard {
     /// has no view for it.
     pub fn backup_page(&self, attempt: AttemptId, after: Option<&Key>) -> Option<BackupPage> {
         self.backup.filter(|running| running.attempt == attempt)?;
-        let mut bytes = 0;
+        let (moment, mut bytes) = (self.backup_moment(), 0);
         let slots = self
             .entries
             .iter_at_backup(after)?
             .filter(self.visible_to(Some(attempt)))
+            .filter(|slot| !slot.is_due(moment))
             .take(TRANSACTION_OPERATIONS_MAX);
         let slots = slots.take_while(|slot| {
             let has_room = bytes < PAGE_BYTES;
             bytes += slot.key.len() + slot.value.len();
             has_room
         });
-        // A key that has expired meanwhile belongs to the backup's moment, and gets the shortest time.
-        let ttl = |deadline: LogTime| {
-            Ttl::rounded_up(Duration::from_millis(self.steady_time().ms_until(deadline)))
-        };
-        let slots = slots.map(|slot| self.with_session_deadline(slot, self.steady_time()));
+        let ttl = |deadline| moment.time_left(deadline);
+        let slots = slots.map(|slot| self.with_session_deadline(slot, moment));
         let entries = slots.map(|slot| (slot.to_key(), slot.to_value(), slot.deadline.map(ttl)));
         Some(BackupPage {
             entries: entries.collect(),
@@ -141,7 +145,7 @@ impl Shard {
 mod tests {
     use crate::{
         Command, Condition, Decision, Finalize, Mutation, Prepare, ShardId, SnapshotRestorer,
-        TransactionId, TransactionOps,
+        TimedWrite, TransactionId, TransactionOps,
     };
 
     use super::{
@@ -215,6 +219,40 @@ mod tests {
         assert_eq!(
             (shard.backup_page(FIRST, None), shard.snapshot_bytes()),
             (None, 0)
+        );
+    }
+
+    #[test]
+    fn times_to_live_are_those_of_the_lock() {
+        let mut shard = Shard::new(1);
+        let seconds = |seconds| Ttl::rounded_up(std::time::Duration::from_secs(seconds));
+        for (key, ttl) in [("due", 1), ("due later", 2), ("lasting", 9)] {
+            let (key, value) = entry(key, "");
+            let _ = shard.apply(&Command::Write(Box::new(TimedWrite {
+                mutation: Mutation::put(key, value, Some(seconds(ttl))),
+                condition: Condition::default(),
+                now: LogTime(0),
+            })));
+        }
+        for (step, now) in [(Lock, 1_000), (Read, 2_000), (Read, 5_000)] {
+            let _ = shard.apply(&Command::Backup(Backup {
+                attempt: FIRST,
+                step,
+                expires: LogTime(10_000),
+                now: LogTime(now),
+            }));
+        }
+        let entries = shard.backup_page(FIRST, None).unwrap().entries;
+        let ttls: Vec<_> = entries
+            .iter()
+            .map(|(key, _, ttl)| (key.as_str(), *ttl))
+            .collect();
+        assert_eq!(
+            ttls,
+            [
+                ("due later", Some(seconds(1))),
+                ("lasting", Some(seconds(8)))
+            ]
         );
     }
 

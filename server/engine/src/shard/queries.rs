@@ -19,7 +19,7 @@ impl Shard {
             key: entry.to_key(),
             version: self.version(entry.counter),
             size: entry.value.len() as u64,
-            ttl: entry.deadline.and_then(|deadline| now.ttl_until(deadline)),
+            ttl: entry.deadline.map(|deadline| now.time_left(deadline)),
         };
         let rows = self
             .entries

@@ -120,7 +120,7 @@ impl Shard {
         };
         let replaced = Some(old.counter).filter(|old| Some(*old) != counter);
         if let Some(session) = self.members.session_of(old.counter) {
-            let deadline = self.with_session_deadline(old, self.steady_time()).deadline;
+            let deadline = self.deadline_of_copy(old.counter, old.deadline, self.backup_moment());
             self.entries.record_for_backup(key, deadline);
             if let Some(replaced) = replaced {
                 self.entries

@@ -2,7 +2,7 @@
 //!
 //! The locks and the list of open views are replicated state. The [before-images](crate::store::generations) are not.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use trandb_common::{
@@ -274,7 +274,7 @@ impl Shard {
                     key: entry.to_key(),
                     version: self.version(entry.counter),
                     size: entry.value.len() as u64,
-                    ttl: entry.deadline.map(|deadline| time_left(*opened, deadline)),
+                    ttl: entry.deadline.map(|deadline| opened.time_left(deadline)),
                 };
                 let limit = read.limit.unwrap_or(usize::MAX).min(LIST_LIMIT_MAX);
                 ViewReply::List(
@@ -335,13 +335,7 @@ impl Shard {
         RangeRow {
             key: entry.to_key(),
             found: self.versioned(entry),
-            ttl: entry.deadline.map(|deadline| time_left(now, deadline)),
+            ttl: entry.deadline.map(|deadline| now.time_left(deadline)),
         }
     }
-}
-
-/// The time to live of a key that is part of a result. A lock may have kept it beyond its deadline.
-fn time_left(now: LogTime, deadline: LogTime) -> Ttl {
-    now.ttl_until(deadline)
-        .unwrap_or(Ttl::rounded_up(Duration::ZERO))
 }

@@ -125,12 +125,13 @@ fn copies_of_keys_expire_like_their_session() {
             &Command::Backup(Backup {
                 attempt,
                 step,
-                expires: now,
+                expires: now.after(Duration::from_mins(1)),
                 now,
             }),
         );
     }
     let round = Round::opened(0, "", &mut world);
+    world.now.0 += 3_000;
     put(&mut world, "b@0", 1, None);
 
     let backup = world.shards[0].backup_page(attempt, None).expect("a page");
