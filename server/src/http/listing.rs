@@ -17,7 +17,7 @@ use trandb_common::{
     limits::{KEY_BYTES_MAX, LIST_LIMIT_DEFAULT, LIST_LIMIT_MAX},
     wire::keys::{KeyCount, KeyPage},
 };
-use trandb_database::{self as database, Database, Shards, ShownTtl};
+use trandb_database::{self as database, Shards, ShownTtl};
 use trandb_engine::ListQuery;
 use trandb_http::{ResponseBody, headers, moment::Moment, query, rejection::Rejection, upload};
 use trandb_security::{Principal, forbidden};
@@ -88,7 +88,7 @@ pub(super) async fn list<S: Shards>(
     } else {
         ShownTtl::Own
     };
-    let read = |snapshot| list_ranges(&inner.database, snapshot, &ranges, listing.limit, shown);
+    let read = |snapshot| inner.database.list_in(snapshot, &ranges, shown);
     let (mut page, consistent) = moment
         .read(&inner.database, &listing, read, |page| page.next.clone())
         .await?;
@@ -123,13 +123,7 @@ pub(super) async fn count<S: Shards>(
     );
     default_prefix(&inner, moment.snapshot, &mut range.prefix).await?;
     let (database, ranges) = (&inner.database, &readable_ranges(&principal, &range)?);
-    let read = |snapshot| async move {
-        let mut count = 0;
-        for range in ranges {
-            count += database.count_in(snapshot, range.clone()).await?;
-        }
-        Ok(count)
-    };
+    let read = |snapshot| database.count_in(snapshot, ranges);
     let (count, consistent) = moment.read(database, &range, read, |_| None).await?;
     json_response(&inner, &KeyCount { count, consistent })
 }
@@ -188,28 +182,6 @@ fn readable_ranges(
             ..listing.clone()
         })
         .collect())
-}
-
-/// Fills a page from each range in turn.
-async fn list_ranges<S: Shards>(
-    database: &Database<S>,
-    snapshot: Option<SnapshotId>,
-    ranges: &[ListQuery],
-    limit: usize,
-    shown: ShownTtl,
-) -> Result<KeyPage, database::Error> {
-    let mut keys = Vec::new();
-    for range in ranges {
-        let rest = ListQuery {
-            limit: limit - keys.len(),
-            ..range.clone()
-        };
-        keys.extend(database.list_in(snapshot, rest, shown).await?.keys);
-        if keys.len() == limit {
-            break;
-        }
-    }
-    Ok(KeyPage::new(keys, limit, None))
 }
 
 /// Returns the selection, its moment, and the parameter `session_ttl`.

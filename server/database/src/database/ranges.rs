@@ -5,9 +5,10 @@
 //!
 //! The shards are read one after another, so a result is not of one moment, unless it is read from a snapshot.
 //! [`Database::at_one_moment`] first tries without one: it reads, and then asks the change logs whether the range has
-//! stood still. That costs writers nothing.
+//! stood still. That costs writers nothing. The logs do not show that a key has fallen due, so all shards and all ranges
+//! of a read get the same time.
 
-use std::time::Duration;
+use std::{sync::OnceLock, time::Duration};
 
 use futures_util::future::try_join_all;
 use tokio::time::{sleep, timeout};
@@ -54,16 +55,24 @@ pub enum ShownTtl {
     OfCopy,
 }
 
+/// The time of a read. The first range sets it, after its commit barrier.
+type ReadTime = OnceLock<LogTime>;
+
 impl<S: Shards> Database<S> {
     /// Returns a page of keys from all shards.
     ///
     /// Any shard may contain the whole page, so each is asked for a full page, but only for keys before
     /// the last one found so far. With n shards, about log n pages are read in total.
     pub async fn list(&self, listing: ListQuery) -> Result<KeyPage, Error> {
-        self.list_now(listing, ShownTtl::Own).await
+        self.list_in(None, &[listing], ShownTtl::Own).await
     }
 
-    async fn list_now(&self, listing: ListQuery, shown: ShownTtl) -> Result<KeyPage, Error> {
+    async fn list_now(
+        &self,
+        listing: ListQuery,
+        shown: ShownTtl,
+        time: &ReadTime,
+    ) -> Result<Vec<ListedEntry>, Error> {
         if shown == ShownTtl::OfCopy && !speaks(self.shards(), protocol::TRUE_TTLS) {
             return Err(Error::NoSessionTtls);
         }
@@ -71,7 +80,7 @@ impl<S: Shards> Database<S> {
             self.check_key_features()?;
         }
         in_one_layout(self.shards(), |layout| {
-            self.list_shards(layout, listing.clone(), shown)
+            self.list_shards(layout, listing.clone(), shown, time)
         })
         .await
     }
@@ -81,9 +90,11 @@ impl<S: Shards> Database<S> {
         layout: Layout,
         mut listing: ListQuery,
         shown: ShownTtl,
-    ) -> Result<KeyPage, Error> {
+        time: &ReadTime,
+    ) -> Result<Vec<ListedEntry>, Error> {
         await_commits(self.shards(), &listing, LOCK_WAIT_MAX).await?;
-        listing.now = self.settle_expiries(layout, &listing).await?;
+        listing.now = *time.get_or_init(|| self.now());
+        self.settle_expiries(layout, &listing).await?;
         let deadline = Instant::now() + LOCK_WAIT_MAX;
         let mut keys = Vec::new();
         for shard in layout.shards() {
@@ -102,50 +113,74 @@ impl<S: Shards> Database<S> {
                 *bound = keys.last().map(|last| last.key.clone());
             }
         }
-        Ok(key_page(keys, listing.limit))
+        Ok(keys)
     }
 
-    /// Like [`list`](Self::list), from a snapshot if there is one. A snapshot always has the times of copies.
+    /// Like [`list`](Self::list), for `ranges` that follow each other and share one limit, and from a snapshot if
+    /// there is one. A snapshot always has the times of copies.
     pub async fn list_in(
         &self,
         snapshot: Option<SnapshotId>,
-        listing: ListQuery,
+        ranges: &[ListQuery],
         shown: ShownTtl,
     ) -> Result<KeyPage, Error> {
-        match snapshot {
-            Some(snapshot) => Ok(key_page(
-                self.snapshots.list(snapshot, &listing).await?,
-                listing.limit,
-            )),
-            None => self.list_now(listing, shown).await,
+        let limit = ranges.first().map_or(0, |first| first.limit);
+        let (time, mut keys) = (ReadTime::new(), Vec::new());
+        for range in ranges {
+            let rest = ListQuery {
+                limit: limit - keys.len(),
+                ..range.clone()
+            };
+            keys.extend(match snapshot {
+                Some(snapshot) => self.snapshots.list(snapshot, &rest).await?,
+                None => self.list_now(rest, shown, &time).await?,
+            });
+            if keys.len() == limit {
+                break;
+            }
         }
+        Ok(key_page(keys, limit))
     }
 
-    /// Like [`count`](Self::count), from a snapshot if there is one.
+    /// Like [`count`](Self::count), for several `ranges`, and from a snapshot if there is one.
     pub async fn count_in(
         &self,
         snapshot: Option<SnapshotId>,
-        range: ListQuery,
+        ranges: &[ListQuery],
     ) -> Result<u64, Error> {
-        match snapshot {
-            Some(snapshot) => self.snapshots.count(snapshot, &range).await,
-            None => self.count(range).await,
+        let (time, mut count) = (ReadTime::new(), 0);
+        for range in ranges {
+            count += match snapshot {
+                Some(snapshot) => self.snapshots.count(snapshot, range).await?,
+                None => self.count_now(range, &time).await?,
+            };
         }
+        Ok(count)
     }
 
     /// Returns the number of keys in a range.
     pub async fn count(&self, range: ListQuery) -> Result<u64, Error> {
+        self.count_in(None, &[range]).await
+    }
+
+    async fn count_now(&self, range: &ListQuery, time: &ReadTime) -> Result<u64, Error> {
         self.check_key_features()?;
         in_one_layout(self.shards(), |layout| {
-            self.count_shards(layout, range.clone())
+            self.count_shards(layout, range.clone(), time)
         })
         .await
     }
 
-    async fn count_shards(&self, layout: Layout, range: ListQuery) -> Result<u64, Error> {
+    async fn count_shards(
+        &self,
+        layout: Layout,
+        mut range: ListQuery,
+        time: &ReadTime,
+    ) -> Result<u64, Error> {
         await_commits(self.shards(), &range, LOCK_WAIT_MAX).await?;
-        let now = self.settle_expiries(layout, &range).await?;
-        let query = Query::Count(ListQuery { now, ..range });
+        range.now = *time.get_or_init(|| self.now());
+        self.settle_expiries(layout, &range).await?;
+        let query = Query::Count(range);
         let deadline = Instant::now() + LOCK_WAIT_MAX;
         let counts = layout
             .shards()
@@ -157,17 +192,14 @@ impl<S: Shards> Database<S> {
         try_join_all(counts).await?.into_iter().map(count).sum()
     }
 
-    /// Returns a time at which a read may leave out the due keys of `range`, because no transaction can find them any
-    /// more (I11). Waits for the locks that keep such keys, as the read of one key does.
-    async fn settle_expiries(&self, layout: Layout, range: &ListQuery) -> Result<LogTime, Error> {
-        let (now, deadline) = (self.now(), Instant::now() + LOCK_WAIT_MAX);
+    /// Returns once a read may leave out the keys that are due at the time of `range`, because no transaction can find
+    /// them any more (I11). Waits for the locks that keep such keys, as the read of one key does.
+    async fn settle_expiries(&self, layout: Layout, range: &ListQuery) -> Result<(), Error> {
+        let (now, deadline) = (range.now, Instant::now() + LOCK_WAIT_MAX);
         if !speaks(self.shards(), protocol::KEPT_KEYS) {
-            return Ok(now);
+            return Ok(());
         }
-        let query = &Query::Expiries(ListQuery {
-            now,
-            ..range.clone()
-        });
+        let query = &Query::Expiries(range.clone());
         let settle = |shard| async move {
             loop {
                 // Subscribed before the query, so that no release is missed.
@@ -187,7 +219,7 @@ impl<S: Shards> Database<S> {
             }
         };
         try_join_all(layout.shards().map(settle)).await?;
-        Ok(now)
+        Ok(())
     }
 
     /// Runs `read`, and again from a snapshot if a key of `range` has changed meanwhile. Returns its last result, and

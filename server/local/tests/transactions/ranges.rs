@@ -7,7 +7,7 @@ use std::{
 
 use tokio::time::{Instant, sleep};
 use trandb_common::{Key, limits::LOCK_WAIT_MAX};
-use trandb_database::{Error, shards::ShardError, transactions::TransactionSpec};
+use trandb_database::{Error, ShownTtl, shards::ShardError, transactions::TransactionSpec};
 use trandb_engine::{Condition, ListQuery, Mutation, Step, Ttl};
 
 use super::harness::{
@@ -170,4 +170,28 @@ async fn listing_waits_for_a_due_key_that_a_transaction_keeps() {
     let (renewed, found) = tokio::join!(renew, read);
     renewed.expect("committed");
     assert_eq!(found, (Ok(1), Ok(1)));
+}
+
+/// Two keys fall due together, while the read of the second range waits for a commit.
+#[tokio::test(start_paused = true)]
+async fn all_ranges_of_a_read_have_one_time() {
+    for is_count in [false, true] {
+        let harness = with_fault(Step::Finalize, CommandFault::DelayedCommand(DELAY));
+        for name in ["a/", "b/"] {
+            let expiring = Mutation::put(key(name, 0), value(""), Ttl::try_from(1).ok());
+            let written = harness.0.write(expiring, Condition::default()).await;
+            drop(written.expect("written"));
+        }
+        sleep(Duration::from_millis(900)).await;
+        let committed = harness.0.transact(write_to_all_shards("new")).await;
+        committed.expect("no conflict");
+        let ranges = ["a/", "b"].map(|prefix| ListQuery::new(prefix, 10));
+        let found = if is_count {
+            harness.0.count_in(None, &ranges).await
+        } else {
+            let page = harness.0.list_in(None, &ranges, ShownTtl::Own).await;
+            page.map(|page| page.keys.len() as u64)
+        };
+        assert_eq!(found, Ok(3), "a count: {is_count}");
+    }
 }

@@ -3,7 +3,9 @@
 use std::{collections::BTreeMap, num::NonZeroU16, time::Duration};
 
 use tokio::time::sleep;
-use trandb_common::{Key, KeyRange, Ttl, Version, predicate::RangeRead};
+use trandb_common::{
+    Key, KeyRange, Ttl, Version, limits::SNAPSHOT_WATCH_GRACE, predicate::RangeRead,
+};
 use trandb_database::{
     protocol::{ProtocolVersion, SPLITS},
     watch::Selection,
@@ -225,7 +227,9 @@ async fn snapshot_and_backup_outlast_a_split_and_delay_the_next() {
             Ok(rows.into_iter().map(Some).collect())
         );
         assert_eq!(
-            database.count_in(Some(id), ListQuery::new("k/", 0)).await,
+            database
+                .count_in(Some(id), &[ListQuery::new("k/", 0)])
+                .await,
             Ok(KEYS as u64)
         );
     }
@@ -238,6 +242,28 @@ async fn snapshot_and_backup_outlast_a_split_and_delay_the_next() {
     throughout(2, "the next split waits", || cluster.shards(0) == 3).await;
     drop((snapshot, later));
     cluster.await_shards(&[0, 1, 2], 4).await;
+}
+
+/// No other watcher keeps the change log of the child.
+#[tokio::test(start_paused = true)]
+async fn watch_of_an_open_snapshot_begins_long_after_a_split() {
+    let cluster = Cluster::new(3).with_shards(1, 3).run().await;
+    let [database, ..] = &cluster.serve_three().await;
+    let ttl = Ttl::try_from(3_600).expect("legal");
+    let snapshot = database.snapshots().open("k/".into(), ttl).await;
+    let snapshot = snapshot.expect("a snapshot");
+    assert_eq!(cluster.reshard(0, 2).await, Ok(()));
+    within(10, "the shard splits", || cluster.shards(0) == 2).await;
+    sleep(SNAPSHOT_WATCH_GRACE + Duration::from_secs(10)).await;
+    fill(database, "v").await;
+
+    let (selection, cursor) = (Selection::Prefix("k/".into()), snapshot.cursor().clone());
+    let watcher = database.watches().begin(&selection, Some(cursor)).await;
+    let (mut watcher, mut events) = (watcher.expect("a valid cursor"), String::new());
+    while events.matches("\"key\"").count() < KEYS {
+        events += &String::from_utf8(watcher.next().await.expect("events")).expect("text");
+    }
+    assert_eq!(events.matches("\"key\"").count(), KEYS);
 }
 
 #[tokio::test(start_paused = true)]
