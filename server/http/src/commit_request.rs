@@ -11,7 +11,7 @@ use trandb_common::{
 use trandb_database::transactions;
 use trandb_engine::ValidTransaction;
 
-use crate::{headers, json, rejection::Rejection};
+use crate::{headers, json, query, rejection::Rejection};
 
 /// The format of a request body and of its response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,6 +29,20 @@ pub struct CommitHead {
     pub format: Format,
     /// The `Idempotency-Key`.
     id: Option<TransactionId>,
+}
+
+/// Rejects the parameters that change the meaning of other requests. A transaction would run without them.
+pub fn reject_query(query: Option<&str>) -> Result<(), Rejection> {
+    let mut names = query
+        .unwrap_or_default()
+        .split('&')
+        .filter_map(|pair| pair.split('=').next());
+    match names.find(|name| ["dry_run", "snapshot"].contains(name)) {
+        Some(name) => Err(query::invalid_query(format!(
+            "A transaction has no parameter `{name}`: it always runs on the present keys. This request changed nothing."
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Parses the headers of a commit.

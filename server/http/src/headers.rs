@@ -271,8 +271,11 @@ pub fn reject_conditions(method: &Method, headers: &HeaderMap) -> Result<(), Rej
     }
 }
 
-/// Rejects an id in a deletion of many keys, each copy of which deletes further ones.
-pub fn reject_id(headers: &HeaderMap) -> Result<(), Rejection> {
+/// Rejects a session and an id in a deletion of many keys. Each copy of such a request deletes further keys.
+pub fn reject_write_options(headers: &HeaderMap) -> Result<(), Rejection> {
+    if headers.contains_key(SESSION) {
+        return Err(session_unsupported());
+    }
     if !headers.contains_key(IDEMPOTENCY_KEY) {
         return Ok(());
     }

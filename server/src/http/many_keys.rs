@@ -198,7 +198,7 @@ pub(super) async fn delete<S: Shards>(
     head: request::Parts,
 ) -> Result<Response<ResponseBody>, Rejection> {
     headers::reject_conditions(&head.method, &head.headers)?;
-    headers::reject_id(&head.headers)?;
+    headers::reject_write_options(&head.headers)?;
     let (range, is_dry_run) = parse_deletion(head.uri.query().unwrap_or_default())?;
     if let Some(problem) = principal.prefix_refusal(Right::Update, &range.prefix) {
         return Err(problem.into());

@@ -131,7 +131,7 @@ routes! {
         }
         "/transactions" {
             post transactions::commit [
-                InvalidKey InvalidHeader MalformedBody DuplicateKey EmptyTransaction
+                InvalidKey InvalidHeader InvalidQuery MalformedBody DuplicateKey EmptyTransaction
                 KeyTooLongInBody RequestTimeout Conflict ValueTooLarge TransactionTooLarge
                 UnsupportedMediaType IdReused LockTimeout Overloaded NotReady ShardUnavailable
                 OutcomeUnknown MemoryFull DiskFull KeyNotFound NotAnInteger IntegerOverflow

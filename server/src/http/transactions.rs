@@ -18,7 +18,7 @@ use trandb_database::{
 use trandb_engine::ValidTransaction;
 use trandb_http::{
     RequestBody, ResponseBody,
-    commit_request::{Format, parse_body, parse_commit_head},
+    commit_request::{Format, parse_body, parse_commit_head, reject_query},
     encode::{encode_read_response, encode_response},
     headers,
     in_flight::Permit,
@@ -62,6 +62,7 @@ pub(super) async fn commit<S: Shards>(
     Extension(principal): Extension<Principal>,
     request: Request,
 ) -> Result<Response<ResponseBody>, Rejection> {
+    reject_query(request.uri().query())?;
     let head = parse_commit_head(request.headers())?;
     let mut body = request.into_body();
     let (bytes, permit) = read_body(&inner, &mut body).await?;

@@ -75,6 +75,12 @@ pub(super) const MISTAKES: &[Probe] = &[
     ),
     with_header(
         "DELETE /keys?prefix=w%2F",
+        "trandb-session",
+        "0000000000000001000000000000001e",
+        &["invalid_header"],
+    ),
+    with_header(
+        "DELETE /keys?prefix=w%2F",
         "if-match",
         "*",
         &["invalid_header"],
@@ -85,6 +91,10 @@ pub(super) const MISTAKES: &[Probe] = &[
         "text/plain",
         &["unsupported_media_type"],
     ),
+    Probe {
+        body: r#"{"writes":[{"op":"delete","prefix":"w/"}]}"#,
+        ..mistake("POST /transactions?dry_run=true", &["invalid_query"])
+    },
     transaction("{}", &["empty_transaction"]),
     transaction(
         r#"{"writes":[{"op":"delete","key":"w/a/1"},{"op":"put","key":"w/a/1","text":""}]}"#,
