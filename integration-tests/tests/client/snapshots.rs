@@ -265,6 +265,36 @@ async fn initial_watch_of_a_key_has_only_that_key() -> Result<(), Error> {
     Ok(())
 }
 
+/// These pages end by their size, long before their limit.
+#[tokio::test(start_paused = true)]
+async fn every_reader_goes_on_after_a_short_page() -> Result<(), Error> {
+    let (_server, client) = with_keys(&[]).await;
+    let names: Vec<_> = (0..100).map(|number| format!("p/{number:02}")).collect();
+    for name in &names {
+        client.put(name, vec![0; 60_000]).await?;
+    }
+    let backward: Vec<_> = names.iter().rev().cloned().collect();
+    let snapshot = client.snapshot("p/", TTL).await?;
+    for (list, expected) in [
+        (client.list("p/"), &names),
+        (client.list("p/").reverse(), &backward),
+        (snapshot.list("p/"), &names),
+        (snapshot.list("p/").reverse(), &backward),
+    ] {
+        let keys = list.stream_values().map_ok(|entry| entry.key.to_string());
+        assert_eq!(keys.try_collect::<Vec<_>>().await?, *expected);
+    }
+
+    let (mut events, mut present) = (client.watch("p/").initial().await?, Vec::new());
+    while let event = next_event(&mut events).await
+        && event.kind != WatchEventKind::Synced
+    {
+        present.extend(event.changes.iter().map(|change| change.key.to_string()));
+    }
+    assert_eq!(present, names);
+    Ok(())
+}
+
 #[tokio::test(start_paused = true)]
 async fn snapshot_beyond_1024_waits_for_the_end_of_another() -> Result<(), Error> {
     let client = Network::start(&["--shards=1"]).client();

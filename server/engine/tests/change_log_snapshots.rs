@@ -12,11 +12,13 @@ const SHARDS: NonZeroU16 = NonZeroU16::new(64).expect("not 0");
 
 /// A shard that has logged `writes` values of 60,000 bytes, and the end of its log before each write and at last.
 fn logged(writes: usize) -> (Shard, Vec<Stamp>) {
+    let (expires, now) = (LogTime(1), LogTime(0));
+    logged_by(&Command::LogChangesAndDeadlines { expires, now }, writes)
+}
+
+fn logged_by(begin: &Command, writes: usize) -> (Shard, Vec<Stamp>) {
     let mut shard = Shard::new(1);
-    let _ = shard.apply(&Command::LogChangesAndDeadlines {
-        expires: LogTime(1),
-        now: LogTime(0),
-    });
+    let _ = shard.apply(begin);
     let mut ends = Vec::from_iter(shard.change_log_end());
     for _ in 0..writes {
         let _ = shard.apply(&Command::Put {
@@ -61,4 +63,15 @@ fn cursor_gets_all_later_changes_or_expires() {
             assert_eq!(changes(&copy, after), changes(&shard, after));
         }
     }
+}
+
+#[test]
+fn full_log_stays_full_without_its_oldest_changes() {
+    let keep_full = Command::LogFullChanges {
+        expires: LogTime(1),
+        now: LogTime(0),
+    };
+    let (mut shard, _) = logged_by(&keep_full, 10);
+    let mut copy = copy(&mut shard, SHARDS);
+    assert_eq!(copy.apply(&keep_full), shard.apply(&keep_full));
 }

@@ -49,3 +49,27 @@ pub fn end_run(directory: &DataDir, runs: &[u64]) {
         .collect();
     let _ = directory.set_property(RUNS_PROPERTY, &runs.join(" "));
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use trandb_storage::disk::SimulatedDisk;
+
+    use super::*;
+
+    #[test]
+    fn runs_are_the_latest_processes_that_have_stopped_cleanly() {
+        let directory = DataDir::on_disk(Arc::new(SimulatedDisk::new(1))).expect("a directory");
+        let mut stopped = Vec::new();
+        for number in 0..20 {
+            let runs = begin_run(&directory);
+            assert_eq!(runs[1..], stopped[..stopped.len().min(RUNS_MAX)]);
+            let crashes = number % 3 == 0;
+            if !crashes {
+                end_run(&directory, &runs);
+                stopped.insert(0, runs[0]);
+            }
+        }
+    }
+}

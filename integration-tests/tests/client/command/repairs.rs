@@ -62,8 +62,10 @@ fn only_replace_undoes_a_newer_write() {
 fn repair_compares_every_page_and_writes_every_transaction() {
     let keys = (0..RANGE_KEYS_MAX).map(|number| format!("p/{number:05}"));
     let shell = Shell::with(keys.chain((0..1_100).map(|number| format!("p/lost/{number}"))));
+    let session = shell.ok("session open --ttl 1h");
+    shell.ok(&format!("put p/x 1 --session {session}"));
     shell.ok("put p/y 1");
-    let (backup, total) = (backup_of(&shell), RANGE_KEYS_MAX as u64);
+    let (backup, total) = (backup_of(&shell), RANGE_KEYS_MAX as u64 + 1);
     shell.feed("txn", "put p/y 7\nput p/z 7");
     shell.ok("delete --prefix p/lost/");
     let repaired = repair(&shell, &backup, "p/ --replace");

@@ -343,6 +343,8 @@ fn command() -> impl Strategy<Value = MapCommand> {
             .prop_map(|(incarnation, name, supersedes)| register(incarnation, name, supersedes)),
         1 => (0..12_u64).prop_map(|node| MapCommand::Leave { node: NodeId(node) }),
         1 => (0..12_u64).prop_map(remove),
+        1 => (1..6_u8).prop_map(|count| MapCommand::SetReplicas(NonZeroU8::new(count).expect("not 0"))),
+        1 => (2..9_u16).prop_map(|count| MapCommand::Reshard(NonZeroU16::new(count).expect("not 0"))),
     ]
 }
 
@@ -358,6 +360,13 @@ proptest! {
             let reply = map.apply(command);
             prop_assert_eq!(map != before, map.version() > before.version());
             prop_assert!(map.last_node_id() >= before.last_node_id());
+            let mut settings = (before.replicas(), before.target_shard_count());
+            match (command, reply) {
+                (MapCommand::SetReplicas(count), _) => settings.0 = *count,
+                (MapCommand::Reshard(count), MapReply::Ack) => settings.1 = *count,
+                _ => {}
+            }
+            prop_assert_eq!((map.replicas(), map.target_shard_count()), settings);
             if let (MapReply::Registered(node), MapCommand::Register(register)) = (reply, command) {
                 let incarnation = *numbers.entry(node).or_insert(register.incarnation);
                 prop_assert_eq!(incarnation, register.incarnation, "node ids are unique");
@@ -373,7 +382,7 @@ proptest! {
                 prop_assert!(placement.voters.contains(&placement.leader));
             }
             for shard in 0..2 {
-                prop_assert_eq!(voters(&map, shard).len(), 3.min(members.len()));
+                prop_assert_eq!(voters(&map, shard).len(), usize::from(map.replicas().get()).min(members.len()));
             }
             for owner in map.members().values() {
                 let older = owner.predecessors.iter().all(|node| *node < owner.node);

@@ -5,7 +5,7 @@ use std::{num::NonZeroU16, sync::Arc};
 use fastrand::Rng;
 use tokio::task::yield_now;
 use tokio_test::{assert_pending, assert_ready, task::spawn};
-use trandb_common::{Key, TransactionId, Value, Version};
+use trandb_common::{Key, TransactionId, Ttl, Value, Version};
 use trandb_database::{
     Database, Error, Shards as _,
     shards::{ShardError, ShardQueries as _},
@@ -15,7 +15,8 @@ use trandb_database::{
 use trandb_engine::{
     AttemptId, Check, Command, Commit, Condition, Decision, Digest, Finalize, FinalizedPart,
     Forget, ListQuery, LogTime, Mutation, PartVersions, Prepare, ReadReply, Reply, Resolve,
-    ResolveScope, Shard, ShardId, TransactionOps, ValidTransaction, ViewCommand, ViewStep, route,
+    ResolveScope, SessionCommand, SessionStep, Shard, ShardId, TimedWrite, TransactionOps,
+    ValidTransaction, ViewCommand, ViewStep, route,
 };
 use trandb_storage::{
     DataDir, Fsync, Journal, JournalDriver, JournalOptions, Position, StreamId, disk::SimulatedDisk,
@@ -82,15 +83,18 @@ impl Server {
     }
 }
 
-fn open_shards(disk: &SimulatedDisk, fsync: Fsync, epoch: u64) -> anyhow::Result<OpenedShards> {
-    let options = JournalOptions {
+fn options(fsync: Fsync) -> JournalOptions {
+    JournalOptions {
         fsync,
         segment_bytes: 16 * 1024,
         log_bytes: 32 * 1024,
         driver: JournalDriver::Owner,
-    };
+    }
+}
+
+fn open_shards(disk: &SimulatedDisk, fsync: Fsync, epoch: u64) -> anyhow::Result<OpenedShards> {
     let directory = DataDir::on_disk(Arc::new(disk.clone()))?;
-    open_directory(&directory, options, SHARDS, epoch, |_| OUTCOME_BYTES)
+    open_directory(&directory, options(fsync), SHARDS, epoch, |_| OUTCOME_BYTES)
 }
 
 fn key(name: &str) -> Key {
@@ -136,7 +140,7 @@ fn random_command(rng: &mut Rng, now: LogTime) -> Command {
             ..TransactionOps::default()
         })
     };
-    match rng.u8(..14) {
+    match rng.u8(..19) {
         0..4 => put(&name(rng), &"p".repeat(rng.usize(..300))),
         4 => Command::Delete {
             key: name(rng),
@@ -208,11 +212,41 @@ fn random_command(rng: &mut Rng, now: LogTime) -> Command {
             expires,
             now,
         })),
+        13..18 => random_timed_command(rng, name, now),
         _ => Command::Forget(Forget {
             finalized: Vec::new(),
             acknowledged: Vec::new(),
             now,
         }),
+    }
+}
+
+/// Draws a command that sets or moves a deadline. Most of them change neither a version nor a size.
+fn random_timed_command(rng: &mut Rng, name: fn(&mut Rng) -> Key, now: LogTime) -> Command {
+    let (key, ttl) = (name(rng), Ttl::try_from(rng.u64(..3)).ok());
+    let session = format!("{:016x}{:016x}", rng.u8(1..3), 1)
+        .parse()
+        .expect("legal");
+    let step = |step| Command::Session(SessionCommand { session, step, now });
+    let write = |mutation| {
+        let condition = Condition::default();
+        Command::Write(Box::new(TimedWrite {
+            mutation,
+            condition,
+            now,
+        }))
+    };
+    match rng.u8(..12) {
+        0..2 => write(Mutation::put(key, value("expires"), ttl)),
+        2..4 => write(Mutation::SetTtl { key, ttl }),
+        4 => Command::Expire {
+            keys: vec![key],
+            now,
+        },
+        5..7 => step(SessionStep::Open(now)),
+        7..10 => step(SessionStep::Renew),
+        10 => step(SessionStep::Close),
+        _ => step(SessionStep::Remove),
     }
 }
 

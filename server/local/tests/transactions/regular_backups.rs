@@ -10,6 +10,7 @@ use std::{
 
 use tempfile::TempDir;
 use tokio::{task::JoinHandle, time::sleep};
+use trandb_common::Key;
 use trandb_database::regular_backups::{BackupDirectory, BackupSchedule, BackupTask};
 use trandb_engine::ShardId;
 
@@ -129,6 +130,28 @@ async fn empty_database_displaces_no_backup() {
     assert_eq!(fixture.backups(), old);
     sleep(EVERY / 2).await;
     assert_eq!(fixture.backups().len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn unfinished_copy_displaces_no_backup() {
+    for (key, record, is_whole) in [
+        ("trandb/restore", "{}", false),
+        ("trandb/mirror", r#"{"cursor":"any"}"#, true),
+        ("trandb/mirror", r#"{"cursor":null}"#, false),
+        ("trandb/mirror", r#"{"partial_until":1}"#, false),
+        ("trandb/mirror", r#"{"is_source_incomplete":true}"#, false),
+        (
+            "trandb/mirror",
+            r#"{"is_source_being_restored":true}"#,
+            false,
+        ),
+    ] {
+        let (fixture, key) = (Fixture::filled(1).await, Key::new(key).expect("legal"));
+        let old = fixture.backups();
+        fixture.harness.put(&key, record).await;
+        fixture.start(1).await;
+        assert_eq!(fixture.backups() != old, is_whole, "{key} {record}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

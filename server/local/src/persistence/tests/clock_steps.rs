@@ -9,9 +9,10 @@ use tokio::{
     task::JoinHandle,
     time::{advance, sleep},
 };
-use trandb_common::{Ttl, limits::OUTCOME_KEPT};
+use trandb_common::limits::OUTCOME_KEPT;
 
 use super::*;
+use crate::persistence::open_unconverted;
 
 const HOUR_MS: i64 = 3_600_000;
 const TTL_SECONDS: u64 = 600;
@@ -49,14 +50,19 @@ impl Machine {
         self.wall_at_boot.fetch_add(milliseconds, Ordering::Relaxed);
     }
 
-    fn start(&self) -> Process {
+    fn wall_clock(&self) -> impl Fn() -> u64 + Send + Sync + use<> {
         let (booted, at_boot) = (self.booted, Arc::clone(&self.wall_at_boot));
-        let wall_clock = move || {
+        move || {
             let uptime = u64::try_from(booted.elapsed().as_millis()).expect("short");
             uptime.saturating_add_signed(at_boot.load(Ordering::Relaxed))
-        };
+        }
+    }
+
+    fn start(&self) -> Process {
         let mut opened = open_shards(&self.disk, Fsync::Always, EPOCH).expect("a working disk");
-        let clock = opened.resume_clock(wall_clock).expect("a valid offset");
+        let clock = opened
+            .resume_clock(self.wall_clock())
+            .expect("a valid offset");
         let server = Server::new(opened);
         let context = TransactionContext::with_clock(self.disk.operations(), clock.log_clock());
         Process {
@@ -67,6 +73,11 @@ impl Machine {
     }
 
     async fn restart(&self, process: Process, end: End, downtime: Duration) -> Process {
+        self.stop(process, end, downtime).await;
+        self.start()
+    }
+
+    async fn stop(&self, process: Process, end: End, downtime: Duration) {
         process.clock_task.abort();
         if let End::Stop = end {
             process.server.shards.close().await.expect("a working disk");
@@ -74,7 +85,6 @@ impl Machine {
         drop(process);
         self.disk.crash();
         advance(downtime).await;
-        self.start()
     }
 }
 
@@ -168,6 +178,34 @@ async fn write_is_answered_after_the_step_is_stored() {
             let left = process.seconds_left(name).await;
             assert_eq!(left, Some(TTL_SECONDS - 100), "{name} {step} {end:?}");
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn conversion_after_a_step_changes_no_time_to_live() {
+    for (step, end) in steps_and_ends() {
+        let machine = Machine::new();
+        let process = machine.start();
+        process.put_expiring("before").await;
+        machine.step_clock(step);
+        sleep(Duration::from_secs(10)).await;
+        machine.stop(process, end, Duration::from_secs(100)).await;
+
+        let directory = DataDir::on_disk(Arc::new(machine.disk.clone())).expect("a directory");
+        let (options, now) = (options(Fsync::Always), machine.wall_clock()());
+        let opened = open_unconverted(&directory, options, SHARDS, (EPOCH, OUTCOME_BYTES), now);
+        let (_, shards) = opened.expect("a working disk");
+        let shard = &shards[usize::from(route(&key("before"), SHARDS).0)];
+        let listed = shard.list(&ListQuery {
+            now: shard.clock(),
+            ..ListQuery::new("", 1)
+        });
+        let left = listed.first().and_then(|row| row.ttl);
+        assert_eq!(
+            left,
+            Ttl::try_from(TTL_SECONDS - 110).ok(),
+            "{step} {end:?}"
+        );
     }
 }
 
