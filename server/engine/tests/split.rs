@@ -316,6 +316,25 @@ fn frozen_key_is_listed_with_a_time_to_live_beyond_its_deadline() {
 }
 
 #[test]
+fn snapshot_waits_for_the_end_of_a_freeze() {
+    let mut pair = Pair::new();
+    pair.begin(RUN);
+    assert_eq!(pair.freeze(), Reply::Ack);
+    let lock = Command::View(Box::new(ViewCommand {
+        view: AttemptId(3),
+        step: ViewStep::LockWithAge {
+            prefix: String::new(),
+            since: NOW,
+        },
+        expires: FREEZE_END,
+        now: NOW,
+    }));
+    assert_eq!(pair.0[0].apply(&lock), Reply::Busy { holder: RUN });
+    let _ = step(&mut pair.0[0], SplitCommand::Thaw(RUN));
+    assert_eq!(pair.0[0].apply(&lock), Reply::Ack);
+}
+
+#[test]
 fn run_that_has_lost_its_freeze_or_its_turn_decides_nothing() {
     let mut pair = Pair::new();
     let first = pair.begin(RUN);

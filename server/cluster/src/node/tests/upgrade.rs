@@ -171,7 +171,7 @@ fn no_predicates() -> Arc<trandb_engine::Extension> {
     })
 }
 
-fn steps_of_views_and_sessions(now: LogTime) -> [(u16, Command); 2] {
+fn steps_of_views_and_sessions(now: LogTime) -> [(u16, Command); 3] {
     let (attempt, expires) = (AttemptId(9), now);
     [
         (
@@ -179,6 +179,18 @@ fn steps_of_views_and_sessions(now: LogTime) -> [(u16, Command); 2] {
             Command::View(Box::new(ViewCommand {
                 view: attempt,
                 step: ViewStep::End,
+                expires,
+                now,
+            })),
+        ),
+        (
+            12,
+            Command::View(Box::new(ViewCommand {
+                view: attempt,
+                step: ViewStep::LockWithAge {
+                    prefix: "unused/".into(),
+                    since: now,
+                },
                 expires,
                 now,
             })),
