@@ -3,10 +3,13 @@
 
 use std::{future::pending, num::NonZeroU16, sync::Arc, time::Duration};
 
-use tokio::{task::spawn_blocking, time::sleep};
+use tokio::{
+    task::{spawn_blocking, yield_now},
+    time::sleep,
+};
 use tracing::{debug, warn};
 use trandb_engine::SnapshotCursor;
-use trandb_storage::{Position, SnapshotError, StreamId};
+use trandb_storage::{JournalDriver, Position, SnapshotError, StreamId};
 
 use super::{CLOCK_RECORD_BYTES, ShardLog};
 use crate::{
@@ -95,7 +98,8 @@ impl SnapshotTask {
         position: Position,
     ) -> Result<(), SnapshotError> {
         let journal = Arc::clone(&self.log.journal);
-        let mut writer = run_blocking(move || journal.begin_snapshot(stream, position)).await?;
+        let begin = move || journal.begin_snapshot(stream, position);
+        let mut writer = self.run_blocking(begin).await?;
         loop {
             let chunk = slot
                 .state
@@ -104,9 +108,10 @@ impl SnapshotTask {
                 .shard
                 .next_chunk(&mut cursor, CHUNK_BYTES);
             let Some(chunk) = chunk else {
-                return run_blocking(move || writer.finish()).await;
+                return self.run_blocking(move || writer.finish()).await;
             };
-            writer = run_blocking(move || writer.write_chunk(&chunk).map(|()| writer)).await?;
+            let write = move || writer.write_chunk(&chunk).map(|()| writer);
+            writer = self.run_blocking(write).await?;
         }
     }
 
@@ -118,13 +123,20 @@ impl SnapshotTask {
         self.memory.adjust(before, state.shard.bytes());
         changed
     }
-}
 
-/// Runs an operation that waits for the disk.
-async fn run_blocking<T: Send + 'static>(operation: impl FnOnce() -> T + Send + 'static) -> T {
-    match spawn_blocking(operation).await {
-        Ok(done) => done,
-        // The process is exiting.
-        Err(_) => pending().await,
+    /// Runs an operation that waits for the disk. If the journal has no threads, as in a simulation, this uses none.
+    async fn run_blocking<T: Send + 'static>(
+        &self,
+        operation: impl FnOnce() -> T + Send + 'static,
+    ) -> T {
+        if self.log.journal.options().driver == JournalDriver::Owner {
+            yield_now().await;
+            return operation();
+        }
+        match spawn_blocking(operation).await {
+            Ok(done) => done,
+            // The process is exiting.
+            Err(_) => pending().await,
+        }
     }
 }
