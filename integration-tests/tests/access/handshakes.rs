@@ -22,8 +22,8 @@ use trandb_security::{
 };
 
 use super::{
-    policies::{access_control, metrics},
     secrets::{PEER_TLS, Secrets, TLS},
+    service::{access_control, metrics},
 };
 
 const NODES: &str = "nodes.db.example";

@@ -1,5 +1,6 @@
 //! TLS, tokens, the audit log, traces and the slow log, on real processes.
 
+mod audit;
 mod browsers;
 mod certificates;
 mod connections;
@@ -9,6 +10,7 @@ mod http2;
 mod inputs;
 mod policies;
 mod secrets;
+mod service;
 mod telemetry;
 mod tls;
 mod tokens;

@@ -1,132 +1,28 @@
-//! Rights, rates, origins and the audit log, on a service in this process and in paused time.
+//! Rights, rates and origins, on a service in this process and in paused time.
 
 use std::{
     convert::Infallible,
     fs,
-    num::NonZeroU16,
     os::unix::fs::PermissionsExt as _,
-    sync::Arc,
     time::{Duration, SystemTime},
 };
 
 use bytes::Bytes;
-use clap::Parser as _;
 use futures_util::{future::join_all, stream};
 use http_body::Frame;
-use http_body_util::{BodyExt as _, Full, StreamBody, combinators::UnsyncBoxBody};
-use serde_json::{Value, json};
-use tokio::time::{Instant, sleep, timeout};
+use http_body_util::{BodyExt as _, StreamBody};
+use serde_json::json;
+use tokio::time::{Instant, sleep};
 use trandb_access::token_file::Expiry;
-use trandb_common::{Key, wire::Limits};
-use trandb_config::CommandLine;
-use trandb_database::{Database, transactions::TransactionContext};
-use trandb_http::RequestBody;
-use trandb_integration_tests::eventually;
-use trandb_local::{LocalShards, MemoryBudget};
-use trandb_security::{AccessControl, Principal, Right, TokenCache};
-use trandb_server::{
-    App,
-    http::{Layers, Settings},
-    testing::{FaultRates, Testing},
+use trandb_common::Key;
+use trandb_security::{AccessControl, Right, TokenCache};
+
+use super::{
+    secrets::{Secrets, TLS, token},
+    service::{SECOND, Service, access_control, rest_of, with_tokens},
 };
 
-use super::secrets::{Secrets, TLS, token};
-
-const SECOND: Duration = Duration::from_secs(1);
 const RELOAD_TIME: Duration = Duration::from_millis(1_200);
-
-/// Loads the files that these flags name, as a server does.
-pub(crate) fn access_control(secrets: &Secrets, flags: &str) -> AccessControl {
-    let line = ["server".to_owned()]
-        .into_iter()
-        .chain(secrets.flags(flags));
-    let line = CommandLine::try_parse_from(line).expect("legal");
-    line.config.start_access_control().expect("valid files")
-}
-
-pub(crate) async fn metrics(access: &AccessControl) -> String {
-    Service::new(access).send("", "GET /metrics", "").await.1
-}
-
-struct Service(App<LocalShards>);
-
-impl Service {
-    fn new(access: &AccessControl) -> Self {
-        let shards = LocalShards::new(NonZeroU16::MIN, 1, Arc::new(MemoryBudget::new(1 << 30)));
-        let settings = Settings {
-            limits: Limits::new(1 << 30, 1 << 24, 16),
-            body_timeout: 10 * SECOND,
-        };
-        let layers = Layers {
-            access: access.clone(),
-            testing: Some(Arc::new(Testing::new(FaultRates::default()))),
-            ..Layers::default()
-        };
-        let database = Database::new(shards, TransactionContext::new(1, 0));
-        Self(App::with_layers(database, settings, layers))
-    }
-
-    /// Sends `METHOD TARGET header=value…` with the token `name`, unless that is empty.
-    async fn open(
-        &self,
-        name: &str,
-        line: &str,
-        body: &str,
-    ) -> (u16, UnsyncBoxBody<Bytes, String>) {
-        let line = format!("{line} content-length={}", body.len());
-        self.upload(name, &line, Full::new(Bytes::from(body.to_owned())))
-            .await
-    }
-
-    async fn upload(
-        &self,
-        name: &str,
-        line: &str,
-        body: impl RequestBody,
-    ) -> (u16, UnsyncBoxBody<Bytes, String>) {
-        let mut words = line.split(' ');
-        let [method, target] = [(); 2].map(|()| words.next().expect("a word"));
-        let mut request = http::Request::builder().method(method).uri(target);
-        for (name, value) in words.filter_map(|header| header.split_once('=')) {
-            request = request.header(name, value);
-        }
-        if !name.is_empty() {
-            request = request.header("authorization", format!("Bearer {}", token(name)));
-        }
-        let request = request.body(body);
-        let (head, body) = self.0.handle(request.expect("legal")).await.into_parts();
-        let body = body.map_err(|error| format!("{error:?}"));
-        (head.status.into(), body.boxed_unsync())
-    }
-
-    async fn send(&self, name: &str, line: &str, body: &str) -> (u16, String) {
-        let (status, body) = self.open(name, line, body).await;
-        (status, rest_of(body).await)
-    }
-
-    /// Returns a field of the response to a POST.
-    async fn created(&self, name: &str, target: &str, field: &str) -> String {
-        let (_, body) = self.send(name, &format!("POST {target}"), "").await;
-        let created: Value = serde_json::from_str(&body).expect("JSON");
-        created[field].as_str().expect(&body).to_owned()
-    }
-
-    async fn status(&self, name: &str, line: &str) -> u16 {
-        self.send(name, line, "").await.0
-    }
-}
-
-async fn rest_of(body: UnsyncBoxBody<Bytes, String>) -> String {
-    let body = timeout(60 * SECOND, body.collect()).await.expect("an end");
-    String::from_utf8_lossy(&body.expect("whole").to_bytes()).into()
-}
-
-fn with_tokens(tokens: &Value, flags: &str) -> (Secrets, AccessControl) {
-    let secrets = Secrets::new();
-    secrets.set_tokens(tokens);
-    let access = access_control(&secrets, format!("--tokens @tokens {flags}").trim_end());
-    (secrets, access)
-}
 
 #[tokio::test(start_paused = true)]
 async fn each_route_needs_its_rights() {
@@ -369,72 +265,6 @@ async fn only_the_exact_origin_is_allowed() {
     }
 }
 
-/// Returns the lines of the audit log up to a last one, which it appends.
-async fn audit_lines(secrets: &Secrets, service: &Service) -> Vec<Value> {
-    sleep(SECOND).await;
-    service.status("", "GET /keys/last origin=null").await;
-    tokio::time::resume();
-    eventually("the last line is written", async || {
-        let log = fs::read_to_string(&secrets.flags("@audit")[0]).unwrap_or_default();
-        log.contains("/keys/last") && log.ends_with('\n')
-    })
-    .await;
-    let log = secrets.read("audit");
-    let parse = |line| serde_json::from_str(line).expect("JSON");
-    log.lines().map(parse).collect()
-}
-
-#[tokio::test(start_paused = true)]
-async fn audit_log_has_each_kind_of_refusal_and_keeps_an_existing_file() {
-    let secrets = Secrets::new();
-    secrets.write("audit", "{}\n");
-    let path = secrets.flags("@audit").remove(0);
-    fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).expect("own files");
-    let access = access_control(&secrets, "--audit-log @audit");
-    let service = Service::new(&access);
-    for line in [
-        "GET /keys/absent",
-        "PUT /keys/k host=db.example origin=http://db.example",
-        "DELETE /keys/k origin=null",
-        "GET /backup",
-    ] {
-        service.status("", line).await;
-    }
-    let lines = audit_lines(&secrets, &service).await;
-    let fields = |line: &Value| json!([line["method"], line["status"], line["code"]]);
-    let expected = json!([
-        [null, null, null],
-        ["PUT", 421, "host_not_allowed"],
-        ["DELETE", 403, "forbidden"],
-        ["GET", 200, null],
-        ["GET", 403, "forbidden"],
-    ]);
-    assert_eq!(lines.iter().map(fields).collect::<Value>(), expected);
-    let mode = fs::metadata(path).expect("it exists").permissions().mode();
-    assert_eq!(mode & 0o777, 0o640);
-}
-
-#[tokio::test(start_paused = true)]
-async fn flood_of_refusals_is_counted_and_displaces_no_administration() {
-    let (secrets, access) = with_tokens(&json!({ "app": { "admin": true } }), "--audit-log @audit");
-    let service = Service::new(&access);
-    for _ in 0..150 {
-        service.status("", "GET /keys/k").await;
-    }
-    service.status("app", "GET /backup").await;
-    sleep(SECOND).await;
-    service.status("", "GET /keys/k").await;
-    let lines = audit_lines(&secrets, &service).await;
-    let fields = |line: &Value| json!([line["event"], line["suppressed"]]);
-    let expected = json!([
-        ["refusal", 0],
-        ["administration", 0],
-        ["refusal", 49],
-        ["refusal", 0]
-    ]);
-    assert_eq!(lines[100..].iter().map(fields).collect::<Value>(), expected);
-}
-
 #[test]
 fn trial_certificates_are_private_and_replace_no_file() {
     let secrets = Secrets::new();
@@ -469,29 +299,6 @@ async fn cached_token_admits_no_similar_header() {
             }
             assert!(!admits(&similar), "bytes {first} and {last}");
         }
-    }
-}
-
-#[tokio::test]
-async fn flush_waits_for_the_audit_log() {
-    let secrets = Secrets::new();
-    let access = access_control(&secrets, "--audit-log @audit");
-    let layers = Layers {
-        access,
-        ..Layers::default()
-    };
-    let audit = layers.access.audit.as_ref().expect("asked for");
-    let (head, ()) = http::Request::new(()).into_parts();
-    for lines in 1..=200 {
-        let start = Instant::now();
-        drop(audit.begin(&head, None, Principal::Unrestricted, true));
-        layers.flush().await;
-        // A flush may give up on a busy machine.
-        let has_given_up = start.elapsed() >= SECOND;
-        assert!(
-            has_given_up || secrets.read("audit").lines().count() == lines,
-            "line {lines}"
-        );
     }
 }
 
@@ -682,36 +489,4 @@ async fn watchers_share_seven_eighths_of_the_connections() {
         assert_eq!(status, 200, "{line}");
         watches.push(events);
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn renamed_audit_log_goes_on_in_a_private_file() {
-    let (secrets, access) = with_tokens(&json!({ "app": { "read": ["a"] } }), "--audit-log @audit");
-    let service = Service::new(&access);
-    let paths = secrets.flags("@audit @rotated");
-    fs::rename(&paths[0], &paths[1]).expect("own files");
-    for line in [
-        "GET /keys/a",
-        "GET /values?key=b",
-        "GET /watch?prefix=b&errors=events",
-        "PUT /keys/a trandb-test=delay=1ms",
-        "POST /testing/reset?reload=true",
-    ] {
-        service.status("app", line).await;
-    }
-    let lines = audit_lines(&secrets, &service).await;
-    let fields = |line: &Value| json!([line["path"], line["token"], line["reason"].is_null()]);
-    let expected = json!([
-        ["/values", "app", true],
-        ["/watch", "app", true],
-        ["/keys/a", "app", true],
-        ["/testing/reset", "app", false],
-        ["/keys/last", null, false],
-    ]);
-    assert_eq!(lines.iter().map(fields).collect::<Value>(), expected);
-    let mode = fs::metadata(&paths[0])
-        .expect("it exists")
-        .permissions()
-        .mode();
-    assert_eq!((mode & 0o777, secrets.read("rotated").len()), (0o600, 0));
 }

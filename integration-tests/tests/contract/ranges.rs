@@ -80,6 +80,19 @@ async fn deletion_needs_a_selection_or_a_confirmation() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn transaction_refuses_the_parameters_of_other_requests() {
+    let server = server_with(["a"]).await;
+    let body = json!({ "writes": [{ "op": "delete", "key": "a" }] }).to_string();
+    for query in ["dry_run=true", "other=1&snapshot=1"] {
+        let request = Request::post(format!("/transactions?{query}"), &body);
+        let request = request.header("content-type", "application/json");
+        let response = server.send_request(&request).await;
+        response.assert_problem(400, "invalid_query");
+    }
+    assert_eq!(count(&server).await, 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn limits_have_their_documented_values() {
     let keys: Vec<_> = (0..1_250).map(|number| format!("{number:04}")).collect();
     let server = server_with(&keys).await;
