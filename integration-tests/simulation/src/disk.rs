@@ -34,7 +34,8 @@ pub fn load_node(
     Ok(stored)
 }
 
-async fn write_journal(journal: Arc<Journal>, mut rng: fastrand::Rng) {
+/// Writes and syncs a journal whose driver is its owner, with random delays, until it fails.
+pub async fn write_journal(journal: Arc<Journal>, mut rng: fastrand::Rng) {
     let mut synced_at = Instant::now();
     while journal.step().is_ok() {
         sleep(Duration::from_millis(rng.u64(1..SYNC_MS_MAX))).await;

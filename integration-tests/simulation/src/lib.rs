@@ -27,7 +27,7 @@ mod shared_state;
 pub use admin::{AdminAction, AdminQueues};
 pub use clock::ClockRate;
 pub use connection::{SimulatedListener, SimulatedNetwork, sent_totals};
-pub use disk::load_node;
+pub use disk::{load_node, write_journal};
 pub use driver::Driver;
 pub use fault::{Fault, FaultKind, ProcessFault, draw_faults};
 pub use hosts::Hosts;

@@ -12,6 +12,7 @@ use std::{
 };
 
 use trandb_integration_tests::{
+    programs,
     runner::{run_over_sockets, run_simulated, sockets::shorten_times},
     scenario::Scenario,
     seed::Seed,
@@ -135,7 +136,10 @@ fn check_tools(soak: &SoakRun, layer: Layer) -> Result<(), String> {
         let what = format!("the commit {commit} (git fetch --unshallow)");
         needs(&what, &format!("git cat-file -e {commit}"))
     };
-    if matches!(layer, Layer::Simulation | Layer::Sockets | Layer::Step) {
+    if matches!(
+        layer,
+        Layer::Simulation | Layer::Programs | Layer::Sockets | Layer::Step
+    ) {
         return Ok(());
     }
     needs("just (.ci/install-tools)", "just --version")?;
@@ -208,6 +212,7 @@ pub(crate) fn find_failures(soak: &SoakRun, layer: Layer, name: &str, seconds: u
         Layer::Upgrade(commit) => recipe(&format!("upgrade-test {commit}")),
         Layer::Planted => recipe("planted --check"),
         Layer::Simulation => run_scenarios(soak, simulation(), seconds),
+        Layer::Programs => run_scenarios(soak, programs(), seconds),
         Layer::Sockets => run_scenarios(soak, sockets(), seconds),
         Layer::Step => {
             let command = "cargo test --profile checked -p trandb-common -p trandb-engine";
@@ -277,6 +282,15 @@ fn simulation() -> ScenarioLayer {
         run: run_simulated,
         test: |workload| format!("seeds::{}", workload.name.replace('-', "_")),
         is_deterministic: true,
+    }
+}
+
+fn programs() -> ScenarioLayer {
+    ScenarioLayer {
+        name: "programs",
+        draw: |_, seed| programs::on_single_server(programs::scenario(seed)),
+        test: |_| "programs::random_programs".to_owned(),
+        ..simulation()
     }
 }
 

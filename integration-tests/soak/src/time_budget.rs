@@ -11,6 +11,7 @@ const LATEST_RELEASE: &str = "a10e4ed";
 pub(crate) enum Layer {
     Step,
     Simulation,
+    Programs,
     Sockets,
     Cluster,
     Interleavings,
@@ -43,7 +44,8 @@ const LONG_SECONDS_MIN: u64 = 60;
 /// Layers in the order in which they run. An hour has room for all of them.
 const LAYERS: &[(Layer, &str, Budget)] = &[
     (Layer::Step, "step", Budget::Weight(1)),
-    (Layer::Simulation, "simulation", Budget::Weight(5)),
+    (Layer::Simulation, "simulation", Budget::Weight(2)),
+    (Layer::Programs, "programs", Budget::Weight(3)),
     (Layer::Sockets, "sockets", Budget::Weight(1)),
     (Layer::Cluster, "cluster", Budget::Weight(3)),
     (Layer::Interleavings, "interleavings", Budget::Weight(2)),
@@ -170,7 +172,7 @@ mod tests {
     #[test]
     fn short_runs_skip_expensive_layers() {
         let shares = allocate(60, &[]);
-        assert_eq!(seconds_of(&shares, Layer::Simulation), Some(20));
+        assert_eq!(seconds_of(&shares, Layer::Programs), Some(12));
         assert_eq!(seconds_of(&shares, Layer::Step), Some(4));
         assert_eq!(seconds_of(&shares, Layer::ContainerFaults), None);
         let containers = shares.iter().find(|share| share.layer == Layer::Containers);
@@ -193,7 +195,7 @@ mod tests {
         assert_eq!(seconds_of(&allocate(539, &[]), Layer::Containers), None);
         let shares = allocate(540, &[]);
         assert_eq!(seconds_of(&shares, Layer::Containers), Some(120));
-        assert_eq!(seconds_of(&shares, Layer::Simulation), Some(90));
+        assert_eq!(seconds_of(&shares, Layer::Programs), Some(54));
     }
 
     #[test]
@@ -213,7 +215,7 @@ mod tests {
         };
         assert_eq!(given(9, ["container-faults", "planted"]), [Ok(6), Ok(300)]);
         assert_eq!(given(9, ["packages", "planted"]), [Ok(180), Ok(300)]);
-        assert_eq!(given(60, ["step", "simulation"]), [Ok(10), Ok(50)]);
+        assert_eq!(given(60, ["step", "programs"]), [Ok(15), Ok(45)]);
     }
 
     #[test]

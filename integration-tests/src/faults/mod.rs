@@ -3,8 +3,9 @@
 //! | place | module | faults |
 //! |---|---|---|
 //! | between client and server | [`network`] | refused connections, lost, late and duplicated requests, lost responses, slow and truncated bodies, cancelled calls |
-//! | between the server and its shards | [`shards`] | delays, unavailable shards, lost requests and responses, crashed coordinators |
+//! | between the server and its shards | [`shards`] | delays, unavailable shards, lost requests and responses, crashed coordinators, short pages |
 //! | locks of the shards | [`lock_contention`] | shards and keys that stay locked for a while |
+//! | a single server with a data directory | [`restarts`] | crashes, clean stops |
 //! | limits of the server | [`Setup`](crate::scenario::Setup) | full memory, too many bytes in flight, short timeouts |
 //! | processes and containers of a cluster | [`nodes`] | crashes, pauses, stops, removals, broken and slow links |
 //! | hosts and links of a simulated cluster | `trandb_simulation::Fault` | the same, at times drawn from the seed |
@@ -19,6 +20,7 @@
 pub mod lock_contention;
 pub mod network;
 pub mod nodes;
+pub mod restarts;
 pub mod shards;
 
 use fastrand::Rng;

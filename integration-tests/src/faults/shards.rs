@@ -2,7 +2,7 @@
 //!
 //! Immediate attempts are declined and commands delayed, so that requests interleave. Shards are
 //! unavailable, or the request or the response of a command is lost. Coordinators crash: none of
-//! their later commands arrive.
+//! their later commands arrive. Pages end early.
 //!
 //! An implementation of [`Shards`] may do all of this, so the server has to cope with it.
 
@@ -10,6 +10,7 @@ use std::{
     collections::BTreeSet,
     fmt,
     future::pending,
+    num::NonZeroU16,
     sync::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicBool, Ordering},
@@ -30,7 +31,8 @@ use trandb_database::{
     shards::ShardError,
 };
 use trandb_engine::{
-    AttemptId, Command, Query, QueryReply, ReadReply, Reply, ResolveScope, ShardId, ViewStep,
+    AttemptId, Command, Query, QueryReply, ReadReply, Reply, ResolveScope, ShardId, ViewRead,
+    ViewStep,
 };
 
 use super::Swarm;
@@ -54,6 +56,9 @@ pub struct ShardFaults {
     /// Percentage of commands whose request or response is lost. Both are equally likely.
     #[serde(default, alias = "unknown_outcome_percent")]
     pub lost_percent: u8,
+    /// Percentage of reads of a page in which a shard has room for a few bytes only, so that the page ends early.
+    #[serde(default)]
+    pub short_page_percent: u8,
 }
 
 impl ShardFaults {
@@ -95,6 +100,7 @@ impl fmt::Display for ShardFaults {
             coordinator_crash_percent,
             unavailable_percent,
             lost_percent,
+            short_page_percent,
         } = self;
         write!(
             f,
@@ -105,6 +111,7 @@ impl fmt::Display for ShardFaults {
             (coordinator_crash_percent, "coordinator crashes"),
             (unavailable_percent, "unavailable shards"),
             (lost_percent, "lost requests and responses"),
+            (short_page_percent, "short pages"),
         ] {
             if *percent > 0 {
                 write!(f, ", {what}: {percent} %")?;
@@ -262,6 +269,32 @@ impl FaultInjector {
         declines
     }
 
+    /// Draws whether the page of a query is cut short. A shard takes its share of a page from the number of shards
+    /// that the query names.
+    fn draw_short_page(&self, query: &Query) -> Option<Query> {
+        let short = match query {
+            Query::View(view, read) => {
+                let ViewRead::Page(read, _) = &**read else {
+                    return None;
+                };
+                Query::View(*view, ViewRead::Page(read.clone(), NonZeroU16::MAX).into())
+            }
+            Query::ObserveRanges { extension, now } => {
+                let mut extension = Arc::clone(extension);
+                Arc::make_mut(&mut extension).shards = NonZeroU16::MAX;
+                Query::ObserveRanges {
+                    extension,
+                    now: *now,
+                }
+            }
+            _ => return None,
+        };
+        self.occurs(self.faults.short_page_percent).then(|| {
+            self.tally.count("page cut short");
+            short
+        })
+    }
+
     fn log_result<T: fmt::Debug>(&self, shard: ShardId, what: fmt::Arguments<'_>, result: T) -> T {
         self.trace.log(
             format_args!("shard {}", shard.0),
@@ -383,6 +416,8 @@ impl<S: Shards> Hook<S> for FaultInjector {
             return inner.query(shard, query, deadline).await;
         }
         self.maybe_pause().await;
+        let short = self.draw_short_page(query);
+        let query = short.as_ref().unwrap_or(query);
         let reply = inner.query(shard, query, deadline).await;
         if let Query::List(range) = query {
             let count = reply.as_ref().map(|reply| match reply {

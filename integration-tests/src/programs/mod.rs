@@ -24,7 +24,7 @@ use trandb_server::http::Layers;
 use self::driver::Driver;
 use crate::{
     counts::Tally,
-    faults::{network::Backend, shards::ShardFaults},
+    faults::{network::Backend, restarts::Restarts, shards::ShardFaults},
     scenario::{Scenario, Setup},
     seed::Seed,
     workloads,
@@ -56,6 +56,21 @@ pub fn scenario(seed: Seed) -> Scenario {
         && let Some(program) = &mut scenario.program
     {
         program.features.insert(Feature::LargeValues);
+    }
+    scenario
+}
+
+/// Adds the faults that only a simulated single server can have: restarts, and pages that end early.
+pub fn on_single_server(mut scenario: Scenario) -> Scenario {
+    let mut rng = scenario.seed.rng("faults of a single server");
+    if rng.u8(..3) == 0 {
+        scenario.restarts = Some(Restarts::draw(&mut rng));
+        // These locks are in no log, but a snapshot on the disk would keep them for ever.
+        scenario.lock_contention.clear();
+    }
+    // A run without other faults must answer every request, and stays so.
+    if !scenario.shard_faults.is_empty() && rng.bool() {
+        scenario.shard_faults.short_page_percent = 30;
     }
     scenario
 }
@@ -107,7 +122,7 @@ pub fn scenario_of_bytes(bytes: &[u8]) -> Scenario {
         [Feature::Backups, Feature::LargeValues, Feature::ManyKeys].contains(feature)
     };
     program.features.retain(|feature| !is_slow(feature));
-    let mut scenario = with_program(seed, program);
+    let mut scenario = on_single_server(with_program(seed, program));
     scenario.schedule.clients.clear();
     scenario.lock_contention.clear();
     scenario
@@ -215,11 +230,14 @@ fn environment(
     let is_calm = clock == Clock::Simulated
         && !is_cluster
         && scenario.shard_faults.is_empty()
-        && scenario.lock_contention.is_empty();
+        && scenario.lock_contention.is_empty()
+        && scenario.restarts.is_none();
     Environment {
         tolerance,
         is_cluster,
         has_faults: !is_calm,
+        has_restarts: scenario.restarts.is_some() || (is_cluster && !is_calm),
+        has_short_pages: scenario.shard_faults.short_page_percent > 0,
         has_small_budgets: scenario.setup
             != Setup::unlimited(scenario.setup.shards, scenario.setup.epoch),
         has_large_results: program.has(Feature::LargeValues) || program.has(Feature::ManyKeys),

@@ -11,6 +11,7 @@ mod run;
 mod service;
 pub mod simulated;
 pub mod simulated_cluster;
+mod single_server;
 pub mod sockets;
 
 use std::collections::BTreeMap;

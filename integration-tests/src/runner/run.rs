@@ -1,32 +1,32 @@
-//! Parts shared by all runners: setting up the service, running the clients, and auditing the final
-//! state.
+//! Parts shared by all runners: running the clients, and auditing the final state.
 
 use std::{
     sync::{Arc, OnceLock},
     time::Duration,
 };
 
+use futures_util::future::join;
 use tokio::{
     task::JoinSet,
     time::{Instant, sleep, timeout},
 };
 use trandb_client::{Client, RetryPolicy, Value};
 use trandb_common::{Key, limits::LOCK_WAIT_MAX, wire::Limits};
-use trandb_database::shards::BoxedShards;
-use trandb_database::{
-    Database, Shards as _, shards::ShardQueries as _, transactions::TransactionContext,
-};
+use trandb_database::{Shards as _, shards::ShardQueries as _};
 use trandb_engine::{Command, Condition, LogTime, Shard, ShardId};
-use trandb_local::{LocalShards, MemoryBudget};
 use trandb_server::{App, http::Settings};
 
-use super::{FinalState, MemoryUsage, RunEnd, service::InProcessBackend};
+use super::{
+    FinalState, MemoryUsage, RunEnd,
+    service::InProcessBackend,
+    single_server::{SingleServer, WrapShards},
+};
 use crate::{
     TEST_TIMEOUT,
     counts::Tally,
     faults::{
         network::{Backend, ClientTransport, Network},
-        shards::{FaultInjector, FaultyShards, without_faults},
+        shards::without_faults,
     },
     programs::{self, Clock},
     recorder::{Caller, Completion, Invocation, Recorder},
@@ -65,12 +65,6 @@ impl Instrumentation {
     }
 }
 
-/// Creates the transaction ids and clock of a service. Each service of a run has its own number.
-fn transaction_context(setup: &Setup, service: u64, time: Duration) -> TransactionContext {
-    let time = u64::try_from(time.as_millis()).expect("a short run");
-    TransactionContext::new(setup.epoch ^ service, time)
-}
-
 /// Advance of the clock after which every undecided transaction is in doubt.
 const IN_DOUBT_TIME: Duration = Duration::from_secs(20);
 
@@ -91,65 +85,41 @@ pub(super) fn http_settings(setup: &Setup) -> Settings {
     }
 }
 
-/// The service of a scenario, with faults at its shards.
-pub(super) struct ServiceUnderTest {
-    pub(super) app: App<BoxedShards>,
-    pub(super) instrumentation: Instrumentation,
-    shards: FaultyShards<BoxedShards>,
-    /// The innermost shards.
-    local: LocalShards,
-    memory: Arc<MemoryBudget>,
-    started_at: Instant,
+/// A run of a scenario on a single server.
+pub(super) struct ServiceUnderTest<'a> {
+    scenario: &'a Scenario,
+    instrumentation: &'a Instrumentation,
+    pub(super) server: SingleServer<'a>,
 }
 
-impl ServiceUnderTest {
-    /// Sets up the service on the shards that `shards` returns.
-    pub(super) fn new(scenario: &Scenario, shards: &dyn Fn(LocalShards) -> BoxedShards) -> Self {
-        let instrumentation = Instrumentation::start();
-        let setup = &scenario.setup;
-        let memory = Arc::new(MemoryBudget::new(setup.memory_bytes_max));
-        let count = setup.shards.try_into().expect("a scenario has shards");
-        let local = LocalShards::new(count, setup.epoch, Arc::clone(&memory));
-        let faults = FaultInjector::new(
-            scenario.shard_faults.clone(),
-            scenario.seed.rng("seam"),
-            instrumentation.tally.clone(),
-            instrumentation.trace.clone(),
-        );
-        let shards = FaultyShards::new(shards(local.clone()), faults);
+impl<'a> ServiceUnderTest<'a> {
+    /// Sets up the service on the shards that `wrap` returns.
+    pub(super) fn new(
+        scenario: &'a Scenario,
+        instrumentation: &'a Instrumentation,
+        wrap: WrapShards<'a>,
+    ) -> Self {
         Self {
-            app: App::with_layers(
-                Database::new(
-                    BoxedShards::new(shards.clone()),
-                    transaction_context(setup, 0, Duration::ZERO),
-                ),
-                http_settings(setup),
-                programs::layers(scenario),
-            ),
+            scenario,
             instrumentation,
-            shards,
-            local,
-            memory,
-            started_at: Instant::now(),
+            server: SingleServer::start(scenario, instrumentation, wrap),
         }
     }
 
-    /// Runs a scenario. Clients reach the service through `backend`; `finish_requests` completes
+    /// Runs the scenario. Clients reach the service through `backend`; `finish_requests` completes
     /// when the service has finished their requests.
     pub(super) async fn run<D: Backend>(
-        &self,
-        scenario: &Scenario,
+        mut self,
         endpoint: &str,
         backend: D,
         finish_requests: impl AsyncFnOnce(),
     ) -> RunEnd {
         let running = async {
-            let database = self.database(&scenario.setup, 1, Duration::ZERO);
-            let resolver = tokio::spawn(async move { database.run_maintenance().await });
-            self.run_clients(scenario, endpoint, backend).await;
+            self.server.start_maintenance();
+            self.run_clients(endpoint, backend).await;
             finish_requests().await;
-            resolver.abort();
-            self.audit(scenario).await
+            self.server.stop_maintenance();
+            self.audit().await
         };
         match timeout(RUN_TIME_MAX, running).await {
             Ok(state) => RunEnd::Completed(state),
@@ -157,50 +127,42 @@ impl ServiceUnderTest {
         }
     }
 
-    /// Returns a database on the same shards without faults, with its clock advanced by `later`.
-    fn database(&self, setup: &Setup, service: u64, later: Duration) -> Database<BoxedShards> {
-        let time = self.started_at.elapsed() + later;
-        Database::new(
-            BoxedShards::new(without_faults(&self.shards)),
-            transaction_context(setup, service, time),
-        )
-    }
-
-    async fn run_clients<D: Backend>(&self, scenario: &Scenario, endpoint: &str, backend: D) {
-        let Instrumentation { tally, trace, .. } = &self.instrumentation;
+    async fn run_clients<D: Backend>(&mut self, endpoint: &str, backend: D) {
+        let (scenario, instrumentation) = (self.scenario, self.instrumentation);
+        let Instrumentation { tally, trace, .. } = instrumentation;
+        let (local, port) = (self.server.process.local.clone(), self.server.port());
         let hold_locks = |tasks: &mut JoinSet<()>| {
             for (number, lock) in scenario.lock_contention.iter().cloned().enumerate() {
-                let (local, tally, trace) = (self.local.clone(), tally.clone(), trace.clone());
+                let (local, tally, trace) = (local.clone(), tally.clone(), trace.clone());
                 tasks.spawn(async move {
                     lock.inject(number as u128, &local, &tally, &trace).await;
                 });
             }
         };
-        run_clients(
-            &self.instrumentation,
-            scenario,
-            &[endpoint.to_owned()],
-            backend,
-            hold_locks,
-        )
-        .await;
+        let clients = async {
+            let endpoints = [endpoint.to_owned()];
+            run_clients(instrumentation, scenario, &endpoints, backend, hold_locks).await;
+            port.close();
+        };
+        join(clients, self.server.restart_as_planned()).await;
     }
 
     /// Reads the final state through a service without limits or faults, and then deletes all keys.
-    async fn audit(&self, scenario: &Scenario) -> FinalState {
+    async fn audit(&mut self) -> FinalState {
+        let scenario = self.scenario;
         let Instrumentation {
             recorder,
             tally,
             trace,
             ..
-        } = &self.instrumentation;
+        } = self.instrumentation;
         let setup = Setup::unlimited(scenario.setup.shards, scenario.setup.epoch);
         let mut memory = MemoryUsage {
-            in_flight: self.app.in_flight().used(),
+            in_flight: self.server.process.app.in_flight().used(),
             ..MemoryUsage::default()
         };
-        let took = self.started_at.elapsed();
-        let database = self.database(&setup, 2, IN_DOUBT_TIME);
+        let took = self.server.elapsed();
+        let database = self.server.database(IN_DOUBT_TIME);
         // The first pass may have found a shard busy.
         database.run_resolver_once().await;
         database.run_resolver_once().await;
@@ -229,10 +191,10 @@ impl ServiceUnderTest {
         if took < STATUS_KNOWN_TIME {
             query_outcomes(&mut auditor, recorder).await;
         }
-        self.expire_outcomes(&setup).await;
-        memory.stored = self.memory.used();
+        self.expire_outcomes().await;
+        memory.stored = self.server.settled_memory().await;
         read_and_delete_keys(&mut auditor, scenario, Instant::now(), &mut state).await;
-        memory.stored_when_empty = self.memory.used();
+        memory.stored_when_empty = self.server.settled_memory().await;
         state.memory = Some(memory);
         state
     }
@@ -240,7 +202,7 @@ impl ServiceUnderTest {
     /// Describes transactions that are undecided or unfinalized.
     async fn unresolved_transactions(&self) -> Vec<String> {
         let mut words = Vec::new();
-        let shards = without_faults(&self.shards);
+        let shards = without_faults(&self.server.process.shards);
         for shard in (0..shards.count().get()).map(ShardId) {
             let deadline = Instant::now() + LOCK_WAIT_MAX;
             let ever = LogTime(u64::MAX);
@@ -259,12 +221,12 @@ impl ServiceUnderTest {
     }
 
     /// Advances the clock until all recorded outcomes have expired.
-    async fn expire_outcomes(&self, setup: &Setup) {
-        let database = self.database(setup, 3, OUTCOME_EXPIRY_TIME);
+    async fn expire_outcomes(&mut self) {
+        let database = self.server.database(OUTCOME_EXPIRY_TIME);
         let mut kept = u64::MAX;
         for _ in 0..SWEEPS_MAX {
             database.run_resolver_once().await;
-            let now = self.memory.used();
+            let now = self.server.process.memory.used();
             if std::mem::replace(&mut kept, now) == now {
                 return;
             }

@@ -18,8 +18,8 @@ use trandb_server::LocalShards;
 
 use super::{
     Run, RunEnd,
-    run::{SIMULATED_ENDPOINT, ServiceUnderTest},
-    service::InProcessBackend,
+    run::{Instrumentation, SIMULATED_ENDPOINT, ServiceUnderTest},
+    single_server::WrapShards,
 };
 use crate::scenario::Scenario;
 
@@ -33,25 +33,28 @@ pub fn run_simulated_on<S: Shards>(scenario: &Scenario, shards: impl Fn(LocalSha
     run_on_boxed(scenario, &|local| BoxedShards::new(shards(local)))
 }
 
-fn run_on_boxed(scenario: &Scenario, shards: &dyn Fn(LocalShards) -> BoxedShards) -> Run {
+fn run_on_boxed(scenario: &Scenario, shards: WrapShards<'_>) -> Run {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .start_paused(true)
         .build()
         .expect("a runtime");
-    let service = {
+    let instrumentation = {
         let _entered = runtime.enter();
-        ServiceUnderTest::new(scenario, shards)
+        Instrumentation::start()
     };
-    let backend = InProcessBackend(service.app.clone());
-    // Calls in the same process end with the clients.
-    let finish_requests = async || {};
-    let running = service.run(scenario, SIMULATED_ENDPOINT, backend, finish_requests);
+    let running = async {
+        let service = ServiceUnderTest::new(scenario, &instrumentation, shards);
+        let port = service.server.port();
+        // Calls in the same process end with the clients.
+        let finish_requests = async || {};
+        service.run(SIMULATED_ENDPOINT, port, finish_requests).await
+    };
     let end = match catch_panics(|| runtime.block_on(running)) {
         Ok(end) => end,
         Err(panic) => RunEnd::Panicked(panic),
     };
-    Run::new(scenario, &service.instrumentation, end)
+    Run::new(scenario, &instrumentation, end)
 }
 
 thread_local! {

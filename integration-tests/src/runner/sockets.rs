@@ -12,7 +12,10 @@ use trandb_client::{BodyStream, Endpoint, HttpTransport, Transport as _, Transpo
 use trandb_database::shards::BoxedShards;
 use trandb_server::connection;
 
-use super::{Run, run::ServiceUnderTest};
+use super::{
+    Run,
+    run::{Instrumentation, ServiceUnderTest},
+};
 use crate::{
     TEST_TIMEOUT,
     faults::network::{Backend, Upload},
@@ -34,13 +37,14 @@ pub fn run_over_sockets(scenario: &Scenario) -> Run {
         .build()
         .expect("the system has threads");
     runtime.block_on(async {
-        let service = ServiceUnderTest::new(scenario, &BoxedShards::new);
+        let instrumentation = Instrumentation::start();
+        let service = ServiceUnderTest::new(scenario, &instrumentation, &BoxedShards::new);
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("bound");
         let (stop, stopped) = oneshot::channel::<()>();
         let serving = connection::serve(
             listener,
-            service.app.clone(),
+            service.server.process.app.clone(),
             connection_settings(),
             async {
                 let _ = stopped.await;
@@ -56,10 +60,8 @@ pub fn run_over_sockets(scenario: &Scenario) -> Run {
             assert_eq!(cut_off, 0, "connections were closed by force");
         };
         let endpoint = format!("http://{address}");
-        let end = service
-            .run(scenario, &endpoint, backend, stop_service)
-            .await;
-        Run::new(scenario, &service.instrumentation, end)
+        let end = service.run(&endpoint, backend, stop_service).await;
+        Run::new(scenario, &instrumentation, end)
     })
 }
 

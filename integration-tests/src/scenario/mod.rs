@@ -23,6 +23,7 @@ use crate::{
     faults::{
         Swarm,
         lock_contention::{self, LockContention},
+        restarts::Restarts,
         shards::ShardFaults,
     },
     seed::Seed,
@@ -42,6 +43,9 @@ pub struct Scenario {
     pub shard_faults: ShardFaults,
     /// Locks held during the run.
     pub lock_contention: Vec<LockContention>,
+    /// Restarts of a simulated single server. `None` in other runners.
+    #[serde(default)]
+    pub restarts: Option<Restarts>,
     /// Settings of the server.
     pub setup: Setup,
     /// Size and faults of a simulated cluster. `None` in other runners.
@@ -151,6 +155,7 @@ impl Scenario {
             schedule,
             shard_faults,
             lock_contention,
+            restarts: None,
             setup,
             cluster_plan: None,
             program: None,
@@ -169,6 +174,7 @@ impl Scenario {
         let troubled = |step: &workloads::Step| step.delivery.fault.is_some();
         self.shard_faults.is_empty()
             && self.lock_contention.is_empty()
+            && self.restarts.is_none()
             && !self.schedule.steps().any(troubled)
             && self.setup == Setup::unlimited(self.setup.shards, self.setup.epoch)
     }
@@ -206,6 +212,9 @@ impl fmt::Display for Scenario {
         }
         for lock in &self.lock_contention {
             writeln!(f, "{lock}")?;
+        }
+        if let Some(restarts) = &self.restarts {
+            writeln!(f, "{restarts}")?;
         }
         if let Some(plan) = &self.cluster_plan {
             plan.fmt(f)?;

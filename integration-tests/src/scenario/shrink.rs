@@ -91,6 +91,9 @@ enum Edit {
     OneShard,
     OneKey,
     LockContention(usize),
+    /// Removes the data directory, and with it all restarts.
+    AllRestarts,
+    LastRestart,
     Steps {
         client: usize,
         from: usize,
@@ -192,6 +195,8 @@ fn edits(scenario: &Scenario) -> Vec<Edit> {
     edits.extend([
         Edit::AllNetworkFaults,
         Edit::ShardFaults,
+        Edit::AllRestarts,
+        Edit::LastRestart,
         Edit::Setup,
         Edit::OneShard,
         Edit::OneKey,
@@ -261,6 +266,10 @@ fn apply(scenario: &Scenario, edit: Edit) -> Option<Scenario> {
         }
         Edit::ShardFaults => smaller.shard_faults = ShardFaults::default(),
         Edit::Setup => smaller.setup = Setup::unlimited(smaller.setup.shards, smaller.setup.epoch),
+        Edit::AllRestarts => smaller.restarts = None,
+        Edit::LastRestart => {
+            smaller.restarts.as_mut()?.times.pop();
+        }
         Edit::OneShard => smaller.setup.shards = 1,
         Edit::OneKey => {
             let first = smaller.schedule.keys().into_iter().next()?;

@@ -14,8 +14,9 @@ use trandb_engine::{Command, Query, QueryReply, Reply, ShardId};
 use trandb_integration_tests::{
     campaign::search,
     counts::Counts,
+    faults::restarts::Restarts,
     in_process::InProcessServer,
-    programs::{Feature, UNJUDGED, scenario, scenario_with},
+    programs::{Feature, UNJUDGED, on_single_server, scenario, scenario_with},
     raw_http::Request,
     runner::{RunEnd, run_simulated, run_simulated_on},
     seed::{Seed, Seeds},
@@ -66,7 +67,8 @@ const ELSEWHERE: &[(&str, &[&str])] = &[
 #[test]
 fn random_programs() {
     let seeds = Seeds::from_env(SEEDS);
-    let counts = search("programs::random_programs", &seeds, scenario, run_simulated);
+    let draw = |seed| on_single_server(scenario(seed));
+    let counts = search("programs::random_programs", &seeds, draw, run_simulated);
     let counts = counts.unwrap_or_else(|found| panic!("{found}"));
     // Other seeds may miss a rare part.
     if seeds.is_default() {
@@ -101,7 +103,7 @@ fn assert_legal(test: &str, features: &[Feature]) {
     let counts = search(
         test,
         &Seeds::from_env(15),
-        |seed| scenario_with(seed, features),
+        |seed| on_single_server(scenario_with(seed, features)),
         run_simulated,
     );
     counts.unwrap_or_else(|found| panic!("{found}"));
@@ -139,6 +141,9 @@ fn assert_covers_everything(counts: &Counts) {
         "coordinator crashed",
         "lock round crashed",
         "shard response lost",
+        "page cut short",
+        "server crashed",
+        "server stopped",
     ];
     missing.extend(
         faults
@@ -224,7 +229,11 @@ fn text(field: &Json) -> &str {
 
 #[test]
 fn a_seed_repeats_its_run() {
-    let [first, second] = [(); 2].map(|()| run_simulated(&scenario(Seed(1))).trace);
+    let mut scenarios = (1..).map(|seed| on_single_server(scenario(Seed(seed))));
+    let writes_snapshots = |restarts: &Restarts| restarts.log_bytes < 1 << 20;
+    let scenario = scenarios.find(|it| it.restarts.as_ref().is_some_and(writes_snapshots));
+    let scenario = scenario.expect("endless seeds");
+    let [first, second] = [(); 2].map(|()| run_simulated(&scenario).trace);
     assert!(first == second, "the traces differ");
 }
 

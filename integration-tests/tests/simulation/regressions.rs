@@ -60,6 +60,7 @@ fn assert_legal(steps: Vec<Step>) {
         cluster_plan: None,
         program: None,
         lock_contention: Vec::new(),
+        restarts: None,
         setup: Setup::unlimited(1, 1),
     });
     validate(&run).unwrap_or_else(|failure| panic!("{failure}\n{}", run.trace));

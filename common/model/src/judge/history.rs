@@ -26,6 +26,10 @@ pub struct Environment {
     pub is_cluster: bool,
     /// Whether nodes or shards may fail or be slow.
     pub has_faults: bool,
+    /// Whether a process may restart, and so lose what it has in memory only.
+    pub has_restarts: bool,
+    /// Whether a page with values may end before its limit.
+    pub has_short_pages: bool,
     /// Whether the budgets are so small that they may fill.
     pub has_small_budgets: bool,
     /// Whether results may be too large to be retained.

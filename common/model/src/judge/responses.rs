@@ -224,7 +224,7 @@ fn check_success(call: &Call, reply: &Reply, history: &History) -> Result<(), &'
     }
 }
 
-/// Checks the order, the length and the bounds of a page. No page of a program is so large that it ends early.
+/// Checks the order, the length and the bounds of a page.
 fn check_page(
     page: &Page,
     default_limit: usize,
@@ -239,8 +239,13 @@ fn check_page(
             one.key < next.key
         }
     });
+    let has_values = rows.iter().all(|row| row.value.is_some());
+    let may_end_early = history.environment.has_short_pages && has_values && limit != usize::MAX;
     let ends_well = match &found.next {
-        Some(next) => rows.len() == limit && rows.last().is_some_and(|last| last.key == *next),
+        Some(next) => {
+            (rows.len() == limit || (rows.len() < limit && may_end_early))
+                && rows.last().is_some_and(|last| last.key == *next)
+        }
         None => rows.len() <= limit,
     };
     ensure(

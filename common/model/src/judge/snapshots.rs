@@ -54,8 +54,7 @@ fn check_lifetime(
                 .filter(is_effective)
                 .any(|end| end.completed < record.invoked)
     };
-    let may_be_lost =
-        environment.has_small_budgets || (environment.is_cluster && environment.has_faults);
+    let may_be_lost = environment.has_small_budgets || environment.has_restarts;
     for record in reads(id, history).chain(forbidden_ends) {
         let anomaly = match &record.reply {
             Reply::Failed(problem) if problem.status == 410 => {

@@ -297,6 +297,34 @@ fn snapshot_has_one_moment_until_its_end() {
         )
     };
     assert_tells_apart(ended, 205, 215, "a snapshot is read after its end");
+    let lost = |has_restarts| {
+        let call = Call::Read(Query::Values(vec![KEY.into()]), Some(snapshot.clone()));
+        let mut history = opened().call(200, call, failure(410, "cursor_expired", "snapshot_lost"));
+        history.environment.has_restarts = has_restarts;
+        history
+    };
+    assert_tells_apart(lost, true, false, "a snapshot has ended early");
+}
+
+#[test]
+fn page_ends_early_only_if_the_run_cuts_pages() {
+    let history = |has_short_pages| {
+        let page = Page {
+            range: Range::prefix("w/"),
+            limit: Some(2),
+            is_reverse: false,
+        };
+        let found = Rows {
+            rows: vec![row("1")],
+            next: Some(KEY.into()),
+            ..Rows::default()
+        };
+        let read = Call::Read(Query::Page(page), None);
+        let mut history = new().put(0, "1").call(100, read, Reply::Rows(found));
+        history.environment.has_short_pages = has_short_pages;
+        history
+    };
+    assert_tells_apart(history, true, false, "a page has the wrong length");
 }
 
 #[test]

@@ -1,0 +1,70 @@
+//! Restarts of a single server that has a data directory.
+
+use std::fmt;
+
+use fastrand::Rng;
+use serde::{Deserialize, Serialize};
+
+/// The restarts of one run. None of them may lose a write that was answered.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restarts {
+    /// How each process ends.
+    pub stop: Stop,
+    /// The size of the log beyond which snapshots replace it, in bytes.
+    pub log_bytes: u64,
+    /// The restarts, in their order. Those that are left when the clients have finished happen at once.
+    pub times: Vec<Restart>,
+}
+
+/// The end of a process.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Stop {
+    /// The machine loses its power, under `--fsync always`.
+    Crash,
+    /// The process cuts off its requests and closes its log, under `--fsync never`.
+    Clean,
+}
+
+/// The time of one restart.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restart {
+    /// The requests that the process gets first. A stop at a random time would mostly find it idle.
+    pub requests: u64,
+    /// The time between the last of these requests and the stop, in milliseconds.
+    pub delay_ms: u64,
+    /// The time until the next process starts, in milliseconds.
+    pub down_ms: u64,
+}
+
+impl Stop {
+    /// The name in reports.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Crash => "server crashed",
+            Self::Clean => "server stopped",
+        }
+    }
+}
+
+impl Restarts {
+    /// Draws the restarts of one run.
+    pub fn draw(rng: &mut Rng) -> Self {
+        let restart = |_| Restart {
+            requests: rng.u64(1..150),
+            delay_ms: rng.u64(..40),
+            down_ms: *rng.choice(&[0, 20, 300, 1_500]).unwrap_or(&0),
+        };
+        Self {
+            times: (0..4).map(restart).collect(),
+            stop: if rng.bool() { Stop::Crash } else { Stop::Clean },
+            log_bytes: *rng.choice(&[8 << 10, 1 << 30]).unwrap_or(&0),
+        }
+    }
+}
+
+impl fmt::Display for Restarts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (stop, log_bytes) = (self.stop.name(), self.log_bytes);
+        write!(f, "{stop}, {log_bytes} bytes of log: {:?}", self.times)
+    }
+}

@@ -1,0 +1,311 @@
+//! The single server of a scenario: its processes, with faults at their shards, and its disk if it restarts.
+
+use std::{num::NonZeroU16, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
+use http::{Request, Response};
+use tokio::{
+    sync::watch,
+    task::JoinSet,
+    time::{Instant, sleep},
+};
+use trandb_client::{BodyStream, Endpoint, TransportError};
+use trandb_database::{
+    Database,
+    shards::{BoxedShards, outcome_bytes},
+    transactions::TransactionContext,
+};
+use trandb_local::{LocalShards, MemoryBudget, persistence};
+use trandb_server::App;
+use trandb_simulation::write_journal;
+use trandb_storage::{DataDir, Fsync, JournalDriver, JournalOptions, disk::SimulatedDisk};
+
+use super::{
+    run::{Instrumentation, http_settings},
+    service::InProcessBackend,
+};
+use crate::{
+    faults::{
+        network::{Backend, Upload},
+        restarts::{Restarts, Stop},
+        shards::{FaultInjector, FaultyShards, without_faults},
+    },
+    programs,
+    scenario::Scenario,
+};
+
+/// Wraps the shards of each process: for stores with deliberate bugs.
+pub(super) type WrapShards<'a> = &'a dyn Fn(LocalShards) -> BoxedShards;
+
+/// One process of the server. Its background tasks end with it.
+pub(super) struct Process {
+    pub(super) app: App<BoxedShards>,
+    pub(super) shards: FaultyShards<BoxedShards>,
+    /// The innermost shards.
+    pub(super) local: LocalShards,
+    pub(super) memory: Arc<MemoryBudget>,
+    disk_tasks: JoinSet<()>,
+    maintenance: JoinSet<()>,
+}
+
+/// What outlasts a process.
+struct Machine<'a> {
+    scenario: &'a Scenario,
+    instrumentation: &'a Instrumentation,
+    wrap: WrapShards<'a>,
+    disk: SimulatedDisk,
+    started_at: Instant,
+    /// The number of ids and epochs that were handed out.
+    services: u64,
+}
+
+/// A server that runs, except during [`restart_as_planned`](Self::restart_as_planned).
+pub(super) struct SingleServer<'a> {
+    machine: Machine<'a>,
+    pub(super) process: Process,
+    port: Port,
+}
+
+/// The clients' way to whichever process runs.
+#[derive(Clone, Default)]
+pub(super) struct Port {
+    /// `None` while the server is down.
+    app: watch::Sender<Option<App<BoxedShards>>>,
+    /// The number of requests so far. `u64::MAX` after the last one.
+    requests: watch::Sender<u64>,
+}
+
+impl<'a> SingleServer<'a> {
+    pub(super) fn start(
+        scenario: &'a Scenario,
+        instrumentation: &'a Instrumentation,
+        wrap: WrapShards<'a>,
+    ) -> Self {
+        let mut machine = Machine {
+            scenario,
+            instrumentation,
+            wrap,
+            disk: SimulatedDisk::new(scenario.seed.0),
+            started_at: Instant::now(),
+            services: 0,
+        };
+        let (process, port) = (machine.start_process(), Port::default());
+        port.app.send_replace(Some(process.app.clone()));
+        Self {
+            machine,
+            process,
+            port,
+        }
+    }
+
+    pub(super) fn port(&self) -> Port {
+        self.port.clone()
+    }
+
+    pub(super) fn elapsed(&self) -> Duration {
+        self.machine.started_at.elapsed()
+    }
+
+    /// Returns a database on the same shards without faults, with its clock advanced by `later`.
+    pub(super) fn database(&mut self, later: Duration) -> Database<BoxedShards> {
+        let shards = BoxedShards::new(without_faults(&self.process.shards));
+        Database::new(shards, self.machine.next_context(later))
+    }
+
+    /// Returns the memory in use, once no snapshot for the disk holds old values any more.
+    pub(super) async fn settled_memory(&self) -> u64 {
+        if self.machine.scenario.restarts.is_some() {
+            sleep(Duration::from_secs(1)).await;
+        }
+        self.process.memory.used()
+    }
+
+    pub(super) fn start_maintenance(&mut self) {
+        let database = self.database(Duration::ZERO);
+        let maintain = async move { database.run_maintenance().await };
+        self.process.maintenance.spawn(maintain);
+    }
+
+    pub(super) fn stop_maintenance(&mut self) {
+        self.process.maintenance.abort_all();
+    }
+
+    /// Carries out the restarts of the scenario.
+    pub(super) async fn restart_as_planned(&mut self) {
+        let Some(Restarts { stop, times, .. }) = &self.machine.scenario.restarts else {
+            return;
+        };
+        let Instrumentation { tally, trace, .. } = self.machine.instrumentation;
+        let mut requests = self.port.requests.subscribe();
+        let mut due = 0;
+        for restart in times {
+            due += restart.requests;
+            drop(requests.wait_for(|requests| *requests >= due).await);
+            sleep(Duration::from_millis(restart.delay_ms)).await;
+            tally.count(stop.name());
+            trace.log("fault", format_args!("{}", stop.name()));
+            self.stop(*stop).await;
+            sleep(Duration::from_millis(restart.down_ms)).await;
+
+            self.process = self.machine.start_process();
+            self.database(Duration::ZERO).resolve_all().await;
+            self.start_maintenance();
+            self.port.app.send_replace(Some(self.process.app.clone()));
+            trace.log("fault", format_args!("server started"));
+        }
+    }
+
+    async fn stop(&mut self, stop: Stop) {
+        self.port.app.send_replace(None);
+        self.stop_maintenance();
+        if stop == Stop::Clean {
+            self.process.local.close().await.expect("a working disk");
+        }
+        self.process.disk_tasks.abort_all();
+        // A copy, which no task of the old process can write to.
+        self.machine.disk = self.machine.disk.duplicate();
+        self.machine.disk.crash();
+    }
+}
+
+impl Machine<'_> {
+    /// Creates the transaction ids and the clock of one more service.
+    fn next_context(&mut self, later: Duration) -> TransactionContext {
+        let ids = self.scenario.setup.epoch ^ self.services;
+        self.services += 1;
+        TransactionContext::new(ids, milliseconds(self.started_at.elapsed() + later))
+    }
+
+    fn start_process(&mut self) -> Process {
+        let (scenario, mut disk_tasks) = (self.scenario, JoinSet::new());
+        let setup = &scenario.setup;
+        let memory = Arc::new(MemoryBudget::new(setup.memory_bytes_max));
+        let count = setup.shards.try_into().expect("a scenario has shards");
+        let local = match &scenario.restarts {
+            None => LocalShards::new(count, setup.epoch, Arc::clone(&memory)),
+            Some(restarts) => self.load_shards(restarts, count, &memory, &mut disk_tasks),
+        };
+        let faults = FaultInjector::new(
+            scenario.shard_faults.clone(),
+            scenario.seed.rng("seam"),
+            self.instrumentation.tally.clone(),
+            self.instrumentation.trace.clone(),
+        );
+        let shards = FaultyShards::new((self.wrap)(local.clone()), faults);
+        let context = self.next_context(Duration::ZERO);
+        let database = Database::new(BoxedShards::new(shards.clone()), context);
+        Process {
+            app: App::with_layers(database, http_settings(setup), programs::layers(scenario)),
+            shards,
+            local,
+            memory,
+            disk_tasks,
+            maintenance: JoinSet::new(),
+        }
+    }
+
+    /// Loads the shards from the disk, and starts the tasks that write to it.
+    fn load_shards(
+        &self,
+        restarts: &Restarts,
+        count: NonZeroU16,
+        memory: &Arc<MemoryBudget>,
+        tasks: &mut JoinSet<()>,
+    ) -> LocalShards {
+        let options = JournalOptions {
+            fsync: match restarts.stop {
+                Stop::Crash => Fsync::Always,
+                Stop::Clean => Fsync::Never,
+            },
+            segment_bytes: 4_096,
+            log_bytes: restarts.log_bytes,
+            driver: JournalDriver::Owner,
+        };
+        let directory = DataDir::on_disk(Arc::new(self.disk.clone())).expect("a data directory");
+        let epoch = self.scenario.setup.epoch + self.services;
+        let outcome_bytes = |count| outcome_bytes(memory.limit(), count);
+        let opened = persistence::open_directory(&directory, options, count, epoch, outcome_bytes);
+        let opened = opened.expect("the data directory opens");
+        let journal = Arc::clone(opened.log().journal());
+        tasks.spawn(write_journal(journal, self.scenario.seed.rng("syncs")));
+        let (shards, snapshots) = LocalShards::with_log(opened, Arc::clone(memory));
+        tasks.spawn(snapshots.run());
+        shards
+    }
+}
+
+fn milliseconds(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).expect("a short run")
+}
+
+impl Port {
+    /// Says that no more requests will come.
+    pub(super) fn close(&self) {
+        self.requests.send_replace(u64::MAX);
+    }
+
+    /// Returns the running process, and the error with which its end breaks the connection.
+    fn connect(
+        &self,
+    ) -> Result<
+        (
+            InProcessBackend,
+            impl Future<Output = TransportError> + use<>,
+        ),
+        TransportError,
+    > {
+        let mut app = self.app.subscribe();
+        let running = app.borrow_and_update().clone();
+        let running = running.ok_or_else(|| TransportError::not_sent("the server is down"))?;
+        self.requests
+            .send_modify(|requests| *requests = requests.saturating_add(1));
+        let broken = async move {
+            drop(app.changed().await);
+            TransportError::maybe_sent("the server has stopped")
+        };
+        Ok((InProcessBackend(running), broken))
+    }
+}
+
+impl Backend for Port {
+    async fn deliver(
+        &self,
+        endpoint: &Endpoint,
+        request: Request<Bytes>,
+        upload: Upload,
+    ) -> Result<Response<Bytes>, TransportError> {
+        let (process, broken) = self.connect()?;
+        tokio::select! {
+            biased;
+            error = broken => Err(error),
+            response = process.deliver(endpoint, request, upload) => response,
+        }
+    }
+
+    async fn open(
+        &self,
+        endpoint: &Endpoint,
+        request: Request<Bytes>,
+    ) -> Result<Response<BodyStream>, TransportError> {
+        let (process, broken) = self.connect()?;
+        let mut broken = Box::pin(broken);
+        let response = tokio::select! {
+            biased;
+            error = &mut broken => return Err(error),
+            response = process.open(endpoint, request) => response?,
+        };
+        Ok(response.map(|body| {
+            let chunks = stream::unfold(Some((body, broken)), |open| async {
+                let (mut body, mut broken) = open?;
+                let chunk = tokio::select! {
+                    biased;
+                    error = &mut broken => return Some((Err(error), None)),
+                    chunk = body.next() => chunk?,
+                };
+                Some((chunk, Some((body, broken))))
+            });
+            chunks.boxed()
+        }))
+    }
+}
