@@ -34,11 +34,14 @@ pub fn run_simulated_on<S: Shards>(scenario: &Scenario, shards: impl Fn(LocalSha
 }
 
 fn run_on_boxed(scenario: &Scenario, shards: WrapShards<'_>) -> Run {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_time()
-        .start_paused(true)
-        .build()
-        .expect("a runtime");
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    // tokio wakes the receivers of a `watch` channel in a random order. A journal has such a channel.
+    #[cfg(tokio_unstable)]
+    builder.rng_seed(tokio::runtime::RngSeed::from_bytes(
+        &scenario.seed.0.to_le_bytes(),
+    ));
+    let runtime = builder.enable_time().start_paused(true).build();
+    let runtime = runtime.expect("a runtime");
     let instrumentation = {
         let _entered = runtime.enter();
         Instrumentation::start()
