@@ -434,7 +434,7 @@ async fn sweep_reaches_the_keys_behind_a_backlog() {
             .await
             .expect("written");
     }
-    let _running = mirror(&source, &target);
+    let mut running = mirror(&source, &target);
     sleep(seconds(5)).await;
     assert!(ttl(&target.client(), "lock").await > 590);
 
@@ -446,6 +446,11 @@ async fn sweep_reaches_the_keys_behind_a_backlog() {
         .expect("written");
     sleep(seconds(20)).await;
     assert!(ttl(&target.client(), "lock").await < 600);
+
+    // The corrected key is held again.
+    running.shutdown().await;
+    sleep(seconds(700)).await;
+    assert_eq!(ttl(&target.client(), "lock").await, 1);
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use proptest::{collection::vec, option, prelude::*};
+use proptest::{collection::vec, option, prelude::*, sample::select};
 use tokio::{runtime, task::yield_now, time::sleep};
 use trandb_common::{Key, wire::watch::ChangeSet};
 use trandb_engine::ChangeMerger;
@@ -40,12 +40,15 @@ async fn feed_is_spared_the_changes_of_other_keys() {
     assert_eq!(shards.sent_records.load(Ordering::Relaxed), 2);
 }
 
+/// Some of them lie within others, so that a new topic may be narrower or wider than the filter.
+const TOPICS: [&str; 4] = ["a/", "a/b/", "a/b/c/", "d/"];
+
 #[derive(Debug, Clone)]
 enum Step {
-    Put(u8),
+    Put(&'static str),
     /// Begins a watch of this topic, from so many puts ago or from now on. A watcher that is behind the feed reads the
     /// logs by itself, so only a recent cursor depends on the filter.
-    Watch(u8, Option<usize>),
+    Watch(&'static str, Option<usize>),
     /// Lets the feed make up to one round.
     Yield,
     Idle,
@@ -53,8 +56,8 @@ enum Step {
 
 fn steps() -> impl Strategy<Value = Step> {
     prop_oneof![
-        8 => (0..4_u8).prop_map(Step::Put),
-        2 => (0..4_u8, option::of(0..5_usize)).prop_map(|(topic, back)| Step::Watch(topic, back)),
+        8 => select(&TOPICS).prop_map(Step::Put),
+        2 => (select(&TOPICS), option::of(0..5_usize)).prop_map(|(topic, back)| Step::Watch(topic, back)),
         3 => Just(Step::Yield),
         2 => Just(Step::Idle),
     ]
@@ -69,12 +72,12 @@ async fn check_steps(steps: &[Step]) {
     for step in steps {
         match *step {
             Step::Put(topic) => {
-                written.push(format!("{topic}/{}", written.len()));
+                written.push(format!("{topic}{}", written.len()));
                 shards.put(written.last().expect("pushed"), 1);
                 cursors.push(log_ends(&*shards).await.expect("a log"));
             }
             Step::Watch(topic, back) => {
-                let selection = Selection::Prefix(format!("{topic}/"));
+                let selection = Selection::Prefix(topic.to_owned());
                 let first = written.len().saturating_sub(back.unwrap_or(0));
                 let watcher = watches.begin(&selection, back.map(|_| cursors[first].clone()));
                 watchers.push((watcher.await.expect("begun"), selection.clone(), first));

@@ -117,7 +117,7 @@ fn full_session_takes_only_its_own_keys() {
 #[test]
 fn copies_of_keys_expire_like_their_session() {
     let (mut world, session) = with_session();
-    assert!(commits(&mut world, session, "a@0=1 b@0=1"));
+    assert!(commits(&mut world, session, "a@0=1 b@0=1 c@0=1 d@0=1"));
     let (attempt, now) = (AttemptId(u128::MAX - 9), world.now);
     for step in [BackupStep::Lock, BackupStep::Read] {
         let _ = world.apply(
@@ -132,12 +132,19 @@ fn copies_of_keys_expire_like_their_session() {
     }
     let round = Round::opened(0, "", &mut world);
     world.now.0 += 3_000;
+    // One key stays as it is, and the others change in each possible way.
     put(&mut world, "b@0", 1, None);
+    let keys = ["a@0", "b@0", "c@0", "d@0"].map(|name| key(name, world.count));
+    let [.., deleted, shortened] = keys.clone();
+    assert!(world.write(&Mutation::Delete { key: deleted }));
+    assert!(world.write(&Mutation::SetTtl {
+        key: shortened,
+        ttl: Some(seconds(2)),
+    }));
 
     let backup = world.shards[0].backup_page(attempt, None).expect("a page");
     let ttls: Vec<_> = backup.entries.iter().map(|(.., ttl)| *ttl).collect();
-    assert_eq!(ttls, [Some(seconds(10)); 2]);
-    let keys = ["a@0", "b@0"].map(|name| key(name, world.count));
+    assert_eq!(ttls, [Some(seconds(10)); 4]);
     let Ok([ViewReply::Keys(rows)]) = &round
         .read(&world, &ViewRead::Keys(keys.into()))
         .map(|all| <[_; 1]>::try_from(all).expect("one shard"))
