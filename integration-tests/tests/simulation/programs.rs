@@ -12,7 +12,7 @@ use trandb_database::{
 };
 use trandb_engine::{Command, Query, QueryReply, Reply, ShardId};
 use trandb_integration_tests::{
-    campaign::search,
+    campaign::{is_single_run, search},
     counts::Counts,
     faults::restarts::Restarts,
     in_process::InProcessServer,
@@ -71,7 +71,7 @@ fn random_programs() {
     let counts = search("programs::random_programs", &seeds, draw, run_simulated);
     let counts = counts.unwrap_or_else(|found| panic!("{found}"));
     // Other seeds may miss a rare part.
-    if seeds.is_default() {
+    if seeds.is_default() && !is_single_run(&seeds) {
         assert_covers_everything(&counts);
     }
 }

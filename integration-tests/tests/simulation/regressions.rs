@@ -1,11 +1,16 @@
 //! Regression tests for bugs that the simulation has found, as minimal scenarios or calls of the
 //! database.
 
-use std::{sync::Arc, time::Duration};
+use std::{num::NonZeroU16, sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use fastrand::Rng;
+use http_body_util::{BodyExt as _, Full};
 use tokio::time::sleep;
-use trandb_common::{Key, TransactionId, Value};
+use trandb_common::{
+    Key, TransactionId, Value,
+    wire::{Limits, snapshots::OpenedSnapshot},
+};
 use trandb_database::{
     Database,
     transactions::{Error, Status, TransactionContext, TransactionSpec},
@@ -21,7 +26,10 @@ use trandb_integration_tests::{
     validate::validate,
     workloads::{self, Call, ClientPlan, Content, Delivery, NetworkFault, Schedule, Step},
 };
-use trandb_local::{LocalShards, MemoryBudget};
+use trandb_local::{LocalShards, MemoryBudget, persistence};
+use trandb_server::{App, http::Settings};
+use trandb_simulation::write_journal;
+use trandb_storage::{DataDir, JournalDriver, JournalOptions, disk::SimulatedDisk};
 
 #[test]
 fn empty_chunked_body_is_read_once() {
@@ -64,6 +72,43 @@ fn assert_legal(steps: Vec<Step>) {
         setup: Setup::unlimited(1, 1),
     });
     validate(&run).unwrap_or_else(|failure| panic!("{failure}\n{}", run.trace));
+}
+
+#[tokio::test(start_paused = true)]
+async fn end_of_a_snapshot_is_durable_before_its_response() {
+    let directory = DataDir::on_disk(Arc::new(SimulatedDisk::new(1))).expect("a working disk");
+    let options = JournalOptions {
+        segment_bytes: 4_096,
+        driver: JournalDriver::Owner,
+        ..JournalOptions::default()
+    };
+    let opened = persistence::open_directory(&directory, options, NonZeroU16::MIN, 1, |_| 1 << 20);
+    let opened = opened.expect("a working disk");
+    let journal = Arc::clone(opened.log().journal());
+    tokio::spawn(write_journal(Arc::clone(&journal), Rng::with_seed(1)));
+    let (shards, _) = LocalShards::with_log(opened, Arc::new(MemoryBudget::new(1 << 20)));
+    let settings = Settings {
+        limits: Limits::new(1 << 20, 1 << 20, 1),
+        body_timeout: Duration::from_secs(1),
+    };
+    let app = App::new(
+        Database::new(shards, TransactionContext::new(1, 0)),
+        settings,
+    );
+    let send = |request: http::request::Builder| {
+        app.handle(request.body(Full::new(Bytes::new())).expect("legal"))
+    };
+
+    let opened = send(http::Request::post("/snapshots")).await.into_body();
+    let opened = opened.collect().await.expect("a body").to_bytes();
+    let opened: OpenedSnapshot = serde_json::from_slice(&opened).expect("a snapshot");
+    let ended = send(http::Request::delete(format!(
+        "/snapshots/{}",
+        opened.snapshot
+    )))
+    .await;
+    assert_eq!(ended.status(), 204);
+    assert_eq!(journal.durable(), journal.end());
 }
 
 /// A database with two shards, and a key of each.

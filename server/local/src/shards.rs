@@ -381,7 +381,8 @@ impl Shards for LocalShards {
                     | Query::Unresolved { .. }
                     | Query::BackupPage { .. }
             );
-        if !may_come_early {
+        // A snapshot shows only durable values, but its end may not be durable yet.
+        if !may_come_early || matches!(reply, QueryReply::View(Err(_))) {
             self.wait_for_log(position).await?;
         }
         Ok(reply)

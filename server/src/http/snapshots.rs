@@ -68,5 +68,8 @@ pub(super) async fn end<S: Shards>(
         Err(Error::Snapshot(ViewError::Ended)) => {}
         Err(error) => return Err(error.into()),
     }
+    // Otherwise a crash could open the snapshot again.
+    let durable = inner.database.shards().wait_durable().await;
+    durable.or(Err(Error::ShardUnavailable))?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -14,9 +14,9 @@ use trandb_database::{
 };
 use trandb_engine::{
     AttemptId, Check, Command, Commit, Condition, Decision, Digest, Finalize, FinalizedPart,
-    Forget, ListQuery, LogTime, Mutation, PartVersions, Prepare, ReadReply, Reply, Resolve,
-    ResolveScope, SessionCommand, SessionStep, Shard, ShardId, TimedWrite, TransactionOps,
-    ValidTransaction, ViewCommand, ViewStep, route,
+    Forget, ListQuery, LogTime, Mutation, PartVersions, Prepare, Query, QueryReply, ReadReply,
+    Reply, Resolve, ResolveScope, SessionCommand, SessionStep, Shard, ShardId, TimedWrite,
+    TransactionOps, ValidTransaction, ViewCommand, ViewRead, ViewStep, route,
 };
 use trandb_storage::{
     DataDir, Fsync, Journal, JournalDriver, JournalOptions, Position, StreamId, disk::SimulatedDisk,
@@ -406,6 +406,41 @@ async fn transaction_over_shards_waits_once() {
     yield_now().await;
     assert!(assert_ready!(committed.poll()).is_ok());
     assert!(assert_ready!(status.poll()).is_ok());
+}
+
+#[tokio::test]
+async fn read_of_a_snapshot_shows_no_undurable_end() {
+    let disk = SimulatedDisk::new(1);
+    let server = Server::start(&disk, Fsync::Always);
+    let (view, now, expires) = (AttemptId(1), LogTime(1), LogTime(1_000));
+    let lock = ViewStep::LockWithAge {
+        prefix: String::new(),
+        since: now,
+    };
+    let ttl = Ttl::try_from(60_u64).expect("legal");
+    let send = |step| {
+        let command = ViewCommand {
+            view,
+            step,
+            expires,
+            now,
+        };
+        server.send(ShardId(0), &Command::View(Box::new(command)));
+    };
+    let query = Query::View(view, Box::new(ViewRead::Prefix));
+    let read = || spawn(server.shards.query(ShardId(0), &query, Instant::now()));
+    send(lock);
+    send(ViewStep::Open(ttl));
+    let open = assert_ready!(read().poll());
+    assert!(matches!(open, Ok(QueryReply::View(Ok(_)))), "{open:?}");
+
+    send(ViewStep::End);
+    let mut ended = read();
+    assert_pending!(ended.poll());
+    server.sync();
+    yield_now().await;
+    let ended = assert_ready!(ended.poll());
+    assert!(matches!(ended, Ok(QueryReply::View(Err(_)))), "{ended:?}");
 }
 
 #[tokio::test]
