@@ -6,6 +6,7 @@
 //! - [`real_cluster`]: processes or containers, one of which fails.
 //! - [`simulated_cluster`]: nodes in a simulated network. Runs are deterministic.
 
+mod instrumentation;
 pub mod real_cluster;
 mod run;
 mod service;
@@ -16,7 +17,7 @@ pub mod sockets;
 
 use std::collections::BTreeMap;
 
-use self::run::Instrumentation;
+use self::instrumentation::Instrumentation;
 pub use self::{
     real_cluster::run_on_cluster,
     simulated::{run_simulated, run_simulated_on},

@@ -11,7 +11,8 @@ use trandb_client::HttpTransport;
 
 use super::{
     FinalState, Run, RunEnd,
-    run::{Instrumentation, audit, run_clients},
+    instrumentation::Instrumentation,
+    run::{audit, run_clients},
     sockets::{HttpBackend, shorten_times},
 };
 use crate::{

@@ -1,9 +1,6 @@
 //! Parts shared by all runners: running the clients, and auditing the final state.
 
-use std::{
-    sync::{Arc, OnceLock},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join;
 use tokio::{
@@ -11,19 +8,19 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 use trandb_client::{Client, RetryPolicy, Value};
-use trandb_common::{Key, limits::LOCK_WAIT_MAX, wire::Limits};
+use trandb_common::{Key, limits::LOCK_WAIT_MAX};
 use trandb_database::{Shards as _, shards::ShardQueries as _};
 use trandb_engine::{Command, Condition, LogTime, Shard, ShardId};
-use trandb_server::{App, http::Settings};
+use trandb_server::App;
 
 use super::{
     FinalState, MemoryUsage, RunEnd,
-    service::InProcessBackend,
+    instrumentation::Instrumentation,
+    service::{InProcessBackend, http_settings},
     single_server::{SingleServer, WrapShards},
 };
 use crate::{
     TEST_TIMEOUT,
-    counts::Tally,
     faults::{
         network::{Backend, ClientTransport, Network},
         shards::without_faults,
@@ -33,37 +30,11 @@ use crate::{
     scenario::{Scenario, Setup},
     scripted_client::ScriptedClient,
     seed::Seed,
-    trace::Trace,
     workloads::Delivery,
 };
 
 /// Time limit of a run, far beyond the total of a client's timeouts.
 const RUN_TIME_MAX: Duration = Duration::from_hours(2);
-
-/// Recorder, fault counter and trace of a run.
-#[derive(Debug, Clone)]
-pub(super) struct Instrumentation {
-    pub(super) recorder: Recorder,
-    pub(super) tally: Tally,
-    pub(super) trace: Trace,
-    /// The verdict on the [program](programs).
-    pub(super) anomaly: Arc<OnceLock<String>>,
-}
-
-impl Instrumentation {
-    pub(super) fn start() -> Self {
-        Self::with_trace(Trace::start())
-    }
-
-    pub(super) fn with_trace(trace: Trace) -> Self {
-        Self {
-            recorder: Recorder::new(trace.clone()),
-            tally: Tally::default(),
-            anomaly: Arc::default(),
-            trace,
-        }
-    }
-}
 
 /// Advance of the clock after which every undecided transaction is in doubt.
 const IN_DOUBT_TIME: Duration = Duration::from_secs(20);
@@ -76,14 +47,6 @@ const STATUS_KNOWN_TIME: Duration = Duration::from_mins(9);
 
 /// Upper bound for the resolver passes that drop all outcomes of a run.
 const SWEEPS_MAX: usize = 200;
-
-/// Converts the setup to settings of the HTTP service.
-pub(super) fn http_settings(setup: &Setup) -> Settings {
-    Settings {
-        limits: Limits::new(setup.memory_bytes_max, setup.in_flight_bytes_max, 1_000),
-        body_timeout: Duration::from_millis(setup.body_timeout_ms),
-    }
-}
 
 /// A run of a scenario on a single server.
 pub(super) struct ServiceUnderTest<'a> {

@@ -1,4 +1,4 @@
-//! Backend that calls the service without a socket.
+//! The settings of the service, and a backend that calls it without a socket.
 
 use std::time::Duration;
 
@@ -8,11 +8,26 @@ use http_body::Frame;
 use http_body_util::{BodyExt as _, Full, StreamBody, combinators::UnsyncBoxBody};
 use tokio::time::sleep;
 use trandb_client::{BodyStream, Endpoint, TransportError};
+use trandb_common::wire::Limits;
 use trandb_database::shards::BoxedShards;
 use trandb_model::spec::ADMIN;
-use trandb_server::{App, http::BoxError};
+use trandb_server::{
+    App,
+    http::{BoxError, Settings},
+};
 
-use crate::faults::network::{Backend, Upload};
+use crate::{
+    faults::network::{Backend, Upload},
+    scenario::Setup,
+};
+
+/// Converts the setup to settings of the HTTP service.
+pub(super) fn http_settings(setup: &Setup) -> Settings {
+    Settings {
+        limits: Limits::new(setup.memory_bytes_max, setup.in_flight_bytes_max, 1_000),
+        body_timeout: Duration::from_millis(setup.body_timeout_ms),
+    }
+}
 
 /// A service as a backend. Dropping a request drops its handler, as hyper does when a client
 /// disconnects.

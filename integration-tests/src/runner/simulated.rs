@@ -18,7 +18,8 @@ use trandb_server::LocalShards;
 
 use super::{
     Run, RunEnd,
-    run::{Instrumentation, SIMULATED_ENDPOINT, ServiceUnderTest},
+    instrumentation::Instrumentation,
+    run::{SIMULATED_ENDPOINT, ServiceUnderTest},
     single_server::WrapShards,
 };
 use crate::scenario::Scenario;

@@ -22,8 +22,8 @@ use trandb_simulation::write_journal;
 use trandb_storage::{DataDir, Fsync, JournalDriver, JournalOptions, disk::SimulatedDisk};
 
 use super::{
-    run::{Instrumentation, http_settings},
-    service::InProcessBackend,
+    instrumentation::Instrumentation,
+    service::{InProcessBackend, http_settings},
 };
 use crate::{
     faults::{

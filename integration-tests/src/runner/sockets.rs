@@ -12,10 +12,7 @@ use trandb_client::{BodyStream, Endpoint, HttpTransport, Transport as _, Transpo
 use trandb_database::shards::BoxedShards;
 use trandb_server::connection;
 
-use super::{
-    Run,
-    run::{Instrumentation, ServiceUnderTest},
-};
+use super::{Run, instrumentation::Instrumentation, run::ServiceUnderTest};
 use crate::{
     TEST_TIMEOUT,
     faults::network::{Backend, Upload},

@@ -46,8 +46,8 @@ use crate::{
     },
     programs,
     runner::{
-        run::{Instrumentation, http_settings},
-        service::InProcessBackend,
+        instrumentation::Instrumentation,
+        service::{InProcessBackend, http_settings},
     },
     scenario::{ClusterPlan, Scenario},
 };

@@ -26,7 +26,8 @@ use super::{
 use crate::{
     runner::{
         FinalState, Run, RunEnd,
-        run::{Instrumentation, audit, run_clients},
+        instrumentation::Instrumentation,
+        run::{audit, run_clients},
         simulated::catch_panics,
     },
     scenario::{ClusterPlan, Failpoint, FaultAction, Scenario},
