@@ -152,6 +152,8 @@ pub use trandb_common::{
         full_watch::{FullChange, FullChangeOp, FullTransaction},
         keys::{DeletedKeys, KeyCount, KeyInfo, KeyPage},
         ranges::{RangeEntry, RangePage, VersionedRange},
+        sessions::{ListedSession, SessionPage},
+        snapshots::{ListedSnapshot, SnapshotList},
         transaction::{CheckFailure, FailedCheck},
         watch::{Change, ChangeOp},
     },

@@ -1,9 +1,11 @@
-//! Requests for the metrics and diagnostics of one server.
+//! Requests of operators: the metrics and diagnostics of one server, and the lists of snapshots and sessions.
 
 use http::Method;
-use trandb_common::wire::diagnostics::Diagnostics;
+use trandb_common::wire::{
+    diagnostics::Diagnostics, sessions::SessionPage, snapshots::SnapshotList,
+};
 
-use crate::{Client, Error, effect::Effect, request::read_request, response};
+use crate::{Client, Error, SessionId, effect::Effect, request::read_request, response};
 
 impl Client {
     /// Returns the metrics of the responding server in the Prometheus text format.
@@ -16,6 +18,22 @@ impl Client {
     /// Returns the clock, settings and recent log lines of the responding server.
     pub async fn diagnostics(&self) -> Result<Diagnostics, Error> {
         let request = read_request(Method::GET, "/diagnostics")?;
+        self.send(None, Effect::Read, request, response::parse_json)
+            .await
+    }
+
+    /// Returns the open snapshots of all clients. It needs an admin token.
+    pub async fn list_snapshots(&self) -> Result<SnapshotList, Error> {
+        let request = read_request(Method::GET, "/snapshots")?;
+        self.send(None, Effect::Read, request, response::parse_json)
+            .await
+    }
+
+    /// Returns a page of the sessions of all clients. `after` is the `next` of the previous page. It needs an admin
+    /// token.
+    pub async fn list_sessions(&self, after: Option<SessionId>) -> Result<SessionPage, Error> {
+        let query = after.map_or_else(String::new, |after| format!("?after={after}"));
+        let request = read_request(Method::GET, &format!("/sessions{query}"))?;
         self.send(None, Effect::Read, request, response::parse_json)
             .await
     }

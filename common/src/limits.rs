@@ -25,11 +25,11 @@ pub const ATTEMPT_GRACE: Duration = Duration::from_secs(5);
 /// acknowledges it earlier.
 pub const OUTCOME_KEPT: Duration = Duration::from_mins(10);
 
-/// Memory for outcomes per shard, in bytes (64 MiB). Beyond it, new transactions with a client's id
-/// are refused.
+/// Memory for outcomes per shard in a cluster before protocol version 12, in bytes (64 MiB). Later
+/// versions have one budget for each node.
 pub const OUTCOME_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
-/// Additional memory for short-lived outcomes per shard, in bytes: those of transactions without
+/// Memory for short-lived outcomes beyond a full memory limit, in bytes: those of transactions without
 /// a client's id. They are dropped soon after their attempts expire.
 pub const OUTCOME_RESERVE_BYTES: u64 = 4 * 1024 * 1024;
 

@@ -20,6 +20,10 @@ pub enum Reason {
     SessionFull,
     /// `not_ready`: the cluster's protocol lacks the operation.
     ProtocolTooOld,
+    /// `overloaded`: the budget for the outcomes of transactions is full.
+    OutcomesFull,
+    /// `overloaded`: the budget for bodies in flight is full.
+    InFlightFull,
 }
 
 impl Reason {
@@ -32,6 +36,8 @@ impl Reason {
         Self::SessionEnded,
         Self::SessionFull,
         Self::ProtocolTooOld,
+        Self::OutcomesFull,
+        Self::InFlightFull,
     ];
 
     /// The stable name, in snake case.
@@ -44,6 +50,8 @@ impl Reason {
             Self::SessionEnded => "session_ended",
             Self::SessionFull => "session_full",
             Self::ProtocolTooOld => "protocol_too_old",
+            Self::OutcomesFull => "outcomes_full",
+            Self::InFlightFull => "in_flight_full",
         }
     }
 

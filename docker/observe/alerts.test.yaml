@@ -223,6 +223,69 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'trandb_outcomes_bytes{job="trandb",instance="n1"}', values: '91x30'}
+      - {series: 'trandb_outcomes_bytes{job="trandb",instance="n2"}', values: '90x30'}
+      - {series: 'trandb_outcomes_max_bytes{job="trandb",instance="n1"}', values: '100x30'}
+      - {series: 'trandb_outcomes_max_bytes{job="trandb",instance="n2"}', values: '100x30'}
+    alert_rule_test:
+      - {alertname: TranDBOutcomesNearlyFull, eval_time: 0m, exp_alerts: []}
+      - alertname: TranDBOutcomesNearlyFull
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: "trandb", instance: "n1"}
+            exp_annotations:
+              summary: "The outcomes of n1 exceed 90 % of their budget."
+              description: "Writes with an id fail when it is full. Acknowledge outcomes, or raise --memory-limit."
+
+  - interval: 1m
+    input_series:
+      - {series: 'trandb_old_values_bytes{job="trandb",instance="n1"}', values: '91x30'}
+      - {series: 'trandb_old_values_bytes{job="trandb",instance="n2"}', values: '90x30'}
+      - {series: 'trandb_old_values_max_bytes{job="trandb",instance="n1"}', values: '100x30'}
+      - {series: 'trandb_old_values_max_bytes{job="trandb",instance="n2"}', values: '100x30'}
+    alert_rule_test:
+      - {alertname: TranDBOldValuesNearlyFull, eval_time: 0m, exp_alerts: []}
+      - alertname: TranDBOldValuesNearlyFull
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: "trandb", instance: "n1"}
+            exp_annotations:
+              summary: "The old values of snapshots at n1 exceed 90 % of their budget."
+              description: "The oldest snapshot is lost when it is full. Find unused ones with `trandb snapshot list`."
+
+  - interval: 1m
+    input_series:
+      - {series: 'trandb_in_flight_bytes{job="trandb",instance="n1"}', values: '91x30'}
+      - {series: 'trandb_in_flight_bytes{job="trandb",instance="n2"}', values: '90x30'}
+      - {series: 'trandb_in_flight_max_bytes{job="trandb",instance="n1"}', values: '100x30'}
+      - {series: 'trandb_in_flight_max_bytes{job="trandb",instance="n2"}', values: '100x30'}
+    alert_rule_test:
+      - {alertname: TranDBInFlightNearlyFull, eval_time: 4m, exp_alerts: []}
+      - alertname: TranDBInFlightNearlyFull
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: "trandb", instance: "n1"}
+            exp_annotations:
+              summary: "The bodies in flight at n1 exceed 90 % of their budget."
+              description: "Requests fail when it is full. Look for slow clients, or raise --in-flight-limit."
+
+  - interval: 1m
+    input_series:
+      - {series: 'trandb_cluster_resharding_stalled{job="trandb",instance="n1"}', values: '1x30'}
+      - {series: 'trandb_cluster_resharding_stalled{job="trandb",instance="n2"}', values: '0x30'}
+      - {series: 'trandb_cluster_resharding_stalled{job="trandb-eu",instance="n1"}', values: '0x30'}
+    alert_rule_test:
+      - {alertname: TranDBReshardingStalled, eval_time: 1m, exp_alerts: []}
+      - alertname: TranDBReshardingStalled
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: "trandb"}
+            exp_annotations:
+              summary: "The resharding of trandb stands still."
+              description: "`trandb cluster status` names the cause, and the command that helps."
+
+  - interval: 1m
+    input_series:
       - {series: 'trandb_disk_free_bytes{job="trandb",instance="n1"}', values: '9x30'}
       - {series: 'trandb_disk_free_bytes{job="trandb",instance="n2"}', values: '10x30'}
       - {series: 'trandb_disk_size_bytes{job="trandb",instance="n1"}', values: '100x30'}

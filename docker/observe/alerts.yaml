@@ -101,6 +101,38 @@ groups:
           summary: "The data of {{ $labels.instance }} exceeds 90 % of its memory limit."
           description: "Writes fail at the limit. Delete keys, or raise --memory-limit."
 
+      - alert: TranDBOutcomesNearlyFull
+        expr: trandb_outcomes_bytes / trandb_outcomes_max_bytes > 0.9
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The outcomes of {{ $labels.instance }} exceed 90 % of their budget."
+          description: "Writes with an id fail when it is full. Acknowledge outcomes, or raise --memory-limit."
+
+      - alert: TranDBOldValuesNearlyFull
+        expr: trandb_old_values_bytes / trandb_old_values_max_bytes > 0.9
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The old values of snapshots at {{ $labels.instance }} exceed 90 % of their budget."
+          description: "The oldest snapshot is lost when it is full. Find unused ones with `trandb snapshot list`."
+
+      - alert: TranDBInFlightNearlyFull
+        expr: trandb_in_flight_bytes / trandb_in_flight_max_bytes > 0.9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The bodies in flight at {{ $labels.instance }} exceed 90 % of their budget."
+          description: "Requests fail when it is full. Look for slow clients, or raise --in-flight-limit."
+
+      - alert: TranDBReshardingStalled
+        expr: max by (namespace, job) (trandb_cluster_resharding_stalled) == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The resharding of {{ $labels.job }} stands still."
+          description: "`trandb cluster status` names the cause, and the command that helps."
+
       - alert: TranDBDiskNearlyFull
         expr: trandb_disk_free_bytes / trandb_disk_size_bytes < 0.1
         for: 5m

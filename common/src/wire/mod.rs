@@ -5,6 +5,7 @@ pub mod diagnostics;
 pub mod full_watch;
 pub mod keys;
 pub mod ranges;
+pub mod receipt;
 pub mod sessions;
 pub mod slow;
 pub mod snapshots;

@@ -1,4 +1,4 @@
-//! The bodies of `POST /snapshots`.
+//! The bodies of `POST /snapshots` and `GET /snapshots`.
 
 use serde::{Deserialize, Serialize};
 
@@ -52,6 +52,51 @@ impl OpenedSnapshot {
         Self {
             snapshot,
             watch,
+            ttl,
+        }
+    }
+}
+
+/// The response of `GET /snapshots`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct SnapshotList {
+    /// All open snapshots, the oldest first.
+    pub snapshots: Vec<ListedSnapshot>,
+}
+
+impl SnapshotList {
+    /// Creates the response.
+    pub fn new(snapshots: Vec<ListedSnapshot>) -> Self {
+        Self { snapshots }
+    }
+}
+
+/// A snapshot in a listing.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct ListedSnapshot {
+    /// The id.
+    #[cfg_attr(feature = "openapi", schema(value_type = String, pattern = "^[0-9a-f]{32}$"))]
+    pub snapshot: SnapshotId,
+    /// The prefix of its keys.
+    pub prefix: String,
+    /// The seconds since it was opened.
+    pub age: u64,
+    /// The seconds until it ends.
+    #[cfg_attr(feature = "openapi", schema(value_type = u64))]
+    pub ttl: Ttl,
+}
+
+impl ListedSnapshot {
+    /// Creates the row.
+    pub fn new(snapshot: SnapshotId, prefix: String, age: u64, ttl: Ttl) -> Self {
+        Self {
+            snapshot,
+            prefix,
+            age,
             ttl,
         }
     }

@@ -274,15 +274,18 @@ impl FaultInjector {
     fn draw_short_page(&self, query: &Query) -> Option<Query> {
         let short = match query {
             Query::View(view, read) => {
-                let ViewRead::Page(read, _) = &**read else {
+                let ViewRead::Outline(read, _) = &**read else {
                     return None;
                 };
-                Query::View(*view, ViewRead::Page(read.clone(), NonZeroU16::MAX).into())
+                Query::View(
+                    *view,
+                    ViewRead::Outline(read.clone(), NonZeroU16::MAX).into(),
+                )
             }
-            Query::ObserveRanges { extension, now } => {
+            Query::OutlineRanges { extension, now } => {
                 let mut extension = Arc::clone(extension);
                 Arc::make_mut(&mut extension).shards = NonZeroU16::MAX;
-                Query::ObserveRanges {
+                Query::OutlineRanges {
                     extension,
                     now: *now,
                 }
@@ -491,6 +494,8 @@ impl fmt::Display for CommandSummary<'_> {
             | Command::LogChangesAndDeadlines { .. } => f.write_str("log changes"),
             Command::Stamped(_, command)
             | Command::Steady(_, command)
+            | Command::Accounted(_, command)
+            | Command::Noted(_, command)
             | Command::Extended(_, command) => CommandSummary(command).fmt(f),
             Command::Batch(batch) => write!(f, "batch of {} bytes", batch.bytes()),
             Command::Enqueue { request, .. } => write!(f, "enqueue {:?}", request.ticket),

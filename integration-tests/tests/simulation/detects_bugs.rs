@@ -457,10 +457,10 @@ impl BugInjector {
         deadline: Instant,
     ) -> Result<Reply, ShardError> {
         let mut read = Vec::new();
-        let plain_command = match &mut command {
-            Command::Extended(_, command) => &mut **command,
-            command => command,
-        };
+        let mut plain_command = &mut command;
+        while let Command::Extended(_, inner) | Command::Noted(_, inner) = plain_command {
+            plain_command = inner;
+        }
         match plain_command {
             Command::Prepare(prepare) => {
                 let part = Arc::make_mut(&mut prepare.part);

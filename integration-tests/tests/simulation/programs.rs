@@ -255,8 +255,12 @@ impl<S: Shards> Hook<S> for Bug {
         deadline: Instant,
     ) -> Result<Reply, ShardError> {
         let mut command = command.clone();
+        let unnoted = match &mut command {
+            Command::Noted(_, command) => &mut **command,
+            command => command,
+        };
         if let (Self::Predicates(change), ShardId(0), Command::Extended(extension, _)) =
-            (self, shard, &mut command)
+            (self, shard, unnoted)
         {
             change(Arc::make_mut(&mut Arc::make_mut(extension).predicates));
         }
@@ -275,7 +279,7 @@ impl<S: Shards> Hook<S> for Bug {
                 Ok(QueryReply::Confirm(Ok(())))
             }
             // Writes must fall between the observations of two shards.
-            (Self::RangesUnconfirmed, Query::ObserveRanges { .. }) if shard == ShardId(0) => {
+            (Self::RangesUnconfirmed, Query::OutlineRanges { .. }) if shard == ShardId(0) => {
                 sleep(Duration::from_millis(20)).await;
                 inner.query(shard, query, deadline).await
             }

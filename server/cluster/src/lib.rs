@@ -17,4 +17,4 @@ pub mod peer;
 pub mod replicated;
 pub mod transport;
 
-pub use trandb_database::{change_log_bytes, clock, log_space, protocol, task};
+pub use trandb_database::{clock, log_space, memory, protocol, task};

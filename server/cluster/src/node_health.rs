@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use trandb_database::protocol::ProtocolVersion;
-use trandb_engine::{LogTime, ShardId};
+use trandb_engine::{AttemptId, LogTime, ShardId};
 
 use crate::ids::{Epoch, NodeId};
 
@@ -38,6 +38,33 @@ pub struct HealthReport {
     pub leads: Vec<LedShard>,
     /// The shards that should move to it, and for which it lacks the memory.
     pub declined: Vec<ShardId>,
+    /// Not in the encoding of earlier versions: a response has them beside the report.
+    #[serde(skip)]
+    pub obstacles: Obstacles,
+}
+
+/// The part of a node's health that [version 12](trandb_database::protocol::OBSTACLES) has added.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Obstacles {
+    /// Whether its budget for outcomes is full.
+    pub has_full_outcomes: bool,
+    /// The reason why the split that it drives has not advanced for some time.
+    pub split: Option<SplitObstacle>,
+}
+
+/// The reason why a split does not advance.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SplitObstacle {
+    /// The child, or the parent of the previous split, does not respond.
+    Unavailable(ShardId),
+    /// The child has fewer voters than it should have.
+    LacksVoters(ShardId),
+    /// The previous split has left keys that snapshots or a backup still read. This is one of them.
+    Reader(AttemptId),
+    /// A node lacks the memory or the disk space for the child.
+    NoRoom(ShardId),
+    /// The moving keys of the parent never stand still.
+    Locked(ShardId),
 }
 
 /// The condition of a node's disk.

@@ -16,6 +16,7 @@ use trandb_common::{
 };
 use trandb_database::{
     cluster_admin::{AdminError, ClusterAdmin},
+    memory::MemoryReport,
     protocol::ProtocolVersion,
     shards::{ShardError, ShardStats, Shards},
     sync::Instant,
@@ -201,8 +202,8 @@ impl Shards for ReplicatedShards {
         Ok(())
     }
 
-    fn stored_bytes(&self) -> u64 {
-        self.node.memory().used
+    fn memory(&self) -> MemoryReport {
+        self.node.memory_report()
     }
 
     async fn stats(&self, id: ShardId, overdue: LogTime, _: Instant) -> Option<ShardStats> {

@@ -35,6 +35,8 @@ pub enum Error {
     NoFullWatches,
     /// The cluster's protocol cannot tell the session of a listed key yet.
     NoSessionTtls,
+    /// The cluster's protocol cannot list snapshots and sessions yet.
+    NoListOfHolders,
     /// A snapshot cannot be read.
     Snapshot(ViewError),
     /// Too many snapshots are open, or wait for their lock round.

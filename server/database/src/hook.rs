@@ -10,6 +10,7 @@ use trandb_storage::JournalStats;
 
 use crate::{
     cluster_admin::ClusterAdmin,
+    memory::MemoryReport,
     shards::{ShardError, ShardStats, Shards},
     sync::Instant,
 };
@@ -203,8 +204,8 @@ impl<S: Shards, H: Hook<S>> Shards for Hooked<S, H> {
         self.inner.sleep_between_rounds(interval)
     }
 
-    fn stored_bytes(&self) -> u64 {
-        self.inner.stored_bytes()
+    fn memory(&self) -> MemoryReport {
+        self.inner.memory()
     }
 
     fn stats(

@@ -13,11 +13,10 @@
 //!       trandb-cluster      one Raft group per shard
 //! ```
 //!
-//! [`clock`], [`task`], [`sync`], [`protocol`], [`log_space`] and [`change_log_bytes`] also serve both kinds of
+//! [`clock`], [`task`], [`sync`], [`protocol`], [`log_space`] and [`memory`] also serve both kinds of
 //! shards. The tests that need shards are in `trandb-local`.
 
 pub mod backup;
-pub mod change_log_bytes;
 pub mod clock;
 pub mod cluster_admin;
 mod commit_barrier;
@@ -25,6 +24,7 @@ mod database;
 mod error;
 pub mod hook;
 pub mod log_space;
+pub mod memory;
 pub mod protocol;
 mod read_counts;
 pub mod regular_backups;

@@ -19,7 +19,7 @@
 //! | 9 | the snapshots and sessions of clients |
 //! | 10 | commands that wait at a gate; a leader's reads see all that its followers have applied; a moving shard has its packed size; change logs filter their pages |
 //! | 11 | another number of replicas; full change logs; splits of shards |
-//! | 12 | held times to live; locks of snapshots that keep their age; queries for the skipped time, for due keys that a lock keeps, and for listings with the times of sessions |
+//! | 12 | held times to live; locks of snapshots that keep their age; queries for the skipped time, for due keys that a lock keeps, and for listings with the times of sessions; a budget for outcomes of each node; notes of outcomes; outlines of pages; snapshots that are extended; lists of snapshots and sessions; reports of obstacles; children on nodes that respond |
 
 use std::fmt;
 
@@ -118,6 +118,18 @@ pub const TRUE_TTLS: ProtocolVersion = ProtocolVersion(12);
 
 /// The first version in which listings and snapshots agree with transactions on the moment of an expiry.
 pub const KEPT_KEYS: ProtocolVersion = ProtocolVersion(12);
+
+/// The first version in which the budget for outcomes belongs to a node, and an outcome keeps its failure and its home.
+pub const NODE_BUDGETS: ProtocolVersion = ProtocolVersion(12);
+
+/// The first version in which shards outline their pages.
+pub const OUTLINES: ProtocolVersion = ProtocolVersion(12);
+
+/// The first version in which snapshots can be extended, and snapshots and sessions can be listed.
+pub const LISTED_HOLDERS: ProtocolVersion = ProtocolVersion(12);
+
+/// The first version in which nodes report obstacles, and a split founds its child on nodes that respond.
+pub const OBSTACLES: ProtocolVersion = ProtocolVersion(12);
 
 /// The versions that this release speaks.
 pub const SUPPORTED: VersionRange = VersionRange {

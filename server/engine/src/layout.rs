@@ -36,6 +36,10 @@ pub struct Share {
     pub modulus: NonZeroU16,
 }
 
+/// The shard that a key has after all possible doublings. It tells the key's shard in every layout of its database.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Slot(pub u16);
+
 /// The shares that a split leaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Split {
@@ -105,8 +109,22 @@ impl Layout {
         if !self.has_split() {
             return ShardId(key.shard(self.count));
         }
+        self.route_by(|modulus| key.shard(modulus))
+    }
+
+    /// The slot of `key`.
+    pub fn slot(self, key: &Key) -> Slot {
+        Slot(key.shard(self.doublings().last().unwrap_or(self.founding)))
+    }
+
+    /// The shard of the keys in `slot`.
+    pub fn route_slot(self, slot: Slot) -> ShardId {
+        self.route_by(|modulus| slot.0 % modulus)
+    }
+
+    fn route_by(self, remainder: impl FnOnce(NonZeroU16) -> u16) -> ShardId {
         let whole = self.whole();
-        let shard = key.shard(doubled(whole));
+        let shard = remainder(doubled(whole));
         ShardId(if shard < self.count.get() {
             shard
         } else {
@@ -146,6 +164,11 @@ impl Share {
     /// Whether the key with these bytes belongs to the share.
     pub(crate) fn contains(self, key: &[u8]) -> bool {
         XxHash3_64::oneshot(key) % u64::from(self.modulus.get()) == u64::from(self.shard.0)
+    }
+
+    /// Whether the keys in `slot` belong to the share.
+    pub(crate) fn contains_slot(self, slot: Slot) -> bool {
+        slot.0 % self.modulus == self.shard.0
     }
 
     /// The number of shards from which on the shard has this share.

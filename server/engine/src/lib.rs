@@ -77,6 +77,7 @@
 //! - **I21** A read that passes the lock of a decided attempt sees what it would see after the `Finalize`.
 //! - **I22** Each key, session and outcome has one shard at a time. A child has all that its parent had of its share
 //!   when the parent decided the split, and the parent changes none of it from then on.
+//! - **I23** Every copy of a transaction that finds its outcome gets the same one, with the same reason for a failure.
 //! - A plain write whose reply is not [`Reply::Written`], [`Reply::Updated`] or [`Reply::Deleted`] had no effect.
 //!
 //! [versions]: trandb_common::Version
@@ -104,6 +105,7 @@ pub use commands::{
     failed_predicate::FailedPredicate,
     listing::{ListQuery, ListedEntry},
     observation::{Observation, RangeObservation, Unsettled},
+    outcome::{Failure, OutcomeNote, OutcomeRoom, RetainedRoom},
     query::{Expiries, Prefixes, Query, QueryReply, Unresolved},
     reply::{
         Decision, HomeDecision, InDoubtAttempt, PartVersions, ReadReply, Refusal, Reply,
@@ -111,7 +113,7 @@ pub use commands::{
     },
     session::{Renewals, SessionCommand, SessionQuery, SessionReply, SessionState, SessionStep},
     split::{SplitCommand, SplitPage, SplitStage},
-    view::{ViewCommand, ViewError, ViewRead, ViewReply, ViewStep},
+    view::{OpenView, ViewCommand, ViewError, ViewRead, ViewReply, ViewStep},
 };
 pub use contention::{
     gate::{Gate, GateRequest, Proposal, Verdict},
@@ -123,9 +125,9 @@ pub use contention::{
     precheck::Precheck,
     waiter::Waiter,
 };
-pub use layout::{Layout, ShardId, Share, Split, route};
+pub use layout::{Layout, ShardId, Share, Slot, Split, route};
 pub use log_time::{LogTime, Stamp};
-pub use shard::{BackupPage, InvalidSnapshot, Shard, SnapshotCursor, SnapshotRestorer};
+pub use shard::{BackupPage, InvalidSnapshot, MemoryUse, Shard, SnapshotCursor, SnapshotRestorer};
 pub use store::entry::VersionedValue;
 pub use trandb_common::{
     InvalidTransaction, Mutation, MutationError, TransactionId, TransactionOps, Ttl, Update,
@@ -138,7 +140,7 @@ pub use transactions::{
         Call, Effect, Input, NotCommittedReason, SendFailure, Step, Transaction, TransactionOutcome,
     },
     optimistic_read::OptimisticRead,
-    range::{Page, RangePart, RangeResults, RangeRow, RangeSum},
+    range::{Page, RangePart, RangeResults, RangeRow, RangeSum, Withheld},
     resolver::Resolver,
     transaction::{Digest, ValidTransaction},
 };

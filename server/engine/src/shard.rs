@@ -22,7 +22,7 @@ use trandb_common::{Key, Value, Version, limits};
 
 use crate::{
     AttemptId, Batch, Command, Condition, Extension, KeyChange, LockTable, LogTime, Mutation,
-    ReadReply, Reply, ShardId, Stamp, VersionedValue,
+    OutcomeNote, OutcomeRoom, ReadReply, Reply, ShardId, Stamp, VersionedValue,
     changes::change_log::{ChangeLog, RecordKind},
     contention::lock_queue::LockQueue,
     store::{
@@ -53,6 +53,7 @@ mod views;
 
 pub use self::{
     backup::BackupPage,
+    memory::MemoryUse,
     snapshot::{InvalidSnapshot, SnapshotCursor, SnapshotRestorer},
 };
 use self::{
@@ -87,6 +88,8 @@ pub struct Shard {
     copy: Option<Box<SplitCopy>>,
     /// The stamp of the command that is being applied.
     command_stamp: Stamp,
+    /// The note of that command.
+    command_note: Option<OutcomeNote>,
     /// An upper bound of the counters of all removed values, and of those that `retimed` has dropped. Replicas may have
     /// different bounds.
     newest_removed: u64,
@@ -135,7 +138,7 @@ impl Shard {
 
     /// Creates an empty shard with another budget for outcomes than
     /// [`OUTCOME_BYTES_MAX`](limits::OUTCOME_BYTES_MAX), in bytes. All replicas must have the same
-    /// budget.
+    /// budget. It applies only to commands that are not [accounted](Command::Accounted).
     pub fn with_outcome_budget(epoch: u64, budget: u64) -> Self {
         Self {
             epoch,
@@ -156,6 +159,7 @@ impl Shard {
             splits: Splits::default(),
             copy: None,
             command_stamp: Stamp::default(),
+            command_note: None,
             newest_removed: 0,
             retimed: VecDeque::new(),
             bytes: 0,
@@ -340,6 +344,9 @@ impl Shard {
             Command::Forget(forget) => {
                 let reply = self.forget(forget);
                 self.advance_clock(forget.now);
+                if self.outcomes.room.is_some() {
+                    self.remove_backlog();
+                }
                 reply
             }
             Command::Backup(backup) => {
@@ -382,7 +389,26 @@ impl Shard {
                 self.session_step(*session)
             }
             Command::Split(step) => self.split_step(step),
+            Command::Accounted(room, command) => self.apply_accounted(*room, command, Self::apply),
+            Command::Noted(note, command) => {
+                self.command_note = Some(OutcomeNote::clone(note));
+                let reply = self.apply(command);
+                self.command_note = None;
+                reply
+            }
         }
+    }
+
+    fn apply_accounted(
+        &mut self,
+        room: OutcomeRoom,
+        command: &Command,
+        apply: impl FnOnce(&mut Self, &Command) -> Reply,
+    ) -> Reply {
+        self.outcomes.room = Some(room);
+        let reply = apply(self, command);
+        self.outcomes.room = None;
+        reply
     }
 
     fn apply_extended(&mut self, extension: &Extension, command: &Command) -> Reply {
@@ -435,6 +461,9 @@ impl Shard {
             },
             Command::Stamped(stamp, command) => {
                 self.apply_stamped(*stamp, command, Self::apply_without_outcome)
+            }
+            Command::Accounted(room, command) => {
+                self.apply_accounted(*room, command, Self::apply_without_outcome)
             }
             _ => self.apply(command),
         }
@@ -582,206 +611,4 @@ impl Hash for Shard {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const EPOCH: u64 = 7;
-    const ATTEMPT: AttemptId = AttemptId(42);
-
-    fn key(text: &str) -> Key {
-        Key::new(text).expect("legal")
-    }
-
-    fn put_if(name: &str, value: &str, condition: Condition) -> Command {
-        Command::Put {
-            key: key(name),
-            value: Value::try_from(value).expect("legal"),
-            condition,
-        }
-    }
-
-    fn put(name: &str, value: &str) -> Command {
-        put_if(name, value, Condition::default())
-    }
-
-    fn delete(name: &str) -> Command {
-        Command::Delete {
-            key: key(name),
-            condition: Condition::default(),
-        }
-    }
-
-    fn version(counter: u64) -> Version {
-        Version {
-            epoch: EPOCH,
-            counter,
-        }
-    }
-
-    #[test]
-    fn fingerprint_depends_on_entries_not_history() {
-        let mut one = Shard::new(EPOCH).with_fingerprint();
-        let mut other = one.clone();
-        for command in [put("a", "1"), put("b", "2"), put("a", "3")] {
-            let _ = one.apply(&command);
-        }
-        for command in [put("b", "2"), put("c", "4"), put("a", "3")] {
-            let _ = other.apply(&command);
-        }
-        assert_ne!(one.fingerprint(), other.fingerprint());
-        let _ = (one.apply(&put("d", "")), other.apply(&delete("c")));
-        let _ = (one.apply(&delete("d")), other.apply(&put("a", "3")));
-        assert_eq!(one.fingerprint(), other.fingerprint());
-        let restored = one.clone().with_fingerprint();
-        assert_eq!(restored.fingerprint(), one.fingerprint());
-        let _ = other.apply(&put("a", "4"));
-        let _ = one.apply(&put("a", "3"));
-        assert_ne!(one.fingerprint(), other.fingerprint());
-        assert_eq!(Shard::new(EPOCH).fingerprint(), None);
-    }
-
-    #[test]
-    fn versions_are_not_reused_after_delete() {
-        let mut shard = Shard::new(EPOCH);
-        assert_eq!(shard.apply(&put("a", "1")), Reply::Written(version(1)));
-        assert_eq!(shard.apply(&delete("a")), Reply::Deleted);
-        assert_eq!(shard.apply(&put("a", "1")), Reply::Written(version(3)));
-    }
-
-    #[test]
-    fn new_epoch_invalidates_old_versions() {
-        let mut shard = Shard::new(EPOCH);
-        let _ = shard.apply(&put("a", "1"));
-        let mut lacks = shard.clone();
-        let lost = shard.apply(&put("a", "2"));
-        lacks.begin_epoch(EPOCH + 1);
-        let first = Version {
-            epoch: EPOCH + 1,
-            counter: 1,
-        };
-        for before in [version(1), version(2)] {
-            let failed = lacks.apply(&put_if("a", "3", Condition::version(before)));
-            assert_eq!(failed, Reply::ConditionFailed(Some(first)), "{before}");
-        }
-        let written = lacks.apply(&put_if("a", "3", Condition::version(first)));
-        let next = Version {
-            counter: 2,
-            ..first
-        };
-        assert_eq!(
-            (lost, written),
-            (Reply::Written(version(2)), Reply::Written(next))
-        );
-        let mut snapshot = lacks.begin_snapshot();
-        let all = lacks.next_chunk(&mut snapshot, usize::MAX).expect("a part");
-        assert_eq!(SnapshotRestorer::default().add(&all), Ok(Some(lacks)));
-    }
-
-    #[test]
-    fn skipped_versions_keep_present_ones() {
-        let mut shard = Shard::new(EPOCH);
-        let _ = shard.apply(&put("a", "1"));
-        shard.skip_versions(9);
-        shard.skip_versions(5);
-        let create = put_if("a", "2", Condition::absent());
-        let failed = shard.apply(&create);
-        assert_eq!(failed, Reply::ConditionFailed(Some(version(1))));
-        assert_eq!(shard.apply(&put("a", "2")), Reply::Written(version(10)));
-    }
-
-    #[test]
-    fn rewriting_same_value_gives_new_version() {
-        let mut shard = Shard::new(EPOCH);
-        assert_eq!(shard.apply(&put("a", "1")), Reply::Written(version(1)));
-        assert_eq!(shard.apply(&put("a", "1")), Reply::Written(version(2)));
-    }
-
-    #[test]
-    fn failed_condition_returns_version_and_changes_nothing() {
-        let mut shard = Shard::new(EPOCH);
-        let _ = shard.apply(&put("a", "1"));
-        let before = shard.bytes();
-        let failed = shard.apply(&put_if("a", "longer", Condition::absent()));
-        assert_eq!(failed, Reply::ConditionFailed(Some(version(1))));
-        assert_eq!(shard.bytes(), before);
-        let failed = shard.apply(&put_if("b", "1", Condition::version(version(1))));
-        assert_eq!(failed, Reply::ConditionFailed(None));
-        assert_eq!(shard.len(), 1);
-    }
-
-    #[test]
-    fn exclusive_lock_blocks_reads_and_writes() {
-        let mut shard = Shard::new(EPOCH);
-        let _ = shard.apply(&put("a", "1"));
-        shard.lock(ATTEMPT, &[], &[key("a")]).expect("free");
-        assert_eq!(shard.apply(&put("a", "2")), Reply::Locked(ATTEMPT));
-        assert_eq!(shard.apply(&delete("a")), Reply::Locked(ATTEMPT));
-        assert_eq!(shard.read(&key("a")), ReadReply::Locked(ATTEMPT));
-        assert_eq!(
-            shard.read(&key("b")),
-            ReadReply::Done(None),
-            "other keys are free"
-        );
-        shard.unlock(ATTEMPT);
-        assert_eq!(shard.apply(&put("a", "2")), Reply::Written(version(2)));
-    }
-
-    #[test]
-    fn shared_lock_blocks_writes_not_reads() {
-        let mut shard = Shard::new(EPOCH);
-        shard.lock(ATTEMPT, &[key("a")], &[]).expect("free");
-        assert_eq!(shard.apply(&put("a", "2")), Reply::Locked(ATTEMPT));
-        assert_eq!(shard.read(&key("a")), ReadReply::Done(None));
-    }
-
-    #[test]
-    fn growth_equals_added_bytes() {
-        let mut shard = Shard::new(EPOCH);
-        let long = "k".repeat(100);
-        for command in [put("a", "12345"), put("a", "1234567"), put(&long, "1")] {
-            let expected = shard.bytes() + shard.growth(&command);
-            let _ = shard.apply(&command);
-            assert_eq!(shard.bytes(), expected, "{command:?}");
-        }
-        assert_eq!(
-            shard.growth(&put("a", "1")),
-            0,
-            "a smaller value takes no more"
-        );
-        let _ = shard.apply(&delete("a"));
-        let _ = shard.apply(&delete(&long));
-        assert_eq!(shard.bytes(), 0);
-    }
-
-    #[test]
-    fn listing_starts_at_prefix_or_after_cursor() {
-        let mut shard = Shard::new(EPOCH);
-        for name in ["a", "b", "b/", "b/1", "b/2", "b0", "c", ".a"] {
-            let _ = shard.apply(&put(name, name));
-        }
-        let list = |prefix: &str, after: Option<&str>, limit| -> Vec<String> {
-            let rows = shard.list(&crate::ListQuery {
-                after: after.map(key),
-                ..crate::ListQuery::new(prefix, limit)
-            });
-            rows.into_iter().map(|row| row.key.to_string()).collect()
-        };
-        assert_eq!(list("b/", None, 10), ["b/", "b/1", "b/2"]);
-        assert_eq!(list("b/", None, 2), ["b/", "b/1"]);
-        assert_eq!(list("b/", Some("b/1"), 10), ["b/2"]);
-        assert_eq!(
-            list("b/", Some("b/1x"), 10),
-            ["b/2"],
-            "the cursor need not exist"
-        );
-        assert_eq!(
-            list("b/", Some("a"), 10),
-            ["b/", "b/1", "b/2"],
-            "before the prefix"
-        );
-        assert_eq!(list("b/", Some("c"), 10), [""; 0], "after the prefix");
-        assert_eq!(list("", None, 2), [".a", "a"]);
-        assert_eq!(list(".", None, 10), [".a"], "a prefix need not be a key");
-        assert_eq!(list("x", None, 10), [""; 0]);
-    }
-}
+mod tests;

@@ -90,7 +90,7 @@ impl Pair {
         let [parent, child] = &mut self.0;
         let page = parent.next_split_page(RUN).expect("a page");
         for _ in 0..2 {
-            assert_eq!(step(child, SplitCommand::Import(page.clone())), Reply::Ack);
+            assert_eq!(step(child, page.clone().into()), Reply::Ack);
         }
         (page.is_current(), page.is_last())
     }

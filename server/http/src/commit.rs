@@ -37,6 +37,19 @@ pub fn range_page(page: Page) -> RangePage {
     )
 }
 
+/// The size of the keys and values that a transaction returns, in bytes.
+pub fn result_bytes(committed: &Committed) -> u64 {
+    let reads = committed
+        .reads
+        .iter()
+        .flatten()
+        .flatten()
+        .map(|found| found.value.len());
+    let rows = committed.ranges.pages.iter().flat_map(|page| &page.rows);
+    let rows = rows.map(|row| row.key.as_bytes().len() + row.found.value.len());
+    reads.chain(rows).sum::<usize>() as u64
+}
+
 /// The response to the committed transaction `body`.
 pub fn response(body: &ValidTransaction, committed: Committed) -> TransactionResponse {
     let operations = body.operations();

@@ -6,7 +6,10 @@ use http::HeaderMap;
 use trandb_common::{
     ErrorCode, Problem, TransactionId,
     limits::{TRANSACTION_TIMEOUT_DEFAULT, TRANSACTION_TIMEOUT_MAX},
-    wire::transaction::{CBOR_CONTENT_TYPE, JSON_CONTENT_TYPE, TransactionRequest},
+    wire::{
+        receipt::Receipt,
+        transaction::{CBOR_CONTENT_TYPE, JSON_CONTENT_TYPE, TransactionRequest},
+    },
 };
 use trandb_database::transactions;
 use trandb_engine::ValidTransaction;
@@ -63,8 +66,14 @@ pub fn parse_commit_head(headers: &HeaderMap) -> Result<CommitHead, Rejection> {
     Ok(CommitHead { format, id })
 }
 
-/// Transactions whose responses have arrived, each with the key of its home.
-pub type Acknowledged = Vec<(TransactionId, trandb_common::Key)>;
+/// Earlier transactions whose responses have arrived.
+#[derive(Debug)]
+pub struct Acknowledged {
+    /// Those that the client names with the key of their home.
+    pub by_key: Vec<(TransactionId, trandb_common::Key)>,
+    /// Those that it names by their receipt.
+    pub receipts: Vec<Receipt>,
+}
 
 /// Parses the body of a commit.
 pub fn parse_body(
@@ -91,7 +100,10 @@ pub fn parse_body(
         .check()
         .and_then(|(keys, predicates)| ValidTransaction::with_predicates(keys, predicates))
         .map_err(invalid)?;
-    let acknowledged = request.check_acknowledged().map_err(invalid)?;
+    let acknowledged = Acknowledged {
+        by_key: request.check_acknowledged().map_err(invalid)?,
+        receipts: request.check_receipts().map_err(invalid)?,
+    };
     let timeout = request
         .timeout_ms
         .map_or(TRANSACTION_TIMEOUT_DEFAULT, Duration::from_millis);

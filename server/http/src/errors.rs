@@ -58,6 +58,7 @@ impl From<database::Error> for Rejection {
             database::Error::ProtocolTooOld => protocol_too_old("This request needs protocol version 4, and changed nothing."),
             database::Error::NoSnapshotsOrSessions => protocol_too_old("Snapshots and sessions need protocol version 9. This request changed nothing."),
             database::Error::NoSessionTtls => protocol_too_old("`session_ttl` needs protocol version 12."),
+            database::Error::NoListOfHolders => protocol_too_old("Lists of snapshots and sessions need protocol version 12."),
             database::Error::NoFullWatches => protocol_too_old("A full watch needs protocol version 11."),
             database::Error::Snapshot(error) => error.into(),
             database::Error::TooManySnapshots => Self::new(
@@ -110,8 +111,8 @@ impl From<ViewError> for Rejection {
             .with_reason(Reason::SnapshotEnded),
             ViewError::Lost => Self::new(
                 ErrorCode::CursorExpired,
-                "A shard no longer has the old values of the snapshot: too many of its keys have changed, or a \
-                 server has restarted or moved the shard. Open a new snapshot, and read again from the start. One \
+                "A shard no longer has the old values of the snapshot: they have exceeded the budget for old \
+                 values, or a server has restarted or moved the shard. Open a new snapshot, and read again from the start. One \
                  with a longer prefix retains less.",
             )
             .with_reason(Reason::SnapshotLost),
@@ -205,10 +206,11 @@ impl From<transactions::Error> for Rejection {
             ),
             transactions::Error::Overloaded => Self::new(
                 ErrorCode::Overloaded,
-                "A shard has no room for the outcome of another transaction. This request changed nothing. \
+                "The server's budget for outcomes is full. This request changed nothing. \
                  Try again later. Outcomes with an id are kept for ten minutes: acknowledge them, send \
                  transactions without an id, or give the server more memory.",
-            ),
+            )
+            .with_reason(Reason::OutcomesFull),
             transactions::Error::MemoryFull { limit, used } => {
                 database::Error::MemoryFull { limit, used }.into()
             }

@@ -3,15 +3,27 @@
 //! Requests are either many or large. A limit on their number alone would be too low for small
 //! values, or useless for large ones.
 
-use std::sync::{Arc, atomic::Ordering};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
+use tokio::sync::Mutex;
 use trandb_database::sync::AtomicU64;
+
+/// The largest response that never waits for room, in bytes. Its connection has a buffer of that size anyway.
+const SMALL_RESPONSE_BYTES: u64 = 64 * 1024;
+
+/// The time between two checks for room.
+const ROOM_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The bytes in flight and their limit.
 #[derive(Debug)]
 pub struct InFlightBytes {
     bytes: AtomicU64,
     limit: u64,
+    /// The queue of the responses that wait for room.
+    turn: Mutex<()>,
 }
 
 /// A reservation of bytes, released when it is dropped.
@@ -27,6 +39,7 @@ impl InFlightBytes {
         Arc::new(Self {
             bytes: AtomicU64::new(0),
             limit,
+            turn: Mutex::new(()),
         })
     }
 
@@ -73,6 +86,25 @@ impl InFlightBytes {
         }
     }
 
+    /// Runs `respond` once the count is within the limit. It makes the response to a request that has taken effect, of
+    /// about `bytes`, and [forces](Self::force_acquire) its reservation. Such responses take turns, so the count exceeds
+    /// the limit by less than one of them. New requests are refused meanwhile, which bounds the queue.
+    pub async fn in_turn<R>(&self, bytes: u64, respond: impl FnOnce() -> R) -> R {
+        if bytes <= SMALL_RESPONSE_BYTES {
+            return respond();
+        }
+        // Boxed because it is rare: its future would enlarge that of every write.
+        let _turn = Box::pin(async {
+            let turn = self.turn.lock().await;
+            while self.used() > self.limit {
+                tokio::time::sleep(ROOM_POLL_INTERVAL).await;
+            }
+            turn
+        })
+        .await;
+        respond()
+    }
+
     /// Adds `bytes` if `room` is free.
     fn try_add(&self, bytes: u64, room: u64) -> bool {
         // Atomic, so that a rejected reservation never counts against others.
@@ -107,6 +139,27 @@ impl Drop for Permit {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn large_responses_exceed_the_limit_one_at_a_time() {
+        const LARGE: u64 = SMALL_RESPONSE_BYTES + 1;
+        let in_flight = InFlightBytes::new(LARGE);
+        let respond = |bytes| {
+            let in_flight = &in_flight;
+            let response = in_flight.in_turn(bytes, move || in_flight.force_acquire(bytes));
+            async {
+                tokio::time::timeout(Duration::from_mins(1), response)
+                    .await
+                    .ok()
+            }
+        };
+        let held = (respond(LARGE).await, respond(LARGE).await);
+        assert_eq!(in_flight.used(), 2 * LARGE);
+        assert!(respond(LARGE).await.is_none());
+        assert!(respond(SMALL_RESPONSE_BYTES).await.is_some());
+        let (waiting, ()) = tokio::join!(biased; respond(LARGE), async { drop(held.0) });
+        assert!(waiting.is_some());
+    }
 
     #[test]
     fn permit_counts_until_dropped() {

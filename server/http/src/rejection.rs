@@ -1,13 +1,17 @@
 //! Errors as HTTP responses.
 
 use http::{
-    HeaderValue, Response, StatusCode,
+    HeaderMap, HeaderValue, Response, StatusCode,
     header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, ETAG, RETRY_AFTER},
 };
 use serde::Serialize;
 use trandb_common::{
     ErrorCode, InvalidKey, Outcome, PROBLEM_CONTENT_TYPE, Problem, Reason, ValueTooLarge, Version,
-    limits, wire::transaction::CheckFailure,
+    limits,
+    wire::{
+        receipt::{RECEIPT_HEADER, Receipt},
+        transaction::CheckFailure,
+    },
 };
 use trandb_telemetry::metrics::ErrorCodeLabel;
 
@@ -23,6 +27,7 @@ pub struct Rejection {
     failed: Box<[CheckFailure]>,
     /// A field that the problem's type lacks.
     reason: Option<Reason>,
+    receipt: Option<Box<Receipt>>,
 }
 
 impl Rejection {
@@ -72,6 +77,17 @@ impl Rejection {
         }
     }
 
+    /// Adds the receipt of a write with an id, if this failure is its outcome. After any other failure the client may
+    /// still need the outcome of that id.
+    #[must_use]
+    fn with_receipt(mut self, receipt: Receipt) -> Self {
+        let is_outcome = self.problem.status < 500
+            && self.problem.status != 400
+            && self.problem.code != ErrorCode::IdReused.as_str();
+        self.receipt = is_outcome.then(|| Box::new(receipt));
+        self
+    }
+
     /// Marks the outcome as unknown: the transaction in question may have been committed.
     #[must_use]
     pub fn with_outcome_unknown(mut self) -> Self {
@@ -104,6 +120,7 @@ impl Rejection {
             allow,
             failed,
             reason,
+            receipt,
         } = self;
         let body = Body {
             problem: &problem,
@@ -124,6 +141,9 @@ impl Rejection {
         if let Some(Ok(allow)) = allow.as_deref().map(HeaderValue::from_str) {
             headers.insert(ALLOW, allow);
         }
+        if let Some(receipt) = receipt {
+            insert_receipt(headers, *receipt);
+        }
         if let Some(Some(current)) = problem.current_version {
             headers.insert(ETAG, etag(current));
         }
@@ -134,6 +154,25 @@ impl Rejection {
     }
 }
 
+/// Adds a receipt to the result of a write with an id.
+pub fn with_receipt(
+    result: Result<Response<ResponseBody>, Rejection>,
+    receipt: Option<Receipt>,
+) -> Result<Response<ResponseBody>, Rejection> {
+    let Some(receipt) = receipt else {
+        return result;
+    };
+    let mut response = result.map_err(|rejection| rejection.with_receipt(receipt))?;
+    insert_receipt(response.headers_mut(), receipt);
+    Ok(response)
+}
+
+fn insert_receipt(headers: &mut HeaderMap, receipt: Receipt) {
+    if let Ok(text) = HeaderValue::try_from(receipt.to_string()) {
+        headers.insert(RECEIPT_HEADER, text);
+    }
+}
+
 impl From<Problem> for Rejection {
     fn from(problem: Problem) -> Self {
         Self {
@@ -141,6 +180,7 @@ impl From<Problem> for Rejection {
             allow: None,
             failed: Box::default(),
             reason: None,
+            receipt: None,
         }
     }
 }

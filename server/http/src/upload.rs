@@ -329,6 +329,7 @@ pub fn overloaded() -> Rejection {
         "The server has too many bytes in flight. This request changed nothing. Try again in a moment, or \
          send fewer requests at a time.",
     )
+    .with_reason(trandb_common::Reason::InFlightFull)
 }
 
 fn too_slow() -> Rejection {

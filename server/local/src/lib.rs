@@ -2,9 +2,10 @@
 //!
 //! This crate knows nothing of Raft or HTTP.
 
-mod memory;
 pub mod persistence;
 mod shards;
 mod slot;
 
-pub use self::{memory::MemoryBudget, shards::LocalShards};
+pub use trandb_database::memory::MemoryBudget;
+
+pub use self::shards::LocalShards;

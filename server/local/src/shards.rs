@@ -13,17 +13,17 @@ use std::{num::NonZeroU16, sync::Arc, time::Duration};
 use trandb_common::Key;
 use trandb_database::{
     clock::Clock,
+    memory::{MemoryBudget, MemoryReport},
     shards::{ShardError, ShardStats, Shards, outcome_bytes},
     sync::{Instant, LOCK_SPIN_TRIES, RwLockReadGuard, RwLockWriteGuard, timeout_at},
 };
 use trandb_engine::{
-    AttemptId, Command, LogTime, Query, QueryReply, ReadReply, Reply, Shard, ShardId,
+    AttemptId, Command, LogTime, MemoryUse, Query, QueryReply, ReadReply, Reply, Shard, ShardId,
 };
 use trandb_storage::{JournalFailed, JournalStats, Position, Reservation};
 use trandb_trace::{Instrument as _, Stage};
 
 use crate::{
-    MemoryBudget,
     persistence::{ApplyMode, OpenedShards, ShardLog, SnapshotTask},
     slot::{Slot, SlotState},
 };
@@ -61,10 +61,9 @@ impl LocalShards {
     /// Creates the shards of a data directory, and the task that writes their snapshots.
     pub fn with_log(opened: OpenedShards, memory: Arc<MemoryBudget>) -> (Self, SnapshotTask) {
         let OpenedShards { shards, count, log } = opened;
-        memory.adjust(0, shards.iter().map(Shard::bytes).sum());
-        memory
-            .change_logs
-            .adjust(0, shards.iter().map(Shard::change_log_bytes).sum());
+        for shard in &shards {
+            memory.record(MemoryUse::default(), shard.memory_use());
+        }
         let clock = Clock::unset();
         clock.advance_to(
             shards
@@ -186,23 +185,24 @@ impl LocalShards {
         let log_end = shard.change_log_end();
         self.follow_time(command, log_end.is_some());
         let stamp = log_end.map(|end| self.clock.stamp_after(end));
-        let (before, logged) = (shard.bytes(), shard.change_log_bytes());
-        let reply = match (&self.log, stamp) {
-            (None, None) => mode.apply(shard, command),
-            (None, Some(stamp)) => {
-                shard.apply_stamped(stamp, command, |shard, command| mode.apply(shard, command))
-            }
-            (Some(log), None) => log.apply(id, shard, log_tail, command, mode),
-            (Some(log), Some(stamp)) => {
-                let stamped = Command::Stamped(stamp, Box::new(command.clone()));
-                log.apply(id, shard, log_tail, &stamped, mode)
-            }
-        };
-        self.memory.adjust(before, shard.bytes());
-        if shard.change_log_end() != log_end {
+        let accounted = command.concerns_outcomes().then(|| {
+            let room = self.memory.outcome_room(shard, self.count);
+            Command::Accounted(room, Box::new(command.clone()))
+        });
+        let command = accounted.as_ref().unwrap_or(command);
+        let reply =
             self.memory
-                .change_logs
-                .adjust(logged, shard.change_log_bytes());
+                .track(shard, self.count, |shard| match (&self.log, stamp) {
+                    (None, None) => mode.apply(shard, command),
+                    (None, Some(stamp)) => shard
+                        .apply_stamped(stamp, command, |shard, command| mode.apply(shard, command)),
+                    (Some(log), None) => log.apply(id, shard, log_tail, command, mode),
+                    (Some(log), Some(stamp)) => {
+                        let stamped = Command::Stamped(stamp, Box::new(command.clone()));
+                        log.apply(id, shard, log_tail, &stamped, mode)
+                    }
+                });
+        if shard.change_log_end() != log_end {
             self.slot(id).changes_logged.notify_waiters();
         }
         Ok(reply)
@@ -376,6 +376,7 @@ impl Shards for LocalShards {
                     | Query::Confirm { .. }
                     | Query::PredicateBlocker(..)
                     | Query::ObserveRanges { .. }
+                    | Query::OutlineRanges { .. }
                     | Query::ConfirmRanges { .. }
                     | Query::TransactionStatus(_)
                     | Query::Unresolved { .. }
@@ -399,8 +400,8 @@ impl Shards for LocalShards {
         }
     }
 
-    fn stored_bytes(&self) -> u64 {
-        self.memory.used()
+    fn memory(&self) -> MemoryReport {
+        self.memory.report()
     }
 
     async fn stats(&self, id: ShardId, overdue: LogTime, deadline: Instant) -> Option<ShardStats> {

@@ -215,6 +215,11 @@ impl Principal {
         self.audience_refusal(audience).is_none()
     }
 
+    /// Returns the error for a client that is no admin, on a path whose other methods have a wider audience.
+    pub fn admin_refusal(&self) -> Option<Problem> {
+        self.audience_refusal(Audience::Admins)
+    }
+
     fn audience_refusal(&self, audience: Audience) -> Option<Problem> {
         match (self, audience) {
             (Self::Unrestricted, _) | (_, Audience::Public) => None,

@@ -14,7 +14,7 @@ use trandb_http::{
     HandlerFuture, RequestBody, ResponseBody, etag,
     headers::{self, Preconditions},
     query, rejected,
-    rejection::Rejection,
+    rejection::{Rejection, with_receipt},
     single_write::{self, WriteOptions},
     upload::{self, IncomingBody},
 };
@@ -336,11 +336,19 @@ pub(super) async fn write<S: Shards>(
         || options
             .as_ref()
             .is_some_and(|options| options.session.is_some());
-    let reply = single_write::write(&inner.database, options, preconditions, mutation).await?;
-    Ok(match reply {
+    let id = options.as_ref().and_then(|options| options.id);
+    // Boxed, so that a plain write reserves no space for it.
+    let receipt = id.and_then(|id| inner.database.receipt(id, mutation.key()).map(Box::new));
+    let reply = match single_write::write(&inner.database, options, preconditions, mutation).await {
+        Ok(reply) => reply,
+        Err(rejection) => return with_receipt(Err(rejection), receipt.map(|boxed| *boxed)),
+    };
+    let response = match reply {
         Reply::Updated(VersionedValue { value, version }) => {
-            // The write has happened, so its response counts even above the limit.
-            let permit = inner.in_flight.force_acquire(value.len() as u64);
+            let (in_flight, bytes) = (&inner.in_flight, value.len() as u64);
+            let permit = in_flight
+                .in_turn(bytes, || in_flight.force_acquire(bytes))
+                .await;
             response_with_headers(&VALUE_HEADERS, version, ResponseBody::value(value, permit))
         }
         // A repeated append, whose result is not retained.
@@ -359,7 +367,8 @@ pub(super) async fn write<S: Shards>(
             *response.status_mut() = StatusCode::NO_CONTENT;
             response
         }
-    })
+    };
+    with_receipt(Ok(response), receipt.map(|boxed| *boxed))
 }
 
 /// The headers of every response with a version. `ETag` is a placeholder.

@@ -48,6 +48,9 @@ const WRITES: [&str; 8] = [
     "put", "delete", "add", "append", "max", "set_ttl", "persist", "commit",
 ];
 
+/// The statuses with which they can report an outcome.
+const OUTCOME_STATUSES: [&str; 7] = ["200", "204", "404", "409", "412", "413", "422"];
+
 type Link = (
     &'static str,
     &'static str,
@@ -161,6 +164,14 @@ fn complete_operation(operation: &mut Value, errors: &[ErrorCode]) {
     }
     for response in members(operation, "responses") {
         response["headers"]["X-Request-Id"] = request_id_header();
+    }
+    for (status, response) in named_members(operation, "responses") {
+        if WRITES.contains(&id.as_str()) && OUTCOME_STATUSES.contains(&status.as_str()) {
+            response["headers"]["Trandb-Receipt"] = json!({
+                "description": "After a write with an id: the text for `receipts`, which acknowledges its outcome",
+                "schema": { "type": "string" },
+            });
+        }
     }
     for (_, name, next, parameters) in LINKS.iter().filter(|(from, ..)| *from == id) {
         let parameters: BTreeMap<_, _> = parameters.iter().copied().collect();

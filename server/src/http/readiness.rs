@@ -21,7 +21,7 @@ use super::{Inner, draining, evicted};
 #[utoipa::path(
     get, path = "/readyz", tag = "operation", operation_id = "readyz",
     summary = "Readiness check",
-    description = "The body is `ok`. It begins with `degraded` while a full disk or full memory refuses writes, \
+    description = "The body is `ok`. It begins with `degraded` while a full disk or a full budget refuses writes, \
         or another node has a problem that `/cluster` lists.",
     params(
         ("verbose" = Option<String>, Query, description = "List the individual checks. The value is ignored"),
@@ -101,6 +101,8 @@ fn degradation<S: Shards>(
     let mut kinds: BTreeSet<&str> = problems.map(|problem| problem.kind.as_str()).collect();
     kinds.extend((disk == Some(DiskState::Full)).then(|| ProblemKind::DiskFull.name()));
     kinds.extend(memory.is_full().then(|| ProblemKind::MemoryFull.name()));
+    let has_full_outcomes = inner.database.shards().memory().has_full_outcomes();
+    kinds.extend(has_full_outcomes.then(|| ProblemKind::OutcomesFull.name()));
     (!kinds.is_empty()).then(|| format!("degraded: {}", Vec::from_iter(kinds).join(" ")))
 }
 

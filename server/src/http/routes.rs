@@ -167,6 +167,7 @@ routes! {
             get watch::watch [InvalidQuery CursorExpired LockTimeout Overloaded NotReady ShardUnavailable DiskFull]
         }
         "/snapshots" {
+            get snapshots::list [InvalidQuery LockTimeout Overloaded NotReady ShardUnavailable]
             post snapshots::open [
                 InvalidQuery MalformedBody RequestTimeout ValueTooLarge LockTimeout Overloaded NotReady
                 ShardUnavailable DiskFull
@@ -176,6 +177,7 @@ routes! {
             delete snapshots::end [InvalidQuery LockTimeout Overloaded NotReady ShardUnavailable DiskFull]
         }
         "/sessions" {
+            get sessions::list [InvalidQuery LockTimeout Overloaded NotReady ShardUnavailable]
             post sessions::open [
                 InvalidQuery MalformedBody RequestTimeout ValueTooLarge LockTimeout Overloaded NotReady
                 ShardUnavailable MemoryFull DiskFull

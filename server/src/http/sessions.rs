@@ -1,4 +1,4 @@
-//! `POST /sessions`, `POST /sessions/{id}/renew` and `DELETE /sessions/{id}`.
+//! `GET /sessions`, `POST /sessions`, `POST /sessions/{id}/renew` and `DELETE /sessions/{id}`.
 
 use std::sync::Arc;
 
@@ -9,17 +9,42 @@ use axum::{
 use http::{Response, StatusCode, request};
 use trandb_common::{
     ErrorCode, SessionId,
-    limits::{SESSION_TTL_DEFAULT, SESSION_TTL_MAX},
-    wire::sessions::{LiveSession, SessionRequest},
+    limits::{LIST_LIMIT_MAX, SESSION_TTL_DEFAULT, SESSION_TTL_MAX},
+    wire::sessions::{LiveSession, SessionPage, SessionRequest},
 };
 use trandb_database::{Error, Shards};
 use trandb_http::{
-    ResponseBody, commit_request::Format, encode::encode_response, id_in_path, json,
+    ResponseBody,
+    commit_request::Format,
+    encode::{encode_read_response, encode_response},
+    headers, id_in_path, json, query,
     rejection::Rejection,
 };
 use trandb_security::Principal;
 
 use super::Inner;
+
+#[utoipa::path(
+    get, path = "/sessions", tag = "sessions", operation_id = "list_sessions",
+    summary = "List the sessions",
+    description = "It needs an admin token. A page has up to 1,000 sessions.",
+    params(("after" = Option<String>, Query, pattern = "^[0-9a-f]{32}$", description = "`next` of the previous response")),
+    responses((status = 200, description = "A page", body = SessionPage,
+        headers(("Cache-Control" = String, description = "`no-store`")))),
+)]
+pub(super) async fn list<S: Shards>(
+    State(inner): State<Arc<Inner<S>>>,
+    Extension(principal): Extension<Principal>,
+    head: request::Parts,
+) -> Result<Response<ResponseBody>, Rejection> {
+    principal.admin_refusal().map_or(Ok(()), Err)?;
+    headers::reject_conditions(&head.method, &head.headers)?;
+    let [after] = query::values(head.uri.query().unwrap_or_default(), ["after"])?;
+    let after = after.map(|text| text.parse()).transpose();
+    let after = after.map_err(|error| query::invalid_query(format!("`after`: {error}.")))?;
+    let page = inner.database.list_sessions(after, LIST_LIMIT_MAX).await?;
+    encode_read_response(&inner.in_flight, Format::Json, &page)
+}
 
 #[utoipa::path(
     post, path = "/sessions", tag = "sessions", operation_id = "open_session",

@@ -1,4 +1,4 @@
-//! `POST /snapshots` and `DELETE /snapshots/{id}`.
+//! `GET /snapshots`, `POST /snapshots` and `DELETE /snapshots/{id}`.
 
 use std::sync::Arc;
 
@@ -9,17 +9,39 @@ use axum::{
 use http::{Response, StatusCode, request};
 use trandb_common::{
     limits::{SNAPSHOT_TTL_DEFAULT, SNAPSHOT_TTL_MAX},
-    wire::snapshots::{OpenedSnapshot, SnapshotRequest},
+    wire::snapshots::{OpenedSnapshot, SnapshotList, SnapshotRequest},
 };
 use trandb_database::{Error, Shards, watch::cursor_text};
 use trandb_engine::ViewError;
 use trandb_http::{
-    ResponseBody, commit_request::Format, encode::encode_response, id_in_path, json,
+    ResponseBody,
+    commit_request::Format,
+    encode::{encode_read_response, encode_response},
+    headers, id_in_path, json, query,
     rejection::Rejection,
 };
 use trandb_security::{Principal, Right};
 
 use super::{Inner, listing::parse_prefix};
+
+#[utoipa::path(
+    get, path = "/snapshots", tag = "snapshots", operation_id = "list_snapshots",
+    summary = "List the open snapshots",
+    description = "It needs an admin token.",
+    responses((status = 200, description = "All open snapshots", body = SnapshotList,
+        headers(("Cache-Control" = String, description = "`no-store`")))),
+)]
+pub(super) async fn list<S: Shards>(
+    State(inner): State<Arc<Inner<S>>>,
+    Extension(principal): Extension<Principal>,
+    head: request::Parts,
+) -> Result<Response<ResponseBody>, Rejection> {
+    principal.admin_refusal().map_or(Ok(()), Err)?;
+    headers::reject_conditions(&head.method, &head.headers)?;
+    let [] = query::values(head.uri.query().unwrap_or_default(), [])?;
+    let list = inner.database.snapshots().list_open().await?;
+    encode_read_response(&inner.in_flight, Format::Json, &list)
+}
 
 #[utoipa::path(
     post, path = "/snapshots", tag = "snapshots", operation_id = "open_snapshot",

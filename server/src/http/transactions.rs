@@ -8,7 +8,7 @@ use axum::{
 };
 use http::{Response, request};
 use trandb_common::{
-    ErrorCode, Problem, TransactionId,
+    ErrorCode, Problem, Reason, TransactionId,
     wire::transaction::{Decision, Status, TransactionRequest, TransactionResponse},
 };
 use trandb_database::{
@@ -18,11 +18,12 @@ use trandb_database::{
 use trandb_engine::ValidTransaction;
 use trandb_http::{
     RequestBody, ResponseBody,
+    commit::{response, result_bytes},
     commit_request::{Format, parse_body, parse_commit_head, reject_query},
     encode::{encode_read_response, encode_response},
     headers,
     in_flight::Permit,
-    rejection::Rejection,
+    rejection::{Rejection, with_receipt},
     upload,
 };
 use trandb_security::{Principal, Right};
@@ -73,22 +74,28 @@ pub(super) async fn commit<S: Shards>(
         return Err(problem.into());
     }
     // No refusal: a client also acknowledges its refused transactions.
-    acknowledged.retain(|(_, key)| principal.has_right(Right::Check, key));
-    inner.database.acknowledge(acknowledged);
+    acknowledged
+        .by_key
+        .retain(|(_, key)| principal.has_right(Right::Check, key));
+    inner.database.acknowledge(acknowledged.by_key);
+    inner.database.hand_back(acknowledged.receipts);
     let has_id = transaction.id.is_some();
+    let receipt = transaction
+        .id
+        .and_then(|id| inner.database.receipt(id, &body.home_key()));
     let committed = inner.database.transact(transaction).await;
     drop(permit);
-    match committed {
-        Ok(committed) => {
-            let response = trandb_http::commit::response(&body, committed);
-            if has_id || body.has_writes() {
-                Ok(encode_response(&inner.in_flight, head.format, &response))
-            } else {
-                encode_read_response(&inner.in_flight, head.format, &response)
-            }
+    let in_flight = &inner.in_flight;
+    let response = match committed {
+        Ok(committed) if has_id || body.has_writes() => {
+            let bytes = result_bytes(&committed);
+            let encode = || encode_response(in_flight, head.format, &response(&body, committed));
+            Ok(in_flight.in_turn(bytes, encode).await)
         }
+        Ok(committed) => encode_read_response(in_flight, head.format, &response(&body, committed)),
         Err(error) => Err(trandb_http::commit::rejection(&body, has_id, error)),
-    }
+    };
+    with_receipt(response, receipt)
 }
 
 /// Returns the error for the first operation to which the client lacks the right.
@@ -194,7 +201,11 @@ pub(super) fn status_unknown(error: &Error) -> Rejection {
         ),
         _ => (ErrorCode::ShardUnavailable, no_response),
     };
-    Rejection::new(code, detail).with_outcome_unknown()
+    let rejection = Rejection::new(code, detail).with_outcome_unknown();
+    match error {
+        Error::Overloaded => rejection.with_reason(Reason::OutcomesFull),
+        _ => rejection,
+    }
 }
 
 fn decision(status: transactions::Status) -> Decision {

@@ -68,9 +68,18 @@ impl<S: Shards> Gauges<'_, S> {
             );
         }
         register_shards(self.database, &shards, &mut registry);
-        let cluster = self.database.cluster_report().report;
-        if cluster.status.clustered {
-            register_cluster(&cluster, &mut registry);
+        let cluster = self.database.cluster_report();
+        if cluster.report.status.clustered {
+            register_cluster(&cluster.report, &mut registry);
+            let mut problems = cluster.problems.iter();
+            let is_stalled = problems.any(|problem| problem.kind == "resharding_stalled");
+            let help = "Whether a resharding has not advanced for ten seconds";
+            register_gauge(
+                &mut registry,
+                "cluster_resharding_stalled",
+                help,
+                u32::from(is_stalled),
+            );
         }
         let mut process = Registry::with_prefix("process");
         if let Some(info) = self.process {
@@ -104,6 +113,38 @@ fn register_capacity<S: Shards>(gauges: &Gauges<'_, S>, registry: &mut Registry)
         gauges.database.shards().stored_bytes(),
     );
     bytes("stored_max", "Memory limit", limits.memory_bytes_max);
+    let memory = gauges.database.shards().memory();
+    bytes(
+        "outcomes",
+        "Stored bytes of the outcomes of transactions with an id",
+        memory.used.outcomes,
+    );
+    bytes("outcomes_max", "Budget for outcomes", memory.outcomes_max());
+    bytes(
+        "short_lived",
+        "Stored bytes of the records that other transactions keep for seconds",
+        memory.used.short_lived,
+    );
+    bytes(
+        "old_values",
+        "Bytes of the old values that open snapshots need",
+        memory.used.old_values,
+    );
+    bytes(
+        "old_values_max",
+        "Budget for old values",
+        memory.old_values_max(),
+    );
+    bytes(
+        "change_logs",
+        "Bytes of the changes that are kept for watches",
+        memory.used.change_log,
+    );
+    bytes(
+        "catch_up",
+        "Bytes of a shard that this node is receiving",
+        memory.catch_up,
+    );
     bytes(
         "in_flight",
         "Bytes of request and response bodies in flight",

@@ -1,13 +1,17 @@
-//! The commands that open, renew and close sessions.
+//! The commands that open, renew, list and close sessions.
 
 use clap::Subcommand;
 use serde_json::json;
 use trandb_client::{Error, SessionId, Ttl};
 
+use super::cluster::print_rows;
 use crate::{
     context::Context,
     failure::{Exit, Failure},
-    io::print::{print, print_only_json},
+    io::{
+        escape,
+        print::{print, print_only_json},
+    },
     options::times::parse_ttl,
 };
 
@@ -29,6 +33,8 @@ pub(crate) enum SessionCommand {
     },
     /// Begin the time to live again: exit code 3 if the session has ended
     Renew { id: SessionId },
+    /// List the sessions of all clients, each with one of its keys; needs an admin token
+    List,
     /// End a session, and wait until its keys are deleted; one that has ended is no error
     Close { id: SessionId },
 }
@@ -47,11 +53,32 @@ pub(crate) async fn run(context: &Context, command: SessionCommand) -> Result<()
             }
             print_only_json(context, &alive(id))
         }
+        SessionCommand::List => list(context).await,
         SessionCommand::Close { id } => {
             client.session_by_id(id).close().await.map_err(repeatable)?;
             print_only_json(context, &json!({ "session": id, "closed": true }))
         }
     }
+}
+
+async fn list(context: &Context) -> Result<(), Failure> {
+    let mut page = context.client.list_sessions(None).await?;
+    let mut sessions = std::mem::take(&mut page.sessions);
+    while page.next.is_some() {
+        page = context.client.list_sessions(page.next).await?;
+        sessions.append(&mut page.sessions);
+    }
+    let head = ["SESSION", "TTL (S)", "REMAINING (S)", "KEYS", "ONE KEY"];
+    print_rows(context, head, &[1, 2, 3], &sessions, |row| {
+        let key = row.key.as_ref().map(|key| escape::message(key.as_str()));
+        [
+            row.session.to_string(),
+            row.ttl.seconds().to_string(),
+            row.remaining.to_string(),
+            row.keys.to_string(),
+            key.unwrap_or_default(),
+        ]
+    })
 }
 
 fn repeatable(error: Error) -> Failure {

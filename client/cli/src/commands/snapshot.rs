@@ -1,13 +1,17 @@
-//! The commands that open and close snapshots, and the option that reads from one.
+//! The commands that open, list and close snapshots, and the option that reads from one.
 
 use clap::{Args, Subcommand};
 use serde_json::json;
 use trandb_client::{List, Snapshot, SnapshotId, Ttl};
 
+use super::cluster::print_rows;
 use crate::{
     context::Context,
     failure::Failure,
-    io::print::{print, print_only_json},
+    io::{
+        escape,
+        print::{print, print_only_json},
+    },
     options::times::parse_ttl,
 };
 
@@ -34,6 +38,8 @@ pub(crate) enum SnapshotCommand {
         #[arg(long, value_name = "TIME", value_parser = parse_ttl, default_value = "60s")]
         ttl: Ttl,
     },
+    /// List the open snapshots of all clients, the oldest first; needs an admin token
+    List,
     /// End a snapshot, and free its memory; one that has ended is no error
     Close { id: SnapshotId },
 }
@@ -66,6 +72,23 @@ pub(crate) async fn run(context: &Context, command: SnapshotCommand) -> Result<(
             let shown =
                 json!({ "snapshot": snapshot.id(), "watch": snapshot.cursor(), "ttl": ttl });
             print(context, snapshot.id(), &shown)
+        }
+        SnapshotCommand::List => {
+            let snapshots = context.client.list_snapshots().await?.snapshots;
+            print_rows(
+                context,
+                ["SNAPSHOT", "AGE (S)", "TTL (S)", "PREFIX"],
+                &[1, 2],
+                &snapshots,
+                |row| {
+                    [
+                        row.snapshot.to_string(),
+                        row.age.to_string(),
+                        row.ttl.seconds().to_string(),
+                        escape::message(&row.prefix),
+                    ]
+                },
+            )
         }
         SnapshotCommand::Close { id } => {
             context.client.snapshot_by_id(id).close().await?;

@@ -16,6 +16,7 @@ use crate::{
     limits::TRANSACTION_OPERATIONS_MAX,
     predicate::{KeyCondition, Predicates, RangeCheck, RangeRead, RangeTest, ValueTest},
     transaction::{Check, List, Place},
+    wire::receipt::Receipt,
 };
 
 /// The body of `POST /transactions`.
@@ -50,6 +51,25 @@ pub struct TransactionRequest {
     #[serde(default, skip_serializing_if = "Bounded::is_empty")]
     #[cfg_attr(feature = "openapi", schema(value_type = Vec<Acknowledged>))]
     pub acknowledged: Bounded<Acknowledged>,
+    /// The same by the `Trandb-Receipt` of each response.
+    #[serde(default, skip_serializing_if = "Bounded::is_empty")]
+    #[cfg_attr(feature = "openapi", schema(schema_with = receipts_schema))]
+    pub receipts: Bounded<Receipt>,
+}
+
+#[cfg(feature = "openapi")]
+fn receipts_schema() -> utoipa::openapi::Array {
+    use utoipa::openapi::{ArrayBuilder, ObjectBuilder, Type};
+    let receipt = ObjectBuilder::new()
+        .schema_type(Type::String)
+        .pattern(Some("^[0-9a-f]{36}$"));
+    ArrayBuilder::new()
+        .items(receipt)
+        .max_items(Some(TRANSACTION_OPERATIONS_MAX))
+        .description(Some(
+            "The `Trandb-Receipt` of earlier responses. Their outcomes need no further retention.",
+        ))
+        .build()
 }
 
 row_with_target! {
@@ -368,6 +388,20 @@ impl TransactionRequest {
     /// The acknowledged transactions, each with the key whose shard stores the outcome.
     pub fn check_acknowledged(&self) -> Result<Vec<(TransactionId, Key)>, InvalidTransaction> {
         convert_acknowledged(&self.acknowledged)
+    }
+
+    /// The receipts.
+    ///
+    /// # Errors
+    ///
+    /// There are too many.
+    pub fn check_receipts(&self) -> Result<Vec<Receipt>, InvalidTransaction> {
+        match self.receipts.len() {
+            actual if actual > TRANSACTION_OPERATIONS_MAX => {
+                Err(InvalidTransaction::TooManyOperations { actual })
+            }
+            _ => Ok(self.receipts.kept.clone()),
+        }
     }
 }
 

@@ -183,8 +183,7 @@ impl World {
                 let meanwhile = async |world: &mut Self| world.work_for(KEEP / 4).await;
                 let target = Site::start("spare", self.clock);
                 assert!(
-                    self.restore_with_interruptions(&target, moment, meanwhile)
-                        .await
+                    Box::pin(self.restore_with_interruptions(&target, moment, meanwhile)).await
                 );
             }
             Event::SlowReader => {
@@ -292,10 +291,7 @@ impl World {
                 self.source.site.clone(),
                 self.followed.moment_of(mark).expect("the last copy"),
             );
-            assert!(
-                self.restore_with_interruptions(&site, moment, stay_down)
-                    .await
-            );
+            assert!(Box::pin(self.restore_with_interruptions(&site, moment, stay_down)).await);
             self.source.read_back().await;
         }
     }

@@ -79,7 +79,7 @@ use trandb_engine::LogTime;
 use crate::{
     cluster_map::Registration,
     ids::{ClusterId, NodeId},
-    node_health::{HealthReport, NodeHealth},
+    node_health::{HealthReport, NodeHealth, Obstacles},
 };
 
 mod bootstrapper;
@@ -117,6 +117,11 @@ pub enum BootstrapRequest {
     Identify,
     /// Like `Discover`, from a member. It also asks for the receiver's [`HealthReport`].
     Probe {
+        /// The sender's member name.
+        name: String,
+    },
+    /// Like `Probe`. It also asks for the receiver's [`Obstacles`].
+    ProbeWithObstacles {
         /// The sender's member name.
         name: String,
     },
@@ -174,6 +179,8 @@ pub enum BootstrapResponse {
     UnsupportedProtocol(ProtocolVersion),
     /// To `Probe`: the response to `Discover`, and the receiver's report.
     Probed(Box<BootstrapResponse>, HealthReport),
+    /// To `ProbeWithObstacles`: the same, and the obstacles that the encoding of the report lacks.
+    ProbedWithObstacles(Box<BootstrapResponse>, HealthReport, Obstacles),
 }
 
 /// A node that belongs to no cluster yet.

@@ -277,7 +277,10 @@ impl World {
                         },
                         None => BootstrapResponse::TryAgain,
                     },
-                    BootstrapRequest::Probe { .. } => unreachable!("only members probe"),
+                    BootstrapRequest::Probe { .. }
+                    | BootstrapRequest::ProbeWithObstacles { .. } => {
+                        unreachable!("only members probe")
+                    }
                 };
                 let from_here = to;
                 let response = Message::Response {

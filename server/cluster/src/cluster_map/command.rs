@@ -68,6 +68,10 @@ pub enum MapCommand {
     Reshard(NonZeroU16),
     /// Records that splits have led to this number of shards.
     RecordShards(NonZeroU16),
+    /// Like [`Reshard`](Self::Reshard), while these members do not respond.
+    ReshardWithout(NonZeroU16, BTreeSet<NodeId>),
+    /// Like [`RecordShards`](Self::RecordShards), while these members do not respond.
+    RecordShardsWithout(NonZeroU16, BTreeSet<NodeId>),
 }
 
 /// A request for a node id.

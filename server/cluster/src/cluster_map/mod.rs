@@ -602,8 +602,10 @@ impl StateMachine for ClusterMap {
             MapCommand::Remove { node } => self.remove(*node),
             MapCommand::Retire { node } => self.retire(*node),
             MapCommand::SetReplicas(replicas) => self.set_replicas(*replicas),
-            MapCommand::Reshard(target) => self.reshard(*target),
-            MapCommand::RecordShards(count) => self.record_shards(*count),
+            MapCommand::Reshard(target) => self.reshard(*target, &BTreeSet::new()),
+            MapCommand::RecordShards(count) => self.record_shards(*count, &BTreeSet::new()),
+            MapCommand::ReshardWithout(target, absent) => self.reshard(*target, absent),
+            MapCommand::RecordShardsWithout(count, absent) => self.record_shards(*count, absent),
             MapCommand::Recover {
                 shard,
                 epoch,
@@ -616,7 +618,9 @@ impl StateMachine for ClusterMap {
         /// The size of a command without its texts.
         const COMMAND_BYTES: usize = 256;
         match command {
-            MapCommand::RaiseProtocol { members, .. } => {
+            MapCommand::RaiseProtocol { members, .. }
+            | MapCommand::ReshardWithout(_, members)
+            | MapCommand::RecordShardsWithout(_, members) => {
                 COMMAND_BYTES + size_of::<NodeId>() * members.len()
             }
             MapCommand::Register(Registration { info, .. }) | MapCommand::Return { info, .. } => {

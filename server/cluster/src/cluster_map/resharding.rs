@@ -3,6 +3,9 @@
 //! Shards split one at a time. The map places an empty group for the next child, and names its *founders*: the voters of
 //! its first membership. The parent decides the split by itself. The map then records the new number of shards, and
 //! places the group of the following child.
+//!
+//! The founders are the child's desired voters, if a majority of those responds. Otherwise the group could never elect
+//! a leader, so other members stand in for the absent ones. The reconciler moves the group later, like any other.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -79,13 +82,13 @@ impl ClusterMap {
             .map(|(node, part)| (node, (part, part)))
             .collect();
         let mut map = self.clone();
-        map.reshard(target);
+        map.reshard(target, &BTreeSet::new());
         while let Some((child, _)) = map.next_child() {
             for (node, part) in map.held_parts(true) {
                 let (_, peak) = parts.entry(node).or_default();
                 *peak = part.max(*peak);
             }
-            map.record_shards(NonZeroU16::MIN.saturating_add(child.0));
+            map.record_shards(NonZeroU16::MIN.saturating_add(child.0), &BTreeSet::new());
         }
         parts
     }
@@ -107,28 +110,58 @@ impl ClusterMap {
         parts
     }
 
-    pub(super) fn reshard(&mut self, target: NonZeroU16) -> MapReply {
+    pub(super) fn reshard(&mut self, target: NonZeroU16, absent: &BTreeSet<NodeId>) -> MapReply {
         if !self.reachable_shard_counts().any(|count| count == target) {
             return MapReply::Invalid;
         }
         if target != self.target_shard_count() {
-            self.update_resharding(self.shard_count(), target);
+            self.update_resharding(self.shard_count(), target, absent);
         }
         MapReply::Ack
     }
 
-    pub(super) fn record_shards(&mut self, count: NonZeroU16) -> MapReply {
+    pub(super) fn record_shards(
+        &mut self,
+        count: NonZeroU16,
+        absent: &BTreeSet<NodeId>,
+    ) -> MapReply {
         let Some(whole) = self.layout().doublings().find(|whole| *whole >= count) else {
             return MapReply::Invalid;
         };
         if count > self.shard_count() {
             // A recovery of the members group may have lost the target, and the records of several splits.
-            self.update_resharding(count, self.target_shard_count().max(whole));
+            self.update_resharding(count, self.target_shard_count().max(whole), absent);
         }
         MapReply::Ack
     }
 
-    fn update_resharding(&mut self, count: NonZeroU16, target: NonZeroU16) {
+    fn founders_of(&self, child: ShardId, absent: &BTreeSet<NodeId>) -> BTreeMap<NodeId, String> {
+        let desired = self.voter_addresses(child).into_iter();
+        let desired: BTreeMap<_, _> = desired.map(|voter| (voter.node, voter.addr)).collect();
+        let mut present: Vec<_> = self
+            .members
+            .values()
+            .filter(|member| !absent.contains(&member.node))
+            .collect();
+        let present_voters = present
+            .iter()
+            .filter(|member| desired.contains_key(&member.node));
+        if 2 * present_voters.count() > desired.len() || present.is_empty() {
+            return desired;
+        }
+        present.sort_by_key(|member| !desired.contains_key(&member.node));
+        let founders = present.into_iter().take(desired.len());
+        founders
+            .map(|member| (member.node, member.info.peer_addr.clone()))
+            .collect()
+    }
+
+    fn update_resharding(
+        &mut self,
+        count: NonZeroU16,
+        target: NonZeroU16,
+        absent: &BTreeSet<NodeId>,
+    ) {
         // The encoding has the replicas before the resharding.
         self.replicas = Some(self.replicas());
         let mut founders = self
@@ -146,8 +179,7 @@ impl ClusterMap {
             };
             self.shards.resize(groups, unplaced);
             self.place_groups();
-            let voters = self.voter_addresses(ShardId(count.get())).into_iter();
-            founders = voters.map(|voter| (voter.node, voter.addr)).collect();
+            founders = self.founders_of(ShardId(count.get()), absent);
         }
         self.resharding = Some(Resharding {
             count,

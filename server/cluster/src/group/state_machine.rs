@@ -82,6 +82,17 @@ pub trait StateMachine: Sized + Send + Sync + 'static {
     /// after the last chunk and for an invalidated snapshot. Equal states have equal chunks.
     fn next_chunk(&self, snapshot: &mut Self::Snapshot, bytes: usize) -> Option<Vec<u8>>;
 
+    /// Begins to restore the snapshot that is to replace this state.
+    fn begin_restore(&self) -> Self::Restorer {
+        Self::Restorer::default()
+    }
+
+    /// Lets `restorer` drop most of its content if the node lacks the memory for two states, and returns whether it has.
+    /// Its result is then *hollow*: it only stands in while the whole state is restored from the disk.
+    fn skim_if_short_of_memory(_restorer: &mut Self::Restorer) -> bool {
+        false
+    }
+
     /// Adds the next chunk of a snapshot and returns the state after the last one.
     ///
     /// # Errors
@@ -144,11 +155,17 @@ impl StateMachine for Shard {
                 let keys = request.keys.iter();
                 keys.map(|(key, _)| ITEM_BYTES + key.as_bytes().len()).sum()
             }
-            Command::Stamped(_, command) | Command::Steady(_, command) => {
+            Command::Stamped(_, command)
+            | Command::Steady(_, command)
+            | Command::Accounted(_, command) => {
                 return Self::command_bytes(command);
             }
             Command::Extended(extension, command) => {
                 let bytes = usize::try_from(extension.bytes()).unwrap_or(usize::MAX / 2);
+                return bytes + Self::command_bytes(command);
+            }
+            Command::Noted(note, command) => {
+                let bytes = usize::try_from(note.bytes()).unwrap_or(usize::MAX / 2);
                 return bytes + Self::command_bytes(command);
             }
             Command::Batch(batch) => batch.bytes(),
@@ -157,7 +174,7 @@ impl StateMachine for Shard {
                 ViewStep::Lock { prefix, .. } | ViewStep::LockWithAge { prefix, .. } => {
                     prefix.len()
                 }
-                ViewStep::Open(_) | ViewStep::End => 0,
+                ViewStep::Open(_) | ViewStep::End | ViewStep::Extend(_) => 0,
             },
             Command::Finalize(_)
             | Command::Session(_)

@@ -160,7 +160,7 @@ impl MemberBuilder {
         if let Some(disk) = &self.disk {
             let memory = Arc::clone(&self.health.memory);
             disk.journal()
-                .hold_reserve(move || memory.stored() + memory.change_logs.in_snapshots());
+                .hold_reserve(move || memory.budget.snapshot_bytes());
             let scheduler = SnapshotScheduler {
                 groups: Arc::clone(groups),
                 journal: Arc::clone(disk.journal()),

@@ -93,7 +93,7 @@ pub use trandb_database::cluster_admin::AdminError;
 pub use trandb_engine::ListQuery;
 
 use disk::{AddressHistory, NodeDisk, StoredGroups};
-use health::{local_health::LocalHealth, memory::LocalMemory};
+use health::{local_health::LocalHealth, memory::LocalMemory, standstill::Standstill};
 use lifecycle::{Lifecycle, Phase};
 use member::{Member, MemberBuilder};
 use membership::{
@@ -180,6 +180,7 @@ impl Node {
                 journal: disk.as_ref().map(|disk| Arc::clone(disk.journal())),
                 memory: Arc::new(LocalMemory::new(config.memory_limit)),
                 incoming: IncomingShards::default(),
+                resharding: Standstill::default(),
             }),
             lifecycle: Arc::new(Lifecycle::new()),
             disk: disk.clone(),
@@ -320,6 +321,11 @@ impl Node {
     /// The clock of the cluster, for log times. It is unset until the node joins.
     pub fn clock(&self) -> Clock {
         self.clock.clone()
+    }
+
+    /// The account of this node's memory.
+    pub fn memory_report(&self) -> trandb_database::memory::MemoryReport {
+        self.health.memory.budget.report()
     }
 
     /// Memory used by the shards of this node.

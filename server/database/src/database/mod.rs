@@ -14,7 +14,10 @@ use std::{num::NonZeroU16, sync::Arc, time::Duration};
 use trandb_common::{
     Key, TransactionId, Value, Version,
     limits::LOCK_WAIT_MAX,
-    wire::cluster::{ClusterOverview, ClusterReport, ClusterStatus},
+    wire::{
+        cluster::{ClusterOverview, ClusterReport, ClusterStatus},
+        receipt::Receipt,
+    },
 };
 use trandb_engine::{
     Command, Condition, Layout, LockMode, LogTime, Mutation, ReadReply, Refusal, Reply, ShardId,
@@ -367,7 +370,21 @@ impl<S: Shards> Database<S> {
     /// A shard that is busy is informed by the next [round of the
     /// resolver](Self::run_resolver_once).
     pub fn acknowledge(&self, transactions: Vec<(TransactionId, Key)>) {
-        self.transactions.acknowledge(transactions);
+        let layout = self.shards.layout();
+        let receipt = |(id, key)| Receipt::new(id, layout.slot(&key).0);
+        self.hand_back(transactions.into_iter().map(receipt));
+    }
+
+    /// Like [`acknowledge`](Self::acknowledge), by [receipts](Self::receipt).
+    pub fn hand_back(&self, receipts: impl IntoIterator<Item = Receipt>) {
+        self.transactions.acknowledge(receipts);
+    }
+
+    /// Returns the receipt for the outcome of the transaction `id`, whose home is the shard of `key`. There is none
+    /// while a node of the cluster may be too old to take it back.
+    pub fn receipt(&self, id: TransactionId, key: &Key) -> Option<Receipt> {
+        speaks(self.shards(), protocol::NODE_BUDGETS)
+            .then(|| Receipt::new(id, self.shards.layout().slot(key).0))
     }
 
     /// Resolves abandoned transactions, and removes expired keys and sessions, until the future is dropped.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use trandb_common::{KeyRange, Ttl, predicate::RangeRead};
+use trandb_common::{KeyRange, predicate::RangeRead};
 use trandb_engine::ViewError;
 
 use crate::{
@@ -36,8 +36,10 @@ impl<S: Shards> Database<S> {
         if let Selection::Key(key) = selection {
             range.last = Some(key.clone());
         }
-        let ttl = Ttl::rounded_up(SNAPSHOT_TTL);
-        let snapshot = self.snapshots.open(range.prefix.clone(), ttl).await?;
+        let snapshot = self
+            .snapshots
+            .open_leased(range.prefix.clone(), SNAPSHOT_TTL)
+            .await?;
         let watcher = self
             .watches
             .begin(selection, Some(snapshot.cursor().clone()))

@@ -14,7 +14,7 @@ use futures_util::future::try_join_all;
 use tokio::time::{sleep, timeout};
 use trandb_common::{
     Key, SnapshotId, Ttl,
-    limits::{LOCK_WAIT_MAX, SNAPSHOT_TTL_DEFAULT},
+    limits::LOCK_WAIT_MAX,
     wire::keys::{KeyInfo, KeyPage},
 };
 use trandb_engine::{
@@ -26,6 +26,7 @@ use crate::{
     commit_barrier::await_commits,
     protocol,
     shards::{ShardQueries as _, in_one_layout, shard_ids, speaks},
+    snapshots::LEASE,
     sync::Instant,
     watch,
 };
@@ -256,7 +257,7 @@ impl<S: Shards> Database<S> {
                 && before.0.len() == usize::from(self.shards.count().get());
             if !is_unchanged && self.snapshots.check_protocol().is_ok() {
                 let from_snapshot = async {
-                    let ttl = Ttl::rounded_up(SNAPSHOT_TTL_DEFAULT);
+                    let ttl = Ttl::rounded_up(LEASE);
                     let opening = self.snapshots.open(range.prefix.clone(), ttl);
                     let snapshot = timeout(CONSISTENT_OPEN_TIMEOUT, opening)
                         .await

@@ -18,10 +18,11 @@ use tokio::time::{Instant, sleep, timeout};
 use trandb_common::{
     SessionId, SessionOwner, Ttl,
     limits::{ATTEMPT_GRACE, LOCK_WAIT_MAX, TRANSACTION_TIMEOUT_DEFAULT},
+    wire::sessions::{ListedSession, SessionPage},
 };
 use trandb_engine::{
-    Check, Command, Query, QueryReply, Refusal, Reply, SessionCommand, SessionQuery, SessionReply,
-    SessionState, SessionStep, ShardId, ValidTransaction,
+    Check, Command, Layout, Query, QueryReply, Refusal, Reply, SessionCommand, SessionQuery,
+    SessionReply, SessionState, SessionStep, ShardId, ValidTransaction,
 };
 
 use crate::{
@@ -77,6 +78,52 @@ impl<S: Shards> Database<S> {
             Err(Error::LockTimeout) => Err(Error::Unknown),
             Err(error) => Err(error),
         }
+    }
+
+    /// Returns the first `limit` sessions after `after`, for an operator.
+    pub async fn list_sessions(
+        &self,
+        after: Option<SessionId>,
+        limit: usize,
+    ) -> Result<SessionPage, Error> {
+        if !speaks(self.shards(), protocol::LISTED_HOLDERS) {
+            return Err(Error::NoListOfHolders);
+        }
+        let rows = in_one_layout(self.shards(), |layout| {
+            self.first_sessions(layout, after, limit)
+        });
+        Ok(SessionPage::new(rows.await?, limit))
+    }
+
+    async fn first_sessions(
+        &self,
+        layout: Layout,
+        after: Option<SessionId>,
+        limit: usize,
+    ) -> Result<Vec<ListedSession>, Error> {
+        let mut rows = Vec::new();
+        for shard in layout.shards() {
+            let query = SessionQuery::Deadlines { after, limit };
+            let SessionReply::Deadlines(found) = self.ask_about_sessions(shard, query).await?
+            else {
+                return Err(Error::ShardUnavailable);
+            };
+            let row = |(id, left_ms): (_, u64)| ListedSession::new(id, left_ms.div_ceil(1_000));
+            rows.extend(found.into_iter().map(row));
+            rows.sort_by_key(|row| row.session);
+            rows.truncate(limit);
+        }
+        for shard in layout.shards() {
+            let query = SessionQuery::Sizes(rows.iter().map(|row| row.session).collect());
+            let SessionReply::Sizes(sizes) = self.ask_about_sessions(shard, query).await? else {
+                return Err(Error::ShardUnavailable);
+            };
+            for (row, (keys, key)) in rows.iter_mut().zip(sizes) {
+                row.keys += keys;
+                row.key = row.key.take().or(key);
+            }
+        }
+        Ok(rows)
     }
 
     /// Runs a step at the session's shard, and waits for the transactions that delay its end.

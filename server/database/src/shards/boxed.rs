@@ -12,7 +12,7 @@ use trandb_engine::{Command, Layout, LogTime, Query, QueryReply, ReadReply, Repl
 use trandb_storage::JournalStats;
 
 use super::{ShardError, ShardStats, Shards};
-use crate::{cluster_admin::ClusterAdmin, sync::Instant};
+use crate::{cluster_admin::ClusterAdmin, memory::MemoryReport, sync::Instant};
 
 /// Shards of any type. Each operation that can wait costs an allocation. Clones are the same shards.
 ///
@@ -86,7 +86,7 @@ forward! {
         fn peek(shard: ShardId, query: &Query) -> Option<QueryReply>;
         fn is_responsible_for(shard: ShardId) -> bool;
         fn sleep_between_rounds(interval: Duration) -> Sleep;
-        fn stored_bytes() -> u64;
+        fn memory() -> MemoryReport;
         fn log_stats() -> Option<JournalStats>;
         fn cluster_admin() -> Option<&dyn ClusterAdmin>;
     }

@@ -17,7 +17,12 @@ use trandb_engine::{Command, Layout, LogTime, Query, QueryReply, ReadReply, Repl
 use trandb_storage::{DiskFull, JournalStats};
 
 pub use self::{boxed::BoxedShards, queries::ShardQueries, stats::ShardStats};
-use crate::{cluster_admin::ClusterAdmin, protocol::ProtocolVersion, sync::Instant};
+use crate::{
+    cluster_admin::ClusterAdmin,
+    memory::{MemoryReport, OUTCOME_DIVISOR},
+    protocol::ProtocolVersion,
+    sync::Instant,
+};
 
 /// The error of an operation at a shard. Only after [`Unknown`](Self::Unknown) may the command have
 /// changed anything.
@@ -52,12 +57,10 @@ impl From<DiskFull> for ShardError {
     }
 }
 
-/// The outcomes of transactions use at most this fraction of the memory limit.
-const OUTCOME_MEMORY_DIVISOR: u64 = 8;
-
-/// Returns the memory for the outcomes of transactions in each of `count` shards, in bytes.
+/// Returns a shard's own budget for outcomes, in bytes, if there are `count` shards. It applies to the commands of a
+/// cluster before [`NODE_BUDGETS`](crate::protocol::NODE_BUDGETS).
 pub fn outcome_bytes(memory_limit: u64, count: NonZeroU16) -> u64 {
-    (memory_limit / OUTCOME_MEMORY_DIVISOR / u64::from(count.get())).min(OUTCOME_BYTES_MAX)
+    (memory_limit / OUTCOME_DIVISOR / u64::from(count.get())).min(OUTCOME_BYTES_MAX)
 }
 
 /// Returns the ids of `count` shards.
@@ -207,7 +210,12 @@ pub trait Shards: Send + Sync + 'static {
 
     /// Returns the bytes stored by this process that count against the memory limit.
     fn stored_bytes(&self) -> u64 {
-        0
+        self.memory().used.stored
+    }
+
+    /// Returns the account of this process's memory.
+    fn memory(&self) -> MemoryReport {
+        MemoryReport::default()
     }
 
     /// Returns the figures of `shard`, or `None` if this process has no copy or cannot read it in time.

@@ -1,6 +1,7 @@
 //! Queries with the types of their replies.
 
-use trandb_common::{Key, TransactionId};
+use futures_util::TryFutureExt as _;
+use trandb_common::{Key, TransactionId, limits::LOCK_WAIT_MAX};
 use trandb_engine::{
     AttemptId, BackupPage, Command, ListQuery, ListedEntry, LogTime, Query, QueryReply, Reply,
     SessionQuery, SessionReply, ShardId, TransactionStatus, Unresolved,
@@ -78,6 +79,13 @@ pub trait ShardQueries: Shards {
                 _ => Err(ShardError::Unavailable),
             }
         }
+    }
+
+    /// Returns once `shard` has shown that it has a leader with a majority. It takes no lock and no log entry.
+    fn probe(&self, shard: ShardId) -> impl Future<Output = Result<(), ShardError>> + Send {
+        let deadline = Instant::now() + LOCK_WAIT_MAX;
+        self.transaction_status(shard, TransactionId(0), deadline)
+            .map_ok(drop)
     }
 
     /// Returns the transactions that are unfinished at `shard` since log time `since` or earlier, at most `limit`

@@ -1,13 +1,15 @@
 //! The snapshots of clients: one moment of a prefix, for any number of reads at any node.
 //!
 //! A snapshot is a [view](trandb_engine::ViewCommand) in every shard, all with one id. This process keeps nothing of
-//! it. `round` opens the views, and `reads` combines their replies.
+//! it. `round` opens the views, `reads` combines their replies, and `listing` finds them for an operator.
 
+mod listing;
 mod reads;
 mod round;
 
 use std::{sync::Arc, time::Duration};
 
+use futures_util::future::try_join_all;
 use tokio::{
     sync::{Mutex, oneshot},
     time::Instant,
@@ -18,7 +20,12 @@ use trandb_trace::Instrument as _;
 
 use self::round::Round;
 use crate::{
-    Shards, error::Error, protocol, shards::speaks, task, transactions::TransactionContext,
+    Shards,
+    error::Error,
+    protocol,
+    shards::{ShardQueries as _, speaks},
+    task,
+    transactions::TransactionContext,
 };
 
 /// Time in which further lock rounds begin. It outlasts the resolution of an abandoned transaction.
@@ -30,13 +37,27 @@ const PAUSE_FACTOR: u32 = 2;
 /// The least pause after a lock round that has failed.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
+/// The time for which a snapshot of this process outlives it.
+pub(crate) const LEASE: Duration = Duration::from_secs(10);
+
+/// The time between two extensions of that lease.
+const LEASE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The result of the last lock round.
+#[derive(Debug, Clone, Copy)]
+struct Pace {
+    /// The earliest start of the next one.
+    next_at: Instant,
+    has_failed: bool,
+}
+
 /// The snapshots over some shards. Clones share the pace of their lock rounds.
 #[derive(Debug)]
 pub struct Snapshots<S> {
     shards: Arc<S>,
     context: Arc<TransactionContext>,
-    /// The earliest start of the next lock round. A running round holds the lock.
-    next_round: Arc<Mutex<Option<Instant>>>,
+    /// A running round holds the lock.
+    next_round: Arc<Mutex<Option<Pace>>>,
 }
 
 /// A snapshot that was just opened. Dropping it ends the snapshot, unless it is [kept](Self::keep).
@@ -46,6 +67,8 @@ pub struct OwnedSnapshot<S: Shards> {
     owner: Option<Snapshots<S>>,
     id: SnapshotId,
     cursor: Cursor,
+    /// Dropping it ends the extensions of a lease.
+    lease: Option<oneshot::Sender<()>>,
 }
 
 impl<S> Clone for Snapshots<S> {
@@ -95,6 +118,42 @@ impl<S: Shards> Snapshots<S> {
         Ok(snapshot)
     }
 
+    /// Like [`open`](Self::open), for a reader in this process. The snapshot lasts about `ttl`, but ends within [`LEASE`]
+    /// if the process dies.
+    pub(crate) async fn open_leased(
+        &self,
+        prefix: String,
+        ttl: Duration,
+    ) -> Result<OwnedSnapshot<S>, Error> {
+        if !speaks(&*self.shards, protocol::LISTED_HOLDERS) {
+            return self.open(prefix, Ttl::rounded_up(ttl)).await;
+        }
+        let (term, until) = (Ttl::rounded_up(LEASE), Instant::now() + ttl);
+        let mut snapshot = self.open(prefix, term).await?;
+        let (snapshots, id, (lease, mut dropped)) = (self.clone(), snapshot.id, oneshot::channel());
+        snapshot.lease = Some(lease);
+        task::spawn(async move {
+            while tokio::time::timeout(LEASE_INTERVAL, &mut dropped)
+                .await
+                .is_err()
+                && Instant::now() < until
+            {
+                snapshots.round_of(id).extend(term).await;
+            }
+        });
+        Ok(snapshot)
+    }
+
+    /// Whether all shards respond.
+    async fn are_all_up(&self) -> bool {
+        let probes = self
+            .shards
+            .layout()
+            .shards()
+            .map(|shard| self.shards.probe(shard));
+        try_join_all(probes).await.is_ok()
+    }
+
     async fn run_rounds(
         &self,
         prefix: &str,
@@ -106,23 +165,34 @@ impl<S: Shards> Snapshots<S> {
         while let Ok(mut next_round) =
             tokio::time::timeout_at(deadline, self.next_round.lock()).await
         {
-            if is_abandoned() || next_round.is_some_and(|at| at > deadline) {
+            if is_abandoned() || next_round.is_some_and(|pace| pace.next_at > deadline) {
                 break;
             }
-            if let Some(at) = next_round.filter(|at| *at > Instant::now()) {
-                tokio::time::sleep_until(at).await;
+            if let Some(pace) = next_round.filter(|pace| pace.next_at > Instant::now()) {
+                tokio::time::sleep_until(pace.next_at).await;
+            }
+            // A round without one shard would only hold up the writers of the others.
+            if let Some(pace) = next_round.as_mut().filter(|pace| pace.has_failed)
+                && !self.are_all_up().await
+            {
+                pace.next_at = Instant::now() + RETRY_DELAY;
+                error = Error::ShardUnavailable;
+                continue;
             }
             let round = Round::new(&*self.shards, &self.context, since);
             let began = Instant::now();
             let opened = round.run(prefix, ttl).await;
             let pause = began.elapsed() * PAUSE_FACTOR;
-            *next_round =
-                Some(Instant::now() + opened.as_ref().map_or(pause.max(RETRY_DELAY), |_| pause));
+            *next_round = Some(Pace {
+                next_at: Instant::now() + opened.as_ref().map_or(pause.max(RETRY_DELAY), |_| pause),
+                has_failed: opened.is_err(),
+            });
             // Dropping it ends the views of a failed round, and releases its locks.
             let mut snapshot = OwnedSnapshot {
                 owner: Some(self.clone()),
                 id: round.view.0.into(),
                 cursor: Cursor(Vec::new()),
+                lease: None,
             };
             match opened {
                 Ok(cursor) => {

@@ -10,11 +10,17 @@ use trandb_common::{
 };
 use trandb_engine::{
     AttemptId, Layout, ListQuery, ListedEntry, Page, Query, QueryReply, RangeRow, ShardId,
-    ViewError, ViewRead, ViewReply,
+    ViewError, ViewRead, ViewReply, Withheld,
 };
 
 use super::Snapshots;
-use crate::{Shards, error::Error, shards::in_one_layout, sync::Instant};
+use crate::{
+    Shards,
+    error::Error,
+    protocol,
+    shards::{in_one_layout, speaks},
+    sync::Instant,
+};
 
 /// Unpacks the reply of the kind `$name`.
 macro_rules! expect_reply {
@@ -86,9 +92,32 @@ impl<S: Shards> Snapshots<S> {
 
     /// Returns a page of keys with their values. `read` must have a limit.
     pub async fn page(&self, snapshot: SnapshotId, read: &RangeRead) -> Result<Page, Error> {
-        let page = ViewRead::Page(read.clone(), self.shards.count());
-        let parts = self.ask_all(snapshot, &page, expect_reply!(Page)).await?;
-        Ok(Page::merge(read, parts))
+        let page = if speaks(&*self.shards, protocol::OUTLINES) {
+            ViewRead::Outline(read.clone(), self.shards.count())
+        } else {
+            ViewRead::Page(read.clone(), self.shards.count())
+        };
+        let outlines = self.ask_all(snapshot, &page, |reply| match reply {
+            ViewReply::Page(part) => Ok((part, Withheld::default())),
+            ViewReply::Outline(part, withheld) => Ok((part, withheld)),
+            _ => Err(Error::ShardUnavailable),
+        });
+        let (mut parts, mut withheld) = (Vec::new(), Withheld::default());
+        for (part, sizes) in outlines.await? {
+            parts.push(part);
+            withheld.add(sizes);
+        }
+        let mut page = Page::merge(read, parts, &withheld);
+        let lacking: Vec<_> = page
+            .rows
+            .iter_mut()
+            .filter(|row| withheld.lacks(row))
+            .collect();
+        let keys: Vec<_> = lacking.iter().map(|row| row.key.clone()).collect();
+        for (row, whole) in lacking.into_iter().zip(self.get(snapshot, &keys).await?) {
+            *row = whole.ok_or(Error::ShardUnavailable)?;
+        }
+        Ok(page)
     }
 
     /// Returns the first keys of a listing.

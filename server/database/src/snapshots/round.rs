@@ -94,6 +94,15 @@ impl<'a, S: Shards> Round<'a, S> {
         self.send_to(self.all_shards().take(1), ViewStep::End).await
     }
 
+    /// Lets the views last `ttl` from now. A shard that misses this may end its view, and the reader then learns of it.
+    pub(super) async fn extend(&self, ttl: Ttl) {
+        join_all(
+            self.all_shards()
+                .map(|shard| self.send(shard, ViewStep::Extend(ttl))),
+        )
+        .await;
+    }
+
     fn lock_step(&self, prefix: &str) -> ViewStep {
         let prefix = prefix.to_owned();
         if speaks(self.shards, protocol::KEPT_KEYS) {

@@ -10,7 +10,7 @@ use std::{collections::VecDeque, future::Future, pin::Pin, sync::Arc, time::Dura
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use tokio::{
     sync::oneshot,
-    time::{sleep_until, timeout},
+    time::{sleep_until, timeout, timeout_at},
 };
 use trandb_common::limits::LOCK_WAIT_MAX;
 use trandb_engine::{
@@ -57,7 +57,6 @@ pub(super) enum Progress<S: Shards> {
 /// A transaction in progress.
 pub(super) struct PendingTransaction<S: Shards> {
     driver: Driver<S>,
-    deadline: tokio::time::Instant,
     is_within_one_shard: bool,
 }
 
@@ -77,17 +76,26 @@ pub(super) fn start<S: Shards>(
     }
     let (shards, context) = (services.shards.layout(), &services.context);
     let (attempt, now) = (context.new_attempt_id(), context.now());
-    let (coordinator, effects) = if plan.precheck {
-        let paused = Coordinator::paused(transaction, shards, attempt, time_limit, now);
-        (paused, Vec::new())
+    let mut coordinator = Coordinator::paused(transaction, shards, attempt, time_limit, now);
+    let has_to_prepare = plan.precheck || !services.doubtful_shards(&coordinator).is_empty();
+    let effects = if has_to_prepare {
+        Vec::new()
     } else {
-        Coordinator::start(transaction, shards, attempt, time_limit, now)
+        coordinator.step(now, Input::Retry { attempt })
     };
     let is_within_one_shard = coordinator.is_within_one_shard();
     let machine = Machine::Coordinator(Box::new(coordinator), policy);
-    let mut driver = Driver::new(Arc::clone(services), machine);
-    if plan.precheck {
-        driver.prepare_attempt(plan, None, Stage::Lock);
+    let mut driver = Driver::new(Arc::clone(services), machine, Some(deadline));
+    if has_to_prepare {
+        driver.prepare_attempt(
+            plan,
+            None,
+            if plan.precheck {
+                Stage::Lock
+            } else {
+                Stage::Queue
+            },
+        );
     }
     let is_done = driver.advance(effects);
     if is_done && let Some(completion) = driver.completion.take() {
@@ -95,7 +103,6 @@ pub(super) fn start<S: Shards>(
     }
     Progress::Pending(Box::new(PendingTransaction {
         driver,
-        deadline,
         is_within_one_shard,
     }))
 }
@@ -109,10 +116,7 @@ impl<S: Shards> PendingTransaction<S> {
     /// Runs the transaction to its end. `sender` receives the outcome as soon as it is final. The
     /// remaining work is done before this returns.
     pub(super) async fn finish(self: Box<Self>, sender: oneshot::Sender<Completion>) {
-        let Self {
-            driver, deadline, ..
-        } = *self;
-        driver.run(Some(deadline), Some(sender)).await;
+        self.driver.run(Some(sender)).await;
     }
 }
 
@@ -125,11 +129,11 @@ pub(super) async fn drive_resolver<S: Shards>(
     services: Arc<Services<S>>,
     (resolver, effects): (Resolver, Vec<Effect>),
 ) -> Result<(), ShardError> {
-    let mut driver = Driver::new(services, Machine::Resolver(resolver));
+    let mut driver = Driver::new(services, Machine::Resolver(resolver), None);
     let last_error = if driver.advance(effects) {
         driver.last_error
     } else {
-        driver.run(None, None).await
+        driver.run(None).await
     };
     last_error.map_or(Ok(()), Err)
 }
@@ -144,6 +148,8 @@ struct Driver<S: Shards> {
     services: Arc<Services<S>>,
     machine: Machine,
     machine_is_done: bool,
+    /// The client's timeout, until it is reported.
+    deadline: Option<tokio::time::Instant>,
     /// Results that the state machine has not processed.
     inputs: VecDeque<Input>,
     /// Commands without a result; `None` until one had to wait.
@@ -157,11 +163,16 @@ struct Driver<S: Shards> {
 }
 
 impl<S: Shards> Driver<S> {
-    fn new(services: Arc<Services<S>>, machine: Machine) -> Self {
+    fn new(
+        services: Arc<Services<S>>,
+        machine: Machine,
+        deadline: Option<tokio::time::Instant>,
+    ) -> Self {
         Self {
             services,
             machine,
             machine_is_done: false,
+            deadline,
             inputs: VecDeque::new(),
             in_flight: None,
             completion: None,
@@ -199,11 +210,7 @@ impl<S: Shards> Driver<S> {
     }
 
     /// Continues where [`advance`](Self::advance) had to wait. Returns the last error of a shard.
-    async fn run(
-        mut self,
-        mut deadline: Option<tokio::time::Instant>,
-        mut sender: Option<oneshot::Sender<Completion>>,
-    ) -> Option<ShardError> {
+    async fn run(mut self, mut sender: Option<oneshot::Sender<Completion>>) -> Option<ShardError> {
         loop {
             if let Some(completion) = self.completion.take()
                 && let Some(sender) = sender.take()
@@ -220,7 +227,7 @@ impl<S: Shards> Driver<S> {
                 }
                 return self.last_error;
             }
-            let input = self.next_input(&mut deadline).await;
+            let input = self.next_input().await;
             if let Machine::Coordinator(coordinator, _) = &mut self.machine {
                 coordinator.reroute(self.services.shards.layout());
             }
@@ -307,8 +314,18 @@ impl<S: Shards> Driver<S> {
             }
             _ => None,
         };
+        let doubtful = match &self.machine {
+            Machine::Coordinator(coordinator, _) => services.doubtful_shards(coordinator),
+            Machine::Resolver(_) => Vec::new(),
+        };
+        let probe_until = self.deadline.filter(|_| !doubtful.is_empty());
         self.preparation = Some(Box::pin(async move {
             let _span = trandb_trace::open(stage);
+            if let Some(deadline) = probe_until
+                && timeout_at(deadline, services.are_up(doubtful)).await != Ok(true)
+            {
+                return (Input::ShardDown, None);
+            }
             if let Some(precheck) = precheck {
                 let failed = services.failed_checks(&precheck).await;
                 if !failed.is_empty() && services.shards.layout() == layout {
@@ -326,7 +343,8 @@ impl<S: Shards> Driver<S> {
         }));
     }
 
-    async fn next_input(&mut self, deadline: &mut Option<tokio::time::Instant>) -> Input {
+    async fn next_input(&mut self) -> Input {
+        let deadline = self.deadline;
         let reply = async {
             match &mut self.in_flight {
                 Some(replies) => replies.next().await,
@@ -342,7 +360,7 @@ impl<S: Shards> Driver<S> {
             }
         };
         let time_is_over = async {
-            match *deadline {
+            match deadline {
                 Some(deadline) => sleep_until(deadline).await,
                 None => std::future::pending().await,
             }
@@ -351,6 +369,9 @@ impl<S: Shards> Driver<S> {
             biased;
             Some((input, last_error)) = reply => {
                 self.last_error = last_error.or(self.last_error);
+                if let (Input::Failed { call, .. }, Some(ShardError::Unavailable | ShardError::Unknown)) = (&input, last_error) {
+                    self.services.down_shards.set(call.shard, true);
+                }
                 input
             }
             (input, place) = prepared, if preparing => {
@@ -358,7 +379,7 @@ impl<S: Shards> Driver<S> {
                 input
             }
             () = time_is_over, if timed => {
-                *deadline = None;
+                self.deadline = None;
                 self.preparation = None;
                 Input::Timeout
             }

@@ -6,6 +6,7 @@
 //!
 //! - `driver` runs one coordinator or resolver to its end.
 //! - `optimistic_read` runs a transaction without writes and without an id, unless writers interfere.
+//! - `down_shards` keeps a transaction from locking some shards while another one is down.
 //! - `hot_keys` remembers the keys at which transactions have lately met, for the engine's contention policy.
 //! - `queue_place` gives a request that keeps meeting locks priority by its age.
 //! - [`TransactionContext`] provides ids and the time.
@@ -18,6 +19,7 @@
 //! task.
 
 mod context;
+mod down_shards;
 mod driver;
 mod hot_keys;
 mod optimistic_read;
@@ -38,11 +40,12 @@ use tokio::sync::oneshot;
 use trandb_common::{
     Key, TransactionId, Version,
     limits::{ATTEMPT_GRACE, LOCK_WAIT_MAX, TRANSACTION_TIMEOUT_MAX},
+    wire::receipt::Receipt,
 };
 use trandb_engine::{
     Command, FailedCheck, FailedPredicate, Forget, HomeDecision, Layout, LockMode, MutationError,
     NotCommittedReason, OptimisticRead, RangeResults, Refusal, Reply, Resolve, ResolveScope,
-    ShardId, Ticket, Transaction, TransactionOutcome, TransactionStatus, ValidTransaction,
+    ShardId, Slot, Ticket, Transaction, TransactionOutcome, TransactionStatus, ValidTransaction,
     VersionedValue, Waiter, route,
 };
 use trandb_trace::Instrument as _;
@@ -126,7 +129,7 @@ pub enum Error {
     LockTimeout,
     /// Not committed: a shard did not respond.
     ShardUnavailable,
-    /// Not committed: the home shard has no room to retain its outcome.
+    /// Not committed: the node of its home has no room for its outcome.
     Overloaded,
     /// Not committed: it exceeds the memory limit.
     MemoryFull {
@@ -225,6 +228,9 @@ impl<S: Shards> Transactions<S> {
                 false if has_predicates => return Err(Error::NoPredicates),
                 false => {}
             }
+        }
+        if spec.id.is_some() && speaks(&*self.shards, protocol::NODE_BUDGETS) {
+            spec.body = spec.body.noting_outcome();
         }
         let transaction = Transaction {
             id: spec.id.unwrap_or_else(|| self.context.new_transaction_id()),
@@ -402,11 +408,11 @@ impl<S: Shards> Transactions<S> {
     }
 
     /// See [`Database::acknowledge`](crate::Database::acknowledge).
-    pub(crate) fn acknowledge(&self, transactions: Vec<(TransactionId, Key)>) {
+    pub(crate) fn acknowledge(&self, receipts: impl IntoIterator<Item = Receipt>) {
         let mut homes: BTreeMap<ShardId, Vec<TransactionId>> = BTreeMap::new();
-        for (id, key) in transactions {
-            let home = route(&key, self.shards.layout());
-            homes.entry(home).or_default().push(id);
+        for receipt in receipts {
+            let home = self.shards.layout().route_slot(Slot(receipt.slot));
+            homes.entry(home).or_default().push(receipt.id);
         }
         for (home, acknowledged) in homes {
             let forget = Command::Forget(Forget {
@@ -414,8 +420,9 @@ impl<S: Shards> Transactions<S> {
                 acknowledged: acknowledged.clone(),
                 now: self.context.now(),
             });
-            if self.shards.try_execute(home, &forget).is_none() {
-                self.pending_acks.add(home, &acknowledged);
+            match self.shards.try_execute(home, &forget) {
+                Some(Ok(reply)) => self.pending_acks.add_strays(reply.into_unknown()),
+                _ => self.pending_acks.add(home, &acknowledged),
             }
         }
     }

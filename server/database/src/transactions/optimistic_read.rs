@@ -9,8 +9,8 @@ use futures_util::future::{try_join, try_join_all};
 use tokio::time::{Instant, timeout, timeout_at};
 use trandb_common::limits::LOCK_WAIT_MAX;
 use trandb_engine::{
-    Command, FailedCheck, Observation, OptimisticRead, Precheck, Query, QueryReply, Reply, ShardId,
-    TransactionOutcome, Unsettled,
+    Command, FailedCheck, Observation, OptimisticRead, Page, Precheck, Query, QueryReply, Reply,
+    ShardId, TransactionOutcome, Unsettled, Withheld,
 };
 use trandb_trace::{Instrument as _, Stage};
 
@@ -125,11 +125,26 @@ impl<S: Shards> Services<S> {
     ) -> Result<TransactionOutcome, Failure> {
         let now = self.context.now();
         let of_keys = self.ask(read.observe(now), observation);
-        let of_ranges = self.ask(read.observe_ranges(now), |reply| match reply {
-            QueryReply::ObserveRanges(observed) => Some(observed),
+        let range_queries = if speaks(&*self.shards, protocol::OUTLINES) {
+            read.outline_ranges(now)
+        } else {
+            read.observe_ranges(now)
+        };
+        let outlines = self.ask(range_queries, |reply| match reply {
+            QueryReply::ObserveRanges(observed) => {
+                Some(observed.map(|it| (it, Withheld::default())))
+            }
+            QueryReply::OutlineRanges(observed, withheld) => {
+                Some(observed.map(|it| (it, withheld)))
+            }
             _ => None,
         });
-        let (of_keys, of_ranges) = try_join(of_keys, of_ranges).await?;
+        let (of_keys, outlines) = try_join(of_keys, outlines).await?;
+        let (mut of_ranges, mut withheld) = (Vec::new(), Withheld::default());
+        for (observation, sizes) in outlines {
+            of_ranges.push(observation);
+            withheld.add(sizes);
+        }
         let now = self.context.now();
         let mut queries = read.confirm(earlier, &of_keys, now);
         queries.extend(read.confirm_ranges(&of_ranges, now));
@@ -138,7 +153,14 @@ impl<S: Shards> Services<S> {
             _ => None,
         });
         let Err(failure) = confirmations.await else {
-            return Ok(read.outcome(of_keys, of_ranges));
+            let mut outcome = read.outcome(of_keys, of_ranges, &withheld);
+            if let TransactionOutcome::Committed { ranges, .. } = &mut outcome
+                && withheld != Withheld::default()
+            {
+                self.complete_pages(read, &mut ranges.pages, &withheld)
+                    .await?;
+            }
+            return Ok(outcome);
         };
         *earlier = of_keys;
         Err(match failure {
@@ -148,6 +170,19 @@ impl<S: Shards> Services<S> {
             }
             failure => failure,
         })
+    }
+
+    /// Fetches the large values of `pages`.
+    async fn complete_pages(
+        &self,
+        read: &OptimisticRead,
+        pages: &mut [Page],
+        withheld: &Withheld,
+    ) -> Result<(), Failure> {
+        let queries = read.fetch_values(pages, withheld, self.context.now());
+        let values = self.ask(queries, observation).await?;
+        read.fill_values(pages, withheld, values)
+            .map_err(|shard| Failure::Unsettled(shard, Unsettled::Changed))
     }
 
     /// Sends the queries of one round. `unpack` returns `None` for a reply of another kind.

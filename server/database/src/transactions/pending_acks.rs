@@ -1,7 +1,10 @@
 //! Acknowledgements that could not be delivered immediately.
+//!
+//! An acknowledgement is a *stray* if its shard has no record of the transaction. Its key may name another shard than
+//! the home, or a split has moved the outcome. A stray goes to all shards, once.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     mem,
     sync::{Mutex, MutexGuard, PoisonError},
 };
@@ -15,6 +18,7 @@ use trandb_engine::ShardId;
 #[derive(Debug, Default)]
 pub(super) struct PendingAcks {
     by_shard: Mutex<BTreeMap<ShardId, Vec<TransactionId>>>,
+    strays: Mutex<BTreeSet<TransactionId>>,
 }
 
 impl PendingAcks {
@@ -28,6 +32,24 @@ impl PendingAcks {
         let kept = waiting.entry(shard).or_default();
         let room = ACKNOWLEDGED_WAITING_MAX.saturating_sub(kept.len());
         kept.extend(transactions.iter().take(room));
+    }
+
+    fn strays(&self) -> MutexGuard<'_, BTreeSet<TransactionId>> {
+        self.strays.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Adds strays, up to [`ACKNOWLEDGED_WAITING_MAX`].
+    pub(super) fn add_strays(&self, transactions: Vec<TransactionId>) {
+        if !transactions.is_empty() {
+            let mut strays = self.strays();
+            let room = ACKNOWLEDGED_WAITING_MAX.saturating_sub(strays.len());
+            strays.extend(transactions.into_iter().take(room));
+        }
+    }
+
+    /// Removes and returns the strays.
+    pub(super) fn take_strays(&self) -> BTreeSet<TransactionId> {
+        mem::take(&mut self.strays())
     }
 
     /// Removes and returns the acknowledgements for `shard`.

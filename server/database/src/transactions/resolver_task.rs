@@ -6,7 +6,7 @@
 //! process may resolve them (I6): clocks only determine when.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -18,7 +18,8 @@ use futures_util::future::join_all;
 use tokio::time::{MissedTickBehavior, interval};
 use trandb_common::limits::LOCK_WAIT_MAX;
 use trandb_engine::{
-    Command, Effect, Forget, LogTime, Resolver, ShardId, UnfinalizedCommit, Unresolved,
+    Command, Effect, Forget, LogTime, Resolver, ShardId, TransactionId, UnfinalizedCommit,
+    Unresolved,
 };
 
 use super::{Transactions, driver};
@@ -74,16 +75,27 @@ impl<S: Shards> Transactions<S> {
     /// Resolves the attempts that have been undecided for `age_ms`.
     async fn resolve_older_than(&self, age_ms: u64) {
         let round_total = AtomicU64::new(0);
-        let shards = shard_ids(self.shards.count());
+        let (shards, strays) = (
+            shard_ids(self.shards.count()),
+            self.pending_acks.take_strays(),
+        );
         // Concurrently, because resolving one shard may need another that does not respond.
-        join_all(shards.map(|shard| self.resolve_shard(shard, age_ms, &round_total))).await;
+        join_all(shards.map(|shard| self.resolve_shard(shard, age_ms, &strays, &round_total)))
+            .await;
         self.in_doubt
             .store(round_total.into_inner(), Ordering::Relaxed);
     }
 
     /// Resolves the work of a shard that is unresolved for `age_ms`. Adds its attempts in doubt to `round_total`.
-    async fn resolve_shard(&self, shard: ShardId, age_ms: u64, round_total: &AtomicU64) {
-        let received_outcomes = self.pending_acks.take(shard);
+    async fn resolve_shard(
+        &self,
+        shard: ShardId,
+        age_ms: u64,
+        strays: &BTreeSet<TransactionId>,
+        round_total: &AtomicU64,
+    ) {
+        let mut received_outcomes = self.pending_acks.take(shard);
+        received_outcomes.extend(strays);
         // In a cluster: whether this process leads the shard.
         let is_responsible = self.shards.is_responsible_for(shard);
         if !is_responsible && received_outcomes.is_empty() {
@@ -97,8 +109,13 @@ impl<S: Shards> Transactions<S> {
             acknowledged: received_outcomes,
             now,
         });
-        let ticked = self.shards.execute(shard, &tick, deadline).await;
-        if ticked.is_err() || !is_responsible {
+        let Ok(reply) = self.shards.execute(shard, &tick, deadline).await else {
+            return;
+        };
+        let mut unknown = reply.into_unknown();
+        unknown.retain(|transaction| !strays.contains(transaction));
+        self.pending_acks.add_strays(unknown);
+        if !is_responsible {
             return;
         }
         let not_after = LogTime(now.0.saturating_sub(age_ms));

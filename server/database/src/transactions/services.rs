@@ -5,22 +5,29 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use trandb_common::limits::LOCK_WAIT_MAX;
 use trandb_engine::{
-    Command, FinalizedPart, Forecast, Forget, Mechanisms, Precheck, Query, QueryReply, ShardId,
-    ValidTransaction, route,
+    Command, Coordinator, FinalizedPart, Forecast, Forget, Mechanisms, Precheck, Query, QueryReply,
+    ShardId, ValidTransaction, route,
 };
 
 use super::{
     TransactionContext,
+    down_shards::DownShards,
     hot_keys::HotKeys,
     pending_forgets::{Added, FORGET_DELAY, PendingForgets},
 };
-use crate::{Shards, protocol, shards::speaks, sync::Instant, task};
+use crate::{
+    Shards, protocol,
+    shards::{ShardQueries as _, speaks},
+    sync::Instant,
+    task,
+};
 
 /// What a driver needs beside its state machine.
 #[derive(Debug)]
 pub(super) struct Services<S> {
     pub(super) shards: Arc<S>,
     pub(super) context: Arc<TransactionContext>,
+    pub(super) down_shards: DownShards,
     hot_keys: HotKeys,
     pending_forgets: PendingForgets,
 }
@@ -30,6 +37,7 @@ impl<S: Shards> Services<S> {
         Self {
             shards,
             context,
+            down_shards: DownShards::default(),
             hot_keys: HotKeys::default(),
             pending_forgets: PendingForgets::default(),
         }
@@ -86,6 +94,27 @@ impl<S: Shards> Services<S> {
             let reply = self.shards.peek(shard, &Query::Outdated { check, now });
             matches!(reply, Some(QueryReply::Outdated(true)))
         })
+    }
+
+    /// The shards that seem to be down, if the next attempt of `coordinator` would lock others while it waits for them.
+    pub(super) fn doubtful_shards(&self, coordinator: &Coordinator) -> Vec<ShardId> {
+        if coordinator.is_within_one_shard() {
+            return Vec::new();
+        }
+        self.down_shards.among(coordinator.shards())
+    }
+
+    /// Whether all of `shards` respond again.
+    pub(super) async fn are_up(&self, shards: Vec<ShardId>) -> bool {
+        let probe = |shard| async move {
+            let is_up = self.shards.probe(shard).await.is_ok();
+            self.down_shards.set(shard, !is_up);
+            is_up
+        };
+        join_all(shards.into_iter().map(probe))
+            .await
+            .into_iter()
+            .all(|is_up| is_up)
     }
 
     /// Tells `home` of finalized parts later, together with those of other commits. Returns `false` if the caller

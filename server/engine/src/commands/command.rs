@@ -10,8 +10,8 @@ use super::encoded::Encoded;
 use crate::Reply;
 use crate::{
     AttemptId, Check, Condition, Decision, Digest, Extension, FailedCheck, LockRequest, LogTime,
-    Mutation, PartVersions, SessionCommand, ShardId, SplitCommand, Stamp, Ticket, TransactionId,
-    TransactionOps, VersionedValue, ViewCommand,
+    Mutation, OutcomeNote, OutcomeRoom, PartVersions, SessionCommand, ShardId, SplitCommand, Stamp,
+    Ticket, TransactionId, TransactionOps, VersionedValue, ViewCommand,
 };
 
 /// A command that changes a shard.
@@ -112,6 +112,12 @@ pub enum Command {
     },
     /// A step of a split.
     Split(Box<SplitCommand>),
+    /// Another command, under the account of its node's memory. The room replaces the shard's own budget for outcomes.
+    /// A `Forget` also removes a backlog of expired records, and names the acknowledged transactions that it lacks.
+    Accounted(OutcomeRoom, Box<Command>),
+    /// A `Commit` or a `Resolve`, with a note for the record of its outcome. The reply to a repeat has the
+    /// [failure](crate::ReplyExtension::Failure) of the first copy.
+    Noted(Box<OutcomeNote>, Box<Command>),
 }
 
 /// A sequence of commands, with the properties that a leader needs to admit and log it.
@@ -215,7 +221,10 @@ impl Command {
             | Self::LogFullChanges { now, .. }
             | Self::LogChangesAndDeadlines { now, .. } => Some(*now),
             Self::Stamped(stamp, command) => command.time().max(Some((*stamp).into())),
-            Self::Steady(_, command) | Self::Extended(_, command) => command.time(),
+            Self::Steady(_, command)
+            | Self::Extended(_, command)
+            | Self::Accounted(_, command)
+            | Self::Noted(_, command) => command.time(),
             Self::Batch(batch) => batch.commands().filter_map(|command| command.time()).max(),
         }
     }
@@ -243,9 +252,11 @@ impl Command {
             | Self::Split(_)
             | Self::Session(_)
             | Self::Backup(_) => true,
-            Self::Stamped(_, command) | Self::Steady(_, command) | Self::Extended(_, command) => {
-                command.spans_shards()
-            }
+            Self::Stamped(_, command)
+            | Self::Steady(_, command)
+            | Self::Extended(_, command)
+            | Self::Accounted(_, command)
+            | Self::Noted(_, command) => command.spans_shards(),
             Self::Batch(batch) => batch.spans_shards,
         }
     }
@@ -272,6 +283,23 @@ impl Command {
         }
     }
 
+    /// Whether the command may add or remove records of outcomes, so that its node [accounts](Self::Accounted) for it.
+    /// A batch is not decoded for that.
+    pub fn concerns_outcomes(&self) -> bool {
+        matches!(
+            self.unstamped(),
+            Self::Commit(_) | Self::Resolve(_) | Self::Forget(_) | Self::Batch(_)
+        )
+    }
+
+    /// Wraps the command if there is a note.
+    pub(crate) fn noted(self, note: Option<OutcomeNote>) -> Self {
+        match note {
+            Some(note) => Self::Noted(Box::new(note), Box::new(self)),
+            None => self,
+        }
+    }
+
     /// Wraps the command if there is an extension.
     pub(crate) fn extended(self, extension: Option<Extension>) -> Self {
         match extension {
@@ -284,17 +312,22 @@ impl Command {
     pub fn extension(&self) -> Option<&Extension> {
         match self {
             Self::Extended(extension, _) => Some(extension),
-            Self::Stamped(_, command) | Self::Steady(_, command) => command.extension(),
+            Self::Stamped(_, command)
+            | Self::Steady(_, command)
+            | Self::Accounted(_, command)
+            | Self::Noted(_, command) => command.extension(),
             _ => None,
         }
     }
 
-    /// The command without its stamp, its steady time and its extension.
+    /// The command without its stamp and all other wrappers.
     pub fn unstamped(&self) -> &Self {
         match self {
-            Self::Stamped(_, command) | Self::Steady(_, command) | Self::Extended(_, command) => {
-                command.unstamped()
-            }
+            Self::Stamped(_, command)
+            | Self::Steady(_, command)
+            | Self::Extended(_, command)
+            | Self::Accounted(_, command)
+            | Self::Noted(_, command) => command.unstamped(),
             command => command,
         }
     }
@@ -405,7 +438,7 @@ pub struct Finalize {
 /// Drops each outcome that the client has acknowledged and that all participants have finalized. An
 /// empty command only advances log time.
 ///
-/// Reply: [`Ack`](Reply::Ack).
+/// Reply: [`Ack`](Reply::Ack), which may be [detailed](crate::ReplyExtension::Unknown).
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Forget {
     /// The participants that have replied `Finalized`.

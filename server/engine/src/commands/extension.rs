@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use trandb_common::predicate::Predicates;
 
 use crate::{
-    FailedPredicate, ShardId, VersionedValue,
+    FailedPredicate, Failure, ShardId, TransactionId, VersionedValue,
     transactions::range::{ITEM_BYTES, RangePart, RangeSum, row_bytes},
 };
 
@@ -72,7 +72,7 @@ pub(crate) fn results_bytes(results: &[PartResults]) -> u64 {
     results.iter().map(part_bytes).sum()
 }
 
-/// The addition to a vote, a decision or a refusal.
+/// The addition to a reply.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ReplyExtension {
     /// The shard's part of each [range](Predicates::ranges), with a yes vote or the first reply to a commit.
@@ -83,4 +83,8 @@ pub enum ReplyExtension {
     Retained(Arc<[PartResults]>),
     /// The [range](Predicates::ranges) with this index has too many keys, with a refusal.
     TooManyKeys(usize),
+    /// The recorded failure, with the decision about a transaction that was aborted earlier.
+    Failure(Failure),
+    /// The acknowledged transactions of a `Forget` that this shard has no record of.
+    Unknown(Vec<TransactionId>),
 }

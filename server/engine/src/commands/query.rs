@@ -7,9 +7,9 @@ use trandb_common::{Key, KeyRange, TransactionId, Version, predicate::Predicates
 
 use crate::{
     AttemptId, BackupPage, Blocker, ChangePage, ChangeRecord, Check, Extension, InDoubtAttempt,
-    ListQuery, ListedEntry, LockRequest, LogTime, Observation, RangeObservation, SessionQuery,
-    SessionReply, Stamp, TransactionOps, TransactionStatus, UnfinalizedCommit, Unsettled,
-    ViewError, ViewRead, ViewReply,
+    ListQuery, ListedEntry, LockRequest, LogTime, Observation, OpenView, RangeObservation,
+    SessionQuery, SessionReply, Stamp, TransactionOps, TransactionStatus, UnfinalizedCommit,
+    Unsettled, ViewError, ViewRead, ViewReply, Withheld,
 };
 
 /// The keys that begin with any of these bytes.
@@ -149,6 +149,15 @@ pub enum Query {
     /// Asks whether the selected keys that are due at the reader's time are gone for good, so that a listing may leave
     /// them out.
     Expiries(ListQuery),
+    /// Like [`ObserveRanges`](Self::ObserveRanges), without the large values of pages.
+    OutlineRanges {
+        /// The ranges.
+        extension: Arc<Extension>,
+        /// The reader's time.
+        now: LogTime,
+    },
+    /// Lists the open views.
+    Views,
 }
 
 /// The state of the due keys of a range.
@@ -229,6 +238,10 @@ pub enum QueryReply {
     SkippedTime(u64),
     /// The state of the due keys.
     Expiries(Expiries),
+    /// The state of the ranges, and the sizes of the values that it lacks.
+    OutlineRanges(Result<RangeObservation, Unsettled>, Withheld),
+    /// The views, ascending by id.
+    Views(Vec<OpenView>),
 }
 
 impl QueryReply {

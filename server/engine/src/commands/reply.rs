@@ -95,7 +95,7 @@ pub enum Reply {
     Logging(Stamp),
     /// The replies to the commands of a batch, in order.
     Batch(Vec<Reply>),
-    /// Another reply, about a transaction with an [extension](crate::Command::Extended).
+    /// Another reply with an addition, to a command that has one.
     Detailed(Box<Reply>, Box<ReplyExtension>),
     /// The state of a session after its step.
     Session(SessionState),
@@ -110,11 +110,20 @@ impl Reply {
         }
     }
 
+    /// The acknowledged transactions that the shard has no record of, in the reply to a `Forget`.
+    pub fn into_unknown(self) -> Vec<TransactionId> {
+        match self.split() {
+            (_, Some(ReplyExtension::Unknown(unknown))) => unknown,
+            _ => Vec::new(),
+        }
+    }
+
     /// Adds details, unless they are empty.
     pub(crate) fn with(self, details: ReplyExtension) -> Self {
         match &details {
             ReplyExtension::Ranges(parts) if parts.is_empty() => self,
             ReplyExtension::Failed(failed) if failed.is_empty() => self,
+            ReplyExtension::Unknown(unknown) if unknown.is_empty() => self,
             _ => Self::Detailed(Box::new(self), Box::new(details)),
         }
     }

@@ -76,6 +76,15 @@ pub enum SessionQuery {
     List(Box<ListQuery>),
     /// Finds keys of sessions whose copies need more time. Reply: [`SessionReply::Renewals`].
     Renewals(Box<Renewals>),
+    /// Lists the sessions whose deadline this shard keeps, ascending. Reply: [`SessionReply::Deadlines`].
+    Deadlines {
+        /// The last session of the previous reply.
+        after: Option<SessionId>,
+        /// Maximum number of sessions.
+        limit: usize,
+    },
+    /// Counts the keys of each session in this shard. Reply: [`SessionReply::Sizes`].
+    Sizes(Vec<SessionId>),
 }
 
 /// Selects the keys of sessions whose copies need more time.
@@ -124,4 +133,8 @@ pub enum SessionReply {
     List(Vec<ListedEntry>),
     /// The keys with the milliseconds that their copies have left, and the `after` of the next page if there is one.
     Renewals(Vec<(Key, u64)>, Option<SessionId>),
+    /// The sessions with the milliseconds that they have left.
+    Deadlines(Vec<(SessionId, u64)>),
+    /// For each session the number of its keys, and one of them.
+    Sizes(Vec<(u64, Option<Key>)>),
 }

@@ -18,14 +18,14 @@
 //! A sender with an outdated layout gets [`Refusal::Moved`](crate::Refusal::Moved) for a command. Reads are answered
 //! from the keys that the shard has now, so their sender checks its layout afterwards.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 use trandb_common::{Key, SessionId, Value, Version};
 
 use crate::{
-    AttemptId, LogTime, PartResults, Share, Split, Stamp, TransactionId, VersionedValue,
-    transactions::outcomes::Record,
+    AttemptId, LogTime, OutcomeNote, PartResults, Share, Split, Stamp, TransactionId,
+    VersionedValue, transactions::outcomes::Record,
 };
 
 /// A step of a split. Each may be repeated. A step of a run that has ended is [`Refused`](crate::Reply::Refused).
@@ -69,6 +69,21 @@ pub enum SplitCommand {
     /// Tells a shard a share that is known to be decided. A child then takes no more pages, and a shard that has lost
     /// its split in a recovery has it again. Reply: [`Finalized`](crate::Reply::Finalized).
     Confirm(Share),
+    /// Like [`Import`](Self::Import), with the notes of the page's outcomes.
+    ImportWithNotes(SplitPage, Notes),
+}
+
+/// The notes of outcomes, which the encoding of a page lacks.
+type Notes = BTreeMap<TransactionId, OutcomeNote>;
+
+impl From<SplitPage> for SplitCommand {
+    /// The import of the page. Only a cluster that knows notes has any.
+    fn from(mut page: SplitPage) -> Self {
+        match std::mem::take(&mut page.notes) {
+            notes if notes.is_empty() => Self::Import(page),
+            notes => Self::ImportWithNotes(page, notes),
+        }
+    }
 }
 
 /// The last step of a split that a shard has applied.
@@ -109,6 +124,9 @@ pub struct SplitPage {
     /// Whether the page has all that had changed when it was read.
     pub(crate) is_current: bool,
     pub(crate) handover: Option<Handover>,
+    /// The notes of the outcomes, until the page becomes a command.
+    #[serde(skip)]
+    pub(crate) notes: Notes,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -125,6 +143,27 @@ pub(crate) struct MovedOutcome {
     pub(crate) record: Record,
     pub(crate) result: Option<Box<VersionedValue>>,
     pub(crate) results: Option<Arc<[PartResults]>>,
+}
+
+impl From<Record> for MovedOutcome {
+    fn from(mut record: Record) -> Self {
+        Self {
+            result: record.result.take(),
+            results: record.results.take(),
+            record,
+        }
+    }
+}
+
+impl MovedOutcome {
+    pub(crate) fn into_record(self, note: Option<OutcomeNote>) -> Record {
+        let mut record = self.record;
+        (record.result, record.results) = (self.result, self.results);
+        if let Some(note) = note {
+            record.set_note(note);
+        }
+        record
+    }
 }
 
 /// The end of the last page.
@@ -152,7 +191,7 @@ impl SplitCommand {
     /// An upper bound of the memory that the step adds to a shard, and of its encoded items, in bytes.
     pub fn bytes(&self) -> u64 {
         match self {
-            Self::Import(page) => page.bytes,
+            Self::Import(page) | Self::ImportWithNotes(page, _) => page.bytes,
             _ => 0,
         }
     }

@@ -12,7 +12,7 @@ use std::num::NonZeroU16;
 use serde::{Deserialize, Serialize};
 use trandb_common::{Key, KeyRange, Ttl, predicate::RangeRead};
 
-use crate::{AttemptId, ListedEntry, LogTime, RangePart, RangeRow};
+use crate::{AttemptId, ListedEntry, LogTime, RangePart, RangeRow, Withheld};
 
 /// A step of a view. Each may be repeated.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -51,6 +51,9 @@ pub enum ViewStep {
         /// The start of the request: its age in the lock queue.
         since: LogTime,
     },
+    /// Lets an open view last at least this time from now. Replies: [`Ack`](crate::Reply::Ack), or
+    /// [`Refused`](crate::Reply::Refused) if it is not open.
+    Extend(Ttl),
 }
 
 impl ViewStep {
@@ -58,7 +61,7 @@ impl ViewStep {
     pub fn locked_prefix(&self) -> Option<&str> {
         match self {
             Self::Lock { prefix, .. } | Self::LockWithAge { prefix, .. } => Some(prefix),
-            Self::Open(_) | Self::End => None,
+            Self::Open(_) | Self::End | Self::Extend(_) => None,
         }
     }
 }
@@ -76,6 +79,8 @@ pub enum ViewRead {
     List(RangeRead),
     /// Counts keys.
     Count(KeyRange),
+    /// Like [`Page`](Self::Page), without the large values.
+    Outline(RangeRead, NonZeroU16),
 }
 
 /// The reply to a [`ViewRead`].
@@ -91,6 +96,21 @@ pub enum ViewReply {
     List(Vec<ListedEntry>),
     /// The number of keys.
     Count(u64),
+    /// The share of the page, and the sizes of the values that it lacks.
+    Outline(RangePart, Withheld),
+}
+
+/// An open view, as an operator sees it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OpenView {
+    /// The id.
+    pub view: AttemptId,
+    /// The prefix.
+    pub prefix: String,
+    /// The time since it was opened, in milliseconds.
+    pub age_ms: u64,
+    /// The time until it ends.
+    pub ttl: Ttl,
 }
 
 /// The reason why a view cannot be read.

@@ -14,8 +14,8 @@ use trandb_common::{limits::RETAINED_RESULT_BYTES_MAX, mutation::INTEGER_BYTES_M
 use super::{Shard, take_per_shard};
 use crate::{
     AttemptId, Commit, Digest, Extension, FailedCheck, FailedPredicate, FinalizedPart, Forget,
-    HomeDecision, LogTime, PartResults, PartVersions, Refusal, Reply, ReplyExtension, Resolve,
-    ResolveScope, TransactionId, TransactionStatus, UnfinalizedCommit, VersionedValue,
+    HomeDecision, LogTime, OutcomeNote, PartResults, PartVersions, Refusal, Reply, ReplyExtension,
+    Resolve, ResolveScope, TransactionId, TransactionStatus, UnfinalizedCommit, VersionedValue,
     changes::change_log::RecordKind,
     commands::{command::read_bytes, extension::results_bytes},
     transactions::{
@@ -91,9 +91,41 @@ impl Shard {
                 self.to_steady_time(commit.expires),
                 self.steady_time(),
             );
+            self.note_failure(commit.transaction, &failed, &unmet);
         }
         let aborted = Reply::Decided(Box::new(HomeDecision::Aborted { failed }));
         aborted.with(ReplyExtension::Failed(unmet))
+    }
+
+    /// Adds the command's note to the record of an abort, with the failures that the home has found itself (I23).
+    fn note_failure(
+        &mut self,
+        transaction: TransactionId,
+        failed: &[FailedCheck],
+        unmet: &[FailedPredicate],
+    ) {
+        if let Some(OutcomeNote { home, failure }) = self.command_note.take() {
+            let failure = failure.unwrap_or_default();
+            let failure = Some(
+                failure
+                    .with_home(failed.to_vec(), unmet.to_vec())
+                    .truncated(),
+            );
+            self.outcomes
+                .set_note(transaction, OutcomeNote { home, failure });
+        }
+    }
+
+    /// The results or the failure that a repeat of a decided transaction gets.
+    fn details_for_repeat(&self, transaction: TransactionId) -> Option<ReplyExtension> {
+        if let Some(results) = self.outcomes.results(transaction) {
+            return Some(ReplyExtension::Retained(Arc::clone(results)));
+        }
+        // A sender without a note may be too old to decode a failure.
+        self.command_note.as_ref()?;
+        self.outcomes
+            .failure(transaction)
+            .map(ReplyExtension::Failure)
     }
 
     /// The reply for an earlier decision, if there is one.
@@ -119,12 +151,8 @@ impl Shard {
             Ok(HomeDecision::Aborted { .. }) if self.clock > expires => self.expired(),
             Ok(decided) => {
                 let reply = Reply::Decided(Box::new(decided));
-                match self
-                    .outcomes
-                    .results(transaction)
-                    .filter(|_| digest.is_some())
-                {
-                    Some(results) => reply.with(ReplyExtension::Retained(Arc::clone(results))),
+                match digest.and_then(|_| self.details_for_repeat(transaction)) {
+                    Some(details) => reply.with(details),
                     None => reply,
                 }
             }
@@ -191,6 +219,9 @@ impl Shard {
                 },
                 self.steady_time(),
             );
+            if let Some(note) = self.command_note.take() {
+                self.outcomes.set_note(commit.transaction, note);
+            }
             if let Some(others) = extension.and_then(|one| one.results.as_deref()) {
                 self.retain_results(commit, others, &reads, &ranges);
             }
@@ -240,13 +271,13 @@ impl Shard {
         if let Some(reply) = self.resolved_earlier(resolve) {
             return reply;
         }
+        let has_room = [Lifetime::Retained, Lifetime::Short]
+            .into_iter()
+            .all(|lifetime| self.outcomes.has_room(record_bytes(0), lifetime));
         let lifetime = match resolve.scope {
             // Refused transactions may come at any rate, and their locks must go. So their attempts
             // leave the reserve alone while the table of attempts has room (I15).
-            ResolveScope::Attempt { attempt, expires }
-                if !self.outcomes.has_room(record_bytes(0), Lifetime::Retained)
-                    && !self.attempts.is_full() =>
-            {
+            ResolveScope::Attempt { attempt, expires } if !has_room && !self.attempts.is_full() => {
                 self.attempts.insert_finalized(attempt, expires);
                 return Reply::Decided(Box::new(HomeDecision::AttemptAborted));
             }
@@ -313,14 +344,15 @@ impl Shard {
                     self.to_steady_time(*expires),
                     self.steady_time(),
                 );
+                let mut failed = self.failed_checks(checks);
+                // The version of an exclusively locked key may be about to change (I3).
+                failed.retain(|check| self.locks.exclusive_holder(&check.key).is_none());
+                self.note_failure(transaction, &failed, &[]);
                 // Later attempts are aborted. An earlier commit may have been removed from the
                 // records.
                 if self.clock > *expires {
                     return self.expired();
                 }
-                let mut failed = self.failed_checks(checks);
-                // The version of an exclusively locked key may be about to change (I3).
-                failed.retain(|check| self.locks.exclusive_holder(&check.key).is_none());
                 HomeDecision::Aborted { failed }
             }
         }))
@@ -338,7 +370,12 @@ impl Shard {
         for transaction in &forget.acknowledged {
             self.outcomes.mark_acknowledged(*transaction);
         }
-        Reply::Ack
+        if self.outcomes.room.is_none() {
+            return Reply::Ack;
+        }
+        let mut unknown = forget.acknowledged.clone();
+        unknown.retain(|transaction| !self.outcomes.is_decided(*transaction));
+        Reply::Ack.with(ReplyExtension::Unknown(unknown))
     }
 
     /// The status of a transaction; `None` if this shard does not know it. Only the home knows

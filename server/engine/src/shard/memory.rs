@@ -18,7 +18,34 @@ use crate::{
     },
 };
 
+/// The memory of one shard or several, by its purpose, in bytes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct MemoryUse {
+    /// All that counts against the memory limit: see [`Shard::bytes`].
+    pub stored: u64,
+    /// The part of `stored` that the outcomes of transactions with a client's id take.
+    pub outcomes: u64,
+    /// The part of `stored` that the records of other transactions take, until their attempts expire.
+    pub short_lived: u64,
+    /// The before-images of views.
+    pub old_values: u64,
+    /// The change log.
+    pub change_log: u64,
+}
+
 impl Shard {
+    /// The shard's memory by its purpose.
+    pub fn memory_use(&self) -> MemoryUse {
+        let outcomes = self.outcomes.retained_bytes();
+        MemoryUse {
+            stored: self.bytes(),
+            outcomes,
+            short_lived: self.outcomes.bytes() - outcomes,
+            old_values: self.view_bytes(),
+            change_log: self.change_log_bytes(),
+        }
+    }
+
     /// The estimated memory of the entries, the prepared attempts with their locks, the lock queue, the
     /// sessions and the outcomes, in bytes. A pure function of the state. During a [snapshot](Self::begin_snapshot)
     /// it includes the old versions of everything that has changed since. The change log and the
@@ -54,7 +81,10 @@ impl Shard {
         match command {
             Command::Put { key, value, .. } => entry_bytes(key, value.len()),
             Command::Write(write) if write.mutation.sets_value() => written_bytes(&write.mutation),
-            Command::Stamped(_, command) | Command::Steady(_, command) => Self::growth_max(command),
+            Command::Stamped(_, command)
+            | Command::Steady(_, command)
+            | Command::Accounted(_, command)
+            | Command::Noted(_, command) => Self::growth_max(command),
             Command::Extended(extension, command) => match &**command {
                 Command::Prepare(_) => {
                     Self::growth_max(command)
@@ -109,8 +139,8 @@ impl Shard {
     ///
     /// 0 for commands that free memory, and for those that must work even without free memory
     /// although they may take a little: changes of an expiry, transactions whose values do not grow, repeated commits
-    /// of a decided transaction, decisions, finalizes and waiting requests. Their memory is limited by the budget for
-    /// outcomes, [`OUTCOME_RESERVE_BYTES`](limits::OUTCOME_RESERVE_BYTES),
+    /// of a decided transaction, decisions, finalizes and waiting requests. Their memory is limited by the
+    /// [room for outcomes](crate::OutcomeRoom),
     /// [`PREPARED_RESERVE_BYTES`](limits::PREPARED_RESERVE_BYTES),
     /// [`LOCK_QUEUE_BYTES_MAX`](limits::LOCK_QUEUE_BYTES_MAX) and
     /// [`ATTEMPTS_MAX`](limits::ATTEMPTS_MAX). Retained results count against the budget for outcomes too. The

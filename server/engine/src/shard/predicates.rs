@@ -18,9 +18,11 @@ use trandb_common::{
 use super::Shard;
 use crate::{
     AttemptId, Extension, FailedPredicate, LogTime, Mutation, RangeObservation, Refusal, Reply,
-    ReplyExtension, TransactionOps, Unsettled,
+    ReplyExtension, TransactionOps, Unsettled, Withheld,
     store::{entry::Entry, generations::in_order},
-    transactions::range::{self, RangePart, RangeSum, entry_hash, row_bytes},
+    transactions::range::{
+        self, OUTLINED_VALUE_BYTES_MAX, PAGE_BYTES_MAX, RangePart, RangeSum, entry_hash, row_bytes,
+    },
 };
 
 impl Shard {
@@ -144,6 +146,16 @@ impl Shard {
 
     /// This shard's part of each range, whose keys must be neither due nor locked by a writer.
     pub(super) fn range_parts(&self, extension: &Extension, now: LogTime) -> Vec<RangePart> {
+        self.parts_or_outlines(extension, now, None)
+    }
+
+    /// Like [`range_parts`](Self::range_parts). With `withheld` the pages are outlines.
+    fn parts_or_outlines(
+        &self,
+        extension: &Extension,
+        now: LogTime,
+        mut withheld: Option<&mut Withheld>,
+    ) -> Vec<RangePart> {
         let predicates = &extension.predicates;
         let without_rows = |sum| RangePart {
             sum,
@@ -157,7 +169,7 @@ impl Shard {
             let share = read
                 .limit
                 .map(|limit| range::share_of_page(limit, extension.shards));
-            let part = self.take_part(entries, share, now, room);
+            let part = self.take_part(entries, share, now, room, withheld.as_deref_mut());
             room = room.saturating_sub(part.sum.bytes);
             part
         });
@@ -205,33 +217,43 @@ impl Shard {
     }
 
     /// Takes this shard's `share` of a page from `entries`, in keys and bytes, or all of them. A part that exceeds a
-    /// limit of transactions, or `room` bytes, has only its figures.
+    /// limit of transactions, or `room` bytes, has only its figures. With `withheld` a page is an outline.
     pub(super) fn take_part<'a>(
         &self,
         entries: impl Iterator<Item = Entry<'a>>,
         share: Option<(usize, u64)>,
         now: LogTime,
         room: u64,
+        withheld: Option<&mut Withheld>,
     ) -> RangePart {
-        let mut part = RangePart::default();
+        let mut withheld = withheld.filter(|_| share.is_some());
+        let (mut part, mut taken, mut whole_bytes) = (RangePart::default(), Vec::new(), 0);
         let (keys_max, bytes_max) = share.unwrap_or((RANGE_KEYS_MAX, u64::MAX));
-        let mut taken = Vec::new();
         for entry in entries {
-            let bytes = part.sum.bytes + row_bytes(entry.key, entry.value);
-            part.has_more = taken.len() == keys_max || (bytes > bytes_max && !taken.is_empty());
+            let is_withheld = withheld.is_some() && entry.value.len() > OUTLINED_VALUE_BYTES_MAX;
+            let shown = if is_withheld { &[] } else { entry.value };
+            let bytes = part.sum.bytes + row_bytes(entry.key, shown);
+            whole_bytes += row_bytes(entry.key, entry.value);
+            let is_full = bytes > bytes_max || (share.is_some() && whole_bytes > PAGE_BYTES_MAX);
+            part.has_more = taken.len() == keys_max || (is_full && !taken.is_empty());
             if part.has_more {
                 break;
             }
             part.sum.bytes = bytes;
-            taken.push(entry);
+            taken.push((entry, is_withheld));
         }
         let is_oversized = part.has_more && share.is_none();
         part.sum.count = taken.len() as u64 + u64::from(is_oversized);
         if !is_oversized && part.sum.bytes <= room {
-            part.rows = taken
-                .into_iter()
-                .map(|entry| self.row(entry, now))
-                .collect();
+            let row = |(entry, is_withheld)| {
+                let mut row = self.row(entry, now);
+                if is_withheld && let Some(Withheld(sizes)) = &mut withheld {
+                    let value = std::mem::take(&mut row.found.value);
+                    sizes.insert(row.key.clone(), value.len() as u64);
+                }
+                row
+            };
+            part.rows = taken.into_iter().map(row).collect();
         }
         part
     }
@@ -273,15 +295,16 @@ impl Shard {
         Some(extended)
     }
 
-    /// The first round of an optimistic read, for its ranges.
+    /// The first round of an optimistic read, for its ranges. With `withheld` the pages are outlines.
     pub(super) fn observe_ranges(
         &self,
         extension: &Extension,
         now: LogTime,
+        withheld: Option<&mut Withheld>,
     ) -> Result<RangeObservation, Unsettled> {
         let predicates = &extension.predicates;
         let now = self.to_steady_time(now.max(self.clock));
-        let parts = self.range_parts(extension, now);
+        let parts = self.parts_or_outlines(extension, now, withheld);
         let mut covered: Vec<_> = predicates.ranges().cloned().collect();
         let pages = covered.iter_mut().zip(&parts);
         let pages = pages.skip(predicates.range_checks.len());

@@ -5,7 +5,7 @@ use trandb_common::Key;
 use super::Shard;
 use crate::{
     ChangePage, ChangeRecord, Decisions, Expiries, ListQuery, ListedEntry, LogTime, Mutation,
-    Query, QueryReply, Stamp, Unresolved,
+    Query, QueryReply, Stamp, Unresolved, Withheld,
     changes::change_log::{PAGE_BYTES, RecordKind},
     contention::locks::Lock,
     store::entry::Entry,
@@ -112,8 +112,14 @@ impl Shard {
                 QueryReply::Blocker(self.blocker(request, Some(predicates)))
             }
             Query::ObserveRanges { extension, now } => {
-                QueryReply::ObserveRanges(self.observe_ranges(extension, *now))
+                QueryReply::ObserveRanges(self.observe_ranges(extension, *now, None))
             }
+            Query::OutlineRanges { extension, now } => {
+                let mut withheld = Withheld::default();
+                let observed = self.observe_ranges(extension, *now, Some(&mut withheld));
+                QueryReply::OutlineRanges(observed, withheld)
+            }
+            Query::Views => QueryReply::Views(self.describe_views()),
             Query::ConfirmRanges {
                 covered,
                 since,

@@ -3,7 +3,10 @@
 //! A transaction that requires a session holds a shared lock on the session's key until it is decided. Nobody learns of
 //! the session's end while such a lock exists. So no transaction commits under a session that was seen to have ended.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::BTreeMap,
+    ops::Bound::{Excluded, Unbounded},
+};
 
 use trandb_common::{
     Key, SessionId,
@@ -182,6 +185,22 @@ impl Shard {
         SessionReply::Renewals(keys, None)
     }
 
+    /// The number of a session's keys in this shard, and one of them.
+    fn size_of_session(&self, session: SessionId) -> (u64, Option<Key>) {
+        let keys = || {
+            self.members
+                .of(session)
+                .map(|(key, _)| key)
+                .filter(|key| !self.has_moved(key))
+        };
+        let count = if self.has_leftovers() {
+            keys().count()
+        } else {
+            self.members.count(session)
+        };
+        (count as u64, keys().next().cloned())
+    }
+
     pub(super) fn query_sessions(&self, query: &SessionQuery) -> SessionReply {
         SessionReply::Sessions(match query {
             SessionQuery::Due { now, limit } => self
@@ -207,6 +226,19 @@ impl Shard {
                 return SessionReply::List(rows);
             }
             SessionQuery::Renewals(renewals) => return self.renewals(renewals),
+            SessionQuery::Deadlines { after, limit } => {
+                let later = (after.map_or(Unbounded, Excluded), Unbounded);
+                let sessions = self.sessions.all().range(later).take(*limit);
+                let left =
+                    sessions.map(|(id, deadline)| (*id, self.steady_time().ms_until(*deadline)));
+                return SessionReply::Deadlines(left.collect());
+            }
+            SessionQuery::Sizes(sessions) => {
+                let sizes = sessions
+                    .iter()
+                    .map(|session| self.size_of_session(*session));
+                return SessionReply::Sizes(sizes.collect());
+            }
             SessionQuery::Keys(session) => {
                 let if_applied = |(key, counter): (&Key, u64)| {
                     let version = Some(self.version(counter));

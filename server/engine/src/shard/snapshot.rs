@@ -29,9 +29,10 @@ use twox_hash::XxHash3_64;
 
 use super::{Shard, backup::RunningBackup, split::Splits, views::View};
 use crate::{
-    AttemptId, ChangeRecord, LockRequest, LockTable, LogTime, PartResults, Stamp, Ticket,
-    VersionedValue,
+    AttemptId, ChangeRecord, LockRequest, LockTable, LogTime, OutcomeNote, PartResults, Stamp,
+    Ticket, VersionedValue,
     changes::change_log::ChangeLog,
+    commands::split::MovedOutcome,
     contention::{lock_queue::ReservedRange, locks::Lock},
     store::{
         entry::{Entry, entry_bytes},
@@ -91,6 +92,7 @@ pub struct SnapshotRestorer {
     last_key: Option<Key>,
     /// The checksum of the previous chunk.
     checksum: u64,
+    is_skimming: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -133,6 +135,7 @@ enum Item {
     /// The change log is full after this record.
     LogsFully(Stamp),
     Splits(Box<Splits>),
+    NotedOutcome(TransactionId, Box<MovedOutcome>, OutcomeNote),
 }
 
 impl Item {
@@ -145,6 +148,9 @@ impl Item {
     }
 
     fn outcome((transaction, record): (&TransactionId, &Record)) -> Self {
+        if let Some(note) = record.note() {
+            return Self::NotedOutcome(*transaction, Box::new(record.clone().into()), note);
+        }
         let mut record = Box::new(record.clone());
         match (record.result.take(), record.results.take()) {
             (None, None) => Self::Outcome(*transaction, record),
@@ -217,6 +223,7 @@ impl Shard {
                     snapshot.last_key = Some(key);
                 }
                 Item::Outcome(transaction, _)
+                | Item::NotedOutcome(transaction, ..)
                 | Item::OutcomeWithResult(transaction, ..)
                 | Item::OutcomeWithResults(transaction, ..) => {
                     snapshot.last_transaction = Some(transaction);
@@ -306,6 +313,23 @@ impl Shard {
 }
 
 impl SnapshotRestorer {
+    /// An upper bound of the memory of the entries and outcomes so far, in bytes.
+    pub fn bytes(&self) -> u64 {
+        let bytes = |shard: &Shard| shard.bytes + shard.outcomes.bytes();
+        self.shard.as_ref().map_or(0, bytes)
+    }
+
+    /// Drops the entries and outcomes so far, and skips all further ones. The result is a *hollow* shard. It shows only
+    /// that the snapshot is complete, and must be restored again from a copy of the chunks.
+    pub fn skim(&mut self) {
+        self.is_skimming = true;
+        self.entries = KeyMapBuilder::default();
+        if let Some(shard) = &mut self.shard {
+            shard.bytes = 0;
+            shard.outcomes = Outcomes::new(shard.outcomes.budget());
+        }
+    }
+
     /// Adds the next chunk. Returns the shard after the last one.
     ///
     /// # Errors
@@ -348,6 +372,7 @@ impl SnapshotRestorer {
         };
         match item {
             Item::Head { .. } => return Err(malformed("heads")),
+            Item::Entry(..) | Item::ExpiringEntry(..) | Item::Outcome(..) if self.is_skimming => {}
             Item::Lock(key, lock) => {
                 self.locks.insert(key, lock);
             }
@@ -385,6 +410,10 @@ impl SnapshotRestorer {
             Item::OutcomeWithResults(transaction, mut record, result, results) => {
                 (record.result, record.results) = (result, Some(results));
                 return self.apply_item(Item::Outcome(transaction, record));
+            }
+            Item::NotedOutcome(transaction, outcome, note) => {
+                let record = outcome.into_record(Some(note));
+                return self.apply_item(Item::Outcome(transaction, Box::new(record)));
             }
             Item::RangeLocks(attempt, ranges) => self.range_locks.push((attempt, ranges)),
             Item::ReservedRanges(ticket, ranges) => shard.lock_queue.insert_ranges(ticket, ranges),

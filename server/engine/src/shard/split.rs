@@ -7,7 +7,7 @@ use trandb_common::{Key, Version};
 
 use super::{Shard, uncount};
 use crate::{
-    AttemptId, LogTime, Refusal, Reply, Share, Split, SplitCommand, SplitStage,
+    AttemptId, LogTime, Refusal, Reply, Share, Split, SplitCommand, SplitStage, TransactionId,
     changes::change_log::RecordKind, store::entry::Entry,
 };
 
@@ -177,7 +177,8 @@ impl Shard {
                 outcome_budget,
             } => self.begin_run(attempt, split, outcome_budget),
             SplitCommand::Clear(run) => self.clear_child(run),
-            SplitCommand::Import(ref page) => self.import(page),
+            SplitCommand::Import(ref page) => self.import(page, &page.notes),
+            SplitCommand::ImportWithNotes(ref page, ref notes) => self.import(page, notes),
             SplitCommand::Freeze {
                 attempt, expires, ..
             } => self.freeze(attempt, expires),
@@ -278,7 +279,7 @@ impl Shard {
         Some(Reply::Finalized)
     }
 
-    /// The budget for outcomes of both shards. Each has all outcomes at first, and must not be full with them.
+    /// The own budget for outcomes of both shards. Each has all outcomes without a note, and must not be full with them.
     pub(super) fn budget_after(&self, run: &Outgoing) -> u64 {
         let needed = run.outcome_budget.max(2 * self.outcomes.bytes());
         needed.min(self.outcomes.budget())
@@ -332,6 +333,24 @@ impl Shard {
         leftovers.after = keys.into_iter().nth(STEP_ENTRIES - 1);
         self.splits.leftovers = leftovers.after.is_some().then_some(leftovers);
         Reply::Ack
+    }
+
+    /// Finds the retained outcomes that a split has given to the child, among the next records after `after`. Also
+    /// returns the `after` of the next call, unless these were the last records.
+    pub fn moved_outcomes(
+        &self,
+        after: Option<TransactionId>,
+    ) -> (Vec<TransactionId>, Option<TransactionId>) {
+        let records: Vec<_> = self
+            .outcomes
+            .records_after(after)
+            .take(STEP_ENTRIES)
+            .collect();
+        let moved = records
+            .iter()
+            .filter(|(_, record)| self.share().is_some_and(|share| record.has_left(share)));
+        let last = records.get(STEP_ENTRIES - 1).map(|(id, _)| **id);
+        (moved.map(|(id, _)| **id).collect(), last)
     }
 
     /// The keys of the next [`STEP_ENTRIES`] entries, leftovers included.

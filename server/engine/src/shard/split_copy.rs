@@ -1,13 +1,14 @@
 //! The pages of a [split](crate::commands::split): one replica of the parent reads them, and the child imports them.
 //!
-//! The reading replica scans its entries in byte order, and notes each moving key that changes behind the scan. Then it
-//! sends the present state of the noted items until none is left. These notes are not replicated: a run ends with its
-//! replica.
+//! The reading replica scans its entries in byte order, and notes each moving key that changes behind the scan. It scans
+//! its outcomes next, and notes those that change. Then it sends the present state of the noted items until none is
+//! left. These notes are not replicated: a run ends with its replica.
 //!
-//! An outcome does not tell the key that has made the shard its home. So the child gets all outcomes that a client can
-//! ask for, and the parent keeps them too.
+//! The child gets the outcomes whose home it becomes. The parent's copies then count as
+//! [acknowledged](Shard::moved_outcomes). Both shards keep an outcome that does not tell its home: an abort by id, or
+//! the outcome of an older cluster.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use trandb_common::{Key, SessionId, Version, limits::SNAPSHOT_WATCH_GRACE};
 
@@ -16,7 +17,7 @@ use super::{
     split::{Incoming, Outgoing, READERS_WAIT_MAX, STEP_ENTRIES},
 };
 use crate::{
-    AttemptId, ChangeRecord, Command, Reply, Share, SplitPage, Stamp, TransactionId,
+    AttemptId, ChangeRecord, Command, OutcomeNote, Reply, Share, SplitPage, Stamp, TransactionId,
     changes::change_log::{ChangeLog, RecordKind},
     commands::split::{Handover, MovedEntry, MovedOutcome},
     store::{
@@ -24,6 +25,7 @@ use crate::{
         session_tables::{SESSION_BYTES, member_bytes},
         undo_log::MemorySize as _,
     },
+    transactions::outcomes::Record,
 };
 
 /// The size at which a page ends, in bytes of memory. Its last item may exceed it.
@@ -45,6 +47,8 @@ pub(super) struct SplitCopy {
 enum Scan {
     /// The last key that was examined.
     After(Option<Key>),
+    /// The last outcome that was examined. All keys were.
+    AfterOutcome(Option<TransactionId>),
     Done,
 }
 
@@ -53,17 +57,17 @@ impl SplitCopy {
     pub(super) fn note_key(&mut self, key: &Key) {
         let is_scanned = match &self.scan {
             Scan::After(last) => Some(key) <= last.as_ref(),
-            Scan::Done => true,
+            Scan::AfterOutcome(_) | Scan::Done => true,
         };
         if is_scanned && self.moving.contains(key.as_bytes()) {
             self.keys.insert(key.clone());
         }
     }
 
-    /// Notes the outcomes and the session that `command` may change. All of them are noted at the end of the scan.
+    /// Notes the outcomes and the session that `command` may change. Neither is read before the last key.
     pub(super) fn note_command(&mut self, command: &Command) {
         match command {
-            _ if self.scan != Scan::Done => {}
+            _ if matches!(self.scan, Scan::After(_)) => {}
             Command::Commit(commit) if commit.retain_outcome => {
                 self.outcomes.extend([commit.transaction]);
             }
@@ -126,8 +130,10 @@ impl Shard {
             is_of_scan: true,
             is_current: false,
             handover: None,
+            notes: BTreeMap::new(),
         };
         self.scan_into(&mut page, &mut copy);
+        self.scan_outcomes_into(&mut page, &mut copy);
         if copy.scan == Scan::Done {
             page.is_of_scan = false;
             self.drain_into(&mut page, &mut copy);
@@ -157,8 +163,7 @@ impl Shard {
             *last = Some(key);
         }
         if is_end {
-            copy.scan = Scan::Done;
-            copy.outcomes = self.outcomes.of_clients().collect();
+            copy.scan = Scan::AfterOutcome(None);
             self.sessions
                 .all()
                 .keys()
@@ -166,12 +171,28 @@ impl Shard {
         }
     }
 
+    fn scan_outcomes_into(&self, page: &mut SplitPage, copy: &mut SplitCopy) {
+        let Scan::AfterOutcome(last) = &mut copy.scan else {
+            return;
+        };
+        for (count, (transaction, record)) in self.outcomes.records_after(*last).enumerate() {
+            if count == STEP_ENTRIES || page.bytes >= PAGE_BYTES {
+                return;
+            }
+            if record.may_belong_to(copy.moving) {
+                self.add_outcome(page, *transaction, copy.moving);
+            }
+            *last = Some(*transaction);
+        }
+        copy.scan = Scan::Done;
+    }
+
     fn drain_into(&self, page: &mut SplitPage, copy: &mut SplitCopy) {
         while page.bytes < PAGE_BYTES {
             if let Some(key) = copy.keys.pop_first() {
                 self.add_entry(page, key);
             } else if let Some(transaction) = copy.outcomes.pop_first() {
-                self.add_outcome(page, transaction);
+                self.add_outcome(page, transaction, copy.moving);
             } else if let Some(session) = copy.sessions.pop_first() {
                 page.bytes += SESSION_BYTES;
                 page.sessions
@@ -196,19 +217,18 @@ impl Shard {
         page.entries.push((key, moved));
     }
 
-    fn add_outcome(&self, page: &mut SplitPage, transaction: TransactionId) {
-        let record = self.outcomes.copy_for_child(transaction);
+    fn add_outcome(&self, page: &mut SplitPage, transaction: TransactionId, moving: Share) {
+        let record = self.outcomes.copy_for_child(transaction, moving);
         page.bytes += record
             .as_ref()
             .map_or(size_of::<TransactionId>() as u64 * 2, |record| {
                 record.bytes()
             });
-        let moved = record.map(|mut record| MovedOutcome {
-            result: record.result.take(),
-            results: record.results.take(),
-            record,
-        });
-        page.outcomes.push((transaction, moved));
+        if let Some(note) = record.as_ref().and_then(Record::note) {
+            page.notes.insert(transaction, note);
+        }
+        page.outcomes
+            .push((transaction, record.map(MovedOutcome::from)));
     }
 
     fn handover(&self, run: &Outgoing) -> Option<Handover> {
@@ -255,7 +275,11 @@ impl Shard {
         })
     }
 
-    pub(super) fn import(&mut self, page: &SplitPage) -> Option<Reply> {
+    pub(super) fn import(
+        &mut self,
+        page: &SplitPage,
+        notes: &BTreeMap<TransactionId, OutcomeNote>,
+    ) -> Option<Reply> {
         let incoming = self
             .splits
             .incoming
@@ -273,13 +297,8 @@ impl Shard {
         }
         for (transaction, moved) in &page.outcomes {
             self.outcomes.remove(*transaction);
-            if let Some(MovedOutcome {
-                mut record,
-                result,
-                results,
-            }) = moved.clone()
-            {
-                (record.result, record.results) = (result, results);
+            if let Some(moved) = moved.clone() {
+                let record = moved.into_record(notes.get(transaction).cloned());
                 self.outcomes.insert(*transaction, record);
             }
         }

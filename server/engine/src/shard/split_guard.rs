@@ -33,14 +33,14 @@ impl Shard {
         if let Some(copy) = &mut self.copy {
             copy.note_command(plain);
         }
-        let mut reply = self.apply_admitted(command);
+        let reply = self.apply_admitted(command);
         // An abort by id reaches a former home too, even if the present one has committed.
-        if let (Command::Resolve(resolve), Reply::Decided(decision)) = (plain, &mut reply)
+        if let (Command::Resolve(resolve), Reply::Decided(decision)) = (plain, reply.plain())
             && resolve.digest.is_some()
             && self.predates_share(extension)
             && matches!(**decision, HomeDecision::Aborted { .. })
         {
-            **decision = HomeDecision::AttemptAborted;
+            return Reply::Decided(Box::new(HomeDecision::AttemptAborted));
         }
         reply
     }

@@ -18,7 +18,8 @@
 //! Commands, queries and replies speak log time only.
 //!
 //! A command with a time first advances log time, then removes expired attempts and outcomes, at most 64 of
-//! each. A single command adds fewer, so they cannot accumulate.
+//! each. A single command adds fewer, so they cannot accumulate. An idle shard gets few commands, and its expired
+//! records take room from other shards. So an accounted `Forget`, which comes every second, removes many more.
 
 use crate::LogTime;
 
@@ -26,6 +27,9 @@ use super::Shard;
 
 /// The number of expired attempts, and of expired outcomes, that one command removes.
 const EXPIRED_PER_COMMAND_MAX: usize = 64;
+
+/// The number of each that an accounted `Forget` removes. That locks the shard for some milliseconds.
+const BACKLOG_PER_COMMAND_MAX: usize = 8_192;
 
 impl Shard {
     /// Log time: the latest time of any command.
@@ -58,16 +62,22 @@ impl Shard {
         self.clock = self.clock.max(self.to_log_time(steady));
     }
 
+    pub(super) fn remove_backlog(&mut self) {
+        self.remove_expired_records(BACKLOG_PER_COMMAND_MAX);
+    }
+
+    fn remove_expired_records(&mut self, count: usize) {
+        self.attempts.remove_expired(self.clock, count);
+        self.outcomes.remove_expired(self.steady_time(), count);
+    }
+
     /// Advances log time and removes what has expired.
     pub(super) fn advance_clock(&mut self, now: LogTime) {
         if let Some(skipped_ms) = &mut self.skipped_ms {
             *skipped_ms += now.0.saturating_sub(self.clock.0);
         }
         self.clock = self.clock.max(now);
-        self.attempts
-            .remove_expired(self.clock, EXPIRED_PER_COMMAND_MAX);
-        self.outcomes
-            .remove_expired(self.steady_time(), EXPIRED_PER_COMMAND_MAX);
+        self.remove_expired_records(EXPIRED_PER_COMMAND_MAX);
         self.lock_queue.remove_expired(self.clock);
         self.end_expired_backup();
         self.end_expired_freeze();

@@ -12,13 +12,14 @@ use trandb_common::{
 
 use super::Shard;
 use crate::{
-    AttemptId, ListedEntry, LogTime, RangeRow, Refusal, Reply, Ticket, ViewCommand, ViewError,
-    ViewRead, ViewReply, ViewStep,
+    AttemptId, ListedEntry, LogTime, OpenView, RangeRow, Refusal, Reply, Ticket, ViewCommand,
+    ViewError, ViewRead, ViewReply, ViewStep, Withheld,
     store::{entry::Entry, generations::Changes},
     transactions::range::share_of_view_page,
 };
 
-/// The before-images may take this fraction of the budget for outcomes, in addition to it.
+/// The before-images may take this fraction of the shard's own budget for outcomes until its node
+/// [limits](Shard::limit_old_values) them. No node does so while a log is replayed.
 const BUDGET_DIVISOR: u64 = 2;
 
 /// A view, or the lock that precedes it.
@@ -64,6 +65,31 @@ impl Shard {
         self.entries.generations().bytes()
     }
 
+    /// Sets the memory that the before-images of views may take, in bytes. The next change of a key enforces it. Replicas
+    /// may have different limits.
+    pub fn limit_old_values(&mut self, bytes: u64) {
+        self.entries.generations_mut().set_budget(bytes);
+    }
+
+    /// Whether changes of keys may leave before-images.
+    pub fn keeps_old_values(&self) -> bool {
+        !self.entries.generations().is_empty()
+    }
+
+    pub(super) fn describe_views(&self) -> Vec<OpenView> {
+        let now = self.steady_time();
+        let describe = |(id, view): (&AttemptId, &View)| match view.state {
+            State::Locked { .. } => None,
+            State::Open { opened, ends } => Some(OpenView {
+                view: *id,
+                prefix: view.prefix.clone(),
+                age_ms: opened.ms_until(now),
+                ttl: now.time_left(ends),
+            }),
+        };
+        self.views.iter().filter_map(describe).collect()
+    }
+
     pub(super) fn view_step(&mut self, command: &ViewCommand) -> Reply {
         let ViewCommand { view, expires, .. } = *command;
         let state = self.views.get(&view).map(|own| own.state);
@@ -100,7 +126,13 @@ impl Shard {
                 self.end_lock_round(view, expires)
             }
             (ViewStep::Open(_), Some(State::Open { .. })) => Reply::Finalized,
-            (ViewStep::Open(_), _) => expired,
+            (ViewStep::Extend(ttl), Some(State::Open { opened, ends })) => {
+                let ends = ends.max(self.steady_time().after((*ttl).into()));
+                let extend = |view: &mut View| view.state = State::Open { opened, ends };
+                self.views.entry(view).and_modify(extend);
+                Reply::Ack
+            }
+            (ViewStep::Open(_) | ViewStep::Extend(_), _) => expired,
             (ViewStep::End, _) => {
                 self.remove_view(view, self.clock);
                 self.end_lock_round(view, expires)
@@ -263,11 +295,16 @@ impl Shard {
                 let changes = changes(keys.iter().all(|key| key.as_str().starts_with(prefix)))?;
                 ViewReply::Keys(self.rows_in_view(changes, keys, *opened)?)
             }
-            ViewRead::Page(read, shards) => {
-                let entries = entries(&read.range, read.reverse)?;
+            ViewRead::Page(page, shards) | ViewRead::Outline(page, shards) => {
+                let entries = entries(&page.range, page.reverse)?;
                 let room = TRANSACTION_BYTES_MAX as u64;
-                let share = read.limit.map(|limit| share_of_view_page(limit, *shards));
-                ViewReply::Page(self.take_part(entries, share, *opened, room))
+                let share = page.limit.map(|limit| share_of_view_page(limit, *shards));
+                let mut withheld = matches!(read, ViewRead::Outline(..)).then(Withheld::default);
+                let part = self.take_part(entries, share, *opened, room, withheld.as_mut());
+                match withheld {
+                    Some(withheld) => ViewReply::Outline(part, withheld),
+                    None => ViewReply::Page(part),
+                }
             }
             ViewRead::List(read) => {
                 let row = |entry: Entry<'_>| ListedEntry {

@@ -79,6 +79,11 @@ impl Generations {
         self.bytes
     }
 
+    /// Sets the memory that all images together may take, in bytes.
+    pub(crate) fn set_budget(&mut self, budget: u64) {
+        self.budget = budget;
+    }
+
     /// Starts the generation of `view`. From now on all images together may take `budget` bytes.
     pub(crate) fn begin(&mut self, view: AttemptId, prefix: String, counter: u64, budget: u64) {
         self.budget = budget;

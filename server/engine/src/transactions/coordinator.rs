@@ -29,6 +29,7 @@
 //! | resolving | no decision available | outcome | done |
 //! | backing off | `Retry` | as `start` | as `start` |
 //! | backing off | `ChecksFailed` | outcome, or `Resolve` of the transaction | done, resolving |
+//! | backing off | `ShardDown` | outcome, or `Resolve` of the attempt | done, resolving |
 //! | backing off | `Timeout` | outcome, or `Resolve` of the attempt | done, resolving |
 //! | finalizing | last `Finalized` | `Forget` to the home | done |
 //!
@@ -59,7 +60,7 @@ use std::{
     time::Duration,
 };
 
-use trandb_common::limits::{ATTEMPT_GRACE, TRANSACTION_BYTES_MAX};
+use trandb_common::limits::{ATTEMPT_GRACE, TRANSACTION_BYTES_MAX, TRANSACTION_TIMEOUT_DEFAULT};
 
 use self::{
     abort_reason::AbortReason,
@@ -184,6 +185,7 @@ impl Coordinator {
             Input::Failed { call, failure } => self.on_failure(call, failure, now),
             Input::Retry { attempt } => self.retry(attempt, now),
             Input::ChecksFailed(failed) => self.on_failed_precheck(failed, now),
+            Input::ShardDown => self.on_shard_down(now),
             Input::Timeout => self.on_timeout(now),
         }
     }
@@ -191,6 +193,11 @@ impl Coordinator {
     /// Whether a single command to one shard suffices.
     pub fn is_within_one_shard(&self) -> bool {
         self.parts.len() == 1
+    }
+
+    /// The shards of the next attempt.
+    pub fn shards(&self) -> impl Iterator<Item = ShardId> {
+        self.parts.keys().copied()
     }
 
     /// The transaction's checks, reads and writes.
@@ -248,7 +255,7 @@ impl Coordinator {
     fn begin_attempt(&mut self, attempt: AttemptId, now: LogTime) -> Vec<Effect> {
         self.clock = self.clock.max(now);
         self.attempt = attempt;
-        self.expires = self.clock.after(self.attempt_ttl);
+        self.expires = self.clock.after(self.time_of_attempt());
         self.commit_in_log = false;
         self.results = Results::default();
         let others: BTreeSet<_> = self.participants().collect();
@@ -266,6 +273,16 @@ impl Coordinator {
             abort_reason: None,
         };
         effects
+    }
+
+    /// The time until the next attempt expires, and for which its shards remember it. One over several shards never
+    /// waits for a lock, so it needs no long timeout. With a client's id the time also covers other copies of the request.
+    fn time_of_attempt(&self) -> Duration {
+        if self.is_within_one_shard() || self.transaction.retain_outcome {
+            return self.attempt_ttl;
+        }
+        self.attempt_ttl
+            .min(TRANSACTION_TIMEOUT_DEFAULT + ATTEMPT_GRACE)
     }
 
     /// All shards of the transaction except the home.
@@ -490,6 +507,20 @@ impl Coordinator {
         self.retry_or_finish(reason, Vec::new())
     }
 
+    /// Ends the transaction between two attempts. The home may have the outcome of an earlier copy (I23).
+    fn on_shard_down(&mut self, now: LogTime) -> Vec<Effect> {
+        if !self.is_between_attempts() {
+            return Vec::new();
+        }
+        // The last attempt has certainly not committed.
+        self.commit_in_log = false;
+        let reason = AbortReason::Unavailable(NotCommittedReason::ShardUnavailable);
+        if self.transaction.retain_outcome {
+            return self.send_resolve(reason, now);
+        }
+        self.retry_or_finish(reason, Vec::new())
+    }
+
     /// Handles the home's reply to `Commit`.
     fn on_commit_reply(&mut self, reply: Reply, now: LogTime) -> Vec<Effect> {
         let (reply, details) = reply.split();
@@ -610,28 +641,14 @@ impl Coordinator {
             }
             HomeDecision::AttemptAborted => self.retry_or_finish(reason, effects),
             HomeDecision::Aborted { failed } => {
-                let unmet = unmet(details);
-                let outcome = match reason {
-                    AbortReason::TooMuchRead(bytes) => TransactionOutcome::TooMuchRead { bytes },
-                    AbortReason::TooManyKeys(range) => TransactionOutcome::TooManyKeys { range },
-                    AbortReason::Inapplicable(write, error) if failed.is_empty() => {
-                        TransactionOutcome::Inapplicable { write, error }
-                    }
-                    AbortReason::Conflict(voted, voted_unmet) => TransactionOutcome::Conflict {
-                        failed: [voted, failed].concat(),
-                        unmet: [voted_unmet, unmet].concat(),
-                    },
-                    AbortReason::Precheck(failed) => TransactionOutcome::Conflict { failed, unmet },
-                    AbortReason::Busy(_)
-                    | AbortReason::TurnedAway
-                    | AbortReason::Unavailable(_)
-                    | AbortReason::HomeSplits
-                    | AbortReason::Unrecorded
-                    | AbortReason::Inapplicable(..) => {
-                        TransactionOutcome::Conflict { failed, unmet }
+                let failure = match details {
+                    Some(ReplyExtension::Failure(recorded)) => recorded,
+                    details => {
+                        let own = reason.failure().unwrap_or_default();
+                        own.with_home(failed, unmet(details))
                     }
                 };
-                self.finish(outcome, effects)
+                self.finish(failure.into(), effects)
             }
         }
     }
@@ -659,16 +676,7 @@ impl Coordinator {
             AbortReason::Unrecorded => {
                 TransactionOutcome::NotCommitted(NotCommittedReason::Overloaded)
             }
-            AbortReason::Conflict(failed, unmet) => TransactionOutcome::Conflict { failed, unmet },
-            AbortReason::Precheck(failed) => TransactionOutcome::Conflict {
-                failed,
-                unmet: Vec::new(),
-            },
-            AbortReason::TooManyKeys(range) => TransactionOutcome::TooManyKeys { range },
-            AbortReason::Inapplicable(write, error) => {
-                TransactionOutcome::Inapplicable { write, error }
-            }
-            AbortReason::TooMuchRead(bytes) => TransactionOutcome::TooMuchRead { bytes },
+            permanent => permanent.failure().unwrap_or_default().into(),
         };
         self.finish(outcome, effects)
     }

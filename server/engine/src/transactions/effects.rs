@@ -4,8 +4,8 @@
 use trandb_common::Version;
 
 use crate::{
-    AttemptId, Command, Digest, FailedCheck, FailedPredicate, MutationError, RangeResults, Reply,
-    ShardId, TransactionId, ValidTransaction, VersionedValue,
+    AttemptId, Command, Digest, FailedCheck, FailedPredicate, Failure, MutationError, RangeResults,
+    Reply, ShardId, TransactionId, ValidTransaction, VersionedValue,
 };
 
 /// A transaction requested by a client.
@@ -83,6 +83,9 @@ pub enum Input {
     },
     /// Instead of `Retry`: a [precheck](crate::Precheck) during the backoff has found these failed checks.
     ChecksFailed(Vec<FailedCheck>),
+    /// Instead of `Retry`, in a transaction over several shards: one of them does not respond. An attempt would only
+    /// lock the others.
+    ShardDown,
     /// The client's timeout has passed. Reported at most once.
     Timeout,
 }
@@ -145,7 +148,7 @@ pub enum TransactionOutcome {
     /// The transaction is aborted permanently: checks failed, or it was aborted by id.
     Conflict {
         /// The failed checks of every shard that could evaluate them. Empty if the decision was
-        /// made earlier.
+        /// made earlier, and the home has retained no failure.
         failed: Vec<FailedCheck>,
         /// The same for conditions and checks of ranges.
         unmet: Vec<FailedPredicate>,
@@ -175,6 +178,17 @@ pub enum TransactionOutcome {
     NotCommitted(NotCommittedReason),
     /// The transaction may be committed, now or later. Its id can be queried.
     Unknown,
+}
+
+impl From<Failure> for TransactionOutcome {
+    fn from(failure: Failure) -> Self {
+        match failure {
+            Failure::Conflict(failed, unmet) => Self::Conflict { failed, unmet },
+            Failure::TooManyKeys(range) => Self::TooManyKeys { range },
+            Failure::TooMuchRead(bytes) => Self::TooMuchRead { bytes },
+            Failure::Inapplicable(write, error) => Self::Inapplicable { write, error },
+        }
+    }
 }
 
 /// The reason why a transaction without failed checks is not committed.

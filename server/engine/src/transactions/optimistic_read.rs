@@ -16,19 +16,24 @@
 //! may be out of date. If it repeats all of them, they held when it began, and there is no second round. If it
 //! repeats all but one, the moment is that of the one, and only the others need a confirmation.
 //!
-//! Ranges take the same two rounds, by [`Query::ObserveRanges`] and [`Query::ConfirmRanges`] to all shards.
+//! Ranges take the same two rounds, by [`Query::ObserveRanges`] and [`Query::ConfirmRanges`] to all shards. If the
+//! first round has only outlined the pages, a third one fetches their large values. A value with the confirmed version is
+//! the right one, whenever it is read (I10).
 //!
 //! Writers can make every try fail. The driver then runs a [`Coordinator`](crate::Coordinator), whose locks
 //! guarantee progress. The tests are in `tests/transactions/optimistic_reads.rs`.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use trandb_common::{limits::TRANSACTION_BYTES_MAX, predicate::Predicates};
 
 use super::range;
 use crate::{
-    Check, Extension, Layout, LogTime, Observation, Query, RangeObservation, ShardId,
-    TransactionOps, TransactionOutcome, ValidTransaction,
+    Check, Extension, Layout, LogTime, Observation, Page, Query, RangeObservation, RangePart,
+    ShardId, TransactionOps, TransactionOutcome, ValidTransaction, Withheld,
 };
 
 /// A transaction without writes, split among its shards.
@@ -38,6 +43,7 @@ pub struct OptimisticRead {
     parts: BTreeMap<ShardId, Arc<TransactionOps>>,
     /// The ranges, if there are any.
     extension: Option<Arc<Extension>>,
+    layout: Layout,
 }
 
 impl OptimisticRead {
@@ -54,6 +60,7 @@ impl OptimisticRead {
             operations: Arc::clone(body.operations()),
             parts,
             extension: body.extension(ShardId(0), shards).map(Arc::new),
+            layout: shards,
         })
     }
 
@@ -72,6 +79,79 @@ impl OptimisticRead {
             (ShardId(shard), Query::ObserveRanges { extension, now })
         };
         (0..extension.shards.get()).map(query).collect()
+    }
+
+    /// Like [`observe_ranges`](Self::observe_ranges), for outlines of the pages.
+    pub fn outline_ranges(&self, now: LogTime) -> Vec<(ShardId, Query)> {
+        let outline = |(shard, query)| match query {
+            Query::ObserveRanges { extension, now } => {
+                (shard, Query::OutlineRanges { extension, now })
+            }
+            query => (shard, query),
+        };
+        self.observe_ranges(now).into_iter().map(outline).collect()
+    }
+
+    /// The queries of the third round, for the values that `pages` lack.
+    pub fn fetch_values(
+        &self,
+        pages: &[Page],
+        withheld: &Withheld,
+        now: LogTime,
+    ) -> Vec<(ShardId, Query)> {
+        let query = |(shard, part): (_, TransactionOps)| {
+            let part = Arc::new(part);
+            (shard, Query::Observe { part, now })
+        };
+        self.reads_of_values(pages, withheld)
+            .into_iter()
+            .map(query)
+            .collect()
+    }
+
+    /// Puts the values of the third round into `pages`.
+    ///
+    /// # Errors
+    ///
+    /// A value of this shard has changed since its outline.
+    pub fn fill_values(
+        &self,
+        pages: &mut [Page],
+        withheld: &Withheld,
+        observations: Vec<Observation>,
+    ) -> Result<(), ShardId> {
+        let parts = self
+            .reads_of_values(pages, withheld)
+            .into_values()
+            .zip(observations);
+        let found: BTreeMap<_, _> = parts
+            .flat_map(|(part, observation)| part.reads.into_iter().zip(observation.reads))
+            .collect();
+        let rows = pages.iter_mut().flat_map(|page| &mut page.rows);
+        for row in rows.filter(|row| withheld.lacks(row)) {
+            let value = found.get(&row.key).cloned().flatten();
+            let value = value.filter(|value| value.version == row.found.version);
+            row.found = value.ok_or_else(|| self.layout.route(&row.key))?;
+        }
+        Ok(())
+    }
+
+    fn reads_of_values(
+        &self,
+        pages: &[Page],
+        withheld: &Withheld,
+    ) -> BTreeMap<ShardId, TransactionOps> {
+        let rows = pages.iter().flat_map(|page| &page.rows);
+        let keys: BTreeSet<_> = rows
+            .filter(|row| withheld.lacks(row))
+            .map(|row| &row.key)
+            .collect();
+        let mut parts = BTreeMap::<_, TransactionOps>::new();
+        for key in keys {
+            let part = parts.entry(self.layout.route(key)).or_default();
+            part.reads.push(key.clone());
+        }
+        parts
     }
 
     /// The queries of the second round for the ranges.
@@ -137,11 +217,13 @@ impl OptimisticRead {
             .collect()
     }
 
-    /// The outcome of the transaction, once all shards have confirmed their observations.
+    /// The outcome of the transaction, once all shards have confirmed their observations. Its pages lack the `withheld`
+    /// values.
     pub fn outcome(
         &self,
         observations: Vec<Observation>,
         of_ranges: Vec<RangeObservation>,
+        withheld: &Withheld,
     ) -> TransactionOutcome {
         let (mut failed, mut found, mut bytes) = (Vec::new(), BTreeMap::new(), 0);
         for (part, observation) in self.parts.values().zip(observations) {
@@ -163,8 +245,19 @@ impl OptimisticRead {
         if let Some(range) = range::oversized(predicates, &sums) {
             return TransactionOutcome::TooManyKeys { range };
         }
-        bytes += range::read_bytes(predicates, &sums);
+        let lacks_rows = |part: &RangePart| part.rows.is_empty() && part.sum.count > 0;
+        let has_exceeded_a_shard = of_ranges.iter().any(|observation| {
+            let reads = observation.parts.iter().skip(predicates.range_checks.len());
+            reads.take(predicates.range_reads.len()).any(lacks_rows)
+        });
         let parts = of_ranges.into_iter().map(|observation| observation.parts);
+        let ranges = range::merge(predicates, parts.collect(), withheld);
+        bytes += if has_exceeded_a_shard {
+            range::read_bytes(predicates, &sums)
+        } else {
+            let rows = ranges.pages.iter().flat_map(|page| &page.rows);
+            rows.map(|row| withheld.row_bytes(row)).sum()
+        };
         if bytes > TRANSACTION_BYTES_MAX as u64 {
             return TransactionOutcome::TooMuchRead { bytes };
         }
@@ -172,7 +265,7 @@ impl OptimisticRead {
         TransactionOutcome::Committed {
             versions: Vec::new(),
             reads: Some(reads.map(|key| found.remove(key).flatten()).collect()),
-            ranges: range::merge(predicates, parts.collect()),
+            ranges,
         }
     }
 }

@@ -11,9 +11,12 @@
 //! no late `Commit` is accepted. Every participant has finalized, so that none will ask. The client
 //! has acknowledged the outcome, or its retention has ended.
 //!
-//! Records live in a memory budget. When it is full, new transactions with a client's id are refused,
-//! but no retained outcome is lost. A reserve beyond the budget keeps other requests working (I15): each
-//! record is admitted by the time for which it will stay, its [`Lifetime`].
+//! A new record needs [room](OutcomeRoom). Without it, new transactions with a client's id are refused, but no
+//! retained outcome is lost. Other requests keep working (I15): each record is admitted by the time for which it will
+//! stay, its [`Lifetime`].
+//!
+//! The commands of older logs and clusters tell no room. The shard's own budget admits their records, with a reserve
+//! beyond it for the shorter lifetimes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,8 +28,9 @@ use serde::{Deserialize, Serialize};
 use trandb_common::limits::{OUTCOME_KEPT, OUTCOME_RESERVE_BYTES};
 
 use crate::{
-    AttemptId, Digest, HomeDecision, LogTime, PartResults, PartVersions, Refusal, ShardId,
-    TransactionId, TransactionStatus, UnfinalizedCommit, VersionedValue,
+    AttemptId, Digest, Failure, HomeDecision, LogTime, OutcomeNote, OutcomeRoom, PartResults,
+    PartVersions, Refusal, RetainedRoom, ShardId, Share, Slot, TransactionId, TransactionStatus,
+    UnfinalizedCommit, VersionedValue,
     commands::extension::results_bytes,
     store::undo_log::{MemorySize, SnapshotHandle, UndoLog},
 };
@@ -46,12 +50,12 @@ pub(crate) fn record_bytes(participants: usize) -> u64 {
 /// The time for which a new record will stay. It determines the memory that the record may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lifetime {
-    /// [`OUTCOME_KEPT`], for a transaction with a client's id: only the budget.
+    /// [`OUTCOME_KEPT`], for a transaction with a client's id.
     Retained,
-    /// As long, for an abort by id: also a quarter of the reserve. Clients can thus settle unknown outcomes while the
-    /// budget is full.
+    /// As long, for an abort by id. It has more room, so that clients can settle unknown outcomes while the budget is
+    /// full.
     AbortedById,
-    /// Until its attempts expire: also the whole reserve.
+    /// Until its attempts expire.
     Short,
 }
 
@@ -83,6 +87,9 @@ enum State {
     Aborted {
         /// `None` if the transaction was aborted by id, without knowledge of its body.
         digest: Option<Digest>,
+        /// A part of the record's note.
+        #[serde(skip)]
+        failure: Option<Box<Failure>>,
     },
 }
 
@@ -99,15 +106,51 @@ pub(crate) struct Record {
     /// The results of all shards, if they are retained. A snapshot has them beside the record.
     #[serde(skip)]
     pub(crate) results: Option<Arc<[PartResults]>>,
+    /// A part of the record's note, if it has one. A snapshot has the note beside the record.
+    #[serde(skip)]
+    home: Option<Slot>,
 }
 
 impl Record {
+    /// The note that the record has kept.
+    pub(crate) fn note(&self) -> Option<OutcomeNote> {
+        let failure = match &self.state {
+            State::Aborted { failure, .. } => failure.as_deref().cloned(),
+            _ => None,
+        };
+        let home = self.home?;
+        Some(OutcomeNote { home, failure })
+    }
+
+    pub(crate) fn set_note(&mut self, note: OutcomeNote) {
+        self.home = Some(note.home);
+        if let State::Aborted { failure, .. } = &mut self.state {
+            *failure = note.failure.map(Box::new);
+        }
+    }
+
+    /// Whether a client may send the transaction again, and `share` may then be its home.
+    pub(crate) fn may_belong_to(&self, share: Share) -> bool {
+        self.is_of_client() && self.home.is_none_or(|home| share.contains_slot(home))
+    }
+
+    /// Whether the record is retained for a home outside `share`.
+    pub(crate) fn has_left(&self, share: Share) -> bool {
+        self.retained_until != LogTime::default()
+            && self.home.is_some_and(|home| !share.contains_slot(home))
+    }
+
+    /// Its part of the budget for outcomes, in bytes.
+    fn retained_bytes(&self) -> u64 {
+        if self.is_of_client() { self.bytes() } else { 0 }
+    }
+
     /// Whether the transaction is decided, and a client may send it again.
     fn is_of_client(&self) -> bool {
         match self.state {
             State::Undecided(_) => false,
             State::Committed { digest, .. } => digest != Digest::NONE,
-            State::Aborted { digest } => digest != Some(Digest::NONE),
+            State::Aborted { digest, .. } => digest != Some(Digest::NONE),
         }
     }
 
@@ -129,7 +172,9 @@ impl MemorySize for Record {
                 unfinalized,
                 ..
             } => versions.len() + unfinalized.len() + usize::from(self.result.is_some()),
-            State::Aborted { .. } => 0,
+            State::Aborted { failure, .. } => {
+                return RECORD_BYTES + failure.as_deref().map_or(0, Failure::bytes);
+            }
         };
         RECORD_BYTES + ITEM_BYTES * items as u64 + self.results.as_deref().map_or(0, results_bytes)
     }
@@ -158,7 +203,11 @@ pub(crate) struct Outcomes {
     /// The committed transactions that participants still have to finalize.
     unfinalized: BTreeSet<TransactionId>,
     bytes: u64,
+    /// The part of `bytes` that the transactions with a client's id take.
+    retained_bytes: u64,
     budget: u64,
+    /// The room of the command that is being applied.
+    pub(crate) room: Option<OutcomeRoom>,
 }
 
 impl Outcomes {
@@ -170,7 +219,9 @@ impl Outcomes {
             by_expiry: BTreeSet::new(),
             unfinalized: BTreeSet::new(),
             bytes: 0,
+            retained_bytes: 0,
             budget,
+            room: None,
         }
     }
 
@@ -222,8 +273,20 @@ impl Outcomes {
         self.bytes
     }
 
+    /// The part of [`bytes`](Self::bytes) that the transactions with a client's id take.
+    pub(crate) fn retained_bytes(&self) -> u64 {
+        self.retained_bytes
+    }
+
     /// Whether `bytes` more fit, for a record with this lifetime.
     pub(crate) fn has_room(&self, bytes: u64, lifetime: Lifetime) -> bool {
+        if let Some(room) = self.room {
+            return match lifetime {
+                Lifetime::Retained => room.retained >= RetainedRoom::Outcomes,
+                Lifetime::AbortedById => room.retained >= RetainedRoom::AbortsById,
+                Lifetime::Short => room.short_lived,
+            };
+        }
         let reserve = match lifetime {
             Lifetime::Retained => 0,
             Lifetime::AbortedById => OUTCOME_RESERVE_BYTES / 4,
@@ -235,7 +298,10 @@ impl Outcomes {
     /// Whether `bytes` of results fit. They use only half of the budget, so that the outcomes themselves, which are
     /// a promise, keep the other half.
     pub(crate) fn has_room_for_results(&self, bytes: u64) -> bool {
-        self.bytes + bytes <= self.budget / 2
+        match self.room {
+            Some(room) => room.retained == RetainedRoom::Results,
+            None => self.bytes + bytes <= self.budget / 2,
+        }
     }
 
     /// The existing decision about `attempt`, if any (I1: the first decision stays). Keeps the
@@ -275,7 +341,9 @@ impl Outcomes {
                     reads: record.result.clone().map(|result| vec![Some(*result)]),
                 },
             ),
-            State::Aborted { digest } => (*digest, HomeDecision::Aborted { failed: Vec::new() }),
+            State::Aborted { digest, .. } => {
+                (*digest, HomeDecision::Aborted { failed: Vec::new() })
+            }
         };
         self.update(transaction, |record| {
             record.expires = record.expires.max(expires);
@@ -315,6 +383,20 @@ impl Outcomes {
         self.records.get(&transaction)?.results.as_ref()
     }
 
+    /// Adds a note to the record of a decision.
+    pub(crate) fn set_note(&mut self, transaction: TransactionId, note: OutcomeNote) {
+        self.update(transaction, |record| record.set_note(note));
+    }
+
+    /// The reason why a transaction was aborted, if the record tells it.
+    pub(crate) fn failure(&self, transaction: TransactionId) -> Option<Failure> {
+        match &self.records.get(&transaction)?.state {
+            State::Aborted { digest: None, .. } => Some(Failure::default()),
+            State::Aborted { failure, .. } => failure.as_deref().cloned(),
+            _ => None,
+        }
+    }
+
     /// Records a permanent abort. The transaction must be undecided.
     pub(crate) fn record_abort(
         &mut self,
@@ -324,7 +406,8 @@ impl Outcomes {
         expires: LogTime,
         clock: LogTime,
     ) {
-        self.set_state(transaction, State::Aborted { digest }, expires);
+        let failure = None;
+        self.set_state(transaction, State::Aborted { digest, failure }, expires);
         if retain_outcome {
             self.retain(transaction, clock);
         }
@@ -397,22 +480,30 @@ impl Outcomes {
             None => self.unfinalized.remove(&transaction),
         };
         self.bytes -= record.bytes();
+        self.retained_bytes -= record.retained_bytes();
         self.undo_log.record(&transaction, || Some(record));
     }
 
-    /// The decided transactions that have a client's id.
-    pub(crate) fn of_clients(&self) -> impl Iterator<Item = TransactionId> {
-        let records = self.records.iter();
-        records.filter_map(|(transaction, record)| record.is_of_client().then_some(*transaction))
+    /// The records after `after`, ascending by id.
+    pub(crate) fn records_after(
+        &self,
+        after: Option<TransactionId>,
+    ) -> impl Iterator<Item = (&TransactionId, &Record)> {
+        self.records
+            .range((after.map_or(Unbounded, Excluded), Unbounded))
     }
 
     /// The record that the child of a split needs of a transaction. Attempts keep their home, so their aborts and
     /// their participants are no part of it.
-    pub(crate) fn copy_for_child(&self, transaction: TransactionId) -> Option<Record> {
+    pub(crate) fn copy_for_child(
+        &self,
+        transaction: TransactionId,
+        child: Share,
+    ) -> Option<Record> {
         let mut record = self
             .records
             .get(&transaction)
-            .filter(|it| it.is_of_client())?
+            .filter(|it| it.may_belong_to(child))?
             .clone();
         if let State::Committed { unfinalized, .. } = &mut record.state {
             unfinalized.clear();
@@ -425,8 +516,10 @@ impl Outcomes {
         Some(match self.records.get(&transaction)?.state {
             State::Undecided(_) => TransactionStatus::InProgress,
             State::Committed { .. } => TransactionStatus::Committed,
-            State::Aborted { digest: Some(_) } => TransactionStatus::Aborted,
-            State::Aborted { digest: None } => TransactionStatus::AbortedById,
+            State::Aborted {
+                digest: Some(_), ..
+            } => TransactionStatus::Aborted,
+            State::Aborted { digest: None, .. } => TransactionStatus::AbortedById,
         })
     }
 
@@ -483,6 +576,7 @@ impl Outcomes {
             retained_until: LogTime::default(),
             result: None,
             results: None,
+            home: None,
         };
         self.insert(transaction, record);
     }
@@ -491,6 +585,7 @@ impl Outcomes {
     pub(crate) fn insert(&mut self, transaction: TransactionId, record: Record) {
         self.undo_log.record(&transaction, || None);
         self.bytes += record.bytes();
+        self.retained_bytes += record.retained_bytes();
         match record.removable_after() {
             Some(due) => self.by_expiry.insert((due, transaction)),
             None => self.unfinalized.insert(transaction),
@@ -505,7 +600,9 @@ impl Outcomes {
         };
         self.undo_log.record(&transaction, || Some(record.clone()));
         let (bytes, due) = (record.bytes(), record.removable_after());
+        self.retained_bytes -= record.retained_bytes();
         change(record);
+        self.retained_bytes += record.retained_bytes();
         self.bytes = self.bytes - bytes + record.bytes();
         let now_due = record.removable_after();
         if now_due == due {
@@ -523,223 +620,4 @@ impl Outcomes {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const ID: TransactionId = TransactionId(7);
-    const ATTEMPT: AttemptId = AttemptId(70);
-    const OTHER: AttemptId = AttemptId(71);
-    const EXPIRES: LogTime = LogTime(10_000);
-    const KEPT: LogTime = LogTime(600_000);
-
-    fn digest(byte: u8) -> Digest {
-        Digest([byte; 32])
-    }
-
-    /// A commit by shard 0 and the given number of participants.
-    fn new_commit(retain_outcome: bool, participants: u16) -> NewCommit {
-        let part = |shard| PartVersions {
-            shard: ShardId(shard),
-            first_version: trandb_common::Version {
-                epoch: 1,
-                counter: 1,
-            },
-        };
-        NewCommit {
-            result: None,
-            transaction: ID,
-            retain_outcome,
-            digest: digest(1),
-            attempt: ATTEMPT,
-            expires: EXPIRES,
-            versions: (0..=participants).map(part).collect(),
-        }
-    }
-
-    fn outcomes() -> Outcomes {
-        Outcomes::new(10_000)
-    }
-
-    fn committed(retain_outcome: bool, participants: u16) -> Outcomes {
-        let mut outcomes = outcomes();
-        outcomes.record_commit(new_commit(retain_outcome, participants), LogTime(0));
-        outcomes
-    }
-
-    fn later(time: LogTime) -> LogTime {
-        LogTime(time.0 + 1)
-    }
-
-    /// Checks that the record exists at `time` and is removed immediately after it.
-    fn assert_dropped_after(outcomes: &mut Outcomes, time: LogTime) {
-        outcomes.remove_expired(time, 1);
-        assert!(outcomes.status(ID).is_some(), "at {time:?}");
-        outcomes.remove_expired(later(time), 1);
-        assert_eq!(outcomes.status(ID), None, "after {time:?}");
-        assert_eq!(outcomes.bytes(), 0);
-        assert_eq!(*outcomes, self::outcomes(), "the record is gone");
-    }
-
-    #[test]
-    fn retained_record_expires_after_retention() {
-        assert_dropped_after(&mut committed(true, 0), KEPT);
-        let mut aborted = outcomes();
-        aborted.record_abort(ID, Some(digest(1)), true, EXPIRES, LogTime(0));
-        assert_dropped_after(&mut aborted, KEPT);
-    }
-
-    #[test]
-    fn unretained_record_expires_with_its_attempts() {
-        assert_dropped_after(&mut committed(false, 0), EXPIRES);
-        let mut aborted = outcomes();
-        aborted.record_abort(ID, None, false, EXPIRES, LogTime(0));
-        assert_dropped_after(&mut aborted, EXPIRES);
-        let mut open = outcomes();
-        open.record_aborted_attempt(ID, ATTEMPT, EXPIRES, LogTime(0));
-        assert_dropped_after(&mut open, EXPIRES);
-    }
-
-    #[test]
-    fn acknowledged_record_expires_with_its_attempts() {
-        let mut outcomes = committed(true, 0);
-        outcomes.mark_acknowledged(ID);
-        assert_dropped_after(&mut outcomes, EXPIRES);
-    }
-
-    #[test]
-    fn undecided_transaction_ignores_acknowledgement() {
-        let mut outcomes = outcomes();
-        outcomes.record_aborted_attempt(ID, ATTEMPT, EXPIRES, LogTime(0));
-        outcomes.mark_acknowledged(ID);
-        outcomes.record_commit(new_commit(true, 0), LogTime(0));
-        assert_dropped_after(&mut outcomes, KEPT);
-    }
-
-    #[test]
-    fn record_outlives_unfinalized_participants() {
-        let mut outcomes = committed(false, 2);
-        outcomes.remove_expired(LogTime(u64::MAX), 1);
-        let open = |outcomes: &Outcomes| -> Vec<ShardId> {
-            let all = outcomes.unfinalized(LogTime(0));
-            all.flat_map(|one| one.shards).collect()
-        };
-        assert_eq!(open(&outcomes), [ShardId(1), ShardId(2)]);
-        outcomes.mark_finalized(ID, OTHER, ShardId(1));
-        assert_eq!(open(&outcomes).len(), 2, "another attempt has no effect");
-        outcomes.mark_finalized(ID, ATTEMPT, ShardId(1));
-        outcomes.mark_finalized(ID, ATTEMPT, ShardId(1));
-        assert_eq!(open(&outcomes), [ShardId(2)]);
-        outcomes.mark_finalized(ID, ATTEMPT, ShardId(2));
-        assert_eq!(open(&outcomes), []);
-        assert_dropped_after(&mut outcomes, EXPIRES);
-    }
-
-    #[test]
-    fn only_old_commits_are_listed_as_unfinalized() {
-        let mut outcomes = outcomes();
-        outcomes.record_commit(new_commit(false, 1), LogTime(50));
-        assert_eq!(outcomes.unfinalized(LogTime(49)).count(), 0);
-        assert_eq!(outcomes.unfinalized(LogTime(50)).count(), 1);
-    }
-
-    /// A late command of the attempt must still find the record.
-    #[test]
-    fn late_query_extends_record_expiry() {
-        let mut outcomes = committed(false, 0);
-        let found = outcomes.decision(ID, Some(OTHER), Some(digest(1)), LogTime(20_000));
-        assert!(matches!(found, Ok(Some(HomeDecision::Committed { .. }))));
-        let earlier = outcomes.decision(ID, Some(OTHER), None, LogTime(5));
-        assert!(matches!(earlier, Ok(Some(HomeDecision::Committed { .. }))));
-        assert_dropped_after(&mut outcomes, LogTime(20_000));
-    }
-
-    #[test]
-    fn reused_id_with_other_body_is_detected() {
-        let mut committed = committed(false, 0);
-        let other = committed.decision(ID, Some(OTHER), Some(digest(2)), EXPIRES);
-        assert_eq!(other, Err(Refusal::IdReused));
-        let mut aborted = outcomes();
-        aborted.record_abort(ID, Some(digest(1)), false, EXPIRES, LogTime(0));
-        let other = aborted.decision(ID, Some(OTHER), Some(digest(2)), EXPIRES);
-        assert_eq!(other, Err(Refusal::IdReused));
-        let mut by_id = outcomes();
-        by_id.record_abort(ID, None, false, EXPIRES, LogTime(0));
-        let any = by_id.decision(ID, Some(OTHER), Some(digest(2)), EXPIRES);
-        assert_eq!(any, Ok(Some(HomeDecision::Aborted { failed: vec![] })));
-    }
-
-    #[test]
-    fn undecided_transaction_remembers_aborted_attempts() {
-        let mut outcomes = outcomes();
-        outcomes.record_aborted_attempt(ID, ATTEMPT, EXPIRES, LogTime(0));
-        let mut decided = |attempt| outcomes.decision(ID, attempt, None, EXPIRES);
-        assert_eq!(
-            decided(Some(ATTEMPT)),
-            Ok(Some(HomeDecision::AttemptAborted))
-        );
-        assert_eq!(decided(Some(OTHER)), Ok(None));
-        assert_eq!(decided(None), Ok(None));
-        assert_eq!(outcomes.status(ID), Some(TransactionStatus::InProgress));
-    }
-
-    /// Expired attempts cannot commit, so the next abort drops them from the record.
-    #[test]
-    fn expired_aborted_attempts_are_dropped() {
-        let mut outcomes = outcomes();
-        outcomes.record_aborted_attempt(ID, ATTEMPT, EXPIRES, LogTime(0));
-        let one = outcomes.bytes();
-        outcomes.record_aborted_attempt(ID, OTHER, LogTime(20_000), EXPIRES);
-        assert_eq!(
-            outcomes.bytes(),
-            one + ITEM_BYTES,
-            "the attempt is still valid at its expiry"
-        );
-        let third = AttemptId(72);
-        outcomes.record_aborted_attempt(ID, third, LogTime(30_000), later(EXPIRES));
-        assert_eq!(
-            outcomes.bytes(),
-            one + ITEM_BYTES,
-            "the expired attempt is dropped"
-        );
-        assert_dropped_after(&mut outcomes, LogTime(30_000));
-    }
-
-    #[test]
-    fn record_size_matches_reservation() {
-        assert_eq!(record_bytes(0), RECORD_BYTES + ITEM_BYTES);
-        assert_eq!(record_bytes(3), RECORD_BYTES + 7 * ITEM_BYTES);
-        for participants in [0, 1, 3] {
-            let outcomes = committed(true, participants);
-            assert_eq!(outcomes.bytes(), record_bytes(usize::from(participants)));
-        }
-    }
-
-    #[test]
-    fn lifetime_determines_the_share_of_the_reserve() {
-        let outcomes = committed(true, 0);
-        let left = 10_000 - outcomes.bytes();
-        for (lifetime, reserve) in [
-            (Lifetime::Retained, 0),
-            (Lifetime::AbortedById, OUTCOME_RESERVE_BYTES / 4),
-            (Lifetime::Short, OUTCOME_RESERVE_BYTES),
-        ] {
-            assert!(outcomes.has_room(left + reserve, lifetime));
-            assert!(!outcomes.has_room(left + reserve + 1, lifetime));
-        }
-    }
-
-    #[test]
-    fn expiry_respects_its_limit() {
-        let mut outcomes = outcomes();
-        for id in 0..5 {
-            outcomes.record_abort(TransactionId(id), None, false, EXPIRES, LogTime(0));
-        }
-        outcomes.remove_expired(LogTime(u64::MAX), 3);
-        assert_eq!(outcomes.bytes(), 2 * RECORD_BYTES);
-        assert_eq!(
-            outcomes.status(TransactionId(3)),
-            Some(TransactionStatus::AbortedById)
-        );
-        assert_eq!(outcomes.status(TransactionId(2)), None);
-    }
-}
+mod tests;

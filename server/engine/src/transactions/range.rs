@@ -6,8 +6,11 @@
 //!
 //! A shard returns up to about twice its share of a page. The merged page ends at the first key after which any shard
 //! has withheld keys.
+//!
+//! Most of these rows are spare if the values are large. So a reader without locks asks for *outlines*, which lack the
+//! large values. It merges them by the sizes, and then fetches only the values of the page.
 
-use std::num::NonZeroU16;
+use std::{cmp::Ordering, collections::BTreeMap, num::NonZeroU16};
 
 use serde::{Deserialize, Serialize};
 use trandb_common::{
@@ -23,7 +26,10 @@ use crate::{FailedPredicate, VersionedValue};
 pub(crate) const ITEM_BYTES: u64 = 64;
 
 /// The size of the largest page, in bytes. Any one entry fits.
-const PAGE_BYTES_MAX: u64 = (VALUE_BYTES_MAX + KEY_BYTES_MAX) as u64 + ITEM_BYTES;
+pub(crate) const PAGE_BYTES_MAX: u64 = (VALUE_BYTES_MAX + KEY_BYTES_MAX) as u64 + ITEM_BYTES;
+
+/// The largest value that an outline has, in bytes.
+pub(crate) const OUTLINED_VALUE_BYTES_MAX: usize = 4 * 1024;
 
 /// The keys that a shard returns beyond twice its share of a page, so that small pages are full too.
 const PAGE_SLACK_KEYS: usize = 16;
@@ -68,6 +74,28 @@ pub struct RangePart {
     pub rows: Vec<RangeRow>,
     /// Whether the shard has withheld further entries of a page.
     pub has_more: bool,
+}
+
+/// The sizes of the values that outlines lack, by key. Their rows have an empty value instead.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Withheld(pub(crate) BTreeMap<Key, u64>);
+
+impl Withheld {
+    /// Adds the sizes of another shard.
+    pub fn add(&mut self, other: Self) {
+        self.0.extend(other.0);
+    }
+
+    /// Whether `row` lacks its value.
+    pub fn lacks(&self, row: &RangeRow) -> bool {
+        row.found.value.is_empty() && self.0.contains_key(&row.key)
+    }
+
+    /// The size of `row` with its value, in bytes.
+    pub(crate) fn row_bytes(&self, row: &RangeRow) -> u64 {
+        let value = self.0.get(&row.key).copied();
+        row_bytes(row.key.as_bytes(), &[]) + value.unwrap_or(row.found.value.len() as u64)
+    }
 }
 
 /// The result of reading a range.
@@ -170,6 +198,23 @@ pub(crate) fn read_bytes(predicates: &Predicates, sums: &[RangeSum]) -> u64 {
     predicates.range_reads.iter().zip(sums).map(bytes).sum()
 }
 
+/// The size of the rows of `parts` that are within the limit of `read`, in bytes; `None` if it has no limit.
+pub(crate) fn first_rows_bytes<'a>(
+    read: &RangeRead,
+    parts: impl Iterator<Item = &'a RangePart>,
+) -> Option<u64> {
+    let limit = read.limit?;
+    let mut rows: Vec<_> = parts.flat_map(|part| &part.rows).collect();
+    rows.sort_by(|one, other| order(read, one, other));
+    let bytes = |row: &&RangeRow| row_bytes(row.key.as_bytes(), row.found.value.as_bytes());
+    Some(rows.iter().take(limit).map(bytes).sum())
+}
+
+fn order(read: &RangeRead, one: &RangeRow, other: &RangeRow) -> Ordering {
+    let order = one.key.cmp(&other.key);
+    if read.reverse { order.reverse() } else { order }
+}
+
 /// The size of the keys that are deleted with these sums, in bytes.
 pub(crate) fn deleted_bytes(predicates: &Predicates, sums: &[RangeSum]) -> u64 {
     let others = predicates.range_checks.len() + predicates.range_reads.len();
@@ -177,7 +222,11 @@ pub(crate) fn deleted_bytes(predicates: &Predicates, sums: &[RangeSum]) -> u64 {
 }
 
 /// Combines the parts of all shards.
-pub(crate) fn merge(predicates: &Predicates, shards: Vec<Vec<RangePart>>) -> RangeResults {
+pub(crate) fn merge(
+    predicates: &Predicates,
+    shards: Vec<Vec<RangePart>>,
+    withheld: &Withheld,
+) -> RangeResults {
     let checks = predicates.range_checks.len();
     let mut shards: Vec<_> = shards
         .into_iter()
@@ -185,15 +234,17 @@ pub(crate) fn merge(predicates: &Predicates, shards: Vec<Vec<RangePart>>) -> Ran
         .collect();
     let mut next_range = || -> Vec<_> { shards.iter_mut().filter_map(Iterator::next).collect() };
     let pages = predicates.range_reads.iter();
-    let pages = pages.map(|read| Page::merge(read, next_range())).collect();
+    let pages = pages
+        .map(|read| Page::merge(read, next_range(), withheld))
+        .collect();
     let count = |_| next_range().iter().map(|part| part.sum.count).sum();
     let deleted = predicates.range_deletes.iter().map(count).collect();
     RangeResults { pages, deleted }
 }
 
 impl Page {
-    /// Combines the parts that all shards have returned for `read`.
-    pub fn merge(read: &RangeRead, parts: Vec<RangePart>) -> Self {
+    /// Combines the parts or the outlines that all shards have returned for `read`.
+    pub fn merge(read: &RangeRead, parts: Vec<RangePart>, withheld: &Withheld) -> Self {
         // Each row, and whether its shard has withheld keys after it.
         let mut all = Vec::new();
         for part in parts {
@@ -201,13 +252,10 @@ impl Page {
             let rows = part.rows.into_iter().zip(1..);
             all.extend(rows.map(|(row, number)| (row, Some(number) == last_of_more)));
         }
-        all.sort_by(|(one, _), (other, _)| match one.key.cmp(&other.key) {
-            order if read.reverse => order.reverse(),
-            order => order,
-        });
+        all.sort_by(|(one, _), (other, _)| order(read, one, other));
         let (mut rows, mut bytes, mut has_more) = (Vec::with_capacity(all.len()), 0, false);
         for (row, precedes_withheld) in all {
-            bytes += row_bytes(row.key.as_bytes(), row.found.value.as_bytes());
+            bytes += withheld.row_bytes(&row);
             if read.limit.is_some() && bytes > PAGE_BYTES_MAX {
                 has_more = true;
                 break;

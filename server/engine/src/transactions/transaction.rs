@@ -42,7 +42,7 @@
 //! have the same bytes. The hash must be cryptographic: a collision would report "committed" for a
 //! body that never ran. SHA-256 (FIPS 180-4) is available to every client.
 
-use std::{collections::BTreeMap, fmt, sync::Arc};
+use std::{borrow::Cow, collections::BTreeMap, fmt, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -79,6 +79,7 @@ pub struct ValidTransaction {
     /// `None` if there are none.
     predicates: Option<Arc<Predicates>>,
     retains_results: bool,
+    notes_outcome: bool,
     has_highest_home: bool,
 }
 
@@ -106,6 +107,7 @@ impl ValidTransaction {
             operations: Arc::new(operations),
             predicates: (!predicates.is_empty()).then(|| Arc::new(predicates)),
             retains_results: false,
+            notes_outcome: false,
             has_highest_home: false,
         })
     }
@@ -126,6 +128,7 @@ impl ValidTransaction {
             operations: Arc::new(operations),
             predicates: None,
             retains_results: false,
+            notes_outcome: false,
             has_highest_home: false,
         })
     }
@@ -138,6 +141,20 @@ impl ValidTransaction {
             retains_results: self.has_results(),
             ..self
         }
+    }
+
+    /// Makes the home retain an [`OutcomeNote`](crate::OutcomeNote) with a retained outcome. It needs shards that know
+    /// [`Command::Noted`](crate::Command::Noted), and does not change the digest.
+    #[must_use]
+    pub fn noting_outcome(self) -> Self {
+        Self {
+            notes_outcome: true,
+            ..self
+        }
+    }
+
+    pub(crate) fn notes_outcome(&self) -> bool {
+        self.notes_outcome
     }
 
     /// Makes the highest shard the home, so that the `Commit` may wait at its [gate](crate::Gate). Only for a
@@ -201,9 +218,14 @@ impl ValidTransaction {
             let highest = self.keys().map(|key| route(key, shards)).max();
             return highest.expect("a body without ranges has a key");
         }
+        route(&self.home_key(), shards)
+    }
+
+    /// The key that determines the [home](Self::home) of a transaction with a client's id.
+    pub fn home_key(&self) -> Cow<'_, Key> {
         match &self.predicates {
-            Some(predicates) => route(&predicates.home(&self.operations), shards),
-            None => route(self.operations.home().expect("a body is not empty"), shards),
+            Some(predicates) => Cow::Owned(predicates.home(&self.operations)),
+            None => Cow::Borrowed(self.operations.home().expect("a body is not empty")),
         }
     }
 

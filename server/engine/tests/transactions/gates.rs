@@ -6,7 +6,7 @@ use std::{num::NonZeroU16, sync::Arc, time::Duration};
 use trandb_engine::{
     AttemptId, Batch, Command, Commit, Decision, Decisions, Digest, Finalize, Gate, GateRequest,
     LockMode, LogTime, Mutation, OptimisticRead, Prepare, Proposal, QueryReply, Shard, ShardId,
-    Ticket, TransactionId, TransactionOps, TransactionOutcome, Update, Verdict, Waiter,
+    Ticket, TransactionId, TransactionOps, TransactionOutcome, Update, Verdict, Waiter, Withheld,
 };
 
 use super::{
@@ -128,7 +128,9 @@ impl Leader {
             .shard
             .query_after(&read.observe(self.now)[0].1, &self.decisions)
         {
-            QueryReply::Observe(Ok(seen)) => Some(read.outcome(vec![seen], Vec::new())),
+            QueryReply::Observe(Ok(seen)) => {
+                Some(read.outcome(vec![seen], Vec::new(), &Withheld::default()))
+            }
             reply => {
                 assert!(reply.is_locked(), "{reply:?}");
                 None

@@ -6,7 +6,7 @@ use trandb_common::Key;
 use trandb_engine::{
     Command, Condition, LogTime, Mutation, Observation, OptimisticRead, Query, QueryReply,
     RangeResults, Shard, ShardId, SnapshotRestorer, TimedWrite, TransactionOps, TransactionOutcome,
-    Unsettled, ValidTransaction, route,
+    Unsettled, ValidTransaction, Withheld, route,
 };
 
 use super::{
@@ -70,7 +70,10 @@ impl Reader {
     }
 
     fn outcome(&self) -> Option<TransactionOutcome> {
-        let outcome = || self.read.outcome(self.observations.clone(), Vec::new());
+        let outcome = || {
+            self.read
+                .outcome(self.observations.clone(), Vec::new(), &Withheld::default())
+        };
         self.queries.is_empty().then(outcome)
     }
 }

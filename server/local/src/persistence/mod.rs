@@ -82,8 +82,8 @@ thread_local!(static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new())
 /// Space for the record of the shard's log time, which may precede a command. In bytes.
 const CLOCK_RECORD_BYTES: usize = 32;
 
-/// Space for the stamp that a command may get. In bytes.
-const STAMP_BYTES: usize = 11;
+/// Space for the stamp and the room for outcomes that a command may get. In bytes.
+const WRAPPER_BYTES: usize = 14;
 
 impl ShardLog {
     /// Creates the log of shards in `journal`, which has these options.
@@ -107,7 +107,7 @@ impl ShardLog {
         let left = self.segment_bytes / reserve_divisor(&self.journal, command)?;
         let record = Record::Command(command).encoded_len();
         Ok((
-            CLOCK_RECORD_BYTES + STAMP_BYTES + record,
+            CLOCK_RECORD_BYTES + WRAPPER_BYTES + record,
             usize::try_from(left).unwrap_or(usize::MAX),
         ))
     }

@@ -8,14 +8,12 @@ use tokio::{
     time::sleep,
 };
 use tracing::{debug, warn};
+use trandb_database::memory::MemoryBudget;
 use trandb_engine::SnapshotCursor;
 use trandb_storage::{JournalDriver, Position, SnapshotError, StreamId};
 
 use super::{CLOCK_RECORD_BYTES, ShardLog};
-use crate::{
-    MemoryBudget,
-    slot::{Slot, SlotState},
-};
+use crate::slot::{Slot, SlotState};
 
 /// The size of a chunk, in bytes. Writes of the shard wait while one is copied, about 0.1 ms.
 const CHUNK_BYTES: usize = 64 * 1024;
@@ -40,8 +38,7 @@ impl SnapshotTask {
         log: ShardLog,
     ) -> Self {
         let budget = Arc::clone(&memory);
-        log.journal
-            .hold_reserve(move || budget.used() + budget.change_logs.in_snapshots());
+        log.journal.hold_reserve(move || budget.snapshot_bytes());
         Self {
             slots,
             shard_count,
@@ -118,9 +115,9 @@ impl SnapshotTask {
     /// Changes a shard under its lock, and counts the memory.
     async fn change<T>(&self, slot: &Slot, change: impl FnOnce(&mut SlotState) -> T) -> T {
         let mut state = slot.state.write().await;
-        let before = state.shard.bytes();
+        let before = state.shard.memory_use();
         let changed = change(&mut state);
-        self.memory.adjust(before, state.shard.bytes());
+        self.memory.record(before, state.shard.memory_use());
         changed
     }
 

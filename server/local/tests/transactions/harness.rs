@@ -64,7 +64,7 @@ pub(crate) struct CommandFaults {
 }
 
 fn step(command: &Command) -> Option<Step> {
-    Some(match command {
+    Some(match command.unstamped() {
         Command::Prepare(_) => Step::Prepare,
         Command::Commit(_) => Step::Commit,
         Command::Resolve(_) => Step::Resolve,

@@ -57,6 +57,8 @@ function resourcesOf(scrape) {
   const diskUsed = get("disk_size_bytes") - get("disk_free_bytes");
   return [
     ["Memory", get("stored_bytes"), get("stored_max_bytes"), formatBytes, "Delete keys, or raise `--memory-limit`."],
+    ["Outcomes", get("outcomes_bytes"), get("outcomes_max_bytes"), formatBytes, "Acknowledge outcomes, or raise `--memory-limit`."],
+    ["Old values", get("old_values_bytes"), get("old_values_max_bytes"), formatBytes, "Close snapshots: see `trandb snapshot list`."],
     ["Disk", diskUsed, get("disk_size_bytes"), formatBytes, "Free space on the disk of `--data-dir`."],
     ["Connections", get("connections"), get("connections_max"), formatCount, "Reuse connections, or raise `--connections-max`."],
     ["Bodies in flight", get("in_flight_bytes"), get("in_flight_max_bytes"), formatBytes, "Raise `--in-flight-limit`."],
@@ -98,7 +100,7 @@ function* clusterFindings(cluster, shards) {
   // The findings of this node name its own disk and memory.
   const me = cluster.members.find(({ node }) => node === cluster.node)?.name;
   for (const { member, kind, detail, remedy } of cluster.problems ?? []) {
-    if (member !== me || kind === "shards_declined") yield finding("problem", `Node ${visible(member)}: ${detail}.`, remedy);
+    if (member !== me || ["shards_declined", "resharding_stalled"].includes(kind)) yield finding("problem", `Node ${visible(member)}: ${detail}.`, remedy);
   }
   const removed = (cluster.removed ?? []).filter(({ holds }) => holds > 0).map(({ name }) => visible(name));
   if (removed.length > 0) {

@@ -8,7 +8,9 @@ use std::{
 };
 
 use self::shared::Shared;
-use crate::{DataDir, DiskFull, JournalFailed, OpenError, Position, SnapshotError, StreamId};
+use crate::{
+    DataDir, DiskFull, JournalFailed, OpenError, Position, SnapshotError, SnapshotReader, StreamId,
+};
 
 mod calls;
 mod format;
@@ -288,6 +290,16 @@ impl Journal {
         position: Position,
     ) -> Result<SnapshotWriter, SnapshotError> {
         SnapshotWriter::create(Arc::clone(&self.shared), stream, position)
+    }
+
+    /// Opens the finished snapshot of `stream` at `position`. The caller must not replace it meanwhile. Blocks for the
+    /// disk.
+    pub fn read_snapshot(
+        &self,
+        stream: StreamId,
+        position: Position,
+    ) -> Result<SnapshotReader, OpenError> {
+        SnapshotReader::open(self.shared.disk(), stream, position.0)
     }
 
     /// Returns the directory.

@@ -231,6 +231,25 @@ pub(crate) async fn recover(context: &Context, recover: &Recover) -> Result<(), 
     output.finish()
 }
 
+/// Prints `rows` as a table, or as one line of JSON each. The columns `numbers` are aligned to the right.
+pub(crate) fn print_rows<T: serde::Serialize, const N: usize>(
+    context: &Context,
+    head: [&str; N],
+    numbers: &[usize],
+    rows: &[T],
+    cells: impl Fn(&T) -> [String; N],
+) -> Result<(), Failure> {
+    let mut output = Output::stdout();
+    if context.json {
+        for row in rows {
+            output.write(&as_json(row)?)?;
+        }
+    } else {
+        output.write(table(head, numbers, rows.iter().map(cells)).as_bytes())?;
+    }
+    output.finish()
+}
+
 pub(crate) fn done(context: &Context, text: &str) -> Result<(), Failure> {
     let mut output = Output::stdout();
     if context.json {

@@ -59,6 +59,22 @@ const MEMORY_FULL: Check = Check::problem(
     "memory_nearly_full",
     "Writes fail at the limit. Delete keys, or raise --memory-limit.",
 );
+const OUTCOMES_FULL: Check = Check::problem(
+    "outcomes_nearly_full",
+    "Writes with an id fail when it is full. Make clients acknowledge their outcomes, or raise --memory-limit.",
+);
+const OLD_VALUES_FULL: Check = Check::warning(
+    "old_values_nearly_full",
+    "The oldest snapshot is lost when it is full. Find unused ones with `trandb snapshot list`, and close them.",
+);
+const IN_FLIGHT_FULL: Check = Check::warning(
+    "in_flight_nearly_full",
+    "Requests fail when it is full. Look for clients that read slowly, or raise --in-flight-limit.",
+);
+const RESHARDING_STALLED: Check = Check::problem(
+    "resharding_stalled",
+    "`trandb cluster status` names the command that helps.",
+);
 const DISK_STALLED: Check = Check::problem("disk_stalled", "Check the disk of --data-dir.");
 const DISK_FULL: Check = Check::problem(
     "disk_full",
@@ -158,10 +174,12 @@ fn node_problems(survey: &Survey, report: &mut Report) {
         let check = match kind {
             "shards_declined" => SHARDS_DECLINED,
             "removed_voter_down" => REMOVED_VOTER_DOWN,
+            "resharding_stalled" => RESHARDING_STALLED,
             _ if survey.nodes.iter().any(|node| node.name == *member) => continue,
             "disk_stalled" => DISK_STALLED,
             "disk_full" => DISK_FULL,
             "memory_full" => MEMORY_FULL,
+            "outcomes_full" => OUTCOMES_FULL,
             _ => continue,
         };
         report.add_at(member, check, detail.clone());
@@ -288,6 +306,36 @@ fn capacity(node: &Node, report: &mut Report) {
             HumanBytes(limit)
         );
         report.add_at(&node.name, MEMORY_FULL, detail);
+    }
+    for (check, what, used, limit) in [
+        (
+            OUTCOMES_FULL,
+            "outcomes",
+            "outcomes_bytes",
+            "outcomes_max_bytes",
+        ),
+        (
+            OLD_VALUES_FULL,
+            "old values",
+            "old_values_bytes",
+            "old_values_max_bytes",
+        ),
+        (
+            IN_FLIGHT_FULL,
+            "bodies in flight",
+            "in_flight_bytes",
+            "in_flight_max_bytes",
+        ),
+    ] {
+        let (used, limit) = (get(used), get(limit));
+        if is_full(used, limit) {
+            let detail = format!(
+                "{what} take {} of their budget of {}",
+                HumanBytes(used),
+                HumanBytes(limit)
+            );
+            report.add_at(&node.name, check, detail);
+        }
     }
     let (free, size) = (get("disk_free_bytes"), get("disk_size_bytes"));
     if get("disk_stalled") > 0 {

@@ -180,9 +180,10 @@ fn understand(text: &str) -> Result<(Option<TransactionId>, Body), Failure> {
             "`timeout_ms` is not read from the JSON: use --timeout".to_owned(),
         ));
     }
-    if !request.acknowledged.is_empty() {
+    if !(request.acknowledged.is_empty() && request.receipts.is_empty()) {
         return Err(refused(
-            "`acknowledged` does not apply to a single transaction: omit it".to_owned(),
+            "`acknowledged` and `receipts` do not apply to a single transaction: omit them"
+                .to_owned(),
         ));
     }
     let body = request

@@ -327,6 +327,13 @@ impl<S: StateMachine> RaftGroup<S> {
             .ok()
     }
 
+    /// Like [`read_with`](Group::read_with), unless the state is [hollow](StateMachine::skim_if_short_of_memory). A reader
+    /// without a barrier needs that.
+    pub(crate) fn read_if_whole<R>(&self, read: impl FnOnce(&S) -> R) -> Option<R> {
+        let machine = &self.inner.state_machine;
+        machine.with(|applied| (!applied.is_hollow).then(|| read(&applied.state)))
+    }
+
     /// Changes the state without the group's knowledge.
     #[cfg(test)]
     pub(crate) fn tamper(&self, change: impl FnOnce(&mut S)) {

@@ -1,7 +1,8 @@
 //! Receives a snapshot in chunks and installs it.
 //!
 //! With a data directory each chunk is written to a snapshot file as it arrives, so that the
-//! installation waits for a single sync.
+//! installation waits for a single sync. A node that lacks the memory for both states keeps only that file. It drops the
+//! old state at the installation, and then reads the new one.
 
 use std::{sync::Arc, time::Duration};
 
@@ -36,6 +37,8 @@ pub(super) struct IncomingSnapshot<S: StateMachine> {
     meta: SnapshotMeta,
     restorer: S::Restorer,
     file: Option<SnapshotFile>,
+    /// Whether only the file has the whole state.
+    is_skimming: bool,
     /// The number of the next chunk.
     next_chunk: u64,
     /// The arrival time of the last chunk.
@@ -61,8 +64,11 @@ impl<S: StateMachine> IncomingSnapshot<S> {
         Some(Self {
             vote: header.vote,
             meta: header.meta.clone(),
-            restorer: S::Restorer::default(),
+            restorer: inner
+                .state_machine
+                .with(|applied| applied.state.begin_restore()),
             file,
+            is_skimming: false,
             next_chunk: 0,
             last_chunk_at: Instant::now(),
             _permit: permit,
@@ -73,6 +79,7 @@ impl<S: StateMachine> IncomingSnapshot<S> {
     fn add_chunk(&mut self, chunk: &[u8]) -> Result<Option<S>, String> {
         if let Some(file) = &mut self.file {
             file.write_chunk(chunk).map_err(|error| error.to_string())?;
+            self.is_skimming |= S::skim_if_short_of_memory(&mut self.restorer);
         }
         S::restore_chunk(&mut self.restorer, chunk).map_err(|error| error.to_string())
     }
@@ -129,6 +136,7 @@ pub(super) async fn receive_chunk<S: StateMachine>(
         snapshot: Some(ReceivedState {
             state: Box::new(state),
             file: receiving.file.take().map(Box::new),
+            is_hollow: receiving.is_skimming,
         }),
     };
     let response = install_snapshot(inner, header.vote, snapshot).await?;

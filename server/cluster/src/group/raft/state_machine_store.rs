@@ -42,6 +42,8 @@ pub(super) struct ReceivedState<S> {
     pub(super) state: Box<S>,
     /// Its copy on disk, which becomes valid when the state is installed.
     pub(super) file: Option<Box<SnapshotFile>>,
+    /// Whether the state is [hollow](StateMachine::skim_if_short_of_memory). Only the file has all of it then.
+    pub(super) is_hollow: bool,
 }
 
 /// The state with its position in the log.
@@ -53,6 +55,8 @@ pub(super) struct AppliedState<S> {
     pub(super) membership: StoredMembership,
     pub(super) fingerprints: FingerprintHistory,
     pub(super) state: S,
+    /// Whether `state` only stands in for one that is being restored. It belongs to no position in the log.
+    pub(super) is_hollow: bool,
 }
 
 impl<S: StateMachine> AppliedState<S> {
@@ -97,6 +101,7 @@ impl<S: StateMachine> StateMachineStore<S> {
             membership: StoredMembership::default(),
             fingerprints: FingerprintHistory::default(),
             state,
+            is_hollow: false,
         };
         Self {
             applied: Arc::new(RwLock::new(applied)),
@@ -175,7 +180,31 @@ impl<S: StateMachine> StateMachineStore<S> {
 
     /// Begins a snapshot of the current state and returns it with its metadata.
     pub(super) fn begin_snapshot(&self) -> Result<(SnapshotMeta, S::Snapshot), io::Error> {
-        self.update(|applied| (snapshot_meta(applied), applied.state.begin_snapshot()))
+        let begun = self.update(|applied| {
+            (!applied.is_hollow).then(|| (snapshot_meta(applied), applied.state.begin_snapshot()))
+        });
+        begun?.ok_or_else(|| io::Error::other("this replica is installing a snapshot"))
+    }
+
+    /// Replaces the state by one at the position `meta`, or by a hollow one without a position.
+    async fn replace_state(
+        &self,
+        mut state: S,
+        meta: Option<&SnapshotMeta>,
+    ) -> Result<(), io::Error> {
+        let old = self.update(|applied| {
+            state.inherit_local_state(&applied.state);
+            applied.is_hollow = meta.is_none();
+            if let Some(meta) = meta {
+                applied.last_applied = meta.last_log_id;
+                applied.membership = meta.last_membership.clone();
+            }
+            applied.fingerprints = FingerprintHistory::default();
+            std::mem::replace(&mut applied.state, state)
+        })?;
+        // Dropping millions of entries takes a while.
+        run_blocking(move || drop(old)).await;
+        Ok(())
     }
 
     /// Rejects all further updates by this replica, including those in progress.
@@ -251,24 +280,26 @@ impl<S: StateMachine> RaftStateMachine<TypeConfig<S>> for StateMachineStore<S> {
         meta: &SnapshotMeta,
         snapshot: Option<ReceivedState<S>>,
     ) -> Result<(), io::Error> {
-        let ReceivedState { state, file } =
-            snapshot.ok_or_else(|| io::Error::other("a snapshot without its state"))?;
-        // Held until the state is replaced, so that no snapshot of the old one follows on disk.
+        let ReceivedState {
+            state,
+            file,
+            is_hollow,
+        } = snapshot.ok_or_else(|| io::Error::other("a snapshot without its state"))?;
+        let name = file.as_ref().filter(|_| is_hollow).map(|file| file.name());
+        // Held until the state is replaced, so that no snapshot of the old one follows on disk. A shutdown waits for
+        // it, so no recovery takes over a hollow state.
         let _lock = match file {
             Some(file) => Some(file.finish().await.map_err(io::Error::other)?),
             None => None,
         };
-        let old = self.update(|applied| {
-            let mut state = *state;
-            state.inherit_local_state(&applied.state);
-            applied.last_applied = meta.last_log_id;
-            applied.membership = meta.last_membership.clone();
-            applied.fingerprints = FingerprintHistory::default();
-            std::mem::replace(&mut applied.state, state)
-        })?;
-        // Dropping millions of entries takes a while.
-        run_blocking(move || drop(old)).await;
-        Ok(())
+        let mut state = *state;
+        if let Some(name) = name {
+            // The old state goes before the new one takes its memory.
+            self.replace_state(state, None).await?;
+            let restorer = self.with(|applied| applied.state.begin_restore());
+            state = run_blocking(move || name.restore(restorer)).await?;
+        }
+        self.replace_state(state, Some(meta)).await
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<S>>, io::Error> {

@@ -5,20 +5,21 @@ use std::sync::Arc;
 use trandb_engine::ShardId;
 use trandb_storage::{DiskState, Journal};
 
-use super::memory::LocalMemory;
+use super::{memory::LocalMemory, standstill::Standstill};
 use crate::{
     cluster_map::ClusterMap,
     group::{Group as _, RaftGroup, Role},
     node::replicas::{groups::Groups, incoming_shards::IncomingShards},
-    node_health::{DiskCondition, HealthReport, LedShard},
+    node_health::{DiskCondition, HealthReport, LedShard, Obstacles},
 };
 
-/// The disk and the memory of this node.
+/// The disk and the memory of this node, and the split that it drives.
 pub(crate) struct LocalHealth {
     /// `None` without a data directory.
     pub(crate) journal: Option<Arc<Journal>>,
     pub(crate) memory: Arc<LocalMemory>,
     pub(crate) incoming: IncomingShards,
+    pub(crate) resharding: Standstill,
 }
 
 impl LocalHealth {
@@ -72,6 +73,10 @@ impl LocalHealth {
             is_memory_full: self.memory.usage().is_full(),
             leads: leads.collect(),
             declined: self.incoming.declined(),
+            obstacles: Obstacles {
+                has_full_outcomes: self.memory.budget.report().has_full_outcomes(),
+                split: self.resharding.obstacle(),
+            },
         }
     }
 }

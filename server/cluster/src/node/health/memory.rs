@@ -3,43 +3,30 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
-        Mutex, PoisonError,
+        Arc, Mutex, PoisonError,
         atomic::{AtomicU64, Ordering},
     },
 };
 
-use trandb_database::change_log_bytes::ChangeLogBytes;
+use trandb_database::memory::MemoryBudget;
 
 use crate::{ids::NodeId, node_health::MemoryUsage};
 
 /// The memory of this node.
 #[derive(Debug)]
 pub(crate) struct LocalMemory {
-    limit: u64,
-    /// Bytes used by all shards.
-    used: AtomicU64,
+    pub(crate) budget: Arc<MemoryBudget>,
     /// Bytes [reserved](crate::node::replicas::incoming_shards) for shards that move here.
     reserved: AtomicU64,
-    /// They do not count against the limit.
-    pub(crate) change_logs: ChangeLogBytes,
 }
 
 impl LocalMemory {
     /// Creates the account of a node with `limit` bytes, all of them free.
     pub(crate) fn new(limit: u64) -> Self {
         Self {
-            limit,
-            used: AtomicU64::new(0),
+            budget: Arc::new(MemoryBudget::new(limit)),
             reserved: AtomicU64::new(0),
-            change_logs: ChangeLogBytes::default(),
         }
-    }
-
-    /// Records that a shard now uses `after` bytes instead of `before`.
-    pub(crate) fn adjust(&self, before: u64, after: u64) {
-        // The sum wraps around when `after` is smaller, which subtracts.
-        self.used
-            .fetch_add(after.wrapping_sub(before), Ordering::Relaxed);
     }
 
     pub(crate) fn set_reserved(&self, bytes: u64) {
@@ -48,13 +35,13 @@ impl LocalMemory {
 
     /// Bytes that the shards of this node hold.
     pub(crate) fn stored(&self) -> u64 {
-        self.used.load(Ordering::Relaxed)
+        self.budget.used()
     }
 
     /// Memory of this node's shards, the reserved part included.
     pub(crate) fn usage(&self) -> MemoryUsage {
         MemoryUsage {
-            limit: self.limit,
+            limit: self.budget.limit(),
             used: self.stored() + self.reserved.load(Ordering::Relaxed),
         }
     }

@@ -11,4 +11,5 @@ pub(super) mod peer_health;
 pub(super) mod prober;
 pub(super) mod problems;
 pub(super) mod report;
+pub(super) mod standstill;
 pub(super) mod status;

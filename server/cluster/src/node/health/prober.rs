@@ -98,8 +98,13 @@ impl Prober {
     }
 
     async fn probe(&self, targets: Vec<Address>) -> Vec<Probe> {
-        let request = if self.groups.map(ClusterMap::protocol) >= protocol::HEALTH_REPORTS {
-            let name = self.groups.info.name.clone();
+        let (version, name) = (
+            self.groups.map(ClusterMap::protocol),
+            self.groups.info.name.clone(),
+        );
+        let request = if version >= protocol::OBSTACLES {
+            BootstrapRequest::ProbeWithObstacles { name }
+        } else if version >= protocol::HEALTH_REPORTS {
             BootstrapRequest::Probe { name }
         } else {
             self.client.discover_request()
@@ -116,6 +121,13 @@ impl Prober {
                 Some(BootstrapResponse::Probed(response, report)) => {
                     (Some(*response), Some(report))
                 }
+                Some(BootstrapResponse::ProbedWithObstacles(response, report, obstacles)) => (
+                    Some(*response),
+                    Some(HealthReport {
+                        obstacles,
+                        ..report
+                    }),
+                ),
                 response => (response, None),
             };
             let health = member_health(self.me.cluster, response.as_ref());

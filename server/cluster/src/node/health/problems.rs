@@ -1,13 +1,14 @@
-//! Problems of single nodes that keep shards from taking writes, or from having all their replicas.
+//! Problems of single nodes that keep shards from taking writes, from having all their replicas, or from splitting.
 
 use std::fmt;
 
+use trandb_common::SnapshotId;
 use trandb_engine::ShardId;
 
 use crate::{
     cluster_map::ClusterMap,
     ids::NodeId,
-    node_health::{DiskCondition, HealthReport},
+    node_health::{DiskCondition, HealthReport, SplitObstacle},
 };
 
 /// A problem of one node.
@@ -32,6 +33,10 @@ pub enum ProblemKind {
     ShardsDeclined(Vec<ShardId>),
     /// It was removed, still has a vote, and does not respond.
     RemovedVoterDown,
+    /// Its budget for outcomes is full.
+    OutcomesFull,
+    /// The split that it drives does not advance.
+    ReshardingStalled(SplitObstacle),
 }
 
 impl ProblemKind {
@@ -43,6 +48,8 @@ impl ProblemKind {
             Self::MemoryFull => "memory_full",
             Self::ShardsDeclined(_) => "shards_declined",
             Self::RemovedVoterDown => "removed_voter_down",
+            Self::OutcomesFull => "outcomes_full",
+            Self::ReshardingStalled(_) => "resharding_stalled",
         }
     }
 
@@ -55,6 +62,25 @@ impl ProblemKind {
             Self::ShardsDeclined(_) => "Add a node, raise --memory-limit, or delete keys.",
             Self::RemovedVoterDown => {
                 "Start it again if a shard has no leader. If it is gone for good: `trandb cluster recover --help`."
+            }
+            Self::OutcomesFull => {
+                "Make clients acknowledge their outcomes, or raise --memory-limit."
+            }
+            Self::ReshardingStalled(SplitObstacle::Unavailable(_)) => {
+                "Start the missing nodes. If they are gone for good: `trandb cluster recover --help`. A new shard \
+                 has no keys yet, so --allow-empty loses nothing there."
+            }
+            Self::ReshardingStalled(SplitObstacle::LacksVoters(_)) => {
+                "Start the missing nodes, or remove them."
+            }
+            Self::ReshardingStalled(SplitObstacle::Reader(_)) => {
+                "Wait up to ten minutes, or end it: `trandb snapshot list`, `trandb snapshot close ID`."
+            }
+            Self::ReshardingStalled(SplitObstacle::NoRoom(_)) => {
+                "Delete keys, raise --memory-limit, or free disk space."
+            }
+            Self::ReshardingStalled(SplitObstacle::Locked(_)) => {
+                "Look for transactions in doubt with `trandb doctor`, or lower the load."
             }
         }
     }
@@ -78,6 +104,30 @@ impl fmt::Display for ProblemKind {
             }
             Self::RemovedVoterDown => {
                 f.write_str("it was removed and does not respond, but still has a vote")
+            }
+            Self::OutcomesFull => f.write_str(
+                "its budget for outcomes is full, so its busiest shards refuse writes with an id",
+            ),
+            Self::ReshardingStalled(obstacle) => {
+                f.write_str("the resharding stands still, since ")?;
+                match obstacle {
+                    SplitObstacle::Unavailable(shard) => write!(f, "shard {shard} has no majority"),
+                    SplitObstacle::LacksVoters(shard) => {
+                        write!(f, "the new shard {shard} lacks replicas")
+                    }
+                    SplitObstacle::Reader(reader) => write!(
+                        f,
+                        "the snapshot or backup {} is older than the last split",
+                        SnapshotId::from(reader.0)
+                    ),
+                    SplitObstacle::NoRoom(shard) => write!(
+                        f,
+                        "a node lacks the memory or the disk space for the new shard {shard}"
+                    ),
+                    SplitObstacle::Locked(shard) => {
+                        write!(f, "keys of shard {shard} stay locked or busy")
+                    }
+                }
             }
         }
     }
@@ -103,7 +153,22 @@ pub(crate) fn reported_problems(report: &HealthReport) -> impl Iterator<Item = P
     };
     let memory = report.is_memory_full.then_some(ProblemKind::MemoryFull);
     let declined = (!report.declined.is_empty()).then(|| report.declined.clone());
-    [disk, memory, declined.map(ProblemKind::ShardsDeclined)]
-        .into_iter()
-        .flatten()
+    let outcomes = report
+        .obstacles
+        .has_full_outcomes
+        .then_some(ProblemKind::OutcomesFull);
+    let split = report
+        .obstacles
+        .split
+        .clone()
+        .map(ProblemKind::ReshardingStalled);
+    [
+        disk,
+        memory,
+        declined.map(ProblemKind::ShardsDeclined),
+        outcomes,
+        split,
+    ]
+    .into_iter()
+    .flatten()
 }

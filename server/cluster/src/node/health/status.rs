@@ -23,7 +23,7 @@ use crate::{
     group::{Group as _, RaftGroup, Role, StateMachine, Status},
     ids::{Epoch, GroupId, NodeId},
     node::replicas::{groups::Groups, replica::Replica, slot::ReplicaSlot},
-    node_health::HealthReport,
+    node_health::{HealthReport, SplitObstacle},
     peer::MemberId,
 };
 
@@ -121,15 +121,20 @@ impl StatusReporter {
     pub(crate) fn status(&self) -> NodeStatus {
         let peers = self.peer_health.borrow();
         let mut groups = self.group_statuses(&peers);
-        // The next child of a resharding serves nothing yet. Only a node that starts waits for its vote there.
+        // The next child of a resharding serves nothing yet. Only a node that starts waits for its vote there,
+        // unless the resharding stands still.
         let children = groups.split_off(
             groups
                 .len()
                 .min(1 + usize::from(self.groups.layout.get().count().get())),
         );
-        let has_children =
-            self.has_been_ready.load(Ordering::Relaxed) || children.iter().all(|child| child.ready);
         let own = self.local_health.report(&self.groups);
+        let mut reports = peers.reports.values().chain([&own]);
+        let has_children = self.has_been_ready.load(Ordering::Relaxed)
+            || children.iter().all(|child| child.ready)
+            || reports.any(|report| {
+                matches!(report.obstacles.split, Some(SplitObstacle::Unavailable(_)))
+            });
         let evicted = self.groups.eviction().is_some();
         let ready = !evicted
             && !self.local_health.is_stalled()

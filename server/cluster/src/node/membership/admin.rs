@@ -1,21 +1,22 @@
 //! Operator commands: any node accepts them and finds the leader that runs them.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     num::{NonZeroU8, NonZeroU16},
     sync::Arc,
     time::Duration,
 };
 
+use futures_util::future::join_all;
 use tokio::{
     sync::watch,
     time::{Instant, sleep},
 };
 use trandb_database::{
     cluster_admin::AdminError,
-    protocol::{REPLICA_CHANGES, SPLITS},
+    protocol::{OBSTACLES, REPLICA_CHANGES, SPLITS},
 };
-use trandb_engine::ShardId;
+use trandb_engine::{ShardId, Stamp};
 
 use super::admin_command::{AdminCommand, AdminReply};
 use crate::{
@@ -37,6 +38,9 @@ use crate::{
 
 /// Time between two checks whether another node leads.
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Time in which a member must respond, so that a new shard may count on it.
+const ROLL_CALL_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Runs operator commands, here or at the leader of the group that they concern.
 #[derive(Clone)]
@@ -118,10 +122,44 @@ impl Admin {
         let admission = &self.local_shards.admission;
         let mut memory = admission.peer_memory.all();
         memory.insert(self.groups.node, admission.local_memory.usage());
-        match find_short_of_memory(&map, count, &memory) {
-            Some(error) => AdminReply::Failed(error),
-            None => change_map(&self.groups, MapCommand::Reshard(count)).await,
+        if let Some(error) = find_short_of_memory(&map, count, &memory) {
+            return AdminReply::Failed(error);
         }
+        let change = match self.absent_members().await {
+            Some(absent) => MapCommand::ReshardWithout(count, absent),
+            None => MapCommand::Reshard(count),
+        };
+        change_map(&self.groups, change).await
+    }
+
+    /// Records the number of shards at the leader of the members group.
+    async fn record_shards(&self, count: NonZeroU16) -> AdminReply {
+        let change = match self.absent_members().await {
+            Some(absent) => MapCommand::RecordShardsWithout(count, absent),
+            None => MapCommand::RecordShards(count),
+        };
+        change_map(&self.groups, change).await
+    }
+
+    /// Finds the members that do not respond now; the failure detector knows of a death only seconds later. Returns
+    /// `None` if there are none, or if this node cannot tell the map of them.
+    async fn absent_members(&self) -> Option<BTreeSet<NodeId>> {
+        if self.groups.map(ClusterMap::protocol) < OBSTACLES
+            || !self.groups.members_group().is_leader()
+        {
+            return None;
+        }
+        let (others, deadline) = (
+            self.groups.other_members(),
+            Instant::now() + ROLL_CALL_TIMEOUT,
+        );
+        let calls = others.iter().map(async |to| {
+            let time: Option<Stamp> =
+                peer_request::send(&self.peers, to, &PeerRequest::Time, deadline).await;
+            time.is_none().then_some(to.node)
+        });
+        let absent: BTreeSet<_> = join_all(calls).await.into_iter().flatten().collect();
+        (!absent.is_empty()).then_some(absent)
     }
 
     /// Runs a command here, or at the leader that this node or another one names. Retries until the
@@ -176,9 +214,7 @@ impl Admin {
                 change_map(groups, MapCommand::SetReplicas(*replicas)).await
             }
             AdminCommand::Reshard(count) => self.set_shard_target(*count).await,
-            AdminCommand::RecordShards(count) => {
-                change_map(groups, MapCommand::RecordShards(*count)).await
-            }
+            AdminCommand::RecordShards(count) => self.record_shards(*count).await,
             AdminCommand::RecoverShard {
                 shard,
                 epoch,

@@ -48,6 +48,20 @@ impl BootstrapHandler {
                     None => response,
                 }
             }
+            BootstrapRequest::ProbeWithObstacles { name } => {
+                let response = self.discover(groups, &name, None);
+                match groups.map(|groups| self.health.report(groups)) {
+                    Some(report) => {
+                        let obstacles = report.obstacles.clone();
+                        BootstrapResponse::ProbedWithObstacles(
+                            Box::new(response),
+                            report,
+                            obstacles,
+                        )
+                    }
+                    None => response,
+                }
+            }
             BootstrapRequest::Pledge { to, plan } => {
                 let unreachable = self.client.unreachable_members(&plan.members).await;
                 if unreachable.is_empty() {

@@ -94,12 +94,19 @@ fn update_memory(
 
 #[cfg(test)]
 mod tests {
+    use trandb_engine::MemoryUse;
+
     use super::*;
+
+    fn store(memory: &LocalMemory, stored: u64) {
+        let none = MemoryUse::default();
+        memory.budget.record(none, MemoryUse { stored, ..none });
+    }
 
     #[tokio::test(start_paused = true)]
     async fn concurrent_moves_share_the_free_memory() {
         let (incoming, memory) = (IncomingShards::default(), LocalMemory::new(1_600));
-        memory.adjust(0, 500);
+        store(&memory, 500);
         let reserve = |shard, bytes| incoming.reserve((ShardId(shard), bytes), &memory, |_| 0);
         assert!(reserve(0, 700));
         assert!(!reserve(1, 501));
@@ -109,7 +116,7 @@ mod tests {
         assert!(reserve(0, 800), "the shard has grown during its move");
         assert_eq!(incoming.declined(), []);
 
-        memory.adjust(0, 800);
+        store(&memory, 800);
         incoming.release(&memory, |shard| if shard.0 == 0 { 800 } else { 0 });
         assert_eq!(memory.usage().used, 1_800);
         tokio::time::sleep(REQUEST_LIFETIME).await;

@@ -3,7 +3,10 @@
 use std::{num::NonZeroU16, sync::Arc};
 
 use tokio::sync::Notify;
-use trandb_engine::{Command, InvalidSnapshot, Reply, Shard, SnapshotCursor, SnapshotRestorer};
+use trandb_database::memory::CatchUpCharge;
+use trandb_engine::{
+    Command, InvalidSnapshot, MemoryUse, Reply, Shard, SnapshotCursor, SnapshotRestorer,
+};
 
 use super::{known_layout::KnownLayout, steady_clock::SteadyClock};
 use crate::{
@@ -34,6 +37,14 @@ struct ReplicaContext {
     writes: u64,
 }
 
+/// A replica that is being restored from a snapshot.
+#[derive(Default)]
+pub(crate) struct ReplicaRestorer {
+    shard: SnapshotRestorer,
+    /// `None` while a node starts.
+    charge: Option<CatchUpCharge>,
+}
+
 impl StateLifecycle<Replica> for ClusterConfig {
     fn empty(&self, epoch: Epoch) -> Replica {
         let versions = self.version_epoch_at(epoch);
@@ -57,8 +68,9 @@ impl StateLifecycle<Replica> for ClusterConfig {
 impl Replica {
     /// Makes the replica a part of its node, whose memory it counts against from now on.
     pub(crate) fn attach(&mut self, layout: Arc<KnownLayout>, memory: Arc<LocalMemory>) {
-        memory.adjust(0, self.shard.bytes());
-        memory.change_logs.adjust(0, self.shard.change_log_bytes());
+        memory
+            .budget
+            .record(MemoryUse::default(), self.shard.memory_use());
         self.context = Some(ReplicaContext {
             lock_released: Arc::default(),
             changes_logged: Arc::default(),
@@ -101,27 +113,23 @@ impl Replica {
 
     /// Changes the shard and accounts for the memory that this takes or frees.
     fn track_memory<R>(&mut self, change: impl FnOnce(&mut Shard) -> R) -> R {
-        let before = self.shard.bytes();
-        let logged = self.shard.change_log_bytes();
-        let changed = change(&mut self.shard);
-        if let Some(context) = &self.context {
-            context.memory.adjust(before, self.shard.bytes());
-            context
-                .memory
-                .change_logs
-                .adjust(logged, self.shard.change_log_bytes());
+        match &self.context {
+            Some(ReplicaContext { memory, layout, .. }) => {
+                memory
+                    .budget
+                    .track(&mut self.shard, layout.get().count(), change)
+            }
+            None => change(&mut self.shard),
         }
-        changed
     }
 
     /// Frees the memory of a stopped replica and wakes the requests that wait for its locks.
     pub(crate) fn close(&self) {
         if let Some(context) = &self.context {
-            context.memory.adjust(self.shard.bytes(), 0);
             context
                 .memory
-                .change_logs
-                .adjust(self.shard.change_log_bytes(), 0);
+                .budget
+                .record(self.shard.memory_use(), MemoryUse::default());
             context.lock_released.notify_waiters();
         }
     }
@@ -161,7 +169,7 @@ impl StateMachine for Replica {
     type Command = Command;
     type Reply = Reply;
     type Snapshot = SnapshotCursor;
-    type Restorer = SnapshotRestorer;
+    type Restorer = ReplicaRestorer;
     type InvalidSnapshot = InvalidSnapshot;
 
     fn apply(&mut self, command: &Command) -> Reply {
@@ -202,11 +210,10 @@ impl StateMachine for Replica {
         self.context.clone_from(&old.context);
         self.announce_share();
         if let Some(context) = &self.context {
-            context.memory.adjust(old.shard.bytes(), self.shard.bytes());
             context
                 .memory
-                .change_logs
-                .adjust(old.shard.change_log_bytes(), self.shard.change_log_bytes());
+                .budget
+                .record(old.shard.memory_use(), self.shard.memory_use());
             // The snapshot may contain finalized attempts that were never applied here.
             context.lock_released.notify_waiters();
         }
@@ -242,11 +249,36 @@ impl StateMachine for Replica {
         self.shard.next_chunk(snapshot, bytes)
     }
 
+    fn begin_restore(&self) -> ReplicaRestorer {
+        let budget = self
+            .context
+            .as_ref()
+            .map(|context| Arc::clone(&context.memory.budget));
+        ReplicaRestorer {
+            shard: SnapshotRestorer::default(),
+            charge: budget.map(CatchUpCharge::new),
+        }
+    }
+
+    fn skim_if_short_of_memory(restorer: &mut ReplicaRestorer) -> bool {
+        let is_short = restorer
+            .charge
+            .as_ref()
+            .is_some_and(|charge| !charge.fits());
+        if is_short {
+            restorer.shard.skim();
+        }
+        is_short
+    }
+
     fn restore_chunk(
-        restoring: &mut SnapshotRestorer,
+        restoring: &mut ReplicaRestorer,
         chunk: &[u8],
     ) -> Result<Option<Self>, InvalidSnapshot> {
-        let shard = restoring.add(chunk)?;
+        let shard = restoring.shard.add(chunk)?;
+        if let Some(charge) = &mut restoring.charge {
+            charge.set(restoring.shard.bytes());
+        }
         Ok(shard.map(|shard| Self {
             shard: shard.with_fingerprint(),
             steady_clock: SteadyClock::new(),
@@ -297,7 +329,7 @@ mod tests {
         let mut snapshot = replica.begin_snapshot();
         let chunk = replica.next_chunk(&mut snapshot, usize::MAX);
         let chunk = chunk.expect("a chunk");
-        let restored = Replica::restore_chunk(&mut SnapshotRestorer::default(), &chunk);
+        let restored = Replica::restore_chunk(&mut ReplicaRestorer::default(), &chunk);
         restored.expect("a snapshot").expect("all of it")
     }
 

@@ -217,12 +217,13 @@ impl LocalReplicas {
         let space = timeout_at(deadline, self.admission.reserve_disk(group, command)).await;
         let space = space.map_err(|_| RouteError::Failed(RequestError::Unavailable))?;
         let _space = space.map_err(|_| RouteError::Failed(RequestError::DiskFull))?;
+        let command = self.accounted(group, command.clone());
         let command = match group.read_with(|replica| replica.shard().change_log_end()) {
-            None => command.clone(),
+            None => command,
             Some(end) => {
                 // Watchers read the change log at their own nodes.
                 group.hurry();
-                Command::Stamped(self.clock.stamp_after(end), Box::new(command.clone()))
+                Command::Stamped(self.clock.stamp_after(end), Box::new(command))
             }
         };
         let command = match self.steady_time(group, &command, deadline).await? {
@@ -234,6 +235,18 @@ impl LocalReplicas {
             .in_span(Stage::Consensus)
             .await?;
         Ok(ShardResponse::Executed(reply))
+    }
+
+    /// Adds this node's room for outcomes to `command`, if it needs that.
+    fn accounted(&self, group: &RaftGroup<Replica>, command: Command) -> Command {
+        if !command.concerns_outcomes()
+            || self.groups.map(ClusterMap::protocol) < protocol::NODE_BUDGETS
+        {
+            return command;
+        }
+        let (budget, shards) = (&self.health.memory.budget, self.groups.layout.get().count());
+        let room = group.read_with(|replica| budget.outcome_room(replica.shard(), shards));
+        Command::Accounted(room, Box::new(command))
     }
 
     /// The steady time for `command`, if it needs one. A new leader first waits until it knows the end of its log.

@@ -116,7 +116,12 @@ pub(crate) fn may_share_batch(request: &ShardRequest) -> bool {
         return matches!(request, ShardRequest::Read(_));
     };
     let has_small_reply = match command.unstamped() {
-        _ if matches!(command, Command::Extended(one, _) if one.predicates.has_ranges()) => false,
+        _ if command
+            .extension()
+            .is_some_and(|one| one.predicates.has_ranges()) =>
+        {
+            false
+        }
         Command::Put { .. }
         | Command::Delete { .. }
         | Command::Finalize(_)

@@ -65,7 +65,7 @@ impl Router {
         inspect: impl FnOnce(&Shard, u64) -> R,
     ) -> Option<R> {
         let group = self.groups.replica(shard)?;
-        Some(group.read_with(|replica| inspect(replica.shard(), replica.writes())))
+        group.read_if_whole(|replica| inspect(replica.shard(), replica.writes()))
     }
 
     /// Reads `key` at `shard`. The read is linearizable.

@@ -7,7 +7,8 @@ use trandb_common::{Key, TransactionId, Value, limits::LIST_LIMIT_MAX, wire::Lis
 use trandb_database::protocol::{self, ProtocolVersion, operations_added_in};
 use trandb_engine::{
     AttemptId, BackupPage, Command, ListQuery, ListedEntry, LogTime, Query, QueryReply, ReadReply,
-    Reply, SessionQuery, Shard, TransactionStatus, Unresolved, Unsettled, ViewStep,
+    Reply, SessionQuery, Shard, SplitCommand, TransactionStatus, Unresolved, Unsettled, ViewRead,
+    ViewStep,
 };
 
 use crate::{
@@ -193,6 +194,21 @@ impl ShardRequest {
     /// The version of the protocol that has added this request; `None` if every version has it.
     pub(crate) fn added_in(&self) -> Option<ProtocolVersion> {
         match self {
+            Self::Execute(Command::Accounted(..) | Command::Noted(..))
+            | Self::ExecuteGated {
+                command: Command::Noted(..),
+                ..
+            } => Some(protocol::NODE_BUDGETS),
+            Self::Execute(Command::Split(step))
+                if matches!(**step, SplitCommand::ImportWithNotes(..)) =>
+            {
+                Some(protocol::NODE_BUDGETS)
+            }
+            Self::Execute(Command::View(view)) if matches!(view.step, ViewStep::Extend(_)) => {
+                Some(protocol::LISTED_HOLDERS)
+            }
+            Self::Query(query) if lists_holders(query) => Some(protocol::LISTED_HOLDERS),
+            Self::Query(query) if asks_for_outlines(query) => Some(protocol::OUTLINES),
             Self::ExecuteGated { .. } => Some(protocol::GATES),
             Self::Execute(Command::Backup(_)) | Self::BackupPage { .. } => Some(protocol::BACKUPS),
             Self::Execute(Command::Batch(_)) | Self::ReadBatch(_) => Some(protocol::BATCHES),
@@ -324,6 +340,7 @@ impl ShardResponse {
                 QueryReply::Blocker(Some(_))
                     | QueryReply::Observe(Err(Unsettled::Locked))
                     | QueryReply::ObserveRanges(Err(Unsettled::Locked))
+                    | QueryReply::OutlineRanges(Err(Unsettled::Locked), _)
             ),
             _ => false,
         }
@@ -360,6 +377,20 @@ impl ShardResponse {
                 }
             })),
         })
+    }
+}
+
+fn lists_holders(query: &Query) -> bool {
+    matches!(
+        query,
+        Query::Views | Query::Sessions(SessionQuery::Deadlines { .. } | SessionQuery::Sizes(_))
+    )
+}
+
+fn asks_for_outlines(query: &Query) -> bool {
+    match query {
+        Query::View(_, read) => matches!(**read, ViewRead::Outline(..)),
+        query => matches!(query, Query::OutlineRanges { .. }),
     }
 }
 

@@ -3,7 +3,8 @@
 //! Three loops run on every node, and each acts only on the replicas that it finds here:
 //!
 //! - `founding` starts the empty group of the next child.
-//! - `split_run` copies the moving keys of the next parent, and decides the split.
+//! - `split_run` copies the moving keys of the next parent once the `preconditions` hold, and decides the split. It
+//!   reports what it waits for.
 //! - `upkeep` tells the map and the shards of decided splits, and deletes the leftovers of parents.
 //!
 //! None of them has any state that must survive: a new leader begins a new run.
@@ -11,6 +12,7 @@
 //! Tests: `node/tests/resharding.rs`; the simulated clusters of `integration-tests`, with a crash after each step.
 
 mod founding;
+mod preconditions;
 mod split_run;
 mod upkeep;
 
@@ -21,6 +23,7 @@ use trandb_database::task;
 use trandb_engine::{Command, Reply, SplitCommand};
 
 use super::{
+    health::standstill::Standstill,
     membership::admin::Admin,
     replicas::{factory::ReplicaFactory, groups::Groups, replica::Replica},
     requests::{router::Router, shard_request::ShardResponse},
@@ -66,6 +69,10 @@ pub(super) fn spawn(
 }
 
 impl Resharder {
+    fn standstill(&self) -> &Standstill {
+        &self.admin.local_shards.health.resharding
+    }
+
     /// Waits for the next round. Returns `false` if the node stops.
     async fn next_round(&self, interval: Duration) -> bool {
         self.admin.local_shards.lifecycle.next_round(interval).await

@@ -4,14 +4,13 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 use trandb_database::shards::outcome_bytes;
-use trandb_engine::{
-    AttemptId, Command, Layout, Query, QueryReply, Reply, Split, SplitCommand, SplitPage,
-};
+use trandb_engine::{AttemptId, Command, Forget, Reply, Split, SplitCommand, SplitPage};
 
 use super::{COMMAND_TIMEOUT, POLL_INTERVAL, Resharder, give_way};
 use crate::{
-    group::RaftGroup,
+    group::{Group as _, RaftGroup},
     node::{replicas::replica::Replica, requests::shard_request::RequestError},
+    node_health::SplitObstacle,
 };
 
 /// The first and the longest wait of a freeze for the prepared transactions. Writers of the moving keys wait meanwhile.
@@ -57,53 +56,32 @@ struct Run<'a> {
 impl Resharder {
     pub(super) async fn split_shards(&self) {
         while self.next_round(POLL_INTERVAL).await {
-            let Some(layout) = self
+            let next = self
                 .groups
-                .map(|map| map.next_child().map(|_| map.layout()))
-            else {
+                .map(|map| map.next_child().map(|_| map.layout()));
+            let led = next.and_then(|layout| {
+                let parent = self.groups.replica(layout.next_split().parent.shard);
+                Some((layout, parent.filter(RaftGroup::is_leader)?))
+            });
+            let Some((layout, parent)) = led else {
+                self.standstill().end();
                 continue;
             };
-            let split = layout.next_split();
-            let Some(parent) = self
-                .groups
-                .replica(split.parent.shard)
-                .filter(RaftGroup::is_leader)
-            else {
-                continue;
-            };
-            if self.may_split(layout).await {
-                let attempt = AttemptId((self.random)());
-                Run {
-                    resharder: self,
-                    parent,
-                    split,
-                    attempt,
-                    pending: None,
+            match self.may_split(layout, &parent).await {
+                Ok(true) => {
+                    let run = Run {
+                        resharder: self,
+                        parent,
+                        split: layout.next_split(),
+                        attempt: AttemptId((self.random)()),
+                        pending: None,
+                    };
+                    run.run().await;
                 }
-                .run()
-                .await;
+                Ok(false) => self.standstill().end(),
+                Err(obstacle) => self.standstill().meet(obstacle),
             }
         }
-    }
-
-    /// Whether the child answers, the split is still to come, and the previous one has left nothing. So only half of one
-    /// shard is in memory twice.
-    async fn may_split(&self, layout: Layout) -> bool {
-        let previous = layout
-            .previous()
-            .map(|previous| previous.next_split().parent);
-        for share in previous.into_iter().chain([layout.next_split().child]) {
-            let deadline = Instant::now() + COMMAND_TIMEOUT;
-            if self
-                .router
-                .query(share.shard, &Query::Leftovers, deadline)
-                .await
-                != Ok(QueryReply::Leftovers(None))
-            {
-                return false;
-            }
-        }
-        self.groups.layout.get() == layout
     }
 }
 
@@ -120,9 +98,19 @@ impl Run<'_> {
         match result {
             Ok(()) => {
                 tracing::info!(%shard, %child, seconds = began.elapsed().as_secs(), "a shard has split");
+                self.resharder.standstill().end();
+                self.release_moved_outcomes().await;
             }
-            Err(Stop::Interrupted) => tracing::debug!(%shard, "a split begins again"),
+            Err(Stop::Interrupted) => {
+                tracing::debug!(%shard, "a split begins again");
+                self.resharder
+                    .standstill()
+                    .meet(SplitObstacle::Unavailable(child));
+            }
             Err(Stop::NoRoom) => {
+                self.resharder
+                    .standstill()
+                    .meet(SplitObstacle::NoRoom(child));
                 tracing::warn!(%shard, %child, "a split waits: a node lacks the memory or the disk space for the new shard");
                 // A further run empties the child, so that clients have its memory meanwhile.
                 self.attempt = AttemptId((self.resharder.random)());
@@ -144,6 +132,9 @@ impl Run<'_> {
             }
             // A decision without a reply may have happened: the run has then ended, and refuses the thaw.
             self.step(SplitCommand::Thaw(self.attempt)).await?;
+            self.resharder
+                .standstill()
+                .meet(SplitObstacle::Locked(self.split.parent.shard));
             grant_wait = GRANT_WAIT_MAX.min(2 * grant_wait);
             sleep(THAW_TIME).await;
         }
@@ -185,7 +176,8 @@ impl Run<'_> {
         loop {
             let (began, page) = (Instant::now(), self.next_page()?);
             let (is_current, is_scan) = (page.is_current(), page.is_of_scan());
-            let _ = self.send_patiently(SplitCommand::Import(page)).await?;
+            let _ = self.send_patiently(page.into()).await?;
+            self.resharder.standstill().copy_page();
             self.pending = None;
             if is_current {
                 return Ok(());
@@ -222,11 +214,41 @@ impl Run<'_> {
         loop {
             let page = self.next_page()?;
             let is_last = page.is_last();
-            let _ = self.send(SplitCommand::Import(page), deadline).await?;
+            let _ = self.send(page.into(), deadline).await?;
             self.pending = None;
             if is_last {
                 return self.step(SplitCommand::Decide(self.attempt)).await;
             }
+        }
+    }
+
+    /// Lets the parent drop the outcomes that the child now has. After a failure they expire.
+    async fn release_moved_outcomes(&self) {
+        let (local_shards, mut after) = (&self.resharder.admin.local_shards, None);
+        loop {
+            let began = Instant::now();
+            let (acknowledged, next) = self
+                .parent
+                .read_with(|replica| replica.shard().moved_outcomes(after));
+            if !acknowledged.is_empty() {
+                let forget = Command::Forget(Forget {
+                    finalized: Vec::new(),
+                    acknowledged,
+                    now: local_shards.clock.now(),
+                });
+                if local_shards
+                    .propose(&self.parent, &forget, soon())
+                    .await
+                    .is_err()
+                {
+                    return;
+                }
+            }
+            if next.is_none() {
+                return;
+            }
+            after = next;
+            give_way(began).await;
         }
     }
 

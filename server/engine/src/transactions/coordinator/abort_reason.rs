@@ -1,8 +1,8 @@
 //! The reasons to give up an attempt.
 
 use crate::{
-    AttemptId, FailedCheck, FailedPredicate, MutationError, NotCommittedReason, SendFailure,
-    ShardId, Step,
+    AttemptId, FailedCheck, FailedPredicate, Failure, MutationError, NotCommittedReason,
+    SendFailure, ShardId, Step,
 };
 
 /// The reason to give up an attempt.
@@ -43,18 +43,23 @@ impl AbortReason {
 
     /// Whether the whole transaction is aborted, and not only the attempt.
     pub(super) fn is_permanent(&self) -> bool {
-        match self {
-            Self::Conflict(..)
-            | Self::Precheck(_)
-            | Self::TooManyKeys(_)
-            | Self::TooMuchRead(_)
-            | Self::Inapplicable(..) => true,
+        self.failure().is_some()
+    }
+
+    /// The failure of the whole transaction, if this reason is one.
+    pub(super) fn failure(&self) -> Option<Failure> {
+        Some(match self {
+            Self::Conflict(failed, unmet) => Failure::Conflict(failed.clone(), unmet.clone()),
+            Self::Precheck(failed) => Failure::Conflict(failed.clone(), Vec::new()),
+            Self::TooManyKeys(range) => Failure::TooManyKeys(*range),
+            Self::TooMuchRead(bytes) => Failure::TooMuchRead(*bytes),
+            Self::Inapplicable(write, error) => Failure::Inapplicable(*write, *error),
             Self::Busy(_)
             | Self::TurnedAway
             | Self::Unavailable(_)
             | Self::Unrecorded
-            | Self::HomeSplits => false,
-        }
+            | Self::HomeSplits => return None,
+        })
     }
 
     /// The more severe of two votes. Failed checks add up.

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use super::{AbortReason, Coordinator, State};
 use crate::{
-    Call, Command, Commit, Decision, Effect, Extension, Finalize, FinalizedPart, Forget, LogTime,
-    PartVersions, Prepare, Resolve, ResolveScope, ShardId, Step, TransactionOps,
+    Call, Command, Commit, Decision, Effect, Extension, Failure, Finalize, FinalizedPart, Forget,
+    LogTime, OutcomeNote, PartVersions, Prepare, Resolve, ResolveScope, ShardId, Step,
+    TransactionOps,
 };
 
 impl Coordinator {
@@ -57,7 +58,16 @@ impl Coordinator {
             read_bytes: self.results.read_bytes,
         };
         let commit = Command::Commit(Box::new(commit)).extended(self.home_extension());
-        vec![self.send(Step::Commit, self.home, commit)]
+        vec![self.send(Step::Commit, self.home, commit.noted(self.note(None)))]
+    }
+
+    /// The note for the record of the outcome, if the home is to retain one.
+    fn note(&self, failure: Option<Failure>) -> Option<OutcomeNote> {
+        let body = &self.transaction.body;
+        (self.transaction.retain_outcome && body.notes_outcome()).then(|| OutcomeNote {
+            home: self.shards.slot(&body.home_key()),
+            failure,
+        })
     }
 
     fn empty_extension(&self) -> Extension {
@@ -72,7 +82,7 @@ impl Coordinator {
         let for_results = || retains.then(|| self.empty_extension());
         let extension = body.extension(self.home, self.shards);
         Some(Extension {
-            sums: self.results.sums(),
+            sums: self.results.sums(body),
             results,
             ..extension.or_else(for_results)?
         })
@@ -99,7 +109,7 @@ impl Coordinator {
                 expires: self.expires,
             }
         };
-        let step = reason.step();
+        let (step, note) = (reason.step(), self.note(reason.failure()));
         self.state = State::Resolving(reason);
         let resolve = Command::Resolve(Resolve {
             transaction: self.transaction.id,
@@ -108,7 +118,7 @@ impl Coordinator {
             now,
         });
         let layout = self.shards.has_split().then(|| self.empty_extension());
-        vec![self.send(step, self.home, resolve.extended(layout))]
+        vec![self.send(step, self.home, resolve.extended(layout).noted(note))]
     }
 
     /// Sends the decision to the participants that may hold locks. They count as unlocked from then on.

@@ -7,7 +7,7 @@ use trandb_common::{Version, limits::RETAINED_RESULT_BYTES_MAX};
 use super::Parts;
 use crate::{
     Layout, PartResults, PartVersions, RangeResults, RangeSum, ReplyExtension, ShardId,
-    TransactionOutcome, ValidTransaction, VersionedValue,
+    TransactionOutcome, ValidTransaction, VersionedValue, Withheld,
     commands::{command::read_bytes, extension::results_bytes},
     transactions::range,
 };
@@ -47,11 +47,21 @@ impl Results {
         self.parts.insert(at, part);
     }
 
-    /// The sum of all recorded shards for each range.
-    pub(super) fn sums(&self) -> Vec<RangeSum> {
+    /// The sum of all recorded shards for each range of `body`. The size of a page lacks the rows beyond its limit.
+    pub(super) fn sums(&self, body: &ValidTransaction) -> Vec<RangeSum> {
         let mut sums = Vec::new();
         for part in &self.parts {
             range::add_parts(&mut sums, &part.ranges);
+        }
+        if let Some(predicates) = body.predicates() {
+            let reads = sums
+                .iter_mut()
+                .enumerate()
+                .skip(predicates.range_checks.len());
+            for (read, (index, sum)) in predicates.range_reads.iter().zip(reads) {
+                let parts = self.parts.iter().filter_map(|part| part.ranges.get(index));
+                sum.bytes = range::first_rows_bytes(read, parts).unwrap_or(sum.bytes);
+            }
         }
         sums
     }
@@ -104,7 +114,11 @@ pub(super) fn committed_outcome(
     let reads = results.map(|mut results| {
         if let Some(predicates) = body.predicates() {
             let take = |part: &mut PartResults| std::mem::take(&mut part.ranges);
-            ranges = range::merge(predicates, results.iter_mut().map(take).collect());
+            ranges = range::merge(
+                predicates,
+                results.iter_mut().map(take).collect(),
+                &Withheld::default(),
+            );
         }
         ordered_reads(body, parts, results)
     });

@@ -9,6 +9,7 @@ use trandb_engine::{
     AttemptPlan, Call, Command, ContentionPolicy, Decisions, Forecast, Gate, GateRequest, Input,
     Lane, LogTime, Mechanisms, OptimisticRead, Precheck, Proposal, QueryReply, SendFailure,
     ShardId, Step, Transaction, TransactionOps, TransactionOutcome, ValidTransaction, Verdict,
+    Withheld,
 };
 
 use super::{ATTEMPTS_EACH, Sender, SentCommand, TIMEOUT, World, attempt_of};
@@ -254,7 +255,7 @@ impl World {
             {
                 let TransactionOutcome::Committed {
                     reads: Some(reads), ..
-                } = read.outcome(vec![observation], Vec::new())
+                } = read.outcome(vec![observation], Vec::new(), &Withheld::default())
                 else {
                     panic!("an early read of {key} has failed");
                 };

@@ -7,7 +7,7 @@ use trandb_engine::{
     AttemptId, Check, Command, LogTime, Page, Query, QueryReply, Reply, SessionCommand,
     SessionQuery, SessionReply, SessionState, SessionStep, ShardId, Transaction, TransactionId,
     TransactionOutcome, Ttl, ValidTransaction, ViewCommand, ViewError, ViewRead, ViewReply,
-    ViewStep, route,
+    ViewStep, Withheld, route,
 };
 use trandb_model::spec::TtlShown;
 
@@ -182,13 +182,13 @@ impl Round {
                                 .map(|row| (row.key.to_string(), row.found.version.to_string())),
                         );
                     }
-                    ViewReply::Prefix(_) => unreachable!("not asked for"),
+                    ViewReply::Prefix(_) | ViewReply::Outline(..) => unreachable!("not asked for"),
                 }
             }
         }
         moment.assert_page(
             read,
-            &Page::merge(read, parts),
+            &Page::merge(read, parts, &Withheld::default()),
             TtlShown::OfCopy,
             between(self.since, self.opened),
         );

@@ -2,7 +2,7 @@
 
 use trandb_engine::{
     LogTime, Observation, OptimisticRead, Query, QueryReply, RangeObservation, ShardId,
-    TransactionOutcome, ValidTransaction,
+    TransactionOutcome, ValidTransaction, Withheld,
 };
 
 use super::{
@@ -64,9 +64,11 @@ impl Reader {
         let Some(contents) = self.between.as_mut().filter(|_| self.queries.is_empty()) else {
             return Progress::Running;
         };
-        let outcome = self
-            .read
-            .outcome(self.of_keys.clone(), self.of_ranges.clone());
+        let outcome = self.read.outcome(
+            self.of_keys.clone(),
+            self.of_ranges.clone(),
+            &Withheld::default(),
+        );
         let now = between(self.began, world.now);
         match &outcome {
             TransactionOutcome::Committed { reads, ranges, .. } => {

@@ -1,6 +1,9 @@
 //! The stream of a group in the node's journal, and its snapshot files.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::{
+    io,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
 
 use bytes::Bytes;
 use serde::Serialize;
@@ -13,7 +16,7 @@ use trandb_storage::{
 use super::record::{Record, ReplicaHeader, SlotState, SnapshotHeader};
 use crate::{
     codec::encode_record,
-    group::ReplicaId,
+    group::{ReplicaId, StateMachine},
     ids::{Epoch, GroupId},
 };
 
@@ -154,7 +157,11 @@ impl GroupStore {
             writer.write_chunk(&header)?;
             Ok(SnapshotFile {
                 writer,
-                journal,
+                name: SnapshotName {
+                    journal,
+                    stream,
+                    position,
+                },
                 lock,
             })
         })
@@ -165,11 +172,40 @@ impl GroupStore {
 /// A snapshot file that is being written. Dropped unfinished, it is deleted.
 pub(crate) struct SnapshotFile {
     writer: SnapshotWriter,
-    journal: Arc<Journal>,
+    name: SnapshotName,
     lock: SnapshotLock,
 }
 
+/// Names a snapshot file.
+#[derive(Clone)]
+pub(crate) struct SnapshotName {
+    journal: Arc<Journal>,
+    stream: StreamId,
+    position: Position,
+}
+
+impl SnapshotName {
+    /// Restores the state in the finished file, whose lock the caller holds. Blocks for the disk.
+    pub(crate) fn restore<S: StateMachine>(&self, mut restorer: S::Restorer) -> io::Result<S> {
+        let reader = self.journal.read_snapshot(self.stream, self.position);
+        let mut reader = reader.map_err(io::Error::other)?;
+        let mut next_chunk = || reader.next_chunk().map_err(io::Error::other);
+        let _header = next_chunk()?;
+        while let Some(chunk) = next_chunk()? {
+            let restored = S::restore_chunk(&mut restorer, &chunk);
+            if let Some(state) = restored.map_err(|error| io::Error::other(error.to_string()))? {
+                return Ok(state);
+            }
+        }
+        Err(io::ErrorKind::UnexpectedEof.into())
+    }
+}
+
 impl SnapshotFile {
+    pub(crate) fn name(&self) -> SnapshotName {
+        self.name.clone()
+    }
+
     /// See [`SnapshotWriter::mark_as_received`].
     pub(crate) fn mark_as_received(&mut self) {
         self.writer.mark_as_received();
@@ -185,10 +221,10 @@ impl SnapshotFile {
     pub(crate) async fn finish(self) -> Result<SnapshotLock, SnapshotError> {
         let Self {
             mut writer,
-            journal,
+            name,
             lock,
         } = self;
-        writer.depend_on(journal.end());
+        writer.depend_on(name.journal.end());
         run_blocking(move || writer.finish().map(|()| lock)).await
     }
 }

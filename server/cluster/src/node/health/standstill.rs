@@ -1,0 +1,77 @@
+//! Notices a split that does not advance, at the node that drives it.
+
+use std::{
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use tokio::time::Instant;
+
+use crate::node_health::SplitObstacle;
+
+/// The time without progress after which a split is a problem. An election or a short snapshot takes less.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// The latest obstacle of a split, and the time of the first one since its last progress.
+#[derive(Debug, Default)]
+pub(crate) struct Standstill(Mutex<Option<(SplitObstacle, Instant)>>);
+
+impl Standstill {
+    fn state(&self) -> MutexGuard<'_, Option<(SplitObstacle, Instant)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn meet(&self, obstacle: SplitObstacle) {
+        let mut state = self.state();
+        let since = state.take().map_or_else(Instant::now, |(_, since)| since);
+        *state = Some((obstacle, since));
+    }
+
+    /// Records that the child has taken a page. That is no progress if each run fails at a later step.
+    pub(crate) fn copy_page(&self) {
+        self.state().take_if(|(obstacle, _)| {
+            !matches!(
+                obstacle,
+                SplitObstacle::NoRoom(_) | SplitObstacle::Locked(_)
+            )
+        });
+    }
+
+    /// Records that the split has advanced, or that this node drives none.
+    pub(crate) fn end(&self) {
+        *self.state() = None;
+    }
+
+    /// The obstacle, once it has lasted.
+    pub(crate) fn obstacle(&self) -> Option<SplitObstacle> {
+        let (obstacle, since) = self.state().clone()?;
+        (since.elapsed() >= PATIENCE).then_some(obstacle)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use trandb_engine::ShardId;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn obstacles_in_a_row_add_up() {
+        let standstill = Standstill::default();
+        for (last, outlasts_pages) in [
+            (SplitObstacle::NoRoom(ShardId(1)), true),
+            (SplitObstacle::Locked(ShardId(0)), true),
+            (SplitObstacle::Unavailable(ShardId(1)), false),
+        ] {
+            standstill.end();
+            for obstacle in [SplitObstacle::LacksVoters(ShardId(1)), last.clone()] {
+                standstill.meet(obstacle);
+                assert_eq!(standstill.obstacle(), None);
+                tokio::time::sleep(PATIENCE / 2).await;
+            }
+            assert_eq!(standstill.obstacle(), Some(last));
+            standstill.copy_page();
+            assert_eq!(standstill.obstacle().is_some(), outlasts_pages);
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! The list of open snapshots, for an operator.
+
+use std::{cmp::Reverse, collections::BTreeMap};
+
+use futures_util::{StreamExt as _, stream};
+use trandb_common::{
+    limits::LOCK_WAIT_MAX,
+    wire::snapshots::{ListedSnapshot, SnapshotList},
+};
+use trandb_engine::{OpenView, Query, QueryReply};
+
+use super::Snapshots;
+use crate::{Shards, error::Error, protocol, shards::speaks, sync::Instant};
+
+/// The shards that are asked at once. Each returns all snapshots.
+const SHARDS_AT_ONCE: usize = 8;
+
+impl<S: Shards> Snapshots<S> {
+    /// Lists the snapshots of which any shard has a view.
+    pub async fn list_open(&self) -> Result<SnapshotList, Error> {
+        if !speaks(&*self.shards, protocol::LISTED_HOLDERS) {
+            return Err(Error::NoListOfHolders);
+        }
+        let ask = |shard| async move {
+            self.shards
+                .query(shard, &Query::Views, Instant::now() + LOCK_WAIT_MAX)
+                .await
+        };
+        let mut replies = stream::iter(self.shards.layout().shards())
+            .map(ask)
+            .buffered(SHARDS_AT_ONCE);
+        let mut by_id = BTreeMap::new();
+        while let Some(reply) = replies.next().await {
+            let QueryReply::Views(views) = reply? else {
+                return Err(Error::ShardUnavailable);
+            };
+            by_id.extend(views.into_iter().map(|view| (view.view, view)));
+        }
+        let mut views: Vec<_> = by_id.into_values().collect();
+        views.sort_by_key(|view| Reverse(view.age_ms));
+        let row = |view: OpenView| {
+            ListedSnapshot::new(
+                view.view.0.into(),
+                view.prefix,
+                view.age_ms / 1_000,
+                view.ttl,
+            )
+        };
+        Ok(SnapshotList::new(views.into_iter().map(row).collect()))
+    }
+}

@@ -1,0 +1,107 @@
+//! The additions to a command that concern the record of its outcome.
+//!
+//! A node admits records by the memory of all its shards, which no shard knows. So the node tells its [`OutcomeRoom`]
+//! with the command, and all replicas decide alike. A coordinator adds an [`OutcomeNote`], by which the home answers
+//! the repeats of a transaction, and hands its record on in a split.
+
+use serde::{Deserialize, Serialize};
+use trandb_common::limits::RETAINED_RESULT_BYTES_MAX;
+
+use crate::{FailedCheck, FailedPredicate, MutationError, Slot, transactions::range::ITEM_BYTES};
+
+/// The new records for which a node has memory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct OutcomeRoom {
+    /// The room for the outcomes that clients can ask for.
+    pub retained: RetainedRoom,
+    /// Whether there is room for the records that end with their attempts.
+    pub short_lived: bool,
+}
+
+/// The room for retained outcomes. Each level includes the ones before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum RetainedRoom {
+    /// No outcome fits.
+    Nothing,
+    /// Aborts by id fit, so that clients can settle unknown outcomes.
+    AbortsById,
+    /// The outcomes of transactions fit.
+    Outcomes,
+    /// Their results fit too.
+    Results,
+}
+
+/// What a coordinator knows of a transaction with a client's id, and its home does not.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct OutcomeNote {
+    /// The slot of the key that determines the home.
+    pub(crate) home: Slot,
+    /// The failure that the coordinator has found.
+    pub(crate) failure: Option<Failure>,
+}
+
+impl OutcomeNote {
+    /// An upper bound of the encoded size, in bytes.
+    pub fn bytes(&self) -> u64 {
+        ITEM_BYTES + self.failure.as_ref().map_or(0, Failure::bytes)
+    }
+}
+
+/// The reason why a transaction is aborted permanently. Each variant is that of a
+/// [`TransactionOutcome`](crate::TransactionOutcome).
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Failure {
+    /// These checks and predicates have failed. Without any, the transaction was aborted by id.
+    Conflict(Vec<FailedCheck>, Vec<FailedPredicate>),
+    /// The range with this index has too many keys.
+    TooManyKeys(usize),
+    /// The reads return this many bytes, more than the limit.
+    TooMuchRead(u64),
+    /// The write with this index does not apply.
+    Inapplicable(usize, MutationError),
+}
+
+impl Default for Failure {
+    fn default() -> Self {
+        Self::Conflict(Vec::new(), Vec::new())
+    }
+}
+
+impl Failure {
+    /// Adds the checks and predicates that have failed at the home. A failed check outweighs a write that does not
+    /// apply.
+    pub(crate) fn with_home(self, failed: Vec<FailedCheck>, unmet: Vec<FailedPredicate>) -> Self {
+        match self {
+            Self::Conflict(voted, voted_unmet) => {
+                Self::Conflict([voted, failed].concat(), [voted_unmet, unmet].concat())
+            }
+            Self::Inapplicable(..) if !failed.is_empty() => Self::Conflict(failed, unmet),
+            other => other,
+        }
+    }
+
+    /// Drops the failed checks beyond [`RETAINED_RESULT_BYTES_MAX`].
+    pub(crate) fn truncated(mut self) -> Self {
+        if let Self::Conflict(failed, _) = &mut self {
+            let mut bytes = 0;
+            failed.retain(|check| {
+                bytes += check_bytes(check);
+                bytes <= RETAINED_RESULT_BYTES_MAX
+            });
+            failed.shrink_to_fit();
+        }
+        self
+    }
+
+    /// Its memory, in bytes.
+    pub(crate) fn bytes(&self) -> u64 {
+        let Self::Conflict(failed, unmet) = self else {
+            return ITEM_BYTES;
+        };
+        ITEM_BYTES * (1 + unmet.len() as u64) + failed.iter().map(check_bytes).sum::<u64>()
+    }
+}
+
+fn check_bytes(check: &FailedCheck) -> u64 {
+    2 * ITEM_BYTES + check.key.as_bytes().len() as u64
+}
