@@ -7,6 +7,7 @@ use clap::Parser as _;
 use http_body_util::{BodyExt as _, Full, StreamBody, combinators::UnsyncBoxBody};
 use tokio::{net::TcpListener, sync::oneshot, task::JoinHandle};
 use trandb_common::wire::Limits;
+use trandb_http::ResponseBody;
 use trandb_server::{
     App, Config, Database, LocalShards,
     config::CommandLine,
@@ -91,6 +92,14 @@ impl InProcessServer {
             headers,
             body,
         }
+    }
+
+    /// Calls the service, and returns its response with the body unread.
+    pub fn start_request(
+        &self,
+        request: &Request,
+    ) -> impl Future<Output = http::Response<ResponseBody>> + Send + use<> {
+        self.app.handle(to_http_request(request))
     }
 
     /// Serves on a free loopback port.

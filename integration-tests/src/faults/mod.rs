@@ -20,6 +20,7 @@
 pub mod lock_contention;
 pub mod network;
 pub mod nodes;
+pub mod outage;
 pub mod restarts;
 pub mod shards;
 

@@ -2,7 +2,7 @@
 //!
 //! Immediate attempts are declined and commands delayed, so that requests interleave. Shards are
 //! unavailable, or the request or the response of a command is lost. Coordinators crash: none of
-//! their later commands arrive. Pages end early.
+//! their later commands arrive. Pages end early. One shard stays down.
 //!
 //! An implementation of [`Shards`] may do all of this, so the server has to cope with it.
 
@@ -22,7 +22,7 @@ use fastrand::Rng;
 use serde::{Deserialize, Serialize};
 use tokio::{
     task::yield_now,
-    time::{Instant, sleep},
+    time::{Instant, sleep, sleep_until},
 };
 use trandb_common::Key;
 use trandb_database::{
@@ -35,7 +35,7 @@ use trandb_engine::{
     ViewStep,
 };
 
-use super::Swarm;
+use super::{Swarm, outage::Outage};
 use crate::{counts::Tally, trace::Trace};
 
 /// Probabilities of faults at the shards.
@@ -59,6 +59,9 @@ pub struct ShardFaults {
     /// Percentage of reads of a page in which a shard has room for a few bytes only, so that the page ends early.
     #[serde(default)]
     pub short_page_percent: u8,
+    /// A shard that stays down.
+    #[serde(default)]
+    pub outage: Option<Outage>,
 }
 
 impl ShardFaults {
@@ -101,6 +104,7 @@ impl fmt::Display for ShardFaults {
             unavailable_percent,
             lost_percent,
             short_page_percent,
+            outage,
         } = self;
         write!(
             f,
@@ -117,17 +121,20 @@ impl fmt::Display for ShardFaults {
                 write!(f, ", {what}: {percent} %")?;
             }
         }
-        Ok(())
+        outage.map_or(Ok(()), |outage| write!(f, ", {outage}"))
     }
 }
 
 /// Shards with injected faults. Clones share the same state.
 pub type FaultyShards<S> = Hooked<S, FaultInjector>;
 
-/// Returns the same shards without faults. Their commands still appear in the trace.
+/// Returns the same shards without faults, except an outage. Their commands still appear in the trace.
 pub fn without_faults<S>(shards: &FaultyShards<S>) -> FaultyShards<S> {
     shards.with_hook(FaultInjector {
-        faults: ShardFaults::default(),
+        faults: ShardFaults {
+            outage: shards.hook().faults.outage,
+            ..ShardFaults::default()
+        },
         ..shards.hook().clone()
     })
 }
@@ -139,6 +146,7 @@ pub struct FaultInjector {
     rng: Arc<Mutex<Rng>>,
     crashed: Arc<Mutex<BTreeSet<AttemptId>>>,
     disabled: Arc<AtomicBool>,
+    started: Instant,
     tally: Tally,
     trace: Trace,
 }
@@ -151,6 +159,7 @@ impl FaultInjector {
             rng: Arc::new(Mutex::new(rng)),
             crashed: Arc::default(),
             disabled: Arc::default(),
+            started: Instant::now(),
             tally,
             trace,
         }
@@ -169,6 +178,21 @@ impl FaultInjector {
         // Without faults no random number is drawn and no lock taken.
         let drawn = || self.rng().u8(..100) < percent;
         percent > 0 && !self.disabled.load(Ordering::Relaxed) && drawn()
+    }
+
+    fn is_down(&self, shard: ShardId) -> bool {
+        let outage = self.faults.outage;
+        outage.is_some_and(|outage| outage.affects(shard, self.started.elapsed()))
+    }
+
+    /// Fails at `deadline` if `shard` is down.
+    async fn reach(&self, shard: ShardId, deadline: Instant) -> Result<(), ShardError> {
+        if !self.is_down(shard) {
+            return Ok(());
+        }
+        self.tally.count("shard down");
+        sleep_until(deadline).await;
+        Err(ShardError::Unavailable)
     }
 
     fn rng(&self) -> std::sync::MutexGuard<'_, Rng> {
@@ -342,6 +366,7 @@ impl<S: Shards> Hook<S> for FaultInjector {
         key: &Key,
         deadline: Instant,
     ) -> Result<ReadReply, ShardError> {
+        self.reach(shard, deadline).await?;
         self.maybe_pause().await;
         let read = if self.draw_unavailable() {
             Err(ShardError::Unavailable)
@@ -360,6 +385,7 @@ impl<S: Shards> Hook<S> for FaultInjector {
         command: &Command,
         deadline: Instant,
     ) -> Result<Reply, ShardError> {
+        self.reach(shard, deadline).await?;
         let execute = inner.execute(shard, command, deadline);
         self.disturb(shard, command, execute).await
     }
@@ -372,12 +398,13 @@ impl<S: Shards> Hook<S> for FaultInjector {
         wait: Duration,
         deadline: Instant,
     ) -> Result<Option<Reply>, ShardError> {
+        self.reach(shard, deadline).await?;
         let execute = inner.execute_gated(shard, command, wait, deadline);
         self.disturb(shard, command, execute).await
     }
 
     fn try_read(&self, inner: &S, shard: ShardId, key: &Key) -> Option<ReadReply> {
-        if self.draw_decline() {
+        if self.is_down(shard) || self.draw_decline() {
             return None;
         }
         let read = inner.try_read(shard, key)?;
@@ -391,7 +418,7 @@ impl<S: Shards> Hook<S> for FaultInjector {
         command: &Command,
     ) -> Option<Result<Reply, ShardError>> {
         let may_crash = self.faults.coordinator_crash_percent > 0 && attempt_of(command).is_some();
-        if may_crash || self.draw_decline() {
+        if may_crash || self.is_down(shard) || self.draw_decline() {
             return None;
         }
         let reply = inner.try_execute(shard, command)?;
@@ -409,6 +436,7 @@ impl<S: Shards> Hook<S> for FaultInjector {
         query: &Query,
         deadline: Instant,
     ) -> Result<QueryReply, ShardError> {
+        self.reach(shard, deadline).await?;
         // The periodic queries among these would use up the faults of a run.
         if query.is_hint()
             || matches!(

@@ -24,7 +24,7 @@ use trandb_server::http::Layers;
 use self::driver::Driver;
 use crate::{
     counts::Tally,
-    faults::{network::Backend, restarts::Restarts, shards::ShardFaults},
+    faults::{network::Backend, outage::Outage, restarts::Restarts, shards::ShardFaults},
     scenario::{Scenario, Setup},
     seed::Seed,
     workloads,
@@ -35,6 +35,9 @@ const NAME: &str = "program";
 
 /// The memory limit of a run with small budgets, in bytes.
 const SMALL_MEMORY: Range<u64> = 80_000..400_000;
+
+/// The same for a node of a cluster.
+const SMALL_NODE_MEMORY: Range<u64> = 200_000..400_000;
 
 /// The tally of a run that could not be judged, because a small change log has dropped changes of its first watch.
 pub const UNJUDGED: &str = "program not judged";
@@ -60,8 +63,12 @@ pub fn scenario(seed: Seed) -> Scenario {
     scenario
 }
 
-/// Adds the faults that only a simulated single server can have: restarts, and pages that end early.
+/// Adds the faults that only a simulated single server can have: restarts, pages that end early, or a shard that stays
+/// down.
 pub fn on_single_server(mut scenario: Scenario) -> Scenario {
+    if scenario.setup.shards > 1 && scenario.seed.rng("outage").u8(..10) == 0 {
+        return with_outage(scenario);
+    }
     let mut rng = scenario.seed.rng("faults of a single server");
     if rng.u8(..3) == 0 {
         scenario.restarts = Some(Restarts::draw(&mut rng));
@@ -71,6 +78,35 @@ pub fn on_single_server(mut scenario: Scenario) -> Scenario {
     // A run without other faults must answer every request, and stays so.
     if !scenario.shard_faults.is_empty() && rng.bool() {
         scenario.shard_faults.short_page_percent = 30;
+    }
+    scenario
+}
+
+/// Lets one shard stay down. With other faults, locks could rightly wait for its decisions.
+pub fn with_outage(mut scenario: Scenario) -> Scenario {
+    scenario.setup.shards = scenario.setup.shards.max(2);
+    let outage = Outage::draw(
+        &mut scenario.seed.rng("time of the outage"),
+        scenario.setup.shards,
+    );
+    scenario.shard_faults = ShardFaults {
+        outage: Some(outage),
+        ..ShardFaults::default()
+    };
+    scenario.lock_contention.clear();
+    scenario
+}
+
+/// Gives the nodes of a cluster so little memory that their budgets for outcomes and old values fill. The keys still fit.
+pub fn with_small_budgets(mut scenario: Scenario) -> Scenario {
+    scenario.setup.memory_bytes_max = scenario
+        .seed
+        .rng("memory of the nodes")
+        .u64(SMALL_NODE_MEMORY);
+    if let Some(program) = &mut scenario.program {
+        program
+            .features
+            .retain(|feature| ![Feature::LargeValues, Feature::ManyKeys].contains(feature));
     }
     scenario
 }
@@ -240,6 +276,11 @@ fn environment(
         has_short_pages: scenario.shard_faults.short_page_percent > 0,
         has_small_budgets: scenario.setup
             != Setup::unlimited(scenario.setup.shards, scenario.setup.epoch),
+        // A real cluster may be in an upgrade.
+        has_old_protocol: match &scenario.cluster_plan {
+            Some(plan) => plan.held_protocol.is_some(),
+            None => is_cluster,
+        },
         has_large_results: program.has(Feature::LargeValues) || program.has(Feature::ManyKeys),
     }
 }

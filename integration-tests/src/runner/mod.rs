@@ -6,6 +6,7 @@
 //! - [`real_cluster`]: processes or containers, one of which fails.
 //! - [`simulated_cluster`]: nodes in a simulated network. Runs are deterministic.
 
+pub mod budgets;
 mod instrumentation;
 pub mod real_cluster;
 mod run;

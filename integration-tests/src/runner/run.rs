@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures_util::future::join;
+use futures_util::future::join3;
 use tokio::{
     task::JoinSet,
     time::{Instant, sleep, timeout},
@@ -107,7 +107,19 @@ impl<'a> ServiceUnderTest<'a> {
             run_clients(instrumentation, scenario, &endpoints, backend, hold_locks).await;
             port.close();
         };
-        join(clients, self.server.restart_as_planned()).await;
+        let outage = scenario
+            .shard_faults
+            .outage
+            .map(|outage| (outage, self.server.database(Duration::ZERO)));
+        let started = Instant::now() - self.server.elapsed();
+        let bystander = async {
+            if let Some((outage, database)) = outage
+                && let Err(anomaly) = outage.check_bystander(&database, started).await
+            {
+                instrumentation.anomaly.get_or_init(|| anomaly);
+            }
+        };
+        join3(clients, self.server.restart_as_planned(), bystander).await;
     }
 
     /// Reads the final state through a service without limits or faults, and then deletes all keys.

@@ -22,6 +22,7 @@ use trandb_simulation::write_journal;
 use trandb_storage::{DataDir, Fsync, JournalDriver, JournalOptions, disk::SimulatedDisk};
 
 use super::{
+    budgets,
     instrumentation::Instrumentation,
     service::{InProcessBackend, http_settings},
 };
@@ -35,6 +36,9 @@ use crate::{
     scenario::Scenario,
 };
 
+/// The time between two checks of the budgets.
+const BUDGET_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
 /// Wraps the shards of each process: for stores with deliberate bugs.
 pub(super) type WrapShards<'a> = &'a dyn Fn(LocalShards) -> BoxedShards;
 
@@ -45,7 +49,7 @@ pub(super) struct Process {
     /// The innermost shards.
     pub(super) local: LocalShards,
     pub(super) memory: Arc<MemoryBudget>,
-    disk_tasks: JoinSet<()>,
+    tasks: JoinSet<()>,
     maintenance: JoinSet<()>,
 }
 
@@ -162,7 +166,7 @@ impl<'a> SingleServer<'a> {
         if stop == Stop::Clean {
             self.process.local.close().await.expect("a working disk");
         }
-        self.process.disk_tasks.abort_all();
+        self.process.tasks.abort_all();
         // A copy, which no task of the old process can write to.
         self.machine.disk = self.machine.disk.duplicate();
         self.machine.disk.crash();
@@ -178,13 +182,13 @@ impl Machine<'_> {
     }
 
     fn start_process(&mut self) -> Process {
-        let (scenario, mut disk_tasks) = (self.scenario, JoinSet::new());
+        let (scenario, mut tasks) = (self.scenario, JoinSet::new());
         let setup = &scenario.setup;
         let memory = Arc::new(MemoryBudget::new(setup.memory_bytes_max));
         let count = setup.shards.try_into().expect("a scenario has shards");
         let local = match &scenario.restarts {
             None => LocalShards::new(count, setup.epoch, Arc::clone(&memory)),
-            Some(restarts) => self.load_shards(restarts, count, &memory, &mut disk_tasks),
+            Some(restarts) => self.load_shards(restarts, count, &memory, &mut tasks),
         };
         let faults = FaultInjector::new(
             scenario.shard_faults.clone(),
@@ -193,6 +197,11 @@ impl Machine<'_> {
             self.instrumentation.trace.clone(),
         );
         let shards = FaultyShards::new((self.wrap)(local.clone()), faults);
+        tasks.spawn(watch_budgets(
+            Arc::clone(&memory),
+            scenario.clone(),
+            self.instrumentation.clone(),
+        ));
         let context = self.next_context(Duration::ZERO);
         let database = Database::new(BoxedShards::new(shards.clone()), context);
         Process {
@@ -200,7 +209,7 @@ impl Machine<'_> {
             shards,
             local,
             memory,
-            disk_tasks,
+            tasks,
             maintenance: JoinSet::new(),
         }
     }
@@ -232,6 +241,25 @@ impl Machine<'_> {
         let (shards, snapshots) = LocalShards::with_log(opened, Arc::clone(memory));
         tasks.spawn(snapshots.run());
         shards
+    }
+}
+
+/// Checks the budgets again and again.
+async fn watch_budgets(
+    memory: Arc<MemoryBudget>,
+    scenario: Scenario,
+    instrumentation: Instrumentation,
+) {
+    let mut was_full = false;
+    loop {
+        let report = memory.report();
+        if let Err(anomaly) = budgets::check(&report, scenario.setup.shards, &scenario) {
+            instrumentation.anomaly.get_or_init(|| anomaly);
+        }
+        if report.has_full_outcomes() && !std::mem::replace(&mut was_full, true) {
+            instrumentation.tally.count(budgets::OUTCOMES_FULL);
+        }
+        sleep(BUDGET_CHECK_INTERVAL).await;
     }
 }
 

@@ -161,7 +161,11 @@ fn run_programs(
         for failpoint in plan.failpoints.iter_mut().step_by(2) {
             failpoint.stage = *rng.choice(stages).unwrap_or(&failpoint.stage);
         }
-        adapt_scenario(scenario(seed), plan)
+        let scenario = adapt_scenario(scenario(seed), plan);
+        if held_protocol.is_none() && seed.rng("budgets").u8(..4) == 0 {
+            return programs::with_small_budgets(scenario);
+        }
+        scenario
     };
     let counts = search_with_shrink_time(
         SHRINK_TIME,

@@ -3,6 +3,7 @@
 //! They compare counts, bytes, and times that only a stall can exceed. `docs/reference/performance.md` has
 //! the measurements.
 
+mod heap;
 mod memory;
 mod pipelining;
 mod sharding;

@@ -16,9 +16,9 @@ use trandb_integration_tests::{
     counts::Counts,
     faults::restarts::Restarts,
     in_process::InProcessServer,
-    programs::{Feature, UNJUDGED, on_single_server, scenario, scenario_with},
+    programs::{Feature, UNJUDGED, on_single_server, scenario, scenario_with, with_outage},
     raw_http::Request,
-    runner::{RunEnd, run_simulated, run_simulated_on},
+    runner::{RunEnd, budgets::OUTCOMES_FULL, run_simulated, run_simulated_on},
     seed::{Seed, Seeds},
 };
 use trandb_model::coverage;
@@ -99,6 +99,25 @@ fn sessions() {
     );
 }
 
+/// Ranges, snapshots and sessions need all shards.
+#[test]
+fn a_shard_stays_down() {
+    let features = [
+        Feature::Ranges,
+        Feature::Snapshots,
+        Feature::Sessions,
+        Feature::Ids,
+    ];
+    let draw = |seed| with_outage(scenario_with(seed, &features));
+    let counts = search(
+        "programs::a_shard_stays_down",
+        &Seeds::from_env(10),
+        draw,
+        run_simulated,
+    );
+    counts.unwrap_or_else(|found| panic!("{found}"));
+}
+
 fn assert_legal(test: &str, features: &[Feature]) {
     let counts = search(
         test,
@@ -127,6 +146,7 @@ fn assert_covers_everything(counts: &Counts) {
             "snapshot_lost",
             "outside_snapshot",
             "session_ended",
+            "outcomes_full",
         ]
         .map(coverage::error),
     );
@@ -144,6 +164,8 @@ fn assert_covers_everything(counts: &Counts) {
         "page cut short",
         "server crashed",
         "server stopped",
+        "shard down",
+        OUTCOMES_FULL,
     ];
     missing.extend(
         faults

@@ -112,8 +112,8 @@ impl From<ViewError> for Rejection {
             ViewError::Lost => Self::new(
                 ErrorCode::CursorExpired,
                 "A shard no longer has the old values of the snapshot: they have exceeded the budget for old \
-                 values, or a server has restarted or moved the shard. Open a new snapshot, and read again from the start. One \
-                 with a longer prefix retains less.",
+                 values, or a server has restarted or moved the shard. Open a new snapshot, and read again from the \
+                 start. One with a longer prefix retains less.",
             )
             .with_reason(Reason::SnapshotLost),
             ViewError::Outside => Self::new(

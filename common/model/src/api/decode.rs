@@ -43,6 +43,10 @@ fn version(response: &Response<Bytes>) -> Option<String> {
     Some(header(response, "etag")?.trim_matches('"').to_owned())
 }
 
+fn receipt(response: &Response<Bytes>) -> Option<String> {
+    header(response, "trandb-receipt").map(str::to_owned)
+}
+
 /// The index in a place such as `checks[2]`.
 fn index(place: &Json, list: &str) -> Option<usize> {
     place
@@ -103,7 +107,7 @@ fn success(call: &Call, response: &Response<Bytes>, json: &Json) -> Option<Reply
         Call::Write(transaction) if lacks_fencing_token(transaction, response) => return None,
         Call::Write(transaction) => Reply::Committed(written(&transaction.writes[0], response)),
         Call::Commit(transaction) | Call::ReuseId(transaction) => {
-            Reply::Committed(committed(transaction, json)?)
+            Reply::Committed(committed(transaction, response, json)?)
         }
         Call::DeleteMany(_) => Reply::Deleted(
             number(&json["deleted"])?,
@@ -260,6 +264,7 @@ fn written(write: &Write, response: &Response<Bytes>) -> Committed {
     let version = version(response).filter(|_| sets_value);
     Committed {
         versions: write.key().cloned().zip(version).into_iter().collect(),
+        receipt: receipt(response),
         are_results_omitted: is_update && !has_body,
         results: (is_update && has_body)
             .then(|| response.body().clone())
@@ -269,7 +274,11 @@ fn written(write: &Write, response: &Response<Bytes>) -> Committed {
     }
 }
 
-fn committed(transaction: &Transaction, json: &Json) -> Option<Committed> {
+fn committed(
+    transaction: &Transaction,
+    response: &Response<Bytes>,
+    json: &Json,
+) -> Option<Committed> {
     let versions = json["versions"].as_object()?.iter();
     let versions = versions.map(|(key, version)| Some((key.clone(), text(version)?)));
     let reads =
@@ -283,6 +292,7 @@ fn committed(transaction: &Transaction, json: &Json) -> Option<Committed> {
             });
     let committed = Committed {
         versions: versions.collect::<Option<_>>()?,
+        receipt: receipt(response),
         are_results_omitted: json["results_omitted"] == true,
         reads: reads.collect::<Option<_>>()?,
         results: list(&json["results"])

@@ -215,6 +215,10 @@ fn encode_transaction(transaction: &Transaction) -> Message {
         ("reads", transaction.reads.iter().map(read_row).collect()),
         ("writes", transaction.writes.iter().map(write_row).collect()),
         ("acknowledged", acknowledged.collect()),
+        (
+            "receipts",
+            json!((!transaction.receipts.is_empty()).then_some(&transaction.receipts)),
+        ),
         ("timeout_ms", json!(Transaction::TIMEOUT_MS)),
     ]);
     Message::new("POST /transactions")

@@ -124,6 +124,8 @@ pub struct Rows {
 pub struct Committed {
     /// The new version of each key that has got a value.
     pub versions: BTreeMap<Key, Version>,
+    /// The receipt that acknowledges the outcome.
+    pub receipt: Option<String>,
     /// Whether the fields below were left out.
     pub are_results_omitted: bool,
     /// The result of each read.

@@ -211,6 +211,8 @@ pub struct Transaction {
     pub writes: Vec<Write>,
     /// The ids and first keys of transactions whose outcomes may be dropped.
     pub acknowledged: Vec<(Id, Key)>,
+    /// The receipts of such transactions.
+    pub receipts: Vec<String>,
 }
 
 impl Transaction {

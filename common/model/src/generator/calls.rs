@@ -245,6 +245,7 @@ impl Generator {
         );
         let mut other = Transaction {
             acknowledged: Vec::new(),
+            receipts: Vec::new(),
             ..first.clone()
         };
         let index = self.choices.below(other.writes.len());

@@ -27,6 +27,7 @@ pub(super) struct Knowledge {
 pub(super) struct Sent {
     pub(super) request: Request,
     pub(super) is_committed: bool,
+    pub(super) receipt: Option<String>,
     /// Whether any other request has named its id, or will. Such an id must not be acknowledged.
     pub(super) is_named_again: bool,
 }
@@ -48,6 +49,7 @@ impl Knowledge {
                 self.sent.push(Sent {
                     request: request.clone(),
                     is_committed: false,
+                    receipt: None,
                     is_named_again: false,
                 });
             }
@@ -57,7 +59,10 @@ impl Knowledge {
 
     pub(super) fn note_reply(&mut self, request: &Request, reply: &Reply) {
         if let Some(sent) = self.sent.iter_mut().find(|sent| sent.request == *request) {
-            sent.is_committed |= matches!(reply, Reply::Committed(_));
+            if let Reply::Committed(committed) = reply {
+                sent.is_committed = true;
+                sent.receipt.clone_from(&committed.receipt);
+            }
             sent.is_named_again |= reply.is_undecided();
         }
         match (&request.call, reply) {

@@ -17,6 +17,8 @@ pub(super) const OPERATOR_REQUESTS: &[Probe] = &[
     monitor("GET /openapi.json"),
     admin("GET /slow", &[]),
     admin("GET /diagnostics", &[]),
+    admin("GET /snapshots", &[]),
+    admin("GET /sessions?after=00000000000000010000000000000001", &[]),
     admin("POST /cluster/remove?member=nobody", NO_SUCH_MEMBER),
     admin("POST /cluster/transfer?to=nobody&shard=0", NO_SUCH_MEMBER),
     admin(

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{Feature, Generator};
+use super::{Feature, Generator, knowledge::Sent};
 use crate::api::{Check, Id, Key, Range, Read, Session, Transaction, Ttl, Update, Write};
 
 /// Just above the size that a watch delivers, and that a shard retains as a result.
@@ -63,7 +63,7 @@ impl Generator {
         if transaction.reads.is_empty() || !self.choices.one_in(4) {
             transaction.writes = self.writes();
         }
-        transaction.acknowledged.extend(self.acknowledgement());
+        self.acknowledge(&mut transaction);
         transaction
     }
 
@@ -123,20 +123,24 @@ impl Generator {
         self.uses(Feature::Ids, 2).then(|| self.new_id())
     }
 
-    /// Takes a committed transaction that no other request names out of those that may be repeated.
-    fn acknowledgement(&mut self) -> Option<(Id, Key)> {
-        self.uses(Feature::Ids, 3).then_some(())?;
-        let index = self
-            .known
-            .sent
-            .iter()
-            .position(|sent| sent.is_committed && !sent.is_named_again)?;
+    /// Lets `later` acknowledge a committed transaction that no other request names. Nobody repeats it afterwards.
+    fn acknowledge(&mut self, later: &mut Transaction) {
+        let is_free = |sent: &Sent| sent.is_committed && !sent.is_named_again;
+        let index = self.known.sent.iter().position(is_free);
+        let (true, Some(index)) = (self.uses(Feature::Ids, 3), index) else {
+            return;
+        };
         let sent = self.known.sent.remove(index);
-        let transaction = sent.request.call.transaction()?;
-        Some((
-            transaction.id.clone()?,
-            transaction.writes.first()?.key()?.clone(),
-        ))
+        // Every other one is acknowledged by its key.
+        if let Some(receipt) = sent
+            .receipt
+            .filter(|_| self.known.sent.len().is_multiple_of(2))
+        {
+            later.receipts.push(receipt);
+        } else if let Some(transaction) = sent.request.call.transaction() {
+            let key = transaction.writes.first().and_then(Write::key).cloned();
+            later.acknowledged.extend(transaction.id.clone().zip(key));
+        }
     }
 
     fn version_check(&self, key: Key) -> Check {

@@ -12,6 +12,8 @@ pub(super) struct Attempt<'a> {
     pub(super) first: &'a Record,
     /// Whether there was no other copy, and no abort.
     pub(super) is_alone: bool,
+    /// Whether a request has tried to abort it.
+    pub(super) has_abort: bool,
     pub(super) outcome: Outcome<'a>,
 }
 
@@ -50,6 +52,9 @@ pub(super) fn attempts(history: &History) -> Result<Vec<Attempt<'_>>, String> {
             })
         };
         check_agreement(&records, history.environment.has_faults).map_err(describe)?;
+        if !history.environment.has_old_protocol {
+            check_repeats(&records).map_err(describe)?;
+        }
         attempts.extend(attempt(&records));
     }
     Ok(attempts)
@@ -120,7 +125,12 @@ fn check_agreement(records: &[&Record], has_faults: bool) -> Result<(), &'static
         if one.are_results_omitted {
             one.versions == fullest.versions
         } else {
-            one == fullest
+            // The protocol may rise between two copies, and bring receipts.
+            let receipt = fullest.receipt.clone();
+            Committed {
+                receipt,
+                ..one.clone()
+            } == *fullest
         }
     };
     match fullest_response(records) {
@@ -129,6 +139,28 @@ fn check_agreement(records: &[&Record], has_faults: bool) -> Result<(), &'static
         }
         _ => Ok(()),
     }
+}
+
+/// Checks that each repeat is answered from the outcome: with the first error, and before any admission.
+fn check_repeats(records: &[&Record]) -> Result<(), &'static str> {
+    let is_copy = |record: &&Record| record.request.call.transaction().is_some();
+    let copies = || records.iter().copied().filter(is_copy);
+    let Some(first) = copies().find(|record| verdict(record).is_some()) else {
+        return Ok(());
+    };
+    for repeat in copies() {
+        let Reply::Failed(problem) = &repeat.reply else {
+            continue;
+        };
+        let lacks_room = problem.status == 507 || problem.reason == "outcomes_full";
+        if lacks_room && first.completed < repeat.invoked {
+            return Err("a repeat is refused for lack of room");
+        }
+        if !problem.is_transient() && repeat.reply != first.reply {
+            return Err("a repeat has another error");
+        }
+    }
+    Ok(())
 }
 
 fn attempt<'a>(records: &[&'a Record]) -> Option<Attempt<'a>> {
@@ -163,6 +195,9 @@ fn attempt<'a>(records: &[&'a Record]) -> Option<Attempt<'a>> {
         transaction: first.request.call.transaction()?,
         first,
         is_alone: records.len() - records.iter().filter(is_question).count() == 1,
+        has_abort: records
+            .iter()
+            .any(|record| matches!(record.request.call, Call::Abort(_))),
         outcome,
     })
 }

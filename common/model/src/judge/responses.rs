@@ -193,6 +193,11 @@ fn check_success(call: &Call, reply: &Reply, history: &History) -> Result<(), &'
                 may_omit || !committed.are_results_omitted,
                 "small results were omitted",
             )?;
+            ensure(
+                committed.receipt.is_some() == transaction.id.is_some()
+                    || environment.has_old_protocol,
+                "a response has a receipt without an id, or an id without a receipt",
+            )?;
             transaction
                 .reads
                 .iter()

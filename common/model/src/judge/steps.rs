@@ -134,10 +134,12 @@ impl<'a> Splitter<'a> {
                 .ok_or("a refusal names no write")?;
             return Ok(vec![observe(Fact::DoesNotApply(write, &problem.code))]);
         }
-        // The repeat of an aborted write, or of one whose refusal was lost, gets 412 whatever its condition is.
+        // An aborted write gets 412 whatever its condition is. So does any repeat of a refusal in an old cluster.
+        let lacks_reason =
+            environment.has_old_protocol && (environment.has_faults || !attempt.is_alone);
         if problem.status == 412
             && problem.names_earlier_request
-            && (environment.has_faults || !attempt.is_alone)
+            && (attempt.has_abort || lacks_reason)
         {
             return Ok(Vec::new());
         }

@@ -21,13 +21,14 @@ use trandb_cluster::{
     bootstrap::ClusterConfig,
     cluster_map::NodeInfo,
     group,
-    node::{Config, ExitReason, Node, RecoveryMode},
+    node::{Config, ExitReason, Node, ProblemKind, RecoveryMode},
+    node_health::SplitObstacle,
     replicated::ReplicatedShards,
 };
 use trandb_database::{
-    Database, Shards as _, hook::Hooked, shards::BoxedShards, transactions::TransactionContext,
+    Database, hook::Hooked, shards::BoxedShards, transactions::TransactionContext,
 };
-use trandb_engine::{LogTime, Query, QueryReply};
+use trandb_engine::LogTime;
 use trandb_http::Phase;
 use trandb_server::App;
 use trandb_simulation::{
@@ -265,9 +266,9 @@ async fn run_process(
         BoxedShards::new(without_faults(&shards)),
         transaction_context(incarnation, 1, &context, &node),
     );
-    let shared = cluster.clone();
+    let (shared, operated) = (cluster.clone(), node.clone());
     spawn(async move {
-        tokio::join!(biased; resolver.run_maintenance(), end_abandoned_snapshots(&resolver, &shared));
+        tokio::join!(biased; resolver.run_maintenance(), follow_remedies(&resolver, &operated, &shared));
     });
     let database = Database::new(
         BoxedShards::new(shards),
@@ -304,23 +305,20 @@ async fn run_process(
     Ok(())
 }
 
-/// Ends the snapshots for which a resharding would wait ten minutes after the last client.
-async fn end_abandoned_snapshots(database: &Database<BoxedShards>, cluster: &SharedCluster) {
+/// Does what the status tells an operator, once the clients have ended. A resharding that stands still without a word
+/// thus fails the run.
+async fn follow_remedies(database: &Database<BoxedShards>, node: &Node, cluster: &SharedCluster) {
     loop {
         tokio::time::sleep(Duration::from_millis(500)).await;
-        let shards = database.shards();
-        for shard in shards
-            .layout()
-            .shards()
-            .filter(|_| cluster.lock().has_no_clients)
-        {
-            if let Some(QueryReply::Leftovers(Some(readers))) =
-                shards.peek(shard, &Query::Leftovers)
-            {
-                for reader in readers {
-                    // The next round tries again.
-                    let _ = database.snapshots().end(reader.0.into()).await;
-                }
+        let status = cluster
+            .lock()
+            .has_no_clients
+            .then(|| node.status())
+            .flatten();
+        for problem in status.into_iter().flat_map(|status| status.problems) {
+            if let ProblemKind::ReshardingStalled(SplitObstacle::Reader(reader)) = problem.kind {
+                // The next round tries again.
+                let _ = database.snapshots().end(reader.0.into()).await;
             }
         }
     }

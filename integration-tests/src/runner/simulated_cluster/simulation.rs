@@ -12,7 +12,9 @@ use std::{
 };
 
 use tokio::sync::watch;
-use trandb_engine::{LogTime, Shard, ShardId};
+use trandb_cluster::node::Node;
+use trandb_database::memory::MemoryBudget;
+use trandb_engine::{LogTime, MemoryUse, Shard, ShardId};
 use trandb_simulation::{
     AdminAction, Driver, Fault, Hosts, Invariants, ProcessFault, SharedState, find_divergence,
     find_membership_divergence, replica_hosts, with_seed,
@@ -25,7 +27,7 @@ use super::{
 };
 use crate::{
     runner::{
-        FinalState, Run, RunEnd,
+        FinalState, Run, RunEnd, budgets,
         instrumentation::Instrumentation,
         run::{audit, run_clients},
         simulated::catch_panics,
@@ -271,6 +273,11 @@ impl Simulation<'_> {
                 })
             });
             left.or_else(|| find_divergence(cluster.nodes(), run.expected_members()))
+                .or_else(|| {
+                    cluster
+                        .nodes()
+                        .find_map(|(host, node)| find_miscount(host, node))
+                })
         })
     }
 
@@ -290,6 +297,11 @@ impl Simulation<'_> {
             let mut cluster = self.cluster.lock();
             if let Some(violation) = cluster.violation.take() {
                 return Err(violation);
+            }
+            for (host, node) in cluster.nodes() {
+                let shards = 4 * self.context.scenario.setup.shards;
+                budgets::check(&node.memory_report(), shards, &self.context.scenario)
+                    .map_err(|anomaly| format!("host {host}: {anomaly}"))?;
             }
             let processes = cluster.processes.iter();
             let nodes =
@@ -498,6 +510,17 @@ impl Simulation<'_> {
     fn apply_to_links(&mut self, fault: Fault) {
         self.hosts.inject(fault, &[]);
     }
+}
+
+/// Describes the account of a node's memory, if it is not the sum of the node's replicas.
+fn find_miscount(host: usize, node: &Node) -> Option<String> {
+    let sum = MemoryBudget::new(node.memory_report().limit);
+    for shard in node.map()?.placed_shards() {
+        let used = node.replica(shard, |_, state| state.memory_use());
+        sum.record(MemoryUse::default(), used.unwrap_or_default());
+    }
+    let (counted, sum) = (node.memory_report(), sum.report());
+    (counted != sum).then(|| format!("host {host} counts {counted:?}, and holds {sum:?}"))
 }
 
 /// Describes a transaction that is unresolved at a shard, or a session that has not ended.

@@ -365,7 +365,7 @@ impl<S: Shards> Database<S> {
 
     /// Records that the clients have received the outcomes of these transactions, which need not be
     /// retained. The key of each identifies its home: the first key written, else checked, else
-    /// read.
+    /// read. With another key the resolver has to tell all shards.
     ///
     /// A shard that is busy is informed by the next [round of the
     /// resolver](Self::run_resolver_once).

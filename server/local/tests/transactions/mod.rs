@@ -1,6 +1,7 @@
 //! Transactions over slow, failing and unreachable shards, and their resolution.
 
 mod backups;
+mod budgets;
 mod harness;
 mod queues;
 mod ranges;

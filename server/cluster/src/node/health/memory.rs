@@ -3,7 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU64, Ordering},
     },
 };
@@ -52,6 +52,8 @@ impl LocalMemory {
 pub(crate) struct PeerMemory {
     by_node: Mutex<BTreeMap<NodeId, MemoryUsage>>,
     least_available: AtomicU64,
+    /// The peers whose budgets for outcomes are full.
+    full_outcomes: Mutex<BTreeSet<NodeId>>,
 }
 
 impl Default for PeerMemory {
@@ -59,6 +61,7 @@ impl Default for PeerMemory {
         Self {
             by_node: Mutex::default(),
             least_available: AtomicU64::new(u64::MAX),
+            full_outcomes: Mutex::default(),
         }
     }
 }
@@ -92,6 +95,30 @@ impl PeerMemory {
         let all = self.by_node.lock().unwrap_or_else(PoisonError::into_inner);
         let mut full = all.iter().filter(|(_, memory)| growth > memory.available());
         full.find_map(|(node, memory)| is_voter(*node).then_some(*memory))
+    }
+
+    fn full_outcomes(&self) -> MutexGuard<'_, BTreeSet<NodeId>> {
+        self.full_outcomes
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records the peers whose budgets for outcomes were full in the last round of probes.
+    pub(crate) fn set_full_outcomes(&self, peers: BTreeSet<NodeId>) {
+        *self.full_outcomes() = peers;
+    }
+
+    /// Returns the memory of a peer whose budget for outcomes is full, among those that satisfy `is_voter`.
+    pub(crate) fn find_full_outcomes(
+        &self,
+        is_voter: impl Fn(NodeId) -> bool,
+    ) -> Option<MemoryUsage> {
+        let peer = self
+            .full_outcomes()
+            .iter()
+            .copied()
+            .find(|peer| is_voter(*peer))?;
+        self.all().get(&peer).copied()
     }
 
     /// The last reports of the peers that answer.

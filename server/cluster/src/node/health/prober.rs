@@ -210,6 +210,13 @@ impl Prober {
         let suspects = self.detector.suspects();
         let memory = health().map(|(node, health)| (node, health.map(|health| health.memory)));
         self.peer_memory.update(memory, &suspects);
+        let has_full_outcomes = |probe: &&Probe| {
+            let report = probe.report.as_ref();
+            report.is_some_and(|report| report.obstacles.has_full_outcomes)
+        };
+        let full = probes.iter().filter(has_full_outcomes);
+        self.peer_memory
+            .set_full_outcomes(full.map(|probe| probe.to.node).collect());
         self.local_health.release_reservations(&self.groups);
         // The full disk of a removed node does not refuse the writes of its shards.
         let members = self.groups.map(ClusterMap::node_ids);

@@ -5,11 +5,11 @@
 //! have a lower limit. The leader learns the free memory of its peers once a second, so writes in
 //! between may still exceed it. Unresponsive peers do not block writes.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, num::NonZeroU16, sync::Arc};
 
 use tokio::sync::watch;
-use trandb_database::log_space::reserve_divisor;
-use trandb_engine::{Command, Shard};
+use trandb_database::{log_space::reserve_divisor, memory::MemoryReport};
+use trandb_engine::{Command, OutcomeRoom, Shard};
 use trandb_storage::{DiskFull, Reservation};
 
 use super::shard_request::{RequestError, RouteError};
@@ -50,6 +50,26 @@ impl AdmissionControl {
             .reserve(Shard::command_bytes(command), divisor)
             .await
             .map(Some)
+    }
+
+    /// Returns the room that all voters have for the records of the next command of a shard, which is one of `shards`.
+    pub(crate) fn outcome_room(
+        &self,
+        group: &RaftGroup<Replica>,
+        shards: NonZeroU16,
+    ) -> OutcomeRoom {
+        let own = group.read_with(|replica| replica.shard().memory_use().outcomes);
+        let mut room = self.local_memory.budget.report().outcome_room(own, shards);
+        let is_voter = |node| group.status().membership.is_voter(node);
+        if let Some(MemoryUsage { limit, used }) = self.peer_memory.find_full_outcomes(is_voter) {
+            let mut peer = MemoryReport {
+                limit,
+                ..MemoryReport::default()
+            };
+            (peer.used.stored, peer.used.outcomes) = (used, peer.outcomes_max().max(own));
+            room.retained = room.retained.min(peer.outcome_room(own, shards).retained);
+        }
+        room
     }
 
     fn has_full_peer(&self, group: &RaftGroup<Replica>) -> bool {

@@ -237,15 +237,16 @@ impl LocalReplicas {
         Ok(ShardResponse::Executed(reply))
     }
 
-    /// Adds this node's room for outcomes to `command`, if it needs that.
+    /// Adds the room for outcomes to `command`, if it needs that.
     fn accounted(&self, group: &RaftGroup<Replica>, command: Command) -> Command {
         if !command.concerns_outcomes()
             || self.groups.map(ClusterMap::protocol) < protocol::NODE_BUDGETS
         {
             return command;
         }
-        let (budget, shards) = (&self.health.memory.budget, self.groups.layout.get().count());
-        let room = group.read_with(|replica| budget.outcome_room(replica.shard(), shards));
+        let room = self
+            .admission
+            .outcome_room(group, self.groups.layout.get().count());
         Command::Accounted(room, Box::new(command))
     }
 

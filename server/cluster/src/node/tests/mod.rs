@@ -4,6 +4,7 @@
 //! busy machine changes no timing. The order of elections differs from run to run.
 
 mod availability;
+mod budgets;
 mod cluster;
 mod contention;
 mod databases;

@@ -23,7 +23,7 @@ use crate::node::AdminError;
 const KEYS: usize = 40;
 
 impl Cluster {
-    async fn reshard(&self, at: usize, count: u16) -> Result<(), AdminError> {
+    pub(super) async fn reshard(&self, at: usize, count: u16) -> Result<(), AdminError> {
         self.node(at)
             .reshard(NonZeroU16::new(count).expect("not 0"), after(5))
             .await
@@ -39,7 +39,7 @@ impl Cluster {
     }
 
     /// Waits until these nodes know of `count` shards, and have nothing left of their splits.
-    async fn await_shards(&self, nodes: &[usize], count: u16) {
+    pub(super) async fn await_shards(&self, nodes: &[usize], count: u16) {
         let is_done = |at: &usize| {
             self.shards(*at) == count && (0..count).all(|it| self.stage(*at, it).is_none())
         };
@@ -240,8 +240,32 @@ async fn snapshot_and_backup_outlast_a_split_and_delay_the_next() {
     assert_eq!(saved, KEYS);
 
     throughout(2, "the next split waits", || cluster.shards(0) == 3).await;
+    let names_the_snapshot = |at| {
+        let problems = cluster.status(at).report().problems;
+        let id = snapshot.id().to_string();
+        problems
+            .iter()
+            .any(|it| it.kind == "resharding_stalled" && it.detail.contains(&id))
+    };
+    within(10, "all nodes tell the cause", || {
+        (0..3).all(names_the_snapshot)
+    })
+    .await;
     drop((snapshot, later));
     cluster.await_shards(&[0, 1, 2], 4).await;
+    within(3, "the problem ends", || cluster.problems(0).is_empty()).await;
+}
+
+/// The map places the child on the two nodes without a replica. They have died a moment ago.
+#[tokio::test(start_paused = true)]
+async fn child_is_founded_on_nodes_that_respond() {
+    let mut cluster = Cluster::new(5).with_shards(1, 3).run().await;
+    let (idle, busy): (Vec<_>, Vec<_>) = (0..5).partition(|at| cluster.member(0, *at).holds == 0);
+    let before = fill(&cluster.database(busy[0]).await, "v").await;
+    cluster.crash(&idle);
+    assert_eq!(cluster.reshard(busy[0], 2).await, Ok(()));
+    cluster.await_shards(&busy, 2).await;
+    assert_eq!(versions(&cluster.database(busy[0]).await).await, before);
 }
 
 /// No other watcher keeps the change log of the child.

@@ -186,3 +186,42 @@ async fn keys_go_when_the_shard_of_their_session_starts_empty() {
     sleep(Duration::from_secs(15)).await;
     assert_eq!(session.count_keys(database).await, 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn pages_list_each_session_once_with_the_keys_of_all_shards() {
+    let cluster = Cluster::new(3).with_shards(4, 3).run().await;
+    let database = &cluster.database(0).await;
+    let holder = Session::open(database, LONG_TTL).await;
+    let mut opened = vec![(holder.id, KEYS as u64)];
+    for _ in 0..6 {
+        opened.push((try_open(database, LONG_TTL).await.expect("a session"), 0));
+    }
+    opened.sort_unstable();
+
+    let (mut rows, mut after) = (Vec::new(), None);
+    for size in [3, 3, 1] {
+        let page = database.list_sessions(after, 3).await.expect("a page");
+        assert_eq!(
+            (page.sessions.len(), page.next.is_some()),
+            (size, size == 3)
+        );
+        after = page.next;
+        rows.extend(page.sessions);
+    }
+    assert_eq!(
+        rows.iter()
+            .map(|row| (row.session, row.keys))
+            .collect::<Vec<_>>(),
+        opened
+    );
+    for row in rows {
+        assert!(
+            (LONG_TTL - 5..=LONG_TTL + 2).contains(&row.remaining),
+            "{row:?}"
+        );
+        assert_eq!(
+            row.key.is_some_and(|key| holder.keys.contains(&key)),
+            row.keys > 0
+        );
+    }
+}

@@ -1,7 +1,10 @@
 //! The snapshots of clients across failovers, copies of replicas, and full disks and memory.
 
+use std::time::Duration;
+
+use tokio::time::sleep;
 use trandb_common::{KeyRange, SnapshotId, Ttl, Value, predicate::RangeRead};
-use trandb_database::{Error, Shards as _};
+use trandb_database::{Error, Shards as _, watch::Selection};
 use trandb_engine::{
     AttemptId, Command, Condition, LogTime, Query, QueryReply, Reply, ViewCommand, ViewError,
     ViewRead, ViewStep,
@@ -175,4 +178,32 @@ async fn snapshot_that_the_first_shard_has_lost_is_still_found() {
     assert_eq!(snapshots.end(snapshot).await, Ok(()));
     let prefix = snapshots.prefix_of_remains(snapshot).await;
     assert_eq!(prefix, Err(Error::Snapshot(ViewError::Ended)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn snapshot_of_a_slow_watcher_lasts_as_long_as_its_node() {
+    let mut cluster = Cluster::new(3).with_shards(2, 3).run().await;
+    let [operator, _, last] = cluster.serve_three().await;
+    let of_a_client = try_open(&operator).await.expect("a snapshot");
+    sleep(Duration::from_secs(1)).await;
+    let selection = Selection::Prefix("watched/".into());
+    let _watch = last
+        .watch_with_present_keys(&selection)
+        .await
+        .expect("a watch");
+    let listed = async || {
+        let list = operator.snapshots().list_open().await.expect("a list");
+        let rows = list.snapshots.into_iter();
+        rows.map(|row| (row.snapshot == of_a_client, row.prefix))
+            .collect::<Vec<_>>()
+    };
+    sleep(Duration::from_secs(30)).await;
+    assert_eq!(
+        listed().await,
+        [(true, PREFIX.into()), (false, "watched/".into())]
+    );
+
+    cluster.crash(&[2]);
+    sleep(Duration::from_secs(15)).await;
+    assert_eq!(listed().await, [(true, PREFIX.into())]);
 }

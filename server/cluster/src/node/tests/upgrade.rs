@@ -370,6 +370,15 @@ fn queries(now: LogTime) -> Vec<(u16, Query)> {
         (9, Query::Sessions(SessionQuery::Keys(9.into()))),
         (12, Query::Sessions(SessionQuery::List(Box::new(all())))),
         (12, Query::SkippedTime),
+        (12, Query::Views),
+        (12, Query::Sessions(SessionQuery::Sizes(Vec::new()))),
+        (
+            12,
+            Query::OutlineRanges {
+                extension: no_predicates(),
+                now,
+            },
+        ),
         (12, Query::Expiries(all())),
         (4, Query::LogEnd),
         (
@@ -404,10 +413,10 @@ fn queries(now: LogTime) -> Vec<(u16, Query)> {
 fn first_version(group: GroupId, body: &[u8]) -> u16 {
     if group == GroupId::BOOTSTRAP {
         let request = decode(body).expect("a request");
-        return if matches!(request, BootstrapRequest::Probe { .. }) {
-            7
-        } else {
-            1
+        return match request {
+            BootstrapRequest::ProbeWithObstacles { .. } => 12,
+            BootstrapRequest::Probe { .. } => 7,
+            _ => 1,
         };
     }
     let carried = |request: ForwardedRequest| match request.operation {

@@ -188,7 +188,7 @@ impl Walk {
         let mut transaction = Transaction {
             id: TransactionId(self.world.clients.len() as u128),
             retain_outcome: self.below(4) > 0,
-            body: to_body(drawn).retaining_results(),
+            body: to_body(drawn).retaining_results().noting_outcome(),
         };
         let earlier = pick(
             self.generator.choices(),

@@ -1,0 +1,190 @@
+//! The budgets against a counting allocator, and the growth of a request's work as the bytes that it allocates.
+//!
+//! The allocator counts for one thread, on which the whole server runs.
+
+use std::time::Duration;
+
+use allocation_counter::{AllocationInfo, measure};
+use serde_json::{Value as Json, json};
+use tokio::{runtime::Runtime, task::JoinSet, time::sleep};
+use trandb_common::TransactionId;
+use trandb_integration_tests::{in_process::InProcessServer, raw_http::Request};
+
+const MIB: usize = 1 << 20;
+
+/// A server with a paused clock, and without background tasks.
+struct Server(InProcessServer, Runtime);
+
+impl Server {
+    fn new(flags: &[&str]) -> Self {
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        let runtime = builder
+            .enable_time()
+            .start_paused(true)
+            .build()
+            .expect("a runtime");
+        Self(
+            runtime.block_on(async { InProcessServer::new(flags) }),
+            runtime,
+        )
+    }
+
+    fn send(&self, request: &Request, status: u16) -> Vec<u8> {
+        let response = self.1.block_on(self.0.send_request(request));
+        response.assert_status(status);
+        response.body
+    }
+
+    fn open_snapshot(&self) -> String {
+        let opened = self.send(&post("/snapshots", &json!({"ttl": 3600})), 200);
+        let opened: Json = serde_json::from_slice(&opened).expect("JSON");
+        opened["snapshot"].as_str().expect("an id").to_owned()
+    }
+}
+
+fn post(target: &str, body: &Json) -> Request {
+    Request::post(target, body.to_string()).header("content-type", "application/json")
+}
+
+fn held_bytes(heap: &AllocationInfo) -> u64 {
+    heap.bytes_current.try_into().expect("the heap has grown")
+}
+
+#[test]
+fn slow_readers_of_any_route_hold_about_the_limit_in_flight() {
+    let server = Server::new(&["--memory-limit", "64MiB", "--in-flight-limit", "8MiB"]);
+    for number in 0..1_000 {
+        server.send(
+            &Request::put(format!("/keys/small{number:01000}"), "v"),
+            200,
+        );
+    }
+    server.send(&Request::put("/keys/large", vec![b'v'; MIB]), 200);
+    let snapshot = server.open_snapshot();
+    let reads = json!([{"key": "large"}]);
+    for request in [
+        Request::get("/keys?limit=1000"),
+        Request::get("/values?key=large"),
+        Request::get("/values?prefix=l"),
+        Request::get(format!("/values?prefix=l&snapshot={snapshot}")),
+        post("/transactions", &json!({"reads": reads})),
+        post(
+            "/transactions",
+            &json!({"reads": reads, "writes": [{"op": "delete", "key": "none"}]}),
+        ),
+        Request::post("/keys/large/append", "v"),
+    ] {
+        let mut readers = JoinSet::new();
+        let heap = measure(|| {
+            server.1.block_on(async {
+                for _ in 0..100 {
+                    readers.spawn(server.0.start_request(&request));
+                    sleep(Duration::from_millis(1)).await;
+                }
+            });
+        });
+        // A growing buffer has up to twice the capacity that it uses.
+        let held = held_bytes(&heap) / MIB as u64;
+        assert!(
+            (4..=24).contains(&held),
+            "{held} MiB for {}",
+            request.target
+        );
+        server.1.block_on(readers.shutdown());
+    }
+}
+
+#[test]
+fn account_covers_outcomes_old_values_and_change_logs() {
+    const KEYS: u128 = 3_000;
+    let server = Server::new(&["--memory-limit", "1GiB"]);
+    let account = || {
+        let used = server.0.memory.report().used;
+        used.stored + used.old_values + used.change_log
+    };
+    let assert_covered = |what: &str, request: &dyn Fn(u128) -> (Request, u16)| {
+        let before = account();
+        let heap = measure(|| {
+            for (request, status) in (0..KEYS).map(request) {
+                server.send(&request, status);
+            }
+        });
+        let (held, counted) = (held_bytes(&heap), account() - before);
+        assert!(
+            held < counted + counted / 4,
+            "{what}: {held} bytes count as {counted}"
+        );
+    };
+    let put = |number, text: &str| Request::put(format!("/keys/k{number}"), text.repeat(300));
+    let id = |round, number| TransactionId(round * KEYS + number).to_string();
+    assert_covered("keys", &|number| (put(number, "a"), 200));
+    assert_covered("commits", &|number| {
+        (
+            put(number, "b").header("idempotency-key", id(1, number)),
+            200,
+        )
+    });
+    assert_covered("results", &|number| {
+        let reads = json!([{"key": format!("k{number}")}, {"key": "k0"}]);
+        (
+            post(
+                "/transactions",
+                &json!({"id": id(2, number), "reads": reads}),
+            ),
+            200,
+        )
+    });
+    assert_covered("conflicts", &|number| {
+        let checks = [number, 0].map(|it| json!({"key": format!("k{it}"), "version": null}));
+        let checks = &checks[..if number == 0 { 1 } else { 2 }];
+        (
+            post(
+                "/transactions",
+                &json!({"id": id(3, number), "checks": checks}),
+            ),
+            409,
+        )
+    });
+    server.open_snapshot();
+    assert_covered("old values", &|number| (put(number, "c"), 200));
+}
+
+/// Asserts that the same answer costs at most twelve times the work in a database of ten times the size.
+fn assert_linear(what: &str, prepare: impl Fn(usize) -> (Server, Request)) {
+    let [small, large] = [1, 10].map(|factor| {
+        let (server, request) = prepare(factor);
+        measure(|| drop(server.send(&request, 200))).bytes_total
+    });
+    assert!(large < 12 * small, "{what}: {small} and {large} bytes");
+}
+
+#[test]
+fn page_of_one_key_costs_at_most_linear_work() {
+    let put = |number: usize| Request::put(format!("/keys/k{number:05}"), "v");
+    assert_linear("shards", |factor| {
+        let server = Server::new(&["--shards", &(4 * factor).to_string()]);
+        (0..2_000).for_each(|number| drop(server.send(&put(number), 200)));
+        (server, Request::get("/values?prefix=k&limit=1"))
+    });
+    assert_linear("snapshots", |factor| {
+        let server = Server::new(&["--shards", "1"]);
+        let oldest = server.open_snapshot();
+        for number in 0..30 * factor {
+            server.send(&put(number), 200);
+            server.open_snapshot();
+        }
+        (
+            server,
+            Request::get(format!("/values?prefix=k&limit=1&snapshot={oldest}")),
+        )
+    });
+    assert_linear("due keys", |factor| {
+        let server = Server::new(&["--shards", "1"]);
+        (0..3_000 * factor)
+            .for_each(|number| drop(server.send(&put(number).header("ttl", "1"), 200)));
+        server
+            .1
+            .block_on(async { sleep(Duration::from_secs(2)).await });
+        (server, Request::get("/values?prefix=k&limit=1"))
+    });
+}

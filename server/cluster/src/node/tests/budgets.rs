@@ -1,0 +1,143 @@
+//! The budgets of a node in splits and catch-ups, and beside leaders with more memory.
+
+use std::time::Duration;
+
+use tokio::{task::yield_now, time::sleep};
+use trandb_common::{TransactionId, Update};
+use trandb_database::transactions::{Committed, Error, TransactionSpec};
+use trandb_engine::{Mutation, TransactionOps, ValidTransaction};
+use trandb_storage::Fsync;
+
+use super::{
+    cluster::{Cluster, SHARD, after, key, large_text, value, within},
+    databases::{NodeDatabase, put_key},
+};
+
+/// Adds 1 to the key `number`, under an id of its own.
+async fn add(database: &NodeDatabase, number: u128) -> Result<Committed, Error> {
+    let add = Mutation::Update {
+        key: key(&number.to_string()),
+        update: Update::Add(1),
+        ttl: None,
+    };
+    let operations = TransactionOps {
+        writes: vec![add],
+        ..TransactionOps::default()
+    };
+    let transaction = database.transact(TransactionSpec {
+        id: Some(TransactionId(number)),
+        body: ValidTransaction::new(operations).expect("legal"),
+        timeout: Duration::from_secs(5),
+    });
+    transaction.await
+}
+
+#[tokio::test(start_paused = true)]
+async fn splits_move_outcomes_and_do_not_multiply_them() {
+    let cluster = Cluster::new(3).run().await;
+    let [database, other, _] = &cluster.serve_three().await;
+    let mut first = Vec::new();
+    for number in 0..40 {
+        put_key(
+            database,
+            &number.to_string(),
+            ["7", "no number"][number as usize % 2],
+        )
+        .await;
+        first.push(add(database, number).await);
+    }
+    assert!(
+        matches!(first[..2], [Ok(_), Err(Error::Inapplicable { .. })]),
+        "{first:?}"
+    );
+    let outcomes = |at| cluster.node(at).memory_report().used.outcomes;
+    sleep(Duration::from_secs(1)).await;
+    let before = outcomes(0);
+
+    assert_eq!(cluster.reshard(0, 8).await, Ok(()));
+    cluster.await_shards(&[0, 1, 2], 8).await;
+    within(20, "each outcome has one shard", || {
+        (0..3).all(|at| outcomes(at) == before)
+    })
+    .await;
+    for (number, first) in (0..).zip(first) {
+        put_key(database, &number.to_string(), "0").await;
+        assert_eq!(add(other, number).await, first);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn full_budget_of_a_follower_refuses_outcomes_and_is_a_problem() {
+    let mut cluster = Cluster::new(3);
+    cluster.machines[2].config.memory_limit = 80_000;
+    let cluster = cluster.run().await;
+    let database = &cluster.serve(1).await;
+    assert!(cluster.router(1).is_leader_of(SHARD));
+    for number in 0..30 {
+        assert!(add(database, number).await.is_ok());
+    }
+    within(3, "the problem shows", || {
+        cluster.problems(1) == ["n3 outcomes_full"]
+    })
+    .await;
+    assert_eq!(add(database, 30).await, Err(Error::Overloaded));
+    assert!(add(database, 0).await.is_ok(), "a repeat");
+
+    let receipt = |number: u128| database.receipt(TransactionId(number), &key(&number.to_string()));
+    database.hand_back((0..30).filter_map(receipt));
+    within(20, "the problem ends", || cluster.problems(1).is_empty()).await;
+    assert!(add(database, 30).await.is_ok());
+}
+
+#[tokio::test(start_paused = true)]
+async fn returning_follower_never_holds_two_states_beyond_its_limit() {
+    const LIMIT: u64 = 1_700_000;
+    let cluster = Cluster::new(3).with_short_logs().with(|config| {
+        (config.memory_limit, config.settings.snapshot_chunk_bytes) = (1 << 30, 10_000);
+    });
+    let mut cluster = cluster.on_disks(Fsync::Always);
+    cluster.machines[2].config.memory_limit = LIMIT;
+    let mut cluster = cluster.run().await;
+    let database = cluster.database(0).await;
+    let fill = async |text: &str| {
+        for number in 0..40 {
+            put_key(&database, &number.to_string(), text).await;
+        }
+        sleep(Duration::from_secs(2)).await;
+    };
+    fill(&large_text()).await;
+    cluster.crash(&[2]);
+    let new = large_text().replace('v', "w");
+    for text in [&large_text(), &large_text(), &new] {
+        fill(text).await;
+    }
+
+    cluster.start(2);
+    let (deadline, mut received) = (after(30), 0);
+    while !cluster.is_ready(2) {
+        assert!(tokio::time::Instant::now() < deadline, "no catch-up");
+        // Chunks follow each other without a pause.
+        for _ in 0..20 {
+            let memory = cluster.node(2).memory_report();
+            assert!(
+                memory.used.stored + memory.catch_up < LIMIT + 100_000,
+                "{memory:?}"
+            );
+            received = received.max(memory.catch_up);
+            yield_now().await;
+        }
+        sleep(Duration::from_millis(1)).await;
+    }
+    assert!(received > 0, "the follower has needed no copy");
+    // The follower must have all values, in memory and on its disk.
+    for is_restarted in [false, true] {
+        if is_restarted {
+            cluster.crash(&[2]);
+            cluster.start(2);
+        }
+        cluster.settle().await;
+        let held = |at: usize| cluster.node(at).memory_report().used.stored;
+        within(5, "the replicas are equal", || held(2) == held(0)).await;
+        assert_eq!(cluster.read(2, "39").await.value, value(&new));
+    }
+}

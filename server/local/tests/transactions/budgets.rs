@@ -1,0 +1,134 @@
+//! The budgets that the shards of one server share, and the bytes that a page moves.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicUsize, Ordering},
+};
+
+use tokio::time::Instant;
+use trandb_common::{
+    Key, KeyRange, TransactionId, Ttl,
+    limits::VALUE_BYTES_MAX,
+    predicate::{Predicates, RangeRead},
+};
+use trandb_database::{
+    Database, Shards as _,
+    hook::{Hook, Hooked},
+    shards::ShardError,
+    transactions::{Committed, Error, TransactionContext, TransactionSpec},
+};
+use trandb_engine::{Condition, Query, QueryReply, ShardId, TransactionOps, ValidTransaction};
+use trandb_local::{LocalShards, MemoryBudget};
+
+use super::harness::{Harness, TIMEOUT, key, put, transaction, value};
+
+async fn put_with_id(harness: &Harness, id: u128, shard: u16) -> Result<Committed, Error> {
+    let writes = vec![put(&key("k", shard), "v")];
+    let put = harness.0.transact(TransactionSpec {
+        id: Some(TransactionId(id)),
+        ..transaction(Vec::new(), Vec::new(), writes)
+    });
+    put.await
+}
+
+#[tokio::test(start_paused = true)]
+async fn busy_shard_takes_the_whole_budget_for_outcomes_and_stops_no_other() {
+    let harness = Harness::with_memory(800_000);
+    let mut ids = 0..0;
+    while put_with_id(&harness, ids.end, 0).await.is_ok() {
+        ids.end += 1;
+    }
+    let used = harness.memory().report().used.outcomes;
+    assert!((100_000..101_000).contains(&used), "{used}");
+    assert_eq!(
+        put_with_id(&harness, ids.end, 0).await,
+        Err(Error::Overloaded)
+    );
+    assert!(put_with_id(&harness, 0, 0).await.is_ok(), "a repeat");
+    assert!(
+        put_with_id(&harness, 1_000, 1).await.is_ok(),
+        "another shard"
+    );
+
+    // The key names the wrong shard.
+    let stray = |id| (TransactionId(id), key("k", 2));
+    harness.0.acknowledge(ids.map(stray).collect());
+    harness.run_for_seconds(15).await;
+    let used = harness.memory().report().used.outcomes;
+    assert!((1..1_000).contains(&used), "{used}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn busy_shard_takes_the_whole_budget_for_old_values() {
+    let (harness, large) = (Harness::with_memory(1_600_000), "v".repeat(10_000));
+    let keys: Vec<_> = (0..12).map(|number| key(&number.to_string(), 0)).collect();
+    for key in &keys {
+        harness.put(key, &large).await;
+    }
+    let (snapshots, ttl) = (harness.0.snapshots(), Ttl::try_from(60).expect("legal"));
+    let snapshot = snapshots
+        .open(String::new(), ttl)
+        .await
+        .expect("a snapshot");
+    for (changed, key) in (1..).zip(&keys) {
+        harness.put(key, "new").await;
+        let is_readable = snapshots.get(snapshot.id(), &keys[..1]).await.is_ok();
+        assert_eq!(is_readable, changed < 10, "{changed}");
+    }
+}
+
+/// Counts the bytes of the replies to queries, as they would travel between nodes.
+#[derive(Default)]
+struct ReplyBytes(AtomicUsize);
+
+impl Hook<LocalShards> for ReplyBytes {
+    async fn query(
+        &self,
+        inner: &Arc<LocalShards>,
+        shard: ShardId,
+        query: &Query,
+        deadline: Instant,
+    ) -> Result<QueryReply, ShardError> {
+        let reply = inner.query(shard, query, deadline).await?;
+        let encoded = postcard::to_stdvec(&reply).expect("encodable");
+        self.0.fetch_add(encoded.len(), Ordering::Relaxed);
+        Ok(reply)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn page_of_large_values_moves_its_own_size_from_any_number_of_shards() {
+    const VALUE_BYTES: usize = VALUE_BYTES_MAX / 4;
+    for (shards, limit) in [(4, 1), (40, 1), (4, 1_000), (40, 1_000)] {
+        let count = shards.try_into().expect("not 0");
+        let local = LocalShards::new(count, 1, Arc::new(MemoryBudget::new(1 << 30)));
+        let shards = Hooked::new(local, ReplyBytes::default());
+        let database = Database::new(shards, TransactionContext::new(1, 0));
+        let large = value(&"v".repeat(VALUE_BYTES));
+        for number in 0..100 {
+            let key = Key::new(&format!("k/{number}")).expect("legal");
+            let put = database.put(key, large.clone(), Condition::default());
+            put.await.expect("room");
+        }
+        let read = RangeRead::new(0, KeyRange::prefix("k/"), Some(limit), false);
+        let mut predicates = Predicates::default();
+        predicates.range_reads.push(read.clone());
+        let body = ValidTransaction::with_predicates(TransactionOps::default(), predicates);
+        let (id, body, timeout) = (None, body.expect("legal"), TIMEOUT);
+        let present = database
+            .transact(TransactionSpec { id, body, timeout })
+            .await;
+        let present = present.expect("a small read").ranges.pages;
+
+        let (snapshots, ttl) = (database.snapshots(), Ttl::try_from(60).expect("legal"));
+        let snapshot = snapshots.open("k/".into(), ttl).await.expect("a snapshot");
+        let old = snapshots.page(snapshot.id(), &read).await.expect("a page");
+        assert!(present[0].rows == old.rows && old.rows.len() == limit.min(4));
+        assert!(old.rows.iter().all(|row| row.found.value == large));
+        let moved = database.shards().hook().0.load(Ordering::Relaxed);
+        assert!(
+            moved < 2 * old.rows.len() * VALUE_BYTES + 50_000,
+            "{count} shards: {moved}"
+        );
+    }
+}
