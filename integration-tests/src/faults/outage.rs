@@ -16,6 +16,9 @@ const LENGTH: Duration = Duration::from_secs(30);
 /// their locks until the shard has failed to answer.
 const WAIT_MAX: Duration = Duration::from_secs(6);
 
+/// The time after an outage in which the sessions end that have become due in it.
+const RECOVERY_TIME: Duration = Duration::from_secs(5);
+
 /// The time between two requests of the bystander.
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -73,6 +76,7 @@ impl Outage {
             waited += began.elapsed();
             sleep(PAUSE).await;
         }
+        sleep(RECOVERY_TIME).await;
         if waited > WAIT_MAX {
             return Err(format!(
                 "a healthy shard is locked for {waited:?} while {self}"

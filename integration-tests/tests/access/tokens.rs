@@ -121,7 +121,7 @@ async fn every_other_route_needs_admin() {
                     "/count",
                     "/values",
                     "/watch",
-                    "/sessions",
+                    "/sessions/",
                     "/snapshots/",
                 ]
                 .iter()

@@ -125,7 +125,7 @@ fn account_covers_outcomes_old_values_and_change_logs() {
         )
     });
     assert_covered("results", &|number| {
-        let reads = json!([{"key": format!("k{number}")}, {"key": "k0"}]);
+        let reads = json!([{"key": format!("k{number}")}, {"key": "absent"}]);
         (
             post(
                 "/transactions",

@@ -8,6 +8,7 @@ mod body;
 pub mod commit;
 pub mod commit_request;
 pub mod connection;
+pub mod cut;
 pub mod encode;
 mod errors;
 mod etag;

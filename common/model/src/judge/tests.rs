@@ -113,8 +113,11 @@ impl History {
     }
 }
 
+/// A history of a server that gives no receipts.
 fn new() -> History {
-    History::default()
+    let mut history = History::default();
+    history.environment.has_old_protocol = true;
+    history
 }
 
 #[track_caller]
@@ -352,6 +355,30 @@ fn repeat_has_the_same_outcome() {
         failure(409, "conflict", ""),
         "a transaction has two outcomes",
     );
+}
+
+#[test]
+fn repeat_is_answered_from_its_outcome() {
+    let write = Call::Commit(Transaction {
+        id: Some("t".into()),
+        ..of(Write::SetTtl(KEY.into(), None))
+    });
+    let absent = || failure(422, "key_not_found", "");
+    let repeated = |reply| {
+        let mut history = History::default().call(0, write.clone(), absent());
+        history.environment.has_small_budgets = true;
+        history.call(100, write.clone(), reply)
+    };
+    for (reply, anomaly) in [
+        (failure(409, "conflict", ""), "a repeat has another error"),
+        (failure(507, "memory_full", ""), "a repeat is refused"),
+        (
+            failure(503, "overloaded", "outcomes_full"),
+            "a repeat is refused",
+        ),
+    ] {
+        assert_tells_apart(repeated, absent(), reply, anomaly);
+    }
 }
 
 #[test]

@@ -5,7 +5,6 @@
 //!
 //! The fast path passes every request with an unknown header on, so `Trandb-Test` always arrives here.
 
-mod cut;
 mod possible;
 
 use std::{sync::Arc, time::Duration};
@@ -19,7 +18,7 @@ use trandb_common::ErrorCode;
 use trandb_config::faults::{Committed, Failure};
 use trandb_database::{self as database, Shards};
 use trandb_http::{
-    HandlerFuture, RequestBody, ResponseBody, Service as _, rejected, rejection::Rejection,
+    HandlerFuture, RequestBody, ResponseBody, Service as _, cut, rejected, rejection::Rejection,
     upload::IncomingBody,
 };
 use trandb_security::{Audience, Principal};

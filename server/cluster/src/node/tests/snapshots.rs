@@ -183,7 +183,7 @@ async fn snapshot_that_the_first_shard_has_lost_is_still_found() {
 #[tokio::test(start_paused = true)]
 async fn snapshot_of_a_slow_watcher_lasts_as_long_as_its_node() {
     let mut cluster = Cluster::new(3).with_shards(2, 3).run().await;
-    let [operator, _, last] = cluster.serve_three().await;
+    let [operator, _other, last] = cluster.serve_three().await;
     let of_a_client = try_open(&operator).await.expect("a snapshot");
     sleep(Duration::from_secs(1)).await;
     let selection = Selection::Prefix("watched/".into());

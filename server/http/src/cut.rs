@@ -1,14 +1,15 @@
-//! Responses whose connection ends before they are complete.
+//! Responses whose connection ends before they are complete, for a test double.
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, stream};
 use http::{Response, StatusCode, header::CONTENT_LENGTH};
 use http_body::Body as _;
 use http_body_util::BodyExt as _;
-use trandb_http::{ResponseBody, ResponseLost};
+
+use crate::{ResponseBody, ResponseLost};
 
 /// Returns a response of which no byte is sent.
-pub(super) fn lost() -> Response<ResponseBody> {
+pub fn lost() -> Response<ResponseBody> {
     let mut response = Response::new(ResponseBody::lost());
     // For the metrics.
     *response.status_mut() = StatusCode::GATEWAY_TIMEOUT;
@@ -17,7 +18,7 @@ pub(super) fn lost() -> Response<ResponseBody> {
 
 /// Ends a response in the middle of its body, and a stream in the middle of its second chunk. A response
 /// without a body is lost.
-pub(super) async fn cut(response: Response<ResponseBody>) -> Response<ResponseBody> {
+pub async fn cut(response: Response<ResponseBody>) -> Response<ResponseBody> {
     let (mut head, body) = response.into_parts();
     let body = match body.size_hint().exact() {
         Some(0) => return lost(),
