@@ -5,9 +5,6 @@ use trandb_database::memory::MemoryReport;
 
 use crate::{programs::Feature, scenario::Scenario};
 
-/// The memory of the aborts by id of one run, which have a reserve of their own. In bytes.
-const ABORTS_BYTES: u64 = 8 * 1024;
-
 /// The largest outcome of a run without large values, in bytes.
 const SMALL_OUTCOME_BYTES: u64 = 2 * 1024;
 
@@ -30,13 +27,16 @@ pub(super) fn check(memory: &MemoryReport, shards: u16, scenario: &Scenario) -> 
             RETAINED_RESULT_BYTES_MAX
         };
     // Each shard has its share beside a full budget, and its last outcome may exceed that share.
-    let outcomes_max =
-        2 * memory.outcomes_max() + ABORTS_BYTES + u64::from(shards) * largest_outcome;
+    let outcomes_max = 2 * memory.outcomes_max() + u64::from(shards) * largest_outcome;
     let used = memory.used;
     for (what, bytes, bound) in [
         ("outcomes", used.outcomes, outcomes_max),
         ("old values", used.old_values, 2 * memory.old_values_max()),
-        ("all records", used.outcomes + used.short_lived, used.stored),
+        (
+            "all records",
+            used.outcomes + used.aborts + used.short_lived,
+            used.stored,
+        ),
     ] {
         if bytes > bound {
             return Err(format!("{what} take more than {bound} bytes: {memory:?}"));

@@ -1,5 +1,10 @@
 //! The limit for bytes in flight, and their release.
 
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use http_body_util::BodyExt as _;
+use tokio::{task::JoinSet, time::timeout};
 use trandb_integration_tests::{
     eventually,
     in_process::{InProcessServer, LoopbackServer},
@@ -132,4 +137,47 @@ async fn in_flight_limit_rejects_excess_pages() {
     let _other_body = server.app.in_flight().try_acquire(HALF as u64);
     let taking = transaction(r#"{"reads":[{"key":"p1"}],"writes":[{"op":"delete","key":"p1"}]}"#);
     server.send_request(&taking).await.assert_status(200);
+}
+
+#[tokio::test(start_paused = true)]
+async fn present_keys_wait_for_room() {
+    let server = InProcessServer::new(&["--in-flight-limit", "8MiB"]);
+    let put = Request::put("/keys/k", vec![b'v'; 100_000]);
+    server.send_request(&put).await.assert_status(200);
+    let slow_readers = server.app.in_flight().force_acquire(5 << 20);
+    let watch = server
+        .start_request(&Request::get("/watch?prefix=k&initial=true"))
+        .await;
+    let mut chunks = watch.into_body().into_data_stream();
+    let mut next = async || {
+        let chunk = chunks.next().await.expect("the stream goes on");
+        String::from_utf8_lossy(&chunk.expect("no error")).into_owned()
+    };
+    assert!(next().await.contains("ready"));
+    assert_eq!([next().await, next().await], [":\n", ":\n"]);
+    drop(slow_readers);
+    assert!(next().await.contains(r#""key":"k""#));
+    assert!(next().await.contains("synced"));
+}
+
+/// Responses wait for the room in flight, so the results of 100 appends would pile up.
+#[tokio::test(start_paused = true)]
+async fn large_results_are_made_only_when_they_have_room() {
+    let server = InProcessServer::new(&["--in-flight-limit", "8MiB"]);
+    let put = Request::put("/keys/k", vec![b'v'; 2 << 20]);
+    server.send_request(&put).await.assert_status(200);
+    let _slow_readers = server.app.in_flight().force_acquire(9 << 20);
+    let (append, mut waiting) = (Request::post("/keys/k/append", ""), JoinSet::new());
+    for _ in 0..100 {
+        waiting.spawn(server.start_request(&append));
+    }
+    let mut refused = 0;
+    while let Ok(response) = timeout(Duration::from_mins(1), waiting.join_next()).await {
+        assert_eq!(
+            response.expect("some wait").expect("no panic").status(),
+            503
+        );
+        refused += 1;
+    }
+    assert_eq!(refused, 96);
 }

@@ -202,6 +202,11 @@ impl Shards for ReplicatedShards {
         Ok(())
     }
 
+    fn value_bytes(&self, shard: ShardId, key: &Key) -> Option<u64> {
+        let router = self.router.get()?;
+        router.inspect_replica(shard, |shard, _| shard.value_bytes(key))
+    }
+
     fn memory(&self) -> MemoryReport {
         self.node.memory_report()
     }

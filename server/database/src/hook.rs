@@ -204,6 +204,10 @@ impl<S: Shards, H: Hook<S>> Shards for Hooked<S, H> {
         self.inner.sleep_between_rounds(interval)
     }
 
+    fn value_bytes(&self, shard: ShardId, key: &Key) -> Option<u64> {
+        self.inner.value_bytes(shard, key)
+    }
+
     fn memory(&self) -> MemoryReport {
         self.inner.memory()
     }

@@ -4,8 +4,11 @@
 //! |---|---|---|
 //! | stored data | the memory limit | writes that grow are refused |
 //! | outcomes with a client's id | an eighth of the limit, within it | further such transactions are refused |
+//! | aborts by id | as much, and a reserve for each shard | further aborts are refused |
 //! | records of other transactions | the free memory, and a reserve | further such transactions are refused |
-//! | old values of snapshots | a sixteenth of the limit, beside it | the oldest snapshot is lost |
+//! | open snapshots | a sixteenth of the limit, beside it | further ones are refused |
+//! | old values of snapshots | as much | the oldest snapshot is lost |
+//! | large records beyond the budgets of change logs | one transaction and a reserve, beside the limit | they count as stored data, and are dropped within seconds |
 //!
 //! Outcomes and old values are *pools*. A busy shard may fill a pool alone. Every other shard still gets an equal share
 //! of it, so one shard cannot stop the others. The node thus holds less than twice a pool, however many shards it has.
@@ -21,8 +24,8 @@ use std::{
     },
 };
 
-use trandb_common::limits::OUTCOME_RESERVE_BYTES;
-use trandb_engine::{MemoryUse, OutcomeRoom, RetainedRoom, Shard};
+use trandb_common::limits::{OUTCOME_RESERVE_BYTES, TRANSACTION_BYTES_MAX};
+use trandb_engine::{MemoryUse, NodeRoom, RetainedRoom, Shard, ShortLivedRoom};
 
 use crate::sync::AtomicU64;
 
@@ -35,8 +38,20 @@ const OLD_VALUE_DIVISOR: u64 = 16;
 /// The fraction that short-lived records may take while the memory is full, if it exceeds [`OUTCOME_RESERVE_BYTES`].
 const SHORT_LIVED_DIVISOR: u64 = 32;
 
-/// The least memory that aborts by id have beyond the pool for outcomes, in bytes.
-const ABORT_RESERVE_BYTES_MIN: u64 = 1024 * 1024;
+/// The memory that aborts by id have beside a pool of their own, in bytes. Each abort has a record in every shard.
+const ABORT_RESERVE_BYTES_PER_SHARD: u64 = MIB;
+const ABORT_RESERVE_BYTES_MAX: u64 = 16 * MIB;
+
+/// The old values of one shard, in bytes. The end of a snapshot frees them in one command.
+const SHARD_OLD_VALUE_BYTES_MAX: u64 = 128 * MIB;
+
+/// The least memory for open snapshots, in bytes. The greatest number of them fits with 16 shards.
+const VIEW_BYTES_MIN: u64 = 40 * MIB;
+
+/// The fraction of the memory limit that large changes may take beside one transaction.
+const LARGE_CHANGE_DIVISOR: u64 = 32;
+
+const MIB: u64 = 1024 * 1024;
 
 /// The memory of a node's shards, and its limit.
 #[derive(Debug)]
@@ -45,9 +60,12 @@ pub struct MemoryBudget {
     stored: AtomicU64,
     // No schedule of shuttle depends on the other counts.
     outcomes: atomic::AtomicU64,
+    aborts: atomic::AtomicU64,
     short_lived: atomic::AtomicU64,
     old_values: atomic::AtomicU64,
+    views: atomic::AtomicU64,
     change_logs: atomic::AtomicU64,
+    large_changes: atomic::AtomicU64,
     catch_up: atomic::AtomicU64,
 }
 
@@ -78,27 +96,41 @@ impl MemoryReport {
         self.used.outcomes > 0 && self.used.outcomes >= self.outcomes_max()
     }
 
+    /// Whether another snapshot fits.
+    pub fn has_room_for_a_snapshot(&self) -> bool {
+        self.used.views < self.old_values_max().max(VIEW_BYTES_MIN)
+    }
+
     /// The room of a shard that has `own` bytes of outcomes, in a database of `shards`.
-    pub fn outcome_room(&self, own: u64, shards: NonZeroU16) -> OutcomeRoom {
+    pub fn outcome_room(&self, own: u64, shards: NonZeroU16) -> NodeRoom {
         let is_full = self.used.stored >= self.limit;
         // Outcomes may exceed a full limit, so that deletes go on. The shares would double that excess.
         let fits = |pool: u64| {
             self.used.outcomes < pool || (!is_full && own < pool / u64::from(shards.get()))
         };
         let pool = self.outcomes_max();
-        let levels = [
-            (pool / 2, RetainedRoom::Results),
-            (pool, RetainedRoom::Outcomes),
-            (
-                pool + (pool / 4).max(ABORT_RESERVE_BYTES_MIN),
-                RetainedRoom::AbortsById,
-            ),
-        ];
-        let level = levels.into_iter().find(|(pool, _)| fits(*pool));
+        let retained = if fits(pool / 2) {
+            RetainedRoom::Results
+        } else if fits(pool) {
+            RetainedRoom::Outcomes
+        } else {
+            RetainedRoom::Nothing
+        };
         let reserve = (self.limit / SHORT_LIVED_DIVISOR).max(OUTCOME_RESERVE_BYTES);
-        OutcomeRoom {
-            retained: level.map_or(RetainedRoom::Nothing, |(_, room)| room),
-            short_lived: !is_full || self.used.short_lived < reserve,
+        let short_lived = if !is_full || self.used.short_lived < reserve {
+            ShortLivedRoom::All
+        } else if self.used.short_lived < 2 * reserve {
+            ShortLivedRoom::Deletes
+        } else {
+            ShortLivedRoom::Nothing
+        };
+        let abort_reserve =
+            ABORT_RESERVE_BYTES_MAX.min(ABORT_RESERVE_BYTES_PER_SHARD * u64::from(shards.get()));
+        NodeRoom {
+            retained,
+            short_lived,
+            aborts: self.used.aborts < pool + abort_reserve,
+            large_changes: self.used.large_changes <= large_changes_max(self.limit),
         }
     }
 
@@ -110,7 +142,13 @@ impl MemoryReport {
         );
         pool.saturating_sub(elsewhere)
             .max(pool / u64::from(shards.get()))
+            .min(SHARD_OLD_VALUE_BYTES_MAX)
     }
+}
+
+/// The memory for the records by which change logs exceed their budgets, in bytes.
+fn large_changes_max(limit: u64) -> u64 {
+    TRANSACTION_BYTES_MAX as u64 + limit / LARGE_CHANGE_DIVISOR
 }
 
 /// Changes a count by the difference. The sum wraps around when `after` is smaller, which subtracts.
@@ -131,6 +169,9 @@ impl MemoryBudget {
             short_lived: atomic::AtomicU64::default(),
             old_values: atomic::AtomicU64::default(),
             change_logs: atomic::AtomicU64::default(),
+            aborts: atomic::AtomicU64::default(),
+            views: atomic::AtomicU64::default(),
+            large_changes: atomic::AtomicU64::default(),
             catch_up: atomic::AtomicU64::default(),
         }
     }
@@ -142,7 +183,9 @@ impl MemoryBudget {
 
     /// Returns the bytes that count against the limit.
     pub fn used(&self) -> u64 {
+        let large_changes = self.large_changes.load(Ordering::Relaxed);
         self.stored.load(Ordering::Relaxed)
+            + large_changes.saturating_sub(large_changes_max(self.limit))
     }
 
     /// Returns all figures.
@@ -153,7 +196,10 @@ impl MemoryBudget {
             outcomes: load(&self.outcomes),
             short_lived: load(&self.short_lived),
             old_values: load(&self.old_values),
+            aborts: load(&self.aborts),
+            views: load(&self.views),
             change_log: load(&self.change_logs),
+            large_changes: load(&self.large_changes),
         };
         MemoryReport {
             used,
@@ -177,7 +223,7 @@ impl MemoryBudget {
     }
 
     /// Returns the room for the records of the next command of `shard`, which is one of `shards`.
-    pub fn outcome_room(&self, shard: &Shard, shards: NonZeroU16) -> OutcomeRoom {
+    pub fn outcome_room(&self, shard: &Shard, shards: NonZeroU16) -> NodeRoom {
         self.report()
             .outcome_room(shard.memory_use().outcomes, shards)
     }
@@ -209,6 +255,13 @@ impl MemoryBudget {
         adjust(&self.short_lived, before.short_lived, after.short_lived);
         adjust(&self.old_values, before.old_values, after.old_values);
         adjust(&self.change_logs, before.change_log, after.change_log);
+        adjust(&self.aborts, before.aborts, after.aborts);
+        adjust(&self.views, before.views, after.views);
+        adjust(
+            &self.large_changes,
+            before.large_changes,
+            after.large_changes,
+        );
     }
 }
 
@@ -247,7 +300,6 @@ impl Drop for CatchUpCharge {
 mod tests {
     use super::*;
 
-    const MIB: u64 = 1024 * 1024;
     const SHARDS: NonZeroU16 = NonZeroU16::new(16).expect("not zero");
 
     /// A node with a pool of 32 MiB for outcomes, and one of 16 MiB for old values.
@@ -268,6 +320,9 @@ mod tests {
             short_lived: 2 * n,
             old_values: 3 * n,
             change_log: 4 * n,
+            aborts: 5 * n,
+            views: 6 * n,
+            large_changes: 7 * n,
         };
         memory.record(MemoryUse::default(), used(6));
         assert_eq!(
@@ -291,17 +346,15 @@ mod tests {
 
     #[test]
     fn busy_shard_fills_the_pool_for_outcomes_and_leaves_the_shares() {
-        use RetainedRoom::{AbortsById, Nothing, Outcomes, Results};
+        use RetainedRoom::{Nothing, Outcomes, Results};
         for (outcomes, own, stored, expected) in [
             (16 * MIB - 1, 16 * MIB - 1, 0, Results),
             (16 * MIB, 16 * MIB, 0, Outcomes),
             (32 * MIB - 1, 30 * MIB, 0, Outcomes),
-            (32 * MIB, 30 * MIB, 0, AbortsById),
-            (40 * MIB - 1, 30 * MIB, 0, AbortsById),
-            (40 * MIB, 30 * MIB, 0, Nothing),
+            (32 * MIB, 30 * MIB, 0, Nothing),
             (40 * MIB, MIB - 1, 0, Results),
             (40 * MIB, 2 * MIB - 1, 0, Outcomes),
-            (40 * MIB, 2 * MIB, 0, AbortsById),
+            (40 * MIB, 2 * MIB, 0, Nothing),
             (40 * MIB, 0, 256 * MIB, Nothing),
             (31 * MIB, 0, 256 * MIB, Outcomes),
         ] {
@@ -321,7 +374,14 @@ mod tests {
 
     #[test]
     fn short_lived_records_take_the_free_memory_and_a_reserve() {
-        for (stored, short_lived, fits) in [(255, 200, true), (256, 7, true), (256, 8, false)] {
+        use ShortLivedRoom::{All, Deletes, Nothing};
+        for (stored, short_lived, fits) in [
+            (255, 200, All),
+            (256, 7, All),
+            (256, 8, Deletes),
+            (256, 15, Deletes),
+            (256, 16, Nothing),
+        ] {
             let used = MemoryUse {
                 stored: stored * MIB,
                 short_lived: short_lived * MIB,
@@ -332,6 +392,20 @@ mod tests {
                 fits,
                 "{used:?}"
             );
+        }
+    }
+
+    #[test]
+    fn aborts_and_snapshots_have_budgets_of_their_own() {
+        for (excess, fits) in [(0, true), (1, false)] {
+            let node = node(MemoryUse {
+                aborts: 48 * MIB - 1 + excess,
+                views: 40 * MIB - 1 + excess,
+                ..MemoryUse::default()
+            });
+            let room = node.outcome_room(0, SHARDS);
+            assert_eq!((room.aborts, node.has_room_for_a_snapshot()), (fits, fits));
+            assert_eq!(room.retained, RetainedRoom::Results);
         }
     }
 

@@ -105,7 +105,7 @@ pub use commands::{
     failed_predicate::FailedPredicate,
     listing::{ListQuery, ListedEntry},
     observation::{Observation, RangeObservation, Unsettled},
-    outcome::{Failure, OutcomeNote, OutcomeRoom, RetainedRoom},
+    outcome::{Failure, NodeRoom, OutcomeNote, RetainedRoom, ShortLivedRoom},
     query::{Expiries, Prefixes, Query, QueryReply, Unresolved},
     reply::{
         Decision, HomeDecision, InDoubtAttempt, PartVersions, ReadReply, Refusal, Reply,

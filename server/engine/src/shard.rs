@@ -22,7 +22,7 @@ use trandb_common::{Key, Value, Version, limits};
 
 use crate::{
     AttemptId, Batch, Command, Condition, Extension, KeyChange, LockTable, LogTime, Mutation,
-    OutcomeNote, OutcomeRoom, ReadReply, Reply, ShardId, Stamp, VersionedValue,
+    NodeRoom, OutcomeNote, ReadReply, Reply, ShardId, Stamp, VersionedValue,
     changes::change_log::{ChangeLog, RecordKind},
     contention::lock_queue::LockQueue,
     store::{
@@ -344,8 +344,11 @@ impl Shard {
             Command::Forget(forget) => {
                 let reply = self.forget(forget);
                 self.advance_clock(forget.now);
-                if self.outcomes.room.is_some() {
+                if let Some(room) = self.outcomes.room {
                     self.remove_backlog();
+                    if !room.large_changes {
+                        self.drop_large_changes();
+                    }
                 }
                 reply
             }
@@ -401,7 +404,7 @@ impl Shard {
 
     fn apply_accounted(
         &mut self,
-        room: OutcomeRoom,
+        room: NodeRoom,
         command: &Command,
         apply: impl FnOnce(&mut Self, &Command) -> Reply,
     ) -> Reply {

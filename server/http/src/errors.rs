@@ -64,8 +64,8 @@ impl From<database::Error> for Rejection {
             database::Error::TooManySnapshots => Self::new(
                 ErrorCode::Overloaded,
                 format!(
-                    "{SNAPSHOTS_MAX} snapshots are open, or too many wait to be opened. Delete those that are no \
-                     longer read, and try again."
+                    "{SNAPSHOTS_MAX} snapshots are open, their budget is full, or too many wait to be opened. Delete \
+                     those that are no longer read, and try again."
                 ),
             )
             .with_reason(Reason::TooManySnapshots),
@@ -207,8 +207,8 @@ impl From<transactions::Error> for Rejection {
             transactions::Error::Overloaded => Self::new(
                 ErrorCode::Overloaded,
                 "The server's budget for outcomes is full. This request changed nothing. \
-                 Try again later. Outcomes with an id are kept for ten minutes: acknowledge them, send \
-                 transactions without an id, or give the server more memory.",
+                 Try again later. Outcomes with an id are kept for ten minutes: acknowledge them. Those without one take \
+                 free memory for some seconds: delete keys. Or give the server more memory.",
             )
             .with_reason(Reason::OutcomesFull),
             transactions::Error::MemoryFull { limit, used } => {

@@ -11,8 +11,13 @@ use std::{
 use tokio::sync::Mutex;
 use trandb_database::sync::AtomicU64;
 
+use crate::results::PendingResults;
+
 /// The largest response that never waits for room, in bytes. Its connection has a buffer of that size anyway.
-const SMALL_RESPONSE_BYTES: u64 = 64 * 1024;
+pub(crate) const SMALL_RESPONSE_BYTES: u64 = 64 * 1024;
+
+/// The bytes that a page of a stream counts with until its size is known.
+const PAGE_RESERVATION_BYTES: u64 = 1024 * 1024;
 
 /// The time between two checks for room.
 const ROOM_POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -24,6 +29,9 @@ pub struct InFlightBytes {
     limit: u64,
     /// The queue of the responses that wait for room.
     turn: Mutex<()>,
+    /// The same for the pages of streams.
+    turn_of_streams: Mutex<()>,
+    results: PendingResults,
 }
 
 /// A reservation of bytes, released when it is dropped.
@@ -40,12 +48,19 @@ impl InFlightBytes {
             bytes: AtomicU64::new(0),
             limit,
             turn: Mutex::new(()),
+            turn_of_streams: Mutex::new(()),
+            results: PendingResults::new(limit),
         })
     }
 
     /// Returns the limit in bytes.
     pub fn limit(&self) -> u64 {
         self.limit
+    }
+
+    /// Returns the room for results that have no response yet. It is as large as the limit.
+    pub fn results(&self) -> &PendingResults {
+        &self.results
     }
 
     /// Returns the current bytes in flight.
@@ -90,6 +105,7 @@ impl InFlightBytes {
     /// about `bytes`, and [forces](Self::force_acquire) its reservation. Such responses take turns, so the count exceeds
     /// the limit by less than one of them. New requests are refused meanwhile, which bounds the queue.
     pub async fn in_turn<R>(&self, bytes: u64, respond: impl FnOnce() -> R) -> R {
+        self.results.record(bytes);
         if bytes <= SMALL_RESPONSE_BYTES {
             return respond();
         }
@@ -103,6 +119,21 @@ impl InFlightBytes {
         })
         .await;
         respond()
+    }
+
+    /// Whether streams may add to the count. They get half of the limit, so that stalled ones cannot make writes fail.
+    pub fn has_room_for_streams(&self) -> bool {
+        self.used() < self.limit / 2
+    }
+
+    /// Waits for its turn and for [room](Self::has_room_for_streams), and reserves a part of the page that a stream is
+    /// about to read.
+    pub async fn reserve_for_page(self: &Arc<Self>) -> Permit {
+        let _turn = self.turn_of_streams.lock().await;
+        while !self.has_room_for_streams() {
+            tokio::time::sleep(ROOM_POLL_INTERVAL).await;
+        }
+        self.force_acquire(PAGE_RESERVATION_BYTES)
     }
 
     /// Adds `bytes` if `room` is free.

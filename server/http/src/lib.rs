@@ -20,6 +20,7 @@ mod key_path;
 pub mod moment;
 pub mod query;
 pub mod rejection;
+pub mod results;
 pub mod rival;
 mod service;
 pub mod single_write;

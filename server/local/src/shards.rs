@@ -400,6 +400,11 @@ impl Shards for LocalShards {
         }
     }
 
+    fn value_bytes(&self, id: ShardId, key: &Key) -> Option<u64> {
+        let state = self.slot(id).state.try_read().ok()?;
+        Some(state.shard.value_bytes(key))
+    }
+
     fn memory(&self) -> MemoryReport {
         self.memory.report()
     }

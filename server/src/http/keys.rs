@@ -339,6 +339,10 @@ pub(super) async fn write<S: Shards>(
     let id = options.as_ref().and_then(|options| options.id);
     // Boxed, so that a plain write reserves no space for it.
     let receipt = id.and_then(|id| inner.database.receipt(id, mutation.key()).map(Box::new));
+    let results = inner.in_flight.results();
+    let _room = results
+        .reserve_for_write(&inner.database, &mutation)
+        .await?;
     let reply = match single_write::write(&inner.database, options, preconditions, mutation).await {
         Ok(reply) => reply,
         Err(rejection) => return with_receipt(Err(rejection), receipt.map(|boxed| *boxed)),

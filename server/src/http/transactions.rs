@@ -83,9 +83,12 @@ pub(super) async fn commit<S: Shards>(
     let receipt = transaction
         .id
         .and_then(|id| inner.database.receipt(id, &body.home_key()));
+    let (in_flight, results) = (&inner.in_flight, inner.in_flight.results());
+    let _room = results
+        .reserve_for_transaction(&inner.database, &body)
+        .await?;
     let committed = inner.database.transact(transaction).await;
     drop(permit);
-    let in_flight = &inner.in_flight;
     let response = match committed {
         Ok(committed) if has_id || body.has_writes() => {
             let bytes = result_bytes(&committed);

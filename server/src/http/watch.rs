@@ -225,6 +225,15 @@ impl<S: Shards> EventStream<S> {
         if self.inner.refuses_data() {
             return None;
         }
+        // A new start would repeat all present keys. So their pages wait for room, while other events end the stream.
+        let mut page_room = None;
+        if matches!(self.source, Source::Shared(Some(_), _)) && self.pause.is_zero() {
+            let room = tokio::time::timeout(PAUSE_STEP, self.inner.in_flight.reserve_for_page());
+            let Ok(room) = Box::pin(room).await else {
+                return Some((b":\n"[..].into(), Some(self)));
+            };
+            page_room = Some(room);
+        }
         let text = match self.next_text().await {
             Ok(text) => text,
             Err(WatchError::Unavailable) => return None,
@@ -249,7 +258,7 @@ impl<S: Shards> EventStream<S> {
             return None;
         }
         self.pause += principal.charge_stream(text.len() as u64);
-        Some((self.count_in_flight(text)?, Some(self)))
+        Some((self.count_in_flight(text, page_room.is_some())?, Some(self)))
     }
 
     /// During a pause the text is a comment, so that the client does not take the connection for dead.
@@ -263,13 +272,12 @@ impl<S: Shards> EventStream<S> {
         Ok(b":\n".to_vec())
     }
 
-    /// Watchers get half of the limit, so that stalled ones cannot make writes fail.
-    fn count_in_flight(&self, text: Vec<u8>) -> Option<Bytes> {
+    fn count_in_flight(&self, text: Vec<u8>, has_room: bool) -> Option<Bytes> {
         if text.len() <= UNCOUNTED_BYTES_MAX {
             return Some(text.into());
         }
         let in_flight = &self.inner.in_flight;
-        (in_flight.used() < self.inner.settings.limits.in_flight_bytes_max / 2).then(|| {
+        (has_room || in_flight.has_room_for_streams()).then(|| {
             Bytes::from_owner(CountedText {
                 _permit: in_flight.force_acquire(text.len() as u64),
                 text,

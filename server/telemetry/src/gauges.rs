@@ -121,6 +121,16 @@ fn register_capacity<S: Shards>(gauges: &Gauges<'_, S>, registry: &mut Registry)
     );
     bytes("outcomes_max", "Budget for outcomes", memory.outcomes_max());
     bytes(
+        "aborts",
+        "Stored bytes of the records of aborts by id",
+        memory.used.aborts,
+    );
+    bytes(
+        "open_snapshots",
+        "Bytes that open snapshots count with, apart from their old values",
+        memory.used.views,
+    );
+    bytes(
         "short_lived",
         "Stored bytes of the records that other transactions keep for seconds",
         memory.used.short_lived,

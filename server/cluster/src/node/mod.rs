@@ -74,6 +74,7 @@ mod peer_request;
 mod reconciler;
 mod recovery;
 mod replicas;
+mod reply_encoder;
 mod request_handler;
 mod requests;
 mod resharding;
@@ -236,6 +237,7 @@ impl Node {
         offered_version: ProtocolVersion,
     ) {
         let handler = RequestHandler {
+            replies: reply_encoder::ReplyEncoder::default(),
             bootstrap: BootstrapHandler {
                 client,
                 clock: self.clock,

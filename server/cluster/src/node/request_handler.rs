@@ -8,7 +8,6 @@ use std::{
 use bytes::Bytes;
 use futures_util::TryFutureExt as _;
 use tokio::time::Instant;
-use trandb_common::limits::PEER_BODY_BYTES_MAX;
 use trandb_trace::Recorder;
 
 use super::{
@@ -23,10 +22,11 @@ use super::{
         consistency::fingerprints, creation::find_or_create_replica, retirement::check_membership,
         slot::Lookup,
     },
+    reply_encoder::ReplyEncoder,
     requests::{
         local_replicas::LocalReplicas,
         read_index::{Confirmation, confirm_claims},
-        shard_request::{RequestError, RouteError, RouteResult, ShardRequest},
+        shard_request::RouteResult,
     },
 };
 use crate::{
@@ -42,6 +42,7 @@ pub(super) struct RequestHandler {
     pub(super) bootstrap: BootstrapHandler,
     /// Set when this node joins its cluster.
     pub(super) member: Arc<OnceLock<Member>>,
+    pub(super) replies: ReplyEncoder,
 }
 
 impl Handler for RequestHandler {
@@ -53,7 +54,14 @@ impl Handler for RequestHandler {
         }
         let member = member.ok_or(Refusal::UnknownGroup)?;
         if request.group == GroupId::NODE {
-            return handle_peer_request(member, &self.bootstrap.client, from, request).await;
+            return handle_peer_request(
+                member,
+                &self.bootstrap.client,
+                &self.replies,
+                from,
+                request,
+            )
+            .await;
         }
         let groups = &member.groups;
         if request.group == GroupId::MEMBERS {
@@ -75,6 +83,7 @@ impl Handler for RequestHandler {
 async fn handle_peer_request(
     member: &Member,
     client: &BootstrapClient,
+    replies: &ReplyEncoder,
     from: NodeId,
     request: Request,
 ) -> Result<Bytes, Refusal> {
@@ -82,30 +91,33 @@ async fn handle_peer_request(
         return Err(Refusal::WrongEpoch { here: NODE_EPOCH });
     }
     let groups = &member.groups;
+    let respond = async |request: &ForwardedRequest, confirmation| {
+        let deadline = deadline_of(request);
+        let result = run_forwarded(&member.local_shards, request, confirmation, deadline).await;
+        replies
+            .encode(result, &request.operation, deadline, |result| {
+                encode(&result)
+            })
+            .await
+    };
     Ok(match decode(&request.body).ok_or(Refusal::Malformed)? {
-        PeerRequest::Shard(request) => {
-            let result = run_forwarded(&member.local_shards, &request, None).await;
-            encode_within_limit(result, &request.operation, |result| encode(&result))
-        }
+        PeerRequest::Shard(request) => respond(&request, None).await,
         PeerRequest::ConfirmingRead(request, claim) => {
-            let confirmation = Confirmation { voter: from, claim };
-            let result = run_forwarded(&member.local_shards, &request, Some(confirmation)).await;
-            encode_within_limit(result, &request.operation, |result| encode(&result))
+            respond(&request, Some(Confirmation { voter: from, claim })).await
         }
         PeerRequest::TracedShard(request) => {
-            let (result, spans) = Box::pin(Recorder::run(run_forwarded(
-                &member.local_shards,
-                &request,
-                None,
-            )))
-            .await;
-            encode_within_limit(result, &request.operation, |result| {
+            let deadline = deadline_of(&request);
+            let run = run_forwarded(&member.local_shards, &request, None, deadline);
+            let (result, spans) = Box::pin(Recorder::run(run)).await;
+            let node = groups.info.name.clone();
+            let traced = |result| {
                 encode(&TracedResult {
                     result,
-                    node: groups.info.name.clone(),
-                    spans: spans.clone(),
+                    node,
+                    spans,
                 })
-            })
+            };
+            Box::pin(replies.encode(result, &request.operation, deadline, traced)).await
         }
         PeerRequest::ConfirmLeadership(claims) => encode(&confirm_claims(groups, from, &claims)),
         PeerRequest::Time => encode(&member.local_shards.clock.precise_now()),
@@ -138,34 +150,17 @@ async fn handle_peer_request(
     })
 }
 
+fn deadline_of(request: &ForwardedRequest) -> Instant {
+    Instant::now() + Duration::from_millis(request.time_left)
+}
+
 fn run_forwarded(
     local_shards: &LocalReplicas,
     request: &ForwardedRequest,
     confirmation: Option<Confirmation>,
+    deadline: Instant,
 ) -> impl Future<Output = RouteResult> {
-    let deadline = Instant::now() + Duration::from_millis(request.time_left);
     local_shards
         .run(request.shard, &request.operation, confirmation, deadline)
         .map_ok(|response| response.with_layout(&local_shards.groups.layout))
-}
-
-/// Encodes the result of `operation`, or an error if the response would be too large.
-fn encode_within_limit(
-    result: RouteResult,
-    operation: &ShardRequest,
-    encode: impl Fn(RouteResult) -> Bytes,
-) -> Bytes {
-    let result = encode(result);
-    if result.len() <= PEER_BODY_BYTES_MAX {
-        return result;
-    }
-    // Replies to commands that change anything are small, except for the reads of a transaction,
-    // which have limits of their own. So this is a large list.
-    let bytes = result.len() as u64;
-    let error = if operation.is_command() {
-        RequestError::Unknown
-    } else {
-        RequestError::TooLarge { bytes }
-    };
-    encode(Err(RouteError::Failed(error)))
 }

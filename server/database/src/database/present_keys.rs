@@ -1,7 +1,5 @@
 //! The beginning of a watch with `initial=true`: the keys of a snapshot as events, before the changes after it.
 
-use std::time::Duration;
-
 use trandb_common::{KeyRange, predicate::RangeRead};
 use trandb_engine::ViewError;
 
@@ -10,9 +8,6 @@ use crate::{
     snapshots::{OwnedSnapshot, Snapshots},
     watch::{self, Selection, WatchError, Watcher},
 };
-
-/// The time in which a client has to take all present keys.
-const SNAPSHOT_TTL: Duration = Duration::from_mins(10);
 
 /// The most keys of one event.
 const PAGE_KEYS: usize = 256;
@@ -36,10 +31,7 @@ impl<S: Shards> Database<S> {
         if let Selection::Key(key) = selection {
             range.last = Some(key.clone());
         }
-        let snapshot = self
-            .snapshots
-            .open_leased(range.prefix.clone(), SNAPSHOT_TTL)
-            .await?;
+        let snapshot = self.snapshots.open_leased(range.prefix.clone()).await?;
         let watcher = self
             .watches
             .begin(selection, Some(snapshot.cursor().clone()))

@@ -86,6 +86,7 @@ forward! {
         fn peek(shard: ShardId, query: &Query) -> Option<QueryReply>;
         fn is_responsible_for(shard: ShardId) -> bool;
         fn sleep_between_rounds(interval: Duration) -> Sleep;
+        fn value_bytes(shard: ShardId, key: &Key) -> Option<u64>;
         fn memory() -> MemoryReport;
         fn log_stats() -> Option<JournalStats>;
         fn cluster_admin() -> Option<&dyn ClusterAdmin>;

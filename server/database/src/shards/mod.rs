@@ -213,6 +213,11 @@ pub trait Shards: Send + Sync + 'static {
         self.memory().used.stored
     }
 
+    /// Returns the size of the value that `key` has in this process's copy of `shard`, if that can be read at once.
+    fn value_bytes(&self, _shard: ShardId, _key: &Key) -> Option<u64> {
+        None
+    }
+
     /// Returns the account of this process's memory.
     fn memory(&self) -> MemoryReport {
         MemoryReport::default()

@@ -16,7 +16,7 @@ use crate::{Shards, error::Error, protocol, shards::speaks, sync::Instant};
 const SHARDS_AT_ONCE: usize = 8;
 
 impl<S: Shards> Snapshots<S> {
-    /// Lists the snapshots of which any shard has a view.
+    /// Lists the snapshots of which any shard has a view. All shards have the same ones, so one that responds is enough.
     pub async fn list_open(&self) -> Result<SnapshotList, Error> {
         if !speaks(&*self.shards, protocol::LISTED_HOLDERS) {
             return Err(Error::NoListOfHolders);
@@ -29,13 +29,14 @@ impl<S: Shards> Snapshots<S> {
         let mut replies = stream::iter(self.shards.layout().shards())
             .map(ask)
             .buffered(SHARDS_AT_ONCE);
-        let mut by_id = BTreeMap::new();
+        let mut by_id = None;
         while let Some(reply) = replies.next().await {
-            let QueryReply::Views(views) = reply? else {
-                return Err(Error::ShardUnavailable);
-            };
-            by_id.extend(views.into_iter().map(|view| (view.view, view)));
+            if let Ok(QueryReply::Views(views)) = reply {
+                let found: &mut BTreeMap<_, _> = by_id.get_or_insert_default();
+                found.extend(views.into_iter().map(|view| (view.view, view)));
+            }
         }
+        let by_id = by_id.ok_or(Error::ShardUnavailable)?;
         let mut views: Vec<_> = by_id.into_values().collect();
         views.sort_by_key(|view| Reverse(view.age_ms));
         let row = |view: OpenView| {

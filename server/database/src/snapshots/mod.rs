@@ -40,6 +40,9 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// The time for which a snapshot of this process outlives it.
 pub(crate) const LEASE: Duration = Duration::from_secs(10);
 
+/// The time to live of such a snapshot in a cluster that cannot extend it.
+const UNLEASED_TTL: Duration = Duration::from_mins(10);
+
 /// The time between two extensions of that lease.
 const LEASE_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -101,6 +104,9 @@ impl<S: Shards> Snapshots<S> {
     /// Opens a snapshot of the keys with `prefix`, at a moment within the call.
     pub async fn open(&self, prefix: String, ttl: Ttl) -> Result<OwnedSnapshot<S>, Error> {
         self.check_protocol()?;
+        if !self.shards.memory().has_room_for_a_snapshot() {
+            return Err(Error::TooManySnapshots);
+        }
         let (snapshots, (sender, receiver)) = (self.clone(), oneshot::channel());
         // A round has its own task, so that it releases its locks even if the client disconnects.
         let rounds = async move {
@@ -118,17 +124,13 @@ impl<S: Shards> Snapshots<S> {
         Ok(snapshot)
     }
 
-    /// Like [`open`](Self::open), for a reader in this process. The snapshot lasts about `ttl`, but ends within [`LEASE`]
-    /// if the process dies.
-    pub(crate) async fn open_leased(
-        &self,
-        prefix: String,
-        ttl: Duration,
-    ) -> Result<OwnedSnapshot<S>, Error> {
+    /// Like [`open`](Self::open), for a reader in this process. The snapshot lasts until it is dropped, and ends within
+    /// [`LEASE`] if the process dies.
+    pub(crate) async fn open_leased(&self, prefix: String) -> Result<OwnedSnapshot<S>, Error> {
         if !speaks(&*self.shards, protocol::LISTED_HOLDERS) {
-            return self.open(prefix, Ttl::rounded_up(ttl)).await;
+            return self.open(prefix, Ttl::rounded_up(UNLEASED_TTL)).await;
         }
-        let (term, until) = (Ttl::rounded_up(LEASE), Instant::now() + ttl);
+        let term = Ttl::rounded_up(LEASE);
         let mut snapshot = self.open(prefix, term).await?;
         let (snapshots, id, (lease, mut dropped)) = (self.clone(), snapshot.id, oneshot::channel());
         snapshot.lease = Some(lease);
@@ -136,7 +138,6 @@ impl<S: Shards> Snapshots<S> {
             while tokio::time::timeout(LEASE_INTERVAL, &mut dropped)
                 .await
                 .is_err()
-                && Instant::now() < until
             {
                 snapshots.round_of(id).extend(term).await;
             }

@@ -422,9 +422,29 @@ impl<S: Shards> Transactions<S> {
             });
             match self.shards.try_execute(home, &forget) {
                 Some(Ok(reply)) => self.pending_acks.add_strays(reply.into_unknown()),
-                _ => self.pending_acks.add(home, &acknowledged),
+                _ => self.acknowledge_later(home, &acknowledged),
             }
         }
+    }
+
+    /// Leaves acknowledgements to the resolver's next round. If too many wait for it, those are sent now.
+    fn acknowledge_later(&self, home: ShardId, transactions: &[TransactionId]) {
+        if let Some(acknowledged) = self.pending_acks.make_room(home, transactions.len()) {
+            let (shards, now) = (Arc::clone(&self.shards), self.context.now());
+            task::spawn(async move {
+                let finalized = Vec::new();
+                let forget = Command::Forget(Forget {
+                    finalized,
+                    acknowledged,
+                    now,
+                });
+                // After a failure the outcomes expire.
+                let _ = shards
+                    .execute(home, &forget, Instant::now() + LOCK_WAIT_MAX)
+                    .await;
+            });
+        }
+        self.pending_acks.add(home, transactions);
     }
 }
 

@@ -34,6 +34,13 @@ impl PendingAcks {
         kept.extend(transactions.iter().take(room));
     }
 
+    /// Removes and returns the acknowledgements for `shard` if `more` would not fit beside them.
+    pub(super) fn make_room(&self, shard: ShardId, more: usize) -> Option<Vec<TransactionId>> {
+        let mut waiting = self.by_shard();
+        let kept = waiting.get_mut(&shard)?;
+        (kept.len() + more > ACKNOWLEDGED_WAITING_MAX).then(|| mem::take(kept))
+    }
+
     fn strays(&self) -> MutexGuard<'_, BTreeSet<TransactionId>> {
         self.strays.lock().unwrap_or_else(PoisonError::into_inner)
     }

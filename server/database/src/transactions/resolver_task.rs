@@ -106,10 +106,11 @@ impl<S: Shards> Transactions<S> {
         // Even without acknowledgements this command advances log time.
         let tick = Command::Forget(Forget {
             finalized: Vec::new(),
-            acknowledged: received_outcomes,
+            acknowledged: received_outcomes.clone(),
             now,
         });
         let Ok(reply) = self.shards.execute(shard, &tick, deadline).await else {
+            self.pending_acks.add(shard, &received_outcomes);
             return;
         };
         let mut unknown = reply.into_unknown();

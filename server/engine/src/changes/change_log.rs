@@ -312,12 +312,23 @@ impl ChangeLog {
     /// Drops the records that more than `budget` bytes follow. So even a record above the budget stays
     /// long enough to be read.
     pub(crate) fn truncate(&mut self, budget: u64) {
-        while let Some(oldest) = self.records.front() {
-            let rest = self.bytes - oldest.bytes();
-            if rest <= budget {
-                return;
-            }
-            self.bytes = rest;
+        self.drop_while(|oldest, bytes| bytes - oldest.bytes() > budget);
+    }
+
+    /// Drops records until the log is within `budget`, but none from `before` on.
+    pub(crate) fn shrink_to(&mut self, budget: u64, before: Stamp) {
+        self.drop_while(|oldest, bytes| bytes > budget && oldest.stamp < before);
+    }
+
+    /// Drops the oldest record while `is_dropped` holds for it and the size of the log.
+    #[inline]
+    fn drop_while(&mut self, is_dropped: impl Fn(&ChangeRecord, u64) -> bool) {
+        while let Some(oldest) = self
+            .records
+            .front()
+            .filter(|oldest| is_dropped(oldest, self.bytes))
+        {
+            self.bytes -= oldest.bytes();
             self.start = oldest.stamp;
             if let Some(attempt) = oldest.link_target() {
                 self.by_attempt.remove(&attempt);

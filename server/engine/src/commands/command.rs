@@ -10,7 +10,7 @@ use super::encoded::Encoded;
 use crate::Reply;
 use crate::{
     AttemptId, Check, Condition, Decision, Digest, Extension, FailedCheck, LockRequest, LogTime,
-    Mutation, OutcomeNote, OutcomeRoom, PartVersions, SessionCommand, ShardId, SplitCommand, Stamp,
+    Mutation, NodeRoom, OutcomeNote, PartVersions, SessionCommand, ShardId, SplitCommand, Stamp,
     Ticket, TransactionId, TransactionOps, VersionedValue, ViewCommand,
 };
 
@@ -113,8 +113,9 @@ pub enum Command {
     /// A step of a split.
     Split(Box<SplitCommand>),
     /// Another command, under the account of its node's memory. The room replaces the shard's own budget for outcomes.
-    /// A `Forget` also removes a backlog of expired records, and names the acknowledged transactions that it lacks.
-    Accounted(OutcomeRoom, Box<Command>),
+    /// A `Forget` also removes a backlog of expired records, and the large changes for which the node has no room. It
+    /// names the acknowledged transactions that the shard lacks.
+    Accounted(NodeRoom, Box<Command>),
     /// A `Commit` or a `Resolve`, with a note for the record of its outcome. The reply to a repeat has the
     /// [failure](crate::ReplyExtension::Failure) of the first copy.
     Noted(Box<OutcomeNote>, Box<Command>),

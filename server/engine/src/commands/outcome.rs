@@ -1,6 +1,6 @@
 //! The additions to a command that concern the record of its outcome.
 //!
-//! A node admits records by the memory of all its shards, which no shard knows. So the node tells its [`OutcomeRoom`]
+//! A node admits records by the memory of all its shards, which no shard knows. So the node tells its [`NodeRoom`]
 //! with the command, and all replicas decide alike. A coordinator adds an [`OutcomeNote`], by which the home answers
 //! the repeats of a transaction, and hands its record on in a split.
 
@@ -9,13 +9,17 @@ use trandb_common::limits::RETAINED_RESULT_BYTES_MAX;
 
 use crate::{FailedCheck, FailedPredicate, MutationError, Slot, transactions::range::ITEM_BYTES};
 
-/// The new records for which a node has memory.
+/// The records for which a node has memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct OutcomeRoom {
+pub struct NodeRoom {
     /// The room for the outcomes that clients can ask for.
     pub retained: RetainedRoom,
-    /// Whether there is room for the records that end with their attempts.
-    pub short_lived: bool,
+    /// The room for the records that end with their attempts.
+    pub short_lived: ShortLivedRoom,
+    /// Whether there is room for aborts by id, by which clients settle unknown outcomes.
+    pub aborts: bool,
+    /// Whether change logs may keep the large records by which they exceed their budgets.
+    pub large_changes: bool,
 }
 
 /// The room for retained outcomes. Each level includes the ones before it.
@@ -23,12 +27,21 @@ pub struct OutcomeRoom {
 pub enum RetainedRoom {
     /// No outcome fits.
     Nothing,
-    /// Aborts by id fit, so that clients can settle unknown outcomes.
-    AbortsById,
     /// The outcomes of transactions fit.
     Outcomes,
     /// Their results fit too.
     Results,
+}
+
+/// The room for the records of transactions without a client's id. Each level includes the ones before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum ShortLivedRoom {
+    /// No record fits.
+    Nothing,
+    /// The record of a commit that sets no value at its home fits, so that deletes go on.
+    Deletes,
+    /// Any record fits.
+    All,
 }
 
 /// What a coordinator knows of a transaction with a client's id, and its home does not.

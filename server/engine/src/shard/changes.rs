@@ -14,6 +14,9 @@ use crate::{
 /// The change log may take this fraction of the budget for outcomes, in addition to it.
 const BUDGET_DIVISOR: u64 = 4;
 
+/// The least time for which a change log keeps a record beyond its budget, in milliseconds.
+const LARGE_CHANGE_KEPT_MS: u64 = 5_000;
+
 impl Shard {
     /// The end of the change log, if the shard keeps one. Its commands should then be [stamped](Command::Stamped).
     pub fn change_log_end(&self) -> Option<Stamp> {
@@ -201,9 +204,25 @@ impl Shard {
     }
 
     fn append(&mut self, record: ChangeRecord) {
+        let budget = self.change_log_budget();
         if let Some(log) = &mut self.change_log {
             log.push(record);
-            log.truncate(self.outcomes.budget() / BUDGET_DIVISOR);
+            log.truncate(budget);
+        }
+    }
+
+    pub(super) fn change_log_budget(&self) -> u64 {
+        self.outcomes.budget() / BUDGET_DIVISOR
+    }
+
+    /// Drops the records by which the change log exceeds its budget, once watchers have had time to read them.
+    pub(super) fn drop_large_changes(&mut self) {
+        let (budget, before) = (
+            self.change_log_budget(),
+            LogTime(self.clock.0.saturating_sub(LARGE_CHANGE_KEPT_MS)),
+        );
+        if let Some(log) = &mut self.change_log {
+            log.shrink_to(budget, before.into());
         }
     }
 }

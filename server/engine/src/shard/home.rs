@@ -14,8 +14,9 @@ use trandb_common::{limits::RETAINED_RESULT_BYTES_MAX, mutation::INTEGER_BYTES_M
 use super::{Shard, take_per_shard};
 use crate::{
     AttemptId, Commit, Digest, Extension, FailedCheck, FailedPredicate, FinalizedPart, Forget,
-    HomeDecision, LogTime, OutcomeNote, PartResults, PartVersions, Refusal, Reply, ReplyExtension,
-    Resolve, ResolveScope, TransactionId, TransactionStatus, UnfinalizedCommit, VersionedValue,
+    HomeDecision, LogTime, Mutation, OutcomeNote, PartResults, PartVersions, Refusal, Reply,
+    ReplyExtension, Resolve, ResolveScope, TransactionId, TransactionStatus, UnfinalizedCommit,
+    VersionedValue,
     changes::change_log::RecordKind,
     commands::{command::read_bytes, extension::results_bytes},
     transactions::{
@@ -62,7 +63,12 @@ impl Shard {
             }
         }
         let bytes = record_bytes(commit.participants.len());
-        let lifetime = Lifetime::of_outcome(commit.retain_outcome);
+        let lifetime = match Lifetime::of_outcome(commit.retain_outcome) {
+            Lifetime::Short if !commit.part.writes.iter().any(Mutation::sets_value) => {
+                Lifetime::ShortDelete
+            }
+            lifetime => lifetime,
+        };
         if outcome == RecordOutcome::Yes && !self.outcomes.has_room(bytes, lifetime) {
             return Reply::Refused(Refusal::Overloaded);
         }

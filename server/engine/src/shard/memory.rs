@@ -18,6 +18,9 @@ use crate::{
     },
 };
 
+/// The memory of a view with the longest prefix, in bytes.
+const VIEW_BYTES_MAX: u64 = 2_560;
+
 /// The memory of one shard or several, by its purpose, in bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct MemoryUse {
@@ -25,24 +28,33 @@ pub struct MemoryUse {
     pub stored: u64,
     /// The part of `stored` that the outcomes of transactions with a client's id take.
     pub outcomes: u64,
+    /// The part of `stored` that aborts by id take.
+    pub aborts: u64,
     /// The part of `stored` that the records of other transactions take, until their attempts expire.
     pub short_lived: u64,
     /// The before-images of views.
     pub old_values: u64,
+    /// The views themselves.
+    pub views: u64,
     /// The change log.
     pub change_log: u64,
+    /// The part of `change_log` by which large records exceed its budget.
+    pub large_changes: u64,
 }
 
 impl Shard {
     /// The shard's memory by its purpose.
     pub fn memory_use(&self) -> MemoryUse {
-        let outcomes = self.outcomes.retained_bytes();
+        let (records, change_log) = (self.outcomes.sizes(), self.change_log_bytes());
         MemoryUse {
             stored: self.bytes(),
-            outcomes,
-            short_lived: self.outcomes.bytes() - outcomes,
+            outcomes: records.noted + records.unnoted,
+            aborts: records.aborts,
+            short_lived: records.short_lived,
             old_values: self.view_bytes(),
-            change_log: self.change_log_bytes(),
+            views: self.views.len() as u64 * VIEW_BYTES_MAX,
+            change_log,
+            large_changes: change_log.saturating_sub(self.change_log_budget()),
         }
     }
 
@@ -140,7 +152,7 @@ impl Shard {
     /// 0 for commands that free memory, and for those that must work even without free memory
     /// although they may take a little: changes of an expiry, transactions whose values do not grow, repeated commits
     /// of a decided transaction, decisions, finalizes and waiting requests. Their memory is limited by the
-    /// [room for outcomes](crate::OutcomeRoom),
+    /// [room for outcomes](crate::NodeRoom),
     /// [`PREPARED_RESERVE_BYTES`](limits::PREPARED_RESERVE_BYTES),
     /// [`LOCK_QUEUE_BYTES_MAX`](limits::LOCK_QUEUE_BYTES_MAX) and
     /// [`ATTEMPTS_MAX`](limits::ATTEMPTS_MAX). Retained results count against the budget for outcomes too. The

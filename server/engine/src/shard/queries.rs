@@ -12,6 +12,13 @@ use crate::{
 };
 
 impl Shard {
+    /// The size of the value that `key` has now, whatever locks it, in bytes.
+    pub fn value_bytes(&self, key: &Key) -> u64 {
+        self.entries
+            .get(key)
+            .map_or(0, |entry| entry.value.len() as u64)
+    }
+
     /// Lists keys, without the [writes that are only prepared](Query::PreparedWriters).
     pub fn list(&self, query: &ListQuery) -> Vec<ListedEntry> {
         let now = self.to_steady_time(query.now);

@@ -281,7 +281,14 @@ impl Shard {
 
     /// The own budget for outcomes of both shards. Each has all outcomes without a note, and must not be full with them.
     pub(super) fn budget_after(&self, run: &Outgoing) -> u64 {
-        let needed = run.outcome_budget.max(2 * self.outcomes.bytes());
+        let sizes = self.outcomes.sizes();
+        // Notes show that the nodes admit the outcomes. The budget then only limits the change log.
+        let shared = if sizes.noted > 0 {
+            0
+        } else {
+            self.outcomes.bytes()
+        };
+        let needed = run.outcome_budget.max(2 * shared);
         needed.min(self.outcomes.budget())
     }
 

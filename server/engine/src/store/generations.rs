@@ -10,7 +10,7 @@ use std::{
     borrow::Borrow,
     collections::{BTreeMap, VecDeque, btree_map},
     iter,
-    ops::Bound::Included,
+    ops::Bound::{Included, Unbounded},
 };
 
 use trandb_common::{Key, KeyRange, Ttl};
@@ -108,12 +108,19 @@ impl Generations {
     }
 
     fn remove(&mut self, index: usize) {
-        let Some(ended) = self.all.remove(index) else {
+        let Some(mut ended) = self.all.remove(index) else {
             return;
         };
-        for (ImageKey(key), image) in ended.images {
-            self.bytes -= image_bytes(&key, image.as_ref());
-            if let Some(heir) = self.newest_with(&key, index) {
+        // Each older generation takes the images of its prefix that no newer one has taken.
+        for heir in (0..index).rev() {
+            let prefix = self.all[heir].prefix.as_bytes();
+            let keys = ended.images.range::<[u8], _>((Included(prefix), Unbounded));
+            let keys = keys
+                .map(|(key, _)| &key.0)
+                .take_while(|key| key.as_bytes().starts_with(prefix));
+            for key in keys.cloned().collect::<Vec<_>>() {
+                let image = ended.images.remove(key.as_bytes()).flatten();
+                self.bytes -= image_bytes(&key, image.as_ref());
                 let counter = image.as_ref().map(|image| Entry::from(image).counter);
                 if let Some((counter, ttl)) =
                     counter.and_then(|counter| ended.session_ttls.get_key_value(&counter))
@@ -123,12 +130,16 @@ impl Generations {
                 self.insert(heir, key, || image);
             }
         }
+        for (ImageKey(key), image) in ended.images {
+            self.bytes -= image_bytes(&key, image.as_ref());
+        }
     }
 
-    /// The newest of the first `count` generations whose prefix has `key`.
-    fn newest_with(&self, key: &Key, count: usize) -> Option<usize> {
-        let mut older = self.all.range(..count);
-        older.rposition(|one| key.as_str().starts_with(&one.prefix))
+    /// The newest generation whose prefix has `key`.
+    fn newest_with(&self, key: &Key) -> Option<usize> {
+        self.all
+            .iter()
+            .rposition(|one| key.as_str().starts_with(&one.prefix))
     }
 
     /// Adds an image, unless the generation has an earlier one.
@@ -142,7 +153,7 @@ impl Generations {
 
     /// Records the entry that `key` has before a change. Beyond the budget the oldest views lose their images.
     pub(crate) fn record(&mut self, key: &Key, before: Option<Entry<'_>>) {
-        let Some(newest) = self.newest_with(key, self.all.len()) else {
+        let Some(newest) = self.newest_with(key) else {
             return;
         };
         // The write of a later version has recorded the image already. Most writes of a busy key end here.
@@ -157,7 +168,7 @@ impl Generations {
 
     /// Records that the value of `key` with the version `counter` is about to leave a session with this time to live.
     pub(crate) fn record_session(&mut self, key: &Key, counter: u64, ttl: Ttl) {
-        if let Some(newest) = self.newest_with(key, self.all.len()) {
+        if let Some(newest) = self.newest_with(key) {
             self.all[newest].note_session(counter, ttl);
         }
     }

@@ -122,6 +122,8 @@ pub struct Coordinator {
     commit_in_log: bool,
     /// Whether the client's timeout has passed.
     timed_out: bool,
+    /// Whether any attempt has reached the home, or sent it a `Resolve`.
+    has_asked_home: bool,
 }
 
 impl Coordinator {
@@ -169,6 +171,7 @@ impl Coordinator {
             locked: BTreeSet::new(),
             commit_in_log: false,
             timed_out: false,
+            has_asked_home: false,
         }
     }
 
@@ -482,7 +485,7 @@ impl Coordinator {
         }
         let mut effects = self.send_finalize(Decision::Abort, now);
         let needs_home = match reason {
-            AbortReason::TurnedAway => false,
+            AbortReason::TurnedAway => self.timed_out && self.may_miss_an_outcome(),
             // The holder may be an earlier copy of the request, which has committed.
             AbortReason::Busy(_) => self.transaction.retain_outcome,
             _ => true,
@@ -523,6 +526,7 @@ impl Coordinator {
 
     /// Handles the home's reply to `Commit`.
     fn on_commit_reply(&mut self, reply: Reply, now: LogTime) -> Vec<Effect> {
+        self.has_asked_home = true;
         let (reply, details) = reply.split();
         match reply {
             Reply::Decided(decided) => {
@@ -714,11 +718,20 @@ impl Coordinator {
             State::BackingOff {
                 keep_attempt: false,
             } => {
+                if self.may_miss_an_outcome() {
+                    return self.send_resolve(AbortReason::Busy(None), now);
+                }
                 let outcome = TransactionOutcome::NotCommitted(NotCommittedReason::LockTimeout);
                 self.finish(outcome, Vec::new())
             }
             State::Resolving(_) | State::Finalizing { .. } | State::Done => Vec::new(),
         }
+    }
+
+    /// Whether the home may have had the outcome of an earlier copy all the time, since gates have turned every attempt
+    /// away (I23).
+    fn may_miss_an_outcome(&self) -> bool {
+        self.transaction.retain_outcome && !self.has_asked_home
     }
 
     /// Reports the outcome to the client and ends.

@@ -11,7 +11,7 @@
 //! no late `Commit` is accepted. Every participant has finalized, so that none will ask. The client
 //! has acknowledged the outcome, or its retention has ended.
 //!
-//! A new record needs [room](OutcomeRoom). Without it, new transactions with a client's id are refused, but no
+//! A new record needs [room](NodeRoom). Without it, new transactions with a client's id are refused, but no
 //! retained outcome is lost. Other requests keep working (I15): each record is admitted by the time for which it will
 //! stay, its [`Lifetime`].
 //!
@@ -28,9 +28,9 @@ use serde::{Deserialize, Serialize};
 use trandb_common::limits::{OUTCOME_KEPT, OUTCOME_RESERVE_BYTES};
 
 use crate::{
-    AttemptId, Digest, Failure, HomeDecision, LogTime, OutcomeNote, OutcomeRoom, PartResults,
-    PartVersions, Refusal, RetainedRoom, ShardId, Share, Slot, TransactionId, TransactionStatus,
-    UnfinalizedCommit, VersionedValue,
+    AttemptId, Digest, Failure, HomeDecision, LogTime, NodeRoom, OutcomeNote, PartResults,
+    PartVersions, Refusal, RetainedRoom, ShardId, Share, ShortLivedRoom, Slot, TransactionId,
+    TransactionStatus, UnfinalizedCommit, VersionedValue,
     commands::extension::results_bytes,
     store::undo_log::{MemorySize, SnapshotHandle, UndoLog},
 };
@@ -52,11 +52,13 @@ pub(crate) fn record_bytes(participants: usize) -> u64 {
 pub(crate) enum Lifetime {
     /// [`OUTCOME_KEPT`], for a transaction with a client's id.
     Retained,
-    /// As long, for an abort by id. It has more room, so that clients can settle unknown outcomes while the budget is
-    /// full.
+    /// As long, for an abort by id. It has room of its own, so that clients can settle unknown outcomes while the budget
+    /// is full.
     AbortedById,
     /// Until its attempts expire.
     Short,
+    /// As long, for a commit that sets no value. It has more room, so that clients can free a full memory.
+    ShortDelete,
 }
 
 impl Lifetime {
@@ -140,11 +142,6 @@ impl Record {
             && self.home.is_some_and(|home| !share.contains_slot(home))
     }
 
-    /// Its part of the budget for outcomes, in bytes.
-    fn retained_bytes(&self) -> u64 {
-        if self.is_of_client() { self.bytes() } else { 0 }
-    }
-
     /// Whether the transaction is decided, and a client may send it again.
     fn is_of_client(&self) -> bool {
         match self.state {
@@ -180,6 +177,38 @@ impl MemorySize for Record {
     }
 }
 
+/// The memory of some records by their kind, in bytes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Sizes {
+    /// Aborts by id.
+    pub(crate) aborts: u64,
+    /// The other outcomes of transactions with a client's id, if they have a note.
+    pub(crate) noted: u64,
+    /// The same without a note.
+    pub(crate) unnoted: u64,
+    /// All other records.
+    pub(crate) short_lived: u64,
+}
+
+impl Sizes {
+    fn of_kind(&mut self, record: &Record) -> &mut u64 {
+        match record.state {
+            State::Aborted { digest: None, .. } => &mut self.aborts,
+            _ if !record.is_of_client() => &mut self.short_lived,
+            _ if record.home.is_some() => &mut self.noted,
+            _ => &mut self.unnoted,
+        }
+    }
+
+    fn add(&mut self, record: &Record) {
+        *self.of_kind(record) += record.bytes();
+    }
+
+    fn subtract(&mut self, record: &Record) {
+        *self.of_kind(record) -= record.bytes();
+    }
+}
+
 /// A commit to record.
 pub(crate) struct NewCommit {
     pub(crate) transaction: TransactionId,
@@ -202,12 +231,10 @@ pub(crate) struct Outcomes {
     by_expiry: BTreeSet<(LogTime, TransactionId)>,
     /// The committed transactions that participants still have to finalize.
     unfinalized: BTreeSet<TransactionId>,
-    bytes: u64,
-    /// The part of `bytes` that the transactions with a client's id take.
-    retained_bytes: u64,
+    sizes: Sizes,
     budget: u64,
     /// The room of the command that is being applied.
-    pub(crate) room: Option<OutcomeRoom>,
+    pub(crate) room: Option<NodeRoom>,
 }
 
 impl Outcomes {
@@ -218,8 +245,7 @@ impl Outcomes {
             undo_log: UndoLog::default(),
             by_expiry: BTreeSet::new(),
             unfinalized: BTreeSet::new(),
-            bytes: 0,
-            retained_bytes: 0,
+            sizes: Sizes::default(),
             budget,
             room: None,
         }
@@ -270,12 +296,13 @@ impl Outcomes {
 
     /// The memory of the records, in bytes.
     pub(crate) fn bytes(&self) -> u64 {
-        self.bytes
+        let sizes = self.sizes;
+        sizes.aborts + sizes.noted + sizes.unnoted + sizes.short_lived
     }
 
-    /// The part of [`bytes`](Self::bytes) that the transactions with a client's id take.
-    pub(crate) fn retained_bytes(&self) -> u64 {
-        self.retained_bytes
+    /// The same by the kind of record.
+    pub(crate) fn sizes(&self) -> Sizes {
+        self.sizes
     }
 
     /// Whether `bytes` more fit, for a record with this lifetime.
@@ -283,16 +310,17 @@ impl Outcomes {
         if let Some(room) = self.room {
             return match lifetime {
                 Lifetime::Retained => room.retained >= RetainedRoom::Outcomes,
-                Lifetime::AbortedById => room.retained >= RetainedRoom::AbortsById,
-                Lifetime::Short => room.short_lived,
+                Lifetime::AbortedById => room.aborts,
+                Lifetime::Short => room.short_lived == ShortLivedRoom::All,
+                Lifetime::ShortDelete => room.short_lived >= ShortLivedRoom::Deletes,
             };
         }
         let reserve = match lifetime {
             Lifetime::Retained => 0,
             Lifetime::AbortedById => OUTCOME_RESERVE_BYTES / 4,
-            Lifetime::Short => OUTCOME_RESERVE_BYTES,
+            Lifetime::Short | Lifetime::ShortDelete => OUTCOME_RESERVE_BYTES,
         };
-        self.bytes + bytes <= self.budget + reserve
+        self.bytes() + bytes <= self.budget + reserve
     }
 
     /// Whether `bytes` of results fit. They use only half of the budget, so that the outcomes themselves, which are
@@ -300,7 +328,7 @@ impl Outcomes {
     pub(crate) fn has_room_for_results(&self, bytes: u64) -> bool {
         match self.room {
             Some(room) => room.retained == RetainedRoom::Results,
-            None => self.bytes + bytes <= self.budget / 2,
+            None => self.bytes() + bytes <= self.budget / 2,
         }
     }
 
@@ -479,8 +507,7 @@ impl Outcomes {
             Some(due) => self.by_expiry.remove(&(due, transaction)),
             None => self.unfinalized.remove(&transaction),
         };
-        self.bytes -= record.bytes();
-        self.retained_bytes -= record.retained_bytes();
+        self.sizes.subtract(&record);
         self.undo_log.record(&transaction, || Some(record));
     }
 
@@ -584,8 +611,7 @@ impl Outcomes {
     /// Adds a record. The transaction must have none.
     pub(crate) fn insert(&mut self, transaction: TransactionId, record: Record) {
         self.undo_log.record(&transaction, || None);
-        self.bytes += record.bytes();
-        self.retained_bytes += record.retained_bytes();
+        self.sizes.add(&record);
         match record.removable_after() {
             Some(due) => self.by_expiry.insert((due, transaction)),
             None => self.unfinalized.insert(transaction),
@@ -599,11 +625,10 @@ impl Outcomes {
             return;
         };
         self.undo_log.record(&transaction, || Some(record.clone()));
-        let (bytes, due) = (record.bytes(), record.removable_after());
-        self.retained_bytes -= record.retained_bytes();
+        let due = record.removable_after();
+        self.sizes.subtract(record);
         change(record);
-        self.retained_bytes += record.retained_bytes();
-        self.bytes = self.bytes - bytes + record.bytes();
+        self.sizes.add(record);
         let now_due = record.removable_after();
         if now_due == due {
             return;

@@ -194,6 +194,16 @@ fn commit_that_is_turned_away_frees_its_locks_at_once() {
 }
 
 /// A copy of that `Commit` may still be applied.
+/// The home may have the outcome of an earlier copy.
+#[test]
+fn repeat_that_no_gate_lets_pass_asks_the_home_at_its_timeout() {
+    let mut running = start("a@0=1 b@1=2");
+    running.failed(Step::Prepare, 1, SendFailure::TurnedAway);
+    assert!(aborts_only_the_attempt(
+        &running.0.step(NOW, Input::Timeout)
+    ));
+}
+
 #[test]
 fn failed_precheck_after_a_logged_commit_asks_the_home() {
     let mut running = start_without_id("a@0? a@0=1");

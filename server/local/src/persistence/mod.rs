@@ -83,7 +83,7 @@ thread_local!(static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new())
 const CLOCK_RECORD_BYTES: usize = 32;
 
 /// Space for the stamp and the room for outcomes that a command may get. In bytes.
-const WRAPPER_BYTES: usize = 14;
+const WRAPPER_BYTES: usize = 16;
 
 impl ShardLog {
     /// Creates the log of shards in `journal`, which has these options.

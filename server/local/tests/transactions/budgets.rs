@@ -16,6 +16,7 @@ use trandb_database::{
     hook::{Hook, Hooked},
     shards::ShardError,
     transactions::{Committed, Error, TransactionContext, TransactionSpec},
+    watch::Selection,
 };
 use trandb_engine::{Condition, Query, QueryReply, ShardId, TransactionOps, ValidTransaction};
 use trandb_local::{LocalShards, MemoryBudget};
@@ -75,6 +76,63 @@ async fn busy_shard_takes_the_whole_budget_for_old_values() {
         let is_readable = snapshots.get(snapshot.id(), &keys[..1]).await.is_ok();
         assert_eq!(is_readable, changed < 10, "{changed}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_changes_count_as_data_and_go_within_seconds() {
+    const MIB: u64 = 1 << 20;
+    let (harness, value) = (Harness::with_memory(24 * MIB), "v".repeat(60_000));
+    let selection = Selection::Prefix("other/".into());
+    let _watcher = harness
+        .0
+        .watches()
+        .begin(&selection, None)
+        .await
+        .expect("a watch");
+    let write = async |shard| {
+        let keys: Vec<_> = (0..200)
+            .map(|number| key(&number.to_string(), shard))
+            .collect();
+        let writes = keys.iter().map(|key| put(key, &value)).collect();
+        let spec = transaction(Vec::new(), Vec::new(), writes);
+        harness
+            .0
+            .transact(TransactionSpec { id: None, ..spec })
+            .await?;
+        for key in keys {
+            harness
+                .0
+                .delete(key, Condition::default())
+                .await
+                .expect("unlocked");
+        }
+        Ok(())
+    };
+    for shard in 0..3 {
+        assert_eq!(write(shard).await, Ok(()));
+    }
+    assert!(matches!(write(0).await, Err(Error::MemoryFull { .. })));
+    harness.run_for_seconds(7).await;
+    assert!(harness.memory().report().used.change_log < 17 * MIB);
+    assert_eq!(write(0).await, Ok(()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_acknowledgement_is_lost_to_a_high_rate_or_a_failure() {
+    let harness = Harness::new();
+    for id in 0..6_000 {
+        put_with_id(&harness, id, 0).await.expect("room");
+    }
+    for thousand in 0..6_u128 {
+        let acknowledge = |id: u128| (TransactionId(thousand * 1_000 + id), key("k", 0));
+        harness.0.acknowledge((0..1_000).map(acknowledge).collect());
+        tokio::task::yield_now().await;
+    }
+    harness.faults().make_unavailable(ShardId(0));
+    harness.run_for_seconds(2).await;
+    harness.faults().make_unavailable(ShardId(2));
+    harness.run_for_seconds(12).await;
+    assert_eq!(harness.memory().report().used.outcomes, 0);
 }
 
 /// Counts the bytes of the replies to queries, as they would travel between nodes.

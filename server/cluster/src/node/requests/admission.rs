@@ -9,7 +9,7 @@ use std::{collections::BTreeSet, num::NonZeroU16, sync::Arc};
 
 use tokio::sync::watch;
 use trandb_database::{log_space::reserve_divisor, memory::MemoryReport};
-use trandb_engine::{Command, OutcomeRoom, Shard};
+use trandb_engine::{Command, NodeRoom, Shard};
 use trandb_storage::{DiskFull, Reservation};
 
 use super::shard_request::{RequestError, RouteError};
@@ -53,11 +53,7 @@ impl AdmissionControl {
     }
 
     /// Returns the room that all voters have for the records of the next command of a shard, which is one of `shards`.
-    pub(crate) fn outcome_room(
-        &self,
-        group: &RaftGroup<Replica>,
-        shards: NonZeroU16,
-    ) -> OutcomeRoom {
+    pub(crate) fn outcome_room(&self, group: &RaftGroup<Replica>, shards: NonZeroU16) -> NodeRoom {
         let own = group.read_with(|replica| replica.shard().memory_use().outcomes);
         let mut room = self.local_memory.budget.report().outcome_room(own, shards);
         let is_voter = |node| group.status().membership.is_voter(node);

@@ -29,6 +29,12 @@ const GRANT_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// Pause after a freeze that has failed, in which writers have their keys.
 const THAW_TIME: Duration = Duration::from_millis(500);
 
+/// Time after the scan in which the copy must catch up with the writers. Then freezes slow them down.
+const CATCH_UP_PATIENCE: Duration = Duration::from_secs(3);
+
+/// Time between two such freezes. The writers that have waited get their turn in it.
+const THROTTLED_THAW_TIME: Duration = Duration::from_millis(50);
+
 /// The tries of one command to the child, which may be electing a leader. The notes of the run grow meanwhile.
 const CHILD_TRIES_MAX: u32 = 5;
 
@@ -124,9 +130,9 @@ impl Run<'_> {
 
     async fn split(&mut self) -> Result<(), Stop> {
         self.begin().await?;
-        let mut grant_wait = GRANT_WAIT_MIN;
+        let (mut grant_wait, mut patience) = (GRANT_WAIT_MIN, CATCH_UP_PATIENCE);
         loop {
-            self.catch_up().await?;
+            let is_current = self.catch_up(patience).await?;
             if self.hand_over(grant_wait).await.is_ok() {
                 return Ok(());
             }
@@ -136,7 +142,11 @@ impl Run<'_> {
                 .standstill()
                 .meet(SplitObstacle::Locked(self.split.parent.shard));
             grant_wait = GRANT_WAIT_MAX.min(2 * grant_wait);
-            sleep(THAW_TIME).await;
+            if is_current {
+                sleep(THAW_TIME).await;
+            } else {
+                patience = THROTTLED_THAW_TIME;
+            }
         }
     }
 
@@ -171,8 +181,10 @@ impl Run<'_> {
         }
     }
 
-    /// Sends pages until the child lacks only what has changed during the last one.
-    async fn catch_up(&mut self) -> Result<(), Stop> {
+    /// Sends pages until the child lacks only what has changed during the last one. Returns `false` if the writers
+    /// are still ahead when `patience` has passed after the scan.
+    async fn catch_up(&mut self, patience: Duration) -> Result<bool, Stop> {
+        let mut give_up_at = Instant::now() + patience;
         loop {
             let (began, page) = (Instant::now(), self.next_page()?);
             let (is_current, is_scan) = (page.is_current(), page.is_of_scan());
@@ -180,11 +192,14 @@ impl Run<'_> {
             self.resharder.standstill().copy_page();
             self.pending = None;
             if is_current {
-                return Ok(());
+                return Ok(true);
             }
             // After the scan a pause would only add changes.
             if is_scan {
                 give_way(began).await;
+                give_up_at = Instant::now() + patience;
+            } else if Instant::now() >= give_up_at {
+                return Ok(false);
             }
         }
     }

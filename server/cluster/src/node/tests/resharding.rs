@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, num::NonZeroU16, time::Duration};
 
+use futures_util::future::join_all;
 use tokio::time::sleep;
 use trandb_common::{
     Key, KeyRange, Ttl, Version, limits::SNAPSHOT_WATCH_GRACE, predicate::RangeRead,
@@ -254,6 +255,30 @@ async fn snapshot_and_backup_outlast_a_split_and_delay_the_next() {
     drop((snapshot, later));
     cluster.await_shards(&[0, 1, 2], 4).await;
     within(3, "the problem ends", || cluster.problems(0).is_empty()).await;
+}
+
+/// Each commit waits for the disks, and the writers change more in it than one page has.
+#[tokio::test(start_paused = true)]
+async fn split_slows_down_writers_that_outrun_its_copy() {
+    let cluster = Cluster::new(1).on_disks(Fsync::Always).run().await;
+    let (database, large) = (&cluster.database(0).await, &value(&"v".repeat(100_000)));
+    let write = async |writer: usize| {
+        for number in (0..20).cycle().take_while(|_| cluster.shards(0) == 1) {
+            let key = key(&format!("k/{writer}/{number}"));
+            assert!(
+                database
+                    .put(key, large.clone(), Condition::default())
+                    .await
+                    .is_ok()
+            );
+        }
+    };
+    let reshard = async {
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!(cluster.reshard(0, 2).await, Ok(()));
+        within(12, "the shard splits", || cluster.shards(0) == 2).await;
+    };
+    tokio::join!(biased; join_all((0..32).map(write)), reshard);
 }
 
 /// The map places the child on the two nodes without a replica. They have died a moment ago.

@@ -111,6 +111,7 @@ impl Coordinator {
         };
         let (step, note) = (reason.step(), self.note(reason.failure()));
         self.state = State::Resolving(reason);
+        self.has_asked_home = true;
         let resolve = Command::Resolve(Resolve {
             transaction: self.transaction.id,
             digest: Some(self.digest),

@@ -1,0 +1,119 @@
+//! Encodes the replies to forwarded requests within a budget.
+//!
+//! A reply shares its large values with the shard, and its encoding is a copy. So large replies take turns.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore},
+    time::{Instant, timeout_at},
+};
+use trandb_common::limits::PEER_BODY_BYTES_MAX;
+
+use super::requests::shard_request::{RequestError, RouteError, RouteResult, ShardRequest};
+
+/// The memory for large replies that are not yet sent, in bytes.
+const BUDGET_BYTES: usize = 2 * PEER_BODY_BYTES_MAX;
+
+/// The largest reply that needs no room, in bytes.
+const SMALL_BYTES: usize = 64 * 1024;
+
+/// The budget of one node.
+pub(super) struct ReplyEncoder(Arc<Semaphore>);
+
+/// An encoded reply, which has its room until it is sent.
+struct Counted {
+    bytes: Bytes,
+    _room: OwnedSemaphorePermit,
+}
+
+impl AsRef<[u8]> for Counted {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+impl Default for ReplyEncoder {
+    fn default() -> Self {
+        Self(Arc::new(Semaphore::new(BUDGET_BYTES)))
+    }
+}
+
+impl ReplyEncoder {
+    /// Encodes the result of `operation`. Encodes an error instead if it is too large, or gets no room until `deadline`.
+    pub(super) async fn encode(
+        &self,
+        result: RouteResult,
+        operation: &ShardRequest,
+        deadline: Instant,
+        encode: impl FnOnce(RouteResult) -> Bytes,
+    ) -> Bytes {
+        let bytes = postcard::experimental::serialized_size(&result).unwrap_or_default();
+        if bytes <= SMALL_BYTES {
+            return encode(result);
+        }
+        let error = match u32::try_from(bytes) {
+            Ok(room) if bytes + SMALL_BYTES <= PEER_BODY_BYTES_MAX => {
+                let room = timeout_at(deadline, Arc::clone(&self.0).acquire_many_owned(room));
+                if let Ok(Ok(room)) = Box::pin(room).await {
+                    let bytes = encode(result);
+                    return Bytes::from_owner(Counted { bytes, _room: room });
+                }
+                RequestError::Unavailable
+            }
+            // The reads of a transaction have limits of their own, so this is a large list.
+            _ => RequestError::TooLarge {
+                bytes: bytes as u64,
+            },
+        };
+        let error = if operation.is_command() {
+            RequestError::Unknown
+        } else {
+            error
+        };
+        encode(Err(RouteError::Failed(error)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use trandb_common::{Key, Value, Version, limits::VALUE_BYTES_MAX};
+    use trandb_engine::{ReadReply, VersionedValue};
+
+    use super::*;
+    use crate::{codec::encode, node::requests::shard_request::ShardResponse};
+
+    #[tokio::test(start_paused = true)]
+    async fn large_replies_take_turns() {
+        let (encoder, read) = (
+            ReplyEncoder::default(),
+            ShardRequest::Read(Key::new("k").expect("legal")),
+        );
+        let reply = async |size| {
+            let found = VersionedValue {
+                value: Value::try_from(vec![7; size]).expect("legal"),
+                version: Version {
+                    epoch: 1,
+                    counter: 1,
+                },
+            };
+            let result = Ok(ShardResponse::Read(ReadReply::Done(Some(found))));
+            let deadline = Instant::now() + Duration::from_secs(1);
+            let encoded = encoder
+                .encode(result, &read, deadline, |it| encode(&it))
+                .await;
+            (encoded.len() > size).then_some(encoded)
+        };
+        let mut unsent = Vec::new();
+        for _ in 0..20 {
+            unsent.extend(reply(VALUE_BYTES_MAX).await);
+        }
+        assert_eq!(unsent.len(), BUDGET_BYTES / VALUE_BYTES_MAX - 1);
+        assert!(reply(1_000).await.is_some());
+        unsent.pop();
+        assert!(reply(VALUE_BYTES_MAX).await.is_some());
+    }
+}

@@ -1,0 +1,141 @@
+//! The limit on the large results that requests are making, or hold until their responses fit in flight.
+//!
+//! The result of an append or a transaction has no size before it exists, and then the request can no longer be
+//! refused. So a request reserves an estimate first: the sizes that its keys have in this process. Where the process
+//! lacks them, the estimate is the largest recent result.
+
+use std::{
+    sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
+};
+
+use tokio::{
+    sync::{Semaphore, SemaphorePermit},
+    time::timeout,
+};
+use trandb_common::{Key, Update};
+use trandb_database::{Database, Shards};
+use trandb_engine::{Mutation, ValidTransaction};
+
+use crate::{in_flight::SMALL_RESPONSE_BYTES, rejection::Rejection, upload};
+
+/// The longest wait for room.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// The unit of a reservation, in bytes.
+const UNIT_BYTES: u64 = 1024;
+
+/// Each small result lowers the largest recent one by this fraction.
+const DECAY_DIVISOR: u64 = 16;
+
+/// The room for results.
+#[derive(Debug)]
+pub struct PendingResults {
+    room: Semaphore,
+    units: u32,
+    /// The largest recent result, in bytes.
+    largest: AtomicU64,
+}
+
+/// The room that a request holds until it has its response. A small result needs none.
+pub type Reservation<'a> = Option<SemaphorePermit<'a>>;
+
+impl PendingResults {
+    /// Creates room for `limit` bytes.
+    pub(crate) fn new(limit: u64) -> Self {
+        let units = u32::try_from(limit / UNIT_BYTES).unwrap_or(u32::MAX).max(1);
+        Self {
+            room: Semaphore::new(units as usize),
+            units,
+            largest: AtomicU64::new(0),
+        }
+    }
+
+    /// Waits for the room for the result of one write.
+    pub async fn reserve_for_write<S: Shards>(
+        &self,
+        database: &Database<S>,
+        write: &Mutation,
+    ) -> Result<Reservation<'_>, Rejection> {
+        let bytes = self.estimate(database, appended_key(write).into_iter(), false);
+        self.reserve(bytes).await
+    }
+
+    /// Waits for the room for the results of a transaction.
+    pub async fn reserve_for_transaction<S: Shards>(
+        &self,
+        database: &Database<S>,
+        body: &ValidTransaction,
+    ) -> Result<Reservation<'_>, Rejection> {
+        let operations = body.operations();
+        let keys = operations
+            .reads
+            .iter()
+            .chain(operations.writes.iter().filter_map(appended_key));
+        let has_pages = body
+            .predicates()
+            .is_some_and(|it| !it.range_reads.is_empty());
+        let bytes = self.estimate(database, keys, has_pages);
+        self.reserve(bytes).await
+    }
+
+    /// Records the size of a result.
+    pub(crate) fn record(&self, bytes: u64) {
+        let largest = self.largest.load(Ordering::Relaxed);
+        // Without large results nothing is written.
+        if largest.max(bytes) > SMALL_RESPONSE_BYTES {
+            self.largest.store(
+                bytes.max(largest - largest / DECAY_DIVISOR),
+                Ordering::Relaxed,
+            );
+        }
+    }
+
+    fn estimate<'a, S: Shards>(
+        &self,
+        database: &Database<S>,
+        keys: impl Iterator<Item = &'a Key>,
+        has_pages: bool,
+    ) -> u64 {
+        let (mut known, mut has_unknown) = (0, has_pages);
+        for key in keys {
+            match database.shards().value_bytes(database.shard_of(key), key) {
+                Some(bytes) => known += bytes,
+                None => has_unknown = true,
+            }
+        }
+        if known > SMALL_RESPONSE_BYTES {
+            self.record(known);
+        }
+        if has_unknown {
+            known.max(self.largest.load(Ordering::Relaxed))
+        } else {
+            known
+        }
+    }
+
+    async fn reserve(&self, bytes: u64) -> Result<Reservation<'_>, Rejection> {
+        if bytes <= SMALL_RESPONSE_BYTES {
+            return Ok(None);
+        }
+        let units = u32::try_from(bytes / UNIT_BYTES)
+            .unwrap_or(u32::MAX)
+            .min(self.units);
+        // Boxed because it is rare: its future would enlarge that of every write.
+        match Box::pin(timeout(WAIT_MAX, self.room.acquire_many(units))).await {
+            Ok(Ok(permit)) => Ok(Some(permit)),
+            _ => Err(upload::overloaded()),
+        }
+    }
+}
+
+fn appended_key(write: &Mutation) -> Option<&Key> {
+    match write {
+        Mutation::Update {
+            key,
+            update: Update::Append(_),
+            ..
+        } => Some(key),
+        _ => None,
+    }
+}
