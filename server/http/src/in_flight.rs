@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use tokio::sync::Mutex;
+use tokio::{sync::Mutex, task::JoinSet};
 use trandb_database::sync::AtomicU64;
 
 use crate::results::PendingResults;
@@ -32,6 +32,29 @@ pub struct InFlightBytes {
     /// The same for the pages of streams.
     turn_of_streams: Mutex<()>,
     results: PendingResults,
+}
+
+/// A stream's place among those that wait for [room](InFlightBytes::has_room_for_streams) for a page.
+///
+/// A task keeps the place, so that a stream whose client stalls holds up no other.
+#[derive(Debug, Default)]
+pub struct PageTurn(JoinSet<Permit>);
+
+impl PageTurn {
+    /// Returns the room for a page, or `None` after `patience`. A further call goes on from the same place.
+    pub async fn wait(
+        &mut self,
+        in_flight: &Arc<InFlightBytes>,
+        patience: Duration,
+    ) -> Option<Permit> {
+        if self.0.is_empty() {
+            self.0.spawn(Arc::clone(in_flight).reserve_for_page());
+        }
+        tokio::time::timeout(patience, self.0.join_next())
+            .await
+            .ok()??
+            .ok()
+    }
 }
 
 /// A reservation of bytes, released when it is dropped.
@@ -126,9 +149,8 @@ impl InFlightBytes {
         self.used() < self.limit / 2
     }
 
-    /// Waits for its turn and for [room](Self::has_room_for_streams), and reserves a part of the page that a stream is
-    /// about to read.
-    pub async fn reserve_for_page(self: &Arc<Self>) -> Permit {
+    /// Waits for its turn and for room, and reserves a part of the page that a stream is about to read.
+    async fn reserve_for_page(self: Arc<Self>) -> Permit {
         let _turn = self.turn_of_streams.lock().await;
         while !self.has_room_for_streams() {
             tokio::time::sleep(ROOM_POLL_INTERVAL).await;

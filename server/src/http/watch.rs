@@ -21,7 +21,11 @@ use trandb_database::{
     watch::{FullWatcher, Selection, WatchError, Watcher, parse_cursor},
 };
 use trandb_engine::Cursor;
-use trandb_http::{in_flight::Permit, rejection::Rejection, watch_problem};
+use trandb_http::{
+    in_flight::{PageTurn, Permit},
+    rejection::Rejection,
+    watch_problem,
+};
 use trandb_security::{Audience, Principal};
 
 use super::{
@@ -125,6 +129,7 @@ pub(super) async fn watch<S: Shards>(
             authorization,
             ticket_expiry: ticket_expiry.map(|Extension(expiry)| expiry),
             pause: Duration::ZERO,
+            turn: PageTurn::default(),
         }),
         async |events| events?.next().await,
     );
@@ -216,6 +221,7 @@ struct EventStream<S: Shards> {
     ticket_expiry: Option<TicketExpiry>,
     /// The time that the token's rate demands before the next events.
     pause: Duration,
+    turn: PageTurn,
 }
 
 impl<S: Shards> EventStream<S> {
@@ -227,12 +233,13 @@ impl<S: Shards> EventStream<S> {
         }
         // A new start would repeat all present keys. So their pages wait for room, while other events end the stream.
         let mut page_room = None;
-        if matches!(self.source, Source::Shared(Some(_), _)) && self.pause.is_zero() {
-            let room = tokio::time::timeout(PAUSE_STEP, self.inner.in_flight.reserve_for_page());
-            let Ok(room) = Box::pin(room).await else {
+        if matches!(&self.source, Source::Shared(Some(keys), _) if keys.has_more())
+            && self.pause.is_zero()
+        {
+            page_room = Box::pin(self.turn.wait(&self.inner.in_flight, PAUSE_STEP)).await;
+            if page_room.is_none() {
                 return Some((b":\n"[..].into(), Some(self)));
-            };
-            page_room = Some(room);
+            }
         }
         let text = match self.next_text().await {
             Ok(text) => text,

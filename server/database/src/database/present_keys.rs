@@ -9,8 +9,12 @@ use crate::{
     watch::{self, Selection, WatchError, Watcher},
 };
 
-/// The most keys of one event.
-const PAGE_KEYS: usize = 256;
+/// The least and the most keys of one event.
+const PAGE_KEYS_MIN: usize = 8;
+const PAGE_KEYS_MAX: usize = 256;
+
+/// The size of an event that the number of its keys aims at, in bytes. A slow client holds one event at a time.
+const PAGE_BYTES: usize = 256 * 1024;
 
 /// The events with the keys that a watch finds at its beginning.
 #[derive(Debug)]
@@ -19,6 +23,8 @@ pub struct PresentKeys<S: Shards> {
     snapshot: OwnedSnapshot<S>,
     /// The keys that are still to come.
     rest: Option<KeyRange>,
+    /// The most keys of the next event.
+    page_keys: usize,
 }
 
 impl<S: Shards> Database<S> {
@@ -40,23 +46,32 @@ impl<S: Shards> Database<S> {
             snapshots: self.snapshots.clone(),
             snapshot,
             rest: Some(range),
+            page_keys: PAGE_KEYS_MIN,
         };
         Ok((present, watcher.map_err(|_| Error::ShardUnavailable)?))
     }
 }
 
 impl<S: Shards> PresentKeys<S> {
+    /// Whether there may be further keys.
+    pub fn has_more(&self) -> bool {
+        self.rest.is_some()
+    }
+
     /// Returns the text of the next event, or `None` after the last key.
     pub async fn next(&mut self) -> Result<Option<Vec<u8>>, WatchError> {
         let Some(range) = self.rest.take() else {
             return Ok(None);
         };
-        let read = RangeRead::new(0, range, Some(PAGE_KEYS), false);
+        let read = RangeRead::new(0, range, Some(self.page_keys), false);
         let page = self.snapshots.page(self.snapshot.id(), &read).await;
         let page = page.map_err(|error| match error {
             Error::Snapshot(ViewError::Ended | ViewError::Lost) => WatchError::CursorExpired,
             _ => WatchError::Unavailable,
         })?;
+        let bytes: usize = page.rows.iter().map(|row| row.found.value.len()).sum();
+        self.page_keys =
+            (PAGE_BYTES * page.rows.len() / bytes.max(1)).clamp(PAGE_KEYS_MIN, PAGE_KEYS_MAX);
         let last = page.rows.last().filter(|_| page.has_more);
         self.rest = last.map(|last| read.range.following(last.key.clone(), false));
         Ok((!page.rows.is_empty()).then(|| watch::present_keys_event(page.rows)))
