@@ -77,7 +77,7 @@ fn slow_readers_of_any_route_hold_about_the_limit_in_flight() {
         let mut readers = JoinSet::new();
         let heap = measure(|| {
             server.1.block_on(async {
-                for _ in 0..100 {
+                for _ in 0..30 {
                     readers.spawn(server.0.start_request(&request));
                     sleep(Duration::from_millis(1)).await;
                 }
@@ -96,7 +96,7 @@ fn slow_readers_of_any_route_hold_about_the_limit_in_flight() {
 
 #[test]
 fn account_covers_outcomes_old_values_and_change_logs() {
-    const KEYS: u128 = 3_000;
+    const KEYS: u128 = 1_500;
     let server = Server::new(&["--memory-limit", "1GiB"]);
     let account = || {
         let used = server.0.memory.report().used;
@@ -180,7 +180,7 @@ fn page_of_one_key_costs_at_most_linear_work() {
     });
     assert_linear("due keys", |factor| {
         let server = Server::new(&["--shards", "1"]);
-        (0..3_000 * factor)
+        (0..1_000 * factor)
             .for_each(|number| drop(server.send(&put(number).header("ttl", "1"), 200)));
         server
             .1

@@ -11,10 +11,7 @@ use std::{
 use tokio::{sync::Mutex, task::JoinSet};
 use trandb_database::sync::AtomicU64;
 
-use crate::results::PendingResults;
-
-/// The largest response that never waits for room, in bytes. Its connection has a buffer of that size anyway.
-pub(crate) const SMALL_RESPONSE_BYTES: u64 = 64 * 1024;
+use crate::results::{PendingResults, SMALL_RESPONSE_BYTES};
 
 /// The bytes that a page of a stream counts with until its size is known.
 const PAGE_RESERVATION_BYTES: u64 = 1024 * 1024;

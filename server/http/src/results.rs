@@ -17,7 +17,8 @@ use trandb_common::{Key, Update};
 use trandb_database::{Database, Shards};
 use trandb_engine::{Mutation, ValidTransaction};
 
-use crate::{in_flight::SMALL_RESPONSE_BYTES, rejection::Rejection, upload};
+/// The largest result or response that never waits for room, in bytes. Its connection has a buffer of that size anyway.
+pub(crate) const SMALL_RESPONSE_BYTES: u64 = 64 * 1024;
 
 /// The longest wait for room.
 const WAIT_MAX: Duration = Duration::from_secs(5);
@@ -36,6 +37,10 @@ pub struct PendingResults {
     /// The largest recent result, in bytes.
     largest: AtomicU64,
 }
+
+/// No room has become free in time.
+#[derive(Debug)]
+pub struct NoRoom;
 
 /// The room that a request holds until it has its response. A small result needs none.
 pub type Reservation<'a> = Option<SemaphorePermit<'a>>;
@@ -56,7 +61,7 @@ impl PendingResults {
         &self,
         database: &Database<S>,
         write: &Mutation,
-    ) -> Result<Reservation<'_>, Rejection> {
+    ) -> Result<Reservation<'_>, NoRoom> {
         let bytes = self.estimate(database, appended_key(write).into_iter(), false);
         self.reserve(bytes).await
     }
@@ -66,7 +71,7 @@ impl PendingResults {
         &self,
         database: &Database<S>,
         body: &ValidTransaction,
-    ) -> Result<Reservation<'_>, Rejection> {
+    ) -> Result<Reservation<'_>, NoRoom> {
         let operations = body.operations();
         let keys = operations
             .reads
@@ -114,7 +119,7 @@ impl PendingResults {
         }
     }
 
-    async fn reserve(&self, bytes: u64) -> Result<Reservation<'_>, Rejection> {
+    async fn reserve(&self, bytes: u64) -> Result<Reservation<'_>, NoRoom> {
         if bytes <= SMALL_RESPONSE_BYTES {
             return Ok(None);
         }
@@ -124,7 +129,7 @@ impl PendingResults {
         // Boxed because it is rare: its future would enlarge that of every write.
         match Box::pin(timeout(WAIT_MAX, self.room.acquire_many(units))).await {
             Ok(Ok(permit)) => Ok(Some(permit)),
-            _ => Err(upload::overloaded()),
+            _ => Err(NoRoom),
         }
     }
 }

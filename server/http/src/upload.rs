@@ -28,7 +28,10 @@ use super::{
     BoxError, RequestBody,
     rejection::{Rejection, value_too_large},
 };
-use crate::in_flight::{InFlightBytes, Permit};
+use crate::{
+    in_flight::{InFlightBytes, Permit},
+    results::NoRoom,
+};
 
 /// A body must deliver this many bytes within each timeout.
 const PROGRESS_BYTES: usize = 16 * 1024;
@@ -330,6 +333,12 @@ pub fn overloaded() -> Rejection {
          send fewer requests at a time.",
     )
     .with_reason(trandb_common::Reason::InFlightFull)
+}
+
+impl From<NoRoom> for Rejection {
+    fn from(NoRoom: NoRoom) -> Self {
+        overloaded()
+    }
 }
 
 fn too_slow() -> Rejection {
