@@ -97,7 +97,7 @@ fn slow_readers_of_any_route_hold_about_the_limit_in_flight() {
 #[test]
 fn account_covers_outcomes_old_values_and_change_logs() {
     const KEYS: u128 = 1_500;
-    let server = Server::new(&["--memory-limit", "1GiB"]);
+    let server = Server::new(&["--memory-limit", "1GiB", "--shards", "1"]);
     let account = || {
         let used = server.0.memory.report().used;
         used.stored + used.old_values + used.change_log
@@ -147,6 +147,26 @@ fn account_covers_outcomes_old_values_and_change_logs() {
     });
     server.open_snapshot();
     assert_covered("old values", &|number| (put(number, "c"), 200));
+    assert_covered("deletes of absent keys", &|number| {
+        let delete = |index| json!({"op": "delete", "key": format!("absent{index}")});
+        let mut writes: Vec<_> = (0..40).map(delete).collect();
+        writes.push(json!({"op": "put", "key": format!("new{number}"), "text": ""}));
+        (post("/transactions", &json!({"writes": writes})), 200)
+    });
+}
+
+#[test]
+fn keys_that_come_and_go_beside_a_backup_leave_nothing() {
+    let server = Server::new(&[]);
+    let backup = server.1.block_on(server.0.app.database().begin_backup());
+    assert!(backup.is_ok());
+    let heap = measure(|| {
+        for target in (0..1_000).map(|number| format!("/keys/{number:01000}")) {
+            server.send(&Request::put(&target, ""), 200);
+            server.send(&Request::delete(&target), 204);
+        }
+    });
+    assert!(heap.bytes_current < 300_000, "{heap:?}");
 }
 
 /// Asserts that the same answer costs at most twelve times the work in a database of ten times the size.

@@ -50,6 +50,8 @@ pub struct Obstacles {
     pub has_full_outcomes: bool,
     /// The reason why the split that it drives has not advanced for some time.
     pub split: Option<SplitObstacle>,
+    /// A shard whose copy it cannot store, with the error.
+    pub failed_copy: Option<(ShardId, String)>,
 }
 
 /// The reason why a split does not advance.

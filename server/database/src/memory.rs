@@ -48,8 +48,8 @@ const SHARD_OLD_VALUE_BYTES_MAX: u64 = 128 * MIB;
 /// The least memory for open snapshots, in bytes. The greatest number of them fits with 16 shards.
 const VIEW_BYTES_MIN: u64 = 40 * MIB;
 
-/// The fraction of the memory limit that large changes may take beside one transaction.
-const LARGE_CHANGE_DIVISOR: u64 = 32;
+/// The fraction of the memory limit for change logs. Large changes may take as much again, beside one transaction.
+const CHANGE_LOG_DIVISOR: u64 = 32;
 
 const MIB: u64 = 1024 * 1024;
 
@@ -148,7 +148,7 @@ impl MemoryReport {
 
 /// The memory for the records by which change logs exceed their budgets, in bytes.
 fn large_changes_max(limit: u64) -> u64 {
-    TRANSACTION_BYTES_MAX as u64 + limit / LARGE_CHANGE_DIVISOR
+    TRANSACTION_BYTES_MAX as u64 + limit / CHANGE_LOG_DIVISOR
 }
 
 /// Changes a count by the difference. The sum wraps around when `after` is smaller, which subtracts.
@@ -228,7 +228,7 @@ impl MemoryBudget {
             .outcome_room(shard.memory_use().outcomes, shards)
     }
 
-    /// Runs `change` on `shard`, which is one of `shards`, within its room for old values. Counts the memory that this
+    /// Runs `change` on `shard`, which is one of `shards`, within its room for old values and changes. Counts the memory that this
     /// takes or frees.
     pub fn track<R>(
         &self,
@@ -241,6 +241,11 @@ impl MemoryBudget {
             shard.limit_old_values(self.report().old_value_room(before.old_values, shards));
         }
         let changed = change(shard);
+        // The shard's own budget follows the memory limit of the cluster's founder, which may be greater.
+        if before.change_log > 0 {
+            let all = (self.limit / CHANGE_LOG_DIVISOR).max(Shard::SNAPSHOT_CHANGE_BYTES_MAX);
+            shard.limit_change_log(all / u64::from(shards.get()));
+        }
         self.record(before, shard.memory_use());
         changed
     }

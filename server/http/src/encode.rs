@@ -35,6 +35,7 @@ pub fn encode_read_response(
     body: &impl Serialize,
 ) -> Result<Response<ResponseBody>, Rejection> {
     let bytes = serialize(format, body);
+    in_flight.results().record(bytes.len() as u64);
     let permit = in_flight.try_acquire_any_size(bytes.len() as u64);
     let permit = permit.ok_or_else(upload::overloaded)?;
     Ok(buffered_response(format, bytes, permit))

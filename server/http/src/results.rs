@@ -1,8 +1,9 @@
 //! The limit on the large results that requests are making, or hold until their responses fit in flight.
 //!
 //! The result of an append or a transaction has no size before it exists, and then the request can no longer be
-//! refused. So a request reserves an estimate first: the sizes that its keys have in this process. Where the process
-//! lacks them, the estimate is the largest recent result.
+//! refused. A read holds its result while it waits for the disk. So a request reserves an estimate first: the sizes
+//! that its keys have in this process, and a guess for each row of its pages. For pages, and for keys that the process
+//! lacks, the estimate is at least the largest recent result.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering},
@@ -13,7 +14,7 @@ use tokio::{
     sync::{Semaphore, SemaphorePermit},
     time::timeout,
 };
-use trandb_common::{Key, Update};
+use trandb_common::{Key, Update, limits::RANGE_KEYS_MAX};
 use trandb_database::{Database, Shards};
 use trandb_engine::{Mutation, ValidTransaction};
 
@@ -25,6 +26,9 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The unit of a reservation, in bytes.
 const UNIT_BYTES: u64 = 1024;
+
+/// The guess for a row of a page, in bytes.
+const ROW_BYTES: u64 = 400;
 
 /// Each small result lowers the largest recent one by this fraction.
 const DECAY_DIVISOR: u64 = 16;
@@ -62,7 +66,7 @@ impl PendingResults {
         database: &Database<S>,
         write: &Mutation,
     ) -> Result<Reservation<'_>, NoRoom> {
-        let bytes = self.estimate(database, appended_key(write).into_iter(), false);
+        let bytes = self.estimate(database, appended_key(write).into_iter(), 0);
         self.reserve(bytes).await
     }
 
@@ -77,11 +81,14 @@ impl PendingResults {
             .reads
             .iter()
             .chain(operations.writes.iter().filter_map(appended_key));
-        let has_pages = body
-            .predicates()
-            .is_some_and(|it| !it.range_reads.is_empty());
-        let bytes = self.estimate(database, keys, has_pages);
-        self.reserve(bytes).await
+        let pages = body.predicates().into_iter().flat_map(|it| &it.range_reads);
+        let rows = pages.map(|page| page.limit.unwrap_or(RANGE_KEYS_MAX)).sum();
+        self.reserve(self.estimate(database, keys, rows)).await
+    }
+
+    /// Waits for the room for a listing of up to `rows` keys.
+    pub async fn reserve_for_listing(&self, rows: usize) -> Result<Reservation<'_>, NoRoom> {
+        self.reserve(rows as u64 * ROW_BYTES).await
     }
 
     /// Records the size of a result.
@@ -100,9 +107,9 @@ impl PendingResults {
         &self,
         database: &Database<S>,
         keys: impl Iterator<Item = &'a Key>,
-        has_pages: bool,
+        rows: usize,
     ) -> u64 {
-        let (mut known, mut has_unknown) = (0, has_pages);
+        let (mut known, mut has_unknown) = (0, rows > 0);
         for key in keys {
             match database.shards().value_bytes(database.shard_of(key), key) {
                 Some(bytes) => known += bytes,
@@ -113,7 +120,8 @@ impl PendingResults {
             self.record(known);
         }
         if has_unknown {
-            known.max(self.largest.load(Ordering::Relaxed))
+            let guess = known + rows.min(RANGE_KEYS_MAX) as u64 * ROW_BYTES;
+            guess.max(self.largest.load(Ordering::Relaxed))
         } else {
             known
         }

@@ -88,6 +88,8 @@ pub(super) async fn list<S: Shards>(
     } else {
         ShownTtl::Own
     };
+    let results = inner.in_flight.results();
+    let _room = results.reserve_for_listing(listing.limit).await?;
     let read = |snapshot| inner.database.list_in(snapshot, &ranges, shown);
     let (mut page, consistent) = moment
         .read(&inner.database, &listing, read, |page| page.next.clone())

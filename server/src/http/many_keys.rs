@@ -67,6 +67,10 @@ pub(super) async fn get<S: Shards>(
     if let Some(problem) = refusal(&principal, &body) {
         return Err(problem.into());
     }
+    let results = inner.in_flight.results();
+    let _room = results
+        .reserve_for_transaction(&inner.database, &body)
+        .await?;
     let (found, page) = match (
         snapshot,
         body.predicates().and_then(|all| all.range_reads.first()),

@@ -54,6 +54,12 @@ impl AtomicCommitment {
         if let Some(winner) = for_good {
             self.check_decision(winner, Decision::Commit)?;
         }
+        // A split may have moved the commit to another shard. Clients then get the answer of that shard.
+        if matches!(command.unstamped(), Command::Resolve(resolve) if resolve.digest.is_none() && attempt.is_none())
+            && for_good.is_none()
+        {
+            self.transactions.remove(&(shard, transaction));
+        }
         let first = self.transactions.entry((shard, transaction));
         let first = *first.or_insert(for_good);
         if first == for_good {

@@ -10,13 +10,10 @@ use trandb_engine::{AttemptId, Backup, BackupStep, Command, Refusal, Reply, Shar
 
 use crate::{
     protocol,
-    shards::{ShardError, ShardQueries as _, Shards},
+    shards::{FIRST_ROUND_TIMEOUT, LATER_ROUND_TIMEOUT, ShardError, ShardQueries as _, Shards},
     sync,
     transactions::TransactionContext,
 };
-
-/// Time to get all locks. Writes wait meanwhile, so it is shorter than their own limit.
-const LOCK_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Time between two requests for the locks, while prepared writes are finalized.
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(1);
@@ -85,6 +82,7 @@ impl<S: Shards> BackupReader<S> {
             return Err(BackupError::ProtocolTooOld);
         }
         let deadline = Instant::now() + BEGIN_TIMEOUT;
+        let mut lock_timeout = FIRST_ROUND_TIMEOUT;
         loop {
             let reader = Self {
                 shards: Arc::clone(shards),
@@ -94,17 +92,26 @@ impl<S: Shards> BackupReader<S> {
                 after: None,
                 renewed_at: Instant::now(),
             };
-            match reader.fix_moment().await {
-                Ok(()) => return Ok(reader),
-                Err(error) if Instant::now() >= deadline => return Err(error),
-                Err(_) => drop(reader),
+            let Err(error) = reader.fix_moment(lock_timeout).await else {
+                return Ok(reader);
+            };
+            drop(reader);
+            lock_timeout = LATER_ROUND_TIMEOUT;
+            loop {
+                if Instant::now() >= deadline {
+                    return Err(error);
+                }
+                sleep(RETRY_DELAY).await;
+                // A round without one shard would only hold up the writers of the others.
+                if shards.probe_all().await.is_ok() {
+                    break;
+                }
             }
-            sleep(RETRY_DELAY).await;
         }
     }
 
-    async fn fix_moment(&self) -> Result<(), BackupError> {
-        let locked = timeout(LOCK_TIMEOUT, self.lock()).await;
+    async fn fix_moment(&self, lock_timeout: Duration) -> Result<(), BackupError> {
+        let locked = timeout(lock_timeout, self.lock()).await;
         locked.map_err(|_| BackupError::LockTimeout)??;
         self.keep_views().await?;
         // A shard that has split off meanwhile has no view.

@@ -63,6 +63,12 @@ pub fn outcome_bytes(memory_limit: u64, count: NonZeroU16) -> u64 {
     (memory_limit / OUTCOME_DIVISOR / u64::from(count.get())).min(OUTCOME_BYTES_MAX)
 }
 
+/// The time in which the first lock round of a snapshot or a backup must get all its locks. Writes wait meanwhile.
+pub(crate) const FIRST_ROUND_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The same for later rounds, which give slow disks more time. It is still shorter than the limit of a write.
+pub(crate) const LATER_ROUND_TIMEOUT: Duration = Duration::from_millis(900);
+
 /// Returns the ids of `count` shards.
 pub fn shard_ids(count: NonZeroU16) -> impl Iterator<Item = ShardId> + Clone {
     (0..count.get()).map(ShardId)

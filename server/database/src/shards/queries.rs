@@ -1,6 +1,6 @@
 //! Queries with the types of their replies.
 
-use futures_util::TryFutureExt as _;
+use futures_util::{TryFutureExt as _, future::try_join_all};
 use trandb_common::{Key, TransactionId, limits::LOCK_WAIT_MAX};
 use trandb_engine::{
     AttemptId, BackupPage, Command, ListQuery, ListedEntry, LogTime, Query, QueryReply, Reply,
@@ -86,6 +86,11 @@ pub trait ShardQueries: Shards {
         let deadline = Instant::now() + LOCK_WAIT_MAX;
         self.transaction_status(shard, TransactionId(0), deadline)
             .map_ok(drop)
+    }
+
+    /// [Probes](Self::probe) all shards.
+    fn probe_all(&self) -> impl Future<Output = Result<(), ShardError>> + Send {
+        try_join_all(self.layout().shards().map(|shard| self.probe(shard))).map_ok(drop)
     }
 
     /// Returns the transactions that are unfinished at `shard` since log time `since` or earlier, at most `limit`

@@ -9,7 +9,6 @@ mod round;
 
 use std::{sync::Arc, time::Duration};
 
-use futures_util::future::try_join_all;
 use tokio::{
     sync::{Mutex, oneshot},
     time::Instant,
@@ -23,7 +22,7 @@ use crate::{
     Shards,
     error::Error,
     protocol,
-    shards::{ShardQueries as _, speaks},
+    shards::{FIRST_ROUND_TIMEOUT, LATER_ROUND_TIMEOUT, ShardQueries as _, speaks},
     task,
     transactions::TransactionContext,
 };
@@ -145,16 +144,6 @@ impl<S: Shards> Snapshots<S> {
         Ok(snapshot)
     }
 
-    /// Whether all shards respond.
-    async fn are_all_up(&self) -> bool {
-        let probes = self
-            .shards
-            .layout()
-            .shards()
-            .map(|shard| self.shards.probe(shard));
-        try_join_all(probes).await.is_ok()
-    }
-
     async fn run_rounds(
         &self,
         prefix: &str,
@@ -163,6 +152,7 @@ impl<S: Shards> Snapshots<S> {
     ) -> Result<OwnedSnapshot<S>, Error> {
         let (since, deadline) = (self.context.now(), Instant::now() + OPEN_TIMEOUT);
         let mut error = Error::TooManySnapshots;
+        let mut lock_timeout = FIRST_ROUND_TIMEOUT;
         while let Ok(mut next_round) =
             tokio::time::timeout_at(deadline, self.next_round.lock()).await
         {
@@ -174,7 +164,7 @@ impl<S: Shards> Snapshots<S> {
             }
             // A round without one shard would only hold up the writers of the others.
             if let Some(pace) = next_round.as_mut().filter(|pace| pace.has_failed)
-                && !self.are_all_up().await
+                && self.shards.probe_all().await.is_err()
             {
                 pace.next_at = Instant::now() + RETRY_DELAY;
                 error = Error::ShardUnavailable;
@@ -182,7 +172,13 @@ impl<S: Shards> Snapshots<S> {
             }
             let round = Round::new(&*self.shards, &self.context, since);
             let began = Instant::now();
-            let opened = round.run(prefix, ttl).await;
+            let opened = round
+                .run(
+                    prefix,
+                    ttl,
+                    std::mem::replace(&mut lock_timeout, LATER_ROUND_TIMEOUT),
+                )
+                .await;
             let pause = began.elapsed() * PAUSE_FACTOR;
             *next_round = Some(Pace {
                 next_at: Instant::now() + opened.as_ref().map_or(pause.max(RETRY_DELAY), |_| pause),

@@ -43,7 +43,7 @@ impl<S: Shards> Snapshots<S> {
     /// the view of its own shard.
     pub async fn prefix_of_remains(&self, snapshot: SnapshotId) -> Result<String, Error> {
         let of_first = self.prefix(snapshot).await;
-        if of_first != Err(Error::Snapshot(ViewError::Ended)) {
+        if of_first.is_ok() {
             return of_first;
         }
         let others = self.shards.layout().shards().skip(1);

@@ -20,9 +20,6 @@ use crate::{
     watch,
 };
 
-/// Time to get all locks. Writes wait meanwhile, so it is shorter than their own limit.
-const LOCK_TIMEOUT: Duration = Duration::from_millis(500);
-
 /// Longest wait for a release before a lock is requested again.
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -64,7 +61,12 @@ impl<'a, S: Shards> Round<'a, S> {
 
     /// Opens the views, and returns the position of their moment in the change logs. After an error the caller has
     /// to [end](Self::end) them.
-    pub(super) async fn run(&self, prefix: &str, ttl: Ttl) -> Result<Cursor, Error> {
+    pub(super) async fn run(
+        &self,
+        prefix: &str,
+        ttl: Ttl,
+        lock_timeout: Duration,
+    ) -> Result<Cursor, Error> {
         let locks = try_join_all(self.all_shards().map(|shard| self.lock(shard, prefix)));
         let standstill = async {
             locks.await?;
@@ -72,7 +74,7 @@ impl<'a, S: Shards> Round<'a, S> {
             let ends = watch::log_ends(self.shards).await;
             ends.map_err(|_| Error::ShardUnavailable)
         };
-        let cursor = timeout(LOCK_TIMEOUT, standstill).await;
+        let cursor = timeout(lock_timeout, standstill).await;
         let cursor = cursor.map_err(|_| Error::LockTimeout)??;
         // A lock that still holds at its `Open` has held all the time.
         self.send_to(self.all_shards(), ViewStep::Open(ttl)).await?;

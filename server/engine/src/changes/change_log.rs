@@ -106,9 +106,14 @@ enum Body {
 }
 
 impl ChangeRecord {
-    pub(crate) fn new(stamp: Stamp, kind: RecordKind, mut changes: Vec<KeyChange>) -> Self {
+    pub(crate) fn new(stamp: Stamp, mut kind: RecordKind, mut changes: Vec<KeyChange>) -> Self {
         if kind == RecordKind::Local && changes.len() == 1 {
             return Self::single(stamp, changes.remove(0));
+        }
+        // The size of a record counts no spare capacity.
+        changes.shrink_to_fit();
+        if let RecordKind::Deadlines(keys) = &mut kind {
+            keys.shrink_to_fit();
         }
         let body = Body::Shared(Arc::new((kind, changes)));
         Self { stamp, body }

@@ -211,6 +211,13 @@ impl Shard {
         }
     }
 
+    /// Drops the changes that more than `bytes` follow. Replicas may have different limits.
+    pub fn limit_change_log(&mut self, bytes: u64) {
+        if let Some(log) = &mut self.change_log {
+            log.truncate(bytes);
+        }
+    }
+
     pub(super) fn change_log_budget(&self) -> u64 {
         self.outcomes.budget() / BUDGET_DIVISOR
     }

@@ -179,6 +179,10 @@ impl KeyMap {
             return false;
         };
         record(self, key, Some(found));
+        self.undo_log.note_removal(key);
+        if let Some((_, log)) = &mut self.backup {
+            log.note_removal(key);
+        }
         removed(self.slots.get(found));
         let freed = self.set_deadline(found, None);
         self.sorted_keys.remove(key.as_bytes(), &self.slots);

@@ -34,8 +34,7 @@ struct BeforeImages<K, V> {
     snapshot: Weak<()>,
     /// The before-images of all keys that have changed; `None` for keys that were absent.
     entries: BTreeMap<K, Option<V>>,
-    /// The memory of the before-images, in bytes. Absent keys are not counted: they are small, and
-    /// no more numerous than the entries added since.
+    /// The memory of the before-images, in bytes. Absent keys are not counted: each has an entry in the map, which is.
     bytes: u64,
 }
 
@@ -78,6 +77,16 @@ impl<K: Ord + Clone, V: MemorySize> UndoLog<K, V> {
                     images.bytes += was.as_ref().map_or(0, V::bytes);
                 }
             }
+        }
+    }
+
+    /// Notes that `key` has left the map, after the [record](Self::record) of that change. A key that has come and gone
+    /// needs no before-image.
+    pub(crate) fn note_removal(&mut self, key: &K) {
+        if let Some(images) = &mut self.0
+            && images.entries.get(key).is_some_and(Option::is_none)
+        {
+            images.entries.remove(key);
         }
     }
 
@@ -161,6 +170,9 @@ mod tests {
                 None => self.now.remove(&key),
             };
             self.undo_log.record(&key, || was);
+            if value.is_none() {
+                self.undo_log.note_removal(&key);
+            }
         }
 
         /// The snapshot's next entry after `after`, or no entry at the end.
@@ -197,6 +209,7 @@ mod tests {
             loop {
                 let images = map.undo_log.0.as_ref().expect("the handle exists");
                 prop_assert_eq!(map.undo_log.bytes(), images.entries.values().flatten().count() as u64);
+                prop_assert!(images.entries.iter().all(|(key, was)| was.is_some() || map.now.contains_key(key)));
                 for (key, value) in between.next().unwrap_or_default() {
                     map.set(key, value);
                 }

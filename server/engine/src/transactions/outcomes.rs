@@ -509,6 +509,7 @@ impl Outcomes {
         };
         self.sizes.subtract(&record);
         self.undo_log.record(&transaction, || Some(record));
+        self.undo_log.note_removal(&transaction);
     }
 
     /// The records after `after`, ascending by id.

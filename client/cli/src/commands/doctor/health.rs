@@ -88,6 +88,10 @@ const SHARDS_DECLINED: Check = Check::problem(
     "shards_declined",
     "Add a node, raise --memory-limit, or delete keys.",
 );
+const COPY_FAILS: Check = Check::problem(
+    "copy_fails",
+    "Free space on the disk of --data-dir, or enlarge it.",
+);
 const TOO_FEW_SHARDS: Check = Check::warning(
     "too_few_shards",
     "Double the shards with `trandb cluster reshard`, so that more nodes can share the data.",
@@ -175,6 +179,7 @@ fn node_problems(survey: &Survey, report: &mut Report) {
             "shards_declined" => SHARDS_DECLINED,
             "removed_voter_down" => REMOVED_VOTER_DOWN,
             "resharding_stalled" => RESHARDING_STALLED,
+            "copy_fails" => COPY_FAILS,
             _ if survey.nodes.iter().any(|node| node.name == *member) => continue,
             "disk_stalled" => DISK_STALLED,
             "disk_full" => DISK_FULL,

@@ -39,9 +39,16 @@ use super::{
 };
 
 use self::{
-    leader_contact::LeaderContact, lease::Lease, log::Log, network::ReplicaClientFactory,
-    proposal_batcher::ProposalBatcher, read_barrier::BarrierWaiter, replica_client::LocalReplica,
-    snapshot_receiver::IncomingSnapshot, state_machine_store::StateMachineStore, types::TypeConfig,
+    leader_contact::LeaderContact,
+    lease::Lease,
+    log::Log,
+    network::ReplicaClientFactory,
+    proposal_batcher::ProposalBatcher,
+    read_barrier::BarrierWaiter,
+    replica_client::LocalReplica,
+    snapshot_receiver::{IncomingSnapshot, ReceiveFailure},
+    state_machine_store::StateMachineStore,
+    types::TypeConfig,
 };
 
 mod append_stream;
@@ -117,6 +124,7 @@ struct Inner<S: StateMachine> {
     /// The size of the proposed commands that have no reply yet, in bytes.
     proposed_bytes: AtomicUsize,
     incoming_snapshot: Mutex<Option<IncomingSnapshot<S>>>,
+    receive_failure: ReceiveFailure,
     /// Notified when a snapshot starts to arrive.
     snapshot_started: Notify,
     snapshot_permits: SnapshotPermits,
@@ -263,6 +271,7 @@ impl<S: StateMachine> RaftGroup<S> {
             state_machine: machine,
             proposed_bytes: AtomicUsize::new(0),
             incoming_snapshot: Mutex::new(None),
+            receive_failure: ReceiveFailure::default(),
             snapshot_started: Notify::new(),
             snapshot_permits: permits,
             leader_contact: LeaderContact::default(),
@@ -325,6 +334,11 @@ impl<S: StateMachine> RaftGroup<S> {
             .state_machine
             .update(|applied| change(&mut applied.state))
             .ok()
+    }
+
+    /// The reason why this replica has lately failed to receive a snapshot, if it has received none since.
+    pub(crate) fn receive_failure(&self) -> Option<String> {
+        self.inner.receive_failure.recent()
     }
 
     /// Like [`read_with`](Group::read_with), unless the state is [hollow](StateMachine::skim_if_short_of_memory). A reader

@@ -4,7 +4,10 @@
 //! installation waits for a single sync. A node that lacks the memory for both states keeps only that file. It drops the
 //! old state at the installation, and then reads the new one.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use openraft::raft::SnapshotResponse;
@@ -46,6 +49,24 @@ pub(super) struct IncomingSnapshot<S: StateMachine> {
     _permit: SnapshotPermit,
 }
 
+/// The time for which a failure is reported. The leader tries again meanwhile, if the replica is still wanted.
+const FAILURE_KEPT: Duration = Duration::from_mins(2);
+
+/// The last failure of a replica to receive a snapshot, with its time.
+#[derive(Default)]
+pub(super) struct ReceiveFailure(Mutex<Option<(String, Instant)>>);
+
+impl ReceiveFailure {
+    fn last(&self) -> MutexGuard<'_, Option<(String, Instant)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn recent(&self) -> Option<String> {
+        let (error, at) = self.last().clone()?;
+        (at.elapsed() < FAILURE_KEPT).then_some(error)
+    }
+}
+
 impl<S: StateMachine> IncomingSnapshot<S> {
     /// Returns `None` if the node is busy with another snapshot, or cannot write this one.
     async fn begin(inner: &Inner<S>, header: &ChunkHeader) -> Option<Self> {
@@ -56,9 +77,9 @@ impl<S: StateMachine> IncomingSnapshot<S> {
                 .try_lock_snapshots()
                 .filter(|_| !inner.is_shut_down())?;
             let begun = store.begin_snapshot(lock, inner.log.snapshot_header(store, &header.meta));
-            let begun = begun.await.inspect_err(
-                |error| tracing::warn!(group = %inner.group, %error, "cannot receive a snapshot"),
-            );
+            let begun = begun
+                .await
+                .inspect_err(|error| note_failure(inner, error.to_string()));
             file.insert(begun.ok()?).mark_as_received();
         }
         Some(Self {
@@ -127,7 +148,7 @@ pub(super) async fn receive_chunk<S: StateMachine>(
             return Ok(ChunkResponse::Continue);
         }
         Err(error) => {
-            tracing::warn!(group = %inner.group, %error, "cannot receive a snapshot");
+            note_failure(inner, error);
             return Ok(ChunkResponse::Rejected);
         }
     };
@@ -140,7 +161,13 @@ pub(super) async fn receive_chunk<S: StateMachine>(
         }),
     };
     let response = install_snapshot(inner, header.vote, snapshot).await?;
+    *inner.receive_failure.last() = None;
     Ok(ChunkResponse::Finished(response))
+}
+
+fn note_failure<S: StateMachine>(inner: &Inner<S>, error: String) {
+    tracing::warn!(group = %inner.group, %error, "cannot receive a snapshot");
+    *inner.receive_failure.last() = Some((error, Instant::now()));
 }
 
 /// Installs snapshots one after another, even if the request of one is cancelled meanwhile. A

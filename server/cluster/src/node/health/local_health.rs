@@ -76,6 +76,9 @@ impl LocalHealth {
             obstacles: Obstacles {
                 has_full_outcomes: self.memory.budget.report().has_full_outcomes(),
                 split: self.resharding.obstacle(),
+                failed_copy: groups.shards().find_map(|(shard, slot)| {
+                    Some((shard, slot.current_replica()?.receive_failure()?))
+                }),
             },
         }
     }

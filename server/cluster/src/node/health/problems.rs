@@ -37,6 +37,8 @@ pub enum ProblemKind {
     OutcomesFull,
     /// The split that it drives does not advance.
     ReshardingStalled(SplitObstacle),
+    /// It cannot store the copy of this shard, because of this error.
+    CopyFails(ShardId, String),
 }
 
 impl ProblemKind {
@@ -50,6 +52,7 @@ impl ProblemKind {
             Self::RemovedVoterDown => "removed_voter_down",
             Self::OutcomesFull => "outcomes_full",
             Self::ReshardingStalled(_) => "resharding_stalled",
+            Self::CopyFails(..) => "copy_fails",
         }
     }
 
@@ -63,6 +66,7 @@ impl ProblemKind {
             Self::RemovedVoterDown => {
                 "Start it again if a shard has no leader. If it is gone for good: `trandb cluster recover --help`."
             }
+            Self::CopyFails(..) => "Free space on the disk of its --data-dir, or enlarge it.",
             Self::OutcomesFull => {
                 "Make clients acknowledge their outcomes, or raise --memory-limit."
             }
@@ -74,7 +78,8 @@ impl ProblemKind {
                 "Start the missing nodes, or remove them."
             }
             Self::ReshardingStalled(SplitObstacle::Reader(_)) => {
-                "Wait up to ten minutes, or end it: `trandb snapshot list`, `trandb snapshot close ID`."
+                "Wait up to ten minutes, or end it: `trandb snapshot close ID`. If `trandb snapshot list` lacks it, it \
+                 is a backup: stop its client."
             }
             Self::ReshardingStalled(SplitObstacle::NoRoom(_)) => {
                 "Delete keys, raise --memory-limit, or free disk space."
@@ -108,6 +113,9 @@ impl fmt::Display for ProblemKind {
             Self::OutcomesFull => f.write_str(
                 "its budget for outcomes is full, so its busiest shards refuse writes with an id",
             ),
+            Self::CopyFails(shard, error) => {
+                write!(f, "it cannot store its copy of shard {shard}: {error}")
+            }
             Self::ReshardingStalled(obstacle) => {
                 f.write_str("the resharding stands still, since ")?;
                 match obstacle {
@@ -168,6 +176,11 @@ pub(crate) fn reported_problems(report: &HealthReport) -> impl Iterator<Item = P
         declined.map(ProblemKind::ShardsDeclined),
         outcomes,
         split,
+        report
+            .obstacles
+            .failed_copy
+            .clone()
+            .map(|(shard, error)| ProblemKind::CopyFails(shard, error)),
     ]
     .into_iter()
     .flatten()

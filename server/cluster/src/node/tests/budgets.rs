@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use tokio::{task::yield_now, time::sleep};
 use trandb_common::{TransactionId, Update};
-use trandb_database::transactions::{Committed, Error, TransactionSpec};
+use trandb_database::{
+    transactions::{Committed, Error, TransactionSpec},
+    watch::Selection,
+};
 use trandb_engine::{Mutation, TransactionOps, ValidTransaction};
 use trandb_storage::Fsync;
 
@@ -141,4 +144,47 @@ async fn returning_follower_never_holds_two_states_beyond_its_limit() {
         within(5, "the replicas are equal", || held(2) == held(0)).await;
         assert_eq!(cluster.read(2, "39").await.value, value(&new));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn copy_that_does_not_fit_on_the_disk_is_a_problem() {
+    let mut cluster = Cluster::new(3)
+        .with_short_logs()
+        .on_disks(Fsync::Always)
+        .run()
+        .await;
+    cluster.crash(&[2]);
+    for number in 0..100 {
+        cluster.write(0, &number.to_string(), &large_text()).await;
+    }
+    sleep(Duration::from_secs(2)).await;
+    cluster.disk(2).set_free_bytes(2 << 20);
+    cluster.start(2);
+    let is_reported = || cluster.problems(0).contains(&"n3 copy_fails".to_owned());
+    within(20, "the problem shows", is_reported).await;
+    cluster.disk(2).set_free_bytes(1 << 30);
+    within(20, "the node catches up", || {
+        cluster.is_ready(2) && !is_reported()
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn change_log_follows_the_limit_of_its_own_node() {
+    let mut cluster = Cluster::new(3).with(|config| config.cluster.outcome_bytes = 64 << 20);
+    cluster.machines[2].config.memory_limit = 32 << 20;
+    let cluster = cluster.run().await;
+    let database = &cluster.database(0).await;
+    let selection = Selection::Prefix("other/".into());
+    let _watcher = database
+        .watches()
+        .begin(&selection, None)
+        .await
+        .expect("a watch");
+    for _ in 0..400 {
+        put_key(database, "k", &large_text()).await;
+    }
+    sleep(Duration::from_secs(1)).await;
+    let logged = |at| cluster.node(at).memory_report().used.change_log >> 20;
+    assert_eq!([logged(0), logged(2)], [12, 8]);
 }
