@@ -62,6 +62,8 @@ fn slow_readers_of_any_route_hold_about_the_limit_in_flight() {
     server.send(&Request::put("/keys/large", vec![b'v'; MIB]), 200);
     let snapshot = server.open_snapshot();
     let reads = json!([{"key": "large"}]);
+    let check = |number| json!({"key": format!("small{number:01000}"), "version": null});
+    let failing_checks: Vec<_> = (0..1_000).map(check).collect();
     for request in [
         Request::get("/keys?limit=1000"),
         Request::get("/values?key=large"),
@@ -72,6 +74,7 @@ fn slow_readers_of_any_route_hold_about_the_limit_in_flight() {
             "/transactions",
             &json!({"reads": reads, "writes": [{"op": "delete", "key": "none"}]}),
         ),
+        post("/transactions", &json!({"checks": failing_checks})),
         Request::post("/keys/large/append", "v"),
     ] {
         let mut readers = JoinSet::new();

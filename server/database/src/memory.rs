@@ -51,6 +51,9 @@ const VIEW_BYTES_MIN: u64 = 40 * MIB;
 /// The fraction of the memory limit for change logs. Large changes may take as much again, beside one transaction.
 const CHANGE_LOG_DIVISOR: u64 = 32;
 
+/// The memory beside a quarter of the limit by which the old values of a backup may exceed the limit, in bytes.
+const BACKUP_RESERVE_BYTES: u64 = 16 * MIB;
+
 const MIB: u64 = 1024 * 1024;
 
 /// The memory of a node's shards, and its limit.
@@ -245,6 +248,14 @@ impl MemoryBudget {
         if before.change_log > 0 {
             let all = (self.limit / CHANGE_LOG_DIVISOR).max(Shard::SNAPSHOT_CHANGE_BYTES_MAX);
             shard.limit_change_log(all / u64::from(shards.get()));
+        }
+        // Deletes are never refused, and their old values may take more than the entries did.
+        if self.used()
+            > self
+                .limit
+                .saturating_add(self.limit / 4 + BACKUP_RESERVE_BYTES)
+        {
+            shard.drop_values_of_backup();
         }
         self.record(before, shard.memory_use());
         changed

@@ -1,5 +1,7 @@
 //! Errors as HTTP responses.
 
+use std::sync::Arc;
+
 use http::{
     HeaderMap, HeaderValue, Response, StatusCode,
     header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, ETAG, RETRY_AFTER},
@@ -15,7 +17,7 @@ use trandb_common::{
 };
 use trandb_telemetry::metrics::ErrorCodeLabel;
 
-use crate::{ResponseBody, etag};
+use crate::{ResponseBody, etag, in_flight::InFlightBytes};
 
 /// An error response: a problem and the headers that belong to it.
 #[derive(Debug)]
@@ -28,6 +30,8 @@ pub struct Rejection {
     /// A field that the problem's type lacks.
     reason: Option<Reason>,
     receipt: Option<Box<Receipt>>,
+    /// The count for a body that may be large.
+    in_flight: Option<Arc<InFlightBytes>>,
 }
 
 impl Rejection {
@@ -88,6 +92,13 @@ impl Rejection {
         self
     }
 
+    /// Counts the body as in flight. That of a conflict may name a thousand keys.
+    #[must_use]
+    pub fn counted(mut self, in_flight: &Arc<InFlightBytes>) -> Self {
+        self.in_flight = Some(Arc::clone(in_flight));
+        self
+    }
+
     /// Marks the outcome as unknown: the transaction in question may have been committed.
     #[must_use]
     pub fn with_outcome_unknown(mut self) -> Self {
@@ -121,6 +132,7 @@ impl Rejection {
             failed,
             reason,
             receipt,
+            in_flight,
         } = self;
         let body = Body {
             problem: &problem,
@@ -129,7 +141,13 @@ impl Rejection {
         };
         // A problem has only text and numbers: serialization cannot fail.
         let json = serde_json::to_vec(&body).unwrap_or_default();
-        let mut response = Response::new(ResponseBody::from(json));
+        let mut response = Response::new(match in_flight {
+            Some(in_flight) => {
+                let permit = in_flight.force_acquire(json.len() as u64);
+                ResponseBody::buffered(json, permit)
+            }
+            None => ResponseBody::from(json),
+        });
         *response.status_mut() =
             StatusCode::from_u16(problem.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         let headers = response.headers_mut();
@@ -181,6 +199,7 @@ impl From<Problem> for Rejection {
             failed: Box::default(),
             reason: None,
             receipt: None,
+            in_flight: None,
         }
     }
 }

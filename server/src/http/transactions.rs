@@ -96,7 +96,7 @@ pub(super) async fn commit<S: Shards>(
             Ok(in_flight.in_turn(bytes, encode).await)
         }
         Ok(committed) => encode_read_response(in_flight, head.format, &response(&body, committed)),
-        Err(error) => Err(trandb_http::commit::rejection(&body, has_id, error)),
+        Err(error) => Err(trandb_http::commit::rejection(&body, has_id, error).counted(in_flight)),
     };
     with_receipt(response, receipt)
 }

@@ -85,6 +85,11 @@ impl Shard {
         }
     }
 
+    /// Frees the old values that this replica keeps for a backup. It can no longer serve that backup.
+    pub fn drop_values_of_backup(&mut self) {
+        self.entries.end_backup();
+    }
+
     /// The backup that blocks all writes.
     pub(super) fn backup_lock(&self) -> Option<AttemptId> {
         let running = self.backup.as_ref()?;

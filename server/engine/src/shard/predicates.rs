@@ -12,6 +12,7 @@ use std::{
 use trandb_common::{
     Key, KeyRange, Version,
     limits::{RANGE_KEYS_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX},
+    mutation::parse_integer,
     predicate::{Predicates, RangeCheck, ValueTest},
 };
 
@@ -24,6 +25,9 @@ use crate::{
         self, OUTLINED_VALUE_BYTES_MAX, PAGE_BYTES_MAX, RangePart, RangeSum, entry_hash, row_bytes,
     },
 };
+
+/// The longest value that each condition parses anew, in bytes.
+const SHORT_NUMBER_BYTES: usize = 64;
 
 impl Shard {
     pub(super) fn entries_in(
@@ -129,11 +133,21 @@ impl Shard {
 
     pub(super) fn failed_conditions(&self, predicates: &Predicates) -> Vec<FailedPredicate> {
         let mut has_room = self.room_in_sessions();
+        // A thousand conditions may name one key, and its parse may have to read 4 MiB.
+        let mut long_numbers = BTreeMap::new();
         let failures = predicates.conditions.iter().filter_map(|condition| {
             let entry = self.entries.get(&condition.key);
             let holds = match &condition.test {
                 ValueTest::SessionAlive(session) => self.is_alive(*session),
                 ValueTest::JoinsSession(session) => has_room(&condition.key, *session),
+                ValueTest::Between(least, most)
+                    if let Some(entry) = entry.filter(|it| it.value.len() > SHORT_NUMBER_BYTES) =>
+                {
+                    let number = long_numbers
+                        .entry(&condition.key)
+                        .or_insert_with(|| parse_integer(entry.value));
+                    number.is_some_and(|number| (*least..=*most).contains(&number))
+                }
                 test => test.holds(entry.map(|entry| entry.value)),
             };
             (!holds).then(|| FailedPredicate::Condition {

@@ -1,6 +1,7 @@
 //! The pages of a [split](crate::commands::split): one replica of the parent reads them, and the child imports them.
 //!
-//! The reading replica scans its entries in byte order, and notes each moving key that changes behind the scan. It scans
+//! The reading replica scans its entries in byte order, and notes each moving key that changes behind the scan. It only
+//! notes a key that was written since the run began, so that the scan outruns the writers of ascending keys. It scans
 //! its outcomes next, and notes those that change. Then it sends the present state of the noted items until none is
 //! left. These notes are not replicated: a run ends with its replica.
 //!
@@ -35,6 +36,8 @@ const PAGE_BYTES: u64 = 512 * 1024;
 #[derive(Debug, Clone)]
 pub(super) struct SplitCopy {
     moving: Share,
+    /// The shard's counter of versions when the run began.
+    counter: u64,
     pages: u64,
     scan: Scan,
     /// The items whose present state the child lacks, beside the entries ahead of the scan.
@@ -99,6 +102,7 @@ impl Shard {
         let run = self.splits.outgoing.filter(|run| run.attempt == attempt)?;
         self.copy = Some(Box::new(SplitCopy {
             moving: run.split.child,
+            counter: self.counter,
             pages: 0,
             scan: Scan::After(None),
             keys: BTreeSet::new(),
@@ -106,6 +110,11 @@ impl Shard {
             sessions: BTreeSet::new(),
         }));
         Some(run.run)
+    }
+
+    /// The number of noted keys that the child still lacks.
+    pub fn copy_backlog(&self) -> usize {
+        self.copy.as_ref().map_or(0, |copy| copy.keys.len())
     }
 
     /// Frees the notes of a run that is given up.
@@ -158,7 +167,15 @@ impl Shard {
                 return;
             }
             if copy.moving.contains(key.as_bytes()) {
-                self.add_entry(page, key.clone());
+                if self
+                    .entries
+                    .get(&key)
+                    .is_some_and(|entry| entry.counter > copy.counter)
+                {
+                    copy.keys.insert(key.clone());
+                } else {
+                    self.add_entry(page, key.clone());
+                }
             }
             *last = Some(key);
         }

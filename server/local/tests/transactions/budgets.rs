@@ -135,6 +135,26 @@ async fn no_acknowledgement_is_lost_to_a_high_rate_or_a_failure() {
     assert_eq!(harness.memory().report().used.outcomes, 0);
 }
 
+#[tokio::test(start_paused = true)]
+async fn backup_is_lost_before_its_old_values_double_the_memory() {
+    const LIMIT: u64 = 16 << 20;
+    let harness = Harness::with_memory(LIMIT);
+    let keys = || (0..400_000).map(|number| Key::new(&number.to_string()).expect("legal"));
+    for key in keys() {
+        harness.put(&key, "").await;
+    }
+    let mut backup = harness.0.begin_backup().await.expect("a backup");
+    for key in keys() {
+        assert_eq!(harness.0.delete(key, Condition::default()).await, Ok(()));
+        assert!(harness.memory().used() < LIMIT + (21 << 20));
+    }
+    let mut next = backup.next_block().await;
+    while let Ok(Some(_)) = next {
+        next = backup.next_block().await;
+    }
+    assert!(next.is_err());
+}
+
 /// Counts the bytes of the replies to queries, as they would travel between nodes.
 #[derive(Default)]
 struct ReplyBytes(AtomicUsize);

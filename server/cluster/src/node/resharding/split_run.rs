@@ -29,7 +29,7 @@ const GRANT_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// Pause after a freeze that has failed, in which writers have their keys.
 const THAW_TIME: Duration = Duration::from_millis(500);
 
-/// Time after the scan in which the copy must catch up with the writers. Then freezes slow them down.
+/// Time after the scan in which the copy must gain on the writers. Then freezes slow them down.
 const CATCH_UP_PATIENCE: Duration = Duration::from_secs(3);
 
 /// Time between two such freezes. The writers that have waited get their turn in it.
@@ -181,10 +181,10 @@ impl Run<'_> {
         }
     }
 
-    /// Sends pages until the child lacks only what has changed during the last one. Returns `false` if the writers
-    /// are still ahead when `patience` has passed after the scan.
+    /// Sends pages until the child lacks only what has changed during the last one. Returns `false` if the backlog
+    /// after the scan has not shrunk for `patience`.
     async fn catch_up(&mut self, patience: Duration) -> Result<bool, Stop> {
-        let mut give_up_at = Instant::now() + patience;
+        let (mut give_up_at, mut least_backlog) = (Instant::now() + patience, usize::MAX);
         loop {
             let (began, page) = (Instant::now(), self.next_page()?);
             let (is_current, is_scan) = (page.is_current(), page.is_of_scan());
@@ -194,10 +194,14 @@ impl Run<'_> {
             if is_current {
                 return Ok(true);
             }
+            let backlog = self
+                .parent
+                .read_with(|replica| replica.shard().copy_backlog());
             // After the scan a pause would only add changes.
             if is_scan {
                 give_way(began).await;
-                give_up_at = Instant::now() + patience;
+            } else if backlog < least_backlog {
+                (give_up_at, least_backlog) = (Instant::now() + patience, backlog);
             } else if Instant::now() >= give_up_at {
                 return Ok(false);
             }

@@ -257,14 +257,20 @@ async fn snapshot_and_backup_outlast_a_split_and_delay_the_next() {
     within(3, "the problem ends", || cluster.problems(0).is_empty()).await;
 }
 
-/// Each commit waits for the disks, and the writers change more in it than one page has.
+/// Each commit waits for the disks, and the writers change more in it than one page has. Half of them append to a log.
 #[tokio::test(start_paused = true)]
 async fn split_slows_down_writers_that_outrun_its_copy() {
     let cluster = Cluster::new(1).on_disks(Fsync::Always).run().await;
     let (database, large) = (&cluster.database(0).await, &value(&"v".repeat(100_000)));
     let write = async |writer: usize| {
-        for number in (0..20).cycle().take_while(|_| cluster.shards(0) == 1) {
-            let key = key(&format!("k/{writer}/{number}"));
+        for number in (0..u32::MAX).take_while(|_| cluster.shards(0) == 1) {
+            let key = if writer.is_multiple_of(2) {
+                key(&format!("k/{writer}/{}", number % 20))
+            } else {
+                let old = key(&format!("log/{:09}/{writer}", number.wrapping_sub(10)));
+                assert_eq!(database.delete(old, Condition::default()).await, Ok(()));
+                key(&format!("log/{number:09}/{writer}"))
+            };
             assert!(
                 database
                     .put(key, large.clone(), Condition::default())
@@ -276,7 +282,7 @@ async fn split_slows_down_writers_that_outrun_its_copy() {
     let reshard = async {
         sleep(Duration::from_secs(1)).await;
         assert_eq!(cluster.reshard(0, 2).await, Ok(()));
-        within(12, "the shard splits", || cluster.shards(0) == 2).await;
+        within(20, "the shard splits", || cluster.shards(0) == 2).await;
     };
     tokio::join!(biased; join_all((0..32).map(write)), reshard);
 }
