@@ -282,7 +282,7 @@ tests:
           - exp_labels: {severity: warning, job: "trandb"}
             exp_annotations:
               summary: "The resharding of trandb stands still."
-              description: "`trandb cluster status` names the cause, and the command that helps."
+              description: "Run `trandb cluster status`. It names the cause, and the command that helps."
 
   - interval: 1m
     input_series:

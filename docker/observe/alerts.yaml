@@ -131,7 +131,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The resharding of {{ $labels.job }} stands still."
-          description: "`trandb cluster status` names the cause, and the command that helps."
+          description: "Run `trandb cluster status`. It names the cause, and the command that helps."
 
       - alert: TranDBDiskNearlyFull
         expr: trandb_disk_free_bytes / trandb_disk_size_bytes < 0.1
