@@ -1,18 +1,18 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
 import type { Sender } from "./sender.js";
-/** The time for which the server keeps an outcome. */
-export declare const OUTCOME_KEPT_MS = 600000;
 /** A write whose every copy was answered. */
 export interface Acknowledgement {
     readonly id: string;
     readonly key: string;
+    /** An older server sends none, and takes `id` and `key` instead. */
+    readonly receipt: string | undefined;
     readonly dueAt: number;
 }
 /** The acknowledgements that the server has yet to receive. */
 export declare class Acknowledgements {
     #private;
     constructor(sender: Sender);
-    add(id: string, key: string): void;
+    add(id: string, key: string, receipt: string | undefined): void;
     /** Takes a batch for a request. */
     take(): Acknowledgement[];
     /** Takes back a batch that may not have arrived. A repeated acknowledgement is harmless. */
@@ -20,5 +20,5 @@ export declare class Acknowledgements {
     /** Sends all that are due, and stops. */
     close(): Promise<void>;
 }
-/** Returns a batch as a member of a transaction's JSON. */
-export declare function toMember(batch: readonly Acknowledgement[]): string;
+/** Returns a batch as members of a transaction's JSON. */
+export declare function toMembers(batch: readonly Acknowledgement[]): string;

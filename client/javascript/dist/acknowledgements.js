@@ -2,15 +2,15 @@
 // Acknowledgements let the server drop outcomes early. They travel with later writes, or else alone.
 import { KEY_BYTES_MAX } from "./arguments.js";
 import { encodeUtf8 } from "./bytes.js";
+import { OUTCOME_KEPT_MS } from "./outcome_ages.js";
 import { Queue } from "./queue.js";
-import { readBody } from "./response.js";
+import { readNothing } from "./response.js";
 import { now, startTimer } from "./time.js";
 /** Beyond it the oldest acknowledgement is dropped, and its outcome expires. */ const PENDING_MAX = 262_144;
 const BATCH_MAX = 256;
 /** The wait for a write that carries them. It keeps the process alive, so a script acknowledges without `close`. */ const LINGER_MS = 100;
 const RETRY_DELAY_MS = 5000;
 /** The time for a copy that the transport has sent unseen to reach the server, and to find the outcome there. */ const RESEND_GRACE_MS = 30_000;
-/** The time for which the server keeps an outcome. */ export const OUTCOME_KEPT_MS = 600_000;
 /** The acknowledgements that the server has yet to receive. */ export class Acknowledgements {
   #sender;
   #pending = new Queue();
@@ -20,11 +20,12 @@ const RETRY_DELAY_MS = 5000;
   constructor(sender){
     this.#sender = sender;
   }
-  add(id, key) {
+  add(id, key, receipt) {
     this.restore([
       {
         id,
         key,
+        receipt,
         dueAt: now() + (this.#sender.transport.mayResend ? RESEND_GRACE_MS : 0)
       }
     ]);
@@ -71,14 +72,14 @@ const RETRY_DELAY_MS = 5000;
           exists: false
         }
       ];
-      const body = `{"checks":${JSON.stringify(checks)},${toMember(batch)}}`;
+      const body = `{"checks":${JSON.stringify(checks)},${toMembers(batch)}}`;
       const call = {
         method: "POST",
         path: "/transactions",
         body,
         priority: "low",
         retries,
-        read: readBody
+        read: readNothing
       };
       const { failure } = await this.#sender.exchange(call);
       if (failure?.details.isTransient) {
@@ -90,11 +91,14 @@ const RETRY_DELAY_MS = 5000;
     return true;
   }
 }
-/** Returns a batch as a member of a transaction's JSON. */ export function toMember(batch) {
-  return `"acknowledged":${JSON.stringify(batch, [
+/** Returns a batch as members of a transaction's JSON. */ export function toMembers(batch) {
+  const receipts = batch.map(({ receipt })=>receipt).filter((receipt)=>receipt !== undefined);
+  if (receipts.length > 0 && receipts.length === batch.length) return `"receipts":${JSON.stringify(receipts)}`;
+  const byKey = `"acknowledged":${JSON.stringify(batch.filter(({ receipt })=>receipt === undefined), [
     "id",
     "key"
   ])}`;
+  return receipts.length > 0 ? `${byKey},"receipts":${JSON.stringify(receipts)}` : byKey;
 }
 /**
  * Returns the key to check, since a transaction needs an operation. The check may fail, and takes no lock. The key

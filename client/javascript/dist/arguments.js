@@ -1,11 +1,44 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
 // Checks of arguments. Callers without types must not get a write that they did not mean.
-import { encodeUtf8 } from "./bytes.js";
+import { encodeUtf8, encodeUtf8Pooled } from "./bytes.js";
 import { InvalidArgumentError } from "./errors.js";
 export const KEY_BYTES_MAX = 1024;
-const VALUE_BYTES_MAX = 4 * 1024 * 1024;
+export const VALUE_BYTES_MAX = 4 * 1024 * 1024;
 const TTL_MAX = 2 ** 32 - 1;
 const LONE_SURROGATE = /\p{Surrogate}/u;
+/** The type of the options that no other check covers. The string "false" must not count as true. */ const OPTION_TYPES = new Map([
+  ...[
+    "all",
+    "consistent",
+    "exists",
+    "initial",
+    "keepAlive",
+    "mayResend",
+    "reload",
+    "reverse"
+  ].map((name)=>[
+      name,
+      "boolean"
+    ]),
+  ...[
+    "after",
+    "ifVersion",
+    "version"
+  ].map((name)=>[
+      name,
+      "string"
+    ]),
+  ...[
+    "fetch",
+    "onOutage"
+  ].map((name)=>[
+      name,
+      "function"
+    ])
+]);
+/** Returns the built-in kind of a value, such as `Object`, `Map` or `Promise`. */ export function kindOf(value) {
+  return Object.prototype.toString.call(value).slice("[object ".length, -1);
+}
 function checkText(text, what) {
   if (typeof text !== "string") throw new InvalidArgumentError(`${what} must be a string, not ${typeof text}.`);
   if (LONE_SURROGATE.test(text)) {
@@ -37,14 +70,15 @@ export function checkKey(key) {
 export function toKeys(keys) {
   // A string is an iterable of its characters.
   if (typeof keys === "string") throw new InvalidArgumentError("Expected a list of keys, not one string.");
+  if (!keys?.[Symbol.iterator]) throw new InvalidArgumentError(`Expected a list of keys, not ${kindOf(keys)}.`);
   return Array.from(keys, checkKey);
 }
 export function keyPath(key) {
   return `/keys/${encodeURIComponent(checkKey(key))}`;
 }
-export function toBytes(value) {
+/** Checks a value. The result may share its memory with other bytes. */ export function toBytes(value) {
   let bytes;
-  if (typeof value === "string") bytes = encodeUtf8(checkText(value, "The value"));
+  if (typeof value === "string") bytes = encodeUtf8Pooled(checkText(value, "The value"));
   else if (ArrayBuffer.isView(value)) bytes = new Uint8Array(value.buffer, value.byteOffset, value.byteLength);
   else {
     throw new InvalidArgumentError(`A value must be a string or a Uint8Array, not ${typeof value}. Convert it by String or JSON.stringify.`);
@@ -57,14 +91,27 @@ export function toBytes(value) {
   }
   return bytes;
 }
+/** Like `toBytes`, but later changes of `value` do not reach the result. */ export function toOwnBytes(value) {
+  return typeof value === "string" ? toBytes(value) : new Uint8Array(toBytes(value));
+}
+export function isInteger64(number) {
+  return BigInt.asIntN(64, number) === number;
+}
 export function toInteger(number) {
   if (typeof number === "number" && Number.isSafeInteger(number)) return BigInt(number);
-  if (typeof number === "bigint" && BigInt.asIntN(64, number) === number) return number;
+  if (typeof number === "bigint" && isInteger64(number)) return number;
   throw new InvalidArgumentError(`${String(number)} is neither a safe integer nor a bigint of 64 bits.`);
 }
-/** Rounds a time to live up to whole seconds. */ export function toTtl(seconds) {
-  if (typeof seconds === "number" && seconds > 0 && seconds <= TTL_MAX) return Math.ceil(seconds);
-  throw new InvalidArgumentError(`A ttl is a number of seconds above 0 and up to ${TTL_MAX}, not ${String(seconds)}.`);
+let hasWarnedOfRounding = false;
+/** Checks a time to live. A fraction is rounded up, with one warning for the process. */ export function toTtl(seconds) {
+  if (!(typeof seconds === "number" && seconds > 0 && seconds <= TTL_MAX)) {
+    throw new InvalidArgumentError(`A ttl is a number of seconds from 1 to ${TTL_MAX}, not ${String(seconds)}.`);
+  }
+  if (!Number.isInteger(seconds) && !hasWarnedOfRounding) {
+    hasWarnedOfRounding = true;
+    console.warn(`trandb: the ttl ${seconds} is rounded up to ${Math.ceil(seconds)}. Pass whole seconds.`);
+  }
+  return Math.ceil(seconds);
 }
 export function checkCount(name, count, least, most = Infinity) {
   if ((Number.isInteger(count) || count === Infinity) && count >= least && count <= most) return count;
@@ -78,12 +125,40 @@ export function checkCount(name, count, least, most = Infinity) {
   if (typeof id === "string" && /^[\da-f]{32}$/.test(id)) return id;
   throw new InvalidArgumentError(`The id of a ${what} has 32 hexadecimal digits.`);
 }
-/** Refuses unknown fields: a misspelt condition or bound would widen a write. */ export function checkFields(object, names) {
-  if (typeof object !== "object" || object === null) {
+/** Refuses unknown fields, and those of a wrong type: a misspelt condition or bound would widen a write. */ export function checkFields(object, names) {
+  if (Object.prototype.toString.call(object) !== "[object Object]") {
     throw new InvalidArgumentError(`Expected an object with some of: ${names.join(", ")}.`);
   }
-  const unknown = Object.keys(object).find((name)=>!names.includes(name));
-  if (unknown !== undefined) {
-    throw new InvalidArgumentError(`"${unknown}" is unknown here. The fields are: ${names.join(", ")}.`);
+  for (const name of Object.keys(object)){
+    if (!names.includes(name)) {
+      throw new InvalidArgumentError(`"${name}" is unknown here. The fields are: ${names.join(", ")}.`);
+    }
+    const value = object[name];
+    if (value !== undefined && value !== null) checkType(name, value);
   }
+  return object;
+}
+function checkType(name, value) {
+  const [expected, actual] = [
+    OPTION_TYPES.get(name),
+    typeof value
+  ];
+  if (expected && expected !== actual) throw new InvalidArgumentError(`${name} must be a ${expected}, not ${actual}.`);
+  if (name === "signal" && typeof value.throwIfAborted !== "function") {
+    throw new InvalidArgumentError(`signal must be an AbortSignal, not ${kindOf(value)}.`);
+  }
+}
+/** Returns the signal of a call that has no other option. */ export function signalOf(options) {
+  return options === undefined ? undefined : checkFields(options, [
+    "signal"
+  ]).signal;
+}
+/** Refuses the further arguments of a call that has no options. */ export function checkNoMore(rest) {
+  if (rest.some((argument)=>argument !== undefined)) {
+    throw new InvalidArgumentError("This call takes no options, and no further argument.");
+  }
+}
+/** Refuses the result of a generator function, whose body has yet to run. */ export function checkHasRun(result) {
+  if (typeof result !== "object" || !kindOf(result).endsWith("Generator")) return result;
+  throw new InvalidArgumentError("The function has returned a generator, which has not run. Pass an async function.");
 }

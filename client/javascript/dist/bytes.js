@@ -1,4 +1,7 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
+import { isNode } from "./runtime.js";
+export const NO_BYTES = new Uint8Array();
+/** The conversions of Node are several times as fast as the standard ones. */ const NodeBuffer = isNode ? globalThis.Buffer : undefined;
 const encoder = new TextEncoder();
 // A leading byte order mark is part of the value.
 const decoder = new TextDecoder("utf-8", {
@@ -8,10 +11,14 @@ const decoder = new TextDecoder("utf-8", {
 export function encodeUtf8(text) {
   return encoder.encode(text);
 }
+/** Like `encodeUtf8`, but the result may share its memory with other bytes. It must not reach the caller. */ export function encodeUtf8Pooled(text) {
+  return NodeBuffer ? NodeBuffer.from(text) : encodeUtf8(text);
+}
 export function decodeUtf8(bytes) {
   return decoder.decode(bytes);
 }
 export function encodeBase64(bytes) {
+  if (NodeBuffer) return (NodeBuffer.isBuffer(bytes) ? bytes : NodeBuffer.from(bytes)).toString("base64");
   let binary = "";
   for(let start = 0; start < bytes.length; start += CHUNK_BYTES){
     binary += Reflect.apply(String.fromCharCode, null, bytes.subarray(start, start + CHUNK_BYTES));
@@ -19,6 +26,7 @@ export function encodeBase64(bytes) {
   return btoa(binary);
 }
 export function decodeBase64(text) {
+  if (NodeBuffer) return new Uint8Array(NodeBuffer.from(text, "base64"));
   const binary = atob(text);
   const bytes = new Uint8Array(binary.length);
   for(let index = 0; index < bytes.length; index++)bytes[index] = binary.charCodeAt(index);
@@ -32,6 +40,9 @@ export function concatenate(chunks) {
     offset += chunk.length;
   }
   return bytes;
+}
+export function startsWith(bytes, prefix) {
+  return prefix.every((byte, index)=>bytes[index] === byte);
 }
 /** Returns a new id for a write: a random UUID. It also works on plain-HTTP pages, which lack `crypto.randomUUID`. */ export function newId() {
   if (typeof crypto.randomUUID === "function") return crypto.randomUUID();

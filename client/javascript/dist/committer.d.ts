@@ -1,11 +1,11 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
 import { type CallOptions } from "./arguments.js";
 import { type Committed, type Operations } from "./operations.js";
-import type { Call, Sender } from "./sender.js";
+import type { Sender } from "./sender.js";
 /** The options of every write. */
 export interface WriteOptions extends CallOptions {
     /**
-     * Your own id, a UUID. The same write can then be sent again for ten minutes, even by another process, and runs
+     * Your own id, a UUID. The same write can then be sent again for five minutes, even by another process, and runs
      * once. Its outcome is never acknowledged. An id that the client has aborted conflicts from then on.
      */
     readonly id?: string;
@@ -17,10 +17,11 @@ export declare class Committer {
     #private;
     constructor(sender: Sender);
     commit(operations: Operations, { id, signal }: WriteOptions): Promise<Committed>;
+    /** Returns `null` if the server does not know the write. */
+    outcome(id: string, signal: AbortSignal | undefined): Promise<Outcome | null>;
+    abort(id: string, signal: AbortSignal | undefined): Promise<Outcome>;
     /** Sends the remaining acknowledgements. */
     close(): Promise<void>;
 }
-export declare function abortCall(id: string): Call<Outcome>;
-export declare function outcomeCall(id: string): Call<Outcome>;
 /** Rethrows an error, unless the write has happened. For callers that need no result. */
 export declare function ignoreLostResult(error: unknown): undefined;

@@ -3,12 +3,14 @@
 //
 // Every write is a transaction with an id, so a retry runs it once. If time runs out without a response, the client
 // aborts the id. That reply is final: the transaction has committed, or it never will.
-import { Acknowledgements, OUTCOME_KEPT_MS, toMember } from "./acknowledgements.js";
+import { Acknowledgements, toMembers } from "./acknowledgements.js";
 import { checkId } from "./arguments.js";
 import { newId } from "./bytes.js";
-import { ConflictError, ResultLostError, UnavailableError, UnknownOutcomeError } from "./errors.js";
+import { ConflictError, onCode, ResultLostError, UnavailableError, UnknownOutcomeError } from "./errors.js";
 import { encodeOperations, readCommitted } from "./operations.js";
-import { Failure, readJson } from "./response.js";
+import { isRemembered, mayRepeat, UnsettledWrites } from "./outcome_ages.js";
+import { Failure, readJson, RECEIPT_HEADER } from "./response.js";
+import { moment } from "./time.js";
 const SERVER_TIMEOUT_MS_MAX = 60_000;
 const RESOLVE_TIMEOUT_MS_MIN = 5000;
 /** The statuses with which a transaction has run and failed. Every copy of it fails too. */ const FINAL_STATUSES = [
@@ -19,6 +21,7 @@ const RESOLVE_TIMEOUT_MS_MIN = 5000;
 /** The writes of a client. */ export class Committer {
   #sender;
   #acknowledgements;
+  #unsettled = new UnsettledWrites();
   constructor(sender){
     this.#sender = sender;
     this.#acknowledgements = new Acknowledgements(sender);
@@ -39,58 +42,93 @@ const RESOLVE_TIMEOUT_MS_MIN = 5000;
       }
     }
   }
+  /** Returns `null` if the server does not know the write. */ outcome(id, signal) {
+    const call = {
+      method: "GET",
+      path: `/transactions/${checkId(id)}`,
+      signal,
+      read: readOutcome
+    };
+    return this.#trust(id, this.#sender.send(call).catch(onCode("transaction_not_found", null)));
+  }
+  abort(id, signal) {
+    return this.#trust(id, this.#sender.send({
+      ...abortCall(id),
+      signal
+    }));
+  }
   /** Sends the remaining acknowledgements. */ close() {
     return this.#acknowledgements.close();
   }
+  /** Returns the outcome that the server reports, unless it may have forgotten a commit. */ async #trust(id, report) {
+    const outcome = await report.catch((cause)=>{
+      if (!(cause instanceof UnavailableError)) throw cause;
+      throw new UnknownOutcomeError(`No node has told the outcome of the write ${id}: ask again.`, id, {
+        cause
+      });
+    });
+    const firstSent = this.#unsettled.firstSent(id);
+    if (outcome === "committed" || !firstSent || isRemembered(firstSent)) return outcome;
+    throw unknownError("The server may have forgotten the write", id, firstSent);
+  }
   /** A transaction without writes needs no id, and leaves no outcome. */ #read(operations, signal) {
-    const read = async (response)=>{
-      const committed = await readCommitted(response, operations);
+    const read = (response)=>{
+      const committed = readCommitted(response, operations);
       if (committed.resultsOmitted && operations.readCount > 0) throw Failure.unanswered("the results were lost");
       return committed;
     };
     return this.#sender.send({
-      ...this.#call(operations, ""),
-      signal,
+      ...this.#call(operations, "", signal),
       read
     });
   }
-  #call(operations, members) {
+  #call(operations, members, signal, firstSent) {
     // The server gives up before the attempt does. It also keeps an acknowledged outcome for about this long.
     const { timeoutMs: callMs, attemptTimeoutMs } = this.#sender.settings;
     const timeoutMs = Math.min(Math.ceil(0.9 * Math.min(callMs, attemptTimeoutMs)), SERVER_TIMEOUT_MS_MAX);
     const body = `{${members}${operations.members},"timeout_ms":${timeoutMs}}`;
+    const read = (response)=>readCommitted(response, operations);
     return {
       method: "POST",
       path: "/transactions",
       body,
-      read: (response)=>readCommitted(response, operations)
+      signal,
+      firstSent,
+      read
     };
   }
   async #write(operations, ownId, signal) {
     const id = ownId ?? newId();
+    const earlier = ownId && this.#unsettled.firstSent(ownId);
+    if (earlier && !mayRepeat(earlier)) throw unknownError("It is too late to send the write again", id, earlier);
+    const firstSent = earlier || moment();
+    const callWith = (batch, signal)=>this.#call(operations, `"id":"${id}",${toMembers(batch)},`, signal, firstSent);
     const batch = this.#acknowledgements.take();
-    // Once the outcome is dropped, a copy would run again, and an abort would deny the commit.
-    const notAfter = Date.now() + OUTCOME_KEPT_MS * 0.9;
-    const call = {
-      ...this.#call(operations, `"id":"${id}",${toMember(batch)},`),
-      notAfter
-    };
-    const result = await this.#sender.exchange({
-      ...call,
-      signal
-    });
+    let result = await this.#sender.exchange(callWith(batch, signal));
+    if (result.failure && refusesReceipts(result.failure) && mayRepeat(firstSent)) {
+      const byKey = batch.map((acknowledgement)=>({
+          ...acknowledgement,
+          receipt: undefined
+        }));
+      const second = await this.#sender.exchange(callWith(byKey, signal));
+      result = {
+        ...second,
+        isOpen: result.isOpen || second.isOpen
+      };
+    }
     const status = result.failure?.details.problem?.status ?? 0;
     const isFinal = !result.failure || FINAL_STATUSES.includes(status);
     if (!isFinal) this.#acknowledgements.restore(batch);
     // An unanswered copy may still arrive, and the caller may send its own id again. Both need the outcome.
     if ((isFinal || status === 413) && !result.isOpen && ownId === undefined) {
-      this.#acknowledgements.add(id, operations.home);
+      const receipt = result.failure ? result.failure.details.receipt : result.response.header(RECEIPT_HEADER);
+      this.#acknowledgements.add(id, operations.home, receipt);
     }
     if (!result.failure) return result.value;
     const { failure, message } = result;
     const isRefusedAlways = status >= 400 && status < 500 && status !== 408;
     if (!isFinal && (result.isOpen || this.#sender.transport.mayResend && !isRefusedAlways)) {
-      const committed = await this.#resolve(id, call, failure, message);
+      const committed = await this.#resolve(id, callWith([]), failure, message);
       if (committed) return committed;
       if (!signal?.aborted && failure.details.isTransient) {
         const advice = ownId === undefined ? "try again" : "try again under a new id";
@@ -107,18 +145,16 @@ const RESOLVE_TIMEOUT_MS_MIN = 5000;
       timeoutMs,
       attemptTimeoutMs: Math.min(settings.attemptTimeoutMs, timeoutMs / 2)
     };
-    const isRemembered = ()=>Date.now() < call.notAfter;
-    const aborted = isRemembered() ? await this.#sender.exchange({
+    const firstSent = call.firstSent;
+    const aborted = isRemembered(firstSent) ? await this.#sender.exchange({
       ...abortCall(id),
       ...limits
     }) : undefined;
     const outcome = aborted && !aborted.failure ? aborted.value : undefined;
-    if (outcome === "not_committed" && isRemembered()) return undefined;
-    if (outcome !== "committed") {
-      const advice = isRemembered() ? "client.abort(error.id) decides it" : "read the keys";
-      throw new UnknownOutcomeError(`${message}. The outcome of the write ${id} is unknown: ${advice}.`, id, failure.details);
-    }
-    const repeated = isRemembered() ? await this.#sender.exchange({
+    if (outcome === "not_committed" && isRemembered(firstSent)) return undefined;
+    this.#unsettled.add(id, firstSent);
+    if (outcome !== "committed") throw unknownError(message, id, firstSent, failure);
+    const repeated = mayRepeat(firstSent) ? await this.#sender.exchange({
       ...call,
       ...limits
     }) : undefined;
@@ -129,22 +165,23 @@ const RESOLVE_TIMEOUT_MS_MIN = 5000;
     });
   }
 }
-export function abortCall(id) {
+/** A server that was rolled back to an older release does not know the receipts of its predecessor. */ function refusesReceipts({ details: { problem } }) {
+  return problem?.status === 400 && /unknown field `receipts`/.test(problem.detail);
+}
+function unknownError(message, id, firstSent, failure) {
+  const advice = isRemembered(firstSent) ? "client.abort(error.id) decides it" : "read the keys";
+  const text = `${message}. The outcome of the write ${id} is unknown: ${advice}.`;
+  return new UnknownOutcomeError(text, id, failure?.details);
+}
+function abortCall(id) {
   return {
     method: "POST",
     path: `/transactions/${checkId(id)}/abort`,
     read: readOutcome
   };
 }
-export function outcomeCall(id) {
-  return {
-    method: "GET",
-    path: `/transactions/${checkId(id)}`,
-    read: readOutcome
-  };
-}
-async function readOutcome(response) {
-  const { outcome } = await readJson(response);
+function readOutcome(response) {
+  const { outcome } = readJson(response);
   if (![
     "committed",
     "not_committed",

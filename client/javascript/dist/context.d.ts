@@ -1,9 +1,9 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
-import type { Client } from "./client.js";
 import type { Sender } from "./sender.js";
+import type { Writer } from "./writer.js";
 /** The parts of a client that its watches, snapshots, sessions and locks use. */
 export interface Context {
-    readonly client: Client;
+    readonly client: Writer;
     readonly sender: Sender;
     /** Aborts when `close` begins. */
     readonly closing: AbortSignal;

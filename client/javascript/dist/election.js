@@ -1,9 +1,14 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
-import { checkKey } from "./arguments.js";
+import { checkFields, checkKey, signalOf } from "./arguments.js";
 import { TranDBError } from "./errors.js";
 import { KeyWaiter } from "./key_waiter.js";
 import { Lock } from "./lock.js";
 import { childController, sleep } from "./time.js";
+const CAMPAIGN_FIELDS = [
+  "ttl",
+  "session",
+  "signal"
+];
 /** The delay after an observer's failed read. */ const RETRY_DELAY_MS = 100;
 /**
  * An election: a lock whose value names the leader. Candidates write nothing while they wait, and win in no
@@ -16,15 +21,15 @@ export class Election {
     this.key = checkKey(key);
     this.#context = context;
   }
-  /** Waits until the caller is the leader, and publishes `value`. */ campaign(value, options = {}) {
-    return Lock.acquire(this.#context, this.key, {
-      ...options,
+  /** Waits until the caller is the leader, and publishes `value`. */ async campaign(value, options = {}) {
+    return await Lock.acquire(this.#context, this.key, {
+      ...checkFields(options, CAMPAIGN_FIELDS),
       value
     });
   }
-  /** Like `campaign`, but returns `null` if there is a leader. */ tryCampaign(value, options = {}) {
-    return Lock.tryAcquire(this.#context, this.key, {
-      ...options,
+  /** Like `campaign`, but returns `null` if there is a leader. */ async tryCampaign(value, options = {}) {
+    return await Lock.tryAcquire(this.#context, this.key, {
+      ...checkFields(options, CAMPAIGN_FIELDS),
       value
     });
   }
@@ -36,16 +41,16 @@ export class Election {
    * to an earlier leader. After its first read it outlasts outages. It ends when the client closes.
    */
   async *observe(options = {}) {
-    const { client, closing } = this.#context;
-    const observing = childController(options.signal, closing);
+    const { closing } = this.#context;
+    const observing = childController(signalOf(options), closing);
     const { signal } = observing;
-    const waiter = new KeyWaiter(client, this.key, ()=>true, signal);
+    const waiter = new KeyWaiter(this.#context, this.key, signal);
     try {
       let leader = await this.leader({
         signal
       });
       for(yield leader;;){
-        await waiter.wait();
+        await waiter.waitForChange(signal);
         const next = await this.#leaderAfterOutage(signal);
         if (next?.version !== leader?.version) yield leader = next;
       }

@@ -67,7 +67,7 @@ export declare class UnavailableError extends TranDBError {
     readonly name: string;
     readonly retryable: boolean;
 }
-/** The write may have happened, or may happen yet. `client.abort(error.id)` decides it, for ten minutes. */
+/** The write may have happened, or may happen yet. `client.abort(error.id)` decides it, for nine minutes. */
 export declare class UnknownOutcomeError extends TranDBError {
     readonly name: string;
     readonly outcome = "unknown";
@@ -83,7 +83,7 @@ export declare class ResultLostError extends TranDBError {
     readonly id: string;
     constructor(id: string, details?: ErrorDetails);
 }
-/** The reason of the signal of a session, a lock or a leadership that has ended, or may have. */
+/** A session, a lock or a leadership has ended, or may have. It undoes no write of its holder. */
 export declare class LeaseEndedError extends TranDBError {
     readonly name: string;
 }

@@ -33,7 +33,7 @@
   name = "UnavailableError";
   retryable = true;
 }
-/** The write may have happened, or may happen yet. `client.abort(error.id)` decides it, for ten minutes. */ export class UnknownOutcomeError extends TranDBError {
+/** The write may have happened, or may happen yet. `client.abort(error.id)` decides it, for nine minutes. */ export class UnknownOutcomeError extends TranDBError {
   name = "UnknownOutcomeError";
   outcome = "unknown";
   /** The id of the write, or of the session that was to be closed. */ id;
@@ -51,7 +51,7 @@
     this.id = id;
   }
 }
-/** The reason of the signal of a session, a lock or a leadership that has ended, or may have. */ export class LeaseEndedError extends TranDBError {
+/** A session, a lock or a leadership has ended, or may have. It undoes no write of its holder. */ export class LeaseEndedError extends TranDBError {
   name = "LeaseEndedError";
 }
 /** Returns a handler of rejections that turns the error with `code` into `value`. */ export function onCode(code, value) {

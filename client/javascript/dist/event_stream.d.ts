@@ -1,5 +1,5 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
-import type { Attempt } from "./sender.js";
+import { type HttpResponse } from "./transport.js";
 /** An event as it was sent. */
 export interface ServerEvent {
     event?: string;
@@ -10,7 +10,7 @@ export interface ServerEvent {
 export declare class EventStream {
     #private;
     readonly endpoint: string;
-    constructor(response: Response, { endpoint, controller }: Attempt);
+    constructor({ stream, header }: HttpResponse, endpoint: string);
     /** Returns the next event. The event `lost` and the end of the stream are failures. */
     next(): Promise<ServerEvent>;
     /** Closes the connection. A pending `next` fails. */

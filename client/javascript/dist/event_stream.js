@@ -1,22 +1,21 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
 // One response of `GET /watch`: Server-Sent Events.
-import { Failure, readChunk, RESPONSE_BYTES_MAX } from "./response.js";
+import { Failure } from "./response.js";
 import { startTimer } from "./time.js";
+import { RESPONSE_BYTES_MAX } from "./transport.js";
 /** The silence after which a connection counts as broken: three heartbeats. */ const SILENCE_MS_MAX = 15_000;
 /** The events of a response. */ export class EventStream {
   endpoint;
-  #controller;
-  #reader;
+  #body;
   #decoder = new TextDecoder();
   /** The complete lines that have arrived, the next one last. */ #lines = [];
   #partialLine = "";
-  constructor(response, { endpoint, controller }){
-    if (!response.body || !response.headers.get("content-type")?.startsWith("text/event-stream")) {
+  constructor({ stream, header }, endpoint){
+    if (!stream || !header("content-type")?.startsWith("text/event-stream")) {
       throw Failure.invalid("is not a stream of events");
     }
     this.endpoint = endpoint;
-    this.#controller = controller;
-    this.#reader = response.body.getReader();
+    this.#body = stream;
   }
   /** Returns the next event. The event `lost` and the end of the stream are failures. */ async next() {
     const event = {};
@@ -39,12 +38,13 @@ import { startTimer } from "./time.js";
     }
   }
   /** Closes the connection. A pending `next` fails. */ close() {
-    this.#reader.cancel().catch(()=>{});
-    this.#controller.abort();
+    this.#body.close();
   }
   /** Receives a chunk, and returns its size. */ async #receive() {
     const cancelTimer = startTimer(SILENCE_MS_MAX, ()=>this.close());
-    const chunk = await readChunk(this.#reader).finally(cancelTimer);
+    const chunk = await this.#body.read().finally(cancelTimer).catch((error)=>{
+      throw Failure.ofNetwork(error);
+    });
     if (!chunk) throw Failure.unanswered("the stream has ended, or was silent");
     const lines = this.#decoder.decode(chunk, {
       stream: true

@@ -7,7 +7,7 @@
  */
 export type { CallOptions, Integer, Value } from "./arguments.js";
 export { newId } from "./bytes.js";
-export { Client, type ConditionalOptions, type DeleteRangeOptions, type PutOptions } from "./client.js";
+export { Client } from "./client.js";
 export type { Outcome, WriteOptions } from "./committer.js";
 export type { CampaignOptions, Election } from "./election.js";
 export { Entry, fencingToken, type KeyInfo, KeyValue } from "./entry.js";
@@ -20,4 +20,6 @@ export type { Session, SessionOptions } from "./session.js";
 export type { ClientOptions, Fetch, TlsOptions } from "./settings.js";
 export type { Snapshot, SnapshotOptions } from "./snapshot.js";
 export type { RangeOptions, Transaction, TransactionOptions } from "./transaction.js";
+export { key, type KeyPart, parseKey } from "./tuple_key.js";
 export type { Change, Watch, WatchEvent, WatchOptions } from "./watch.js";
+export type { ConditionalOptions, DeleteRangeOptions, KeyValues, PutOptions } from "./writer.js";

@@ -10,3 +10,4 @@ export { Client } from "./client.js";
 export { Entry, fencingToken, KeyValue } from "./entry.js";
 export { ConflictError, InvalidArgumentError, LeaseEndedError, ResultLostError, TranDBError, UnavailableError, UnknownOutcomeError, UnmetConditionError } from "./errors.js";
 export { compareKeys } from "./range.js";
+export { key, parseKey } from "./tuple_key.js";

@@ -1,33 +1,61 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
 // Waits for changes of one key: by a watch where that is possible, and else by polling.
-import { backoffMs, childController, sleep } from "./time.js";
-import { isBrowser } from "./transport.js";
+import { isBrowser } from "./runtime.js";
+import { backoffMs, childController, now, sleep } from "./time.js";
+import { Watch } from "./watch.js";
 const POLL_DELAY_MS_MIN = 6;
 const POLL_DELAY_MS_MAX = 100;
 /** The longest wait for an event. It bounds the delay that a stalled watch causes. */ const WATCH_WAIT_MS_MAX = 5000;
 /** The time of polling after a failed watch. */ const WATCH_RETRY_DELAY_MS = 10_000;
-/** Tells its caller when to read a key again. No change after the caller's last read is missed. */ export class KeyWaiter {
-  #client;
+/** Tells one caller at a time when to read a key again. No change after the caller's last read is missed. */ export class KeyWaiter {
+  #context;
   #key;
-  #isAwaited;
   #signal;
-  /** Aborts when the key may have changed since the last wait. */ #changed;
+  /** The last change since the last wait. It is `unknown` if the watch may have missed one. */ #change;
+  #wake = ()=>{};
   #isWatching = false;
   #waits = 0;
-  /** The waiter sends nothing before its first wait. Abort `signal` to end its watch. */ constructor(client, key, isAwaited, signal){
-    this.#client = client;
+  /** The waiter sends nothing before its first wait. Abort `signal` to end its watch. */ constructor(context, key, signal){
+    this.#context = context;
     this.#key = key;
-    this.#isAwaited = isAwaited;
     this.#signal = signal;
-    this.#changed = childController(signal);
   }
-  /** Returns when the key may have changed, after `limitMs` at the latest. */ async wait(limitMs = Infinity) {
+  /** Returns when the key may have changed. */ async waitForChange(signal) {
+    const limitMs = this.#beginWait();
+    if (!this.#change) await this.#sleep(limitMs, signal);
+    this.#change = undefined;
+  }
+  /**
+   * Returns `true` once the watch has shown the key without a value for `vacantMs` in all. The time stands still while
+   * the key has a value. Returns `false` if only a read can tell.
+   */
+  async waitForVacancy(vacantMs, signal) {
+    const limitMs = this.#beginWait();
+    for(let hasChanged = true; hasChanged && this.#change !== "unknown";){
+      const isVacant = this.#change === "removal";
+      if (isVacant && vacantMs <= 0) break;
+      const start = now();
+      hasChanged = await this.#sleep(isVacant ? vacantMs : limitMs, signal);
+      if (isVacant) vacantMs -= now() - start;
+    }
+    const change = this.#change;
+    this.#change = undefined;
+    return change === "removal";
+  }
+  /** Returns the longest time that the wait may pass without a change. */ #beginWait() {
     // Six watches would take all connections of a page, also those that its holders renew by.
     if (this.#waits === 0 && !isBrowser) void this.#watch();
     const pollMs = backoffMs(this.#waits++, POLL_DELAY_MS_MIN, POLL_DELAY_MS_MAX);
-    await sleep(Math.min(limitMs, this.#isWatching ? WATCH_WAIT_MS_MAX : pollMs), this.#changed.signal);
-    this.#signal.throwIfAborted();
-    if (this.#changed.signal.aborted) this.#changed = childController(this.#signal);
+    return this.#isWatching ? WATCH_WAIT_MS_MAX : pollMs;
+  }
+  /** Returns whether a change has ended the sleep. */ async #sleep(limitMs, signal) {
+    const woken = childController(signal);
+    this.#wake = ()=>woken.abort();
+    await sleep(limitMs, woken.signal);
+    const hasChanged = woken.signal.aborted;
+    woken.abort();
+    signal.throwIfAborted();
+    return hasChanged;
   }
   async #watch() {
     const signal = this.#signal;
@@ -36,14 +64,17 @@ const POLL_DELAY_MS_MAX = 100;
     };
     while(!signal.aborted){
       try {
-        const watch = await this.#client.watchKey(this.#key, {
+        const watch = await Watch.open(this.#context, {
+          key: this.#key
+        }, {
           signal,
           onOutage
         });
         // The watch lacks the changes between the caller's last read and now.
         this.#setWatching(true);
         for await (const { changes } of watch){
-          if (changes.some(this.#isAwaited)) this.#changed.abort();
+          this.#change = changes[0].op === "put" ? "put" : "removal";
+          this.#wake();
         }
       } catch  {
       // The server, the token or a proxy allows no watch. The caller's reads report any other failure.
@@ -54,6 +85,7 @@ const POLL_DELAY_MS_MAX = 100;
   }
   #setWatching(isWatching) {
     this.#isWatching = isWatching;
-    this.#changed.abort();
+    this.#change = "unknown";
+    this.#wake();
   }
 }

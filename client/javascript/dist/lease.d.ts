@@ -1,5 +1,7 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
 import type { Settings } from "./settings.js";
+import { type Moment } from "./time.js";
+type Renewal = (signal: AbortSignal) => Promise<unknown>;
 /** The time for which a session or a lock certainly lasts. */
 export declare class Lease {
     #private;
@@ -17,11 +19,15 @@ export declare class Lease {
         attemptTimeoutMs: number;
     };
     /** Records the creation by a request that began at `sentAt`. If that was slow, a renewal replaces it. */
-    begin(sentAt: number, renew: () => Promise<unknown>): Promise<void>;
+    begin(sentAt: Moment, renew: () => Promise<unknown>): Promise<void>;
     /** Records the success of a request that began at `sentAt`. */
-    extend(sentAt: number): void;
+    extend(sentAt: Moment): void;
     /** Ends the lease for good. `how` completes the sentence of the signal's reason. */
     end(how: string): void;
-    /** Calls `renew` after each `delayMs()`, until the lease ends. That does not keep the process alive. */
-    keepAlive(renew: (signal: AbortSignal) => Promise<unknown>, delayMs?: () => number): Promise<void>;
+    /**
+     * Calls `renew` after each `delayMs()`, until the lease ends or the returned function is called. Several callers
+     * share the renewals of the first. They do not keep the process alive.
+     */
+    keepAlive(renew: Renewal, delayMs?: () => number): () => void;
 }
+export {};

@@ -24,19 +24,22 @@ export declare class Lock {
     readonly version: string;
     private constructor();
     /** Use `client.tryLock`. */
-    static tryAcquire(context: Context, key: string, options: LockOptions): Promise<Lock | null>;
+    static tryAcquire(context: Context, key: string, options: LockOptions, isWaiter?: boolean): Promise<Lock | null>;
     /** Use `client.lock`. */
     static acquire(context: Context, key: string, options: LockOptions): Promise<Lock>;
+    /** Use `client.withLock`. */
+    static hold<T>(lock: Lock, work: (lock: Lock) => T | Promise<T>): Promise<T>;
     /** A number of up to 128 bits that is greater than that of every earlier holder. */
     get fencingToken(): bigint;
     /** Aborts with a `LeaseEndedError` once the lock is released or lost, or may have expired. */
     get signal(): AbortSignal;
     /** Renews the lock or its session now. Returns `false` if the lock is lost. */
-    renew({ signal }?: CallOptions): Promise<boolean>;
+    renew(options?: CallOptions): Promise<boolean>;
     /**
      * Frees the lock. Returns `false` if it was not held any more. A later holder keeps its lock. After an error, call
      * it again, or the key stays until it expires or its session ends.
      */
-    release({ signal }?: CallOptions): Promise<boolean>;
+    release(options?: CallOptions): Promise<boolean>;
+    /** Releases the lock. It throws a `LeaseEndedError` if the lock was lost before, or may have been. */
     [Symbol.asyncDispose](): Promise<void>;
 }

@@ -1,13 +1,14 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
 var _computedKey;
-import { checkFields, checkKey, keyPath, toBytes, toTtl } from "./arguments.js";
+import { checkFields, checkHasRun, checkKey, keyPath, signalOf, toBytes, toTtl } from "./arguments.js";
 import { fencingToken } from "./entry.js";
-import { ConflictError, InvalidArgumentError, onCode } from "./errors.js";
-import { KeyWaiter } from "./key_waiter.js";
+import { ConflictError, InvalidArgumentError, LeaseEndedError, onCode, ResultLostError, TranDBError, UnknownOutcomeError } from "./errors.js";
 import { Lease } from "./lease.js";
-import { readBody } from "./response.js";
+import { pauseInOutage, waitForLock } from "./lock_queue.js";
+import { mayRepeat } from "./outcome_ages.js";
+import { readNothing } from "./response.js";
 import { leaseOf } from "./session.js";
-import { childController, now, onAbort } from "./time.js";
+import { moment, onAbort } from "./time.js";
 _computedKey = Symbol.asyncDispose;
 /**
  * A lock: a key that its holder has created. The client renews it until `release`.
@@ -23,6 +24,7 @@ export class Lock {
   #session;
   /** Under a session it has no time of its own, and ends with that session. */ #lease;
   #isReleased = false;
+  /** Whether the holder itself has ended the lease, by `release`. */ #isGivenUp = false;
   constructor(context, key, version, ttl, session){
     this.key = key;
     this.version = version;
@@ -31,7 +33,7 @@ export class Lock {
     this.#session = session;
     this.#lease = new Lease(`The lock ${JSON.stringify(key)}`, ttl);
   }
-  /** Use `client.tryLock`. */ static async tryAcquire(context, key, options) {
+  /** Use `client.tryLock`. */ static async tryAcquire(context, key, options, isWaiter = false) {
     const { client } = context;
     const { session, value = "", signal } = checkOptions(key, options);
     if (session && leaseOf(session).dueInMs <= 0) await session.renew({
@@ -43,18 +45,21 @@ export class Lock {
       signal
     })) return null;
     const ttl = session?.ttl ?? toTtl(options.ttl ?? 30);
-    const sentAt = now();
+    const sentAt = moment();
+    const lifetime = session ? {
+      session
+    } : {
+      ttl
+    };
+    const put = (id)=>client.put(key, value, {
+        ifVersion: null,
+        id,
+        signal,
+        ...lifetime
+      });
     let version;
     try {
-      version = await client.put(key, value, {
-        ifVersion: null,
-        signal,
-        ...session ? {
-          session
-        } : {
-          ttl
-        }
-      });
+      version = await (isWaiter ? putThroughOutage(put, sentAt, signal) : put());
     } catch (error) {
       // A conflict with a reason concerns the session. A repeated response lacks that reason.
       if (error instanceof ConflictError && error.reason === undefined) return null;
@@ -69,22 +74,31 @@ export class Lock {
   }
   /** Use `client.lock`. */ static async acquire(context, key, options) {
     const { session } = checkOptions(key, options);
-    const waiting = childController(options.signal, session?.signal, context.closing);
-    const { signal } = waiting;
-    const waiter = new KeyWaiter(context.client, key, (change)=>change.op !== "put", signal);
+    const stopRenewals = session && leaseOf(session).keepAlive((signal)=>session.renew({
+        signal
+      }));
+    const tryOnce = (signal)=>Lock.tryAcquire(context, key, {
+        ...options,
+        signal
+      }, true);
+    return await waitForLock(context, key, [
+      options.signal,
+      session?.signal
+    ], tryOnce).finally(stopRenewals);
+  }
+  /** Use `client.withLock`. */ static async hold(lock, work) {
+    let result;
     try {
-      for(;;){
-        const lock = await Lock.tryAcquire(context, key, {
-          ...options,
-          signal
-        });
-        if (lock) return lock;
-        // The next try renews a session that nothing else renews.
-        await waiter.wait(session && leaseOf(session).dueInMs);
-      }
-    } finally{
-      waiting.abort();
+      result = checkHasRun(await work(lock));
+    } catch (error) {
+      // An error of the release would hide what became of `work`.
+      await lock.release().catch(()=>{});
+      throw error;
     }
+    await lock.#endBlock().catch((error)=>{
+      if (error instanceof LeaseEndedError) throw error;
+    });
+    return result;
   }
   /** A number of up to 128 bits that is greater than that of every earlier holder. */ get fencingToken() {
     return fencingToken(this.version);
@@ -93,7 +107,8 @@ export class Lock {
     if (this.#session?.signal.aborted) this.#lease.end("has ended with its session");
     return this.#lease.signal;
   }
-  /** Renews the lock or its session now. Returns `false` if the lock is lost. */ async renew({ signal } = {}) {
+  /** Renews the lock or its session now. Returns `false` if the lock is lost. */ async renew(options) {
+    const signal = signalOf(options);
     if (!this.#session) return await this.#renewKey(signal);
     return await this.#session.renew({
       signal
@@ -103,9 +118,27 @@ export class Lock {
    * Frees the lock. Returns `false` if it was not held any more. A later holder keeps its lock. After an error, call
    * it again, or the key stays until it expires or its session ends.
    */
-  async release({ signal } = {}) {
+  async release(options) {
+    const signal = signalOf(options);
+    this.#isGivenUp ||= !this.signal.aborted;
+    return await this.#delete("was released", signal);
+  }
+  /** Releases the lock. It throws a `LeaseEndedError` if the lock was lost before, or may have been. */ [_computedKey]() {
+    return this.#endBlock();
+  }
+  async #endBlock() {
+    if (this.#isGivenUp) {
+      await this.release();
+    } else if (this.signal.aborted) {
+      await this.release().catch(()=>{});
+      throw this.signal.reason;
+    } else if (!await this.release()) {
+      throw new LeaseEndedError(`The lock ${JSON.stringify(this.key)} was deleted or replaced while it was in use.`);
+    }
+  }
+  /** `how` completes the sentence of the signal's reason. */ async #delete(how, signal) {
     if (this.#isReleased) return false;
-    this.#lease.end("was released");
+    this.#lease.end(how);
     const deletion = this.#context.client.delete(this.key, {
       ifVersion: this.version,
       signal
@@ -114,21 +147,18 @@ export class Lock {
     this.#isReleased = true;
     return wasHeld;
   }
-  async [_computedKey]() {
-    await this.release();
-  }
   #keepAlive() {
     const lease = this.#lease;
     const { cleanups } = this.#context;
-    const cleanup = ()=>this.release();
+    const cleanup = ()=>this.#delete("was released, since its client was closed");
     cleanups.add(cleanup);
     const detach = onAbort(this.#session?.signal, ()=>lease.end("has ended with its session"));
     onAbort(lease.signal, ()=>{
       cleanups.delete(cleanup);
       detach();
     });
-    if (this.#session) void lease.keepAlive((signal)=>this.#checkKey(signal), ()=>lease.intervalMs);
-    else void lease.keepAlive((signal)=>this.#renewKey(signal));
+    if (this.#session) lease.keepAlive((signal)=>this.#checkKey(signal), ()=>lease.intervalMs);
+    else lease.keepAlive((signal)=>this.#renewKey(signal));
   }
   /** It needs no id: a late copy only extends this very version. */ async #renewKey(signal) {
     const { sender } = this.#context;
@@ -141,9 +171,9 @@ export class Lock {
       path: `${keyPath(this.key)}/ttl`,
       headers,
       signal,
-      read: readBody
+      read: readNothing
     };
-    const sentAt = now();
+    const sentAt = moment();
     const isHeld = await sender.send({
       ...call,
       ...this.#lease.renewalOptions(sender.settings)
@@ -158,6 +188,20 @@ export class Lock {
     }))?.version === this.version;
     if (!isHeld) this.#lease.end("was deleted or replaced");
     return isHeld;
+  }
+}
+/** Repeats a put without a result under its id. Otherwise a waiter might wait for the key that it has created. */ async function putThroughOutage(put, sentAt, signal) {
+  let doubt;
+  for(let failures = 0;; failures++){
+    try {
+      return await put(doubt?.id);
+    } catch (error) {
+      if (error instanceof UnknownOutcomeError || error instanceof ResultLostError) doubt = error;
+      else if (!doubt || error instanceof ConflictError) throw error;
+      else if (!(error instanceof TranDBError && error.retryable)) throw doubt;
+    }
+    await pauseInOutage(failures, signal);
+    if (signal.aborted || !mayRepeat(sentAt)) throw doubt;
   }
 }
 function checkOptions(key, options) {

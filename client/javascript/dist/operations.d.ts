@@ -2,6 +2,7 @@
 import { type Integer, type Value } from "./arguments.js";
 import { type Entry } from "./entry.js";
 import { type Bounds, type Page, type VersionedRange } from "./range.js";
+import type { HttpResponse } from "./transport.js";
 /** A session, or its id. */
 export type SessionLike = string | {
     readonly id: string;
@@ -93,4 +94,4 @@ export interface EncodedOperations {
 }
 export declare function sessionId(session: unknown): string;
 export declare function encodeOperations(operations: Operations): EncodedOperations;
-export declare function readCommitted(response: Response, { readCount }: EncodedOperations): Promise<Committed>;
+export declare function readCommitted(response: HttpResponse, { readCount }: EncodedOperations): Committed;

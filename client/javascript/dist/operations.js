@@ -6,51 +6,51 @@ import { entryOfRow } from "./entry.js";
 import { InvalidArgumentError } from "./errors.js";
 import { pageOfRow } from "./range.js";
 import { Failure, readJson } from "./response.js";
-const unchanged = (value)=>value;
-/** The name in JSON and the check of each field. The server checks their combinations. */ const FIELDS = {
+const encodeKey = (key)=>JSON.stringify(checkKey(key));
+/** The name of each field in JSON, and the function that checks and encodes it. The server checks their combinations. */ const FIELDS = {
   op: [
     "op",
-    unchanged
+    JSON.stringify
   ],
   key: [
     "key",
-    checkKey
+    encodeKey
   ],
   prefix: [
     "prefix",
-    checkPrefix
+    (prefix)=>JSON.stringify(checkPrefix(prefix))
   ],
   start: [
     "start",
-    checkKey
+    encodeKey
   ],
   after: [
     "after",
-    checkKey
+    encodeKey
   ],
   end: [
     "end",
-    checkKey
+    encodeKey
   ],
   last: [
     "last",
-    checkKey
+    encodeKey
   ],
   version: [
     "version",
-    unchanged
+    JSON.stringify
   ],
   exists: [
     "exists",
-    unchanged
+    JSON.stringify
   ],
   reverse: [
     "reverse",
-    unchanged
+    JSON.stringify
   ],
   value: [
     "value",
-    (value)=>encodeBase64(toBytes(value))
+    (value)=>`"${encodeBase64(toBytes(value))}"`
   ],
   number: [
     "number",
@@ -78,7 +78,7 @@ const unchanged = (value)=>value;
   ],
   session: [
     "session",
-    sessionId
+    (session)=>`"${sessionId(session)}"`
   ]
 };
 const TARGET = [
@@ -122,6 +122,9 @@ export function encodeOperations(operations) {
     "writes"
   ]);
   const { checks = [], writes = [] } = operations;
+  if (!Array.isArray(checks) || !Array.isArray(operations.reads ?? []) || !Array.isArray(writes)) {
+    throw new InvalidArgumentError("checks, reads and writes must be arrays.");
+  }
   const reads = (operations.reads ?? []).map((read)=>typeof read === "string" ? {
       key: read
     } : read);
@@ -139,27 +142,26 @@ export function encodeOperations(operations) {
     home: homeOf(checks, reads, writes)
   };
 }
-/** `JSON.stringify` refuses a bigint, and a number would lose digits. */ function encodeRow(row, names) {
+function encodeRow(row, names) {
   checkFields(row, names);
-  const members = Object.entries(row).filter(([, value])=>value !== undefined).map(([field, given])=>{
-    const [name, convert] = FIELDS[field];
-    const value = convert(given);
-    return `"${name}":${typeof value === "bigint" ? value : JSON.stringify(value)}`;
-  });
-  return `{${members.join(",")}}`;
+  let members = "";
+  for (const field of Object.keys(row)){
+    const given = row[field];
+    if (given === undefined) continue;
+    const [name, encode] = FIELDS[field];
+    members += `${members && ","}"${name}":${encode(given)}`;
+  }
+  return `{${members}}`;
 }
 function homeOf(checks, reads, writes) {
-  const row = [
-    ...writes,
-    ...checks,
-    ...reads
-  ].find(({ key, session })=>key !== undefined || session !== undefined);
+  const hasKey = ({ key, session })=>key !== undefined || session !== undefined;
+  const row = writes.find(hasKey) ?? checks.find(hasKey) ?? reads.find(hasKey);
   if (row) return row.key ?? `\0session/${sessionId(row.session)}`;
   const { prefix = "" } = checks[0] ?? reads[0] ?? writes[0];
   return isKey(prefix) ? prefix : "*";
 }
-export async function readCommitted(response, { readCount }) {
-  const body = await readJson(response);
+export function readCommitted(response, { readCount }) {
+  const body = readJson(response);
   const { reads = [], results = [], deleted = [], results_omitted: resultsOmitted = false } = body;
   if (body.outcome !== "committed" || !resultsOmitted && reads.length !== readCount) {
     throw Failure.invalid("does not belong to this transaction");

@@ -33,9 +33,13 @@ export declare abstract class Reader {
     #private;
     protected constructor(sender: Sender, snapshot?: string);
     /** Returns the entry of `key`, or `null` if it has no value. */
-    get(key: string, { signal }?: CallOptions): Promise<Entry | null>;
+    get(key: string, options?: CallOptions): Promise<Entry | null>;
+    /** Returns the bytes of `key`, or `null` if it has no value. */
+    getValue(key: string, options?: CallOptions): Promise<Uint8Array | null>;
+    /** Parses the value of `key` as JSON. Returns `null` if it has no value. */
+    getJson<T = unknown>(key: string, options?: CallOptions): Promise<T | null>;
     /** Like `get`, without the value. */
-    stat(key: string, { signal }?: CallOptions): Promise<KeyInfo | null>;
+    stat(key: string, options?: CallOptions): Promise<KeyInfo | null>;
     /** Returns the entries of `keys` in their order, at one moment. A key without a value yields `null`. */
     abstract getMany(keys: Iterable<string>, options?: CallOptions): Promise<(Entry | null)[]>;
     /** Yields the keys of a range. Outside a snapshot, a key that is written meanwhile may be missing or present. */

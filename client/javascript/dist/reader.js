@@ -1,9 +1,9 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
-import { checkCount, checkFields, checkKey, keyPath } from "./arguments.js";
+import { checkCount, checkFields, checkKey, keyPath, signalOf } from "./arguments.js";
 import { Entry } from "./entry.js";
 import { onCode, UnavailableError } from "./errors.js";
 import { compareKeys, pageOfRow, RANGE_KEYS_MAX, toRange } from "./range.js";
-import { Failure, readBody, readJson, readVersion } from "./response.js";
+import { Failure, readJson, readVersion } from "./response.js";
 import { toQuery } from "./sender.js";
 const LIST_LIMIT_MAX = 1000;
 const PAGE_FIELDS = [
@@ -19,15 +19,19 @@ const PAGE_FIELDS = [
     this.#sender = sender;
     this.#snapshot = snapshot;
   }
-  /** Returns the entry of `key`, or `null` if it has no value. */ async get(key, { signal } = {}) {
-    const read = async (response)=>new Entry(key, await readBody(response), readVersion(response), readTtl(response));
-    return await this.#readKey("GET", key, signal, read);
+  /** Returns the entry of `key`, or `null` if it has no value. */ async get(key, options) {
+    const read = (response)=>new Entry(key, new Uint8Array(response.body), readVersion(response), readTtl(response));
+    return await this.#readKey("GET", key, signalOf(options), read);
   }
-  /** Like `get`, without the value. */ async stat(key, { signal } = {}) {
-    return await this.#readKey("HEAD", key, signal, async (response)=>{
-      await readBody(response);
-      const size = Number(response.headers.get("content-length") ?? NaN);
-      if (Number.isNaN(size)) throw Failure.invalid("has no Content-Length");
+  /** Returns the bytes of `key`, or `null` if it has no value. */ async getValue(key, options) {
+    return (await this.get(key, options))?.value ?? null;
+  }
+  /** Parses the value of `key` as JSON. Returns `null` if it has no value. */ async getJson(key, options) {
+    return (await this.get(key, options))?.json() ?? null;
+  }
+  /** Like `get`, without the value. */ async stat(key, options) {
+    const info = await this.#readKey("HEAD", key, signalOf(options), (response)=>{
+      const size = response.header("content-encoding") ? NaN : Number(response.header("content-length"));
       return {
         key,
         version: readVersion(response),
@@ -35,6 +39,15 @@ const PAGE_FIELDS = [
         ttl: readTtl(response)
       };
     });
+    if (!Number.isNaN(info?.size)) return info;
+    // A proxy that compresses hides the size.
+    const entry = await this.get(key, options);
+    return entry && {
+      key,
+      version: entry.version,
+      size: entry.value.length,
+      ttl: entry.ttl
+    };
   }
   /** Yields the keys of a range. Outside a snapshot, a key that is written meanwhile may be missing or present. */ keys(range = "", options = {}) {
     return iterate(options, async (page)=>{
@@ -77,9 +90,7 @@ const PAGE_FIELDS = [
     return (await this.#readRange("/count", range, options, 0)).count;
   }
   #readKey(method, key, signal, read) {
-    const path = keyPath(key) + toQuery({
-      snapshot: this.#snapshot
-    });
+    const path = keyPath(key) + (this.#snapshot ? `?snapshot=${this.#snapshot}` : "");
     return this.#sender.send({
       method,
       path,
@@ -99,8 +110,8 @@ const PAGE_FIELDS = [
       consistent,
       snapshot: this.#snapshot
     });
-    const read = async (response)=>{
-      const body = await readJson(response);
+    const read = (response)=>{
+      const body = readJson(response);
       // The pages of a listing must lead to its end.
       if (after !== undefined && body.next && compareKeys(body.next, after) * (reverse ? -1 : 1) <= 0) {
         throw Failure.invalid("has a next page that precedes it");
@@ -120,8 +131,8 @@ const PAGE_FIELDS = [
   }
 }
 function readTtl(response) {
-  const ttl = response.headers.get("ttl");
-  return ttl === null ? undefined : Number(ttl);
+  const ttl = response.header("ttl");
+  return ttl === undefined ? undefined : Number(ttl);
 }
 async function* iterate(options, readPage) {
   checkFields(options, [

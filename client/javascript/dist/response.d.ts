@@ -1,7 +1,7 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
 import { type ErrorDetails, type Problem, TranDBError } from "./errors.js";
-/** The largest response or event: all values that a transaction returns, fully escaped. */
-export declare const RESPONSE_BYTES_MAX: number;
+import type { HttpResponse } from "./transport.js";
+export declare const RECEIPT_HEADER = "trandb-receipt";
 interface FailureDetails extends ErrorDetails {
     /** Whether the request may have taken effect, or may yet. */
     readonly isOpen: boolean;
@@ -10,6 +10,7 @@ interface FailureDetails extends ErrorDetails {
     /** Whether another endpoint may do better. */
     readonly blamesEndpoint: boolean;
     readonly retryAfterMs?: number;
+    readonly receipt?: string;
 }
 /** A failed attempt. It never leaves the client. */
 export declare class Failure extends Error {
@@ -18,16 +19,15 @@ export declare class Failure extends Error {
     static unanswered(message: string, cause?: unknown): Failure;
     static ofNetwork(cause: unknown): Failure;
     static invalid(what: string, cause?: unknown): Failure;
-    static ofProblem(problem: Problem, retryAfterMs?: number): Failure;
+    static ofProblem(problem: Problem, retryAfterMs?: number, receipt?: string): Failure;
     /** Reads a response that is no success. */
-    static ofResponse(response: Response, method: string): Promise<Failure>;
+    static ofResponse({ status, header, body }: HttpResponse, method: string): Failure;
     /** Returns the error of a call that has changed nothing. */
     toError(message?: string): TranDBError;
 }
-/** Returns the next chunk of a body, or `undefined` at its end. */
-export declare function readChunk(reader: ReadableStreamDefaultReader<Uint8Array>): Promise<Uint8Array | undefined>;
-export declare function readBody(response: Response): Promise<Uint8Array>;
-export declare function readJson<T>(response: Response): Promise<T>;
+/** Reads a response of which only the success matters. */
+export declare function readNothing(): void;
+export declare function readJson<T>({ body }: HttpResponse): T;
 /** Returns the version in the `ETag`. A proxy that compresses may have weakened the tag. */
-export declare function readVersion(response: Response): string;
+export declare function readVersion(response: HttpResponse): string;
 export {};

@@ -1,9 +1,9 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
 // Interprets responses by the API's contract.
-import { concatenate, decodeUtf8 } from "./bytes.js";
+import { decodeUtf8 } from "./bytes.js";
 import { ConflictError, TranDBError, UnavailableError } from "./errors.js";
-import { describeFetchError, isConnectFailure } from "./transport.js";
-/** The largest response or event: all values that a transaction returns, fully escaped. */ export const RESPONSE_BYTES_MAX = 96 * 1024 * 1024;
+import { describeNetworkError, isConnectFailure } from "./runtime.js";
+export const RECEIPT_HEADER = "trandb-receipt";
 /** The statuses of proxies whose backend is down or overloaded. */ const TRANSIENT_STATUSES = [
   408,
   429,
@@ -33,7 +33,7 @@ import { describeFetchError, isConnectFailure } from "./transport.js";
     });
   }
   static ofNetwork(cause) {
-    return Failure.unanswered(describeFetchError(cause), cause);
+    return cause instanceof Failure ? cause : Failure.unanswered(describeNetworkError(cause), cause);
   }
   static invalid(what, cause) {
     return new Failure(`the response ${what}`, {
@@ -43,24 +43,23 @@ import { describeFetchError, isConnectFailure } from "./transport.js";
       blamesEndpoint: false
     });
   }
-  static ofProblem(problem, retryAfterMs) {
+  static ofProblem(problem, retryAfterMs, receipt) {
     // Control characters could manipulate a terminal.
     const message = `${problem.status} ${problem.code}: ${problem.detail}`.replace(/\p{Cc}/gu, " ").replace(/\.$/, "");
     return new Failure(message, {
       problem,
+      receipt,
       isOpen: problem.outcome !== "not_committed",
       isTransient: problem.retryable,
       blamesEndpoint: problem.code === "not_ready" || problem.code === "shard_unavailable",
       retryAfterMs: problem.retry_after_ms ?? retryAfterMs
     });
   }
-  /** Reads a response that is no success. */ static async ofResponse(response, method) {
-    const { status, headers } = response;
-    const retryAfterMs = Number(headers.get("retry-after")) * 1000 || undefined;
-    const body = await readBody(response);
-    if (headers.get("content-type")?.toLowerCase().startsWith("application/problem+json")) {
+  /** Reads a response that is no success. */ static ofResponse({ status, header, body }, method) {
+    const retryAfterMs = Number(header("retry-after")) * 1000 || undefined;
+    if (header("content-type")?.toLowerCase().startsWith("application/problem+json")) {
       const problem = method === "HEAD" ? problemOfHead(status) : parseProblem(body);
-      if (problem?.status === status) return Failure.ofProblem(problem, retryAfterMs);
+      if (problem?.status === status) return Failure.ofProblem(problem, retryAfterMs, header(RECEIPT_HEADER));
     }
     const isTransient = TRANSIENT_STATUSES.includes(status);
     const details = {
@@ -98,29 +97,12 @@ function problemOfHead(status) {
     retryable: status === 503
   };
 }
-/** Returns the next chunk of a body, or `undefined` at its end. */ export async function readChunk(reader) {
-  try {
-    return (await reader.read()).value;
-  } catch (error) {
-    throw Failure.ofNetwork(error);
-  }
-}
-export async function readBody(response) {
-  const chunks = [];
-  const reader = response.body?.getReader();
-  let length = 0;
-  for(let chunk; reader && (chunk = await readChunk(reader));){
-    length += chunk.length;
-    if (length > RESPONSE_BYTES_MAX) throw Failure.invalid("is too large");
-    chunks.push(chunk);
-  }
-  return concatenate(chunks);
-}
-export async function readJson(response) {
-  return JSON.parse(decodeUtf8(await readBody(response)));
+/** Reads a response of which only the success matters. */ export function readNothing() {}
+export function readJson({ body }) {
+  return JSON.parse(decodeUtf8(body));
 }
 /** Returns the version in the `ETag`. A proxy that compresses may have weakened the tag. */ export function readVersion(response) {
-  const version = /"(e[\da-f]+-[\da-f]+)"$/.exec(response.headers.get("etag") ?? "")?.[1];
-  if (version === undefined) throw Failure.invalid("has no version in its ETag");
+  const version = /"(e[\da-f]+-[\da-f]+)"$/.exec(response.header("etag") ?? "")?.[1];
+  if (version === undefined) throw Failure.invalid("has no version in its ETag, which a proxy may have changed");
   return version;
 }

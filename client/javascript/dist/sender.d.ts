@@ -1,37 +1,28 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
+import { Endpoints } from "./endpoints.js";
 import { TranDBError } from "./errors.js";
 import { Failure } from "./response.js";
 import type { Settings } from "./settings.js";
-import type { Transport } from "./transport.js";
-/** One attempt of a call. */
-export interface Attempt {
-    readonly endpoint: string;
-    /** Closes the connection. */
-    readonly controller: AbortController;
-}
+import { type Moment } from "./time.js";
+import type { HttpRequest, HttpResponse, Transport } from "./transport.js";
 /** A request that is safe to repeat. */
-export interface Call<T> extends Partial<Pick<Settings, "timeoutMs" | "attemptTimeoutMs" | "retries">> {
-    readonly method: string;
-    readonly path: string;
-    /** JSON. */
-    readonly body?: string;
-    readonly headers?: Readonly<Record<string, string>>;
+export interface Call<T> extends HttpRequest, Partial<Pick<Settings, "timeoutMs" | "attemptTimeoutMs" | "retries">> {
     readonly signal?: AbortSignal;
-    /** `high` waits for no other call. `low` marks a request that only acknowledges outcomes. */
-    readonly priority?: "high" | "low";
-    /** The wall time from which no attempt begins. The monotonic clock may stand still while the machine sleeps. */
-    readonly notAfter?: number;
+    /** The moment of the first copy of a write. It limits the retries. */
+    readonly firstSent?: Moment;
     /** Reads a successful response. */
-    readonly read: (response: Response, attempt: Attempt) => Promise<T>;
+    readonly read: (response: HttpResponse, endpoint: string) => T | Promise<T>;
 }
+type Success<T> = {
+    readonly value: T;
+    readonly response: HttpResponse;
+    readonly failure?: undefined;
+};
 /** The end of a call. */
 export type Result<T> = {
     /** Whether any failed attempt may have taken effect, or may yet. */
     readonly isOpen: boolean;
-} & ({
-    readonly value: T;
-    readonly failure?: undefined;
-} | {
+} & (Success<T> | {
     readonly failure: Failure;
     readonly message: string;
 });
@@ -40,6 +31,7 @@ export declare class Sender {
     #private;
     readonly settings: Settings;
     readonly transport: Transport;
+    readonly endpoints: Endpoints;
     constructor(settings: Settings, transport: Transport);
     /** Sends a call whose failure leaves nothing in doubt, such as a read. */
     send<T>(call: Call<T>): Promise<T>;
@@ -49,9 +41,8 @@ export declare class Sender {
     drain(): Promise<void>;
     /** Sends a call until it succeeds, fails for good, runs out of retries or time, or is cancelled. */
     exchange<T>(call: Call<T>): Promise<Result<T>>;
-    /** Returns the endpoint after `failed`. Later calls use it too, unless they have moved on already. */
-    failOver(failed: string): string;
 }
 export declare function closedError(): TranDBError;
 /** Returns a query with its `?`. It leaves out parameters that are `undefined` or `false`. */
 export declare function toQuery(parameters: Readonly<Record<string, string | number | boolean | undefined>>): string;
+export {};

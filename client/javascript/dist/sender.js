@@ -1,7 +1,10 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
 // One call: attempts at the endpoints in turn, until a response or a final failure.
+import { Endpoints } from "./endpoints.js";
 import { TranDBError, UnavailableError } from "./errors.js";
-import { Failure } from "./response.js";
+import { mayRepeat } from "./outcome_ages.js";
+import { blameProxy, needsProbe, PROBE } from "./proxy.js";
+import { Failure, readNothing } from "./response.js";
 import { Semaphore } from "./semaphore.js";
 import { backoffMs, now, onAbort, sleep, startTimer } from "./time.js";
 const RETRY_DELAY_MS_MIN = 50;
@@ -10,8 +13,9 @@ const RETRY_AFTER_MS_MAX = 5000;
 /** The endpoints of a client, and its calls in progress. */ export class Sender {
   settings;
   transport;
+  endpoints;
   #permits;
-  #endpoint;
+  /** The endpoints that have no proxy which decodes paths. */ #probed = new Set();
   #lastResponseAt = -Infinity;
   #calls = 0;
   #isClosed = false;
@@ -20,7 +24,7 @@ const RETRY_AFTER_MS_MAX = 5000;
     this.settings = settings;
     this.transport = transport;
     this.#permits = new Semaphore(settings.concurrency);
-    this.#endpoint = settings.endpoints[0];
+    this.endpoints = new Endpoints(settings.endpoints);
   }
   /** Sends a call whose failure leaves nothing in doubt, such as a read. */ send(call) {
     return this.admit(call, async ()=>{
@@ -57,28 +61,31 @@ const RETRY_AFTER_MS_MAX = 5000;
     if (this.#calls > 0) await new Promise((resolve)=>this.#onIdle = resolve);
   }
   /** Sends a call until it succeeds, fails for good, runs out of retries or time, or is cancelled. */ async exchange(call) {
-    const { signal, notAfter = Infinity } = call;
-    const { timeoutMs, attemptTimeoutMs, retries } = {
-      ...this.settings,
-      ...call
-    };
-    const deadline = now() + timeoutMs;
-    let endpoint = this.#endpoint;
-    let untried = this.settings.endpoints.length - 1;
+    const { settings, endpoints } = this;
+    const { signal, firstSent, attemptTimeoutMs = settings.attemptTimeoutMs, retries = settings.retries } = call;
+    const deadline = now() + (call.timeoutMs ?? settings.timeoutMs);
+    const tried = [];
+    let untried = settings.endpoints.length - 1;
     let isOpen = false;
     let lastProblem;
     for(let attempts = 1, retry = 0;; attempts++){
-      const outcome = await this.#attempt(call, endpoint, Math.min(attemptTimeoutMs, deadline - now()));
+      const endpoint = endpoints.choose(tried);
+      const limitMs = Math.min(attemptTimeoutMs, deadline - now());
+      const isUnprobed = needsProbe(call) && !this.#probed.has(endpoint);
+      const outcome = await (isUnprobed ? this.#probeAndAttempt(call, endpoint, limitMs) : this.#attempt(call, endpoint, limitMs));
       if (!(outcome instanceof Failure)) {
-        this.#lastResponseAt = now();
+        this.#recordResponse(endpoint);
         return {
           value: outcome.value,
+          response: outcome.response,
           isOpen
         };
       }
       const { isTransient, blamesEndpoint, problem, retryAfterMs = 0 } = outcome.details;
       isOpen ||= outcome.details.isOpen;
-      if (!isTransient) this.#lastResponseAt = now();
+      // A response that is not from TranDB ends this call, and later calls go elsewhere.
+      if (blamesEndpoint ? !signal?.aborted : !problem) endpoints.avoid(endpoint);
+      else if (!isTransient) this.#recordResponse(endpoint);
       if (problem) lastProblem = outcome;
       const message = (problem ? "" : `${endpoint}: `) + outcome.message + (lastProblem && !problem ? `; another attempt got ${lastProblem.message}` : "") + (attempts > 1 ? ` (after ${attempts} attempts)` : "");
       const failed = {
@@ -87,70 +94,81 @@ const RETRY_AFTER_MS_MAX = 5000;
         isOpen
       };
       if (!isTransient || signal?.aborted) return failed;
-      if (blamesEndpoint) endpoint = this.failOver(endpoint);
+      if (blamesEndpoint && tried.push(endpoint) === settings.endpoints.length) tried.shift();
       if (!blamesEndpoint || untried-- <= 0) {
         // Added to the jittered delay, so that clients rejected together do not return together.
         const delayMs = backoffMs(retry, RETRY_DELAY_MS_MIN, RETRY_DELAY_MS_MAX) + Math.min(retryAfterMs, RETRY_AFTER_MS_MAX);
         if (retry++ >= retries || now() + delayMs >= deadline) return failed;
         await sleep(delayMs, signal);
       }
-      if (signal?.aborted || now() >= deadline || Date.now() >= notAfter) return failed;
+      if (signal?.aborted || now() >= deadline || firstSent && !mayRepeat(firstSent)) return failed;
     }
   }
-  /** Returns the endpoint after `failed`. Later calls use it too, unless they have moved on already. */ failOver(failed) {
-    const { endpoints } = this.settings;
-    const next = endpoints[(endpoints.indexOf(failed) + 1) % endpoints.length];
-    if (this.#endpoint === failed) this.#endpoint = next;
-    return next;
+  #recordResponse(endpoint) {
+    this.#lastResponseAt = now();
+    this.endpoints.restore(endpoint);
+  }
+  async #probeAndAttempt(call, endpoint, timeoutMs) {
+    const deadline = now() + timeoutMs;
+    const probe = await this.#attempt({
+      ...PROBE,
+      signal: call.signal,
+      read: readNothing
+    }, endpoint, timeoutMs);
+    if (probe instanceof Failure) {
+      const { isTransient, code, problem } = probe.details;
+      if (isTransient || code === "proxy_changes_path") return probe;
+      if (problem?.code === "route_not_found") this.#probed.add(endpoint);
+    }
+    return await this.#attempt(call, endpoint, deadline - now());
   }
   /** Ends on time even if a custom `fetch` ignores its signal. */ #attempt(call, endpoint, timeoutMs) {
-    const controller = new AbortController();
     return new Promise((resolve)=>{
+      const pending = this.transport.send(endpoint, this.#toRequest(call));
       let detach = ()=>{};
       const end = (outcome)=>{
         cancelTimer();
         detach();
         resolve(outcome);
         // The body of a server's error was read, so its connection can be used again.
-        if (outcome instanceof Failure && !outcome.details.problem) controller.abort();
+        if (outcome instanceof Failure && (call.isStreamed || !outcome.details.problem)) pending.cancel();
       };
       const cancelTimer = startTimer(timeoutMs, ()=>{
         end(Failure.unanswered(`no response within ${Math.round(timeoutMs)} ms`));
       });
-      detach = onAbort(call.signal, ()=>end(Failure.unanswered("the call was cancelled")));
-      this.#fetch(call, {
-        endpoint,
-        controller
-      }).then((value)=>end({
-          value
-        }), (error)=>end(error instanceof Failure ? error : Failure.invalid("is not valid for this request", error)));
+      if (call.signal) detach = onAbort(call.signal, ()=>end(Failure.unanswered("the call was cancelled")));
+      interpret(call, pending.response, endpoint).then(end, (error)=>end(Failure.ofNetwork(error)));
     });
   }
-  async #fetch(call, attempt) {
-    const { method, body, priority } = call;
-    const headers = {
-      ...call.headers
-    };
+  #toRequest({ method, path, body, priority, isStreamed, headers: given }) {
+    const headers = given ? {
+      ...given
+    } : {};
     if (method === "POST") headers["content-type"] = "application/json";
     if (this.settings.authorization) headers.authorization = this.settings.authorization;
-    const { signal } = attempt.controller;
-    const init = {
+    return {
       method,
-      headers,
+      path,
       body,
-      signal,
       priority,
-      cache: "no-store",
-      redirect: "manual"
+      isStreamed,
+      headers
     };
-    let response;
-    try {
-      response = await this.transport.fetch(attempt.endpoint + call.path, init);
-    } catch (error) {
-      throw Failure.ofNetwork(error);
-    }
-    if (!response.ok) throw await Failure.ofResponse(response, method);
-    return call.read(response, attempt);
+  }
+}
+/** Rejects only if no response arrives. */ async function interpret(call, pending, endpoint) {
+  const response = await pending;
+  if (response.status < 200 || response.status > 299) {
+    const failure = Failure.ofResponse(response, call.method);
+    return blameProxy(call, failure) ?? failure;
+  }
+  try {
+    return {
+      value: await call.read(response, endpoint),
+      response
+    };
+  } catch (error) {
+    return error instanceof Failure ? error : Failure.invalid("is not valid for this request", error);
   }
 }
 export function closedError() {

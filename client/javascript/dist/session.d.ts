@@ -23,12 +23,12 @@ export declare class Session {
     /** Aborts with a `LeaseEndedError` once the session has ended, or may have. Its renewals then stop. */
     get signal(): AbortSignal;
     /** Begins the time to live again. Returns `false` if the session has ended. */
-    renew({ signal }?: CallOptions): Promise<boolean>;
+    renew(options?: CallOptions): Promise<boolean>;
     /**
      * Ends the session, and returns once its keys are deleted. Repeating it is harmless. After an error the session
      * may have ended, and does so with its time to live at the latest.
      */
-    close({ signal }?: CallOptions): Promise<void>;
+    close(options?: CallOptions): Promise<void>;
     [Symbol.asyncDispose](): Promise<void>;
 }
 export declare function openSession(context: Context, options: SessionOptions): Promise<Session>;

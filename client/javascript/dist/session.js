@@ -1,10 +1,10 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
 var _computedKey;
-import { checkFields, checkHandle, toTtl } from "./arguments.js";
+import { checkFields, checkHandle, signalOf, toTtl } from "./arguments.js";
 import { TranDBError, UnknownOutcomeError } from "./errors.js";
 import { Lease } from "./lease.js";
-import { readBody, readJson } from "./response.js";
-import { now, onAbort } from "./time.js";
+import { readJson, readNothing } from "./response.js";
+import { moment, onAbort } from "./time.js";
 const leases = new WeakMap();
 /** Returns the lease of a session, which is no part of its interface. */ export function leaseOf(session) {
   return leases.get(session);
@@ -25,17 +25,18 @@ _computedKey = Symbol.asyncDispose;
   /** Aborts with a `LeaseEndedError` once the session has ended, or may have. Its renewals then stop. */ get signal() {
     return this.#lease.signal;
   }
-  /** Begins the time to live again. Returns `false` if the session has ended. */ async renew({ signal } = {}) {
+  /** Begins the time to live again. Returns `false` if the session has ended. */ async renew(options) {
+    const signal = signalOf(options);
     const { sender } = this.#context;
-    const options = this.#lease.renewalOptions(sender.settings);
-    const sentAt = now();
+    const limits = this.#lease.renewalOptions(sender.settings);
+    const sentAt = moment();
     try {
       await sender.send({
-        ...options,
+        ...limits,
         method: "POST",
         path: `/sessions/${this.id}/renew`,
         signal,
-        read: readBody
+        read: readNothing
       });
     } catch (error) {
       if (!(error instanceof TranDBError && error.reason === "session_ended")) throw error;
@@ -49,7 +50,8 @@ _computedKey = Symbol.asyncDispose;
    * Ends the session, and returns once its keys are deleted. Repeating it is harmless. After an error the session
    * may have ended, and does so with its time to live at the latest.
    */
-  async close({ signal } = {}) {
+  async close(options) {
+    const signal = signalOf(options);
     this.#lease.end("was closed");
     const { sender } = this.#context;
     await sender.admit({
@@ -59,7 +61,7 @@ _computedKey = Symbol.asyncDispose;
         method: "DELETE",
         path: `/sessions/${this.id}`,
         signal,
-        read: readBody
+        read: readNothing
       });
       if (!result.failure) return;
       if (!result.isOpen && !sender.transport.mayResend) signal?.throwIfAborted();
@@ -82,7 +84,7 @@ export async function openSession(context, options) {
   const body = JSON.stringify({
     ttl: toTtl(ttl)
   });
-  const sentAt = now();
+  const sentAt = moment();
   // A session whose response was lost has no keys, and expires.
   const read = readJson;
   const opened = await context.sender.send({
@@ -102,7 +104,7 @@ export async function openSession(context, options) {
     const cleanup = ()=>session.close();
     context.cleanups.add(cleanup);
     onAbort(lease.signal, ()=>context.cleanups.delete(cleanup));
-    void lease.keepAlive((signal)=>session.renew({
+    lease.keepAlive((signal)=>session.renew({
         signal
       }));
   }

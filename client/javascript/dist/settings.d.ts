@@ -24,18 +24,18 @@ export interface ClientOptions {
     readonly retries?: number;
     /** The most calls in progress: 64 by default. Further calls wait, and their timeout begins with their turn. */
     readonly concurrency?: number;
-    /** Replaces the global `fetch`. */
+    /** Sends all requests, in place of `node:http` or the global `fetch`. */
     readonly fetch?: Fetch;
     /**
      * Whether `fetch` or a proxy may send a POST twice and report only the second response. The client then
      * acknowledges outcomes 30 seconds late, and aborts a write before it reports it as failed. The default is `false`
-     * for the `fetch` of Node and Deno, and `true` for any other.
+     * in Node and Deno, and `true` elsewhere or with a custom `fetch`.
      */
     readonly mayResend?: boolean;
 }
 /** The checked settings, apart from those of the transport. */
 export interface Settings {
-    /** Origins, such as `http://127.0.0.1:8080`. Never empty. */
+    /** URLs without a last slash, such as `http://127.0.0.1:8080`. Never empty. */
     readonly endpoints: readonly string[];
     readonly authorization: string | undefined;
     readonly timeoutMs: number;

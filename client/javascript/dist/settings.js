@@ -20,7 +20,7 @@ export function toSettings(endpoints, options) {
   const timeoutMs = checkCount("timeoutMs", options.timeoutMs ?? 10_000, 1, TIMEOUT_MS_MAX);
   return {
     endpoints: [
-      ...new Set(list.map((endpoint)=>toOrigin(String(endpoint).trim(), options.tls !== undefined)))
+      ...new Set(list.map((endpoint)=>toBaseUrl(String(endpoint).trim(), options.tls !== undefined)))
     ],
     authorization: options.token === undefined ? undefined : toAuthorization(options.token),
     timeoutMs,
@@ -29,7 +29,7 @@ export function toSettings(endpoints, options) {
     concurrency: checkCount("concurrency", options.concurrency ?? 64, 1)
   };
 }
-function toOrigin(endpoint, hasTls) {
+function toBaseUrl(endpoint, hasTls) {
   // The message must not repeat a password.
   if (endpoint.includes("@")) throw new InvalidArgumentError("An endpoint has no user or password. Pass a token.");
   const invalid = (why)=>new InvalidArgumentError(`${JSON.stringify(endpoint)} is not an endpoint: ${why}.`);
@@ -43,8 +43,9 @@ function toOrigin(endpoint, hasTls) {
   }
   if (url.protocol !== "http:" && url.protocol !== "https:") throw invalid("its scheme is neither http nor https");
   if (hasTls && url.protocol === "http:") throw invalid("the option tls needs https");
-  if (url.href !== `${url.origin}/`) throw invalid("nothing may follow host and port");
-  return url.origin;
+  if (url.href !== url.origin + url.pathname) throw invalid("it has a query or a fragment");
+  if (!url.pathname.endsWith("/")) throw invalid("the path of a gateway must end with a slash");
+  return url.href.slice(0, -1);
 }
 function toAuthorization(token) {
   if (typeof token === "string" && /^[!-~]+$/.test(token.trim())) return `Bearer ${token.trim()}`;

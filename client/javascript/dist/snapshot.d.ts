@@ -3,7 +3,7 @@ import { type CallOptions } from "./arguments.js";
 import type { Context } from "./context.js";
 import { type Entry } from "./entry.js";
 import { Reader } from "./reader.js";
-import type { Watch, WatchOptions } from "./watch.js";
+import { Watch, type WatchOptions } from "./watch.js";
 /** The options of a new snapshot. */
 export interface SnapshotOptions extends CallOptions {
     /** The seconds until it ends: 60 by default, at most a day. */
@@ -23,11 +23,11 @@ export declare class Snapshot extends Reader {
     /** Use `client.snapshot`. */
     constructor(context: Context, id: string, prefix?: string, cursor?: string);
     /** Returns the entries of any number of keys, in their order. A key without a value yields `null`. */
-    getMany(keys: Iterable<string>, { signal }?: CallOptions): Promise<(Entry | null)[]>;
+    getMany(keys: Iterable<string>, options?: CallOptions): Promise<(Entry | null)[]>;
     /** Watches the snapshot's prefix from exactly its moment. */
     watch(options?: Omit<WatchOptions, "after" | "initial">): Promise<Watch>;
     /** Ends the snapshot for all its readers, and frees its old values. Repeating it is harmless. */
-    close({ signal }?: CallOptions): Promise<void>;
+    close(options?: CallOptions): Promise<void>;
     [Symbol.asyncDispose](): Promise<void>;
 }
 export declare function openSnapshot(context: Context, prefix: string, options: SnapshotOptions): Promise<Snapshot>;

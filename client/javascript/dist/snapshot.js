@@ -1,10 +1,11 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
 var _computedKey;
-import { checkFields, checkHandle, checkPrefix, toKeys, toTtl } from "./arguments.js";
+import { checkFields, checkHandle, checkPrefix, signalOf, toKeys, toTtl } from "./arguments.js";
 import { entryOfRow } from "./entry.js";
 import { InvalidArgumentError } from "./errors.js";
 import { Reader } from "./reader.js";
-import { Failure, readBody, readJson } from "./response.js";
+import { Failure, readJson, readNothing } from "./response.js";
+import { Watch } from "./watch.js";
 /** The longest path and query of a read. Many proxies refuse more than 8 KiB. */ const TARGET_BYTES_MAX = 7 * 1024;
 const KEYS_MAX = 1024;
 _computedKey = Symbol.asyncDispose;
@@ -25,7 +26,8 @@ export class Snapshot extends Reader {
     this.#context = context;
     this.#prefix = prefix;
   }
-  /** Returns the entries of any number of keys, in their order. A key without a value yields `null`. */ async getMany(keys, { signal } = {}) {
+  /** Returns the entries of any number of keys, in their order. A key without a value yields `null`. */ async getMany(keys, options) {
+    const signal = signalOf(options);
     const all = toKeys(keys);
     const distinct = [
       ...new Set(all)
@@ -40,8 +42,8 @@ export class Snapshot extends Reader {
         path += parameter;
         batch.push(key);
       }
-      const read = async (response)=>{
-        const { values } = await readJson(response);
+      const read = (response)=>{
+        const { values } = readJson(response);
         if (batch.some((key, index)=>values[index].key !== key)) throw Failure.invalid("has other keys");
         return values.map(entryOfRow);
       };
@@ -56,20 +58,27 @@ export class Snapshot extends Reader {
     return all.map((key)=>found.get(key) ?? null);
   }
   /** Watches the snapshot's prefix from exactly its moment. */ async watch(options = {}) {
+    checkFields(options, [
+      "onOutage",
+      "signal"
+    ]);
     if (this.cursor === undefined) {
       throw new InvalidArgumentError("A snapshot's id lacks its moment. Watch after the cursor that its opener has.");
     }
-    return await this.#context.client.watch(this.#prefix, {
+    return await Watch.open(this.#context, {
+      prefix: this.#prefix
+    }, {
       ...options,
       after: this.cursor
     });
   }
-  /** Ends the snapshot for all its readers, and frees its old values. Repeating it is harmless. */ async close({ signal } = {}) {
+  /** Ends the snapshot for all its readers, and frees its old values. Repeating it is harmless. */ async close(options) {
+    const signal = signalOf(options);
     await this.#context.sender.send({
       method: "DELETE",
       path: `/snapshots/${this.id}`,
       signal,
-      read: readBody
+      read: readNothing
     });
   }
   [_computedKey]() {

@@ -38,7 +38,7 @@ export declare class TestServer {
      */
     inject(...faults: string[]): void;
     /** Removes all keys and injected faults. With `reload` it writes the keys of `load` again. */
-    reset({ reload }?: {
+    reset(options?: {
         readonly reload?: boolean;
     }): Promise<void>;
     /** Closes the clients, and ends the server. It throws if an injected fault has not happened. */

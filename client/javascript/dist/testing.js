@@ -19,7 +19,7 @@ import { createInterface } from "node:readline";
 import { checkFields } from "./arguments.js";
 import { Client } from "./client.js";
 import { Failure } from "./response.js";
-import { createTransport } from "./transport.js";
+import { createTransport, WRAP_TRANSPORT } from "./transport_choice.js";
 const START_TIMEOUT_MS = 60_000;
 const LOG_LINES_MAX = 20;
 const running = new Set();
@@ -118,18 +118,17 @@ _computedKey = Symbol.asyncDispose;
     this.client = this.connect();
   }
   /** Returns another client, such as a rival. It has the options of `client` too, and closes with the server. */ connect(overrides = {}) {
+    const wrap = (inner)=>({
+        ...inner,
+        send: (_, request)=>this.#withFault(inner, request)
+      });
     const options = {
       ...this.#options,
-      ...overrides
+      ...overrides,
+      [WRAP_TRANSPORT]: wrap
     };
-    const { fetch, mayResend, close } = createTransport(options);
-    const client = new Client(this.url, {
-      ...options,
-      tls: undefined,
-      mayResend,
-      fetch: (url, init)=>this.#withFault(init, (init)=>fetch(url, init))
-    });
-    this.#cleanups.push(()=>client.close().then(close));
+    const client = new Client(this.url, options);
+    this.#cleanups.push(()=>client.close());
     return client;
   }
   /**
@@ -139,7 +138,10 @@ _computedKey = Symbol.asyncDispose;
   inject(...faults) {
     this.#faults.push(...faults);
   }
-  /** Removes all keys and injected faults. With `reload` it writes the keys of `load` again. */ async reset({ reload = false } = {}) {
+  /** Removes all keys and injected faults. With `reload` it writes the keys of `load` again. */ async reset(options = {}) {
+    const { reload = false } = checkFields(options, [
+      "reload"
+    ]);
     this.#faults.length = 0;
     const { token } = this.#options;
     const headers = {
@@ -148,13 +150,17 @@ _computedKey = Symbol.asyncDispose;
         authorization: `Bearer ${token.trim()}`
       }
     };
-    const { fetch, close } = createTransport(this.#options);
+    const { send, close } = createTransport([
+      this.url
+    ], this.#options);
     try {
-      const response = await fetch(`${this.url}/testing/reset?reload=${reload}`, {
+      const request = {
         method: "POST",
+        path: `/testing/reset?reload=${reload}`,
         headers
-      });
-      if (!response.ok) throw (await Failure.ofResponse(response, "POST")).toError();
+      };
+      const response = await send(this.url, request).response;
+      if (response.status !== 204) throw Failure.ofResponse(response, "POST").toError();
     } finally{
       close();
     }
@@ -168,20 +174,27 @@ _computedKey = Symbol.asyncDispose;
   [_computedKey]() {
     return this.stop();
   }
-  async #withFault(init, send) {
+  #withFault({ send }, request) {
     // Acknowledgements and renewals have a priority. They come at any time, so they must not take a fault.
-    const fault = init.priority === undefined ? this.#faults.shift() : undefined;
-    if (fault === undefined) return await send(init);
-    const response = await send({
-      ...init,
+    const fault = request.priority === undefined ? this.#faults.shift() : undefined;
+    if (fault === undefined) return send(this.url, request);
+    let pending = send(this.url, {
+      ...request,
       headers: {
-        ...init.headers,
+        ...request.headers,
         "trandb-test": fault
       }
     });
-    if (response.status !== 400 || response.headers.has("trandb-test")) return response;
-    this.#lastRefusal = (await Failure.ofResponse(response, init.method ?? "GET")).message;
-    this.#faults.unshift(fault);
-    return await send(init);
+    const response = pending.response.then((response)=>{
+      if (response.status !== 400 || response.header("trandb-test") !== undefined) return response;
+      this.#lastRefusal = Failure.ofResponse(response, request.method).message;
+      this.#faults.unshift(fault);
+      pending = send(this.url, request);
+      return pending.response;
+    });
+    return {
+      response,
+      cancel: ()=>pending.cancel()
+    };
   }
 }

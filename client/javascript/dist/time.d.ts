@@ -1,6 +1,16 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
 /** Returns the monotonic time in milliseconds. */
 export declare function now(): number;
+/** A reading of both clocks. The monotonic one stands still during a suspend, and the wall clock can be set back. */
+export interface Moment {
+    readonly monotonicMs: number;
+    readonly wallMs: number;
+}
+export declare function moment(): Moment;
+/** Returns the time that may have passed since a moment. It counts a suspend of the machine. */
+export declare function ageMs({ monotonicMs, wallMs }: Moment): number;
+/** Waits until all code has run that waits only for settled promises. */
+export declare function nextTask(): Promise<void>;
 /** Starts a timer, and returns the function that cancels it. A background timer does not keep the process alive. */
 export declare function startTimer(delayMs: number, callback: () => void, isBackground?: boolean): () => void;
 /**

@@ -4,6 +4,26 @@
 /** Returns the monotonic time in milliseconds. */ export function now() {
   return performance.now();
 }
+export function moment() {
+  return {
+    monotonicMs: now(),
+    wallMs: Date.now()
+  };
+}
+/** Returns the time that may have passed since a moment. It counts a suspend of the machine. */ export function ageMs({ monotonicMs, wallMs }) {
+  return Math.max(now() - monotonicMs, Date.now() - wallMs);
+}
+/** Taken early, since the fake timers of a caller's test would never call it. */ const setImmediate = globalThis.setImmediate;
+/** Waits until all code has run that waits only for settled promises. */ export function nextTask() {
+  return new Promise((resolve)=>{
+    if (typeof setImmediate === "function") return void setImmediate(resolve);
+    if (typeof MessageChannel !== "function") return void setTimeout(resolve);
+    // A hidden page delays its timers, but not its messages.
+    const { port1, port2 } = new MessageChannel();
+    port1.onmessage = ()=>resolve(port1.close());
+    port2.postMessage(null);
+  });
+}
 /** Starts a timer, and returns the function that cancels it. A background timer does not keep the process alive. */ export function startTimer(delayMs, callback, isBackground = false) {
   const timer = setTimeout(callback, Math.min(Math.max(delayMs, 0), TIMER_MS_MAX));
   if (isBackground) {

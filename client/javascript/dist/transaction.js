@@ -1,63 +1,75 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
 // Optimistic transactions. The client remembers the version of each read and buffers the writes. One request commits
 // them, if everything that was read is unchanged.
-import { checkCount, checkFields, checkKey, toBytes, toInteger, toKeys, toTtl } from "./arguments.js";
+import { checkCount, checkFields, checkHasRun, checkKey, checkNoMore, toInteger, toKeys, toOwnBytes, toTtl } from "./arguments.js";
 import { ignoreLostResult } from "./committer.js";
 import { ConflictError, InvalidArgumentError, TranDBError, UnmetConditionError } from "./errors.js";
+import { toJson } from "./json.js";
 import { sessionId } from "./operations.js";
 import { toDeletedRange, toRange } from "./range.js";
-import { backoffMs, now, sleep } from "./time.js";
+import { backoffMs, childController, nextTask, now, sleep } from "./time.js";
+import { checkReads, commitState } from "./transaction_commit.js";
 import { TransactionState } from "./transaction_state.js";
 const RERUN_DELAY_MS_MIN = 5;
 const RERUN_DELAY_MS_MAX = 250;
 /**
  * One run of a transaction. Nothing is locked meanwhile, and an abandoned one leaves nothing behind.
  *
- * A read returns the transaction's own write, or else its earlier read, or else the current value. Writes and
- * conditions are only buffered, so they need no `await`. A put or a delete replaces an earlier write of its key,
- * additions add up, and any other second write of a key is an error.
+ * It behaves like sequential code: each read, write and condition sees the writes before it. Writes and conditions
+ * are only buffered, so they need no `await`. Every read needs one.
  *
- * The server tests the conditions (`require…`) at the commit, before the writes. They read nothing, so concurrent
- * writes cause no conflict while they hold. Otherwise the commit throws an `UnmetConditionError`.
+ * The conditions (`require…`) are tested at the commit, which throws an `UnmetConditionError` if one fails. Concurrent
+ * writes cause no conflict while they hold, unless the commit has to read the key to combine its steps.
  */
 export class Transaction {
   #client;
   #options;
-  #conditions = [];
-  /** The required version of each lock. */ #locks = new Map();
   #stateUntilEnd = new TransactionState();
-  /** Use `client.transaction` or `client.begin`. */ constructor(client, { signal }){
+  #pendingReads = 0;
+  #wasUsedAfterEnd = false;
+  /** The commit, while it is under way. */ #committing;
+  /** Use `client.transaction` or `client.begin`. */ constructor(client, signal){
     this.#client = client;
     this.#options = {
       signal
     };
   }
-  /** Use `client.transaction`. */ static async run(client, work, options) {
+  /** Use `client.transaction`. */ static async run(client, work, options, defaultTimeoutMs) {
     checkFields(options, [
       "retries",
       "timeoutMs",
       "signal"
     ]);
     const retries = checkCount("retries", options.retries ?? 50, 0);
-    const deadline = now() + checkCount("timeoutMs", options.timeoutMs, 0);
+    const deadline = now() + checkCount("timeoutMs", options.timeoutMs ?? defaultTimeoutMs, 0);
     for(let retry = 0;; retry++){
       options.signal?.throwIfAborted();
-      const result = await new Transaction(client, options).#runOnce(work);
+      const result = await new Transaction(client, options.signal).#runOnce(work);
       if (!(result instanceof ConflictError)) return result.value;
       const delayMs = backoffMs(retry, RERUN_DELAY_MS_MIN, RERUN_DELAY_MS_MAX);
       if (retry >= retries || now() + delayMs >= deadline) throw result;
       await sleep(delayMs, options.signal);
     }
   }
-  /** Returns the key with its value, or `null` if it has none. */ async get(key) {
-    return (await this.getMany([
-      key
-    ]))[0];
+  /** Returns the key with its value, or `null` if it has none. */ async get(key, ...rest) {
+    checkNoMore(rest);
+    const known = this.#state.lookUp(checkKey(key));
+    if (known !== undefined) return known;
+    const entry = await this.#track(this.#client.get(key, this.#options));
+    this.#state.recordRead(key, entry);
+    return this.#state.lookUp(key) ?? null;
   }
-  /** Like `get` for each key. The keys that were not read before come from one moment. */ async getMany(keys) {
+  /** Returns the bytes of `key`, or `null` if it has no value. */ async getValue(key, ...rest) {
+    return (await this.get(key, ...rest))?.value ?? null;
+  }
+  /** Parses the value of `key` as JSON. Returns `null` if it has no value. */ async getJson(key, ...rest) {
+    return (await this.get(key, ...rest))?.json() ?? null;
+  }
+  /** Like `get` for each key. The keys that were not read before come from one moment. */ async getMany(keys, ...rest) {
+    checkNoMore(rest);
     const all = toKeys(keys);
     const unknown = all.filter((key)=>this.#state.lookUp(key) === undefined);
-    const entries = await this.#client.getMany(unknown, this.#options);
+    const entries = await this.#track(this.#client.getMany(unknown, this.#options));
     unknown.forEach((key, index)=>this.#state.recordRead(key, entries[index]));
     return all.map((key)=>this.#state.lookUp(key) ?? null);
   }
@@ -84,11 +96,11 @@ export class Transaction {
         reverse,
         limit: count === Infinity ? undefined : pageLimit
       };
-      const [page] = (await this.#client.commit({
+      const [page] = (await this.#track(this.#client.commit({
         reads: [
           read
         ]
-      }, this.#options)).pages;
+      }, this.#options))).pages;
       const visible = this.#state.recordPage(page);
       found = found.concat(reverse ? visible.reverse() : visible);
       if (page.next === null) break;
@@ -96,157 +108,127 @@ export class Transaction {
     }
     return found.slice(0, count);
   }
-  /** Sets the value of `key`. */ put(key, value, options = {}) {
-    this.#state.buffer({
+  /** Sets the value of `key`. */ put(key, value, options) {
+    this.#addStep(key, {
       op: "put",
-      key: checkKey(key),
-      value: toBytes(value).slice(),
+      value: toOwnBytes(value),
       ...toLifetime(options)
     });
   }
-  /** Deletes `key`, which need not have a value. */ delete(key) {
-    this.#state.buffer({
-      op: "delete",
-      key: checkKey(key)
+  /** Like `client.putJson`. */ putJson(key, value, options) {
+    this.put(key, toJson(value), options);
+  }
+  /** Deletes `key`, which need not have a value. */ delete(key, ...rest) {
+    checkNoMore(rest);
+    this.#addStep(key, {
+      op: "delete"
     });
   }
-  /** Deletes the keys that a range has at the commit, up to 10,000. Only a put can write one of them afterwards. */ deleteRange(range, { all } = {}) {
-    this.#state.deleteRange(toDeletedRange(range, all));
+  /** Deletes the keys that a range has at the commit, up to 10,000. */ deleteRange(range, options = {}) {
+    this.#state.deleteRange(toDeletedRange(range, checkFields(options, [
+      "all"
+    ]).all));
   }
-  /** Like `client.add`. It reads nothing, so it causes no conflict. */ add(key, amount = 1, options = {}) {
-    checkFields(options, [
-      "ttl"
-    ]);
-    this.#state.buffer({
+  /** Like `client.add`. It reads nothing, so it causes no conflict. */ add(key, amount = 1, options) {
+    this.#addStep(key, {
       op: "add",
-      key: checkKey(key),
       number: toInteger(amount),
       ...toLifetime(options)
     });
   }
-  /** Like `client.max`. */ max(key, least, options = {}) {
-    this.#state.buffer({
+  /** Like `client.max`. */ max(key, least, options) {
+    this.#addStep(key, {
       op: "max",
-      key: checkKey(key),
       number: toInteger(least),
       ...toLifetime(options)
     });
   }
-  /** Like `client.append`. */ append(key, suffix, options = {}) {
-    this.#state.buffer({
+  /** Like `client.append`. */ append(key, suffix, options) {
+    this.#addStep(key, {
       op: "append",
-      key: checkKey(key),
-      value: toBytes(suffix).slice(),
+      value: toOwnBytes(suffix),
       ...toLifetime(options)
     });
   }
-  /** Lets `key` expire `ttl` seconds after the commit. That fails with `key_not_found` if it has no value. */ setTtl(key, ttl) {
-    this.#state.buffer({
+  /** Lets `key` expire `ttl` seconds after the commit. That fails with `key_not_found` if it has no value. */ setTtl(key, ttl, ...rest) {
+    checkNoMore(rest);
+    this.#addStep(key, {
       op: "ttl",
-      key: checkKey(key),
       ttl: toTtl(ttl)
     });
   }
-  /** Like `setTtl`, but removes the expiry. */ persist(key) {
-    this.#state.buffer({
-      op: "persist",
-      key: checkKey(key)
+  /** Like `setTtl`, but removes the expiry. */ persist(key, ...rest) {
+    checkNoMore(rest);
+    this.#addStep(key, {
+      op: "persist"
     });
   }
-  /** Commits only if `key` has a value. */ requireExists(key) {
-    this.#require({
-      key: checkKey(key),
+  /** Commits only if `key` has a value. */ requireExists(key, ...rest) {
+    checkNoMore(rest);
+    this.#require(key, {
       exists: true
     });
   }
-  /** Commits only if `key` has no value. */ requireAbsent(key) {
-    this.#require({
-      key: checkKey(key),
+  /** Commits only if `key` has no value. */ requireAbsent(key, ...rest) {
+    checkNoMore(rest);
+    this.#require(key, {
       exists: false
     });
   }
-  /** Commits only if `key` has exactly this value. */ requireEquals(key, value) {
-    this.#require({
-      key: checkKey(key),
-      value: toBytes(value).slice()
+  /** Commits only if `key` has exactly this value. */ requireEquals(key, value, ...rest) {
+    checkNoMore(rest);
+    this.#require(key, {
+      value: toOwnBytes(value)
     });
   }
-  /** Commits only if `key` has an integer of at least `least`. A key without a value counts as 0. */ requireAtLeast(key, least) {
-    this.#require({
-      key: checkKey(key),
+  /** Commits only if `key` has an integer of at least `least`. A key without a value counts as 0. */ requireAtLeast(key, least, ...rest) {
+    checkNoMore(rest);
+    this.#require(key, {
       atLeast: toInteger(least)
     });
   }
-  /** Commits only if `key` has an integer of at most `most`. A key without a value counts as 0. */ requireAtMost(key, most) {
-    this.#require({
-      key: checkKey(key),
+  /** Commits only if `key` has an integer of at most `most`. A key without a value counts as 0. */ requireAtMost(key, most, ...rest) {
+    checkNoMore(rest);
+    this.#require(key, {
       atMost: toInteger(most)
     });
   }
-  /** Commits only if the range has no key. */ requireEmpty(range) {
-    this.#require({
-      ...toRange(range),
-      version: null
-    });
+  /** Commits only if the range has no key. */ requireEmpty(range, ...rest) {
+    checkNoMore(rest);
+    this.#state.requireCountAtMost(toRange(range), 0n);
   }
-  /** Commits only if the range has at most `most` keys. To add a key within a limit of 3, require at most 2. */ requireCountAtMost(range, most) {
-    this.#require({
-      ...toRange(range),
-      countAtMost: toInteger(most)
-    });
+  /** Commits only if the range has at most `most` keys, with the transaction's writes so far. */ requireCountAtMost(range, most, ...rest) {
+    checkNoMore(rest);
+    this.#state.requireCountAtMost(toRange(range), toInteger(most));
   }
-  /** Commits only while the session is alive. */ requireSession(session) {
-    this.#require({
-      session: sessionId(session)
-    });
+  /** Commits only while the session is alive. */ requireSession(session, ...rest) {
+    checkNoMore(rest);
+    this.#state.requireSession(sessionId(session));
   }
-  /** Commits only while the lock or the leadership is held. */ requireLock({ key, version }) {
-    if (this.#locks.get(checkKey(key)) === version && version !== undefined) return;
-    this.#require({
-      key,
+  /** Commits only while the lock or the leadership is held. */ requireLock({ key, version }, ...rest) {
+    checkNoMore(rest);
+    if (typeof version !== "string") {
+      throw new InvalidArgumentError("Expected a lock. Await the call that acquires it.");
+    }
+    this.#require(key, {
       version
     });
-    this.#locks.set(key, version);
   }
-  /** Commits a transaction of `client.begin`. It throws a `ConflictError` if anything that it read has changed. */ async commit() {
-    const { readChecks, writes } = this.#state;
-    this.rollback();
-    // A key has at most one check of its version. The check of a lock covers a read that agrees with it.
-    const reads = readChecks.filter((check)=>{
-      if (!("key" in check && "version" in check && this.#locks.has(check.key))) return true;
-      if (this.#locks.get(check.key) === check.version) return false;
-      const message = `The transaction has read another holder of the lock ${JSON.stringify(check.key)}.`;
-      throw new UnmetConditionError(message, {
-        code: "conflict"
-      });
-    });
-    if (writes.length + this.#conditions.length === 0 && reads.length <= 1) {
-      const empty = {
-        entries: [],
-        pages: [],
-        deleted: [],
-        resultsOmitted: false
-      };
-      return {
-        id: undefined,
-        versions: new Map(),
-        results: new Map(),
-        ...empty
-      };
-    }
+  /** Commits a transaction of `client.begin`. It throws a `ConflictError` if anything that it read has changed. */ async commit(options = {}) {
+    const { id, signal } = checkFields(options, [
+      "id",
+      "signal"
+    ]);
+    const state = this.#state;
+    const both = signal && childController(signal, this.#options.signal);
     try {
-      return await this.#client.commit({
-        checks: [
-          ...reads,
-          ...this.#conditions
-        ],
-        writes
-      }, this.#options);
-    } catch (error) {
-      if (!(error instanceof ConflictError) || !await this.#failedByConditions(error.failed, reads)) throw error;
-      throw new UnmetConditionError(error.message, {
-        problem: error.problem
-      });
+      return await (this.#committing = this.#commit(state, {
+        id,
+        signal: both?.signal ?? this.#options.signal
+      }));
+    } finally{
+      this.#committing = undefined;
+      both?.abort();
     }
   }
   /** Ends the transaction without writing. */ rollback() {
@@ -254,31 +236,53 @@ export class Transaction {
   }
   get #state() {
     if (this.#stateUntilEnd) return this.#stateUntilEnd;
+    this.#wasUsedAfterEnd = true;
     throw new InvalidArgumentError("The transaction has ended. Await each of its reads, and commit it at most once.");
   }
-  #require(condition) {
-    void this.#state;
-    this.#conditions.push(condition);
+  #addStep(key, step) {
+    this.#state.addStep(checkKey(key), step);
+  }
+  #require(key, condition) {
+    this.#addStep(key, {
+      op: "require",
+      condition
+    });
+  }
+  async #track(read) {
+    this.#pendingReads++;
+    try {
+      return await read;
+    } finally{
+      this.#pendingReads--;
+    }
+  }
+  async #commit(state, options) {
+    this.rollback();
+    const isReading = this.#pendingReads > 0;
+    // A read that needs no request has ended already, but the code behind it may have yet to run.
+    if (!isReading) await nextTask();
+    if (isReading || this.#wasUsedAfterEnd) {
+      throw new InvalidArgumentError("The transaction still has work under way. Nothing was written: await each read.");
+    }
+    return await commitState(this.#client, state, options);
   }
   /** Runs `work` and commits. Returns the conflict if the run has lost a race. */ async #runOnce(work) {
     let value;
     try {
-      value = await work(this);
+      value = checkHasRun(await work(this));
     } catch (error) {
       const reads = this.#stateUntilEnd?.readChecks ?? [];
       this.rollback();
       // Reads of different moments may show a state that never was, and so cause the exception.
       const isOfDatabase = error instanceof TranDBError && error.code !== "not_an_integer";
-      const stale = reads.length > 1 && !isOfDatabase && await this.#check(reads);
+      const stale = reads.length > 1 && !isOfDatabase && await checkReads(this.#client, reads, this.#options);
       if (stale instanceof ConflictError) return stale;
       throw error;
     }
-    // `work` has ended the transaction itself.
-    if (!this.#stateUntilEnd) return {
-      value
-    };
     try {
-      await this.commit().catch(ignoreLostResult);
+      // `work` may have ended the transaction itself.
+      const state = this.#stateUntilEnd;
+      await (state ? this.#commit(state, this.#options) : this.#committing)?.catch(ignoreLostResult);
       return {
         value
       };
@@ -287,24 +291,14 @@ export class Transaction {
       throw error;
     }
   }
-  async #failedByConditions(failed, reads) {
-    const isCondition = ({ at, key, session })=>session !== undefined || (at === undefined ? this.#locks.has(key ?? "") : Number(/^checks\[(\d+)\]$/.exec(at)?.[1]) >= reads.length);
-    if (failed.length === 0 || !failed.every(isCondition)) return false;
-    // The server may have stopped at the condition, which may derive from a stale read.
-    return reads.length === 0 || await this.#check(reads) === undefined;
-  }
-  /** Returns the error of a transaction that has only these checks. */ #check(checks) {
-    return this.#client.commit({
-      checks
-    }, this.#options).then(()=>undefined, (error)=>error);
-  }
 }
 function toLifetime(options) {
-  checkFields(options, [
+  if (options === undefined) return undefined;
+  const { ttl, session } = checkFields(options, [
     "ttl",
     "session"
   ]);
-  const { ttl, session } = options;
+  if (ttl !== undefined && session !== undefined) throw new InvalidArgumentError("A write takes a ttl or a session.");
   return {
     ttl: ttl === undefined ? undefined : toTtl(ttl),
     session: session === undefined ? undefined : sessionId(session)

@@ -1,37 +1,40 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
-import { type Entry, KeyValue } from "./entry.js";
-import type { Check, Lifetime, Write } from "./operations.js";
+import { Entry, KeyValue } from "./entry.js";
+import { type Step } from "./key_steps.js";
+import type { Check, Committed, Write } from "./operations.js";
 import { type KeyRange, type Page } from "./range.js";
-/** The checked write of one key. */
-export type KeyWrite = {
-    readonly key: string;
-} & (Lifetime & {
-    readonly op: "put" | "append";
-    readonly value: Uint8Array;
-} | Lifetime & {
-    readonly op: "add" | "max";
-    readonly number: bigint;
-} | {
-    readonly op: "delete" | "persist";
-} | {
-    readonly op: "ttl";
-    readonly ttl: number;
-});
-/** The reads and the buffered writes of a transaction. */
+/** The request of a commit. It is complete once no key and no range is left to read. */
+export interface Plan {
+    /** The checks that all reads are current. */
+    reads: Check[];
+    readonly conditions: Check[];
+    readonly writes: Write[];
+    readonly unreadKeys: string[];
+    readonly unreadRanges: KeyRange[];
+}
+/** The reads and the buffered steps of a transaction. */
 export declare class TransactionState {
     #private;
     /** The checks that all reads are current. */
     get readChecks(): Check[];
-    get writes(): Write[];
     /** Returns the key as the transaction sees it, `null` without a value, or `undefined` if that needs a read. */
     lookUp(key: string): KeyValue | null | undefined;
     /** If two concurrent reads fetch the same key, the first to return wins. */
     recordRead(key: string, entry: Entry | null): void;
+    /** Records the read of one of a plan's `unreadKeys`. The entry must report its `ttl`. */
+    recordPlannedKey(key: string, entry: Entry | null): void;
+    /** Records the whole of one of a plan's `unreadRanges`. */
+    recordPlannedRange(range: KeyRange, page: Page): void;
     /** Records a page, and returns the keys that it covers as the transaction sees them, in their order. */
     recordPage({ range, entries }: Page): KeyValue[];
     /** Returns the size of a page of `range` that has `count` keys which this transaction has not deleted. */
     pageLimit(range: KeyRange, count: number): number;
     deleteRange(range: KeyRange): void;
-    /** A put or a delete replaces an earlier write of its key, and additions add up. */
-    buffer(write: KeyWrite): void;
+    addStep(key: string, step: Step): void;
+    requireSession(session: string): void;
+    requireCountAtMost(range: KeyRange, most: bigint): void;
+    /** Folds all steps into one request. Throws the error of a step that fails on the values that were read. */
+    plan(): Plan;
+    /** Adds the results of the updates that were folded into a put. */
+    completeResults({ versions, results, resultsOmitted }: Committed): void;
 }

@@ -93,8 +93,8 @@ export class Watch {
       after: this.#cursor || undefined,
       initial
     })}`;
-    const read = async (response, attempt)=>{
-      const stream = new EventStream(response, attempt);
+    const read = async (response, endpoint)=>{
+      const stream = new EventStream(response, endpoint);
       const { event, id = "" } = await stream.next();
       if (event !== "ready" || initial !== (id === "")) throw Failure.invalid("does not begin as a watch does");
       return [
@@ -102,12 +102,14 @@ export class Watch {
         id
       ];
     };
-    [this.#stream, this.#cursor] = await this.#context.sender.send({
+    const call = {
       method: "GET",
       path,
+      isStreamed: true,
       signal,
       read
-    });
+    };
+    [this.#stream, this.#cursor] = await this.#context.sender.send(call);
     if (signal.aborted) this.#stream.close();
   }
   async *#follow() {
@@ -156,7 +158,7 @@ export class Watch {
     } catch (error) {
       const failure = error instanceof Failure ? error : Failure.invalid("has an invalid event", error);
       if (!failure.details.isTransient) throw failure.toError();
-      if (!this.#controller.signal.aborted) this.#context.sender.failOver(stream.endpoint);
+      if (!this.#controller.signal.aborted) this.#context.sender.endpoints.avoid(stream.endpoint);
     } finally{
       stream.close();
       this.#stream = undefined;

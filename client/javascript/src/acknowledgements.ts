@@ -2,8 +2,9 @@
 
 import { KEY_BYTES_MAX } from "./arguments.ts";
 import { encodeUtf8 } from "./bytes.ts";
+import { OUTCOME_KEPT_MS } from "./outcome_ages.ts";
 import { Queue } from "./queue.ts";
-import { readBody } from "./response.ts";
+import { readNothing } from "./response.ts";
 import type { Sender } from "./sender.ts";
 import { now, startTimer } from "./time.ts";
 
@@ -15,13 +16,13 @@ const LINGER_MS = 100;
 const RETRY_DELAY_MS = 5000;
 /** The time for a copy that the transport has sent unseen to reach the server, and to find the outcome there. */
 const RESEND_GRACE_MS = 30_000;
-/** The time for which the server keeps an outcome. */
-export const OUTCOME_KEPT_MS = 600_000;
 
 /** A write whose every copy was answered. */
 export interface Acknowledgement {
   readonly id: string;
   readonly key: string;
+  /** An older server sends none, and takes `id` and `key` instead. */
+  readonly receipt: string | undefined;
   readonly dueAt: number;
 }
 
@@ -37,8 +38,8 @@ export class Acknowledgements {
     this.#sender = sender;
   }
 
-  add(id: string, key: string): void {
-    this.restore([{ id, key, dueAt: now() + (this.#sender.transport.mayResend ? RESEND_GRACE_MS : 0) }]);
+  add(id: string, key: string, receipt: string | undefined): void {
+    this.restore([{ id, key, receipt, dueAt: now() + (this.#sender.transport.mayResend ? RESEND_GRACE_MS : 0) }]);
   }
 
   /** Takes a batch for a request. */
@@ -86,8 +87,15 @@ export class Acknowledgements {
   async #flush(retries: number): Promise<boolean> {
     for (let batch = this.take(); batch.length > 0; batch = this.take()) {
       const checks = [{ key: probeKey(batch), exists: false }];
-      const body = `{"checks":${JSON.stringify(checks)},${toMember(batch)}}`;
-      const call = { method: "POST", path: "/transactions", body, priority: "low", retries, read: readBody } as const;
+      const body = `{"checks":${JSON.stringify(checks)},${toMembers(batch)}}`;
+      const call = {
+        method: "POST",
+        path: "/transactions",
+        body,
+        priority: "low",
+        retries,
+        read: readNothing,
+      } as const;
       const { failure } = await this.#sender.exchange(call);
       if (failure?.details.isTransient) {
         this.restore(batch);
@@ -99,9 +107,12 @@ export class Acknowledgements {
   }
 }
 
-/** Returns a batch as a member of a transaction's JSON. */
-export function toMember(batch: readonly Acknowledgement[]): string {
-  return `"acknowledged":${JSON.stringify(batch, ["id", "key"])}`;
+/** Returns a batch as members of a transaction's JSON. */
+export function toMembers(batch: readonly Acknowledgement[]): string {
+  const receipts = batch.map(({ receipt }) => receipt).filter((receipt) => receipt !== undefined);
+  if (receipts.length > 0 && receipts.length === batch.length) return `"receipts":${JSON.stringify(receipts)}`;
+  const byKey = `"acknowledged":${JSON.stringify(batch.filter(({ receipt }) => receipt === undefined), ["id", "key"])}`;
+  return receipts.length > 0 ? `${byKey},"receipts":${JSON.stringify(receipts)}` : byKey;
 }
 
 /**

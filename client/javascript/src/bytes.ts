@@ -1,3 +1,9 @@
+import { isNode } from "./runtime.ts";
+
+export const NO_BYTES: Uint8Array = new Uint8Array();
+
+/** The conversions of Node are several times as fast as the standard ones. */
+const NodeBuffer = isNode ? globalThis.Buffer : undefined;
 const encoder = new TextEncoder();
 // A leading byte order mark is part of the value.
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
@@ -9,11 +15,17 @@ export function encodeUtf8(text: string): Uint8Array {
   return encoder.encode(text);
 }
 
+/** Like `encodeUtf8`, but the result may share its memory with other bytes. It must not reach the caller. */
+export function encodeUtf8Pooled(text: string): Uint8Array {
+  return NodeBuffer ? NodeBuffer.from(text) : encodeUtf8(text);
+}
+
 export function decodeUtf8(bytes: Uint8Array): string {
   return decoder.decode(bytes);
 }
 
 export function encodeBase64(bytes: Uint8Array): string {
+  if (NodeBuffer) return (NodeBuffer.isBuffer(bytes) ? bytes : NodeBuffer.from(bytes)).toString("base64");
   let binary = "";
   for (let start = 0; start < bytes.length; start += CHUNK_BYTES) {
     binary += Reflect.apply(String.fromCharCode, null, bytes.subarray(start, start + CHUNK_BYTES));
@@ -22,6 +34,7 @@ export function encodeBase64(bytes: Uint8Array): string {
 }
 
 export function decodeBase64(text: string): Uint8Array {
+  if (NodeBuffer) return new Uint8Array(NodeBuffer.from(text, "base64"));
   const binary = atob(text);
   const bytes = new Uint8Array(binary.length);
   for (let index = 0; index < bytes.length; index++) bytes[index] = binary.charCodeAt(index);
@@ -36,6 +49,10 @@ export function concatenate(chunks: readonly Uint8Array[]): Uint8Array {
     offset += chunk.length;
   }
   return bytes;
+}
+
+export function startsWith(bytes: Uint8Array, prefix: Uint8Array): boolean {
+  return prefix.every((byte, index) => bytes[index] === byte);
 }
 
 /** Returns a new id for a write: a random UUID. It also works on plain-HTTP pages, which lack `crypto.randomUUID`. */

@@ -1,50 +1,17 @@
-import {
-  type CallOptions,
-  checkFields,
-  checkKey,
-  checkPrefix,
-  type Integer,
-  toBytes,
-  toKeys,
-  toTtl,
-  type Value,
-} from "./arguments.ts";
-import { abortCall, Committer, ignoreLostResult, type Outcome, outcomeCall, type WriteOptions } from "./committer.ts";
+import { type CallOptions, checkFields, checkKey, checkNoMore, checkPrefix, signalOf, toTtl } from "./arguments.ts";
+import { Committer } from "./committer.ts";
 import type { Context } from "./context.ts";
 import { Election } from "./election.ts";
-import type { Entry } from "./entry.ts";
-import { InvalidArgumentError, onCode, ResultLostError, UnavailableError, UnknownOutcomeError } from "./errors.ts";
 import { Lock, type LockOptions } from "./lock.ts";
-import type { Committed, Lifetime, Operations, Write } from "./operations.ts";
-import { type Bounds, type Selection, toDeletedRange } from "./range.ts";
-import { Reader } from "./reader.ts";
 import { readJson } from "./response.ts";
-import { type Call, closedError, Sender, toQuery } from "./sender.ts";
+import { closedError, Sender, toQuery } from "./sender.ts";
 import { openSession, Session, type SessionOptions } from "./session.ts";
 import { type ClientOptions, toSettings } from "./settings.ts";
 import { openSnapshot, Snapshot, type SnapshotOptions } from "./snapshot.ts";
 import { Transaction, type TransactionOptions } from "./transaction.ts";
-import { createTransport } from "./transport.ts";
+import { createTransport } from "./transport_choice.ts";
 import { Watch, type WatchOptions } from "./watch.ts";
-
-/** The options of the write of one key. */
-export interface ConditionalOptions extends WriteOptions {
-  /** Writes only if the key has this version, or with `null` no value. Otherwise the call throws a `ConflictError`. */
-  readonly ifVersion?: string | null;
-}
-
-/** The options of a write that gives a key a value. */
-export interface PutOptions extends ConditionalOptions, Lifetime {}
-
-/** The options of the deletion of a range. */
-export interface DeleteRangeOptions extends CallOptions {
-  /** Allows a range without prefix and bounds, which has all keys. */
-  readonly all?: boolean;
-}
-
-const CONDITIONAL_FIELDS = ["ifVersion", "id", "signal"];
-const PUT_FIELDS = [...CONDITIONAL_FIELDS, "ttl", "session"];
-const DELETED_PAGE_KEYS = 1000;
+import { Writer } from "./writer.ts";
 
 /**
  * A client of one database, over one or several endpoints. A process needs only one.
@@ -52,7 +19,7 @@ const DELETED_PAGE_KEYS = 1000;
  * Every write carries an id, so it is retried at any node and happens once. If a write throws, it has not happened,
  * unless the error is an `UnknownOutcomeError` or a `ResultLostError`.
  */
-export class Client extends Reader {
+export class Client extends Writer {
   readonly #context: Context;
   readonly #committer: Committer;
   readonly #closing = new AbortController();
@@ -61,92 +28,16 @@ export class Client extends Reader {
   /**
    * Creates a client, which connects with its first call.
    *
-   * @param endpoints Each is `host:port` or a URL, and a string may have several between commas. Calls stay with one
-   * endpoint while it responds, and fail over to the next.
+   * @param endpoints Each is `host:port` or a URL, and a string may have several between commas. Calls take the
+   * endpoints in turn, and avoid one that has just failed.
    */
   constructor(endpoints: string | readonly string[], options: ClientOptions = {}) {
-    const sender = new Sender(toSettings(endpoints, options), createTransport(options));
-    super(sender);
+    const settings = toSettings(endpoints, options);
+    const sender = new Sender(settings, createTransport(settings.endpoints, options));
+    const committer = new Committer(sender);
+    super(sender, committer);
     this.#context = { client: this, sender, closing: this.#closing.signal, cleanups: new Set() };
-    this.#committer = new Committer(sender);
-  }
-
-  /** Returns the entries of up to 1,024 keys in their order, at one moment. A key without a value yields `null`. */
-  async getMany(keys: Iterable<string>, { signal }: CallOptions = {}): Promise<(Entry | null)[]> {
-    const all = toKeys(keys);
-    const reads = [...new Set(all)];
-    const entries = reads.length > 1
-      ? (await this.commit({ reads }, { signal })).entries
-      : await Promise.all(reads.map((key) => this.get(key, { signal })));
-    const found = new Map(reads.map((key, index) => [key, entries[index]]));
-    return all.map((key) => found.get(key) ?? null);
-  }
-
-  /** Sets the value of `key`, and returns its new version. */
-  async put(key: string, value: Value, options: PutOptions = {}): Promise<string> {
-    const committed = await this.#write({ op: "put", key, value: toBytes(value) }, options, PUT_FIELDS);
-    return required(committed, committed.versions.get(key));
-  }
-
-  /** Deletes `key`, which need not have a value. */
-  async delete(key: string, options: ConditionalOptions = {}): Promise<void> {
-    await this.#write({ op: "delete", key }, options, CONDITIONAL_FIELDS).catch(ignoreLostResult);
-  }
-
-  /** Adds to the integer under `key`, and returns the sum. A key without a value counts as 0. */
-  async add(key: string, amount: Integer = 1, options: PutOptions = {}): Promise<bigint> {
-    const committed = await this.#write({ op: "add", key, number: amount }, options, PUT_FIELDS);
-    return required(committed, committed.results.get(key)).integer;
-  }
-
-  /** Sets `key` to `least` unless it has a greater integer, and returns the greater one. */
-  async max(key: string, least: Integer, options: PutOptions = {}): Promise<bigint> {
-    const committed = await this.#write({ op: "max", key, number: least }, options, PUT_FIELDS);
-    return required(committed, committed.results.get(key)).integer;
-  }
-
-  /** Appends to the value of `key`, and returns its entry. After a retry that is `null` if it was not retained. */
-  async append(key: string, suffix: Value, options: PutOptions = {}): Promise<Entry | null> {
-    const write = this.#write({ op: "append", key, value: toBytes(suffix) }, options, PUT_FIELDS);
-    return (await write.catch(ignoreLostResult))?.results.get(key) ?? null;
-  }
-
-  /** Lets `key` expire in `ttl` seconds, and keeps its value and version. Returns `false` if it has no value. */
-  async setTtl(key: string, ttl: number, options: ConditionalOptions = {}): Promise<boolean> {
-    return await this.#changeExpiry({ op: "ttl", key, ttl: toTtl(ttl) }, options);
-  }
-
-  /** Like `setTtl`, but removes the expiry. */
-  async persist(key: string, options: ConditionalOptions = {}): Promise<boolean> {
-    return await this.#changeExpiry({ op: "persist", key }, options);
-  }
-
-  /**
-   * Deletes the keys of a range, and returns their number. Up to 10,000 keys go at one moment. A larger range goes
-   * page by page: an error then concerns only its page, and another call deletes the rest.
-   */
-  async deleteRange(selection: Selection, { all, signal }: DeleteRangeOptions = {}): Promise<number> {
-    const range = toDeletedRange(selection, all);
-    const deletePart = async (part: Bounds) => {
-      const committed = await this.commit({ writes: [{ op: "delete", ...range, ...part }] }, { signal });
-      return required(committed, committed.deleted.at(0));
-    };
-    const whole = await deletePart({}).catch(onCode("transaction_too_large", undefined));
-    if (whole !== undefined) return whole;
-    let deleted = 0;
-    let lost: ResultLostError | undefined;
-    let after: string | undefined;
-    do {
-      const last = (await this.keyPage(range, { after, limit: DELETED_PAGE_KEYS, signal })).next ?? undefined;
-      deleted += await deletePart({ after, last }).catch((error) => {
-        ignoreLostResult(error);
-        lost = error;
-        return 0;
-      });
-      after = last;
-    } while (after !== undefined);
-    if (lost) throw lost;
-    return deleted;
+    this.#committer = committer;
   }
 
   /**
@@ -154,32 +45,12 @@ export class Client extends Reader {
    * again, so it must have no other effects. If it throws, nothing is written.
    */
   transaction<T>(work: (tx: Transaction) => T | Promise<T>, options: TransactionOptions = {}): Promise<T> {
-    const { timeoutMs = this.#context.sender.settings.timeoutMs } = options;
-    return Transaction.run(this, work, { ...options, timeoutMs });
+    return Transaction.run(this, work, options, this.#context.sender.settings.timeoutMs);
   }
 
   /** Begins a transaction that the caller commits, and that is not run again. */
   begin(options: CallOptions = {}): Transaction {
-    return new Transaction(this, options);
-  }
-
-  /** Commits checks, reads and writes in one request. A failed check throws a `ConflictError`. */
-  async commit(operations: Operations, options: WriteOptions = {}): Promise<Committed> {
-    checkFields(options, ["id", "signal"]);
-    return await this.#committer.commit(operations, options);
-  }
-
-  /** Returns the outcome of the write `id`, or `null` if the server does not know it. It may then still arrive. */
-  async outcome(id: string, { signal }: CallOptions = {}): Promise<Outcome | null> {
-    return await this.#askFor(id, { ...outcomeCall(id), signal }).catch(onCode("transaction_not_found", null));
-  }
-
-  /**
-   * Aborts the write `id`, unless it has committed. After `not_committed` it never will. Call it within ten minutes
-   * of the write: later the server has forgotten a commit.
-   */
-  async abort(id: string, { signal }: CallOptions = {}): Promise<Outcome> {
-    return await this.#askFor(id, { ...abortCall(id), signal });
+    return new Transaction(this, signalOf(options));
   }
 
   /** Watches the keys that start with `prefix`. It returns once the watch has begun. */
@@ -195,8 +66,9 @@ export class Client extends Reader {
   /** Returns a ticket, with which the `EventSource` of a page watches `prefix` for `ttl` seconds without the token. */
   async watchTicket(
     prefix: string,
-    { ttl = 600, signal }: CallOptions & { readonly ttl?: number } = {},
+    options: CallOptions & { readonly ttl?: number } = {},
   ): Promise<string> {
+    const { ttl = 600, signal } = checkFields(options, ["ttl", "signal"]);
     const path = `/watch/tickets${toQuery({ prefix: checkPrefix(prefix), ttl: toTtl(ttl) })}`;
     const read = readJson<{ ticket: string }>;
     return (await this.#context.sender.send({ method: "POST", path, signal, read })).ticket;
@@ -208,7 +80,8 @@ export class Client extends Reader {
   }
 
   /** Returns the snapshot that has this id, for example in another process. It sends nothing. */
-  snapshotById(id: string): Snapshot {
+  snapshotById(id: string, ...rest: never[]): Snapshot {
+    checkNoMore(rest);
     return new Snapshot(this.#context, id);
   }
 
@@ -218,13 +91,14 @@ export class Client extends Reader {
   }
 
   /** Returns the session that has this id, for example in another process. It sends nothing, and does not renew it. */
-  sessionById(id: string): Session {
+  sessionById(id: string, ...rest: never[]): Session {
+    checkNoMore(rest);
     return new Session(this.#context, id);
   }
 
   /**
-   * Acquires the lock `key`, and waits for as long as others hold it. Waiters succeed in no particular order, and a
-   * lock is not reentrant. After an unknown outcome the key may stay locked until it expires or its session ends.
+   * Acquires the lock `key`, and waits for as long as others hold it. Once it has found the lock held, it outlasts
+   * outages. A lock is not reentrant. After an unknown outcome the key may stay until it expires or its session ends.
    */
   lock(key: string, options: LockOptions = {}): Promise<Lock> {
     return Lock.acquire(this.#context, key, options);
@@ -235,30 +109,29 @@ export class Client extends Reader {
     return Lock.tryAcquire(this.#context, key, options);
   }
 
-  /** Runs `work` under the lock `key`, and returns its result. A lock whose release fails expires by itself. */
+  /**
+   * Runs `work` under the lock `key`, and returns its result. If the lock was lost meanwhile, or may have been, it
+   * throws a `LeaseEndedError` once `work` has ended. A lock whose release fails expires by itself.
+   */
   async withLock<T>(
     key: string,
     work: (lock: Lock) => T | Promise<T>,
     options: Omit<LockOptions, "session"> = {},
   ): Promise<T> {
     checkFields(options, ["ttl", "value", "signal"]);
-    const lock = await this.lock(key, options);
-    try {
-      return await work(lock);
-    } finally {
-      // An error of the release would hide what became of `work`.
-      await lock.release().catch(() => {});
-    }
+    return await Lock.hold(await this.lock(key, options), work);
   }
 
   /** Returns the election that has the key `key`. It sends nothing. */
-  election(key: string): Election {
+  election(key: string, ...rest: never[]): Election {
+    checkNoMore(rest);
     return new Election(this.#context, key);
   }
 
   /** Returns the server's limits, as `GET /limits` has them. */
-  limits({ signal }: CallOptions = {}): Promise<Record<string, number>> {
-    return this.#context.sender.send({
+  async limits(options?: CallOptions): Promise<Record<string, number>> {
+    const signal = signalOf(options);
+    return await this.#context.sender.send({
       method: "GET",
       path: "/limits",
       signal,
@@ -286,33 +159,4 @@ export class Client extends Reader {
     await this.#committer.close();
     sender.transport.close();
   }
-
-  async #write(write: Write & { key: string }, options: PutOptions, fields: readonly string[]): Promise<Committed> {
-    checkFields(options, fields);
-    const { ifVersion, id, signal, ...lifetime } = options;
-    if ("ifVersion" in options && ifVersion === undefined) {
-      throw new InvalidArgumentError("ifVersion is undefined. Pass null for a key without a value, or leave it out.");
-    }
-    const checks = ifVersion === undefined ? [] : [{ key: write.key, version: ifVersion }];
-    return await this.commit({ checks, writes: [{ ...write, ...lifetime, key: checkKey(write.key) }] }, { id, signal });
-  }
-
-  #changeExpiry(write: Write & { key: string }, options: ConditionalOptions): Promise<boolean> {
-    return this.#write(write, options, CONDITIONAL_FIELDS).catch(ignoreLostResult)
-      .then(() => true, onCode("key_not_found", false));
-  }
-
-  async #askFor(id: string, call: Call<Outcome>): Promise<Outcome> {
-    try {
-      return await this.#context.sender.send(call);
-    } catch (cause) {
-      if (!(cause instanceof UnavailableError)) throw cause;
-      throw new UnknownOutcomeError(`No node has told the outcome of the write ${id}: ask again.`, id, { cause });
-    }
-  }
-}
-
-function required<T>({ id }: Committed, result: T | undefined): T {
-  if (result === undefined) throw new ResultLostError(id!);
-  return result;
 }

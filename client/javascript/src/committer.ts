@@ -3,10 +3,10 @@
 // Every write is a transaction with an id, so a retry runs it once. If time runs out without a response, the client
 // aborts the id. That reply is final: the transaction has committed, or it never will.
 
-import { Acknowledgements, OUTCOME_KEPT_MS, toMember } from "./acknowledgements.ts";
+import { type Acknowledgement, Acknowledgements, toMembers } from "./acknowledgements.ts";
 import { type CallOptions, checkId } from "./arguments.ts";
 import { newId } from "./bytes.ts";
-import { ConflictError, ResultLostError, UnavailableError, UnknownOutcomeError } from "./errors.ts";
+import { ConflictError, onCode, ResultLostError, UnavailableError, UnknownOutcomeError } from "./errors.ts";
 import {
   type Committed,
   type EncodedOperations,
@@ -14,13 +14,16 @@ import {
   type Operations,
   readCommitted,
 } from "./operations.ts";
-import { Failure, readJson } from "./response.ts";
+import { isRemembered, mayRepeat, UnsettledWrites } from "./outcome_ages.ts";
+import { Failure, readJson, RECEIPT_HEADER } from "./response.ts";
 import type { Call, Sender } from "./sender.ts";
+import { type Moment, moment } from "./time.ts";
+import type { HttpResponse } from "./transport.ts";
 
 /** The options of every write. */
 export interface WriteOptions extends CallOptions {
   /**
-   * Your own id, a UUID. The same write can then be sent again for ten minutes, even by another process, and runs
+   * Your own id, a UUID. The same write can then be sent again for five minutes, even by another process, and runs
    * once. Its outcome is never acknowledged. An id that the client has aborted conflicts from then on.
    */
   readonly id?: string;
@@ -39,6 +42,7 @@ const FINAL_STATUSES = [404, 409, 422];
 export class Committer {
   readonly #sender: Sender;
   readonly #acknowledgements: Acknowledgements;
+  readonly #unsettled = new UnsettledWrites();
 
   constructor(sender: Sender) {
     this.#sender = sender;
@@ -60,49 +64,79 @@ export class Committer {
     }
   }
 
+  /** Returns `null` if the server does not know the write. */
+  outcome(id: string, signal: AbortSignal | undefined): Promise<Outcome | null> {
+    const call = { method: "GET", path: `/transactions/${checkId(id)}`, signal, read: readOutcome };
+    return this.#trust(id, this.#sender.send(call).catch(onCode("transaction_not_found", null)));
+  }
+
+  abort(id: string, signal: AbortSignal | undefined): Promise<Outcome> {
+    return this.#trust(id, this.#sender.send({ ...abortCall(id), signal }));
+  }
+
   /** Sends the remaining acknowledgements. */
   close(): Promise<void> {
     return this.#acknowledgements.close();
   }
 
+  /** Returns the outcome that the server reports, unless it may have forgotten a commit. */
+  async #trust<T extends Outcome | null>(id: string, report: Promise<T>): Promise<T> {
+    const outcome = await report.catch((cause) => {
+      if (!(cause instanceof UnavailableError)) throw cause;
+      throw new UnknownOutcomeError(`No node has told the outcome of the write ${id}: ask again.`, id, { cause });
+    });
+    const firstSent = this.#unsettled.firstSent(id);
+    if (outcome === "committed" || !firstSent || isRemembered(firstSent)) return outcome;
+    throw unknownError("The server may have forgotten the write", id, firstSent);
+  }
+
   /** A transaction without writes needs no id, and leaves no outcome. */
   #read(operations: EncodedOperations, signal: AbortSignal | undefined): Promise<Committed> {
-    const read = async (response: Response) => {
-      const committed = await readCommitted(response, operations);
+    const read = (response: HttpResponse) => {
+      const committed = readCommitted(response, operations);
       if (committed.resultsOmitted && operations.readCount > 0) throw Failure.unanswered("the results were lost");
       return committed;
     };
-    return this.#sender.send({ ...this.#call(operations, ""), signal, read });
+    return this.#sender.send({ ...this.#call(operations, "", signal), read });
   }
 
-  #call(operations: EncodedOperations, members: string): Call<Committed> {
+  #call(operations: EncodedOperations, members: string, signal?: AbortSignal, firstSent?: Moment): Call<Committed> {
     // The server gives up before the attempt does. It also keeps an acknowledged outcome for about this long.
     const { timeoutMs: callMs, attemptTimeoutMs } = this.#sender.settings;
     const timeoutMs = Math.min(Math.ceil(0.9 * Math.min(callMs, attemptTimeoutMs)), SERVER_TIMEOUT_MS_MAX);
     const body = `{${members}${operations.members},"timeout_ms":${timeoutMs}}`;
-    return { method: "POST", path: "/transactions", body, read: (response) => readCommitted(response, operations) };
+    const read = (response: HttpResponse) => readCommitted(response, operations);
+    return { method: "POST", path: "/transactions", body, signal, firstSent, read };
   }
 
   async #write(operations: EncodedOperations, ownId?: string, signal?: AbortSignal): Promise<Committed> {
     const id = ownId ?? newId();
+    const earlier = ownId && this.#unsettled.firstSent(ownId);
+    if (earlier && !mayRepeat(earlier)) throw unknownError("It is too late to send the write again", id, earlier);
+    const firstSent = earlier || moment();
+    const callWith = (batch: readonly Acknowledgement[], signal?: AbortSignal) =>
+      this.#call(operations, `"id":"${id}",${toMembers(batch)},`, signal, firstSent);
     const batch = this.#acknowledgements.take();
-    // Once the outcome is dropped, a copy would run again, and an abort would deny the commit.
-    const notAfter = Date.now() + OUTCOME_KEPT_MS * 0.9;
-    const call = { ...this.#call(operations, `"id":"${id}",${toMember(batch)},`), notAfter };
-    const result = await this.#sender.exchange({ ...call, signal });
+    let result = await this.#sender.exchange(callWith(batch, signal));
+    if (result.failure && refusesReceipts(result.failure) && mayRepeat(firstSent)) {
+      const byKey = batch.map((acknowledgement) => ({ ...acknowledgement, receipt: undefined }));
+      const second = await this.#sender.exchange(callWith(byKey, signal));
+      result = { ...second, isOpen: result.isOpen || second.isOpen };
+    }
     const status = result.failure?.details.problem?.status ?? 0;
     const isFinal = !result.failure || FINAL_STATUSES.includes(status);
     if (!isFinal) this.#acknowledgements.restore(batch);
     // An unanswered copy may still arrive, and the caller may send its own id again. Both need the outcome.
     if ((isFinal || status === 413) && !result.isOpen && ownId === undefined) {
-      this.#acknowledgements.add(id, operations.home);
+      const receipt = result.failure ? result.failure.details.receipt : result.response.header(RECEIPT_HEADER);
+      this.#acknowledgements.add(id, operations.home, receipt);
     }
     if (!result.failure) return result.value;
 
     const { failure, message } = result;
     const isRefusedAlways = status >= 400 && status < 500 && status !== 408;
     if (!isFinal && (result.isOpen || (this.#sender.transport.mayResend && !isRefusedAlways))) {
-      const committed = await this.#resolve(id, call, failure, message);
+      const committed = await this.#resolve(id, callWith([]), failure, message);
       if (committed) return committed;
       if (!signal?.aborted && failure.details.isTransient) {
         const advice = ownId === undefined ? "try again" : "try again under a new id";
@@ -121,35 +155,36 @@ export class Committer {
     const { settings } = this.#sender;
     const timeoutMs = Math.max(settings.timeoutMs / 2, RESOLVE_TIMEOUT_MS_MIN);
     const limits = { timeoutMs, attemptTimeoutMs: Math.min(settings.attemptTimeoutMs, timeoutMs / 2) };
-    const isRemembered = () => Date.now() < call.notAfter!;
-    const aborted = isRemembered() ? await this.#sender.exchange({ ...abortCall(id), ...limits }) : undefined;
+    const firstSent = call.firstSent!;
+    const aborted = isRemembered(firstSent) ? await this.#sender.exchange({ ...abortCall(id), ...limits }) : undefined;
     const outcome = aborted && !aborted.failure ? aborted.value : undefined;
-    if (outcome === "not_committed" && isRemembered()) return undefined;
-    if (outcome !== "committed") {
-      const advice = isRemembered() ? "client.abort(error.id) decides it" : "read the keys";
-      throw new UnknownOutcomeError(
-        `${message}. The outcome of the write ${id} is unknown: ${advice}.`,
-        id,
-        failure.details,
-      );
-    }
-    const repeated = isRemembered() ? await this.#sender.exchange({ ...call, ...limits }) : undefined;
+    if (outcome === "not_committed" && isRemembered(firstSent)) return undefined;
+    this.#unsettled.add(id, firstSent);
+    if (outcome !== "committed") throw unknownError(message, id, firstSent, failure);
+    const repeated = mayRepeat(firstSent) ? await this.#sender.exchange({ ...call, ...limits }) : undefined;
     if (repeated && !repeated.failure) return repeated.value;
     if (repeated?.failure.details.problem?.code === "id_reused") throw repeated.failure.toError();
     throw new ResultLostError(id, { cause: failure.details.cause });
   }
 }
 
-export function abortCall(id: string): Call<Outcome> {
+/** A server that was rolled back to an older release does not know the receipts of its predecessor. */
+function refusesReceipts({ details: { problem } }: Failure): boolean {
+  return problem?.status === 400 && /unknown field `receipts`/.test(problem.detail);
+}
+
+function unknownError(message: string, id: string, firstSent: Moment, failure?: Failure): UnknownOutcomeError {
+  const advice = isRemembered(firstSent) ? "client.abort(error.id) decides it" : "read the keys";
+  const text = `${message}. The outcome of the write ${id} is unknown: ${advice}.`;
+  return new UnknownOutcomeError(text, id, failure?.details);
+}
+
+function abortCall(id: string): Call<Outcome> {
   return { method: "POST", path: `/transactions/${checkId(id)}/abort`, read: readOutcome };
 }
 
-export function outcomeCall(id: string): Call<Outcome> {
-  return { method: "GET", path: `/transactions/${checkId(id)}`, read: readOutcome };
-}
-
-async function readOutcome(response: Response): Promise<Outcome> {
-  const { outcome } = await readJson<{ outcome: Outcome }>(response);
+function readOutcome(response: HttpResponse): Outcome {
+  const { outcome } = readJson<{ outcome: Outcome }>(response);
   if (!["committed", "not_committed", "in_progress"].includes(outcome)) throw Failure.invalid("has no outcome");
   return outcome;
 }

@@ -1,9 +1,9 @@
-import type { Client } from "./client.ts";
 import type { Sender } from "./sender.ts";
+import type { Writer } from "./writer.ts";
 
 /** The parts of a client that its watches, snapshots, sessions and locks use. */
 export interface Context {
-  readonly client: Client;
+  readonly client: Writer;
   readonly sender: Sender;
   /** Aborts when `close` begins. */
   readonly closing: AbortSignal;

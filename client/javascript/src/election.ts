@@ -1,4 +1,4 @@
-import { type CallOptions, checkKey, type Value } from "./arguments.ts";
+import { type CallOptions, checkFields, checkKey, signalOf, type Value } from "./arguments.ts";
 import type { Context } from "./context.ts";
 import type { Entry } from "./entry.ts";
 import { TranDBError } from "./errors.ts";
@@ -9,6 +9,7 @@ import { childController, sleep } from "./time.ts";
 /** The options of a campaign: a `session`, or else a `ttl`. */
 export type CampaignOptions = Omit<LockOptions, "value">;
 
+const CAMPAIGN_FIELDS = ["ttl", "session", "signal"];
 /** The delay after an observer's failed read. */
 const RETRY_DELAY_MS = 100;
 
@@ -27,13 +28,13 @@ export class Election {
   }
 
   /** Waits until the caller is the leader, and publishes `value`. */
-  campaign(value: Value, options: CampaignOptions = {}): Promise<Lock> {
-    return Lock.acquire(this.#context, this.key, { ...options, value });
+  async campaign(value: Value, options: CampaignOptions = {}): Promise<Lock> {
+    return await Lock.acquire(this.#context, this.key, { ...checkFields(options, CAMPAIGN_FIELDS), value });
   }
 
   /** Like `campaign`, but returns `null` if there is a leader. */
-  tryCampaign(value: Value, options: CampaignOptions = {}): Promise<Lock | null> {
-    return Lock.tryAcquire(this.#context, this.key, { ...options, value });
+  async tryCampaign(value: Value, options: CampaignOptions = {}): Promise<Lock | null> {
+    return await Lock.tryAcquire(this.#context, this.key, { ...checkFields(options, CAMPAIGN_FIELDS), value });
   }
 
   /** Returns the leader's value and fencing token, or `null` without a leader. */
@@ -46,14 +47,14 @@ export class Election {
    * to an earlier leader. After its first read it outlasts outages. It ends when the client closes.
    */
   async *observe(options: CallOptions = {}): AsyncGenerator<Entry | null, void, undefined> {
-    const { client, closing } = this.#context;
-    const observing = childController(options.signal, closing);
+    const { closing } = this.#context;
+    const observing = childController(signalOf(options), closing);
     const { signal } = observing;
-    const waiter = new KeyWaiter(client, this.key, () => true, signal);
+    const waiter = new KeyWaiter(this.#context, this.key, signal);
     try {
       let leader = await this.leader({ signal });
       for (yield leader;;) {
-        await waiter.wait();
+        await waiter.waitForChange(signal);
         const next = await this.#leaderAfterOutage(signal);
         if (next?.version !== leader?.version) yield leader = next;
       }

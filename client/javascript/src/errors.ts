@@ -82,7 +82,7 @@ export class UnavailableError extends TranDBError {
   override readonly retryable: boolean = true;
 }
 
-/** The write may have happened, or may happen yet. `client.abort(error.id)` decides it, for ten minutes. */
+/** The write may have happened, or may happen yet. `client.abort(error.id)` decides it, for nine minutes. */
 export class UnknownOutcomeError extends TranDBError {
   override readonly name: string = "UnknownOutcomeError";
   override readonly outcome = "unknown";
@@ -108,7 +108,7 @@ export class ResultLostError extends TranDBError {
   }
 }
 
-/** The reason of the signal of a session, a lock or a leadership that has ended, or may have. */
+/** A session, a lock or a leadership has ended, or may have. It undoes no write of its holder. */
 export class LeaseEndedError extends TranDBError {
   override readonly name: string = "LeaseEndedError";
 }

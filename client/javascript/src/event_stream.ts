@@ -1,8 +1,8 @@
 // One response of `GET /watch`: Server-Sent Events.
 
-import { Failure, readChunk, RESPONSE_BYTES_MAX } from "./response.ts";
-import type { Attempt } from "./sender.ts";
+import { Failure } from "./response.ts";
 import { startTimer } from "./time.ts";
+import { type BodyStream, type HttpResponse, RESPONSE_BYTES_MAX } from "./transport.ts";
 
 /** The silence after which a connection counts as broken: three heartbeats. */
 const SILENCE_MS_MAX = 15_000;
@@ -17,20 +17,18 @@ export interface ServerEvent {
 /** The events of a response. */
 export class EventStream {
   readonly endpoint: string;
-  readonly #controller: AbortController;
-  readonly #reader: ReadableStreamDefaultReader<Uint8Array>;
+  readonly #body: BodyStream;
   readonly #decoder = new TextDecoder();
   /** The complete lines that have arrived, the next one last. */
   #lines: string[] = [];
   #partialLine = "";
 
-  constructor(response: Response, { endpoint, controller }: Attempt) {
-    if (!response.body || !response.headers.get("content-type")?.startsWith("text/event-stream")) {
+  constructor({ stream, header }: HttpResponse, endpoint: string) {
+    if (!stream || !header("content-type")?.startsWith("text/event-stream")) {
       throw Failure.invalid("is not a stream of events");
     }
     this.endpoint = endpoint;
-    this.#controller = controller;
-    this.#reader = response.body.getReader();
+    this.#body = stream;
   }
 
   /** Returns the next event. The event `lost` and the end of the stream are failures. */
@@ -55,14 +53,15 @@ export class EventStream {
 
   /** Closes the connection. A pending `next` fails. */
   close(): void {
-    this.#reader.cancel().catch(() => {});
-    this.#controller.abort();
+    this.#body.close();
   }
 
   /** Receives a chunk, and returns its size. */
   async #receive(): Promise<number> {
     const cancelTimer = startTimer(SILENCE_MS_MAX, () => this.close());
-    const chunk = await readChunk(this.#reader).finally(cancelTimer);
+    const chunk = await this.#body.read().finally(cancelTimer).catch((error) => {
+      throw Failure.ofNetwork(error);
+    });
     if (!chunk) throw Failure.unanswered("the stream has ended, or was silent");
     const lines = this.#decoder.decode(chunk, { stream: true }).split("\n");
     lines[0] = this.#partialLine + lines[0];

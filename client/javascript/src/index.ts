@@ -8,7 +8,7 @@
 
 export type { CallOptions, Integer, Value } from "./arguments.ts";
 export { newId } from "./bytes.ts";
-export { Client, type ConditionalOptions, type DeleteRangeOptions, type PutOptions } from "./client.ts";
+export { Client } from "./client.ts";
 export type { Outcome, WriteOptions } from "./committer.ts";
 export type { CampaignOptions, Election } from "./election.ts";
 export { Entry, fencingToken, type KeyInfo, KeyValue } from "./entry.ts";
@@ -32,4 +32,6 @@ export type { Session, SessionOptions } from "./session.ts";
 export type { ClientOptions, Fetch, TlsOptions } from "./settings.ts";
 export type { Snapshot, SnapshotOptions } from "./snapshot.ts";
 export type { RangeOptions, Transaction, TransactionOptions } from "./transaction.ts";
+export { key, type KeyPart, parseKey } from "./tuple_key.ts";
 export type { Change, Watch, WatchEvent, WatchOptions } from "./watch.ts";
+export type { ConditionalOptions, DeleteRangeOptions, KeyValues, PutOptions } from "./writer.ts";

@@ -1,9 +1,9 @@
 // Waits for changes of one key: by a watch where that is possible, and else by polling.
 
-import type { Client } from "./client.ts";
-import { backoffMs, childController, sleep } from "./time.ts";
-import { isBrowser } from "./transport.ts";
-import type { Change } from "./watch.ts";
+import type { Context } from "./context.ts";
+import { isBrowser } from "./runtime.ts";
+import { backoffMs, childController, now, sleep } from "./time.ts";
+import { Watch } from "./watch.ts";
 
 const POLL_DELAY_MS_MIN = 6;
 const POLL_DELAY_MS_MAX = 100;
@@ -12,34 +12,66 @@ const WATCH_WAIT_MS_MAX = 5000;
 /** The time of polling after a failed watch. */
 const WATCH_RETRY_DELAY_MS = 10_000;
 
-/** Tells its caller when to read a key again. No change after the caller's last read is missed. */
+/** Tells one caller at a time when to read a key again. No change after the caller's last read is missed. */
 export class KeyWaiter {
-  readonly #client: Client;
+  readonly #context: Context;
   readonly #key: string;
-  readonly #isAwaited: (change: Change) => boolean;
   readonly #signal: AbortSignal;
-  /** Aborts when the key may have changed since the last wait. */
-  #changed: AbortController;
+  /** The last change since the last wait. It is `unknown` if the watch may have missed one. */
+  #change: "put" | "removal" | "unknown" | undefined;
+  #wake = () => {};
   #isWatching = false;
   #waits = 0;
 
   /** The waiter sends nothing before its first wait. Abort `signal` to end its watch. */
-  constructor(client: Client, key: string, isAwaited: (change: Change) => boolean, signal: AbortSignal) {
-    this.#client = client;
+  constructor(context: Context, key: string, signal: AbortSignal) {
+    this.#context = context;
     this.#key = key;
-    this.#isAwaited = isAwaited;
     this.#signal = signal;
-    this.#changed = childController(signal);
   }
 
-  /** Returns when the key may have changed, after `limitMs` at the latest. */
-  async wait(limitMs = Infinity): Promise<void> {
+  /** Returns when the key may have changed. */
+  async waitForChange(signal: AbortSignal): Promise<void> {
+    const limitMs = this.#beginWait();
+    if (!this.#change) await this.#sleep(limitMs, signal);
+    this.#change = undefined;
+  }
+
+  /**
+   * Returns `true` once the watch has shown the key without a value for `vacantMs` in all. The time stands still while
+   * the key has a value. Returns `false` if only a read can tell.
+   */
+  async waitForVacancy(vacantMs: number, signal: AbortSignal): Promise<boolean> {
+    const limitMs = this.#beginWait();
+    for (let hasChanged = true; hasChanged && this.#change !== "unknown";) {
+      const isVacant = this.#change === "removal";
+      if (isVacant && vacantMs <= 0) break;
+      const start = now();
+      hasChanged = await this.#sleep(isVacant ? vacantMs : limitMs, signal);
+      if (isVacant) vacantMs -= now() - start;
+    }
+    const change = this.#change;
+    this.#change = undefined;
+    return change === "removal";
+  }
+
+  /** Returns the longest time that the wait may pass without a change. */
+  #beginWait(): number {
     // Six watches would take all connections of a page, also those that its holders renew by.
     if (this.#waits === 0 && !isBrowser) void this.#watch();
     const pollMs = backoffMs(this.#waits++, POLL_DELAY_MS_MIN, POLL_DELAY_MS_MAX);
-    await sleep(Math.min(limitMs, this.#isWatching ? WATCH_WAIT_MS_MAX : pollMs), this.#changed.signal);
-    this.#signal.throwIfAborted();
-    if (this.#changed.signal.aborted) this.#changed = childController(this.#signal);
+    return this.#isWatching ? WATCH_WAIT_MS_MAX : pollMs;
+  }
+
+  /** Returns whether a change has ended the sleep. */
+  async #sleep(limitMs: number, signal: AbortSignal): Promise<boolean> {
+    const woken = childController(signal);
+    this.#wake = () => woken.abort();
+    await sleep(limitMs, woken.signal);
+    const hasChanged = woken.signal.aborted;
+    woken.abort();
+    signal.throwIfAborted();
+    return hasChanged;
   }
 
   async #watch(): Promise<void> {
@@ -49,11 +81,12 @@ export class KeyWaiter {
     };
     while (!signal.aborted) {
       try {
-        const watch = await this.#client.watchKey(this.#key, { signal, onOutage });
+        const watch = await Watch.open(this.#context, { key: this.#key }, { signal, onOutage });
         // The watch lacks the changes between the caller's last read and now.
         this.#setWatching(true);
         for await (const { changes } of watch) {
-          if (changes.some(this.#isAwaited)) this.#changed.abort();
+          this.#change = changes[0].op === "put" ? "put" : "removal";
+          this.#wake();
         }
       } catch {
         // The server, the token or a proxy allows no watch. The caller's reads report any other failure.
@@ -65,6 +98,7 @@ export class KeyWaiter {
 
   #setWatching(isWatching: boolean): void {
     this.#isWatching = isWatching;
-    this.#changed.abort();
+    this.#change = "unknown";
+    this.#wake();
   }
 }

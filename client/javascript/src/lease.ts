@@ -2,12 +2,16 @@
 
 import { LeaseEndedError } from "./errors.ts";
 import type { Settings } from "./settings.ts";
-import { backoffMs, now, sleep, startTimer } from "./time.ts";
+import { ageMs, backoffMs, childController, type Moment, sleep, startTimer } from "./time.ts";
 
 /** The holder gives up this fraction of the time to live early, since the server's clock may run faster. */
 const CLOCK_MARGIN = 0.02;
 const RETRY_DELAY_MS = 100;
 const ATTEMPT_TIMEOUT_MS_MIN = 1000;
+/** Timers stand still during a suspend, so the clock is read at least this often. */
+const CLOCK_INTERVAL_MS = 1000;
+
+type Renewal = (signal: AbortSignal) => Promise<unknown>;
 
 /** The time for which a session or a lock certainly lasts. */
 export class Lease {
@@ -15,8 +19,11 @@ export class Lease {
   readonly #ttlMs: number;
   readonly #controller = new AbortController();
   /** The start of the last successful request. The server counts the time to live from a later moment. */
-  #renewedAt: number | undefined;
+  #renewedAt: Moment | undefined;
   #cancelTimer = () => {};
+  /** The number of callers of `keepAlive` that still need renewals. */
+  #keepers = 0;
+  #renewing: AbortController | undefined;
 
   /** `name` is the subject of the messages, such as "The session". */
   constructor(name: string, ttl: number) {
@@ -37,11 +44,11 @@ export class Lease {
 
   /** The time until the next renewal. It is not positive if that is due. */
   get dueInMs(): number {
-    return (this.#renewedAt ?? -Infinity) + this.intervalMs - now();
+    return this.#renewedAt ? this.intervalMs - ageMs(this.#renewedAt) : 0;
   }
 
   get #leftMs(): number {
-    return (this.#renewedAt ?? Infinity) + this.#ttlMs * (1 - CLOCK_MARGIN) - now();
+    return this.#renewedAt ? this.#ttlMs * (1 - CLOCK_MARGIN) - ageMs(this.#renewedAt) : Infinity;
   }
 
   /** Returns the options of a renewal. It waits for no other call, and leaves an unresponsive node in time. */
@@ -51,14 +58,14 @@ export class Lease {
   }
 
   /** Records the creation by a request that began at `sentAt`. If that was slow, a renewal replaces it. */
-  async begin(sentAt: number, renew: () => Promise<unknown>): Promise<void> {
-    if (now() - sentAt < this.intervalMs) this.extend(sentAt);
+  async begin(sentAt: Moment, renew: () => Promise<unknown>): Promise<void> {
+    if (ageMs(sentAt) < this.intervalMs) this.extend(sentAt);
     else await renew();
   }
 
   /** Records the success of a request that began at `sentAt`. */
-  extend(sentAt: number): void {
-    this.#renewedAt = Math.max(sentAt, this.#renewedAt ?? sentAt);
+  extend(sentAt: Moment): void {
+    if (sentAt.monotonicMs >= (this.#renewedAt ?? sentAt).monotonicMs) this.#renewedAt = sentAt;
     this.#watchClock();
   }
 
@@ -68,19 +75,32 @@ export class Lease {
     if (!this.#controller.signal.aborted) this.#controller.abort(new LeaseEndedError(`${this.#name} ${how}.`));
   }
 
-  /** Calls `renew` after each `delayMs()`, until the lease ends. That does not keep the process alive. */
-  async keepAlive(renew: (signal: AbortSignal) => Promise<unknown>, delayMs = () => this.dueInMs): Promise<void> {
-    const { signal } = this;
+  /**
+   * Calls `renew` after each `delayMs()`, until the lease ends or the returned function is called. Several callers
+   * share the renewals of the first. They do not keep the process alive.
+   */
+  keepAlive(renew: Renewal, delayMs = () => this.dueInMs): () => void {
+    if (this.#keepers++ === 0) {
+      this.#renewing = childController(this.signal);
+      void this.#renewUntil(this.#renewing.signal, renew, delayMs);
+    }
+    return () => {
+      if (--this.#keepers === 0) this.#renewing?.abort();
+    };
+  }
+
+  async #renewUntil(signal: AbortSignal, renew: Renewal, delayMs: () => number): Promise<void> {
     for (let failures = 0;;) {
       const waitMs = failures > 0 ? backoffMs(failures - 1, RETRY_DELAY_MS, this.intervalMs / 4) : delayMs();
       await sleep(waitMs, signal, true);
-      if (this.signal.aborted) return;
+      if (this.signal.aborted || signal.aborted) return;
       failures = await renew(signal).then(() => 0, () => failures + 1);
     }
   }
 
   #watchClock(): void {
     this.#cancelTimer();
-    if (!this.signal.aborted) this.#cancelTimer = startTimer(this.#leftMs, () => this.#watchClock(), true);
+    if (this.signal.aborted) return;
+    this.#cancelTimer = startTimer(Math.min(this.#leftMs, CLOCK_INTERVAL_MS), () => this.#watchClock(), true);
   }
 }

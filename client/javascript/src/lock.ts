@@ -1,12 +1,31 @@
-import { type CallOptions, checkFields, checkKey, keyPath, toBytes, toTtl, type Value } from "./arguments.ts";
+import {
+  type CallOptions,
+  checkFields,
+  checkHasRun,
+  checkKey,
+  keyPath,
+  signalOf,
+  toBytes,
+  toTtl,
+  type Value,
+} from "./arguments.ts";
 import type { Context } from "./context.ts";
 import { fencingToken } from "./entry.ts";
-import { ConflictError, InvalidArgumentError, onCode } from "./errors.ts";
-import { KeyWaiter } from "./key_waiter.ts";
+import {
+  ConflictError,
+  InvalidArgumentError,
+  LeaseEndedError,
+  onCode,
+  ResultLostError,
+  TranDBError,
+  UnknownOutcomeError,
+} from "./errors.ts";
 import { Lease } from "./lease.ts";
-import { readBody } from "./response.ts";
+import { pauseInOutage, waitForLock } from "./lock_queue.ts";
+import { mayRepeat } from "./outcome_ages.ts";
+import { readNothing } from "./response.ts";
 import { leaseOf, type Session } from "./session.ts";
-import { childController, now, onAbort } from "./time.ts";
+import { type Moment, moment, onAbort } from "./time.ts";
 
 /** The options of a lock. Their `signal` ends only the wait for it. */
 export interface LockOptions extends CallOptions {
@@ -34,6 +53,8 @@ export class Lock {
   /** Under a session it has no time of its own, and ends with that session. */
   readonly #lease: Lease;
   #isReleased = false;
+  /** Whether the holder itself has ended the lease, by `release`. */
+  #isGivenUp = false;
 
   private constructor(context: Context, key: string, version: string, ttl: number, session: Session | undefined) {
     this.key = key;
@@ -45,7 +66,7 @@ export class Lock {
   }
 
   /** Use `client.tryLock`. */
-  static async tryAcquire(context: Context, key: string, options: LockOptions): Promise<Lock | null> {
+  static async tryAcquire(context: Context, key: string, options: LockOptions, isWaiter = false): Promise<Lock | null> {
     const { client } = context;
     const { session, value = "", signal } = checkOptions(key, options);
     if (session && leaseOf(session)!.dueInMs <= 0) await session.renew({ signal });
@@ -53,10 +74,12 @@ export class Lock {
     // Unlike a failed write, a read leaves no outcome at the server.
     if (await client.get(key, { signal })) return null;
     const ttl = session?.ttl ?? toTtl(options.ttl ?? 30);
-    const sentAt = now();
+    const sentAt = moment();
+    const lifetime = session ? { session } : { ttl };
+    const put = (id?: string) => client.put(key, value, { ifVersion: null, id, signal, ...lifetime });
     let version: string;
     try {
-      version = await client.put(key, value, { ifVersion: null, signal, ...(session ? { session } : { ttl }) });
+      version = await (isWaiter ? putThroughOutage(put, sentAt, signal!) : put());
     } catch (error) {
       // A conflict with a reason concerns the session. A repeated response lacks that reason.
       if (error instanceof ConflictError && error.reason === undefined) return null;
@@ -73,19 +96,25 @@ export class Lock {
   /** Use `client.lock`. */
   static async acquire(context: Context, key: string, options: LockOptions): Promise<Lock> {
     const { session } = checkOptions(key, options);
-    const waiting = childController(options.signal, session?.signal, context.closing);
-    const { signal } = waiting;
-    const waiter = new KeyWaiter(context.client, key, (change) => change.op !== "put", signal);
+    const stopRenewals = session && leaseOf(session)!.keepAlive((signal) => session.renew({ signal }));
+    const tryOnce = (signal: AbortSignal) => Lock.tryAcquire(context, key, { ...options, signal }, true);
+    return await waitForLock(context, key, [options.signal, session?.signal], tryOnce).finally(stopRenewals);
+  }
+
+  /** Use `client.withLock`. */
+  static async hold<T>(lock: Lock, work: (lock: Lock) => T | Promise<T>): Promise<T> {
+    let result: T;
     try {
-      for (;;) {
-        const lock = await Lock.tryAcquire(context, key, { ...options, signal });
-        if (lock) return lock;
-        // The next try renews a session that nothing else renews.
-        await waiter.wait(session && leaseOf(session)!.dueInMs);
-      }
-    } finally {
-      waiting.abort();
+      result = checkHasRun(await work(lock));
+    } catch (error) {
+      // An error of the release would hide what became of `work`.
+      await lock.release().catch(() => {});
+      throw error;
     }
+    await lock.#endBlock().catch((error) => {
+      if (error instanceof LeaseEndedError) throw error;
+    });
+    return result;
   }
 
   /** A number of up to 128 bits that is greater than that of every earlier holder. */
@@ -100,7 +129,8 @@ export class Lock {
   }
 
   /** Renews the lock or its session now. Returns `false` if the lock is lost. */
-  async renew({ signal }: CallOptions = {}): Promise<boolean> {
+  async renew(options?: CallOptions): Promise<boolean> {
+    const signal = signalOf(options);
     if (!this.#session) return await this.#renewKey(signal);
     return await this.#session.renew({ signal }) && await this.#checkKey(signal);
   }
@@ -109,39 +139,58 @@ export class Lock {
    * Frees the lock. Returns `false` if it was not held any more. A later holder keeps its lock. After an error, call
    * it again, or the key stays until it expires or its session ends.
    */
-  async release({ signal }: CallOptions = {}): Promise<boolean> {
+  async release(options?: CallOptions): Promise<boolean> {
+    const signal = signalOf(options);
+    this.#isGivenUp ||= !this.signal.aborted;
+    return await this.#delete("was released", signal);
+  }
+
+  /** Releases the lock. It throws a `LeaseEndedError` if the lock was lost before, or may have been. */
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.#endBlock();
+  }
+
+  async #endBlock(): Promise<void> {
+    if (this.#isGivenUp) {
+      await this.release();
+    } else if (this.signal.aborted) {
+      await this.release().catch(() => {});
+      throw this.signal.reason;
+    } else if (!await this.release()) {
+      throw new LeaseEndedError(`The lock ${JSON.stringify(this.key)} was deleted or replaced while it was in use.`);
+    }
+  }
+
+  /** `how` completes the sentence of the signal's reason. */
+  async #delete(how: string, signal?: AbortSignal): Promise<boolean> {
     if (this.#isReleased) return false;
-    this.#lease.end("was released");
+    this.#lease.end(how);
     const deletion = this.#context.client.delete(this.key, { ifVersion: this.version, signal });
     const wasHeld = await deletion.then(() => true, onCode("conflict", false));
     this.#isReleased = true;
     return wasHeld;
   }
 
-  async [Symbol.asyncDispose](): Promise<void> {
-    await this.release();
-  }
-
   #keepAlive(): void {
     const lease = this.#lease;
     const { cleanups } = this.#context;
-    const cleanup = () => this.release();
+    const cleanup = () => this.#delete("was released, since its client was closed");
     cleanups.add(cleanup);
     const detach = onAbort(this.#session?.signal, () => lease.end("has ended with its session"));
     onAbort(lease.signal, () => {
       cleanups.delete(cleanup);
       detach();
     });
-    if (this.#session) void lease.keepAlive((signal) => this.#checkKey(signal), () => lease.intervalMs);
-    else void lease.keepAlive((signal) => this.#renewKey(signal));
+    if (this.#session) lease.keepAlive((signal) => this.#checkKey(signal), () => lease.intervalMs);
+    else lease.keepAlive((signal) => this.#renewKey(signal));
   }
 
   /** It needs no id: a late copy only extends this very version. */
   async #renewKey(signal: AbortSignal | undefined): Promise<boolean> {
     const { sender } = this.#context;
     const headers = { ttl: String(this.#ttl), "if-match": `"${this.version}"` };
-    const call = { method: "POST", path: `${keyPath(this.key)}/ttl`, headers, signal, read: readBody };
-    const sentAt = now();
+    const call = { method: "POST", path: `${keyPath(this.key)}/ttl`, headers, signal, read: readNothing };
+    const sentAt = moment();
     const isHeld = await sender.send({ ...call, ...this.#lease.renewalOptions(sender.settings) })
       .then(() => true, onCode("precondition_failed", false))
       .catch(onCode("key_not_found", false));
@@ -155,6 +204,26 @@ export class Lock {
     const isHeld = (await this.#context.client.get(this.key, { signal }))?.version === this.version;
     if (!isHeld) this.#lease.end("was deleted or replaced");
     return isHeld;
+  }
+}
+
+/** Repeats a put without a result under its id. Otherwise a waiter might wait for the key that it has created. */
+async function putThroughOutage(
+  put: (id?: string) => Promise<string>,
+  sentAt: Moment,
+  signal: AbortSignal,
+): Promise<string> {
+  let doubt: UnknownOutcomeError | ResultLostError | undefined;
+  for (let failures = 0;; failures++) {
+    try {
+      return await put(doubt?.id);
+    } catch (error) {
+      if (error instanceof UnknownOutcomeError || error instanceof ResultLostError) doubt = error;
+      else if (!doubt || error instanceof ConflictError) throw error;
+      else if (!(error instanceof TranDBError && error.retryable)) throw doubt;
+    }
+    await pauseInOutage(failures, signal);
+    if (signal.aborted || !mayRepeat(sentAt)) throw doubt;
   }
 }
 

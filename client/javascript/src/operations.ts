@@ -17,6 +17,7 @@ import { type Entry, entryOfRow, type Row } from "./entry.ts";
 import { InvalidArgumentError } from "./errors.ts";
 import { type Bounds, type Page, pageOfRow, type PageRow, type VersionedRange } from "./range.ts";
 import { Failure, readJson } from "./response.ts";
+import type { HttpResponse } from "./transport.ts";
 
 /** A session, or its id. */
 export type SessionLike = string | { readonly id: string };
@@ -86,28 +87,28 @@ export interface EncodedOperations {
   readonly home: string;
 }
 
-const unchanged = (value: unknown) => value;
+const encodeKey = (key: unknown) => JSON.stringify(checkKey(key));
 
-/** The name in JSON and the check of each field. The server checks their combinations. */
-const FIELDS: Readonly<Record<string, readonly [string, (value: unknown) => unknown]>> = {
-  op: ["op", unchanged],
-  key: ["key", checkKey],
-  prefix: ["prefix", checkPrefix],
-  start: ["start", checkKey],
-  after: ["after", checkKey],
-  end: ["end", checkKey],
-  last: ["last", checkKey],
-  version: ["version", unchanged],
-  exists: ["exists", unchanged],
-  reverse: ["reverse", unchanged],
-  value: ["value", (value) => encodeBase64(toBytes(value))],
+/** The name of each field in JSON, and the function that checks and encodes it. The server checks their combinations. */
+const FIELDS: Readonly<Record<string, readonly [string, (value: unknown) => string | Integer]>> = {
+  op: ["op", JSON.stringify],
+  key: ["key", encodeKey],
+  prefix: ["prefix", (prefix) => JSON.stringify(checkPrefix(prefix))],
+  start: ["start", encodeKey],
+  after: ["after", encodeKey],
+  end: ["end", encodeKey],
+  last: ["last", encodeKey],
+  version: ["version", JSON.stringify],
+  exists: ["exists", JSON.stringify],
+  reverse: ["reverse", JSON.stringify],
+  value: ["value", (value) => `"${encodeBase64(toBytes(value))}"`],
   number: ["number", toInteger],
   atLeast: ["at_least", toInteger],
   atMost: ["at_most", toInteger],
   countAtMost: ["count_at_most", toInteger],
   limit: ["limit", toInteger],
   ttl: ["ttl", toTtl],
-  session: ["session", sessionId],
+  session: ["session", (session) => `"${sessionId(session)}"`],
 };
 
 const TARGET = ["key", "prefix", "start", "after", "end", "last"];
@@ -124,6 +125,9 @@ export function sessionId(session: unknown): string {
 export function encodeOperations(operations: Operations): EncodedOperations {
   checkFields(operations, ["checks", "reads", "writes"]);
   const { checks = [], writes = [] } = operations;
+  if (!Array.isArray(checks) || !Array.isArray(operations.reads ?? []) || !Array.isArray(writes)) {
+    throw new InvalidArgumentError("checks, reads and writes must be arrays.");
+  }
   const reads = (operations.reads ?? []).map((read) => typeof read === "string" ? { key: read } : read);
   if (checks.length + reads.length + writes.length === 0) {
     throw new InvalidArgumentError("A transaction needs a check, a read or a write.", { code: "empty_transaction" });
@@ -134,19 +138,21 @@ export function encodeOperations(operations: Operations): EncodedOperations {
   return { members, hasWrites: writes.length > 0, readCount: reads.length, home: homeOf(checks, reads, writes) };
 }
 
-/** `JSON.stringify` refuses a bigint, and a number would lose digits. */
 function encodeRow(row: object, names: readonly string[]): string {
   checkFields(row, names);
-  const members = Object.entries(row).filter(([, value]) => value !== undefined).map(([field, given]) => {
-    const [name, convert] = FIELDS[field];
-    const value = convert(given);
-    return `"${name}":${typeof value === "bigint" ? value : JSON.stringify(value)}`;
-  });
-  return `{${members.join(",")}}`;
+  let members = "";
+  for (const field of Object.keys(row)) {
+    const given = row[field as keyof object];
+    if (given === undefined) continue;
+    const [name, encode] = FIELDS[field];
+    members += `${members && ","}"${name}":${encode(given)}`;
+  }
+  return `{${members}}`;
 }
 
 function homeOf(checks: readonly Fields[], reads: readonly Fields[], writes: readonly Fields[]): string {
-  const row = [...writes, ...checks, ...reads].find(({ key, session }) => key !== undefined || session !== undefined);
+  const hasKey = ({ key, session }: Fields) => key !== undefined || session !== undefined;
+  const row = writes.find(hasKey) ?? checks.find(hasKey) ?? reads.find(hasKey);
   if (row) return row.key ?? `\0session/${sessionId(row.session)}`;
   const { prefix = "" } = checks[0] ?? reads[0] ?? writes[0];
   return isKey(prefix) ? prefix : "*";
@@ -162,8 +168,8 @@ interface CommitResponse {
   readonly results_omitted?: boolean;
 }
 
-export async function readCommitted(response: Response, { readCount }: EncodedOperations): Promise<Committed> {
-  const body = await readJson<CommitResponse>(response);
+export function readCommitted(response: HttpResponse, { readCount }: EncodedOperations): Committed {
+  const body = readJson<CommitResponse>(response);
   const { reads = [], results = [], deleted = [], results_omitted: resultsOmitted = false } = body;
   if (body.outcome !== "committed" || (!resultsOmitted && reads.length !== readCount)) {
     throw Failure.invalid("does not belong to this transaction");

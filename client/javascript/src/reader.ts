@@ -1,9 +1,10 @@
-import { type CallOptions, checkCount, checkFields, checkKey, keyPath } from "./arguments.ts";
+import { type CallOptions, checkCount, checkFields, checkKey, keyPath, signalOf } from "./arguments.ts";
 import { Entry, type KeyInfo } from "./entry.ts";
 import { onCode, UnavailableError } from "./errors.ts";
 import { compareKeys, type Page, pageOfRow, type PageRow, RANGE_KEYS_MAX, type Selection, toRange } from "./range.ts";
-import { Failure, readBody, readJson, readVersion } from "./response.ts";
+import { Failure, readJson, readVersion } from "./response.ts";
 import { type Sender, toQuery } from "./sender.ts";
+import type { HttpResponse } from "./transport.ts";
 
 /** The options of one page. */
 export interface PageOptions extends CallOptions {
@@ -48,20 +49,32 @@ export abstract class Reader {
   }
 
   /** Returns the entry of `key`, or `null` if it has no value. */
-  async get(key: string, { signal }: CallOptions = {}): Promise<Entry | null> {
-    const read = async (response: Response) =>
-      new Entry(key, await readBody(response), readVersion(response), readTtl(response));
-    return await this.#readKey("GET", key, signal, read);
+  async get(key: string, options?: CallOptions): Promise<Entry | null> {
+    const read = (response: HttpResponse) =>
+      new Entry(key, new Uint8Array(response.body), readVersion(response), readTtl(response));
+    return await this.#readKey("GET", key, signalOf(options), read);
+  }
+
+  /** Returns the bytes of `key`, or `null` if it has no value. */
+  async getValue(key: string, options?: CallOptions): Promise<Uint8Array | null> {
+    return (await this.get(key, options))?.value ?? null;
+  }
+
+  /** Parses the value of `key` as JSON. Returns `null` if it has no value. */
+  async getJson<T = unknown>(key: string, options?: CallOptions): Promise<T | null> {
+    return (await this.get(key, options))?.json<T>() ?? null;
   }
 
   /** Like `get`, without the value. */
-  async stat(key: string, { signal }: CallOptions = {}): Promise<KeyInfo | null> {
-    return await this.#readKey("HEAD", key, signal, async (response) => {
-      await readBody(response);
-      const size = Number(response.headers.get("content-length") ?? NaN);
-      if (Number.isNaN(size)) throw Failure.invalid("has no Content-Length");
+  async stat(key: string, options?: CallOptions): Promise<KeyInfo | null> {
+    const info = await this.#readKey("HEAD", key, signalOf(options), (response) => {
+      const size = response.header("content-encoding") ? NaN : Number(response.header("content-length"));
       return { key, version: readVersion(response), size, ttl: readTtl(response) };
     });
+    if (!Number.isNaN(info?.size)) return info;
+    // A proxy that compresses hides the size.
+    const entry = await this.get(key, options);
+    return entry && { key, version: entry.version, size: entry.value.length, ttl: entry.ttl };
   }
 
   /** Returns the entries of `keys` in their order, at one moment. A key without a value yields `null`. */
@@ -106,9 +119,9 @@ export abstract class Reader {
     method: string,
     key: string,
     signal: AbortSignal | undefined,
-    read: (response: Response) => Promise<T>,
+    read: (response: HttpResponse) => T,
   ): Promise<T | null> {
-    const path = keyPath(key) + toQuery({ snapshot: this.#snapshot });
+    const path = keyPath(key) + (this.#snapshot ? `?snapshot=${this.#snapshot}` : "");
     return this.#sender.send({ method, path, signal, read }).catch(onCode("key_not_found", null));
   }
 
@@ -122,8 +135,8 @@ export abstract class Reader {
     if (after !== undefined) checkKey(after);
     if (limit !== undefined) checkCount("limit", limit, 1, limitMax);
     const path = route + toQuery({ ...toRange(range), after, reverse, limit, consistent, snapshot: this.#snapshot });
-    const read = async (response: Response) => {
-      const body = await readJson<T & { next?: string | null; consistent?: boolean }>(response);
+    const read = (response: HttpResponse) => {
+      const body = readJson<T & { next?: string | null; consistent?: boolean }>(response);
       // The pages of a listing must lead to its end.
       if (after !== undefined && body.next && compareKeys(body.next, after) * (reverse ? -1 : 1) <= 0) {
         throw Failure.invalid("has a next page that precedes it");
@@ -138,9 +151,9 @@ export abstract class Reader {
   }
 }
 
-function readTtl(response: Response): number | undefined {
-  const ttl = response.headers.get("ttl");
-  return ttl === null ? undefined : Number(ttl);
+function readTtl(response: HttpResponse): number | undefined {
+  const ttl = response.header("ttl");
+  return ttl === undefined ? undefined : Number(ttl);
 }
 
 async function* iterate<T>(

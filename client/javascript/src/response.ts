@@ -1,11 +1,11 @@
 // Interprets responses by the API's contract.
 
-import { concatenate, decodeUtf8 } from "./bytes.ts";
+import { decodeUtf8 } from "./bytes.ts";
 import { ConflictError, type ErrorDetails, type Problem, TranDBError, UnavailableError } from "./errors.ts";
-import { describeFetchError, isConnectFailure } from "./transport.ts";
+import { describeNetworkError, isConnectFailure } from "./runtime.ts";
+import type { HttpResponse } from "./transport.ts";
 
-/** The largest response or event: all values that a transaction returns, fully escaped. */
-export const RESPONSE_BYTES_MAX = 96 * 1024 * 1024;
+export const RECEIPT_HEADER = "trandb-receipt";
 
 /** The statuses of proxies whose backend is down or overloaded. */
 const TRANSIENT_STATUSES = [408, 429, 502, 503, 504];
@@ -27,6 +27,7 @@ interface FailureDetails extends ErrorDetails {
   /** Whether another endpoint may do better. */
   readonly blamesEndpoint: boolean;
   readonly retryAfterMs?: number;
+  readonly receipt?: string;
 }
 
 /** A failed attempt. It never leaves the client. */
@@ -43,18 +44,19 @@ export class Failure extends Error {
   }
 
   static ofNetwork(cause: unknown): Failure {
-    return Failure.unanswered(describeFetchError(cause), cause);
+    return cause instanceof Failure ? cause : Failure.unanswered(describeNetworkError(cause), cause);
   }
 
   static invalid(what: string, cause?: unknown): Failure {
     return new Failure(`the response ${what}`, { cause, isOpen: true, isTransient: false, blamesEndpoint: false });
   }
 
-  static ofProblem(problem: Problem, retryAfterMs?: number): Failure {
+  static ofProblem(problem: Problem, retryAfterMs?: number, receipt?: string): Failure {
     // Control characters could manipulate a terminal.
     const message = `${problem.status} ${problem.code}: ${problem.detail}`.replace(/\p{Cc}/gu, " ").replace(/\.$/, "");
     return new Failure(message, {
       problem,
+      receipt,
       isOpen: problem.outcome !== "not_committed",
       isTransient: problem.retryable,
       blamesEndpoint: problem.code === "not_ready" || problem.code === "shard_unavailable",
@@ -63,13 +65,11 @@ export class Failure extends Error {
   }
 
   /** Reads a response that is no success. */
-  static async ofResponse(response: Response, method: string): Promise<Failure> {
-    const { status, headers } = response;
-    const retryAfterMs = Number(headers.get("retry-after")) * 1000 || undefined;
-    const body = await readBody(response);
-    if (headers.get("content-type")?.toLowerCase().startsWith("application/problem+json")) {
+  static ofResponse({ status, header, body }: HttpResponse, method: string): Failure {
+    const retryAfterMs = Number(header("retry-after")) * 1000 || undefined;
+    if (header("content-type")?.toLowerCase().startsWith("application/problem+json")) {
       const problem = method === "HEAD" ? problemOfHead(status) : parseProblem(body);
-      if (problem?.status === status) return Failure.ofProblem(problem, retryAfterMs);
+      if (problem?.status === status) return Failure.ofProblem(problem, retryAfterMs, header(RECEIPT_HEADER));
     }
     const isTransient = TRANSIENT_STATUSES.includes(status);
     const details = { status, isOpen: true, isTransient, blamesEndpoint: isTransient, retryAfterMs };
@@ -100,34 +100,16 @@ function problemOfHead(status: number): Problem {
   return { status, code, detail, outcome: "not_committed", retryable: status === 503 };
 }
 
-/** Returns the next chunk of a body, or `undefined` at its end. */
-export async function readChunk(reader: ReadableStreamDefaultReader<Uint8Array>): Promise<Uint8Array | undefined> {
-  try {
-    return (await reader.read()).value;
-  } catch (error) {
-    throw Failure.ofNetwork(error);
-  }
-}
+/** Reads a response of which only the success matters. */
+export function readNothing(): void {}
 
-export async function readBody(response: Response): Promise<Uint8Array> {
-  const chunks: Uint8Array[] = [];
-  const reader = response.body?.getReader();
-  let length = 0;
-  for (let chunk; reader && (chunk = await readChunk(reader));) {
-    length += chunk.length;
-    if (length > RESPONSE_BYTES_MAX) throw Failure.invalid("is too large");
-    chunks.push(chunk);
-  }
-  return concatenate(chunks);
-}
-
-export async function readJson<T>(response: Response): Promise<T> {
-  return JSON.parse(decodeUtf8(await readBody(response)));
+export function readJson<T>({ body }: HttpResponse): T {
+  return JSON.parse(decodeUtf8(body));
 }
 
 /** Returns the version in the `ETag`. A proxy that compresses may have weakened the tag. */
-export function readVersion(response: Response): string {
-  const version = /"(e[\da-f]+-[\da-f]+)"$/.exec(response.headers.get("etag") ?? "")?.[1];
-  if (version === undefined) throw Failure.invalid("has no version in its ETag");
+export function readVersion(response: HttpResponse): string {
+  const version = /"(e[\da-f]+-[\da-f]+)"$/.exec(response.header("etag") ?? "")?.[1];
+  if (version === undefined) throw Failure.invalid("has no version in its ETag, which a proxy may have changed");
   return version;
 }

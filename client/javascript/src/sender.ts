@@ -1,38 +1,29 @@
 // One call: attempts at the endpoints in turn, until a response or a final failure.
 
+import { Endpoints } from "./endpoints.ts";
 import { TranDBError, UnavailableError } from "./errors.ts";
-import { Failure } from "./response.ts";
+import { mayRepeat } from "./outcome_ages.ts";
+import { blameProxy, needsProbe, PROBE } from "./proxy.ts";
+import { Failure, readNothing } from "./response.ts";
 import { Semaphore } from "./semaphore.ts";
 import type { Settings } from "./settings.ts";
-import { backoffMs, now, onAbort, sleep, startTimer } from "./time.ts";
-import type { Transport } from "./transport.ts";
+import { backoffMs, type Moment, now, onAbort, sleep, startTimer } from "./time.ts";
+import type { HttpRequest, HttpResponse, Transport } from "./transport.ts";
 
 const RETRY_DELAY_MS_MIN = 50;
 const RETRY_DELAY_MS_MAX = 2000;
 const RETRY_AFTER_MS_MAX = 5000;
 
-/** One attempt of a call. */
-export interface Attempt {
-  readonly endpoint: string;
-  /** Closes the connection. */
-  readonly controller: AbortController;
+/** A request that is safe to repeat. */
+export interface Call<T> extends HttpRequest, Partial<Pick<Settings, "timeoutMs" | "attemptTimeoutMs" | "retries">> {
+  readonly signal?: AbortSignal;
+  /** The moment of the first copy of a write. It limits the retries. */
+  readonly firstSent?: Moment;
+  /** Reads a successful response. */
+  readonly read: (response: HttpResponse, endpoint: string) => T | Promise<T>;
 }
 
-/** A request that is safe to repeat. */
-export interface Call<T> extends Partial<Pick<Settings, "timeoutMs" | "attemptTimeoutMs" | "retries">> {
-  readonly method: string;
-  readonly path: string;
-  /** JSON. */
-  readonly body?: string;
-  readonly headers?: Readonly<Record<string, string>>;
-  readonly signal?: AbortSignal;
-  /** `high` waits for no other call. `low` marks a request that only acknowledges outcomes. */
-  readonly priority?: "high" | "low";
-  /** The wall time from which no attempt begins. The monotonic clock may stand still while the machine sleeps. */
-  readonly notAfter?: number;
-  /** Reads a successful response. */
-  readonly read: (response: Response, attempt: Attempt) => Promise<T>;
-}
+type Success<T> = { readonly value: T; readonly response: HttpResponse; readonly failure?: undefined };
 
 /** The end of a call. */
 export type Result<T> =
@@ -40,14 +31,16 @@ export type Result<T> =
     /** Whether any failed attempt may have taken effect, or may yet. */
     readonly isOpen: boolean;
   }
-  & ({ readonly value: T; readonly failure?: undefined } | { readonly failure: Failure; readonly message: string });
+  & (Success<T> | { readonly failure: Failure; readonly message: string });
 
 /** The endpoints of a client, and its calls in progress. */
 export class Sender {
   readonly settings: Settings;
   readonly transport: Transport;
+  readonly endpoints: Endpoints;
   readonly #permits: Semaphore;
-  #endpoint: string;
+  /** The endpoints that have no proxy which decodes paths. */
+  readonly #probed = new Set<string>();
   #lastResponseAt = -Infinity;
   #calls = 0;
   #isClosed = false;
@@ -57,7 +50,7 @@ export class Sender {
     this.settings = settings;
     this.transport = transport;
     this.#permits = new Semaphore(settings.concurrency);
-    this.#endpoint = settings.endpoints[0];
+    this.endpoints = new Endpoints(settings.endpoints);
   }
 
   /** Sends a call whose failure leaves nothing in doubt, such as a read. */
@@ -102,29 +95,35 @@ export class Sender {
 
   /** Sends a call until it succeeds, fails for good, runs out of retries or time, or is cancelled. */
   async exchange<T>(call: Call<T>): Promise<Result<T>> {
-    const { signal, notAfter = Infinity } = call;
-    const { timeoutMs, attemptTimeoutMs, retries } = { ...this.settings, ...call };
-    const deadline = now() + timeoutMs;
-    let endpoint = this.#endpoint;
-    let untried = this.settings.endpoints.length - 1;
+    const { settings, endpoints } = this;
+    const { signal, firstSent, attemptTimeoutMs = settings.attemptTimeoutMs, retries = settings.retries } = call;
+    const deadline = now() + (call.timeoutMs ?? settings.timeoutMs);
+    const tried: string[] = [];
+    let untried = settings.endpoints.length - 1;
     let isOpen = false;
     let lastProblem: Failure | undefined;
     for (let attempts = 1, retry = 0;; attempts++) {
-      const outcome = await this.#attempt(call, endpoint, Math.min(attemptTimeoutMs, deadline - now()));
+      const endpoint = endpoints.choose(tried);
+      const limitMs = Math.min(attemptTimeoutMs, deadline - now());
+      const isUnprobed = needsProbe(call) && !this.#probed.has(endpoint);
+      const outcome =
+        await (isUnprobed ? this.#probeAndAttempt(call, endpoint, limitMs) : this.#attempt(call, endpoint, limitMs));
       if (!(outcome instanceof Failure)) {
-        this.#lastResponseAt = now();
-        return { value: outcome.value, isOpen };
+        this.#recordResponse(endpoint);
+        return { value: outcome.value, response: outcome.response, isOpen };
       }
       const { isTransient, blamesEndpoint, problem, retryAfterMs = 0 } = outcome.details;
       isOpen ||= outcome.details.isOpen;
-      if (!isTransient) this.#lastResponseAt = now();
+      // A response that is not from TranDB ends this call, and later calls go elsewhere.
+      if (blamesEndpoint ? !signal?.aborted : !problem) endpoints.avoid(endpoint);
+      else if (!isTransient) this.#recordResponse(endpoint);
       if (problem) lastProblem = outcome;
       const message = (problem ? "" : `${endpoint}: `) + outcome.message +
         (lastProblem && !problem ? `; another attempt got ${lastProblem.message}` : "") +
         (attempts > 1 ? ` (after ${attempts} attempts)` : "");
       const failed = { failure: outcome, message, isOpen };
       if (!isTransient || signal?.aborted) return failed;
-      if (blamesEndpoint) endpoint = this.failOver(endpoint);
+      if (blamesEndpoint && tried.push(endpoint) === settings.endpoints.length) tried.shift();
       if (!blamesEndpoint || untried-- <= 0) {
         // Added to the jittered delay, so that clients rejected together do not return together.
         const delayMs = backoffMs(retry, RETRY_DELAY_MS_MIN, RETRY_DELAY_MS_MAX) +
@@ -132,56 +131,69 @@ export class Sender {
         if (retry++ >= retries || now() + delayMs >= deadline) return failed;
         await sleep(delayMs, signal);
       }
-      if (signal?.aborted || now() >= deadline || Date.now() >= notAfter) return failed;
+      if (signal?.aborted || now() >= deadline || (firstSent && !mayRepeat(firstSent))) return failed;
     }
   }
 
-  /** Returns the endpoint after `failed`. Later calls use it too, unless they have moved on already. */
-  failOver(failed: string): string {
-    const { endpoints } = this.settings;
-    const next = endpoints[(endpoints.indexOf(failed) + 1) % endpoints.length];
-    if (this.#endpoint === failed) this.#endpoint = next;
-    return next;
+  #recordResponse(endpoint: string): void {
+    this.#lastResponseAt = now();
+    this.endpoints.restore(endpoint);
+  }
+
+  async #probeAndAttempt<T>(call: Call<T>, endpoint: string, timeoutMs: number): Promise<Success<T> | Failure> {
+    const deadline = now() + timeoutMs;
+    const probe = await this.#attempt({ ...PROBE, signal: call.signal, read: readNothing }, endpoint, timeoutMs);
+    if (probe instanceof Failure) {
+      const { isTransient, code, problem } = probe.details;
+      if (isTransient || code === "proxy_changes_path") return probe;
+      if (problem?.code === "route_not_found") this.#probed.add(endpoint);
+    }
+    return await this.#attempt(call, endpoint, deadline - now());
   }
 
   /** Ends on time even if a custom `fetch` ignores its signal. */
-  #attempt<T>(call: Call<T>, endpoint: string, timeoutMs: number): Promise<{ value: T } | Failure> {
-    const controller = new AbortController();
+  #attempt<T>(call: Call<T>, endpoint: string, timeoutMs: number): Promise<Success<T> | Failure> {
     return new Promise((resolve) => {
+      const pending = this.transport.send(endpoint, this.#toRequest(call));
       let detach = () => {};
-      const end = (outcome: { value: T } | Failure) => {
+      const end = (outcome: Success<T> | Failure) => {
         cancelTimer();
         detach();
         resolve(outcome);
         // The body of a server's error was read, so its connection can be used again.
-        if (outcome instanceof Failure && !outcome.details.problem) controller.abort();
+        if (outcome instanceof Failure && (call.isStreamed || !outcome.details.problem)) pending.cancel();
       };
       const cancelTimer = startTimer(timeoutMs, () => {
         end(Failure.unanswered(`no response within ${Math.round(timeoutMs)} ms`));
       });
-      detach = onAbort(call.signal, () => end(Failure.unanswered("the call was cancelled")));
-      this.#fetch(call, { endpoint, controller }).then(
-        (value) => end({ value }),
-        (error) => end(error instanceof Failure ? error : Failure.invalid("is not valid for this request", error)),
-      );
+      if (call.signal) detach = onAbort(call.signal, () => end(Failure.unanswered("the call was cancelled")));
+      interpret(call, pending.response, endpoint).then(end, (error) => end(Failure.ofNetwork(error)));
     });
   }
 
-  async #fetch<T>(call: Call<T>, attempt: Attempt): Promise<T> {
-    const { method, body, priority } = call;
-    const headers = { ...call.headers };
+  #toRequest({ method, path, body, priority, isStreamed, headers: given }: HttpRequest): HttpRequest {
+    const headers: Record<string, string> = given ? { ...given } : {};
     if (method === "POST") headers["content-type"] = "application/json";
     if (this.settings.authorization) headers.authorization = this.settings.authorization;
-    const { signal } = attempt.controller;
-    const init: RequestInit = { method, headers, body, signal, priority, cache: "no-store", redirect: "manual" };
-    let response: Response;
-    try {
-      response = await this.transport.fetch(attempt.endpoint + call.path, init);
-    } catch (error) {
-      throw Failure.ofNetwork(error);
-    }
-    if (!response.ok) throw await Failure.ofResponse(response, method);
-    return call.read(response, attempt);
+    return { method, path, body, priority, isStreamed, headers };
+  }
+}
+
+/** Rejects only if no response arrives. */
+async function interpret<T>(
+  call: Call<T>,
+  pending: Promise<HttpResponse>,
+  endpoint: string,
+): Promise<Success<T> | Failure> {
+  const response = await pending;
+  if (response.status < 200 || response.status > 299) {
+    const failure = Failure.ofResponse(response, call.method);
+    return blameProxy(call, failure) ?? failure;
+  }
+  try {
+    return { value: await call.read(response, endpoint), response };
+  } catch (error) {
+    return error instanceof Failure ? error : Failure.invalid("is not valid for this request", error);
   }
 }
 

@@ -1,9 +1,9 @@
-import { type CallOptions, checkFields, checkHandle, toTtl } from "./arguments.ts";
+import { type CallOptions, checkFields, checkHandle, signalOf, toTtl } from "./arguments.ts";
 import type { Context } from "./context.ts";
 import { TranDBError, UnknownOutcomeError } from "./errors.ts";
 import { Lease } from "./lease.ts";
-import { readBody, readJson } from "./response.ts";
-import { now, onAbort } from "./time.ts";
+import { readJson, readNothing } from "./response.ts";
+import { moment, onAbort } from "./time.ts";
 
 /** The options of a new session. */
 export interface SessionOptions extends CallOptions {
@@ -44,12 +44,13 @@ export class Session {
   }
 
   /** Begins the time to live again. Returns `false` if the session has ended. */
-  async renew({ signal }: CallOptions = {}): Promise<boolean> {
+  async renew(options?: CallOptions): Promise<boolean> {
+    const signal = signalOf(options);
     const { sender } = this.#context;
-    const options = this.#lease.renewalOptions(sender.settings);
-    const sentAt = now();
+    const limits = this.#lease.renewalOptions(sender.settings);
+    const sentAt = moment();
     try {
-      await sender.send({ ...options, method: "POST", path: `/sessions/${this.id}/renew`, signal, read: readBody });
+      await sender.send({ ...limits, method: "POST", path: `/sessions/${this.id}/renew`, signal, read: readNothing });
     } catch (error) {
       if (!(error instanceof TranDBError && error.reason === "session_ended")) throw error;
       this.#lease.end("has ended");
@@ -63,11 +64,17 @@ export class Session {
    * Ends the session, and returns once its keys are deleted. Repeating it is harmless. After an error the session
    * may have ended, and does so with its time to live at the latest.
    */
-  async close({ signal }: CallOptions = {}): Promise<void> {
+  async close(options?: CallOptions): Promise<void> {
+    const signal = signalOf(options);
     this.#lease.end("was closed");
     const { sender } = this.#context;
     await sender.admit({ signal }, async () => {
-      const result = await sender.exchange({ method: "DELETE", path: `/sessions/${this.id}`, signal, read: readBody });
+      const result = await sender.exchange({
+        method: "DELETE",
+        path: `/sessions/${this.id}`,
+        signal,
+        read: readNothing,
+      });
       if (!result.failure) return;
       if (!result.isOpen && !sender.transport.mayResend) signal?.throwIfAborted();
       if (!result.failure.details.isTransient && !result.isOpen) throw result.failure.toError(result.message);
@@ -85,7 +92,7 @@ export async function openSession(context: Context, options: SessionOptions): Pr
   checkFields(options, ["ttl", "keepAlive", "signal"]);
   const { ttl = 30, keepAlive = true, signal } = options;
   const body = JSON.stringify({ ttl: toTtl(ttl) });
-  const sentAt = now();
+  const sentAt = moment();
   // A session whose response was lost has no keys, and expires.
   const read = readJson<{ session: string }>;
   const opened = await context.sender.send({ method: "POST", path: "/sessions", body, signal, read });
@@ -97,7 +104,7 @@ export async function openSession(context: Context, options: SessionOptions): Pr
     const cleanup = () => session.close();
     context.cleanups.add(cleanup);
     onAbort(lease.signal, () => context.cleanups.delete(cleanup));
-    void lease.keepAlive((signal) => session.renew({ signal }));
+    lease.keepAlive((signal) => session.renew({ signal }));
   }
   return session;
 }

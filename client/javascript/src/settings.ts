@@ -28,19 +28,19 @@ export interface ClientOptions {
   readonly retries?: number;
   /** The most calls in progress: 64 by default. Further calls wait, and their timeout begins with their turn. */
   readonly concurrency?: number;
-  /** Replaces the global `fetch`. */
+  /** Sends all requests, in place of `node:http` or the global `fetch`. */
   readonly fetch?: Fetch;
   /**
    * Whether `fetch` or a proxy may send a POST twice and report only the second response. The client then
    * acknowledges outcomes 30 seconds late, and aborts a write before it reports it as failed. The default is `false`
-   * for the `fetch` of Node and Deno, and `true` for any other.
+   * in Node and Deno, and `true` elsewhere or with a custom `fetch`.
    */
   readonly mayResend?: boolean;
 }
 
 /** The checked settings, apart from those of the transport. */
 export interface Settings {
-  /** Origins, such as `http://127.0.0.1:8080`. Never empty. */
+  /** URLs without a last slash, such as `http://127.0.0.1:8080`. Never empty. */
   readonly endpoints: readonly string[];
   readonly authorization: string | undefined;
   readonly timeoutMs: number;
@@ -69,7 +69,7 @@ export function toSettings(endpoints: string | readonly string[], options: Clien
   }
   const timeoutMs = checkCount("timeoutMs", options.timeoutMs ?? 10_000, 1, TIMEOUT_MS_MAX);
   return {
-    endpoints: [...new Set(list.map((endpoint) => toOrigin(String(endpoint).trim(), options.tls !== undefined)))],
+    endpoints: [...new Set(list.map((endpoint) => toBaseUrl(String(endpoint).trim(), options.tls !== undefined)))],
     authorization: options.token === undefined ? undefined : toAuthorization(options.token),
     timeoutMs,
     attemptTimeoutMs: checkCount("attemptTimeoutMs", options.attemptTimeoutMs ?? Math.ceil(timeoutMs * 0.4), 1),
@@ -78,7 +78,7 @@ export function toSettings(endpoints: string | readonly string[], options: Clien
   };
 }
 
-function toOrigin(endpoint: string, hasTls: boolean): string {
+function toBaseUrl(endpoint: string, hasTls: boolean): string {
   // The message must not repeat a password.
   if (endpoint.includes("@")) throw new InvalidArgumentError("An endpoint has no user or password. Pass a token.");
   const invalid = (why: string) => new InvalidArgumentError(`${JSON.stringify(endpoint)} is not an endpoint: ${why}.`);
@@ -92,8 +92,9 @@ function toOrigin(endpoint: string, hasTls: boolean): string {
   }
   if (url.protocol !== "http:" && url.protocol !== "https:") throw invalid("its scheme is neither http nor https");
   if (hasTls && url.protocol === "http:") throw invalid("the option tls needs https");
-  if (url.href !== `${url.origin}/`) throw invalid("nothing may follow host and port");
-  return url.origin;
+  if (url.href !== url.origin + url.pathname) throw invalid("it has a query or a fragment");
+  if (!url.pathname.endsWith("/")) throw invalid("the path of a gateway must end with a slash");
+  return url.href.slice(0, -1);
 }
 
 function toAuthorization(token: string): string {

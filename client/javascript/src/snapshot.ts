@@ -1,10 +1,11 @@
-import { type CallOptions, checkFields, checkHandle, checkPrefix, toKeys, toTtl } from "./arguments.ts";
+import { type CallOptions, checkFields, checkHandle, checkPrefix, signalOf, toKeys, toTtl } from "./arguments.ts";
 import type { Context } from "./context.ts";
 import { type Entry, entryOfRow, type Row } from "./entry.ts";
 import { InvalidArgumentError } from "./errors.ts";
 import { Reader } from "./reader.ts";
-import { Failure, readBody, readJson } from "./response.ts";
-import type { Watch, WatchOptions } from "./watch.ts";
+import { Failure, readJson, readNothing } from "./response.ts";
+import type { HttpResponse } from "./transport.ts";
+import { Watch, type WatchOptions } from "./watch.ts";
 
 /** The options of a new snapshot. */
 export interface SnapshotOptions extends CallOptions {
@@ -39,7 +40,8 @@ export class Snapshot extends Reader {
   }
 
   /** Returns the entries of any number of keys, in their order. A key without a value yields `null`. */
-  async getMany(keys: Iterable<string>, { signal }: CallOptions = {}): Promise<(Entry | null)[]> {
+  async getMany(keys: Iterable<string>, options?: CallOptions): Promise<(Entry | null)[]> {
+    const signal = signalOf(options);
     const all = toKeys(keys);
     const distinct = [...new Set(all)];
     const found = new Map<string, Entry | null>();
@@ -52,8 +54,8 @@ export class Snapshot extends Reader {
         path += parameter;
         batch.push(key);
       }
-      const read = async (response: Response) => {
-        const { values } = await readJson<{ values: Row[] }>(response);
+      const read = (response: HttpResponse) => {
+        const { values } = readJson<{ values: Row[] }>(response);
         if (batch.some((key, index) => values[index].key !== key)) throw Failure.invalid("has other keys");
         return values.map(entryOfRow);
       };
@@ -65,15 +67,17 @@ export class Snapshot extends Reader {
 
   /** Watches the snapshot's prefix from exactly its moment. */
   async watch(options: Omit<WatchOptions, "after" | "initial"> = {}): Promise<Watch> {
+    checkFields(options, ["onOutage", "signal"]);
     if (this.cursor === undefined) {
       throw new InvalidArgumentError("A snapshot's id lacks its moment. Watch after the cursor that its opener has.");
     }
-    return await this.#context.client.watch(this.#prefix, { ...options, after: this.cursor });
+    return await Watch.open(this.#context, { prefix: this.#prefix }, { ...options, after: this.cursor });
   }
 
   /** Ends the snapshot for all its readers, and frees its old values. Repeating it is harmless. */
-  async close({ signal }: CallOptions = {}): Promise<void> {
-    await this.#context.sender.send({ method: "DELETE", path: `/snapshots/${this.id}`, signal, read: readBody });
+  async close(options?: CallOptions): Promise<void> {
+    const signal = signalOf(options);
+    await this.#context.sender.send({ method: "DELETE", path: `/snapshots/${this.id}`, signal, read: readNothing });
   }
 
   [Symbol.asyncDispose](): Promise<void> {

@@ -20,7 +20,8 @@ import { checkFields } from "./arguments.ts";
 import { Client } from "./client.ts";
 import { Failure } from "./response.ts";
 import type { ClientOptions } from "./settings.ts";
-import { createTransport } from "./transport.ts";
+import type { HttpRequest, PendingRequest, Transport } from "./transport.ts";
+import { createTransport, WRAP_TRANSPORT } from "./transport_choice.ts";
 
 /** The settings of a test double. */
 export interface TestServerOptions {
@@ -123,15 +124,10 @@ export class TestServer {
 
   /** Returns another client, such as a rival. It has the options of `client` too, and closes with the server. */
   connect(overrides: ClientOptions = {}): Client {
-    const options = { ...this.#options, ...overrides };
-    const { fetch, mayResend, close } = createTransport(options);
-    const client = new Client(this.url, {
-      ...options,
-      tls: undefined,
-      mayResend,
-      fetch: (url, init) => this.#withFault(init, (init) => fetch(url, init)),
-    });
-    this.#cleanups.push(() => client.close().then(close));
+    const wrap = (inner: Transport): Transport => ({ ...inner, send: (_, request) => this.#withFault(inner, request) });
+    const options = { ...this.#options, ...overrides, [WRAP_TRANSPORT]: wrap };
+    const client = new Client(this.url, options);
+    this.#cleanups.push(() => client.close());
     return client;
   }
 
@@ -144,14 +140,16 @@ export class TestServer {
   }
 
   /** Removes all keys and injected faults. With `reload` it writes the keys of `load` again. */
-  async reset({ reload = false }: { readonly reload?: boolean } = {}): Promise<void> {
+  async reset(options: { readonly reload?: boolean } = {}): Promise<void> {
+    const { reload = false } = checkFields(options, ["reload"]);
     this.#faults.length = 0;
     const { token } = this.#options;
     const headers = { "content-type": "application/json", ...(token && { authorization: `Bearer ${token.trim()}` }) };
-    const { fetch, close } = createTransport(this.#options);
+    const { send, close } = createTransport([this.url], this.#options);
     try {
-      const response = await fetch(`${this.url}/testing/reset?reload=${reload}`, { method: "POST", headers });
-      if (!response.ok) throw (await Failure.ofResponse(response, "POST")).toError();
+      const request = { method: "POST", path: `/testing/reset?reload=${reload}`, headers };
+      const response = await send(this.url, request).response;
+      if (response.status !== 204) throw Failure.ofResponse(response, "POST").toError();
     } finally {
       close();
     }
@@ -169,14 +167,18 @@ export class TestServer {
     return this.stop();
   }
 
-  async #withFault(init: RequestInit, send: (init: RequestInit) => Promise<Response>): Promise<Response> {
+  #withFault({ send }: Transport, request: HttpRequest): PendingRequest {
     // Acknowledgements and renewals have a priority. They come at any time, so they must not take a fault.
-    const fault = init.priority === undefined ? this.#faults.shift() : undefined;
-    if (fault === undefined) return await send(init);
-    const response = await send({ ...init, headers: { ...init.headers, "trandb-test": fault } });
-    if (response.status !== 400 || response.headers.has("trandb-test")) return response;
-    this.#lastRefusal = (await Failure.ofResponse(response, init.method ?? "GET")).message;
-    this.#faults.unshift(fault);
-    return await send(init);
+    const fault = request.priority === undefined ? this.#faults.shift() : undefined;
+    if (fault === undefined) return send(this.url, request);
+    let pending = send(this.url, { ...request, headers: { ...request.headers, "trandb-test": fault } });
+    const response = pending.response.then((response) => {
+      if (response.status !== 400 || response.header("trandb-test") !== undefined) return response;
+      this.#lastRefusal = Failure.ofResponse(response, request.method).message;
+      this.#faults.unshift(fault);
+      pending = send(this.url, request);
+      return pending.response;
+    });
+    return { response, cancel: () => pending.cancel() };
   }
 }

@@ -5,23 +5,28 @@ import {
   type CallOptions,
   checkCount,
   checkFields,
+  checkHasRun,
   checkKey,
+  checkNoMore,
   type Integer,
-  toBytes,
   toInteger,
   toKeys,
+  toOwnBytes,
   toTtl,
   type Value,
 } from "./arguments.ts";
-import type { Client } from "./client.ts";
-import { ignoreLostResult } from "./committer.ts";
+import { ignoreLostResult, type WriteOptions } from "./committer.ts";
 import type { KeyValue } from "./entry.ts";
-import { ConflictError, type FailedCheck, InvalidArgumentError, TranDBError, UnmetConditionError } from "./errors.ts";
+import { ConflictError, InvalidArgumentError, TranDBError, UnmetConditionError } from "./errors.ts";
+import { toJson } from "./json.ts";
+import type { Condition, Step, StepLifetime } from "./key_steps.ts";
 import type { Lock } from "./lock.ts";
-import { type Check, type Committed, type Lifetime, sessionId, type SessionLike } from "./operations.ts";
+import { type Committed, type Lifetime, sessionId, type SessionLike } from "./operations.ts";
 import { type Selection, toDeletedRange, toRange } from "./range.ts";
-import { backoffMs, now, sleep } from "./time.ts";
+import { backoffMs, childController, nextTask, now, sleep } from "./time.ts";
+import { checkReads, commitState } from "./transaction_commit.ts";
 import { TransactionState } from "./transaction_state.ts";
+import type { Writer } from "./writer.ts";
 
 /** The limits of the reruns of a transaction. */
 export interface TransactionOptions extends CallOptions {
@@ -45,39 +50,40 @@ const RERUN_DELAY_MS_MAX = 250;
 /**
  * One run of a transaction. Nothing is locked meanwhile, and an abandoned one leaves nothing behind.
  *
- * A read returns the transaction's own write, or else its earlier read, or else the current value. Writes and
- * conditions are only buffered, so they need no `await`. A put or a delete replaces an earlier write of its key,
- * additions add up, and any other second write of a key is an error.
+ * It behaves like sequential code: each read, write and condition sees the writes before it. Writes and conditions
+ * are only buffered, so they need no `await`. Every read needs one.
  *
- * The server tests the conditions (`require…`) at the commit, before the writes. They read nothing, so concurrent
- * writes cause no conflict while they hold. Otherwise the commit throws an `UnmetConditionError`.
+ * The conditions (`require…`) are tested at the commit, which throws an `UnmetConditionError` if one fails. Concurrent
+ * writes cause no conflict while they hold, unless the commit has to read the key to combine its steps.
  */
 export class Transaction {
-  readonly #client: Client;
+  readonly #client: Writer;
   readonly #options: CallOptions;
-  readonly #conditions: Check[] = [];
-  /** The required version of each lock. */
-  readonly #locks = new Map<string, string>();
   #stateUntilEnd: TransactionState | undefined = new TransactionState();
+  #pendingReads = 0;
+  #wasUsedAfterEnd = false;
+  /** The commit, while it is under way. */
+  #committing: Promise<Committed> | undefined;
 
   /** Use `client.transaction` or `client.begin`. */
-  constructor(client: Client, { signal }: CallOptions) {
+  constructor(client: Writer, signal: AbortSignal | undefined) {
     this.#client = client;
     this.#options = { signal };
   }
 
   /** Use `client.transaction`. */
   static async run<T>(
-    client: Client,
+    client: Writer,
     work: (tx: Transaction) => T | Promise<T>,
-    options: TransactionOptions & { readonly timeoutMs: number },
+    options: TransactionOptions,
+    defaultTimeoutMs: number,
   ): Promise<T> {
     checkFields(options, ["retries", "timeoutMs", "signal"]);
     const retries = checkCount("retries", options.retries ?? 50, 0);
-    const deadline = now() + checkCount("timeoutMs", options.timeoutMs, 0);
+    const deadline = now() + checkCount("timeoutMs", options.timeoutMs ?? defaultTimeoutMs, 0);
     for (let retry = 0;; retry++) {
       options.signal?.throwIfAborted();
-      const result = await new Transaction(client, options).#runOnce(work);
+      const result = await new Transaction(client, options.signal).#runOnce(work);
       if (!(result instanceof ConflictError)) return result.value;
       const delayMs = backoffMs(retry, RERUN_DELAY_MS_MIN, RERUN_DELAY_MS_MAX);
       if (retry >= retries || now() + delayMs >= deadline) throw result;
@@ -86,15 +92,31 @@ export class Transaction {
   }
 
   /** Returns the key with its value, or `null` if it has none. */
-  async get(key: string): Promise<KeyValue | null> {
-    return (await this.getMany([key]))[0];
+  async get(key: string, ...rest: never[]): Promise<KeyValue | null> {
+    checkNoMore(rest);
+    const known = this.#state.lookUp(checkKey(key));
+    if (known !== undefined) return known;
+    const entry = await this.#track(this.#client.get(key, this.#options));
+    this.#state.recordRead(key, entry);
+    return this.#state.lookUp(key) ?? null;
+  }
+
+  /** Returns the bytes of `key`, or `null` if it has no value. */
+  async getValue(key: string, ...rest: never[]): Promise<Uint8Array | null> {
+    return (await this.get(key, ...rest))?.value ?? null;
+  }
+
+  /** Parses the value of `key` as JSON. Returns `null` if it has no value. */
+  async getJson<T = unknown>(key: string, ...rest: never[]): Promise<T | null> {
+    return (await this.get(key, ...rest))?.json<T>() ?? null;
   }
 
   /** Like `get` for each key. The keys that were not read before come from one moment. */
-  async getMany(keys: Iterable<string>): Promise<(KeyValue | null)[]> {
+  async getMany(keys: Iterable<string>, ...rest: never[]): Promise<(KeyValue | null)[]> {
+    checkNoMore(rest);
     const all = toKeys(keys);
     const unknown = all.filter((key) => this.#state.lookUp(key) === undefined);
-    const entries = await this.#client.getMany(unknown, this.#options);
+    const entries = await this.#track(this.#client.getMany(unknown, this.#options));
     unknown.forEach((key, index) => this.#state.recordRead(key, entries[index]));
     return all.map((key) => this.#state.lookUp(key) ?? null);
   }
@@ -114,7 +136,7 @@ export class Transaction {
     while (found.length < count) {
       const pageLimit = this.#state.pageLimit(range, count - found.length);
       const read = { ...range, after, reverse, limit: count === Infinity ? undefined : pageLimit };
-      const [page] = (await this.#client.commit({ reads: [read] }, this.#options)).pages;
+      const [page] = (await this.#track(this.#client.commit({ reads: [read] }, this.#options))).pages;
       const visible = this.#state.recordPage(page);
       found = found.concat(reverse ? visible.reverse() : visible);
       if (page.next === null) break;
@@ -124,113 +146,120 @@ export class Transaction {
   }
 
   /** Sets the value of `key`. */
-  put(key: string, value: Value, options: Lifetime = {}): void {
-    this.#state.buffer({ op: "put", key: checkKey(key), value: toBytes(value).slice(), ...toLifetime(options) });
+  put(key: string, value: Value, options?: Lifetime): void {
+    this.#addStep(key, { op: "put", value: toOwnBytes(value), ...toLifetime(options) });
+  }
+
+  /** Like `client.putJson`. */
+  putJson(key: string, value: unknown, options?: Lifetime): void {
+    this.put(key, toJson(value), options);
   }
 
   /** Deletes `key`, which need not have a value. */
-  delete(key: string): void {
-    this.#state.buffer({ op: "delete", key: checkKey(key) });
+  delete(key: string, ...rest: never[]): void {
+    checkNoMore(rest);
+    this.#addStep(key, { op: "delete" });
   }
 
-  /** Deletes the keys that a range has at the commit, up to 10,000. Only a put can write one of them afterwards. */
-  deleteRange(range: Selection, { all }: { readonly all?: boolean } = {}): void {
-    this.#state.deleteRange(toDeletedRange(range, all));
+  /** Deletes the keys that a range has at the commit, up to 10,000. */
+  deleteRange(range: Selection, options: { readonly all?: boolean } = {}): void {
+    this.#state.deleteRange(toDeletedRange(range, checkFields(options, ["all"]).all));
   }
 
   /** Like `client.add`. It reads nothing, so it causes no conflict. */
-  add(key: string, amount: Integer = 1, options: Pick<Lifetime, "ttl"> = {}): void {
-    checkFields(options, ["ttl"]);
-    this.#state.buffer({ op: "add", key: checkKey(key), number: toInteger(amount), ...toLifetime(options) });
+  add(key: string, amount: Integer = 1, options?: Lifetime): void {
+    this.#addStep(key, { op: "add", number: toInteger(amount), ...toLifetime(options) });
   }
 
   /** Like `client.max`. */
-  max(key: string, least: Integer, options: Lifetime = {}): void {
-    this.#state.buffer({ op: "max", key: checkKey(key), number: toInteger(least), ...toLifetime(options) });
+  max(key: string, least: Integer, options?: Lifetime): void {
+    this.#addStep(key, { op: "max", number: toInteger(least), ...toLifetime(options) });
   }
 
   /** Like `client.append`. */
-  append(key: string, suffix: Value, options: Lifetime = {}): void {
-    this.#state.buffer({ op: "append", key: checkKey(key), value: toBytes(suffix).slice(), ...toLifetime(options) });
+  append(key: string, suffix: Value, options?: Lifetime): void {
+    this.#addStep(key, { op: "append", value: toOwnBytes(suffix), ...toLifetime(options) });
   }
 
   /** Lets `key` expire `ttl` seconds after the commit. That fails with `key_not_found` if it has no value. */
-  setTtl(key: string, ttl: number): void {
-    this.#state.buffer({ op: "ttl", key: checkKey(key), ttl: toTtl(ttl) });
+  setTtl(key: string, ttl: number, ...rest: never[]): void {
+    checkNoMore(rest);
+    this.#addStep(key, { op: "ttl", ttl: toTtl(ttl) });
   }
 
   /** Like `setTtl`, but removes the expiry. */
-  persist(key: string): void {
-    this.#state.buffer({ op: "persist", key: checkKey(key) });
+  persist(key: string, ...rest: never[]): void {
+    checkNoMore(rest);
+    this.#addStep(key, { op: "persist" });
   }
 
   /** Commits only if `key` has a value. */
-  requireExists(key: string): void {
-    this.#require({ key: checkKey(key), exists: true });
+  requireExists(key: string, ...rest: never[]): void {
+    checkNoMore(rest);
+    this.#require(key, { exists: true });
   }
 
   /** Commits only if `key` has no value. */
-  requireAbsent(key: string): void {
-    this.#require({ key: checkKey(key), exists: false });
+  requireAbsent(key: string, ...rest: never[]): void {
+    checkNoMore(rest);
+    this.#require(key, { exists: false });
   }
 
   /** Commits only if `key` has exactly this value. */
-  requireEquals(key: string, value: Value): void {
-    this.#require({ key: checkKey(key), value: toBytes(value).slice() });
+  requireEquals(key: string, value: Value, ...rest: never[]): void {
+    checkNoMore(rest);
+    this.#require(key, { value: toOwnBytes(value) });
   }
 
   /** Commits only if `key` has an integer of at least `least`. A key without a value counts as 0. */
-  requireAtLeast(key: string, least: Integer): void {
-    this.#require({ key: checkKey(key), atLeast: toInteger(least) });
+  requireAtLeast(key: string, least: Integer, ...rest: never[]): void {
+    checkNoMore(rest);
+    this.#require(key, { atLeast: toInteger(least) });
   }
 
   /** Commits only if `key` has an integer of at most `most`. A key without a value counts as 0. */
-  requireAtMost(key: string, most: Integer): void {
-    this.#require({ key: checkKey(key), atMost: toInteger(most) });
+  requireAtMost(key: string, most: Integer, ...rest: never[]): void {
+    checkNoMore(rest);
+    this.#require(key, { atMost: toInteger(most) });
   }
 
   /** Commits only if the range has no key. */
-  requireEmpty(range: Selection): void {
-    this.#require({ ...toRange(range), version: null });
+  requireEmpty(range: Selection, ...rest: never[]): void {
+    checkNoMore(rest);
+    this.#state.requireCountAtMost(toRange(range), 0n);
   }
 
-  /** Commits only if the range has at most `most` keys. To add a key within a limit of 3, require at most 2. */
-  requireCountAtMost(range: Selection, most: number): void {
-    this.#require({ ...toRange(range), countAtMost: toInteger(most) });
+  /** Commits only if the range has at most `most` keys, with the transaction's writes so far. */
+  requireCountAtMost(range: Selection, most: number, ...rest: never[]): void {
+    checkNoMore(rest);
+    this.#state.requireCountAtMost(toRange(range), toInteger(most));
   }
 
   /** Commits only while the session is alive. */
-  requireSession(session: SessionLike): void {
-    this.#require({ session: sessionId(session) });
+  requireSession(session: SessionLike, ...rest: never[]): void {
+    checkNoMore(rest);
+    this.#state.requireSession(sessionId(session));
   }
 
   /** Commits only while the lock or the leadership is held. */
-  requireLock({ key, version }: Pick<Lock, "key" | "version">): void {
-    if (this.#locks.get(checkKey(key)) === version && version !== undefined) return;
-    this.#require({ key, version });
-    this.#locks.set(key, version);
+  requireLock({ key, version }: Pick<Lock, "key" | "version">, ...rest: never[]): void {
+    checkNoMore(rest);
+    if (typeof version !== "string") {
+      throw new InvalidArgumentError("Expected a lock. Await the call that acquires it.");
+    }
+    this.#require(key, { version });
   }
 
   /** Commits a transaction of `client.begin`. It throws a `ConflictError` if anything that it read has changed. */
-  async commit(): Promise<Committed> {
-    const { readChecks, writes } = this.#state;
-    this.rollback();
-    // A key has at most one check of its version. The check of a lock covers a read that agrees with it.
-    const reads = readChecks.filter((check) => {
-      if (!("key" in check && "version" in check && this.#locks.has(check.key))) return true;
-      if (this.#locks.get(check.key) === check.version) return false;
-      const message = `The transaction has read another holder of the lock ${JSON.stringify(check.key)}.`;
-      throw new UnmetConditionError(message, { code: "conflict" });
-    });
-    if (writes.length + this.#conditions.length === 0 && reads.length <= 1) {
-      const empty = { entries: [], pages: [], deleted: [], resultsOmitted: false };
-      return { id: undefined, versions: new Map(), results: new Map(), ...empty };
-    }
+  async commit(options: WriteOptions = {}): Promise<Committed> {
+    const { id, signal } = checkFields(options, ["id", "signal"]);
+    const state = this.#state;
+    const both = signal && childController(signal, this.#options.signal);
     try {
-      return await this.#client.commit({ checks: [...reads, ...this.#conditions], writes }, this.#options);
-    } catch (error) {
-      if (!(error instanceof ConflictError) || !await this.#failedByConditions(error.failed, reads)) throw error;
-      throw new UnmetConditionError(error.message, { problem: error.problem });
+      return await (this.#committing = this.#commit(state, { id, signal: both?.signal ?? this.#options.signal }));
+    } finally {
+      this.#committing = undefined;
+      both?.abort();
     }
   }
 
@@ -241,57 +270,68 @@ export class Transaction {
 
   get #state(): TransactionState {
     if (this.#stateUntilEnd) return this.#stateUntilEnd;
+    this.#wasUsedAfterEnd = true;
     throw new InvalidArgumentError("The transaction has ended. Await each of its reads, and commit it at most once.");
   }
 
-  #require(condition: Check): void {
-    void this.#state;
-    this.#conditions.push(condition);
+  #addStep(key: string, step: Step): void {
+    this.#state.addStep(checkKey(key), step);
+  }
+
+  #require(key: string, condition: Condition): void {
+    this.#addStep(key, { op: "require", condition });
+  }
+
+  async #track<T>(read: Promise<T>): Promise<T> {
+    this.#pendingReads++;
+    try {
+      return await read;
+    } finally {
+      this.#pendingReads--;
+    }
+  }
+
+  async #commit(state: TransactionState, options: WriteOptions): Promise<Committed> {
+    this.rollback();
+    const isReading = this.#pendingReads > 0;
+    // A read that needs no request has ended already, but the code behind it may have yet to run.
+    if (!isReading) await nextTask();
+    if (isReading || this.#wasUsedAfterEnd) {
+      throw new InvalidArgumentError("The transaction still has work under way. Nothing was written: await each read.");
+    }
+    return await commitState(this.#client, state, options);
   }
 
   /** Runs `work` and commits. Returns the conflict if the run has lost a race. */
   async #runOnce<T>(work: (tx: Transaction) => T | Promise<T>): Promise<{ value: T } | ConflictError> {
     let value: T;
     try {
-      value = await work(this);
+      value = checkHasRun(await work(this));
     } catch (error) {
       const reads = this.#stateUntilEnd?.readChecks ?? [];
       this.rollback();
       // Reads of different moments may show a state that never was, and so cause the exception.
       const isOfDatabase = error instanceof TranDBError && error.code !== "not_an_integer";
-      const stale = reads.length > 1 && !isOfDatabase && await this.#check(reads);
+      const stale = reads.length > 1 && !isOfDatabase && await checkReads(this.#client, reads, this.#options);
       if (stale instanceof ConflictError) return stale;
       throw error;
     }
-    // `work` has ended the transaction itself.
-    if (!this.#stateUntilEnd) return { value };
     try {
-      await this.commit().catch(ignoreLostResult);
+      // `work` may have ended the transaction itself.
+      const state = this.#stateUntilEnd;
+      await (state ? this.#commit(state, this.#options) : this.#committing)?.catch(ignoreLostResult);
       return { value };
     } catch (error) {
       if (error instanceof ConflictError && !(error instanceof UnmetConditionError)) return error;
       throw error;
     }
   }
-
-  async #failedByConditions(failed: readonly FailedCheck[], reads: readonly Check[]): Promise<boolean> {
-    const isCondition = ({ at, key, session }: FailedCheck) =>
-      session !== undefined ||
-      (at === undefined ? this.#locks.has(key ?? "") : Number(/^checks\[(\d+)\]$/.exec(at)?.[1]) >= reads.length);
-    if (failed.length === 0 || !failed.every(isCondition)) return false;
-    // The server may have stopped at the condition, which may derive from a stale read.
-    return reads.length === 0 || await this.#check(reads) === undefined;
-  }
-
-  /** Returns the error of a transaction that has only these checks. */
-  #check(checks: readonly Check[]): Promise<unknown> {
-    return this.#client.commit({ checks }, this.#options).then(() => undefined, (error) => error);
-  }
 }
 
-function toLifetime(options: Lifetime): Lifetime {
-  checkFields(options, ["ttl", "session"]);
-  const { ttl, session } = options;
+function toLifetime(options: Lifetime | undefined): StepLifetime | undefined {
+  if (options === undefined) return undefined;
+  const { ttl, session } = checkFields(options, ["ttl", "session"]);
+  if (ttl !== undefined && session !== undefined) throw new InvalidArgumentError("A write takes a ttl or a session.");
   return {
     ttl: ttl === undefined ? undefined : toTtl(ttl),
     session: session === undefined ? undefined : sessionId(session),

@@ -1,11 +1,10 @@
 // What one run of a transaction has read and written, without I/O.
 
-import { toInteger } from "./arguments.ts";
-import { concatenate, encodeUtf8 } from "./bytes.ts";
-import { type Entry, KeyValue, parseInteger } from "./entry.ts";
-import { InvalidArgumentError } from "./errors.ts";
-import type { Check, Lifetime, Write } from "./operations.ts";
+import { Entry, KeyValue } from "./entry.ts";
+import { changesValue, fold, isUpdate, type Step, unmetError, valueAfter } from "./key_steps.ts";
+import type { Check, Committed, Write } from "./operations.ts";
 import {
+  type Bounds,
   compareKeys,
   contains,
   type KeyRange,
@@ -15,44 +14,54 @@ import {
   type VersionedRange,
 } from "./range.ts";
 
-/** The checked write of one key. */
-export type KeyWrite =
-  & { readonly key: string }
-  & (
-    | Lifetime & { readonly op: "put" | "append"; readonly value: Uint8Array }
-    | Lifetime & { readonly op: "add" | "max"; readonly number: bigint }
-    | { readonly op: "delete" | "persist" }
-    | { readonly op: "ttl"; readonly ttl: number }
-  );
+/** A limit on the keys of a range, with the transaction's writes that precede it. */
+interface CountCondition {
+  readonly range: KeyRange;
+  readonly most: bigint;
+  /** Whether each written key of the range has a value. */
+  readonly written: ReadonlyMap<string, boolean>;
+  readonly deleted: readonly KeyRange[];
+}
 
-/** The reads and the buffered writes of a transaction. */
+/** The request of a commit. It is complete once no key and no range is left to read. */
+export interface Plan {
+  /** The checks that all reads are current. */
+  reads: Check[];
+  readonly conditions: Check[];
+  readonly writes: Write[];
+  readonly unreadKeys: string[];
+  readonly unreadRanges: KeyRange[];
+}
+
+/** The reads and the buffered steps of a transaction. */
 export class TransactionState {
   readonly #reads = new Map<string, Entry | null>();
   /** The earliest first. */
   readonly #pages: { readonly range: VersionedRange; readonly entries: Map<string, Entry> }[] = [];
-  readonly #writes = new Map<string, KeyWrite>();
-  /** The deletions of ranges. They precede all of `#writes`. */
+  /** Whether each key that the commit has read has an expiry. */
+  readonly #expires = new Map<string, boolean>();
+  readonly #steps = new Map<string, Step[]>();
+  /** The deletions of ranges. Each is also a step of the keys in `#steps` that it covers. */
   readonly #deleted: KeyRange[] = [];
+  /** The deleted ranges that the commit has read. */
+  readonly #readDeleted: KeyRange[] = [];
+  readonly #counts: CountCondition[] = [];
+  /** The sessions that must be alive. */
+  readonly #sessions = new Set<string>();
 
   /** The checks that all reads are current. */
   get readChecks(): Check[] {
-    const keys = Array.from(this.#reads, ([key, entry]) => ({ key, version: entry?.version ?? null }));
-    return [...keys, ...this.#pages.map(({ range }) => range)];
-  }
-
-  get writes(): Write[] {
-    return [...this.#deleted.map((range) => ({ op: "delete", ...range } as const)), ...this.#writes.values()];
+    const checks: Check[] = [];
+    for (const [key, entry] of this.#reads) checks.push({ key, version: entry?.version ?? null });
+    for (const { range } of this.#pages) checks.push(range);
+    return checks;
   }
 
   /** Returns the key as the transaction sees it, `null` without a value, or `undefined` if that needs a read. */
   lookUp(key: string): KeyValue | null | undefined {
-    const write = this.#writes.get(key);
-    if (write?.op === "put") return new KeyValue(key, write.value.slice());
-    if (write?.op === "delete" || this.#isDeleted(key)) return null;
     const read = this.#earlierRead(key);
-    if (read === undefined) return undefined;
-    const value = (write && updated(read?.value, write)) ?? read?.value.slice();
-    return value ? new KeyValue(key, value) : null;
+    const value = valueAfter(this.#stepsOf(key), read && read.value);
+    return value && new KeyValue(key, new Uint8Array(value));
   }
 
   /** If two concurrent reads fetch the same key, the first to return wins. */
@@ -60,45 +69,129 @@ export class TransactionState {
     if (this.#earlierRead(key) === undefined) this.#reads.set(key, entry);
   }
 
+  /** Records the read of one of a plan's `unreadKeys`. The entry must report its `ttl`. */
+  recordPlannedKey(key: string, entry: Entry | null): void {
+    this.recordRead(key, entry);
+    this.#expires.set(key, entry?.ttl !== undefined);
+  }
+
+  /** Records the whole of one of a plan's `unreadRanges`. */
+  recordPlannedRange(range: KeyRange, page: Page): void {
+    this.recordPage(page);
+    this.#readDeleted.push(range);
+  }
+
   /** Records a page, and returns the keys that it covers as the transaction sees them, in their order. */
   recordPage({ range, entries }: Page): KeyValue[] {
     if (!this.#pages.some((page) => JSON.stringify(page.range) === JSON.stringify(range))) {
       this.#pages.push({ range, entries: new Map(entries.map((entry) => [entry.key, entry])) });
     }
-    const sources = [...this.#pages.map((page) => page.entries), this.#reads, this.#writes];
-    const keys = new Set(sources.flatMap((source) => [...source.keys()]).filter((key) => contains(range, key)));
-    return [...keys].sort(compareKeys).flatMap((key) => this.lookUp(key) ?? []);
+    return this.#knownKeys(range).sort(compareKeys).flatMap((key) => this.lookUp(key) ?? []);
   }
 
   /** Returns the size of a page of `range` that has `count` keys which this transaction has not deleted. */
   pageLimit(range: KeyRange, count: number): number {
     if (this.#deleted.some((deleted) => mayOverlap(deleted, range))) return RANGE_KEYS_MAX;
-    const hidden = [...this.#writes.values()].filter(({ op, key }) => op === "delete" && contains(range, key));
+    const hidden = [...this.#writtenIn(range).values()].filter((hasValue) => !hasValue);
     return Math.min(count + hidden.length, RANGE_KEYS_MAX);
   }
 
   deleteRange(range: KeyRange): void {
-    for (const key of this.#writes.keys()) {
-      if (contains(range, key)) this.#writes.delete(key);
+    for (const [key, steps] of this.#steps) {
+      if (contains(range, key)) steps.push({ op: "delete" });
     }
     this.#deleted.push(range);
   }
 
-  /** A put or a delete replaces an earlier write of its key, and additions add up. */
-  buffer(write: KeyWrite): void {
-    const { key, op } = write;
-    const earlier = this.#writes.get(key);
-    if (op === "delete" && this.#isDeleted(key)) {
-      this.#writes.delete(key);
-    } else if (op === "put" || op === "delete" || !(earlier || this.#isDeleted(key))) {
-      this.#writes.set(key, write);
-    } else if (write.op === "add" && earlier?.op === "add") {
-      const { ttl = write.ttl } = earlier;
-      this.#writes.set(key, { ...write, ttl, number: toInteger(earlier.number + write.number) });
-    } else {
-      const message = `The transaction writes ${JSON.stringify(key)} already. Only a put or a delete can follow.`;
-      throw new InvalidArgumentError(message);
+  addStep(key: string, step: Step): void {
+    const steps = this.#stepsOf(key);
+    steps.push(step);
+    this.#steps.set(key, steps);
+    if ("session" in step && step.session) this.requireSession(step.session);
+  }
+
+  requireSession(session: string): void {
+    this.#sessions.add(session);
+  }
+
+  requireCountAtMost(range: KeyRange, most: bigint): void {
+    const deleted = this.#deleted.filter((deleted) => mayOverlap(deleted, range));
+    this.#counts.push({ range, most, written: this.#writtenIn(range), deleted });
+  }
+
+  /** Folds all steps into one request. Throws the error of a step that fails on the values that were read. */
+  plan(): Plan {
+    const writes = this.#deleted.map((range): Write => ({ op: "delete", ...range }));
+    const plan: Plan = { reads: this.readChecks, conditions: [], writes, unreadKeys: [], unreadRanges: [] };
+    for (const [key, steps] of this.#steps) this.#planKey(plan, key, steps);
+    for (const count of this.#counts) this.#planCount(plan, count);
+    for (const session of this.#sessions) {
+      if (!writes.some((write) => "session" in write && write.session === session)) plan.conditions.push({ session });
     }
+    return plan;
+  }
+
+  /** Adds the results of the updates that were folded into a put. */
+  completeResults({ versions, results, resultsOmitted }: Committed): void {
+    for (const [key, version] of resultsOmitted ? [] : versions) {
+      const last = this.#stepsOf(key).findLast(changesValue);
+      const found = last && isUpdate(last) && !results.has(key) && this.lookUp(key);
+      if (found) results.set(key, new Entry(key, found.value, version));
+    }
+  }
+
+  #planKey(plan: Plan, key: string, steps: readonly Step[]): void {
+    const read = this.#earlierRead(key);
+    const folded = fold(key, steps, { value: read && read.value, expires: this.#expires.get(key) });
+    if (!folded) return void plan.unreadKeys.push(key);
+    const { checks, write } = folded;
+    if (write && !(write.op === "delete" && this.#isDeleted(key))) plan.writes.push(write);
+    // A request checks the version of a key once. The check of a lock covers a read that agrees with it.
+    const lock = checks.find((check) => "version" in check);
+    for (const check of checks) {
+      if (!("version" in check) || check === lock) plan.conditions.push(check);
+      else if (check.version !== lock!.version) throw unmetError(`the lock ${JSON.stringify(key)}`);
+    }
+    if (lock && this.#reads.has(key)) {
+      if (read?.version !== lock.version) throw unmetError(`the lock ${JSON.stringify(key)}`);
+      plan.reads = plan.reads.filter((check) => !("key" in check && check.key === key));
+    }
+  }
+
+  /** The server counts before the writes, so the limit moves by the keys that they have created and deleted. */
+  #planCount(plan: Plan, { range, most, written, deleted }: CountCondition): void {
+    const unreadKeys = [...written.keys()].filter((key) => this.#earlierRead(key) === undefined);
+    const unreadRanges = deleted.filter((range) => !this.#readDeleted.includes(range));
+    plan.unreadKeys.push(...unreadKeys);
+    plan.unreadRanges.push(...unreadRanges);
+    if (unreadKeys.length + unreadRanges.length > 0) return;
+    for (const key of this.#knownKeys(range)) {
+      if (!written.has(key) && !deleted.some((range) => contains(range, key))) continue;
+      if (this.#earlierRead(key)) most++;
+      if (written.get(key)) most--;
+    }
+    if (most < 0n) throw unmetError(`the range ${JSON.stringify(range)}`);
+    plan.conditions.push(most === 0n ? { ...range, version: null } : { ...range, countAtMost: most });
+  }
+
+  #stepsOf(key: string): Step[] {
+    return this.#steps.get(key) ?? (this.#isDeleted(key) ? [{ op: "delete" }] : []);
+  }
+
+  /** Returns the keys of a range that the transaction has read or named. */
+  #knownKeys(range: Bounds): string[] {
+    const sources = [...this.#pages.map((page) => page.entries), this.#reads, this.#steps];
+    return [...new Set(sources.flatMap((source) => [...source.keys()]).filter((key) => contains(range, key)))];
+  }
+
+  /** Returns whether each written key of a range has a value now. */
+  #writtenIn(range: KeyRange): Map<string, boolean> {
+    const written = new Map<string, boolean>();
+    for (const [key, steps] of this.#steps) {
+      const last = contains(range, key) && steps.findLast(changesValue);
+      if (last) written.set(key, last.op !== "delete");
+    }
+    return written;
   }
 
   #isDeleted(key: string): boolean {
@@ -111,15 +204,4 @@ export class TransactionState {
     const page = this.#pages.find(({ range }) => contains(range, key));
     return page && (page.entries.get(key) ?? null);
   }
-}
-
-/** Returns the value after an update. Returns `undefined` for another write, and for one that will fail the commit. */
-function updated(old: Uint8Array | undefined, write: KeyWrite): Uint8Array | undefined {
-  if (write.op === "append") return concatenate(old ? [old, write.value] : [write.value]);
-  if (write.op !== "add" && write.op !== "max") return undefined;
-  if (!old) return encodeUtf8(String(write.number));
-  const integer = parseInteger(old);
-  if (integer === undefined) return undefined;
-  const result = write.op === "add" ? integer + write.number : integer > write.number ? integer : write.number;
-  return BigInt.asIntN(64, result) === result ? encodeUtf8(String(result)) : undefined;
 }

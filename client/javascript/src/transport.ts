@@ -1,99 +1,53 @@
-// The differences between the `fetch` of Node, Deno and browsers.
+// The seam between the client and the HTTP of a runtime. A transport sends one request, and knows nothing of retries.
 
-import { checkFields } from "./arguments.ts";
-import { decodeUtf8 } from "./bytes.ts";
-import { InvalidArgumentError } from "./errors.ts";
-import { nodeTlsTransport } from "./node_tls.ts";
-import type { ClientOptions, Fetch, TlsOptions } from "./settings.ts";
+/** The largest response or event: all values that a transaction returns, fully escaped. */
+export const RESPONSE_BYTES_MAX = 96 * 1024 * 1024;
 
-/** A `fetch` with its connections. */
+/** A request, without its endpoint. */
+export interface HttpRequest {
+  readonly method: string;
+  /** The path with its query. */
+  readonly path: string;
+  /** JSON. */
+  readonly body?: string;
+  readonly headers?: Readonly<Record<string, string>>;
+  /** `high` waits for no other call. `low` marks a request that the client sends for its own ends. */
+  readonly priority?: "high" | "low";
+  /** Whether a response with the status 200 has a `stream` in place of its `body`. */
+  readonly isStreamed?: boolean;
+}
+
+/** A response that has arrived. */
+export interface HttpResponse {
+  readonly status: number;
+  /** Returns the header whose name in lower case is `name`. */
+  header(name: string): string | undefined;
+  /** It may share its memory with other bytes, so a caller of the client gets a copy. */
+  readonly body: Uint8Array;
+  readonly stream?: BodyStream;
+}
+
+/** A body that is still arriving. */
+export interface BodyStream {
+  /** Returns the next chunk, or `undefined` at the end. */
+  read(): Promise<Uint8Array | undefined>;
+  close(): void;
+}
+
+/** A request on its way. */
+export interface PendingRequest {
+  readonly response: Promise<HttpResponse>;
+  /** Closes the connection, unless the whole response has arrived. */
+  cancel(): void;
+}
+
+/** The connections of a client. */
 export interface Transport {
-  readonly fetch: Fetch;
   /** Whether it may send a POST twice, and report only the second response. */
   readonly mayResend: boolean;
+  send(endpoint: string, request: HttpRequest): PendingRequest;
   close(): void;
 }
 
 /** Certificates as text. */
-export type Pem = { readonly [name in keyof TlsOptions]: string };
-
-export const isBrowser: boolean = !("Deno" in globalThis) &&
-  ("document" in globalThis || "importScripts" in globalThis);
-
-export function createTransport(options: ClientOptions): Transport {
-  const transport = platformTransport(options);
-  return { ...transport, mayResend: options.mayResend ?? transport.mayResend };
-}
-
-function platformTransport({ fetch: custom, tls }: ClientOptions): Transport {
-  const pem = tls && toPem(tls);
-  if (custom) {
-    if (pem) throw new InvalidArgumentError("A custom fetch has its own certificates: leave out the option tls.");
-    // A browser refuses `fetch` as a method of another object.
-    return { fetch: (url, init) => custom(url, init), mayResend: true, close() {} };
-  }
-  if ("Deno" in globalThis) return denoTransport(pem);
-  if (pem) return nodeTlsTransport(pem);
-  const isNode = Boolean(globalThis.process?.versions?.undici) && !isBrowser && !("Bun" in globalThis);
-  return { fetch: (url, init) => fetch(url, init), mayResend: !isNode, close() {} };
-}
-
-/** Returns `undefined` if the options have no certificate. */
-function toPem(tls: TlsOptions): Pem | undefined {
-  checkFields(tls, ["ca", "cert", "key"]);
-  const [ca, cert, key] = (["ca", "cert", "key"] as const).map((name) => {
-    const given = tls[name];
-    const text = given === undefined || typeof given === "string" ? given : decodeUtf8(given);
-    if (text === undefined || text.includes("-----BEGIN ")) return text;
-    throw new InvalidArgumentError(`tls.${name} must be the content of a PEM file, not its path.`);
-  });
-  if (!cert !== !key) throw new InvalidArgumentError("tls.cert and tls.key go together.");
-  return ca || cert ? { ca, cert, key } : undefined;
-}
-
-function denoTransport(pem: Pem | undefined): Transport {
-  const client = pem && Deno.createHttpClient({
-    caCerts: pem.ca ? [pem.ca] : [],
-    ...(pem.cert && pem.key ? { cert: pem.cert, key: pem.key } : {}),
-  });
-  return {
-    fetch(url, init): Promise<Response> {
-      // Deno resends a request whose connection breaks, unless the body is a stream.
-      const options = { ...init, client, body: typeof init.body === "string" ? toStream(init.body) : null };
-      return fetch(url, options);
-    },
-    mayResend: false,
-    close: () => client?.close(),
-  };
-}
-
-function toStream(text: string): ReadableStream<Uint8Array> {
-  return new ReadableStream({
-    start(controller): void {
-      controller.enqueue(new TextEncoder().encode(text));
-      controller.close();
-    },
-  });
-}
-
-/** Returns an error of `fetch` and its causes, the outermost first. */
-function causes(error: unknown): { message?: string; code?: unknown; syscall?: string }[] {
-  const chain = [];
-  for (let link = error; link && chain.length < 8; link = (link as Error).cause) chain.push(link);
-  return chain;
-}
-
-/** Returns whether an error of Node or Deno proves that no connection was established. */
-export function isConnectFailure(error: unknown): boolean {
-  return causes(error).some(({ message, code, syscall }) =>
-    syscall === "connect" || syscall === "getaddrinfo" ||
-    /^(ECONNREFUSED|UND_ERR_CONNECT_TIMEOUT|ERR_SSL_WRONG_VERSION_NUMBER)$|CERT|LEAF_SIGNATURE/.test(String(code)) ||
-    String(message).includes("client error (Connect)")
-  );
-}
-
-export function describeFetchError(error: unknown): string {
-  const { message, code } = causes(error).at(-1) ?? {};
-  const text = String(message || code || error).trim();
-  return isBrowser ? `${text} (the server is unreachable, or its --cors-origin does not name this page)` : text;
-}
+export type Pem = { readonly [name in "ca" | "cert" | "key"]?: string };

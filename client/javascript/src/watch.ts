@@ -5,8 +5,9 @@ import { type Row, valueOfRow } from "./entry.ts";
 import { TranDBError } from "./errors.ts";
 import { EventStream } from "./event_stream.ts";
 import { Failure } from "./response.ts";
-import { type Attempt, toQuery } from "./sender.ts";
+import { toQuery } from "./sender.ts";
 import { backoffMs, childController, onAbort, sleep } from "./time.ts";
+import type { HttpResponse } from "./transport.ts";
 
 /** The options of a watch. Its `signal` also ends the iteration, which then throws the signal's reason. */
 export interface WatchOptions extends CallOptions {
@@ -132,13 +133,14 @@ export class Watch implements AsyncIterableIterator<WatchEvent> {
     const { signal } = this.#controller;
     const initial = this.#cursor === "" && this.#options.initial === true;
     const path = `/watch${toQuery({ ...this.#target, after: this.#cursor || undefined, initial })}`;
-    const read = async (response: Response, attempt: Attempt) => {
-      const stream = new EventStream(response, attempt);
+    const read = async (response: HttpResponse, endpoint: string) => {
+      const stream = new EventStream(response, endpoint);
       const { event, id = "" } = await stream.next();
       if (event !== "ready" || initial !== (id === "")) throw Failure.invalid("does not begin as a watch does");
       return [stream, id] as const;
     };
-    [this.#stream, this.#cursor] = await this.#context.sender.send({ method: "GET", path, signal, read });
+    const call = { method: "GET", path, isStreamed: true, signal, read };
+    [this.#stream, this.#cursor] = await this.#context.sender.send(call);
     if (signal.aborted) this.#stream.close();
   }
 
@@ -182,7 +184,7 @@ export class Watch implements AsyncIterableIterator<WatchEvent> {
     } catch (error) {
       const failure = error instanceof Failure ? error : Failure.invalid("has an invalid event", error);
       if (!failure.details.isTransient) throw failure.toError();
-      if (!this.#controller.signal.aborted) this.#context.sender.failOver(stream.endpoint);
+      if (!this.#controller.signal.aborted) this.#context.sender.endpoints.avoid(stream.endpoint);
     } finally {
       stream.close();
       this.#stream = undefined;

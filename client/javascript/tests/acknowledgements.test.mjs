@@ -3,8 +3,9 @@ import { describe, test } from "node:test";
 import { ConflictError, newId } from "trandb";
 import { eventually, intercept, loseResponse, runModule, start } from "./support.mjs";
 
-/** An eighth of 8 MiB in 16 shards: each keeps about 200 outcomes. */
-const SMALL = ["--memory-limit", "8MiB", "--shards", "16"];
+/** An eighth of 5 MiB keeps about 1,700 outcomes. */
+const SMALL = ["--memory-limit", "5MiB"];
+const WRITES = 2000;
 /** An acknowledged outcome stays for some seconds, which the retries wait out. Any other stays ten minutes. */
 const BRISK = { attemptTimeoutMs: 4000, retries: 60 };
 
@@ -16,15 +17,15 @@ describe("acknowledgements", { concurrency: true }, () => {
   for (const [name, write] of Object.entries(writes)) {
     test(`${name} outlast the budget for outcomes`, async (t) => {
       const { client } = await start(t, { flags: SMALL, client: BRISK });
-      for (let round = 0; round < 300; round++) await write(client);
+      for (let round = 0; round < WRITES; round++) await write(client);
     });
   }
 
   test("the budget fills under the caller's own ids", async (t) => {
     const { client } = await start(t, { flags: SMALL, client: { retries: 0 } });
     await assert.rejects(async () => {
-      for (let round = 0; round < 300; round++) await client.put("k", "", { id: newId() });
-    }, /no room for the outcome/);
+      for (let round = 0; round < WRITES; round++) await client.put("k", "", { id: newId() });
+    }, { reason: "outcomes_full" });
   });
 
   test("a script leaves no outcome, also without close", async (t) => {
@@ -42,8 +43,33 @@ describe("acknowledgements", { concurrency: true }, () => {
     const [options, requests] = intercept((_, send) => requests.length === 1 ? loseResponse(send) : send());
     const client = server.connect(options);
     await client.put("lost", "");
-    await client.put("answered", "");
+    const { id } = await client.commit({ writes: [{ op: "delete", key: "answered" }] });
     await client.close();
-    assert.deepEqual(requests.flatMap(({ body }) => body.acknowledged).map(({ key }) => key), ["answered"]);
+    assert.deepEqual(requests.flatMap(({ body }) => body.acknowledged ?? []), []);
+    const receipts = requests.flatMap(({ body }) => body.receipts ?? []);
+    assert.deepEqual(receipts.map((receipt) => receipt.endsWith(id.replaceAll("-", ""))), [true]);
+  });
+
+  test("a server that is rolled back to a release without receipts gets keys", async (t) => {
+    const server = await start(t);
+    const [options, requests] = intercept(async ({ body }, send) => {
+      if (requests.length === 1) return send();
+      if (!body.receipts) return new Response((await send()).body);
+      const problem = {
+        status: 400,
+        code: "malformed_body",
+        detail: "unknown field `receipts`",
+        outcome: "not_committed",
+      };
+      return Response.json(problem, { status: 400, headers: { "content-type": "application/problem+json" } });
+    });
+    const client = server.connect(options);
+    await client.put("before", "");
+    await client.put("after", "");
+    await client.close();
+    assert.deepEqual(requests.flatMap(({ body }) => body.acknowledged ?? []).map(({ key }) => key), [
+      "before",
+      "after",
+    ]);
   });
 });

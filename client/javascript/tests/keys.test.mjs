@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { Buffer } from "node:buffer";
 import { test } from "node:test";
-import { Client, compareKeys, ConflictError, fencingToken, InvalidArgumentError } from "trandb";
+import { Client, compareKeys, ConflictError, fencingToken, InvalidArgumentError, newId } from "trandb";
 import { collect, eventually, intercept, putAll, start, textOf, times } from "./support.mjs";
 
 const keysOf = (items) => collect(items, ({ key }) => key);
@@ -50,12 +50,54 @@ test("an invalid argument sends nothing", async () => {
       () => client.deleteRange({ prefx: "a" }, { all: true }),
       () => client.commit({ writes: [{ op: "put", key: "k", value: "", tll: 5 }] }),
       () => client.commit({}),
+      () => client.commit({ reads: "abc" }),
+      () => client.put("k", "", { ifVersion: NaN }),
+      () => client.get("k", AbortSignal.abort()),
+      () => client.get("k", { signal: new AbortController() }),
+      () => client.page("", { reverse: "false" }),
+      () => client.getMany(Promise.resolve(["k"])),
+      () => client.election("k").campaign("a", { value: "b" }),
+      ...[undefined, [undefined], { a: NaN }, new Map(), 1n].map((value) => () => client.putJson("k", value)),
+      ...["ab", ["ab"], null, [["k", "1"], ["k", "2"]]].map((entries) => () => client.putMany(entries)),
+      () => client.putMany(Array.from({ length: 1025 }, (_, index) => [`${index}`, ""])),
+      () => client.putMany([..."abcd"].map((key) => [key, new Uint8Array(4 * 1024 * 1024)])),
       () => client.getMany("abc"),
       () => client.watch("\ud800"),
       () => client.abort("../keys"),
       () => client.keyPage("", { limit: 1001 }),
     ]
   ) await assert.rejects(call(), InvalidArgumentError, String(call));
+  assert.deepEqual(requests, []);
+});
+
+test("no call ignores an option", async () => {
+  const [options, requests] = intercept(() => assert.fail("a request"));
+  const client = new Client("db.invalid:1", { ...options, retries: 0 });
+  const handle = "1e".padStart(32, "0");
+  const [tx, snapshot] = [client.begin(), client.snapshotById(handle)];
+  const calls = [
+    [client, "begin limits session"],
+    [client, "get getValue getJson stat delete persist deleteRange count page keyPage", "k"],
+    [client, "watch watchKey watchTicket snapshot lock tryLock election", "k"],
+    [client, "put putJson append", "k", ""],
+    [client, "add max setTtl", "k", 1],
+    [client, "getMany putMany", []],
+    [client, "outcome abort", newId()],
+    [client, "sessionById snapshotById", handle],
+    [client, "transaction", () => {}],
+    [client.sessionById(handle), "renew close"],
+    [snapshot, "watch close"],
+    [snapshot, "getMany", []],
+    [tx, "get getValue getJson getRange delete deleteRange persist requireExists requireAbsent requireEmpty", "k"],
+    [tx, "put putJson append requireEquals", "k", ""],
+    [tx, "add max setTtl requireAtLeast requireAtMost requireCountAtMost", "k", 1],
+    [tx, "commit"],
+  ];
+  for (const [object, names, ...args] of calls) {
+    for (const name of names.split(" ")) {
+      await assert.rejects(async () => await object[name](...args, { dryRun: true }), /"dryRun"|no options/, name);
+    }
+  }
   assert.deepEqual(requests, []);
 });
 
@@ -110,7 +152,9 @@ test("keys expire", async (t) => {
   assert.equal(await ttlOf("k"), undefined);
   await client.add("rate", 1, { ttl: 5000 });
   assert.ok(await ttlOf("rate") > 4000);
+  const warn = t.mock.method(console, "warn", () => {});
   assert.equal(await client.setTtl("k", 0.2), true);
+  assert.match(warn.mock.calls[0].arguments[0], /0.2 is rounded up to 1/);
   await eventually(async () => await client.get("k") === null);
   assert.deepEqual([await client.setTtl("k", 5), await client.persist("k")], [false, false]);
 });

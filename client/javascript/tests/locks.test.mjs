@@ -1,7 +1,19 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { Client, LeaseEndedError, UnmetConditionError } from "trandb";
-import { aborted, eventually, intercept, open, start, startProxy, textOf, times } from "./support.mjs";
+import { Client, LeaseEndedError, UnavailableError, UnmetConditionError } from "trandb";
+import {
+  aborted,
+  eventually,
+  intercept,
+  loseResponse,
+  open,
+  refusingEndpoint,
+  start,
+  startProxy,
+  suspender,
+  textOf,
+  times,
+} from "./support.mjs";
 
 /** No test lasts this long. */
 const LONG = { ttl: 3600 };
@@ -151,4 +163,51 @@ test("closing a client frees its locks and ends its waits", async (t) => {
   await waiting;
   assert.ok(lock.signal.aborted);
   assert.deepEqual((await server.client.keyPage()).keys.map(({ key }) => key), ["kept", "taken"]);
+});
+
+test("a block fails if its lock was lost, but not after its own release", async (t) => {
+  const server = await start(t);
+  const { client } = server;
+  const suspend = suspender(t);
+  await assert.rejects(client.withLock("lock", () => suspend(3600), LONG), /may have expired/);
+  assert.equal(await client.withLock("lock", (lock) => lock.release(), LONG), true);
+  const closed = server.connect();
+  await assert.rejects(closed.withLock("lock", () => closed.close(), LONG), LeaseEndedError);
+  const lock = await client.lock("lock", LONG);
+  await client.delete("lock");
+  await assert.rejects(lock[Symbol.asyncDispose](), LeaseEndedError);
+  const { signal } = await client.lock("lock", LONG);
+  suspend(3600);
+  await aborted(signal);
+});
+
+test("the waiters of a client take a few requests each, in their order", async (t) => {
+  const [options, requests] = intercept();
+  const client = (await start(t)).connect(options);
+  const order = [];
+  await times(30, (index) => client.withLock("lock", () => order.push(index), LONG));
+  assert.deepEqual(order, await times(30, (index) => index));
+  assert.ok(requests.length <= 300, `${requests.length} requests`);
+});
+
+test("a waiter outlasts an outage, also one that hides its success", async (t) => {
+  const server = await start(t);
+  const held = await server.client.lock("lock", LONG);
+  let [failuresLeft, hasWritten] = [0, false];
+  const [options, requests] = intercept(({ body }, send) => {
+    if (failuresLeft-- > 0) throw new TypeError("the connection broke");
+    if (!body?.id || hasWritten) return send();
+    [failuresLeft, hasWritten] = [3, true];
+    return loseResponse(send);
+  });
+  const waiting = server.connect({ ...options, retries: 0 }).lock("lock", LONG);
+  await eventually(() => requests.length >= 3);
+  failuresLeft = 2;
+  await held.release();
+  assert.equal((await waiting).version, (await server.client.get("lock")).version);
+});
+
+test("waiters fail if no server has ever responded", async (t) => {
+  const client = open(t, await refusingEndpoint(t), { retries: 0 });
+  await times(3, () => assert.rejects(client.lock("lock"), UnavailableError));
 });

@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { key, UnmetConditionError } from "trandb";
 import { codeBlocks, collect, eventually, putAll, runModule, start, textOf, times } from "./support.mjs";
 
 const FAULTS = "unknown=8%,cut=8%,delay=10%:10ms,seed=3";
@@ -58,6 +59,49 @@ test("each job is claimed once", async (t) => {
   });
   assert.deepEqual(claimed.sort(), jobs.sort());
   assert.deepEqual(Object.values(await values(client, "claimed/")).sort(), jobs);
+});
+
+test("the index follows users that move", async (t) => {
+  const client = await faulty(t);
+  const [ids, cities] = [[9, 10, 11], ["York", "York#2"]];
+  await times(12, (move) => recipes.saveUser(client, ids[move % 3], { city: cities[move % 2] }));
+  const users = await Promise.all(ids.map((id) => client.getJson(key("user", id))));
+  for (const city of cities) {
+    assert.deepEqual(await recipes.usersIn(client, city), ids.filter((_, index) => users[index].city === city));
+  }
+});
+
+test("an order is paid once", async (t) => {
+  const client = await faulty(t);
+  await client.put(key("balance", "ada"), "100");
+  const paid = await times(8, (copy) => recipes.pay(client, copy % 2, "ada", "bob", 40));
+  assert.equal(paid.filter(Boolean).length, 2);
+  await assert.rejects(recipes.pay(client, 2, "ada", "bob", 40), UnmetConditionError);
+  assert.deepEqual(await values(client, key("balance")), { "ada#": "20", "bob#": "80" });
+});
+
+test("16 workers wait for jobs, run each once, and take over that of a dead worker", async (t) => {
+  const server = await start(t, { faults: FAULTS });
+  const { client } = server;
+  await recipes.push(client, "orphan");
+  const dead = await client.session({ ttl: 3600 });
+  assert.equal((await recipes.pop(client, dead)).job.text, "orphan");
+  const controller = new AbortController();
+  const handle = t.mock.fn((tx, job) => tx.add(`done/${job}`));
+  const options = { ttl: 3600, signal: controller.signal };
+  const workers = times(
+    16,
+    () => assert.rejects(recipes.work(server.connect(), handle, options), { name: "AbortError" }),
+  );
+  await times(23, (job) => recipes.push(client, `${job}`));
+  await eventually(async () => await client.count("done/") >= 23);
+  assert.equal(await client.get("done/orphan"), null);
+  await dead.close();
+  await eventually(async () => await client.count(key("queue")) === 0);
+  controller.abort();
+  await workers;
+  assert.deepEqual(Object.values(await values(client, "done/")), Array(24).fill("1"));
+  assert.ok(handle.mock.callCount() <= 1.5 * 24, `${handle.mock.callCount()} runs`);
 });
 
 test("a deposed leader ends, and the other candidate follows", async (t) => {

@@ -3,7 +3,17 @@ import { createServer as createHttpServer } from "node:http";
 import { createServer } from "node:net";
 import { test } from "node:test";
 import { ConflictError, newId, ResultLostError, UnavailableError, UnknownOutcomeError } from "trandb";
-import { intercept, listen, loseResponse, open, refusingEndpoint, start, textOf, times } from "./support.mjs";
+import {
+  intercept,
+  listen,
+  loseResponse,
+  open,
+  refusingEndpoint,
+  start,
+  suspender,
+  textOf,
+  times,
+} from "./support.mjs";
 
 const isWrite = ({ body }) => body?.id !== undefined;
 const broken = () => Promise.reject(new TypeError("the connection broke"));
@@ -94,6 +104,52 @@ test("a write is neither repeated nor denied once its outcome may be forgotten",
   });
   await assert.rejects(server.connect(options).add("n"), UnknownOutcomeError);
   assert.equal(requests.length, 1);
+});
+
+test("the copies of a write end after five minutes, and the trust in its abort after nine", async (t) => {
+  const server = await start(t, { client: { retries: 1 } });
+  const suspend = suspender(t);
+  let isDown = true;
+  const [options, requests] = intercept((request, send) => {
+    if (isWrite(request)) suspend(301);
+    return isDown ? broken() : send();
+  });
+  const client = server.connect(options);
+  const { id } = await client.add("n").catch((error) => error);
+  isDown = false;
+  await assert.rejects(client.add("n", 1, { id }), UnknownOutcomeError);
+  assert.equal(requests.filter(isWrite).length, 1);
+  assert.equal(await client.outcome(id), null);
+  suspend(240);
+  await assert.rejects(client.outcome(id), UnknownOutcomeError);
+  await assert.rejects(client.abort(id), UnknownOutcomeError);
+});
+
+test("calls take the endpoints in turn, and one of them tries a failed endpoint later", async (t) => {
+  let [time, down, hosts] = [0, "", ""];
+  t.mock.method(performance, "now", () => time);
+  const fetch = (url) => {
+    hosts += new URL(url).host[0];
+    return hosts.at(-1) === down ? broken() : Promise.resolve(Response.json({}));
+  };
+  const client = open(t, "a.invalid:1,b.invalid:1,c.invalid:1", { fetch });
+  const callsAtB = async () => {
+    hosts = "";
+    await times(9, () => client.limits());
+    return hosts.split("b").length - 1;
+  };
+  down = "b";
+  assert.deepEqual([await callsAtB(), await callsAtB()], [3, 0]);
+  [down, time] = ["", 31_000];
+  assert.deepEqual([await callsAtB(), await callsAtB()], [1, 3]);
+});
+
+test("a port that fetch blocks leaves no doubt", async (t) => {
+  const ofNode = new TypeError("fetch failed", { cause: new Error("bad port") });
+  for (const error of [ofNode, new TypeError("Fetch failed: Requests to port 10080 are blocked")]) {
+    const [options] = intercept(() => Promise.reject(error));
+    await assert.rejects(open(t, "db.invalid:10080", { ...options, retries: 0 }).add("n"), UnavailableError);
+  }
 });
 
 test("a refusal after an unseen copy does not deny the write", async (t) => {

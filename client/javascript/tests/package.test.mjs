@@ -1,7 +1,7 @@
 // The package as a user gets it: installed outside the checkout.
 
 import assert from "node:assert/strict";
-import { cp, mkdir, readFile, writeFile } from "node:fs/promises";
+import { cp, mkdir, readdir, readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import process from "node:process";
 import { test } from "node:test";
@@ -31,7 +31,7 @@ for (const source of [archive, gitUrl]) {
     const cwd = join(folder, "user");
     await mkdir(cwd);
     await writeFile(join(cwd, "package.json"), '{"type":"module"}');
-    const flags = ["--offline", "--no-audit", "--no-fund", "--cache", join(folder, "cache")];
+    const flags = ["--allow-git=root", "--offline", "--no-audit", "--no-fund", "--cache", join(folder, "cache")];
     await run("npm", ["install", ...flags, await source(folder)], { cwd });
 
     const [example] = await codeBlocks("README.md");
@@ -53,5 +53,18 @@ test("both manifests have the version of the workspace", async () => {
   const [, version] = /^version = "(.+)"$/m.exec(await readFile(join(ROOT, "Cargo.toml"), "utf8"));
   for (const folder of [ROOT, PACKAGE]) {
     assert.equal(JSON.parse(await readFile(join(folder, "package.json"), "utf8")).version, version);
+  }
+});
+
+test("the sources import each other in no circle, not even for types", async () => {
+  const imports = new Map();
+  for (const name of await readdir(join(PACKAGE, "src"))) {
+    const text = await readFile(join(PACKAGE, "src", name), "utf8");
+    imports.set(name, Array.from(text.matchAll(/"\.\/(\w+\.ts)"/g), ([, imported]) => imported));
+  }
+  assert.ok(imports.get("index.ts").includes("client.ts"));
+  while (imports.size > 0) {
+    const leaf = [...imports.keys()].find((name) => !imports.get(name).some((imported) => imports.has(imported)));
+    assert.ok(imports.delete(leaf), `a circle is among ${[...imports.keys()].join(", ")}`);
   }
 });

@@ -58,10 +58,10 @@ export async function temporaryFolder(t) {
   return folder;
 }
 
-/** Returns the JavaScript blocks of a page. */
-export async function codeBlocks(path) {
+/** Returns the blocks of a page in one language. */
+export async function codeBlocks(path, language = "js") {
   const page = await readFile(join(ROOT, path), "utf8");
-  return Array.from(page.matchAll(/^```js\n(.*?)^```$/gms), ([, code]) => code);
+  return Array.from(page.matchAll(new RegExp("^```" + language + "\n(.*?)^```$", "gms")), ([, code]) => code);
 }
 
 export async function eventually(condition) {
@@ -152,4 +152,12 @@ export function intercept(handle = (_, send) => send()) {
 export async function loseResponse(send) {
   await (await send()).arrayBuffer();
   throw new TypeError("the connection broke");
+}
+
+/** Lets the wall clock run ahead of the monotonic one, as a suspend of the machine does. */
+export function suspender(t) {
+  const { now } = Date;
+  let aheadMs = 0;
+  t.mock.method(Date, "now", () => now() + aheadMs);
+  return (seconds) => aheadMs += seconds * 1000;
 }

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { ConflictError, InvalidArgumentError, UnmetConditionError } from "trandb";
+import { ConflictError, InvalidArgumentError, newId, UnmetConditionError } from "trandb";
 import { collect, putAll, start, textOf } from "./support.mjs";
 
 const pairs = (items) => items.map(({ key, text }) => `${key}=${text}`);
@@ -65,8 +65,6 @@ test("a transaction reads its own writes as the commit makes them", async (t) =>
   tx.deleteRange("p/old/");
   tx.put("p/old/2", "new");
   tx.setTtl("p/ttl", 5000);
-  assert.throws(() => tx.add("p/old/1"), InvalidArgumentError);
-  assert.throws(() => tx.append("p/add", "x"), InvalidArgumentError);
   const expected = ["add=10", "append=5x", "fresh=-1", "max=5", "old/2=new", "ttl=5", "\uffff=5", "😀=1"]
     .map((pair) => `p/${pair}`);
   assert.deepEqual((await tx.getMany(["p/add", "p/gone", "p/old/1"])).map((one) => one?.text), [
@@ -173,4 +171,46 @@ test("one request reads before it writes", async (t) => {
   assert.deepEqual(pairs(committed.pages[0].entries), ["r/2=1"]);
   assert.deepEqual([committed.results.get("a").text, committed.deleted], ["2", [2]]);
   assert.equal(committed.versions.get("a"), (await client.get("a")).version);
+});
+
+test("a transaction with work under way writes nothing", async (t) => {
+  const { client } = await start(t);
+  const reads = [
+    (tx) => tx.get("b"),
+    (tx) => tx.getMany(["b", "c"]),
+    (tx) => tx.getRange("b"),
+    async (tx) => {
+      await tx.get("a");
+      for (let step = 0; step < 20; step++) await null;
+    },
+  ];
+  for (const read of reads) {
+    let forgotten;
+    const work = (tx) => {
+      tx.put("a", "");
+      forgotten = assert.rejects(read(tx).then(() => tx.put("b", "")), /has ended/);
+    };
+    await assert.rejects(client.transaction(work), /work under way/);
+    await forgotten;
+  }
+  async function* generator(tx) {
+    yield tx.put("a", "");
+  }
+  await assert.rejects(client.transaction(generator), InvalidArgumentError);
+  await assert.rejects(client.withLock("lock", generator), InvalidArgumentError);
+  assert.equal(await client.count(), 0);
+});
+
+test("a commit obeys its id and its signal", async (t) => {
+  const { client } = await start(t);
+  const pay = (options) => {
+    const tx = client.begin();
+    tx.add("paid");
+    return tx.commit(options);
+  };
+  const id = newId();
+  await pay({ id });
+  await pay({ id });
+  await assert.rejects(pay({ signal: AbortSignal.abort() }), { name: "AbortError" });
+  assert.equal(await textOf(client, "paid"), "1");
 });

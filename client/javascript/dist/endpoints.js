@@ -1,0 +1,34 @@
+// Generated from ../src by `just _javascript-client`. Do not edit.
+import { now } from "./time.js";
+/** The time for which an endpoint gets no calls after a failure, while another one works. */ const AVOIDED_MS = 30_000;
+/** Spreads calls over the endpoints in turn, and avoids those that have just failed. */ export class Endpoints {
+  #all;
+  #avoidedUntil = new Map();
+  #last = -1;
+  constructor(all){
+    this.#all = all;
+  }
+  /** Returns the endpoint of an attempt. `tried` has those that have failed this call, and must leave one. */ choose(tried) {
+    let fallback;
+    for(let step = 1; step <= this.#all.length; step++){
+      const index = (this.#last + step) % this.#all.length;
+      if (tried.includes(this.#all[index])) continue;
+      if (this.#admits(this.#all[index])) return this.#all[this.#last = index];
+      fallback ??= index;
+    }
+    return this.#all[this.#last = fallback];
+  }
+  avoid(endpoint) {
+    this.#avoidedUntil.set(endpoint, now() + AVOIDED_MS);
+  }
+  /** Records that an endpoint has responded. */ restore(endpoint) {
+    this.#avoidedUntil.delete(endpoint);
+  }
+  /** After its time an avoided endpoint gets one call. The others stay away until that has succeeded. */ #admits(endpoint) {
+    const until = this.#avoidedUntil.get(endpoint);
+    if (until === undefined) return true;
+    if (now() < until) return false;
+    this.avoid(endpoint);
+    return true;
+  }
+}

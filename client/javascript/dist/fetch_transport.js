@@ -1,0 +1,65 @@
+// Generated from ../src by `just _javascript-client`. Do not edit.
+// HTTP by `fetch`: that of a browser, of Deno, or of the caller.
+import { concatenate, NO_BYTES } from "./bytes.js";
+import { Failure } from "./response.js";
+import { onAbort } from "./time.js";
+import { RESPONSE_BYTES_MAX } from "./transport.js";
+export function fetchTransport(fetch) {
+  return {
+    mayResend: true,
+    send: (endpoint, request)=>sendByFetch(fetch, endpoint, request),
+    close () {}
+  };
+}
+export function sendByFetch(fetch, endpoint, request) {
+  const controller = new AbortController();
+  return {
+    response: exchange(fetch, endpoint, request, controller),
+    cancel: ()=>controller.abort()
+  };
+}
+async function exchange(fetch, endpoint, { method, path, headers, body, priority, isStreamed }, controller) {
+  const { signal } = controller;
+  const init = {
+    method,
+    headers: {
+      ...headers
+    },
+    body,
+    signal,
+    priority
+  };
+  const response = await fetch(endpoint + path, {
+    ...init,
+    cache: "no-store",
+    redirect: "manual"
+  });
+  const head = {
+    status: response.status,
+    header: (name)=>response.headers.get(name) ?? undefined
+  };
+  const reader = response.body?.getReader();
+  const read = async ()=>(await reader?.read())?.value;
+  if (isStreamed && head.status === 200) {
+    // A custom `fetch` may ignore its signal.
+    onAbort(signal, ()=>reader?.cancel().catch(()=>{}));
+    return {
+      ...head,
+      body: NO_BYTES,
+      stream: {
+        read,
+        close: ()=>controller.abort()
+      }
+    };
+  }
+  const chunks = [];
+  for(let length = 0, chunk; chunk = await read();){
+    length += chunk.length;
+    if (length > RESPONSE_BYTES_MAX) throw Failure.invalid("is too large");
+    chunks.push(chunk);
+  }
+  return {
+    ...head,
+    body: concatenate(chunks)
+  };
+}

@@ -1,0 +1,72 @@
+// Generated from ../src by `just _javascript-client`. Do not edit.
+// The commit of a transaction's state, and the difference between a lost race and a failure of its own steps.
+import { ConflictError, UnmetConditionError } from "./errors.js";
+/** Commits. A `ConflictError` that is no `UnmetConditionError` means that another run may succeed. */ export async function commitState(client, state, options) {
+  const { id, signal } = options;
+  const { reads, conditions, writes } = await completePlan(client, state, {
+    signal
+  });
+  if (writes.length + conditions.length === 0 && reads.length <= 1 && id === undefined) {
+    const empty = {
+      entries: [],
+      pages: [],
+      deleted: [],
+      resultsOmitted: false
+    };
+    return {
+      id,
+      versions: new Map(),
+      results: new Map(),
+      ...empty
+    };
+  }
+  try {
+    const committed = await client.commit({
+      checks: reads.concat(conditions),
+      writes
+    }, options);
+    state.completeResults(committed);
+    return committed;
+  } catch (error) {
+    if (!(error instanceof ConflictError) || error.failed.length === 0) throw error;
+    if (error.failed.some((failed)=>isRead(failed, reads))) throw error;
+    // The server may have stopped at the condition, which may derive from a stale read.
+    if (await checkReads(client, reads, {
+      signal
+    })) throw error;
+    throw new UnmetConditionError(error.message, {
+      problem: error.problem
+    });
+  }
+}
+/** Returns the error of a transaction that has only these checks, or `undefined`. */ export async function checkReads(client, checks, options) {
+  if (checks.length > 0) return await client.commit({
+    checks
+  }, options).then(()=>undefined, (error)=>error);
+}
+/** Reads the values that the plan needs. The second plan needs no more. */ async function completePlan(client, state, options) {
+  for(;;){
+    let plan;
+    try {
+      plan = state.plan();
+    } catch (error) {
+      throw await checkReads(client, state.readChecks, options) ?? error;
+    }
+    if (plan.unreadKeys.length + plan.unreadRanges.length === 0) return plan;
+    for (const range of new Set(plan.unreadRanges)){
+      state.recordPlannedRange(range, (await client.commit({
+        reads: [
+          range
+        ]
+      }, options)).pages[0]);
+    }
+    // `getMany` would not report the expiries.
+    const read = async (key)=>state.recordPlannedKey(key, await client.get(key, options));
+    await Promise.all(Array.from(new Set(plan.unreadKeys), read));
+  }
+}
+function isRead({ at, key, session }, reads) {
+  if (session !== undefined) return false;
+  if (at === undefined) return reads.some((read)=>"key" in read && read.key === key);
+  return !(Number(/^checks\[(\d+)\]$/.exec(at)?.[1]) >= reads.length);
+}

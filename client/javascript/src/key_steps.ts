@@ -1,0 +1,223 @@
+// Folds the steps of a transaction on one key into the form that the server takes: checks of the state before the
+// commit, and at most one write. There is no I/O here. tests/sequential.test.mjs compares it with a plain model.
+
+import { isInteger64, VALUE_BYTES_MAX } from "./arguments.ts";
+import { concatenate, encodeUtf8, startsWith } from "./bytes.ts";
+import { parseInteger } from "./entry.ts";
+import { InvalidArgumentError, TranDBError, UnmetConditionError } from "./errors.ts";
+import type { Check, Write } from "./operations.ts";
+
+/** The checked options of a write. */
+export interface StepLifetime {
+  readonly ttl?: number;
+  readonly session?: string;
+}
+
+type Update =
+  | StepLifetime & { readonly op: "append"; readonly value: Uint8Array }
+  | StepLifetime & { readonly op: "add" | "max"; readonly number: bigint };
+
+/** A step that writes its key. */
+export type WriteStep =
+  | Update
+  | StepLifetime & { readonly op: "put"; readonly value: Uint8Array }
+  | { readonly op: "delete" | "persist" }
+  | { readonly op: "ttl"; readonly ttl: number };
+
+/** A requirement for a key. */
+export type Condition =
+  | { readonly exists: boolean }
+  | { readonly value: Uint8Array }
+  | { readonly atLeast: bigint }
+  | { readonly atMost: bigint }
+  | { readonly version: string };
+
+/** One call of a transaction for a key. */
+export type Step = WriteStep | { readonly op: "require"; readonly condition: Condition };
+
+/** A key before the commit, as far as the transaction has read it. */
+export interface Stored {
+  readonly value: Uint8Array | null | undefined;
+  readonly expires: boolean | undefined;
+}
+
+/** The share of one key in a commit. */
+export interface Folded {
+  readonly checks: Check[];
+  readonly write: Write | undefined;
+}
+
+/** The expiry after some steps. While the stored one `isKept`, `ttl` applies only to a key without an expiry. */
+interface Expiry {
+  readonly isKept: boolean;
+  readonly ttl?: number;
+}
+
+export function isUpdate(step: Step): step is Update {
+  return step.op === "add" || step.op === "max" || step.op === "append";
+}
+
+function replacesValue({ op }: Step): boolean {
+  return op === "put" || op === "delete";
+}
+
+export function changesValue(step: Step): boolean {
+  return replacesValue(step) || isUpdate(step);
+}
+
+/** Returns the value after the steps, or `undefined` if that needs a read. It skips steps that will fail the commit. */
+export function valueAfter(steps: readonly Step[], stored: Stored["value"]): Stored["value"] {
+  const start = steps.findLastIndex(replacesValue);
+  if (start < 0 && stored === undefined) return undefined;
+  return steps.slice(Math.max(start, 0)).reduce((value, step) => {
+    const next = apply(step, value);
+    return typeof next === "string" ? value : next;
+  }, stored ?? null);
+}
+
+/** Returns `undefined` if the key must be read first. Throws the error of a step that fails on `stored`. */
+export function fold(key: string, steps: readonly Step[], stored: Stored): Folded | undefined {
+  return foldUnread(key, steps) ?? foldByValue(key, steps, stored);
+}
+
+/** Folds the steps that need no value: `add -3; atLeast 3; add -3` is `atLeast 6` and `add -6`. */
+function foldUnread(key: string, steps: readonly Step[]): Folded | undefined {
+  const checks: Check[] = [];
+  let write: WriteStep | undefined;
+  for (const step of steps) {
+    if (step.op !== "require") {
+      write = write ? merge(write, step) : step;
+      if (!write) return undefined;
+    } else if (!(write && isUpdate(write) && "exists" in step.condition && step.condition.exists)) {
+      const condition = write && changesValue(write) ? moveBefore(write, step.condition) : step.condition;
+      if (!condition) return undefined;
+      checks.push({ key, ...condition });
+    }
+  }
+  return { checks, write: write && { key, ...write } };
+}
+
+/** Returns the one write that has the effect of both on any value, if there is one. */
+function merge(first: WriteStep, second: WriteStep): WriteStep | undefined {
+  if (!changesValue(first) && !changesValue(second)) return second;
+  if (!isUpdate(first) || !isUpdate(second) || first.op !== second.op) return undefined;
+  const ttl = first.ttl ?? second.ttl;
+  if (ttl && second.session) return undefined;
+  if (first.op === "append" && second.op === "append") {
+    const value = concatenate([first.value, second.value]);
+    return value.length <= VALUE_BYTES_MAX ? { ...second, ttl, value } : undefined;
+  }
+  if (first.op === "append" || second.op === "append") return undefined;
+  const number = calculate(second.op, first.number, second.number);
+  return isInteger64(number) ? { ...second, ttl, number } : undefined;
+}
+
+/** Returns the condition that holds before `write` exactly if `condition` holds after it, if there is one. */
+function moveBefore(write: WriteStep, condition: Condition): Condition | undefined {
+  if (write.op !== "add") return undefined;
+  if ("atLeast" in condition && isInteger64(condition.atLeast - write.number)) {
+    return { atLeast: condition.atLeast - write.number };
+  }
+  if ("atMost" in condition && isInteger64(condition.atMost - write.number)) {
+    return { atMost: condition.atMost - write.number };
+  }
+  return undefined;
+}
+
+/** Runs the steps on the value that was read, or on that of a first put or delete. One step changes the value. */
+function foldByValue(key: string, steps: readonly Step[], stored: Stored): Folded | undefined {
+  if (stored.value === undefined && !replacesValue(steps.find(({ op }) => op !== "require")!)) return undefined;
+  const firstChange = steps.findIndex(changesValue);
+  const checks: Check[] = [];
+  let value = stored.value ?? null;
+  let expiry: Expiry = { isKept: value !== null };
+  let session: string | undefined;
+  for (const [index, step] of steps.entries()) {
+    if (step.op === "require") {
+      if (index < firstChange) checks.push({ key, ...step.condition });
+      else if (!holds(step.condition, value)) throw unmetError(JSON.stringify(key));
+      continue;
+    }
+    const next = apply(step, value);
+    if (typeof next === "string") {
+      const message = `The transaction's ${step.op} of ${JSON.stringify(key)} fails with ${next}. Nothing was written.`;
+      throw new TranDBError(message, { code: next });
+    }
+    value = next;
+    expiry = expiryAfter(step, expiry);
+    if (changesValue(step)) session = "session" in step ? step.session : undefined;
+  }
+  if (!value) return { checks, write: { op: "delete", key } };
+  if (expiry.ttl && session) throw inexpressibleError(key, "give it both a ttl and a session");
+  const write = expiry.isKept ? keepingExpiry(key, stored, value) : { op: "put", value } as const;
+  return write && { checks, write: { key, ...write, ttl: expiry.ttl, session } };
+}
+
+/** Returns the write that turns the stored value into `value`. Only an update keeps an expiry. */
+function keepingExpiry(key: string, stored: Stored, value: Uint8Array) {
+  const old = stored.value!;
+  if (startsWith(value, old)) return { op: "append", value: value.subarray(old.length) } as const;
+  const [from, to] = [parseInteger(old), parseInteger(value)];
+  if (from !== undefined && to !== undefined && String(to).length === value.length && isInteger64(to - from)) {
+    return { op: "add", number: to - from } as const;
+  }
+  if (stored.expires === undefined) return undefined;
+  if (stored.expires) throw inexpressibleError(key, "keep its expiry through these updates");
+  return { op: "put", value } as const;
+}
+
+function expiryAfter(step: WriteStep, { isKept, ttl }: Expiry): Expiry {
+  if (isUpdate(step)) return { isKept, ttl: ttl ?? step.ttl };
+  return { isKept: false, ttl: "ttl" in step ? step.ttl : undefined };
+}
+
+/** Returns the value after a step, or the code of its error. */
+function apply(step: Step, old: Uint8Array | null): Uint8Array | null | string {
+  switch (step.op) {
+    case "require":
+      return old;
+    case "put":
+      return step.value;
+    case "delete":
+      return null;
+    case "ttl":
+    case "persist":
+      return old ?? "key_not_found";
+    case "append": {
+      const value = old ? concatenate([old, step.value]) : step.value;
+      return value.length <= VALUE_BYTES_MAX ? value : "value_too_large";
+    }
+    case "add":
+    case "max": {
+      const integer = old && parseInteger(old);
+      if (integer === undefined) return "not_an_integer";
+      const result = integer === null ? step.number : calculate(step.op, integer, step.number);
+      return isInteger64(result) ? encodeUtf8(String(result)) : "integer_overflow";
+    }
+  }
+}
+
+function calculate(op: "add" | "max", a: bigint, b: bigint): bigint {
+  return op === "add" ? a + b : a > b ? a : b;
+}
+
+/** Tests a value that the transaction has written. Its version is new, so no required version matches. */
+function holds(condition: Condition, value: Uint8Array | null): boolean {
+  if ("version" in condition) return false;
+  if ("exists" in condition) return condition.exists === (value !== null);
+  if ("value" in condition) return value?.length === condition.value.length && startsWith(value, condition.value);
+  const integer = value ? parseInteger(value) : 0n;
+  if (integer === undefined) return false;
+  return "atLeast" in condition ? integer >= condition.atLeast : integer <= condition.atMost;
+}
+
+export function unmetError(subject: string): UnmetConditionError {
+  const message = `A condition on ${subject} does not hold at its place in the transaction. Nothing was written.`;
+  return new UnmetConditionError(message, { code: "conflict" });
+}
+
+function inexpressibleError(key: string, effect: string): InvalidArgumentError {
+  return new InvalidArgumentError(
+    `No single write of ${JSON.stringify(key)} can ${effect}. Nothing was written: get the key, and put its new value.`,
+  );
+}

@@ -1,0 +1,94 @@
+// The wait for a lock. A release must not make every waiter send requests.
+//
+// The waiters of one client form a queue, and only the first one tries. The first ones of several clients race. After
+// each lost race a waiter leaves the free lock to the others for a longer random time, and follows them by its watch.
+
+import type { Context } from "./context.ts";
+import { UnavailableError } from "./errors.ts";
+import { KeyWaiter } from "./key_waiter.ts";
+import { Semaphore } from "./semaphore.ts";
+import { backoffMs, childController, now, sleep } from "./time.ts";
+
+/** The factor by which the random time grows with each lost race. It begins with the duration of a try. */
+const YIELD_GROWTH = 8;
+const YIELD_MS_MAX = 2000;
+const OUTAGE_DELAY_MS_MIN = 50;
+const OUTAGE_DELAY_MS_MAX = 1000;
+
+/** One try for a lock. It returns `null` if the lock is held. */
+type Try<T> = (signal: AbortSignal) => Promise<T | null>;
+
+const queuesByClient = new WeakMap<Context, Map<string, LockQueue>>();
+
+/** Repeats `tryOnce` until it succeeds, or one of `signals` aborts. */
+export async function waitForLock<T>(
+  context: Context,
+  key: string,
+  signals: readonly (AbortSignal | undefined)[],
+  tryOnce: Try<T>,
+): Promise<T> {
+  const queues = queuesByClient.get(context) ?? new Map<string, LockQueue>();
+  queuesByClient.set(context, queues);
+  if (!queues.has(key)) queues.set(key, new LockQueue(context, key, () => queues.delete(key)));
+  return await queues.get(key)!.join(signals, tryOnce);
+}
+
+/** Waits after failure number `failures` of an outage, from 0. */
+export function pauseInOutage(failures: number, signal: AbortSignal): Promise<void> {
+  return sleep(backoffMs(failures, OUTAGE_DELAY_MS_MIN, OUTAGE_DELAY_MS_MAX), signal);
+}
+
+/** The waiters of one client for one key. */
+class LockQueue {
+  readonly #ended: AbortController;
+  readonly #waiter: KeyWaiter;
+  readonly #turn = new Semaphore(1);
+  #length = 0;
+  #hasReachedServer = false;
+
+  constructor(context: Context, key: string, onEnd: () => void) {
+    context.closing.throwIfAborted();
+    this.#ended = childController(context.closing);
+    this.#ended.signal.addEventListener("abort", onEnd);
+    this.#waiter = new KeyWaiter(context, key, this.#ended.signal);
+  }
+
+  async join<T>(signals: readonly (AbortSignal | undefined)[], tryOnce: Try<T>): Promise<T> {
+    const waiting = childController(...signals, this.#ended.signal);
+    this.#length++;
+    try {
+      if (!this.#turn.tryAcquire()) await this.#turn.wait(waiting.signal);
+      return await this.#contend(tryOnce, waiting.signal).finally(() => this.#turn.release());
+    } finally {
+      waiting.abort();
+      if (--this.#length === 0) this.#ended.abort();
+    }
+  }
+
+  async #contend<T>(tryOnce: Try<T>, signal: AbortSignal): Promise<T> {
+    for (let losses = 0, wasVacant = false;;) {
+      const start = now();
+      const lock = await this.#tryThroughOutage(tryOnce, signal);
+      if (lock) return lock;
+      if (wasVacant) losses++;
+      const yieldMs = Math.min(Math.max(now() - start, 1) * (YIELD_GROWTH ** losses - 1), YIELD_MS_MAX);
+      wasVacant = await this.#waiter.waitForVacancy(Math.random() * yieldMs, signal);
+    }
+  }
+
+  async #tryThroughOutage<T>(tryOnce: Try<T>, signal: AbortSignal): Promise<T | null> {
+    for (let failures = 0;; failures++) {
+      signal.throwIfAborted();
+      try {
+        const lock = await tryOnce(signal);
+        this.#hasReachedServer = true;
+        return lock;
+      } catch (error) {
+        if (!(error instanceof UnavailableError)) throw error;
+        // A wrong endpoint must not look like a held lock.
+        if (!this.#hasReachedServer) this.#ended.abort(error);
+      }
+      await pauseInOutage(failures, signal);
+    }
+  }
+}

@@ -1,0 +1,46 @@
+// Chooses the transport for the runtime and the options.
+
+import { checkFields } from "./arguments.ts";
+import { decodeUtf8 } from "./bytes.ts";
+import { denoTransport } from "./deno_transport.ts";
+import { InvalidArgumentError } from "./errors.ts";
+import { fetchTransport } from "./fetch_transport.ts";
+import { nodeTransport } from "./node_transport.ts";
+import { isDeno, isNode } from "./runtime.ts";
+import type { ClientOptions, TlsOptions } from "./settings.ts";
+import type { Pem, Transport } from "./transport.ts";
+
+/** The private option by which the test double injects its faults. */
+export const WRAP_TRANSPORT: unique symbol = Symbol("wrap transport");
+
+type Options = ClientOptions & { readonly [WRAP_TRANSPORT]?: (transport: Transport) => Transport };
+
+export function createTransport(endpoints: readonly string[], options: Options): Transport {
+  const chosen = choose(endpoints, options);
+  const transport = { ...chosen, mayResend: options.mayResend ?? chosen.mayResend };
+  return options[WRAP_TRANSPORT]?.(transport) ?? transport;
+}
+
+function choose(endpoints: readonly string[], { fetch: custom, tls }: ClientOptions): Transport {
+  const pem = tls && toPem(tls);
+  if (custom) {
+    if (pem) throw new InvalidArgumentError("A custom fetch has its own certificates: leave out the option tls.");
+    return fetchTransport(custom);
+  }
+  if (isDeno) return denoTransport(pem);
+  if (pem || (isNode && "getBuiltinModule" in process)) return nodeTransport(endpoints, pem);
+  return fetchTransport((url, init) => fetch(url, init));
+}
+
+/** Returns `undefined` if the options have no certificate. */
+function toPem(tls: TlsOptions): Pem | undefined {
+  checkFields(tls, ["ca", "cert", "key"]);
+  const [ca, cert, key] = (["ca", "cert", "key"] as const).map((name) => {
+    const given = tls[name];
+    const text = given === undefined || typeof given === "string" ? given : decodeUtf8(given);
+    if (text === undefined || text.includes("-----BEGIN ")) return text;
+    throw new InvalidArgumentError(`tls.${name} must be the content of a PEM file, not its path.`);
+  });
+  if (!cert !== !key) throw new InvalidArgumentError("tls.cert and tls.key go together.");
+  return ca || cert ? { ca, cert, key } : undefined;
+}
