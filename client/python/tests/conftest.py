@@ -1,8 +1,9 @@
 import os
+import time
 from contextlib import ExitStack
 
 import pytest
-from support import BINARIES, PATIENT, Cluster
+from support import BINARIES, PATIENT, Clock, Cluster
 
 from trandb.testing import TestServer
 
@@ -48,3 +49,10 @@ def cluster():
 @pytest.fixture
 def anyio_backend():
     return "asyncio"
+
+
+@pytest.fixture
+def clock(monkeypatch):
+    clock = Clock()
+    monkeypatch.setattr(time, "clock_gettime", clock.read)
+    return clock

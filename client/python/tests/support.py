@@ -70,6 +70,21 @@ class Cluster:
                 eventually(client.is_ready)
 
 
+class Clock:
+    """Stands in for the system's clock that counts a suspend. `time.monotonic` and all timeouts run on unchanged."""
+
+    def __init__(self):
+        self._real, self._suspended, self.is_stopped = time.clock_gettime, 0, False
+
+    def suspend(self, seconds):
+        self._suspended += seconds
+
+    def read(self, kind):
+        if kind != getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC):
+            return self._real(kind)
+        return self._suspended + (0 if self.is_stopped else self._real(kind))
+
+
 class Network(httpx.AsyncBaseTransport):
     """Records requests, and lets `intercept(request, forward)` decide about each."""
 
@@ -88,7 +103,7 @@ class Network(httpx.AsyncBaseTransport):
 
 
 def is_acknowledgement(request):
-    return b'"acknowledged"' in request.content
+    return b'"acknowledged"' in request.content or b'"receipts"' in request.content
 
 
 async def refuse(request, forward):

@@ -1,4 +1,4 @@
-"""The blocking client runs on the asyncio one, so these tests cover only what differs."""
+"""Both clients share their core, so these tests cover only what differs."""
 
 import asyncio
 import time
@@ -89,3 +89,29 @@ async def test_cancelled_calls_free_their_connections(server):
 def test_a_client_serves_one_loop_after_another(server):
     db = server.async_client(**PATIENT)
     assert [asyncio.run(db.add("n")) for _ in range(2)] == [1, 2]
+
+
+async def test_a_transaction_with_work_under_way_is_refused(db):
+    async def credit(tx):
+        tx.put("bob", await tx.get("bob") or "1")
+
+    async def transfer(tx, begin):
+        tx.add("ada", -1)
+        forgotten.append(begin(tx))
+
+    forgotten = []
+    for begin in (lambda tx: asyncio.create_task(credit(tx)), lambda tx: tx.get("bob")):
+        with pytest.raises(trandb.InvalidArgumentError, match="await"):
+            await db.transaction(lambda tx, begin=begin: transfer(tx, begin))
+        with pytest.raises(trandb.ClosedError):
+            await forgotten.pop()
+    assert await db.count() == 0
+
+
+async def test_work_that_ends_after_a_loss_has_no_result(clock, db):
+    async def work():
+        clock.suspend(1000)
+
+    lock = await db.lock("lock", ttl=1000)
+    with pytest.raises(trandb.LostError):
+        await lock.hold(work())

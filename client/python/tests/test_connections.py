@@ -1,12 +1,10 @@
-"""Endpoints, credentials, failover, and the processes that use a client."""
+"""Endpoints, credentials, and failover."""
 
 import signal
-import subprocess
-import sys
 from contextlib import ExitStack
 
 import pytest
-from support import PATIENT, TIMEOUT, command, eventually, reserve_address
+from support import TIMEOUT, command, eventually, reserve_address
 
 import trandb
 from trandb.testing import TestServer
@@ -77,7 +75,7 @@ def test_tls_and_tokens(tmp_path, monkeypatch):
             assert watch.next(TIMEOUT).changes[0].value == b"me"
             with pytest.raises(trandb.AccessError):
                 db.put("b/1", "")
-            id = db.put("a/1", "") and db._sender._state.acknowledgements._pending[-1][0]
+            id = db.put("a//1", "") and db._inner._sender.state.acknowledgements._pending[-1].id
         with trandb.Client(**ONCE) as db:
             eventually(lambda: db.outcome(id) is None)
 
@@ -86,51 +84,25 @@ def test_a_client_outlives_its_node(cluster):
     options = {"timeout": TIMEOUT, "attempt_timeout": 2, "retries": trandb.Retries(count=200, max_delay=0.2)}
     with trandb.Client(cluster.endpoints, **options) as db, db.watch_key("n") as watch, db.lock("lock", ttl=1000):
         for number in range(1, 16):
-            current = cluster.processes[db._sender._current]
             if number == 5:
-                paused = current
+                # The first node has the watch.
+                paused = cluster.processes[0]
                 paused.send_signal(signal.SIGSTOP)
             if number == 10:
                 paused.send_signal(signal.SIGCONT)
             if number == 12:
-                current.kill()
+                cluster.processes[1].kill()
             assert db.add("n") == number
         assert [int(watch.next(TIMEOUT).changes[0].value) for _ in range(15)] == list(range(1, 16))
 
 
-def program(server, source):
-    head = f"import os, sys, trandb\ndb = trandb.Client({server.url!r}, timeout={PATIENT['timeout']})\n"
-    pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "text": True}
-    return subprocess.Popen([sys.executable, "-W", "ignore::DeprecationWarning", "-c", head + source], **pipes)
+@pytest.mark.parametrize("options", [{"token": "t", "token_file": "unread"}, {"client_key": "unread"}])
+def test_an_unused_setting_warns(options):
+    with pytest.warns(UserWarning, match="cannot use"):
+        trandb.Client("https://db.invalid", **options)
 
 
-def test_a_forked_process_has_its_own_connections(server, db):
-    source = """
-watch = db.watch()
-db.add("n")
-child = os.fork()
-for _ in range(20):
-    db.add("n")
-if child:
-    assert os.waitpid(child, 0)[1] == 0
-    print([int(watch.next().changes[0].value) for _ in range(41)] == list(range(1, 42)))
-"""
-    assert program(server, source).communicate(timeout=TIMEOUT) == ("True\n", "")
-
-
-def test_an_interrupt_releases_the_lock(server, db):
-    source = """
-import signal
-signal.signal(signal.SIGINT, signal.default_int_handler)
-try:
-    with db.lock("lock", ttl=1000), db.watch("quiet/") as watch:
-        print(flush=True)
-        watch.next()
-except KeyboardInterrupt:
-    print(db.get("lock"))
-"""
-    process = program(server, source)
-    process.stdout.readline()
-    assert db.get("lock")
-    process.send_signal(signal.SIGINT)
-    assert process.communicate(timeout=TIMEOUT) == ("None\n", "")
+def test_retries_may_be_a_number(nobody, db):
+    with trandb.Client(nobody, **ONCE | {"retries": 1}) as lost, pytest.raises(trandb.Error, match="after 2 attempts"):
+        lost.get("k")
+    assert db.transaction(lambda tx: 7, retries=3) == 7

@@ -1,9 +1,10 @@
+import enum
 import inspect
 import pickle
 from datetime import timedelta
 
 import pytest
-from support import eventually, in_parallel
+from support import PATIENT, Network, eventually, in_parallel
 
 import trandb
 from trandb import Check, Range, Write
@@ -39,6 +40,13 @@ def test_keys_stay_as_they_are(db):
         assert [entry.text for entry in snapshot.get_many(ODD_KEYS)] == ODD_KEYS
 
 
+def test_an_enum_is_its_value(db):
+    name = enum.Enum("Key", {"THEME": "settings/theme"}, type=str).THEME
+    db.put(name, name)
+    assert [(entry.key, entry.text) for entry in db.entries(Range(name, start=name))] == [(name.value, name.value)]
+    assert db.get(name) and trandb.key(name) == "settings/theme#"
+
+
 def test_values_are_bytes(db):
     for value in [b"", bytes(range(256)), bytearray(b"x"), memoryview(b"y"), b"\xff" * 4 * 1024 * 1024]:
         db.put("k", value)
@@ -61,6 +69,11 @@ def test_values_are_bytes(db):
         lambda db: db.put("k", "", if_version="e1-1", if_absent=True),
         lambda db: db.put("k", "", session=""),
         lambda db: db.put("k", "", id="1"),
+        lambda db: db.put("k", "", if_version=None),
+        lambda db: db.delete("k", if_version=None),
+        lambda db: db.put_json("k", float("nan")),
+        lambda db: db.put_many({str(n): "" for n in range(1025)}),
+        lambda db: db.put_many(dict.fromkeys("abcd", bytes(4 * 1024 * 1024))),
         lambda db: db.add("k", 2**63),
         lambda db: db.delete_range(""),
         lambda db: db.begin().delete_range(""),
@@ -72,7 +85,15 @@ def test_invalid_arguments_are_refused(db, call):
         call(db)
 
 
-@pytest.mark.parametrize("call", [lambda db: db.put("k", 3), lambda db: db.get(b"k"), lambda db: db.get_many("ab")])
+@pytest.mark.parametrize(
+    "call",
+    [
+        lambda db: db.put("k", 3),
+        lambda db: db.get(b"k"),
+        lambda db: db.get_many("ab"),
+        lambda db: db.commit(reads="abc"),
+    ],
+)
 def test_wrong_types_are_refused(db, call):
     with pytest.raises(TypeError):
         call(db)
@@ -98,7 +119,9 @@ def test_expiry(db):
     db.put("k", "v", ttl=timedelta(hours=1))
     assert 3000 < db.get("k").ttl <= 3600
     assert db.persist("k") and db.get("k").ttl is None
-    assert db.set_ttl("k", 0.1)
+    with pytest.warns(UserWarning, match="rounded up") as warned:
+        assert db.set_ttl("k", 0.1)
+    assert warned[0].filename == __file__
     eventually(lambda: db.get("k") is None)
     assert not db.set_ttl("k", 5) and not db.persist("k")
 
@@ -152,11 +175,14 @@ def test_bounds_mean_the_same_everywhere(db, keys, reverse):
     assert db.count() == len(present) - len(expected)
 
 
-def test_a_large_range_is_deleted_in_parts(db):
-    for part in "ab":
-        db.commit(writes=[Write.put(f"k/{part}{n}", "") for n in range(600)])
+@pytest.mark.parametrize(("parts", "is_one_moment"), [(2, True), (11, False)])
+def test_only_a_large_range_is_deleted_in_parts(server, db, parts, is_one_moment):
+    for part in range(parts):
+        db.put_many({f"k/{part}/{n}": "" for n in range(910)})
     db.put("other", "")
-    assert db.delete_range("k/") == 1200
+    with server.client(**PATIENT, transport=(network := Network())) as recorded:
+        assert recorded.delete_range("k/") == 910 * parts
+    assert (len(set(network.ids())) == 1) == is_one_moment
     assert db.delete_range("", all=True) == 1
 
 
@@ -197,3 +223,9 @@ def test_both_clients_have_the_same_calls(name):
 
 def test_both_clients_have_the_same_settings():
     assert inspect.signature(trandb.Client) == inspect.signature(trandb.AsyncClient)
+
+
+def test_help_shows_the_results():
+    assert str(inspect.signature(trandb.Client.put)).endswith("-> str")
+    assert str(inspect.signature(trandb.Client.entries)).endswith("Iterator[trandb._results.Entry]")
+    assert inspect.signature(trandb.Client.try_lock).return_annotation == trandb.Lock | None

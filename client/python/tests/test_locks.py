@@ -170,3 +170,57 @@ def test_closing_the_client_ends_what_it_keeps(db):
     assert not lock.is_held and list(watch) == []
     with pytest.raises(trandb.ClosedError):
         db.get("k")
+
+
+def test_a_suspend_ends_a_lock(clock, db):
+    lock = db.lock("lock", ttl=LONG)
+    clock.suspend(LONG)
+    assert not lock.is_held and lock.wait_lost(0) and not lock.renew()
+
+
+def test_close_tells_of_a_loss(db):
+    lock = db.lock("lock", ttl=LONG)
+    db.delete("lock")
+    with pytest.raises(trandb.LostError):
+        lock.close()
+    lock.close()
+
+
+def test_a_time_beside_a_session_warns(db):
+    with db.session(LONG) as session, pytest.warns(UserWarning, match="leave out ttl"):
+        db.lock("lock", ttl=5, session=session)
+
+
+def test_the_waiters_of_a_client_take_turns(server, rival):
+    def paths():
+        return [request.url.path for request in network.requests]
+
+    def work():
+        db.lock("lock", ttl=LONG).release()
+
+    held = rival.lock("lock", ttl=LONG)
+    with ThreadPoolExecutor(20) as threads, server.client(**PATIENT, transport=(network := Network())) as db:
+        waiters = [threads.submit(work) for _ in range(20)]
+        eventually(lambda: paths().count("/keys/lock") > 20)
+        watches = paths().count("/watch")
+        held.release()
+        for waiter in waiters:
+            waiter.result(TIMEOUT)
+    assert watches <= 1 and len(paths()) <= 10 * 20
+
+
+def test_a_waiter_outlasts_an_outage_during_its_put(server, rival):
+    async def go_down(request, forward):
+        if request.method != "PUT":
+            return await forward(request)
+        network.intercept = refuse
+        return await lose_response(request, forward)
+
+    held, network = rival.lock("lock", ttl=LONG), Network(go_down)
+    with ThreadPoolExecutor() as threads, server.client(timeout=TIMEOUT, retries=0, transport=network) as db:
+        waiter = threads.submit(db.lock, "lock", ttl=LONG)
+        eventually(lambda: len(network.requests) > 1)
+        held.release()
+        eventually(lambda: len(network.ids()) > 1)
+        network.intercept = None
+        assert waiter.result(TIMEOUT).version == rival.get("lock").version

@@ -96,7 +96,53 @@ def test_foreign_responses_prove_nothing(status):
 
 def acknowledged(network):
     bodies = [json.loads(request.content) for request in network.requests if is_acknowledgement(request)]
-    return [row["id"] for body in bodies for row in body["acknowledged"]]
+    # A receipt ends with its id.
+    by_receipt = [str(uuid.UUID(receipt[-32:])) for body in bodies for receipt in body.get("receipts", ())]
+    return by_receipt + [row["id"] for body in bodies for row in body.get("acknowledged", ())]
+
+
+@pytest.mark.parametrize(
+    ("old_for", "forms"), [(None, ["receipts"]), ("PUT", ["acknowledged"]), ("POST", ["receipts", "acknowledged"])]
+)
+def test_a_node_without_receipts_gets_ids(server, old_for, forms):
+    async def be_old(request, forward):
+        if request.method != old_for:
+            return await forward(request)
+        unknown = request.content.replace(b"receipts", b"RECEIPTS")
+        response = await forward(httpx.Request(old_for, request.url, headers=request.headers, content=unknown))
+        response.headers.pop("Trandb-Receipt", None)
+        return response
+
+    with server.client(**PATIENT, transport=(network := Network(be_old))) as db:
+        db.put("k", "")
+    assert [list(json.loads(request.content)) for request in network.requests[1:]] == [["checks", f] for f in forms]
+
+
+@pytest.mark.parametrize(
+    ("age", "has_arrived", "kind", "message"),
+    [
+        (301, True, trandb.UnknownOutcomeError, "has committed"),
+        (301, False, trandb.UnavailableError, "aborted"),
+        (600, False, trandb.UnknownOutcomeError, "may have dropped"),
+    ],
+)
+def test_no_copy_is_sent_after_five_minutes(server, clock, age, has_arrived, kind, message):
+    async def suspend(request, forward):
+        network.intercept = None
+        if has_arrived:
+            await (await forward(request)).aread()
+        clock.suspend(age)
+        raise httpx.ReadError("lost by the test")
+
+    with server.client(timeout=1600, transport=(network := Network(suspend))) as db:
+        with pytest.raises(kind, match=message) as raised:
+            db.add("n")
+        if age >= 600:
+            for ask in (db.abort, db.outcome, lambda id: db.add("n", id=id)):
+                with pytest.raises(kind, match=message):
+                    ask(raised.value.id)
+        assert len(network.ids()) == 1
+        assert db.put_many({"k": "a long timeout is none for the server"})
 
 
 def test_a_write_that_may_come_again_is_never_acknowledged(server):
@@ -154,21 +200,25 @@ def test_the_server_drops_each_kind_of_outcome():
 
 
 def puts(db, url):
-    db.put("k", "")
+    for _ in range(ROUND):
+        db.put("k", "")
 
 
 def conflicts(db, url):
-    with suppress(trandb.ConflictError):
-        db.delete("k", if_version="e1-1")
+    for _ in range(ROUND):
+        with suppress(trandb.ConflictError):
+            db.delete("k", if_version="e1-1")
 
 
 def short_lived_clients(db, url):
     with trandb.Client(url, **BUDGET_OPTIONS) as client:
-        client.commit(writes=[Write.put("k", "")])
+        for _ in range(ROUND):
+            client.commit(writes=[Write.put("k", "")])
 
 
 BUDGET_OPTIONS = {"timeout": TIMEOUT, "attempt_timeout": 4, "retries": trandb.Retries(count=60, max_delay=0.05)}
-# An eighth of 8 MiB in 16 shards: each keeps about 200 outcomes.
+# An eighth of 8 MiB holds about 3,000 outcomes. A round is less than a batch of acknowledgements.
+ROUNDS, ROUND = 70, 50
 SMALL = ("--memory-limit", "8MiB", "--shards", "16")
 
 
@@ -177,7 +227,7 @@ def test_writes_outlast_the_budget_for_outcomes():
 
     def run(write):
         with TestServer(*SMALL) as server, trandb.Client(server.url, **BUDGET_OPTIONS) as db:
-            for _ in range(300):
+            for _ in range(ROUNDS):
                 write(db, server.url)
 
     in_parallel(run, [puts, conflicts, short_lived_clients])
@@ -186,7 +236,7 @@ def test_writes_outlast_the_budget_for_outcomes():
 @pytest.mark.parametrize("write", [puts, conflicts])
 def test_the_budget_fills_without_acknowledgements(monkeypatch, write):
     monkeypatch.setattr(Acknowledgements, "add", lambda *_: None)
-    is_full = pytest.raises(trandb.UnavailableError, match="no room for the outcome")
+    is_full = pytest.raises(trandb.UnavailableError, match="budget for outcomes is full")
     with TestServer(*SMALL) as server, trandb.Client(server.url, **ONCE) as db, is_full:
-        for _ in range(300):
+        for _ in range(ROUNDS):
             write(db, server.url)

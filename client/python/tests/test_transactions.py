@@ -65,9 +65,6 @@ def test_reads_show_own_writes(db, rival):
     assert tx.get_many(["p/b", "q/a", "p/b"]) == [b"6", None, b"6"]
     assert tx.get_range("p/", limit=1) == {"p/b": b"6"}
     assert tx.get_range("") == expected
-    for second_write in (lambda: tx.append("p/b", ""), lambda: tx.add("q/a")):
-        with pytest.raises(trandb.InvalidArgumentError):
-            second_write()
     assert tx.commit().deleted == [2]
     assert {entry.key: entry.value for entry in rival.entries()} == expected
     with pytest.raises(trandb.ClosedError):
@@ -168,3 +165,61 @@ def test_large_reads_of_a_repeated_commit_are_omitted(server, db):
     server.inject("cut")
     assert db.commit(reads=["large"], writes=[Write.add("n")]).results_omitted
     assert db.get("n").text == "1"
+
+
+def test_a_bound_after_an_addition_causes_no_conflict(server):
+    with server.client(**PATIENT, transport=(network := Network())) as db:
+        db.transaction(lambda tx: (tx.add("n", 3), tx.require(Check.between("n", 3, 5)), tx.add("n")))
+    assert json.loads(network.requests[0].content)["checks"] == [{"key": "n", "at_least": 0, "at_most": 2}]
+
+
+def test_the_read_of_a_commit_is_checked(server, rival):
+    async def disturb(request, forward):
+        if request.method == "POST":
+            network.intercept = None
+            rival.put("k", "5")
+        return await forward(request)
+
+    with server.client(**PATIENT, transport=(network := Network(disturb))) as db:
+        db.transaction(lambda tx: (tx.add("k"), tx.append("k", "x")))
+    assert rival.get("k").text == "6x"
+
+
+def test_a_condition_on_the_copy_of_a_stale_read_is_not_final(db, rival):
+    def copy(tx):
+        tx.put("copy", tx.get("n") or "0")
+        tx.require(Check.at_least("copy", 1))
+
+    assert disturbed(db, copy, lambda: rival.add("n")) == 2
+
+
+def test_a_folded_update_has_its_result_and_its_session(db):
+    with db.session(1000) as session:
+        tx = db.begin()
+        tx.put("n", "1")
+        tx.add("n", session=session)
+        tx.persist("n")
+        assert tx.commit().results == {"n": b"2"}
+    with pytest.raises(trandb.SessionEndedError):
+        db.transaction(lambda tx: (tx.add("n", session=session), tx.add("n")))
+    assert db.get("n") is None
+
+
+def test_a_version_cannot_follow_a_write(db):
+    version = db.put("k", "")
+    with pytest.raises(trandb.UnmetConditionError):
+        db.transaction(lambda tx: (tx.put("k", "new"), tx.require(Check.version("k", version))))
+
+
+@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
+def test_a_function_that_returns_its_work_is_refused(db):
+    def generator(tx):
+        yield tx.put("k", "")
+
+    async def coroutine(tx):
+        tx.put("k", "")
+
+    for lazy in (generator, coroutine, lambda tx: (tx.put(key, "") for key in "k")):
+        with pytest.raises(TypeError, match="nothing was written"):
+            db.transaction(lambda tx, lazy=lazy: tx.put("half", "") or lazy(tx))
+    assert list(db.transaction(lambda tx: (value for value in tx.get_many(["half"])))) == [None]

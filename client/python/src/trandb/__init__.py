@@ -12,6 +12,7 @@ from ._settings import Retries
 from ._snapshot import AsyncSnapshot
 from ._stream import AsyncStream
 from ._transaction import AsyncTransaction
+from ._tuple_keys import key, parse_key
 from ._watch import AsyncWatch, Change, Event
 from .errors import (
     AccessError,
@@ -79,4 +80,6 @@ __all__ = [
     "Watch",
     "Write",
     "fencing_token",
+    "key",
+    "parse_key",
 ]

@@ -1,51 +1,58 @@
 """Acknowledgements, which let the server drop the outcomes of writes before their ten minutes end."""
 
-import asyncio
 from collections import deque
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from dataclasses import replace
-from typing import Any
+from typing import NamedTuple
 from uuid import UUID
 
 from ._arguments import KEY_BYTES_MAX
+from ._clock import now
 from ._http import Request, post_json
-from .errors import Error
+from ._runtime import Runtime, Timer
+from .errors import Error, RefusedError
 
 # Beyond this the oldest is dropped, and its outcome expires.
 _PENDING_MAX = 16_384
 _BATCH_MIN, _BATCH_MAX = 64, 512
 _DELAY = 2.0
+_FLUSH_SECONDS = 60.0
 _FAILURES_MAX = 30
 
 
-class Acknowledgements:
-    """Sends acknowledgements in the background: once a batch is full, or after a delay."""
+class _Answered(NamedTuple):
+    id: UUID
+    home: str
+    receipt: str | None
 
-    def __init__(
-        self, send: Callable[[Request], Awaitable[None]], spawn: Callable[[Coroutine[Any, Any, None]], object]
-    ) -> None:
-        self._send, self._spawn = send, spawn
-        self._pending: deque[tuple[UUID, str]] = deque(maxlen=_PENDING_MAX)
-        self._timer: asyncio.TimerHandle | None = None
-        self._is_sending = False
+
+class Acknowledgements:
+    """Sends acknowledgements in the background: once a batch is full, or after a delay.
+
+    A race of threads can only start a second sender, which takes other writes from the queue.
+    """
+
+    def __init__(self, runtime: Runtime, send: Callable[[Request], Awaitable[None]]) -> None:
+        self._runtime, self._send = runtime, send
+        self._pending: deque[_Answered] = deque(maxlen=_PENDING_MAX)
+        self._timer: Timer | None = None
+        self._is_timed = self._is_sending = self._is_stopped = False
         self._failures = 0
 
-    def add(self, id: UUID, home: str) -> None:
+    def add(self, id: UUID, home: str, receipt: str | None) -> None:
         """Queues a write of which no copy can still arrive. Without its outcome the server would run such a copy."""
-        self._pending.append((id, home))
+        self._pending.append(_Answered(id, home, receipt))
         self._failures = min(self._failures, 1)
         self._schedule()
 
-    async def flush(self) -> None:
+    async def flush(self, deadline: float) -> None:
         """Sends the acknowledgements that are pending now, unless a request fails."""
         for _ in range(0, len(self._pending), _BATCH_MAX):
-            batch = [self._pending.popleft() for _ in range(min(len(self._pending), _BATCH_MAX))]
+            batch = self._take_batch()
             try:
                 if batch:
-                    await self._send(_request(batch))
-            except asyncio.CancelledError:
-                self._pending.extend(batch)
-                raise
+                    await self._send_batch(batch, deadline)
             except Error as error:
                 if error.retryable:
                     self._pending.extend(batch)
@@ -55,36 +62,63 @@ class Acknowledgements:
 
     def stop(self) -> None:
         """Ends the sending in the background."""
-        self._spawn = lambda work: work.close()
+        self._is_stopped = True
         if self._timer:
             self._timer.cancel()
 
+    def _take_batch(self) -> list[_Answered]:
+        batch: list[_Answered] = []
+        with suppress(IndexError):
+            while len(batch) < _BATCH_MAX:
+                batch.append(self._pending.popleft())
+        return batch
+
+    async def _send_batch(self, batch: list[_Answered], deadline: float) -> None:
+        try:
+            await self._send(_request(batch, deadline))
+        except RefusedError as error:
+            # During an upgrade, a receipt can reach a node that knows none.
+            if error.status != 400 or not any(write.receipt for write in batch):
+                raise
+            await self._send(_request([write._replace(receipt=None) for write in batch], deadline))
+
     def _schedule(self) -> None:
-        if self._is_sending or not self._pending or self._failures >= _FAILURES_MAX:
+        if self._is_sending or self._is_stopped or not self._pending or self._failures >= _FAILURES_MAX:
             return
         if len(self._pending) >= _BATCH_MIN and not self._failures:
             self._start()
-        elif self._timer is None:
-            self._timer = asyncio.get_running_loop().call_later(_DELAY, self._start)
+        elif not self._is_timed:
+            self._is_timed = True
+            self._timer = self._runtime.call_later(_DELAY, self._after_delay)
+            if self._timer is None:
+                self._is_timed = False
+
+    def _after_delay(self) -> None:
+        self._is_timed = False
+        if self._pending and not (self._is_sending or self._is_stopped):
+            self._start()
 
     def _start(self) -> None:
-        if self._timer:
-            self._timer.cancel()
-        self._timer, self._is_sending = None, True
-        self._spawn(self._run())
+        self._is_sending = True
+        if not self._runtime.spawn(self._run, is_cleanup=True):
+            self._is_sending = False
 
     async def _run(self) -> None:
         try:
-            await self.flush()
+            await self.flush(now() + _FLUSH_SECONDS)
         finally:
             self._is_sending = False
         self._schedule()
 
 
-def _request(batch: list[tuple[UUID, str]]) -> Request:
+def _request(batch: list[_Answered], deadline: float) -> Request:
     # A transaction needs an operation. This check holds, and a token that may write a key may check its extension.
-    key = max(home for _, home in batch)
+    key = max(write.home for write in batch)
     key = key + "\0" if len(key.encode()) < KEY_BYTES_MAX else key
-    acknowledged = [{"id": str(id), "key": home} for id, home in batch]
-    body = {"checks": [{"key": key, "version": None}], "acknowledged": acknowledged}
-    return replace(post_json("/transactions", body), is_urgent=True)
+    body = {
+        "checks": [{"key": key, "version": None}],
+        "receipts": [write.receipt for write in batch if write.receipt],
+        "acknowledged": [{"id": str(write.id), "key": write.home} for write in batch if not write.receipt],
+    }
+    request = post_json("/transactions", {name: rows for name, rows in body.items() if rows})
+    return replace(request, is_urgent=True, is_auxiliary=True, deadline=deadline)

@@ -1,8 +1,12 @@
 """Checks and conversions of the caller's arguments."""
 
+import inspect
+import json
 import math
 import re
+import warnings
 from datetime import timedelta
+from enum import Enum
 from typing import Protocol, TypeAlias
 from uuid import UUID
 
@@ -10,8 +14,23 @@ from .errors import InvalidArgumentError
 
 KEY_BYTES_MAX = 1024
 VALUE_BYTES_MAX = 4 * 1024 * 1024
+RANGE_KEYS_MAX = 10_000
 INTEGERS = range(-(2**63), 2**63)
 _TTL_SECONDS_MAX = 2**32 - 1
+_VERSION = re.compile(r"[\w-]+", re.ASCII)
+_JSON = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"))
+
+
+class Unset(Enum):
+    """The default of an option for which `None` would be ambiguous."""
+
+    UNSET = "unset"
+
+    def __repr__(self) -> str:
+        return "<unset>"
+
+
+UNSET = Unset.UNSET
 
 
 class HasId(Protocol):
@@ -24,6 +43,14 @@ class HasId(Protocol):
 Value: TypeAlias = str | bytes | bytearray | memoryview
 """A value to write. Text is stored as UTF-8."""
 Seconds: TypeAlias = float | timedelta
+
+
+def warn(message: str) -> None:
+    """Warns at the line that has called into this package."""
+    frame, level = inspect.currentframe(), 1
+    while frame and frame.f_globals.get("__name__", "").startswith("trandb."):
+        frame, level = frame.f_back, level + 1
+    warnings.warn(message, stacklevel=level)
 
 
 def _encode(text: str, name: str) -> bytes:
@@ -39,7 +66,8 @@ def check_prefix(prefix: str, name: str = "a prefix") -> str:
     size = len(_encode(prefix, name))
     if size > KEY_BYTES_MAX:
         raise InvalidArgumentError(f"{name} has at most {KEY_BYTES_MAX} bytes, not {size}")
-    return prefix
+    # A subclass, such as an enum, may print as another text than it holds.
+    return str.__str__(prefix)
 
 
 def is_key(prefix: str) -> bool:
@@ -47,7 +75,7 @@ def is_key(prefix: str) -> bool:
 
 
 def check_key(key: str) -> str:
-    if not is_key(check_prefix(key, "a key")):
+    if not is_key(key := check_prefix(key, "a key")):
         raise InvalidArgumentError(f"{key!r} is no key: a key is not empty, '.' or '..'")
     return key
 
@@ -59,6 +87,13 @@ def to_bytes(value: Value) -> bytes:
     if len(data) > VALUE_BYTES_MAX:
         raise InvalidArgumentError(f"a value has at most {VALUE_BYTES_MAX} bytes, not {len(data)}")
     return data
+
+
+def to_json(value: object) -> bytes:
+    try:
+        return _JSON.encode(value).encode()
+    except ValueError as error:
+        raise InvalidArgumentError(f"the value has no form in JSON: {error}") from None
 
 
 def check_integer(number: int) -> int:
@@ -82,15 +117,18 @@ def to_limit(time: Seconds | None) -> float:
 
 
 def to_ttl(time: Seconds) -> int:
-    """Rounds up to whole seconds."""
+    """Rounds up to whole seconds, with a warning."""
     seconds = to_seconds(time)
     if not 0 < seconds <= _TTL_SECONDS_MAX:
         raise InvalidArgumentError(f"a time to live is above 0 and at most {_TTL_SECONDS_MAX} seconds, not {seconds}")
+    if seconds % 1:
+        # The text is constant, so that a line warns once.
+        warn("a time to live has whole seconds, so this one is rounded up: pass math.ceil(seconds)")
     return math.ceil(seconds)
 
 
 def check_version(version: str) -> str:
-    if not re.fullmatch(r"[\w-]+", version, re.ASCII):
+    if not _VERSION.fullmatch(version):
         raise InvalidArgumentError(f"{version!r} is no version")
     return version
 

@@ -1,22 +1,20 @@
-"""The blocking client. Each method has the arguments and the documentation of its twin for asyncio."""
+"""The blocking client. Each method runs the coroutine of its twin for asyncio, on the caller's thread."""
 
+import atexit
 import functools
 import inspect
-import os
 import ssl
 import time
-import weakref
 from collections.abc import Callable, Coroutine, Iterator, Sequence
 from contextlib import suppress
-from types import TracebackType
-from typing import Any, Concatenate, Generic, ParamSpec, TypeVar
+from types import GenericAlias, TracebackType
+from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, TypeVar, get_args
 
-import httpx
-
-from . import _portal
 from ._arguments import Seconds
 from ._client import AsyncClient
+from ._clock import now
 from ._election import AsyncElection
+from ._io.threads import run
 from ._lease import AsyncHolding, Lease
 from ._lock import AsyncLock
 from ._operations import Check
@@ -26,32 +24,54 @@ from ._results import Entry
 from ._sender import Sender
 from ._session import AsyncSession
 from ._settings import FilePath, Retries
+from ._sharing import WeakGroup
 from ._snapshot import AsyncSnapshot
 from ._stream import AsyncStream
-from ._transaction import RERUNS, AsyncTransaction, TransactionWrites, _State
+from ._transaction import RERUNS, AsyncTransaction, TransactionWrites, check_finished
 from ._watch import AsyncWatch, Event
+from ._workspace import Workspace
 from .errors import ClosedError, ConflictError
+
+if TYPE_CHECKING:
+    import httpx
 
 P = ParamSpec("P")
 T = TypeVar("T")
 W = TypeVar("W")
 C = TypeVar("C", bound="_Closing")
 
+_EXIT_SECONDS = 3.0
+_senders: WeakGroup[Sender] = WeakGroup()
+
+
+@atexit.register
+def _drain_all() -> None:
+    """Lets a script acknowledge its outcomes without `close`. Its clients stay open for later handlers."""
+    deadline = now() + _EXIT_SECONDS
+    for sender in _senders:
+        if not sender.is_closed:
+            with suppress(Exception):
+                run(sender.drain(deadline))
+
+
+class _Core(AsyncClient):
+    _IS_BLOCKING = True
+
 
 class _Wrapper:
     _inner: Any
 
-    def __init__(self, sender: Sender, inner: Any) -> None:
-        self._sender, self._inner = sender, inner
+    def __init__(self, inner: Any) -> None:
+        self._inner = inner
 
     def __repr__(self) -> str:
         return repr(self._inner)
 
 
-def _like(twin: Callable[..., object], method: T) -> T:
-    """Gives `method` the name, the parameters and the documentation of `twin`."""
+def _like(twin: Callable[..., object], method: T, result: object) -> T:
+    """Gives `method` the name, the parameters and the documentation of `twin`, and the type of its result."""
     functools.update_wrapper(method, twin, assigned=("__name__", "__doc__"), updated=())  # type: ignore[arg-type]
-    signature = inspect.signature(twin).replace(return_annotation=inspect.Signature.empty)
+    signature = inspect.signature(twin).replace(return_annotation=result)
     method.__signature__ = signature  # type: ignore[attr-defined]
     del method.__wrapped__  # type: ignore[attr-defined]
     return method
@@ -59,41 +79,38 @@ def _like(twin: Callable[..., object], method: T) -> T:
 
 def _blocking(twin: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]]) -> Callable[Concatenate[Any, P], T]:
     def method(self: _Wrapper, /, *arguments: P.args, **options: P.kwargs) -> T:
-        # A generator runs in the caller's thread, where it may use the client.
-        given = [_listed(argument) for argument in arguments]
-        named = {name: _listed(option) for name, option in options.items()}
-        return _portal.run(self._sender, lambda: twin(self._inner, *given, **named))  # type: ignore[arg-type]
+        return run(twin(self._inner, *arguments, **options))
 
-    return _like(twin, method)
+    return _like(twin, method, _result_type(twin))
 
 
-def _listed(argument: object) -> object:
-    return list(argument) if isinstance(argument, Iterator) else argument
+def _result_type(function: Callable[..., object]) -> object:
+    return inspect.signature(function).return_annotation
 
 
 def _wrapping(
-    twin: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]], wrap: Callable[[Sender, T], W]
+    twin: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]], wrap: Callable[[T], W]
 ) -> Callable[Concatenate[Any, P], W]:
     call = _blocking(twin)
 
     def method(self: _Wrapper, /, *arguments: P.args, **options: P.kwargs) -> W:
-        return wrap(self._sender, call(self, *arguments, **options))
+        return wrap(call(self, *arguments, **options))
 
-    return _like(twin, method)
+    return _like(twin, method, _result_type(wrap) if inspect.isfunction(wrap) else wrap)
 
 
 def _iterating(twin: Callable[Concatenate[Any, P], Scan[T]]) -> Callable[Concatenate[Any, P], Iterator[T]]:
     def method(self: _Wrapper, /, *arguments: P.args, **options: P.kwargs) -> Iterator[T]:
-        return _Rows(self._sender, twin(self._inner, *arguments, **options))
+        return _Rows(twin(self._inner, *arguments, **options))
 
-    return _like(twin, method)
+    return _like(twin, method, GenericAlias(Iterator, get_args(_result_type(twin))))
 
 
 class _Rows(_Wrapper, Iterator[T]):
     _inner: Scan[T]
 
     def __next__(self) -> T:
-        if not self._inner._rows and not _portal.run(self._sender, self._inner._fill):
+        if not self._inner._rows and not run(self._inner._fill()):
             raise StopIteration
         return self._inner._rows.popleft()
 
@@ -106,7 +123,7 @@ class _Closing(_Wrapper):
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
         resource: Resource = self._inner
-        _portal.run(self._sender, lambda: resource._leave(kind is not None))
+        run(resource._leave(kind is not None))
 
 
 class Stream(_Closing, Iterator[T], Generic[T]):
@@ -114,15 +131,11 @@ class Stream(_Closing, Iterator[T], Generic[T]):
 
     _inner: AsyncStream[T]
 
-    def __init__(self, sender: Sender, inner: AsyncStream[T]) -> None:
-        super().__init__(sender, inner)
-        weakref.finalize(self, _portal.close_later, inner, os.getpid()).atexit = False
-
     close = _blocking(AsyncStream.close)
 
     def next(self, timeout: Seconds | None = None) -> T:
         """Returns the next item. Raises `TimeoutError` after `timeout`, which loses no item."""
-        return _portal.run(self._sender, lambda: self._inner.next(timeout))
+        return run(self._inner.next(timeout))
 
     def __next__(self) -> T:
         with suppress(ClosedError):
@@ -205,8 +218,8 @@ class Lock(_Holding):
         return self._inner.guard
 
 
-def _optional_lock(sender: Sender, inner: AsyncLock | None) -> Lock | None:
-    return Lock(sender, inner) if inner else None
+def _optional_lock(inner: AsyncLock | None) -> Lock | None:
+    return Lock(inner) if inner else None
 
 
 class Election(_Wrapper):
@@ -223,12 +236,14 @@ class Transaction(_Wrapper, TransactionWrites):
     _inner: AsyncTransaction
 
     get = _blocking(AsyncTransaction.get)
+    get_value = _blocking(AsyncTransaction.get_value)
+    get_json = _blocking(AsyncTransaction.get_json)
     get_many = _blocking(AsyncTransaction.get_many)
     get_range = _blocking(AsyncTransaction.get_range)
     commit = _blocking(AsyncTransaction.commit)
 
     @property
-    def _state(self) -> _State:
+    def _state(self) -> Workspace:
         return self._inner._state
 
     def rollback(self) -> None:
@@ -239,6 +254,8 @@ class Transaction(_Wrapper, TransactionWrites):
 class _Reader(_Closing):
     get = _blocking(AsyncReader.get)
     stat = _blocking(AsyncReader.stat)
+    get_value = _blocking(AsyncReader.get_value)
+    get_json = _blocking(AsyncReader.get_json)
     get_many = _blocking(AsyncReader.get_many)
     keys = _iterating(AsyncReader.keys)
     entries = _iterating(AsyncReader.entries)
@@ -282,13 +299,13 @@ class Client(_Reader):
         timeout: Seconds = 10,
         attempt_timeout: Seconds | None = None,
         connect_timeout: Seconds = 2,
-        retries: Retries = Retries(),  # noqa: B008
+        retries: Retries | int = Retries(),  # noqa: B008
         max_connections: int = 100,
         write_ids: bool = True,
         use_environment: bool = True,
-        transport: httpx.AsyncBaseTransport | None = None,
+        transport: "httpx.AsyncBaseTransport | None" = None,
     ) -> None:
-        inner = AsyncClient(
+        inner = _Core(
             endpoints,
             token=token,
             token_file=token_file,
@@ -305,9 +322,16 @@ class Client(_Reader):
             use_environment=use_environment,
             transport=transport,
         )
-        super().__init__(inner._sender, inner)
+        super().__init__(inner)
+        _senders.add(inner._sender)
+
+    def __setstate__(self, attributes: dict[str, Any]) -> None:
+        vars(self).update(attributes)
+        _senders.add(self._inner._sender)
 
     put = _blocking(AsyncClient.put)
+    put_json = _blocking(AsyncClient.put_json)
+    put_many = _blocking(AsyncClient.put_many)
     delete = _blocking(AsyncClient.delete)
     add = _blocking(AsyncClient.add)
     set_if_greater = _blocking(AsyncClient.set_if_greater)
@@ -332,18 +356,18 @@ class Client(_Reader):
 
     def snapshot_by_id(self, id: str) -> Snapshot:
         """Returns a snapshot that another client has opened. It sends nothing."""
-        return Snapshot(self._sender, self._inner.snapshot_by_id(id))
+        return Snapshot(self._inner.snapshot_by_id(id))
 
     def election(self, key: str) -> Election:
         """Returns the election that has the key `key`. It sends nothing."""
-        return Election(self._sender, self._inner.election(key))
+        return Election(self._inner.election(key))
 
     def begin(self) -> Transaction:
         """Begins a transaction that the caller commits. `transaction` commits by itself, and handles conflicts."""
-        return Transaction(self._sender, self._inner.begin())
+        return Transaction(self._inner.begin())
 
     def transaction(
-        self, function: Callable[[Transaction], T], *, retries: Retries = RERUNS, timeout: Seconds | None = None
+        self, function: Callable[[Transaction], T], *, retries: Retries | int = RERUNS, timeout: Seconds | None = None
     ) -> T:
         if inspect.iscoroutinefunction(function):
             raise TypeError("an async function needs an AsyncClient")
@@ -352,9 +376,9 @@ class Client(_Reader):
             transaction = self.begin()
             try:
                 result = function(transaction)
+                check_finished(result, transaction)
             except Exception as error:
-                decide = functools.partial(reruns.after_function, transaction._inner, error)
-                if (delay := _portal.run(self._sender, decide)) is None:
+                if (delay := run(reruns.after_function(transaction._inner, error))) is None:
                     raise
             else:
                 try:

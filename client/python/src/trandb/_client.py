@@ -1,25 +1,29 @@
-"""The client for asyncio. All logic is here and below, and `_blocking` wraps it."""
+"""The client for asyncio. `_blocking` runs the same coroutines with another runtime."""
 
 import asyncio
 import ssl
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, TypeVar
-
-import httpx
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from ._arguments import Seconds, check_key, check_prefix, to_hex_id, to_limit, to_seconds, to_ttl
+from ._clock import now
 from ._election import AsyncElection
+from ._endpoints import parse_endpoints
 from ._http import Failure, Request, Response, post_json
-from ._lock import AsyncLock, Claim
+from ._io import choose_runtime
+from ._lock import AsyncLock, Claim, lock_ttl
 from ._resource import Resource, opening
 from ._sender import Sender
 from ._session import AnySession, AsyncSession
-from ._settings import FilePath, Retries, Settings, load_tls, load_token, parse_endpoints, read_variables
+from ._settings import FilePath, Retries, Settings, load_tls, load_token, read_variables, to_retries, warn_of_unused
 from ._snapshot import AsyncSnapshot
-from ._transaction import RERUNS, AsyncTransaction, Reruns
+from ._transaction import RERUNS, AsyncTransaction, Reruns, check_finished
 from ._watch import AsyncWatch
 from ._writer import AsyncWriter
 from .errors import ConflictError
+
+if TYPE_CHECKING:
+    import httpx
 
 T = TypeVar("T")
 
@@ -28,8 +32,8 @@ class AsyncClient(AsyncWriter, Resource):
     """A client of one TranDB database, for asyncio. A process needs only one. It connects with its first request.
 
     Args:
-        endpoints: `host:port` or a URL, a list of them, or several separated by commas. Requests stay with one
-            endpoint while it responds. The default is `TRANDB_ENDPOINT`, or else `127.0.0.1:8080`.
+        endpoints: `host:port` or a URL, a list of them, or several separated by commas. Requests spread over
+            those that respond. The default is `TRANDB_ENDPOINT`, or else `127.0.0.1:8080`.
         token: The token for a server with `--tokens`. The default is `TRANDB_TOKEN_FILE` or `TRANDB_TOKEN`.
         token_file: A file with the token.
         ca_cert: A PEM file of the authorities to trust in place of the system's. The default is `TRANDB_CA_CERT`.
@@ -37,15 +41,18 @@ class AsyncClient(AsyncWriter, Resource):
         client_key: Its private key, unless that file contains it. The default is `TRANDB_CLIENT_KEY`.
         ssl_context: Settings of TLS in place of those three files.
         timeout: The time of a call with all of its retries. To settle an unknown outcome takes up to 10 s more.
+            A write ends five minutes after its first copy at the latest.
         attempt_timeout: The time of one attempt. The default is 40 % of `timeout`.
         connect_timeout: The time to establish a connection.
-        retries: The retries that follow once each endpoint was tried.
+        retries: The retries that follow once each endpoint was tried, or their number.
         max_connections: The most calls that are under way at once. Further ones wait. Watches do not count.
         write_ids: With `False`, writes carry no id. Then a write without a response raises `UnknownOutcomeError`.
         use_environment: With `False`, no `TRANDB_*` variable is read. Variables of proxies are never read.
-        transport: A transport of httpx for all requests, such as one with a proxy. Its TLS is its own, and the client
-            does not close it.
+        transport: An asynchronous transport of httpx for all requests, such as one with a proxy. Its TLS is its own,
+            and the client does not close it. A blocking client runs it in an event loop on a thread.
     """
+
+    _IS_BLOCKING = False
 
     def __init__(
         self,
@@ -60,18 +67,25 @@ class AsyncClient(AsyncWriter, Resource):
         timeout: Seconds = 10,
         attempt_timeout: Seconds | None = None,
         connect_timeout: Seconds = 2,
-        retries: Retries = Retries(),  # noqa: B008
+        retries: Retries | int = Retries(),  # noqa: B008
         max_connections: int = 100,
         write_ids: bool = True,
         use_environment: bool = True,
-        transport: httpx.AsyncBaseTransport | None = None,
+        transport: "httpx.AsyncBaseTransport | None" = None,
     ) -> None:
+        files = {"ca_cert": ca_cert, "client_cert": client_cert, "client_key": client_key}
         variables = read_variables(use_environment)
         ca_cert = ca_cert or variables.get("CA_CERT")
         if client_cert is None:
             client_cert, client_key = variables.get("CLIENT_CERT"), client_key or variables.get("CLIENT_KEY")
         has_tls = bool(ca_cert or client_cert or ssl_context)
         urls = parse_endpoints(variables.get("ENDPOINT") if endpoints is None else endpoints, has_tls)
+        if transport or not any(url.is_tls for url in urls):
+            warn_of_unused("beside transport" if transport else "without https", ssl_context=ssl_context, **files)
+        elif ssl_context:
+            warn_of_unused("beside ssl_context", **files)
+        elif not client_cert:
+            warn_of_unused("without client_cert", client_key=files["client_key"])
         settings = Settings(
             endpoints=urls,
             token=load_token(token, token_file, variables),
@@ -79,12 +93,28 @@ class AsyncClient(AsyncWriter, Resource):
             timeout=to_seconds(timeout),
             attempt_timeout=0.4 * to_seconds(timeout) if attempt_timeout is None else to_seconds(attempt_timeout),
             connect_timeout=to_seconds(connect_timeout),
-            retries=retries,
+            retries=to_retries(retries, Retries()),
             max_connections=max_connections,
             write_ids=write_ids,
             transport=transport,
         )
-        super().__init__(Sender(settings))
+        super().__init__(Sender(settings, choose_runtime(settings, self._IS_BLOCKING)))
+        self._tls_files = (
+            None if ssl_context else {"ca_cert": ca_cert, "client_cert": client_cert, "client_key": client_key}
+        )
+
+    def __getstate__(self) -> dict[str, Any]:
+        """Returns the arguments for an equal client in another process."""
+        settings = self._sender.settings
+        if self._tls_files is None or settings.transport:
+            raise TypeError("a client with ssl_context or transport cannot be pickled: make a client in each process")
+        names = ("token", "timeout", "attempt_timeout", "connect_timeout", "retries", "max_connections", "write_ids")
+        options = {name: getattr(settings, name) for name in names}
+        options |= self._tls_files if any(endpoint.is_tls for endpoint in settings.endpoints) else {}
+        return options | {"endpoints": list(map(str, settings.endpoints)), "use_environment": False}
+
+    def __setstate__(self, options: dict[str, Any]) -> None:
+        AsyncClient.__init__(self, **options)
 
     def begin(self) -> AsyncTransaction:
         """Begins a transaction that the caller commits. `transaction` commits by itself, and handles conflicts."""
@@ -94,7 +124,7 @@ class AsyncClient(AsyncWriter, Resource):
         self,
         function: Callable[[AsyncTransaction], Awaitable[T]],
         *,
-        retries: Retries = RERUNS,
+        retries: Retries | int = RERUNS,
         timeout: Seconds | None = None,
     ) -> T:
         """Calls `function` with a transaction, commits that, and returns the function's result.
@@ -108,6 +138,9 @@ class AsyncClient(AsyncWriter, Resource):
             transaction = self.begin()
             try:
                 result = await function(transaction)
+                check_finished(result, transaction)
+                # A task that the function has created takes its first step, so that the commit sees its read.
+                await asyncio.sleep(0)
             except Exception as error:
                 if (delay := await reruns.after_function(transaction, error)) is None:
                     raise
@@ -122,8 +155,10 @@ class AsyncClient(AsyncWriter, Resource):
                 transaction.rollback()
             await asyncio.sleep(delay)
 
-    def _reruns(self, retries: Retries, timeout: Seconds | None) -> Reruns:
-        return Reruns(retries, self._sender.settings.timeout if timeout is None else to_seconds(timeout))
+    def _reruns(self, retries: Retries | int, timeout: Seconds | None) -> Reruns:
+        return Reruns(
+            to_retries(retries, RERUNS), self._sender.settings.timeout if timeout is None else to_seconds(timeout)
+        )
 
     @opening
     async def snapshot(self, prefix: str = "", *, ttl: Seconds = 60) -> AsyncSnapshot:
@@ -168,30 +203,32 @@ class AsyncClient(AsyncWriter, Resource):
 
     @opening
     async def lock(
-        self, key: str, *, ttl: Seconds = 10, session: AnySession | None = None, wait: Seconds | None = None
+        self, key: str, *, ttl: Seconds | None = None, session: AnySession | None = None, wait: Seconds | None = None
     ) -> AsyncLock:
         """Waits until the caller holds the lock `key`. After `wait` it raises `NotAcquiredError`.
 
-        The lock ends `ttl` after its last renewal, or else with `session`. It is not reentrant, and waiters succeed in
-        no particular order.
+        The lock ends `ttl` after its last renewal, 30 s by default, or else with `session`. It is not reentrant, and
+        waiters succeed in no particular order.
         """
-        return await Claim(self, check_key(key), b"", to_ttl(ttl), session).acquire(to_limit(wait))
+        return await Claim(self, check_key(key), b"", lock_ttl(ttl, session), session).acquire(to_limit(wait))
 
-    async def try_lock(self, key: str, *, ttl: Seconds = 10, session: AnySession | None = None) -> AsyncLock | None:
+    async def try_lock(
+        self, key: str, *, ttl: Seconds | None = None, session: AnySession | None = None
+    ) -> AsyncLock | None:
         """Like `lock`, but returns `None` if the lock is held."""
-        return await Claim(self, check_key(key), b"", to_ttl(ttl), session).try_acquire()
+        return await Claim(self, check_key(key), b"", lock_ttl(ttl, session), session).try_acquire()
 
     def election(self, key: str) -> AsyncElection:
         """Returns the election that has the key `key`. It sends nothing."""
         return AsyncElection(self, key)
 
     async def is_ready(self) -> bool:
-        """Returns whether the current endpoint is ready to serve. It sends one request."""
+        """Returns whether the endpoint of the next call is ready to serve. It sends one request."""
         sender = self._sender
         sender.check_open()
-        request, timeout = Request("GET", "/readyz"), sender.settings.attempt_timeout
+        request, deadline = Request("GET", "/readyz"), now() + sender.settings.attempt_timeout
         try:
-            return (await sender.state.connections.exchange(sender.endpoint, request, timeout)).status == 200
+            return (await sender.runtime.network.exchange(sender.balancer.peek(), request, deadline)).status == 200
         except Failure:
             return False
 
@@ -208,4 +245,4 @@ class AsyncClient(AsyncWriter, Resource):
         await self._sender.close()
 
     def __repr__(self) -> str:
-        return f"<trandb client of {', '.join(self._sender.settings.endpoints)}>"
+        return f"<trandb client of {', '.join(map(str, self._sender.settings.endpoints))}>"

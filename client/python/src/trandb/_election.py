@@ -1,18 +1,15 @@
 """Leader election: a lock under a session, whose value names the leader."""
 
-import asyncio
-import math
-from time import monotonic
-
-from ._arguments import Seconds, Value, check_key, to_bytes, to_limit, to_ttl
+from ._arguments import Seconds, Value, check_key, to_bytes, to_limit
+from ._clock import now
 from ._key_waiter import KeyWaiter
-from ._lock import AsyncLock, Claim, close_in_background
+from ._lock import AsyncLock, Claim, close_in_background, lock_ttl
 from ._resource import opening
 from ._results import Entry
 from ._session import AnySession, AsyncSession
 from ._stream import AsyncStream
 from ._writer import AsyncWriter
-from .errors import NotAcquiredError, SessionEndedError, UnavailableError
+from .errors import NotAcquiredError, SessionEndedError, UnavailableError, UnknownOutcomeError
 
 _RETRY_DELAY = 0.1
 
@@ -25,24 +22,32 @@ class AsyncElection:
 
     @opening
     async def campaign(
-        self, value: Value, *, ttl: Seconds = 10, session: AnySession | None = None, wait: Seconds | None = None
+        self,
+        value: Value,
+        *,
+        ttl: Seconds | None = None,
+        session: AnySession | None = None,
+        wait: Seconds | None = None,
     ) -> AsyncLock:
         """Waits until the caller is the leader, and publishes `value`. The leadership is a lock, and ends like one.
 
-        It lasts as long as `session`, or else has a session of its own with `ttl`. After `wait` the call raises
-        `NotAcquiredError`.
+        It lasts as long as `session`, or else has a session of its own with `ttl`, 30 s by default. After `wait`
+        the call raises `NotAcquiredError`.
         """
-        data, seconds, deadline = to_bytes(value), to_ttl(ttl), monotonic() + to_limit(wait)
+        data, seconds, deadline = to_bytes(value), lock_ttl(ttl, session), now() + to_limit(wait)
         if session:
             return await Claim(self._client, self._key, data, seconds, session).acquire(to_limit(wait))
         own = await AsyncSession._open(self._client._sender, seconds, keep_alive=True)
+        awaited: tuple[type[Exception], ...] = (SessionEndedError,)
         while True:
             try:
-                lock = await Claim(self._client, self._key, data, seconds, own).acquire(max(0, deadline - monotonic()))
+                lock = await Claim(self._client, self._key, data, seconds, own).acquire(max(0, deadline - now()))
             except BaseException as error:
-                close_in_background(own)
-                if not isinstance(error, SessionEndedError):
+                await close_in_background(own, self._client._sender)
+                if not isinstance(error, awaited):
                     raise
+                # The outage may go on after the new session has begun.
+                awaited = (SessionEndedError, UnavailableError, UnknownOutcomeError)
                 own = await self._reopen(seconds, deadline)
             else:
                 lock._own_session = own
@@ -50,8 +55,8 @@ class AsyncElection:
 
     async def _reopen(self, ttl: int, deadline: float) -> AsyncSession:
         """Replaces the session of a candidate, which an outage has ended."""
-        while monotonic() < deadline:
-            await asyncio.sleep(_RETRY_DELAY)
+        while now() < deadline:
+            await self._client._sender.runtime.sleep(_RETRY_DELAY)
             try:
                 return await AsyncSession._open(self._client._sender, ttl, keep_alive=True)
             except (SessionEndedError, UnavailableError):
@@ -59,7 +64,7 @@ class AsyncElection:
         raise NotAcquiredError(f"{self._key!r} was not acquired within the wait")
 
     async def try_campaign(
-        self, value: Value, *, ttl: Seconds = 10, session: AnySession | None = None
+        self, value: Value, *, ttl: Seconds | None = None, session: AnySession | None = None
     ) -> AsyncLock | None:
         """Like `campaign`, but returns `None` if there is a leader."""
         try:
@@ -81,20 +86,31 @@ class _Observer(AsyncStream[Entry | None]):
     def __init__(self, client: AsyncWriter, key: str) -> None:
         super().__init__(client._sender)
         self._client, self._key = client, key
-        self._waiter = KeyWaiter(client._sender, key, ("put", "delete", "expire"))
+        self._waiter = KeyWaiter(client._sender, key)
+        self._leader: Entry | None = None
         self._last: list[Entry | None] = []
-        self._longest_wait = 0.0
+        self._is_stale = True
 
-    async def _produce(self) -> Entry | None:
+    async def _produce(self, deadline: float) -> Entry | None:
         while True:
-            await self._waiter.wait(self._longest_wait)
-            # After a failed read the next one waits for no change.
-            self._longest_wait = _RETRY_DELAY
-            leader = await self._client.get(self._key)
-            self._longest_wait = math.inf
-            if self._last != [leader]:
-                self._last = [leader]
-                return leader
+            self._check_open()
+            if not self._is_stale:
+                await self._waiter.next_change(deadline)
+                self._is_stale = True
+                continue
+            await self._complete(self._read, deadline)
+            self._is_stale = False
+            if self._last != [self._leader]:
+                self._last = [self._leader]
+                return self._leader
+
+    async def _read(self) -> None:
+        try:
+            self._leader = await self._client.get(self._key)
+        except UnavailableError:
+            # The reader may try again at once.
+            await self._sender.runtime.sleep(_RETRY_DELAY)
+            raise
 
     async def _release(self) -> None:
-        self._waiter.close()
+        await self._waiter.close()

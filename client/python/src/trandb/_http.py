@@ -1,20 +1,24 @@
 """Requests, responses, and the meaning of a failed attempt. Nothing here does I/O."""
 
 import json
+import math
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from enum import Enum, auto
-from typing import TypeVar
+from typing import Protocol, TypeVar
 from urllib.parse import quote, urlencode
 from uuid import UUID
 
 from . import errors
-from ._arguments import check_key, check_version
+from ._arguments import check_key, check_version, to_json
+from ._endpoints import Endpoint
 from ._results import Json
 
 T = TypeVar("T")
 
 JSON_HEADERS = {"Content-Type": "application/json"}
+RESPONSE_BYTES_MAX = 96 * 1024 * 1024
+"""The largest body or event: all values of a transaction, fully escaped."""
 _RETRY_AFTER_MAX = 5.0
 # The statuses of a proxy whose backend is down or overloaded.
 _TRANSIENT_STATUSES = (408, 429, 502, 503, 504)
@@ -29,7 +33,7 @@ class Effect(Enum):
     """A write that could happen twice."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Request:
     method: str
     target: str
@@ -38,20 +42,39 @@ class Request:
     effect: Effect = Effect.READ
     is_urgent: bool = False
     """Whether it is sent at once, even if the client is closed or all connections are in use."""
-    attempt_timeout: float | None = None
+    is_auxiliary: bool = False
+    """Whether it is an acknowledgement or a probe, which no call has asked for."""
+    is_stream: bool = False
+    needs_exact_path: bool = False
+    """Whether a proxy that decodes `%2F` would falsify it without an error."""
+    attempt_timeout: float = math.inf
+    deadline: float = math.inf
 
 
-@dataclass(frozen=True, slots=True)
+class Body(Protocol):
+    """The body of a response that is a stream."""
+
+    async def read(self, deadline: float) -> bytes:
+        """Returns no bytes at the end. A `TimeoutError` or a cancellation loses nothing."""
+
+    async def close(self) -> None:
+        """Also ends a `read` that is under way."""
+
+
+@dataclass(slots=True)
 class Response:
     status: int
     headers: Mapping[str, str]
     body: bytes
     sent_at: float
-    """The monotonic time at which its attempt began."""
+    """The time at which its attempt began."""
+    stream: Body | None = None
 
     def expect(self, *statuses: int) -> None:
         if self.status not in statuses:
             raise self.failure()
+        if self.body and self.headers.get("content-encoding", "identity") != "identity":
+            raise Failure("a proxy has compressed the response unasked", is_open=True, is_transient=False)
 
     def json(self) -> Json:
         self.expect(200)
@@ -65,12 +88,14 @@ class Response:
         return int(self.headers["ttl"]) if "ttl" in self.headers else None
 
     def has_code(self, code: str) -> bool:
-        return self.status >= 400 and self.failure().problem.get("code") == code
+        return self.status >= 400 and (self._problem() or {}).get("code") == code
 
     def failure(self) -> "Failure":
         header = self.headers.get("retry-after", "")
         retry_after = float(header) if header.isdecimal() else 0.0
         if problem := self._problem():
+            if problem["code"] == "route_not_found":
+                problem["detail"] = "the server is too old, or a proxy has changed the path, as by decoding %2F"
             return Failure.of_problem(problem, retry_after)
         message = f"the response {self.status} is not from TranDB, but perhaps from a proxy"
         is_transient = self.status in _TRANSIENT_STATUSES
@@ -138,6 +163,18 @@ class Failure(Exception):
         return errors.RefusedError if status else errors.InvalidResponseError
 
 
+def timed_out(endpoint: Endpoint, seconds: float) -> Failure:
+    return Failure(f"{endpoint}: no response within {seconds:.3g} s", is_open=True, is_transient=True)
+
+
+def too_large() -> Failure:
+    return Failure("the response is larger than any of TranDB", is_open=True, is_transient=False)
+
+
+def is_event_stream(request: Request, status: int, headers: Mapping[str, str]) -> bool:
+    return request.is_stream and status == 200 and headers.get("content-type", "").startswith("text/event-stream")
+
+
 def interpret(parse: Callable[[], T]) -> T:
     """Runs `parse`, and turns its errors into the failure of an attempt."""
     try:
@@ -159,4 +196,4 @@ def with_query(path: str, parameters: Iterable[tuple[str, object]]) -> str:
 
 
 def post_json(target: str, body: Json) -> Request:
-    return Request("POST", target, json.dumps(body, ensure_ascii=False, separators=(",", ":")).encode(), JSON_HEADERS)
+    return Request("POST", target, to_json(body), JSON_HEADERS)

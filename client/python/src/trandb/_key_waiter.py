@@ -1,56 +1,74 @@
 """Waiting for changes of one key: by a watch where that is possible, and else by polling."""
 
-import asyncio
-import math
 import sys
-from collections.abc import Container
 from contextlib import suppress
 
-from ._resource import wait_for_event
+from ._clock import now
 from ._sender import Sender
-from ._settings import Retries
+from ._settings import JITTER, Retries
 from ._watch import AsyncWatch
 from .errors import Error
 
-_POLLS = Retries(count=sys.maxsize, min_delay=0.02, max_delay=0.2)
+_POLLS = Retries(count=sys.maxsize, min_delay=0.1, max_delay=0.2)
 # It bounds the delay that a stalled watch causes.
 _WATCH_WAIT_MAX = 5.0
 _WATCH_RETRY_DELAY = 10.0
+_BACKOFF_MIN, _BACKOFF_MAX = 0.05, 1.0
 
 
 class KeyWaiter:
     """Tells its caller when to read a key again. No change after the caller's last read is missed."""
 
-    def __init__(self, sender: Sender, key: str, awaited_ops: Container[str]) -> None:
-        self._sender, self._key, self._awaited_ops = sender, key, awaited_ops
+    def __init__(self, sender: Sender, key: str) -> None:
+        self._sender, self._key = sender, key
         self._delays = _POLLS.delays()
-        self._changed = asyncio.Event()
+        self._watch: AsyncWatch | None = None
         self._is_watching = False
-        self._follower: asyncio.Task[None] | None = None
+        self._watch_at = self._told_at = now()
+        self._backoff = 0.0
 
-    async def wait(self, timeout: float = math.inf) -> None:
-        """Returns when the key may have changed."""
+    async def next_change(self, deadline: float) -> str | None:
+        """Returns the `op` of a change, or `None` if the key may have changed unseen. Raises `TimeoutError`."""
         self._sender.check_open()
-        self._follower = self._follower or self._sender.spawn(self._follow())
-        await wait_for_event(self._changed, min(timeout, _WATCH_WAIT_MAX if self._is_watching else next(self._delays)))
-        self._changed.clear()
+        poll_at = self._told_at + (_WATCH_WAIT_MAX if self._is_watching else next(self._delays))
+        op = None
+        try:
+            op = await self._follow(min(deadline, poll_at))
+        except TimeoutError:
+            if deadline < poll_at:
+                raise
+        except Error:
+            await self.close()
+        self._told_at = now()
+        return op
 
-    def close(self) -> None:
-        if self._follower:
-            self._follower.cancel()
+    async def wait_until_free(self, deadline: float) -> None:
+        """Returns when the key may have no value, or at the deadline.
 
-    async def _follow(self) -> None:
-        while True:
-            try:
-                with suppress(Error):
-                    async with await AsyncWatch(self._sender, ("key", self._key), None, False)._begin() as watch:
-                        # The watch lacks the changes between the caller's last read and now.
-                        self._is_watching = True
-                        self._changed.set()
-                        async for event in watch:
-                            if any(change.op in self._awaited_ops for change in event.changes):
-                                self._changed.set()
-            finally:
-                self._is_watching = False
-                self._changed.set()
-            await asyncio.sleep(_WATCH_RETRY_DELAY)
+        A release wakes the waiters of all clients. So a waiter that has lost a race backs off for a random time, and
+        sends nothing if it sees a rival take the key meanwhile.
+        """
+        until = deadline
+        with suppress(TimeoutError):
+            while now() < deadline and (op := await self.next_change(until)):
+                until = deadline if op == "put" else min(deadline, now() + JITTER.uniform(0, self._backoff))
+        if until < deadline:
+            self._backoff = min(max(4 * self._backoff, _BACKOFF_MIN), _BACKOFF_MAX)
+
+    async def close(self) -> None:
+        watch, self._watch, self._is_watching = self._watch, None, False
+        self._watch_at = now() + _WATCH_RETRY_DELAY
+        if watch:
+            await watch.close()
+
+    async def _follow(self, deadline: float) -> str | None:
+        if now() < self._watch_at:
+            await self._sender.runtime.sleep(max(0, deadline - now()))
+            raise TimeoutError
+        watch = self._watch = self._watch or AsyncWatch(self._sender, ("key", self._key), None, False)
+        if self._is_watching:
+            return (await watch.next(deadline - now())).changes[-1].op
+        await watch._complete(watch._begin, deadline)
+        self._is_watching = True
+        # The watch lacks the changes between the caller's last read and now.
+        return None

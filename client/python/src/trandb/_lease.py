@@ -2,19 +2,18 @@
 
 import asyncio
 import math
+import os
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import replace
-from time import monotonic
 from typing import TypeVar
-from weakref import WeakSet
-
-import anyio
 
 from ._arguments import Seconds, to_limit
+from ._clock import now
 from ._http import Effect, Request
-from ._resource import Resource, log, wait_for_event
+from ._resource import Resource, log
 from ._sender import Sender
+from ._sharing import WeakGroup
 from .errors import Error, LostError
 
 T = TypeVar("T")
@@ -22,32 +21,43 @@ T = TypeVar("T")
 _RETRY_DELAY = 0.1
 # The holder gives up early, since the server's clock may run faster.
 _SAFE_SHARE = 0.98
+# The timeout of a wait stands still during a suspend, so a waiter looks at the clock this often.
+_WAIT_MAX = 1.0
 
 
 class Lease:
     """The time for which a lock or a session certainly lasts. A lock under a session has the time of that parent."""
 
-    def __init__(self, ttl: int, parent: "Lease | None" = None) -> None:
-        self.ttl, self._parent = ttl, parent
+    def __init__(self, sender: Sender, ttl: int, parent: "Lease | None" = None) -> None:
+        self._sender, self.ttl, self._parent = sender, ttl, parent
+        self._process = os.getpid()
         self._renewed_at = -math.inf
-        self._ended = asyncio.Event()
-        self._children: WeakSet[Lease] = WeakSet()
-        self._keeper: asyncio.Task[None] | None = None
+        self._ended = sender.runtime.flag()
+        self._children: WeakGroup[Lease] = WeakGroup()
+        self.is_kept = self._is_closed = False
         if parent:
             parent._children.add(self)
 
     @property
+    def is_inherited(self) -> bool:
+        """Whether it belongs to the parent of a fork."""
+        return self._process != os.getpid()
+
+    @property
     def time_left(self) -> float:
-        if self._ended.is_set():
+        if self._ended.is_set() or self.is_inherited:
             return 0
-        return self._parent.time_left if self._parent else self._renewed_at + _SAFE_SHARE * self.ttl - monotonic()
+        return self._parent.time_left if self._parent else self._renewed_at + _SAFE_SHARE * self.ttl - now()
 
     @property
     def time_to_renewal(self) -> float:
-        return self._renewed_at + self.ttl / 3 - monotonic()
+        return self._renewed_at + self.ttl / 3 - now()
 
     def extend(self, sent_at: float) -> None:
         """Records the success of a request. The server counts the time to live from a moment after `sent_at`."""
+        # A holder that may have seen the loss must not see the lease come back.
+        if self.is_kept and self.time_left <= 0:
+            self.end()
         self._renewed_at = max(self._renewed_at, sent_at)
 
     def end(self) -> None:
@@ -55,38 +65,45 @@ class Lease:
         for child in self._children:
             child.end()
 
-    def stop(self) -> None:
-        """Ends the lease, and a renewal that is under way."""
+    async def close(self) -> None:
+        """Ends the lease and its renewals on purpose."""
+        self._is_closed = True
         self.end()
-        if self._keeper:
-            self._keeper.cancel()
 
     def renewal(self, request: Request) -> Request:
         """Returns `request` with attempts so short that another node is tried before the time ends."""
-        return replace(request, effect=Effect.REPEATABLE, is_urgent=True, attempt_timeout=max(self.ttl / 4, 0.5))
+        request = replace(request, effect=Effect.REPEATABLE, is_urgent=True, attempt_timeout=max(self.ttl / 4, 0.5))
+        time_left = self.time_left
+        return replace(request, deadline=now() + time_left) if self.is_kept and time_left > 0 else request
 
-    def keep(self, sender: Sender, name: str, renew: Callable[[], Awaitable[bool]]) -> None:
+    def keep(self, name: str, renew: Callable[[], Awaitable[bool]]) -> None:
         """Calls `renew` in the background until the lease ends. `renew` extends the lease, or ends it."""
-        self._keeper = sender.spawn(self._keep(name, renew))
-        self._keeper.add_done_callback(lambda _: self.end())
+        self.is_kept = True
+        self._sender.state.dependents.add(self)
+        if self._sender.is_closed:
+            self.end()
+        elif not self._sender.runtime.spawn(lambda: self._keep(name, renew)):
+            log.warning("%s is not renewed, since no thread can start", name)
 
     async def _keep(self, name: str, renew: Callable[[], Awaitable[bool]]) -> None:
         delay, cause = self.time_to_renewal, "no renewal came in time"
-        while not await self.wait_lost(delay):
-            delay = _RETRY_DELAY
-            try:
-                with anyio.move_on_after(self.time_left):
+        try:
+            while not await self.wait_lost(delay):
+                try:
                     if not await renew():
                         cause = "the server has ended it"
                     delay = self.time_to_renewal
-            except Error as error:
-                cause = str(error)
-        log.warning("%s is lost: %s", name, cause)
+                except Error as error:
+                    delay, cause = _RETRY_DELAY, str(error)
+        finally:
+            self.end()
+        if not (self._is_closed or self.is_inherited):
+            log.warning("%s is lost: %s", name, cause)
 
     async def wait_lost(self, timeout: float) -> bool:
-        deadline = monotonic() + timeout
-        while self.time_left > 0 and monotonic() < deadline:
-            await wait_for_event(self._ended, min(self.time_left, deadline - monotonic()))
+        deadline = now() + timeout
+        while self.time_left > 0 and now() < deadline:
+            await self._ended.wait(min(self.time_left, deadline - now(), _WAIT_MAX))
         return self.time_left <= 0
 
 
@@ -95,6 +112,7 @@ class AsyncHolding(Resource):
 
     def __init__(self, lease: Lease, name: str) -> None:
         self._lease, self._name = lease, name
+        self._is_given_up = False
 
     @property
     def is_held(self) -> bool:
@@ -117,7 +135,8 @@ class AsyncHolding(Resource):
         try:
             if self.is_held:
                 await asyncio.wait([task, lost], return_when=asyncio.FIRST_COMPLETED)
-            if task.done():
+            # Work that has blocked the loop can end after a loss, before its cancellation.
+            if task.done() and (self.is_held or self._is_given_up):
                 return task.result()
         finally:
             lost.cancel()

@@ -1,25 +1,36 @@
 """Locks: a key that its holder has created, with a time to live or under a session."""
 
-import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from time import monotonic
 from uuid import UUID, uuid4
 
+from ._arguments import Seconds, to_ttl, warn
+from ._attempts import RETRY_AGE_MAX
+from ._clock import now
 from ._http import Request, Response
 from ._key_waiter import KeyWaiter
 from ._lease import AsyncHolding, Lease
 from ._operations import Check, Write
 from ._resource import log
 from ._results import fencing_token
+from ._sender import Sender
 from ._session import AnySession, AsyncSession
+from ._sharing import Slots
 from ._writer import AsyncWriter, key_request, parse_has_value, parse_put
 from .errors import ConflictError, Error, NotAcquiredError, SessionEndedError, UnavailableError, UnknownOutcomeError
 
-# A cleanup ends before the server forgets the outcome that it relies on.
-_CLEANUP_SECONDS_MAX = 480.0
+_DEFAULT_TTL = 30
 _CLEANUP_DELAY = 1.0
+# A queued waiter looks at its session this often.
+_QUEUE_WAIT_MAX = 1.0
+
+
+def lock_ttl(ttl: Seconds | None, session: AnySession | None) -> int:
+    seconds = _DEFAULT_TTL if ttl is None else to_ttl(ttl)
+    if session and ttl is not None and seconds != session._lease.ttl:
+        warn("a lock under a session lasts as long as that session: leave out ttl")
+    return seconds
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,28 +44,51 @@ class Claim:
     session: AnySession | None = None
 
     async def acquire(self, wait: float) -> "AsyncLock":
-        deadline = monotonic() + wait
-        waiter = KeyWaiter(self.client._sender, self.key, ("delete", "expire"))
-        try:
-            lock = await self.try_acquire()
-            while lock is None and monotonic() < deadline:
-                await waiter.wait(deadline - monotonic())
-                # The first attempt has reached the database, so this is an outage to wait out.
-                with suppress(UnavailableError):
-                    lock = await self.try_acquire()
-        finally:
-            waiter.close()
+        deadline = now() + wait
+        lock = await self.try_acquire() or await self._queue_up(deadline)
         if lock is None:
             raise NotAcquiredError(f"{self.key!r} was held for the whole wait of {wait:g} s")
         return lock
 
-    async def try_acquire(self) -> "AsyncLock | None":
+    async def _queue_up(self, deadline: float) -> "AsyncLock | None":
+        """Of the client's waiters for a key, only the first one sends requests."""
+        state, ticket = self.client._sender.state, object()
+        queue = state.lock_queues.setdefault(self.key, Slots(state.runtime, 1))
+        try:
+            while now() < deadline:
+                self._check_session()
+                if await queue.take(ticket, min(deadline - now(), _QUEUE_WAIT_MAX)):
+                    return await self._contend(deadline)
+            return None
+        finally:
+            queue.leave(ticket)
+
+    async def _contend(self, deadline: float) -> "AsyncLock | None":
+        waiter, lock = KeyWaiter(self.client._sender, self.key), None
+        try:
+            while lock is None and now() < deadline:
+                await waiter.wait_until_free(deadline)
+                # The first attempt has reached the database, so this is an outage to wait out.
+                with suppress(UnavailableError, UnknownOutcomeError):
+                    lock = await self.try_acquire()
+            await waiter.close()
+        except BaseException:
+            if lock:
+                await close_in_background(lock, self.client._sender)
+            await waiter.close()
+            raise
+        return lock
+
+    def _check_session(self) -> None:
         if self.session and self.session._lease.time_left <= 0:
             raise SessionEndedError(f"the session {self.session.id} may have ended")
+
+    async def try_acquire(self) -> "AsyncLock | None":
+        self._check_session()
         # Unlike a failed write, a read leaves no outcome at the server.
         if await self.client.stat(self.key):
             return None
-        sender, id, sent_at = self.client._sender, uuid4(), monotonic()
+        sender, id, sent_at = self.client._sender, uuid4(), now()
         try:
             version = await sender.write_as(self._put(), parse_put, id, self.key)
         except ConflictError as error:
@@ -62,8 +96,9 @@ class Claim:
             if error.reason:
                 raise
             return None
-        except (asyncio.CancelledError, UnknownOutcomeError):
-            self.clean_up(lambda: self._undo(id))
+        except BaseException as error:
+            if not isinstance(error, Error) or error.outcome == "unknown":
+                self.clean_up(lambda: self._undo(id))
             raise
         return await self._confirm(AsyncLock(self, version, sent_at))
 
@@ -72,10 +107,11 @@ class Claim:
         try:
             if lock._lease.time_to_renewal <= 0 and not await lock.renew():
                 return None
-        except (asyncio.CancelledError, Error):
+            lock._lease.keep(lock._name, lock._renew_in_background)
+        except BaseException:
+            await lock._lease.close()
             self.clean_up(lambda: self.free(lock.version))
             raise
-        lock._lease.keep(self.client._sender, lock._name, lock._renew_in_background)
         return lock
 
     def _put(self) -> Request:
@@ -97,18 +133,20 @@ class Claim:
         return True
 
     def clean_up(self, step: Callable[[], Awaitable[object]]) -> None:
-        """Runs `step` in the background. It is repeated while the session lasts, which would keep the key for ever."""
+        """Repeats `step` in the background while the key may last. A session would keep the key for ever."""
+        sender, session = self.client._sender, self.session
+        deadline = now() + (RETRY_AGE_MAX if session else min(self.ttl, RETRY_AGE_MAX))
 
         async def repeat() -> None:
-            deadline = monotonic() + _CLEANUP_SECONDS_MAX
             while True:
                 with suppress(Error):
                     await step()
                     return
-                if not self.session or monotonic() > deadline or await self.session._lease.wait_lost(_CLEANUP_DELAY):
+                if sender.is_closed or now() > deadline or (session and session._lease.time_left <= 0):
                     return
+                await sender.runtime.sleep(_CLEANUP_DELAY)
 
-        self.client._sender.spawn(repeat(), is_cleanup=True)
+        sender.runtime.spawn(repeat, is_cleanup=True)
 
 
 class AsyncLock(AsyncHolding):
@@ -122,11 +160,11 @@ class AsyncLock(AsyncHolding):
 
     def __init__(self, claim: Claim, version: str, sent_at: float) -> None:
         parent = claim.session._lease if claim.session else None
-        super().__init__(Lease(parent.ttl if parent else claim.ttl, parent), f"the lock {claim.key!r}")
+        lease = Lease(claim.client._sender, parent.ttl if parent else claim.ttl, parent)
+        super().__init__(lease, f"the lock {claim.key!r}")
         self._lease.extend(sent_at)
         self._claim, self._version = claim, version
         self._own_session: AsyncSession | None = None
-        self._is_released = False
 
     @property
     def key(self) -> str:
@@ -151,6 +189,8 @@ class AsyncLock(AsyncHolding):
         """Renews the lock or its session now. Returns `False` if the lock has ended."""
         sender, session = self._claim.client._sender, self._claim.session
         sender.check_open()
+        if not self.is_held and self._lease.is_kept:
+            return False
         if session:
             twin = AsyncSession(sender, session.id)
             twin._lease = session._lease
@@ -158,7 +198,7 @@ class AsyncLock(AsyncHolding):
         return await self._renew_in_background() and self.is_held
 
     async def _renew_in_background(self) -> bool:
-        claim, sent_at = self._claim, monotonic()
+        claim, sent_at = self._claim, now()
         if claim.session:
             # Another client may have deleted the key while the session lives.
             found = await claim.client.stat(self.key)
@@ -184,23 +224,27 @@ class AsyncLock(AsyncHolding):
 
     async def release(self) -> bool:
         """Frees the lock. Returns `False` if it had ended. A later holder keeps its lock."""
-        self._is_released = True
-        self._lease.stop()
+        if self._lease.is_inherited:
+            return False
+        self._is_given_up = True
+        await self._lease.close()
         try:
             return await self._claim.free(self._version)
-        except (asyncio.CancelledError, Error):
+        except BaseException:
             self._claim.clean_up(lambda: self._claim.free(self._version))
             raise
         finally:
             if self._own_session:
-                close_in_background(self._own_session)
+                await close_in_background(self._own_session, self._claim.client._sender)
 
     async def close(self) -> None:
-        """Like `release`, without a result."""
-        await self.release()
+        """Like `release`, but raises `LostError` if the lock had ended."""
+        was_in_use = not (self._is_given_up or self._lease.is_inherited)
+        if not await self.release() and was_in_use:
+            raise self._lost()
 
     async def _leave(self, has_failed: bool) -> None:
-        if self._is_released:
+        if self._is_given_up or self._lease.is_inherited:
             return
         was_held = self.is_held
         try:
@@ -211,6 +255,6 @@ class AsyncLock(AsyncHolding):
             raise self._lost()
 
 
-def close_in_background(session: AsyncSession) -> None:
-    session._lease.stop()
-    session._sender.spawn(session._leave(has_failed=True), is_cleanup=True)
+async def close_in_background(holding: AsyncHolding, sender: Sender) -> None:
+    await holding._lease.close()
+    sender.runtime.spawn(lambda: holding._leave(has_failed=True), is_cleanup=True)

@@ -24,7 +24,7 @@ from .errors import InvalidArgumentError
 
 @dataclass(frozen=True, slots=True)
 class Check:
-    """A condition of a transaction. The server tests it at the commit, before all writes of that transaction."""
+    """A condition. In `tx.require` it sees the earlier writes of `tx`. In `db.commit` it precedes all writes."""
 
     _row: Json
 
@@ -70,7 +70,7 @@ class Check:
 
     @staticmethod
     def count_at_most(keys: Range | str, most: int) -> "Check":
-        """The range has at most `most` keys. To add a key within a limit of 3, check for 2."""
+        """The range has at most `most` keys."""
         return Check({**to_fields(to_range(keys)), "count_at_most": check_integer(most)})
 
     @staticmethod
@@ -107,6 +107,14 @@ class Write:
     _operand: bytes | int | None = None
     _ttl: int | None = None
     _session: str | None = None
+
+    @property
+    def _replaces(self) -> bool:
+        return self._op in ("put", "delete")
+
+    @property
+    def _is_expiry(self) -> bool:
+        return self._op in ("ttl", "persist")
 
     @staticmethod
     def put(key: str, value: Value, *, ttl: Seconds | None = None, session: HasId | str | None = None) -> "Write":

@@ -1,10 +1,12 @@
 """Ranges of keys. Python compares text by code point, which is the byte order of UTF-8."""
 
 import sys
+from collections.abc import Mapping
 from dataclasses import KW_ONLY, dataclass, replace
 
 from ._arguments import KEY_BYTES_MAX, check_key, check_prefix
 
+_BOUNDS = ("start", "after", "end", "last")
 _SURROGATES = range(0xD800, 0xE000)
 
 
@@ -24,10 +26,10 @@ class Range:
     """The inclusive upper bound."""
 
     def __post_init__(self) -> None:
-        check_prefix(self.prefix)
-        for bound in (self.start, self.after, self.end, self.last):
-            if bound is not None:
-                check_key(bound)
+        object.__setattr__(self, "prefix", check_prefix(self.prefix))
+        for name in _BOUNDS:
+            if (bound := getattr(self, name)) is not None:
+                object.__setattr__(self, name, check_key(bound))
 
     def __contains__(self, key: str) -> bool:
         return (
@@ -58,6 +60,16 @@ def to_fields(keys: Range) -> dict[str, str]:
         ends.append(None if first else keys.after)
     bounds = {"start": max(filter(None, starts), default=None), "end": min(filter(None, ends), default=None)}
     return {"prefix": keys.prefix} | {name: key for name, key in bounds.items() if key}
+
+
+def from_fields(fields: Mapping[str, str]) -> Range:
+    return Range(fields.get("prefix", ""), **{name: fields.get(name) for name in _BOUNDS})
+
+
+def overlap(one: Range, other: Range) -> bool:
+    """Whether a key can lie in both ranges."""
+    least = max(to_fields(keys).get(name, "") for keys in (one, other) for name in ("prefix", "start"))
+    return least in one and least in other
 
 
 def _successor(key: str) -> str | None:

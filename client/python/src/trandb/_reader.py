@@ -1,13 +1,15 @@
 """Reads of keys and ranges, from the present or from a snapshot."""
 
+import json
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
-from typing import Generic, TypeVar
+from typing import Any, Generic, TypeVar
 from urllib.parse import quote
 
 from ._arguments import check_key
 from ._http import Failure, Request, Response, key_path, post_json, with_query
 from ._operations import to_body
+from ._proxies import could_be_misrouted
 from ._range import Range, to_fields, to_range
 from ._results import Entry, Json, KeyInfo, KeyPage, Page, parse_key_page, parse_optional_entry, parse_page
 from ._sender import Sender
@@ -63,6 +65,7 @@ class AsyncReader:
 
     async def get(self, key: str) -> Entry | None:
         """Returns the key's value, version and time to live, or `None` if it has no value."""
+        key = check_key(key)
 
         def parse(response: Response) -> Entry | None:
             if response.has_code("key_not_found"):
@@ -70,13 +73,24 @@ class AsyncReader:
             response.expect(200)
             return Entry(key=key, value=response.body, version=response.version(), ttl=response.ttl())
 
-        return await self._sender.send(self._request(key_path(key)), parse)
+        return await self._sender.send(self._key_request("GET", key, could_be_misrouted(key)), parse)
+
+    async def get_value(self, key: str) -> bytes | None:
+        """Returns the key's value, or `None` if it has none."""
+        entry = await self.get(key)
+        return entry.value if entry else None
+
+    async def get_json(self, key: str) -> Any:
+        """Returns the key's value as `json.loads` does, or `None` if it has none."""
+        entry = await self.get(key)
+        return json.loads(entry.value) if entry else None
 
     async def stat(self, key: str) -> KeyInfo | None:
         """Like `get`, with the size of the value in place of its bytes."""
+        key = check_key(key)
 
         def parse(response: Response) -> KeyInfo | bool:
-            if response.status == 200:
+            if response.status == 200 and "content-length" in response.headers:
                 size = int(response.headers["content-length"])
                 return KeyInfo(key=key, version=response.version(), size=size, ttl=response.ttl())
             if response.failure().is_transient:
@@ -84,10 +98,11 @@ class AsyncReader:
                 raise Failure(message, is_open=False, is_transient=True, retry_after=response.failure().retry_after)
             return response.status == 404 and "problem+json" in response.headers.get("content-type", "")
 
-        found = await self._sender.send(Request("HEAD", self._request(key_path(key)).target), parse)
+        # Without a body, a missing route looks like a missing key.
+        found = await self._sender.send(self._key_request("HEAD", key, "/" in key), parse)
         if isinstance(found, KeyInfo):
             return found
-        # A response to HEAD has no body, so only GET tells the cause of a refusal.
+        # Only GET tells the cause of a refusal, or a size that a proxy has dropped.
         entry = None if found else await self.get(key)
         return KeyInfo(key=key, version=entry.version, size=len(entry.value), ttl=entry.ttl) if entry else None
 
@@ -156,7 +171,11 @@ class AsyncReader:
         request = self._range_request("/count", keys, consistent=consistent)
         return await self._sender.send(request, lambda response: int(_range_body(response, keys)["count"]))
 
-    def _request(self, path: str, parameters: Iterable[tuple[str, object]] = ()) -> Request:
+    def _key_request(self, method: str, key: str, needs_exact_path: bool) -> Request:
+        query = f"?snapshot={self._snapshot}" if self._snapshot else ""
+        return Request(method, key_path(key) + query, needs_exact_path=needs_exact_path)
+
+    def _request(self, path: str, parameters: Iterable[tuple[str, object]]) -> Request:
         return Request("GET", with_query(path, [*parameters, ("snapshot", self._snapshot)]))
 
     def _range_request(self, path: str, keys: Range | str, **options: int) -> Request:

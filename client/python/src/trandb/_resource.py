@@ -1,14 +1,11 @@
 """Objects that must be closed, and the calls that open them."""
 
-import asyncio
 import functools
 import logging
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Coroutine, Generator, Iterable
+from collections.abc import Callable, Coroutine, Generator
 from types import TracebackType
 from typing import Any, Generic, ParamSpec, TypeVar
-
-import anyio
 
 P = ParamSpec("P")
 R = TypeVar("R", bound="Resource")
@@ -32,6 +29,9 @@ class Resource(ABC):
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
+        # A blocking program never gets here, and is spared the import.
+        import anyio
+
         # A cancel scope, as web frameworks use them, would cancel each step of the cleanup.
         with anyio.CancelScope(shield=True):
             await self._leave(kind is not None)
@@ -71,17 +71,3 @@ def opening(method: Callable[P, Coroutine[Any, Any, R]]) -> Callable[P, Opening[
         return Opening(method(*arguments, **options))
 
     return call
-
-
-async def wait_for_event(event: asyncio.Event, timeout: float) -> bool:
-    """Returns whether the event was set within the timeout."""
-    with anyio.move_on_after(timeout):
-        await event.wait()
-    return event.is_set()
-
-
-async def cancel_tasks(tasks: Iterable[asyncio.Task[Any]]) -> None:
-    """Cancels the tasks until they have ended: a cancellation that coincides with a timeout can get lost."""
-    running = list(tasks)
-    while running := [task for task in running if task.cancel()]:
-        await asyncio.wait(running, timeout=0.1)

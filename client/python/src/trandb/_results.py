@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal, TypeAlias
 from uuid import UUID
 
-from ._range import Range
+from ._range import Range, from_fields
 
 Json: TypeAlias = dict[str, Any]
 Outcome: TypeAlias = Literal["committed", "not_committed", "in_progress"]
@@ -109,11 +109,10 @@ def parse_key_page(body: Json) -> KeyPage:
 
 def parse_page(body: Json) -> Page:
     covered = body["range"]
-    bounds = {name: covered.get(name) for name in ("start", "after", "end", "last")}
     return Page(
         entries=[parse_entry(row) for row in body["values"]],
         next=body["next"],
-        range=Range(covered.get("prefix", ""), **bounds),
+        range=from_fields(covered),
         version=covered["version"],
     )
 

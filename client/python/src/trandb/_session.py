@@ -18,9 +18,8 @@ class AsyncSession(AsyncHolding):
 
     def __init__(self, sender: Sender, id: str) -> None:
         # The last 32 bits of an id are its time to live.
-        super().__init__(Lease(int(id[-8:], 16)), f"the session {id}")
+        super().__init__(Lease(sender, int(id[-8:], 16)), f"the session {id}")
         self._sender, self._id = sender, id
-        self._is_kept = self._is_closed = False
 
     @staticmethod
     async def _open(sender: Sender, ttl: int, keep_alive: bool) -> "AsyncSession":
@@ -38,8 +37,7 @@ class AsyncSession(AsyncHolding):
     async def _keep_alive(self) -> None:
         if self._lease.time_to_renewal <= 0 and not await self.renew():
             raise SessionEndedError(f"{self._name} has ended")
-        self._is_kept = True
-        self._lease.keep(self._sender, self._name, self.renew)
+        self._lease.keep(self._name, self.renew)
 
     @property
     def id(self) -> str:
@@ -65,19 +63,21 @@ class AsyncSession(AsyncHolding):
         except SessionEndedError:
             self._lease.end()
             return False
-        return True
+        return self.is_held or not self._lease.is_kept
 
     async def close(self) -> None:
         """Ends the session, and returns once its keys are deleted. After an error it ends with its time to live."""
-        self._is_closed = True
-        self._lease.stop()
+        if self._lease.is_inherited:
+            return
+        self._is_given_up = True
+        await self._lease.close()
         request = Request("DELETE", f"/sessions/{self.id}", effect=Effect.REPEATABLE)
         await self._sender.send(replace(request, is_urgent=True), lambda response: response.expect(204))
 
     async def _leave(self, has_failed: bool) -> None:
-        if self._is_closed:
+        if self._is_given_up or self._lease.is_inherited:
             return
-        was_lost = self._is_kept and not self.is_held
+        was_lost = self._lease.is_kept and not self.is_held
         try:
             await self.close()
         except Error as error:

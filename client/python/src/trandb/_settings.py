@@ -2,23 +2,23 @@
 
 import os
 import random
-import re
 import ssl
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import TypeAlias
+from typing import TYPE_CHECKING, TypeAlias
 
-import httpx
-
+from ._arguments import warn
+from ._endpoints import Endpoint
 from .errors import InvalidArgumentError
+
+if TYPE_CHECKING:
+    import httpx
 
 FilePath: TypeAlias = str | os.PathLike[str]
 
-_DEFAULT_ENDPOINT = "http://127.0.0.1:8080"
-_ENDPOINT = re.compile(r"(?:(https?)://)?([\w.-]+|\[[0-9a-f:.]+\])(?::(\d{1,5}))?/?", re.ASCII | re.IGNORECASE)
 # Forked processes would share the state of a seeded generator.
-_JITTER = random.SystemRandom()
+JITTER = random.SystemRandom()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -30,6 +30,8 @@ class Retries:
     max_delay: float = 2.0
 
     def __post_init__(self) -> None:
+        if not isinstance(self.count, int):
+            raise TypeError(f"retries must be an int or Retries, not {type(self.count).__name__}")
         if not (self.count >= 0 and self.min_delay >= 0 and self.max_delay >= 0):
             raise InvalidArgumentError("the count and the delays of retries must not be negative")
 
@@ -37,13 +39,17 @@ class Retries:
         """Yields the delay before each retry, in seconds."""
         delay = min(self.min_delay, self.max_delay)
         for _ in range(self.count):
-            yield delay * (1 + _JITTER.random())
+            yield delay * (1 + JITTER.random())
             delay = min(2 * delay, self.max_delay)
+
+
+def to_retries(retries: Retries | int, default: Retries) -> Retries:
+    return retries if isinstance(retries, Retries) else replace(default, count=retries)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settings:
-    endpoints: Sequence[str]
+    endpoints: Sequence[Endpoint]
     token: str | None = field(repr=False)
     tls: ssl.SSLContext
     timeout: float
@@ -52,13 +58,24 @@ class Settings:
     retries: Retries
     max_connections: int
     write_ids: bool
-    transport: httpx.AsyncBaseTransport | None
+    transport: "httpx.AsyncBaseTransport | None"
 
     def __post_init__(self) -> None:
         if not all(0 < time <= 86_400 for time in (self.timeout, self.attempt_timeout, self.connect_timeout)):
             raise InvalidArgumentError("a timeout must be above 0 and at most a day")
         if self.max_connections < 1:
             raise InvalidArgumentError("max_connections must be at least 1")
+
+    @property
+    def headers(self) -> dict[str, str]:
+        """The headers of every request."""
+        headers = {"User-Agent": "trandb-python", "Accept-Encoding": "identity"}
+        return headers | ({"Authorization": f"Bearer {self.token}"} if self.token else {})
+
+
+def warn_of_unused(cause: str, **options: object) -> None:
+    if names := [name for name, value in options.items() if value]:
+        warn(f"the client cannot use {' and '.join(names)} {cause}")
 
 
 def read_variables(is_wanted: bool) -> Mapping[str, str]:
@@ -67,34 +84,10 @@ def read_variables(is_wanted: bool) -> Mapping[str, str]:
     return {name: value for name in names if (value := os.environ.get(f"TRANDB_{name}"))}
 
 
-def parse_endpoints(endpoints: str | Sequence[str] | None, has_tls: bool) -> list[str]:
-    """With settings of TLS, `host:port` means `https`."""
-    if endpoints is None:
-        return [_DEFAULT_ENDPOINT]
-    texts = endpoints.split(",") if isinstance(endpoints, str) else endpoints
-    if not texts:
-        raise InvalidArgumentError("a client needs at least one endpoint")
-    return [_parse_endpoint(text.strip(), "https" if has_tls else "http") for text in texts]
-
-
-def _parse_endpoint(text: str, default_scheme: str) -> str:
-    if "@" in text:
-        raise InvalidArgumentError("an endpoint must not contain a user or a password: pass a token")
-    if match := _ENDPOINT.fullmatch(text):
-        scheme, host, port = match.groups()
-        if 0 < int(port) < 65_536 if port else scheme:
-            url = f"{(scheme or default_scheme).lower()}://{host}{f':{port}' if port else ''}"
-            try:
-                httpx.URL(url)
-            except httpx.InvalidURL:
-                pass
-            else:
-                return url
-    raise InvalidArgumentError(f"{text!r} is no endpoint: write host:port, http://host:port or https://host:port")
-
-
 def load_token(token: str | None, file: FilePath | None, variables: Mapping[str, str]) -> str | None:
     """An argument comes before a variable, and the variable of the file before that of the token."""
+    if token is not None:
+        warn_of_unused("beside token", token_file=file)
     file = file or variables.get("TOKEN_FILE")
     if token is None and file:
         try:
@@ -111,7 +104,7 @@ def load_token(token: str | None, file: FilePath | None, variables: Mapping[str,
 
 
 def load_tls(
-    endpoints: Sequence[str], ca_cert: FilePath | None, client_cert: FilePath | None, client_key: FilePath | None
+    endpoints: Sequence[Endpoint], ca_cert: FilePath | None, client_cert: FilePath | None, client_key: FilePath | None
 ) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     # A server's own certificate may stand in for its authority.
@@ -119,7 +112,7 @@ def load_tls(
     try:
         if ca_cert:
             context.load_verify_locations(ca_cert)
-        elif any(endpoint.startswith("https:") for endpoint in endpoints):
+        elif any(endpoint.is_tls for endpoint in endpoints):
             context.load_default_certs()
     except OSError as error:
         raise InvalidArgumentError(f"the authorities in {ca_cert} cannot be loaded: {error}") from None

@@ -1,5 +1,7 @@
 """Snapshots: any number of reads at one moment."""
 
+import os
+
 from ._http import Request
 from ._reader import AsyncReader
 from ._resource import Resource, log, opening
@@ -17,6 +19,7 @@ class AsyncSnapshot(AsyncReader, Resource):
     def __init__(self, sender: Sender, id: str, prefix: str = "", cursor: str | None = None) -> None:
         super().__init__(sender, id)
         self._id, self._prefix, self._cursor = id, prefix, cursor
+        self._process = os.getpid()
 
     @property
     def id(self) -> str:
@@ -40,6 +43,8 @@ class AsyncSnapshot(AsyncReader, Resource):
         await self._sender.send(Request("DELETE", f"/snapshots/{self._id}"), lambda response: response.expect(204))
 
     async def _leave(self, has_failed: bool) -> None:
+        if self._process != os.getpid():
+            return
         try:
             await self.close()
         except Error as error:

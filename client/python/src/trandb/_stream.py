@@ -1,71 +1,98 @@
 """Streams whose reader can stop waiting without losing an item."""
 
-import asyncio
-import math
+import os
 from abc import abstractmethod
 from contextlib import suppress
-from time import monotonic
 from typing import Generic, TypeVar
 
 from ._arguments import Seconds, to_limit
-from ._resource import Resource, cancel_tasks
+from ._clock import now
+from ._resource import Resource
+from ._runtime import Flag, Work
 from ._sender import Sender
+from ._sharing import Slots
 from .errors import ClosedError, Error
 
 T = TypeVar("T")
+
+
+class _Step:
+    """Work that goes on while its reader is away."""
+
+    def __init__(self, work: Work, done: Flag) -> None:
+        self._work, self.done = work, done
+        self.error: Exception | None = None
+
+    async def run(self) -> None:
+        try:
+            await self._work()
+        except Exception as error:
+            self.error = error
+        finally:
+            self.done.set()
 
 
 class AsyncStream(Resource, Generic[T]):
     """Items for `async for`, until `close`. A stream can go on after `UnavailableError`. Any other error ends it."""
 
     def __init__(self, sender: Sender) -> None:
-        self._sender = sender
-        self._pending: asyncio.Task[T | Error] | None = None
+        self._sender, self._process = sender, os.getpid()
+        self._readers = Slots(sender.runtime, 1)
+        self._step: _Step | None = None
         self._is_closed = False
-        sender.state.streams.add(self)
+        sender.state.dependents.add(self)
 
     @abstractmethod
-    async def _produce(self) -> T: ...
+    async def _produce(self, deadline: float) -> T:
+        """Returns the next item, or raises `TimeoutError`."""
 
     @abstractmethod
-    async def _release(self) -> None: ...
+    async def _release(self) -> None:
+        """Closes the connection, which wakes its reader."""
 
-    def _deliver(self, item: T) -> T:
-        return item
+    async def _complete(self, work: Work, deadline: float) -> None:
+        """Runs `work`, which sends requests. After a `TimeoutError` the next call waits for the same run."""
+        step, runtime = self._step, self._sender.runtime
+        if step is None:
+            step = self._step = _Step(work, runtime.flag())
+            if not runtime.spawn(step.run):
+                await step.run()
+        self._check_open()
+        if not await step.done.wait(deadline - now()):
+            raise TimeoutError
+        self._step = None
+        self._check_open()
+        if step.error:
+            raise step.error
 
-    async def _produce_or_fail(self) -> T | Error:
-        # As a result, an error can wait for its reader without a warning of asyncio.
-        try:
-            return await self._produce()
-        except Error as error:
-            return error
+    def _check_open(self) -> None:
+        if self._is_closed:
+            raise ClosedError("the stream is closed")
 
     async def next(self, timeout: Seconds | None = None) -> T:
         """Returns the next item. Raises `TimeoutError` after `timeout`. Like a cancellation, that loses no item."""
-        deadline = monotonic() + to_limit(timeout)
-        while not self._is_closed:
-            task = self._pending = self._pending or self._sender.spawn(self._produce_or_fail())
-            if not task.done():
-                await asyncio.wait([task], timeout=None if deadline == math.inf else deadline - monotonic())
-            if not task.done():
-                raise TimeoutError("nothing has arrived within the timeout")
-            if task is self._pending and not self._is_closed:
-                self._pending = None
-                item = task.result()
-                if not isinstance(item, Error):
-                    return self._deliver(item)
-                if not item.retryable:
-                    await self.close()
-                raise item
-        raise ClosedError("the stream is closed")
+        if self._process != os.getpid():
+            raise RuntimeError("a stream stays with the parent of a fork: open another one in the child")
+        deadline, ticket = now() + to_limit(timeout), object()
+        try:
+            with suppress(TimeoutError):
+                if await self._readers.take(ticket, deadline - now()):
+                    return await self._produce(deadline)
+            raise TimeoutError("nothing has arrived within the timeout")
+        except Error as error:
+            if not error.retryable:
+                await self.close()
+            raise
+        finally:
+            self._readers.leave(ticket)
 
     async def close(self) -> None:
         """Ends the stream, and any iteration over it."""
-        if self._is_closed:
+        if self._is_closed or self._process != os.getpid():
             return
         self._is_closed = True
-        if self._pending:
-            await cancel_tasks([self._pending])
+        if step := self._step:
+            step.done.set()
         await self._release()
 
     def __aiter__(self) -> "AsyncStream[T]":

@@ -1,22 +1,37 @@
 """Transactions that read first. The client records versions and buffers writes, and one request commits them."""
 
-from collections.abc import Iterable
-from dataclasses import dataclass, field, replace
-from time import monotonic
-from typing import Protocol
+import functools
+import inspect
+import json
+from collections.abc import Callable, Coroutine, Iterable
+from dataclasses import replace
+from typing import Any, Concatenate, ParamSpec, Protocol, TypeVar
 from uuid import UUID
 
-from ._arguments import HasId, Seconds, Value, check_integer, check_key
+from ._arguments import HasId, Seconds, Value, check_key, to_json
+from ._clock import now
+from ._folding import Folding, unmet
 from ._operations import Check, Read, Write
 from ._range import Range, to_range
 from ._reader import check_keys
-from ._results import Committed, Entry, Page
+from ._results import Committed
 from ._settings import Retries
+from ._workspace import Workspace
 from ._writer import AsyncWriter
-from .errors import ClosedError, ConflictError, Error, FailedCheck, InvalidArgumentError, UnmetConditionError
+from .errors import (
+    ClosedError,
+    ConflictError,
+    Error,
+    FailedCheck,
+    InvalidArgumentError,
+    RefusedError,
+    UnmetConditionError,
+)
+
+P = ParamSpec("P")
+T = TypeVar("T")
 
 RERUNS = Retries(count=50, min_delay=0.005, max_delay=0.25)
-_RANGE_KEYS_MAX = 10_000
 
 
 class Guard(Protocol):
@@ -26,82 +41,17 @@ class Guard(Protocol):
     def guard(self) -> Check: ...
 
 
-@dataclass(slots=True)
-class _State:
-    reads: dict[str, Entry | None] = field(default_factory=dict)
-    pages: list[tuple[Page, dict[str, bytes]]] = field(default_factory=list)
-    conditions: list[Check] = field(default_factory=list)
-    deleted: list[Range] = field(default_factory=list)
-    """The deletions of ranges, which precede all of `writes`."""
-    writes: dict[str, Write] = field(default_factory=dict)
-
-    def was_read(self, key: str) -> bool:
-        return key in self.reads or any(key in page.range for page, _ in self.pages)
-
-    def is_deleted(self, key: str) -> bool:
-        return any(key in keys for keys in self.deleted)
-
-    def is_known(self, key: str) -> bool:
-        write = self.writes.get(key)
-        return bool(write and write._op in ("put", "delete")) or self.is_deleted(key) or self.was_read(key)
-
-    def value(self, key: str) -> bytes | None:
-        """Returns the value of a known key: the first read of it, with the transaction's write applied."""
-        if self.is_deleted(key):
-            old = None
-        elif key in self.reads:
-            old = entry.value if (entry := self.reads[key]) else None
-        else:
-            old = next((values.get(key) for page, values in self.pages if key in page.range), None)
-        return _apply(self.writes[key], old) if key in self.writes else old
-
-    def record(self, page: Page, requested: Range) -> list[tuple[str, bytes]]:
-        """Records a page. Returns the keys that it covers as the transaction sees them, in byte order."""
-        if not any((page.range, page.version) == (known.range, known.version) for known, _ in self.pages):
-            self.pages.append((page, {entry.key: entry.value for entry in page.entries}))
-        known_keys = {*self.reads, *self.writes}.union(*(values for _, values in self.pages))
-        keys = sorted(key for key in known_keys if key in page.range and key in requested)
-        return [(key, value) for key in keys if (value := self.value(key)) is not None]
-
-    def page_limit(self, keys: Range, count: int) -> int:
-        """Returns the size of a page that has `count` keys which the transaction has not deleted."""
-        if any(keys.prefix.startswith(gone.prefix) or gone.prefix.startswith(keys.prefix) for gone in self.deleted):
-            return _RANGE_KEYS_MAX
-        hidden = sum(write._op == "delete" and key in keys for key, write in self.writes.items())
-        return min(count + hidden, _RANGE_KEYS_MAX)
-
-    def read_checks(self) -> list[Check]:
-        versions = [Check.version(key, entry.version if entry else None) for key, entry in self.reads.items()]
-        return versions + [Check.unchanged(page) for page, _ in self.pages]
-
-
-def _apply(write: Write, old: bytes | None) -> bytes | None:
-    operand = write._operand
-    if isinstance(operand, bytes):
-        return operand if write._op == "put" else (old or b"") + operand
-    if operand is None:
-        return None if write._op == "delete" else old
-    try:
-        number = None if old is None else int(old)
-    except ValueError:
-        # The commit will fail.
-        return old
-    if number is not None:
-        operand = number + operand if write._op == "add" else max(number, operand)
-    return str(operand).encode()
-
-
 class TransactionWrites:
     """The part of a transaction that sends nothing: its conditions and writes take effect at the commit.
 
-    A transaction sends one write for each key. A put or a delete replaces an earlier write, and additions add up.
+    Each condition and each write sees the writes before it.
     """
 
     def __init__(self) -> None:
-        self._open_state: _State | None = _State()
+        self._open_state: Workspace | None = Workspace()
 
     @property
-    def _state(self) -> _State:
+    def _state(self) -> Workspace:
         if self._open_state is None:
             raise ClosedError("the transaction has already ended")
         return self._open_state
@@ -109,68 +59,70 @@ class TransactionWrites:
     def require(self, *conditions: Check | Guard) -> None:
         """Commits only if each `Check` holds, and each lock is held. Otherwise it raises `UnmetConditionError`.
 
-        A condition reads nothing, so other writers cause no conflict while it holds.
+        A condition sees the earlier writes of the transaction. Other writers cause no conflict while it holds, unless
+        the commit has to read a written key to decide it.
         """
         for condition in conditions:
-            check = condition if isinstance(condition, Check) else condition.guard
-            if check not in self._state.conditions:
-                self._state.conditions.append(check)
+            self._state.require(condition if isinstance(condition, Check) else condition.guard)
 
     def put(self, key: str, value: Value, *, ttl: Seconds | None = None, session: HasId | str | None = None) -> None:
         """Sets the key's value."""
-        self._buffer(key, Write.put(key, value, ttl=ttl, session=session))
+        self._state.write(Write.put(key, value, ttl=ttl, session=session))
+
+    def put_json(
+        self, key: str, value: object, *, ttl: Seconds | None = None, session: HasId | str | None = None
+    ) -> None:
+        """Like `put`, with the value as compact JSON."""
+        self.put(key, to_json(value), ttl=ttl, session=session)
 
     def delete(self, key: str) -> None:
         """Deletes the key. It need not have a value."""
-        self._buffer(key, Write.delete(key))
+        self._state.write(Write.delete(key))
 
     def delete_range(self, keys: Range | str) -> None:
-        """Deletes the up to 10,000 keys that the range has at the commit. Only a put can follow for one of them."""
-        Write.delete_range(keys)
-        state, keys = self._state, to_range(keys)
-        state.writes = {key: write for key, write in state.writes.items() if key not in keys}
-        state.deleted.append(keys)
+        """Deletes the up to 10,000 keys that the range has at the commit."""
+        self._state.write(Write.delete_range(keys))
 
     def add(self, key: str, amount: int = 1, *, ttl: Seconds | None = None, session: HasId | str | None = None) -> None:
         """Adds to the key's integer. It reads nothing, so it causes no conflict."""
-        self._buffer(key, Write.add(key, amount, ttl=ttl, session=session))
+        self._state.write(Write.add(key, amount, ttl=ttl, session=session))
 
     def set_if_greater(
         self, key: str, number: int, *, ttl: Seconds | None = None, session: HasId | str | None = None
     ) -> None:
         """Keeps the greater of `number` and the key's integer."""
-        self._buffer(key, Write.set_if_greater(key, number, ttl=ttl, session=session))
+        self._state.write(Write.set_if_greater(key, number, ttl=ttl, session=session))
 
     def append(
         self, key: str, suffix: Value, *, ttl: Seconds | None = None, session: HasId | str | None = None
     ) -> None:
         """Appends to the key's value."""
-        self._buffer(key, Write.append(key, suffix, ttl=ttl, session=session))
+        self._state.write(Write.append(key, suffix, ttl=ttl, session=session))
 
     def set_ttl(self, key: str, ttl: Seconds) -> None:
         """Lets the key expire `ttl` after the commit. The commit fails if the key has no value."""
-        self._buffer(key, Write.set_ttl(key, ttl))
+        self._state.write(Write.set_ttl(key, ttl))
 
     def persist(self, key: str) -> None:
         """Removes the key's expiry. The commit fails if the key has no value."""
-        self._buffer(key, Write.persist(key))
+        self._state.write(Write.persist(key))
 
     def rollback(self) -> None:
         """Ends the transaction without a write. Dropping it has the same effect."""
         self._open_state = None
 
-    def _buffer(self, key: str, write: Write) -> None:
-        state = self._state
-        earlier = state.writes.get(key)
-        if state.is_deleted(key) and write._op == "delete":
-            state.writes.pop(key, None)
-        elif write._op in ("put", "delete") or not (earlier or state.is_deleted(key)):
-            state.writes[key] = write
-        elif earlier and earlier._op == "add" and replace(earlier, _operand=write._operand) == write:
-            assert isinstance(earlier._operand, int) and isinstance(write._operand, int)
-            state.writes[key] = replace(write, _operand=check_integer(earlier._operand + write._operand))
-        else:
-            raise InvalidArgumentError(f"the transaction writes {key!r} already: combine both writes into one put")
+
+def _tracked(
+    read: Callable[Concatenate["AsyncTransaction", P], Coroutine[Any, Any, T]],
+) -> Callable[Concatenate["AsyncTransaction", P], Coroutine[Any, Any, T]]:
+    """Notes a read at its call, so that the commit also finds a read that was never awaited."""
+
+    @functools.wraps(read)
+    def call(self: "AsyncTransaction", /, *arguments: P.args, **options: P.kwargs) -> Coroutine[Any, Any, T]:
+        self._calls.append(coroutine := read(self, *arguments, **options))
+        return coroutine
+
+    return call
 
 
 class AsyncTransaction(TransactionWrites):
@@ -183,21 +135,34 @@ class AsyncTransaction(TransactionWrites):
     def __init__(self, client: AsyncWriter) -> None:
         super().__init__()
         self._client = client
+        self._calls: list[Coroutine[Any, Any, object]] = []
 
+    @_tracked
     async def get(self, key: str) -> bytes | None:
         """Returns the key's value, or `None` if it has none."""
-        return (await self.get_many([check_key(key)]))[0]
+        if not self._state.is_known(key := check_key(key)):
+            entry = await self._client.get(key)
+            self._state.record_entry(key, entry)
+        return self._state.value(key)
 
+    get_value = get
+
+    @_tracked
+    async def get_json(self, key: str) -> Any:
+        """Returns the key's value as `json.loads` does, or `None` if it has none."""
+        value = await self.get(key)
+        return None if value is None else json.loads(value)
+
+    @_tracked
     async def get_many(self, keys: Iterable[str]) -> list[bytes | None]:
         """Returns the values in the order of the keys. Keys that were not read before are of one moment."""
         wanted, state = check_keys(keys), self._state
         unknown = [key for key in wanted if not state.is_known(key)]
         for key, entry in zip(unknown, await self._client.get_many(unknown), strict=True):
-            # Of two concurrent reads the first one counts.
-            if not self._state.was_read(key):
-                state.reads[key] = entry
+            self._state.record_entry(key, entry)
         return [state.value(key) for key in wanted]
 
+    @_tracked
     async def get_range(
         self, keys: Range | str, *, limit: int | None = None, reverse: bool = False
     ) -> dict[str, bytes]:
@@ -212,7 +177,7 @@ class AsyncTransaction(TransactionWrites):
         while limit is None or len(found) < limit:
             size = None if limit is None else state.page_limit(rest, limit - len(found))
             page = (await self._client.commit(reads=[Read(rest, size, reverse)])).pages[0]
-            visible = self._state.record(page, rest)
+            visible = self._state.record_page(page, rest)
             found += reversed(visible) if reverse else visible
             if page.next is None or page.next not in rest:
                 break
@@ -223,16 +188,32 @@ class AsyncTransaction(TransactionWrites):
         """Writes at one moment, if all reads are still current. Otherwise it raises `ConflictError`."""
         state = self._state
         self.rollback()
-        reads = state.read_checks()
-        writes = [*map(Write.delete_range, state.deleted), *state.writes.values()]
-        if len(reads) <= 1 and not (writes or state.conditions or id):
+        if any(inspect.getcoroutinestate(call) != inspect.CORO_CLOSED for call in self._calls):
+            raise InvalidArgumentError("a read of the transaction has not ended, so nothing was written: await it")
+        if len(state.reads) + len(state.pages) <= 1 and not (state.steps or state.deleted or state.conditions or id):
             return Committed()
+        folding = Folding(self._client, state)
+        try:
+            writes = await folding.fold()
+        except (InvalidArgumentError, RefusedError, UnmetConditionError):
+            # A stale read or an earlier condition comes first.
+            await self._send(state, folding.conditions, [], None)
+            raise
+        committed = await self._send(state, folding.conditions, writes, id)
+        if folding.results and not committed.results_omitted:
+            return replace(committed, results={**folding.results, **committed.results})
+        return committed
+
+    async def _send(
+        self, state: Workspace, conditions: list[Check], writes: list[Write], id: UUID | str | None
+    ) -> Committed:
+        reads = state.read_checks()
         # A request names the version of a key once.
-        conditions = [check for check in state.conditions if check not in reads]
-        for row in (check._row for check in conditions):
-            if "version" in row and row.get("key") in state.reads:
+        conditions = [check for check in conditions if check not in reads]
+        for check in conditions:
+            if "version" in check._row and check._row.get("key") in state.reads:
                 await self._client.commit(checks=reads)
-                raise UnmetConditionError(f"{row['key']!r} lacks the required version; the write did not happen")
+                raise unmet(check)
         try:
             return await self._client.commit(checks=reads + conditions, writes=writes, id=id)
         except UnmetConditionError:
@@ -257,7 +238,21 @@ class AsyncTransaction(TransactionWrites):
         return len(reads) > 1 and await self._are_current(reads) is False
 
 
-def _is_read(check: FailedCheck, state: _State) -> bool:
+def check_finished(result: object, transaction: object) -> None:
+    """Refuses a result of a transaction function that is work yet to run."""
+    is_lazy = inspect.isawaitable(result) or inspect.isasyncgen(result)
+    if inspect.isgenerator(result):
+        # A generator expression over values that were already read is a result like a list.
+        variables = inspect.getgeneratorlocals(result).values()
+        is_lazy = result.__name__ != "<genexpr>" or any(variable is transaction for variable in variables)
+    if is_lazy:
+        raise TypeError(
+            f"the transaction function has returned a {type(result).__name__}, so nothing was written: "
+            "it must finish its work before it returns"
+        )
+
+
+def _is_read(check: FailedCheck, state: Workspace) -> bool:
     if check.at is None:
         return check.key in state.reads
     name, _, index = check.at.rstrip("]").partition("[")
@@ -268,7 +263,7 @@ class Reruns:
     """Decides whether a transaction function runs again."""
 
     def __init__(self, retries: Retries, timeout: float) -> None:
-        self._delays, self._deadline = retries.delays(), monotonic() + timeout
+        self._delays, self._deadline = retries.delays(), now() + timeout
 
     async def after_function(self, transaction: AsyncTransaction, error: Exception) -> float | None:
         """Returns the delay before the next run. An exception may stem from reads of two moments."""
@@ -281,4 +276,4 @@ class Reruns:
 
     def _next_delay(self) -> float | None:
         delay = next(self._delays, None)
-        return delay if delay is not None and monotonic() + delay < self._deadline else None
+        return delay if delay is not None and now() + delay < self._deadline else None

@@ -1,19 +1,18 @@
 """Watches: streams of committed changes, which resume by themselves."""
 
-import asyncio
 import json
+from asyncio import CancelledError
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Literal
 
-from ._connections import RESPONSE_BYTES_MAX, Body, network_failures, too_large
-from ._http import Failure, Request, Response, interpret, with_query
+from ._endpoints import Endpoint
+from ._event_stream import Message, Messages
+from ._http import Failure, Request, interpret, with_query
 from ._results import Json, parse_value
 from ._sender import Sender
 from ._stream import AsyncStream
 
-# Three heartbeats.
-_SILENCE_MAX = 15.0
 _RECONNECT_DELAY = 0.05
 # The delay doubles while the present keys are cut off, since each beginning pauses their writers.
 _DOUBLINGS_MAX = 6
@@ -43,55 +42,6 @@ class Event:
     """The position after this event. There is none before `synced`."""
 
 
-@dataclass(slots=True)
-class _Message:
-    """A Server-Sent Event."""
-
-    name: bytes = b""
-    data: bytes = b""
-    id: str | None = None
-
-
-class _Messages:
-    """The events of one response."""
-
-    def __init__(self, body: Body) -> None:
-        self.body = body
-        self._buffer = bytearray()
-
-    async def next(self) -> _Message:
-        message = _Message()
-        while (line := await self._line()) or message == _Message():
-            name, _, value = line.partition(b":")
-            value = value.removeprefix(b" ")
-            if name == b"event":
-                message.name = value
-            elif name == b"id":
-                message.id = value.decode(errors="replace")
-            elif name == b"data":
-                message.data += value + b"\n"
-                if len(message.data) > RESPONSE_BYTES_MAX:
-                    raise too_large()
-        if message.name == b"lost":
-            raise interpret(lambda: Failure.of_problem(json.loads(message.data)))
-        return message
-
-    async def _line(self) -> bytes:
-        searched = 0
-        while (end := self._buffer.find(b"\n", searched)) < 0:
-            searched = len(self._buffer)
-            if searched > RESPONSE_BYTES_MAX:
-                raise too_large()
-            with network_failures(self.body.endpoint, _SILENCE_MAX):
-                chunk = await self.body.read()
-            if chunk is None:
-                raise Failure(f"{self.body.endpoint} has ended the stream", is_open=True, is_transient=True)
-            self._buffer += chunk
-        line = bytes(self._buffer[:end])
-        del self._buffer[: end + 1]
-        return line.removesuffix(b"\r")
-
-
 class AsyncWatch(AsyncStream[Event]):
     """Each committed change once, in the order of the transactions.
 
@@ -103,7 +53,7 @@ class AsyncWatch(AsyncStream[Event]):
     def __init__(self, sender: Sender, selection: tuple[str, str], after: str | None, is_initial: bool) -> None:
         super().__init__(sender)
         self._selection, self._cursor, self._is_initial = selection, after or None, is_initial
-        self._messages: _Messages | None = None
+        self._messages: Messages | None = None
         self._phase: Literal["reset", "present", "changes"] = "changes"
         self._beginnings = 0
 
@@ -114,45 +64,67 @@ class AsyncWatch(AsyncStream[Event]):
 
     async def _begin(self) -> "AsyncWatch":
         self._messages = await self._sender.connect(self._open)
+        if self._is_closed:
+            await self._release()
         return self
 
-    async def _open(self, endpoint: str, timeout: float) -> _Messages:
+    async def _resume(self) -> None:
+        await self._sender.runtime.sleep(_RECONNECT_DELAY * 2 ** min(self._beginnings, _DOUBLINGS_MAX))
+        await self._begin()
+
+    async def _open(self, endpoint: Endpoint, deadline: float) -> Messages:
+        self._check_open()
         is_initial = self._is_initial and self._cursor is None
         target = with_query("/watch", [self._selection, ("after", self._cursor), ("initial", is_initial)])
-        messages = _Messages(Body(self._sender.state.connections, endpoint))
+        response = await self._sender.runtime.network.exchange(
+            endpoint, Request("GET", target, is_stream=True), deadline
+        )
+        if response.stream is None:
+            raise response.failure()
+        messages = Messages(endpoint, response.stream)
         try:
-            with network_failures(endpoint, timeout):
-                head = await messages.body.open(Request("GET", target), timeout)
-                if head.status_code != 200 or not head.headers.get("content-type", "").startswith("text/event-stream"):
-                    raise Response(head.status_code, head.headers, await messages.body.read_all(), 0).failure()
-                ready = await messages.next()
+            ready = await messages.next(deadline)
             if ready.name != b"ready" or (ready.id is None) != is_initial:
                 raise Failure("the stream does not begin as a watch does", is_open=True, is_transient=False)
-        except BaseException:
+        except BaseException as error:
             await messages.body.close()
+            if isinstance(error, TimeoutError):
+                message = f"{endpoint}: the watch has not begun in time, perhaps since a proxy buffers it"
+                raise Failure(message, is_open=True, is_transient=True) from None
             raise
         self._cursor, self._phase = ready.id, "reset" if is_initial else "changes"
         return messages
 
-    async def _produce(self) -> Event:
+    async def _produce(self, deadline: float) -> Event:
         while True:
-            if self._messages is None:
-                await asyncio.sleep(_RECONNECT_DELAY * 2 ** min(self._beginnings, _DOUBLINGS_MAX))
-                await self._begin()
-                continue
-            if self._phase == "reset":
+            self._check_open()
+            if self._step or (messages := self._messages) is None:
+                await self._complete(self._resume, deadline)
+            elif self._phase == "reset":
                 self._phase, self._beginnings = "present", self._beginnings + 1
                 return Event(kind="reset")
-            try:
-                if event := self._interpret(await self._messages.next()):
-                    return event
-            except Failure as failure:
-                if not failure.is_transient:
-                    raise failure.to_error() from failure.__cause__
-                self._sender.leave(self._messages.body.endpoint)
-                await self._release()
+            elif event := await self._read(messages, deadline):
+                self._cursor = event.cursor
+                return event
 
-    def _interpret(self, message: _Message) -> Event | None:
+    async def _read(self, messages: Messages, deadline: float) -> Event | None:
+        try:
+            return self._interpret(await messages.next(deadline))
+        except Failure as failure:
+            self._check_open()
+            if not failure.is_transient:
+                raise failure.to_error() from failure.__cause__
+            self._sender.balancer.note_failure(messages.endpoint)
+            await self._release()
+            return None
+        except (TimeoutError, CancelledError):
+            raise
+        except BaseException:
+            # An interrupt can strike in the middle of an event. The watch then resumes at its cursor.
+            await self._release()
+            raise
+
+    def _interpret(self, message: Message) -> Event | None:
         changes = [] if message.name else interpret(lambda: _parse_changes(json.loads(message.data or b"{}")))
         if self._phase == "present" and message.name == b"synced" and message.id:
             self._phase, self._beginnings = "changes", 0
@@ -165,10 +137,6 @@ class AsyncWatch(AsyncStream[Event]):
             return Event(kind="changes", changes=changes, cursor=message.id)
         self._cursor = message.id or self._cursor
         return None
-
-    def _deliver(self, item: Event) -> Event:
-        self._cursor = item.cursor
-        return item
 
     async def _release(self) -> None:
         messages, self._messages = self._messages, None

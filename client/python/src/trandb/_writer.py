@@ -1,22 +1,38 @@
 """Writes of one key, and transactions of one request."""
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace
 from typing import TypeVar
 from uuid import UUID, uuid4
 
-from ._arguments import HasId, Seconds, Value, check_version, to_uuid
+from ._arguments import (
+    RANGE_KEYS_MAX,
+    UNSET,
+    HasId,
+    Seconds,
+    Unset,
+    Value,
+    check_key,
+    check_version,
+    to_bytes,
+    to_json,
+    to_uuid,
+)
 from ._http import Request, Response, key_path, post_json
 from ._operations import Check, Read, Write, home_key, to_body
+from ._proxies import could_be_misrouted
 from ._range import Range, to_range
 from ._reader import AsyncReader
 from ._results import Committed, Outcome, parse_committed, parse_outcome
 from ._sender import abort_request
-from .errors import ConflictError, InvalidArgumentError, UnavailableError
+from .errors import ConflictError, InvalidArgumentError, RefusedError, UnavailableError
 
 T = TypeVar("T")
 
+_OPERATIONS_MAX = 1024
+_TRANSACTION_BYTES_MAX = 16 * 1024 * 1024
+_TIMEOUT_MS_MAX = 60_000
 _ROUTES = {"put": ("PUT", ""), "delete": ("DELETE", ""), "persist": ("DELETE", "/ttl")}
 
 
@@ -30,7 +46,7 @@ class AsyncWriter(AsyncReader):
         *,
         ttl: Seconds | None = None,
         session: HasId | str | None = None,
-        if_version: str | None = None,
+        if_version: str | Unset = UNSET,
         if_absent: bool = False,
         id: UUID | str | None = None,
     ) -> str:
@@ -40,12 +56,46 @@ class AsyncWriter(AsyncReader):
         `if_absent` does not hold, the call raises `ConflictError`.
 
         Like each write it happens once, however often the client has to send it. With an `id` of your own, a later call
-        or another process can repeat the write for ten minutes, or ask for its `outcome`.
+        or another process can repeat the write for five minutes, or ask for its `outcome`.
         """
         write = Write.put(key, value, ttl=ttl, session=session)
         return await self._write(write, parse_put, id, if_version, if_absent)
 
-    async def delete(self, key: str, *, if_version: str | None = None, id: UUID | str | None = None) -> None:
+    async def put_json(
+        self,
+        key: str,
+        value: object,
+        *,
+        ttl: Seconds | None = None,
+        session: HasId | str | None = None,
+        if_version: str | Unset = UNSET,
+        if_absent: bool = False,
+        id: UUID | str | None = None,
+    ) -> str:
+        """Like `put`, with the value as compact JSON."""
+        write = Write.put(key, to_json(value), ttl=ttl, session=session)
+        return await self._write(write, parse_put, id, if_version, if_absent)
+
+    async def put_many(
+        self,
+        values: Mapping[str, Value],
+        *,
+        ttl: Seconds | None = None,
+        session: HasId | str | None = None,
+        id: UUID | str | None = None,
+    ) -> Mapping[str, str]:
+        """Sets up to 1,024 keys with up to 16 MiB in one transaction. Returns the new version of each key."""
+        rows = {check_key(key): to_bytes(value) for key, value in values.items()}
+        size = sum(len(key.encode()) + len(value) for key, value in rows.items())
+        if len(rows) > _OPERATIONS_MAX or size > _TRANSACTION_BYTES_MAX:
+            raise InvalidArgumentError(
+                f"a transaction has at most {_OPERATIONS_MAX} keys and {_TRANSACTION_BYTES_MAX} bytes, "
+                f"not {len(rows)} and {size}: put them in several calls"
+            )
+        writes = [Write.put(key, value, ttl=ttl, session=session) for key, value in rows.items()]
+        return (await self.commit(writes=writes, id=id)).versions
+
+    async def delete(self, key: str, *, if_version: str | Unset = UNSET, id: UUID | str | None = None) -> None:
         """Deletes the key. It need not have a value, unless `if_version` is given."""
         await self._write(Write.delete(key), lambda response: response.expect(204), id, if_version)
 
@@ -92,12 +142,12 @@ class AsyncWriter(AsyncReader):
         return await self._write(Write.append(key, suffix, ttl=ttl, session=session), _parse_new_value, id)
 
     async def set_ttl(
-        self, key: str, ttl: Seconds, *, if_version: str | None = None, id: UUID | str | None = None
+        self, key: str, ttl: Seconds, *, if_version: str | Unset = UNSET, id: UUID | str | None = None
     ) -> bool:
         """Lets the key expire `ttl` from now. Returns `False` if it has no value."""
         return await self._write(Write.set_ttl(key, ttl), parse_has_value, id, if_version)
 
-    async def persist(self, key: str, *, if_version: str | None = None, id: UUID | str | None = None) -> bool:
+    async def persist(self, key: str, *, if_version: str | Unset = UNSET, id: UUID | str | None = None) -> bool:
         """Removes the key's expiry. Returns `False` if it has no value."""
         return await self._write(Write.persist(key), parse_has_value, id, if_version)
 
@@ -106,29 +156,40 @@ class AsyncWriter(AsyncReader):
         write: Write,
         parse: Callable[[Response], T],
         id: UUID | str | None,
-        if_version: str | None = None,
+        if_version: str | Unset = UNSET,
         if_absent: bool = False,
     ) -> T:
         request = key_request(write, if_version, if_absent)
-        with _lost_refusals(may_conflict=bool(id or if_version or if_absent or write._session)):
+        with _lost_refusals(may_conflict=bool(id or if_version is not UNSET or if_absent or write._session)):
             return await self._sender.write(request, parse, str(write._target), None if id is None else to_uuid(id))
 
     async def delete_range(self, keys: Range | str, *, all: bool = False) -> int:
         """Deletes the keys of a prefix or a range, and returns their number. Only with `all` may that be all keys.
 
-        Each 1,000 keys are one transaction. An error concerns only its transaction, and another call deletes the rest.
+        Up to 10,000 keys go at one moment. Of a larger range each 1,000 keys are one transaction. An error then
+        concerns only its transaction, and another call deletes the rest.
         """
         rest, deleted = to_range(keys), 0
         if rest == Range() and not all:
             raise InvalidArgumentError("an empty prefix selects all keys: pass all=True to delete them")
+        # The server wants a bound, and this is the least key.
+        rest = Range(start="\0") if rest == Range() else rest
+        if (count := await self.count(rest)) <= RANGE_KEYS_MAX:
+            try:
+                return await self._delete_at_once(rest, count)
+            except RefusedError as error:
+                if error.code != "transaction_too_large":
+                    raise
         while (page := await self.key_page(rest)).keys:
-            part = rest if page.next is None and rest != Range() else replace(rest, last=page.keys[-1].key)
-            committed = await self.commit(writes=[Write.delete_range(part)])
-            deleted += len(page.keys) if committed.results_omitted else committed.deleted[0]
+            deleted += await self._delete_at_once(replace(rest, last=page.keys[-1].key), len(page.keys))
             if page.next is None:
                 break
             rest = rest.following(page.next)
         return deleted
+
+    async def _delete_at_once(self, keys: Range, expected_count: int) -> int:
+        committed = await self.commit(writes=[Write.delete_range(keys)])
+        return expected_count if committed.results_omitted else committed.deleted[0]
 
     async def commit(
         self,
@@ -142,12 +203,15 @@ class AsyncWriter(AsyncReader):
 
         A `str` in `reads` is a key. Reads show the state before the writes.
         """
+        if isinstance(reads, str):
+            raise TypeError("reads must be a list of keys or ranges, not one str")
         body = to_body(list(checks), list(reads), list(writes))
         if not any(body.values()):
             return Committed()
         settings = self._sender.settings
         # The server gives up before the attempt does, so that its response arrives.
-        request = post_json("/transactions", body | {"timeout_ms": max(1, round(900 * settings.attempt_timeout))})
+        timeout_ms = min(max(1, round(900 * settings.attempt_timeout)), _TIMEOUT_MS_MAX)
+        request = post_json("/transactions", body | {"timeout_ms": timeout_ms})
         if id is None and not (body["writes"] and settings.write_ids):
             used = None
         else:
@@ -170,15 +234,20 @@ class AsyncWriter(AsyncReader):
         def parse(response: Response) -> Outcome | None:
             return None if response.has_code("transaction_not_found") else parse_outcome(response.json())
 
-        return await self._sender.send(Request("GET", f"/transactions/{to_uuid(id)}"), parse)
+        outcome = await self._sender.send(Request("GET", f"/transactions/{to_uuid(id)}"), parse)
+        self._sender.check_outcome(to_uuid(id), outcome)
+        return outcome
 
     async def abort(self, id: UUID | str) -> Outcome:
         """Makes sure that the write with this id never happens, unless it has. Returns its final outcome.
 
-        The server keeps an outcome for ten minutes. A later abort returns `not_committed` for any id.
+        The server keeps an outcome for ten minutes. The client that has sent the write raises `UnknownOutcomeError`
+        after that. Another client does not know its age, and returns `not_committed`.
         """
         used = to_uuid(id)
-        return await self._sender.send(abort_request(used), lambda response: parse_outcome(response.json()), used)
+        outcome = await self._sender.send(abort_request(used), lambda response: parse_outcome(response.json()), used)
+        self._sender.check_outcome(used, outcome)
+        return outcome
 
 
 @contextmanager
@@ -193,11 +262,15 @@ def _lost_refusals(may_conflict: bool) -> Iterator[None]:
         raise UnavailableError(message, id=error.id) from error
 
 
-def key_request(write: Write, if_version: str | None = None, if_absent: bool = False) -> Request:
-    if if_absent and if_version is not None:
+def key_request(write: Write, if_version: str | Unset = UNSET, if_absent: bool = False) -> Request:
+    if if_version is None:
+        raise InvalidArgumentError(
+            "if_version=None is ambiguous: put with if_absent=True if the key must have no value, or leave it out"
+        )
+    if if_absent and if_version is not UNSET:
         raise InvalidArgumentError("if_version and if_absent exclude each other")
     headers = {
-        "If-Match": None if if_version is None else f'"{check_version(if_version)}"',
+        "If-Match": None if isinstance(if_version, Unset) else f'"{check_version(if_version)}"',
         "If-None-Match": "*" if if_absent else None,
         "TTL": None if write._ttl is None else str(write._ttl),
         "Trandb-Session": write._session,
@@ -205,7 +278,8 @@ def key_request(write: Write, if_version: str | None = None, if_absent: bool = F
     method, action = _ROUTES.get(write._op, ("POST", f"/{write._op}"))
     body = str(write._operand).encode() if isinstance(write._operand, int) else write._operand or b""
     given = {name: value for name, value in headers.items() if value}
-    return Request(method, key_path(str(write._target)) + action, body, given)
+    key = str(write._target)
+    return Request(method, key_path(key) + action, body, given, needs_exact_path=could_be_misrouted(key))
 
 
 def parse_put(response: Response) -> str:

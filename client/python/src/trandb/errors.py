@@ -37,7 +37,7 @@ class Error(Exception):
 
 
 class UnknownOutcomeError(Error):
-    """The write may have happened, or may happen yet. `Client.abort(error.id)` settles that within ten minutes."""
+    """The write may have happened, or may happen yet. `Client.abort(error.id)` settles that within nine minutes."""
 
     outcome = "unknown"
 

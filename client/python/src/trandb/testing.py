@@ -3,23 +3,26 @@
 import json
 import os
 import shutil
-import ssl
 import subprocess
 import tempfile
 import time
+import urllib.request
 from collections import deque
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-import httpx
-
 from ._blocking import Client
 from ._client import AsyncClient
+from ._endpoints import Endpoint
+from ._http import Request, Response
+from ._runtime import Network, Runtime
 from ._settings import FilePath
 
 __all__ = ["TestServer"]
 
+_DEFAULTS: dict[str, Any] = {"use_environment": False}
 _START_SECONDS = 60
 
 
@@ -58,18 +61,21 @@ class TestServer:
 
     def client(self, **options: Any) -> Client:
         """Returns a new client, which is closed with the server. `options` are those of `Client`."""
-        client = Client(self.url, **self._options(options))
+        client = Client(self.url, **_DEFAULTS | options)
+        self._add_injector(client._inner, options)
         self._stack.callback(client.close)
         return client
 
     def async_client(self, **options: Any) -> AsyncClient:
         """Returns a new client for `async with`."""
-        return AsyncClient(self.url, **self._options(options))
+        client = AsyncClient(self.url, **_DEFAULTS | options)
+        self._add_injector(client, options)
+        return client
 
     def inject(self, *faults: str) -> None:
         """Queues faults, such as `cut` or `outcome=unknown,committed=no`.
 
-        Each hits the next request that can have it, of the clients that this object has made without options of TLS.
+        Each hits the next request that can have it, of the clients that this object has made without `transport`.
         """
         self._faults.extend(faults)
 
@@ -77,7 +83,7 @@ class TestServer:
         """Removes all keys and queued faults. With `reload` it writes the loaded keys again."""
         self._faults.clear()
         url = f"{self.url}/testing/reset{'?reload=true' if reload else ''}"
-        httpx.post(url, trust_env=False, timeout=_START_SECONDS).raise_for_status()
+        urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, b"", _START_SECONDS).close()
 
     def log(self) -> str:
         """Returns the server's log so far, with one JSON object a line."""
@@ -93,9 +99,16 @@ class TestServer:
     def __exit__(self, *exception: object) -> None:
         self.close()
 
-    def _options(self, options: dict[str, Any]) -> dict[str, Any]:
-        transport = _Injector(self._faults) if self.url.startswith("http:") else None
-        return {"use_environment": False, "transport": transport} | options
+    def _add_injector(self, client: AsyncClient, options: dict[str, Any]) -> None:
+        new_runtime = client._sender.new_runtime
+
+        def with_injector() -> Runtime:
+            runtime = new_runtime()
+            runtime.network = _Injector(runtime.network, self._faults)
+            return runtime
+
+        if "transport" not in options:
+            client._sender.new_runtime = with_injector
 
     def _wait_until_ready(self) -> str:
         deadline = time.monotonic() + _START_SECONDS
@@ -120,29 +133,30 @@ def _find(program: FilePath | None) -> str:
     )
 
 
-class _Injector(httpx.AsyncBaseTransport):
-    """Adds queued faults to requests. It keeps no idle connection, so nothing has to close it."""
+class _Injector:
+    """A network that adds queued faults to requests. It keeps no idle connection, so nothing has to close it."""
 
-    def __init__(self, faults: deque[str]) -> None:
-        self._faults = faults
-        limits = httpx.Limits(max_connections=None, max_keepalive_connections=0)
-        # It serves only `http:`, so no authorities are loaded.
-        self._transport = httpx.AsyncHTTPTransport(verify=ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), limits=limits)
+    def __init__(self, network: Network, faults: deque[str]) -> None:
+        self._network, self._faults = network, faults
+        network.close()
 
-    async def handle_async_request(self, request: httpx.Request) -> httpx.Response:
+    async def exchange(self, endpoint: Endpoint, request: Request, deadline: float) -> Response:
+        async def send_with(fault: str) -> Response:
+            faulty = replace(request, headers={**request.headers, "Trandb-Test": fault})
+            return await self._network.exchange(endpoint, faulty, deadline)
+
         # An acknowledgement comes at any time, so it must not take a fault away from the test's own request.
-        if request.url.path == "/transactions" and b'"acknowledged":[' in request.content:
-            request.headers["Trandb-Test"] = "none"
-        elif self._faults:
-            request.headers["Trandb-Test"] = fault = self._faults.popleft()
-            response = await self._transport.handle_async_request(request)
-            if response.status_code != 400:
+        if request.is_auxiliary:
+            return await send_with("none")
+        with suppress(IndexError):
+            response = await send_with(fault := self._faults.popleft())
+            if response.status != 400 or not _is_impossible(response.body):
                 return response
-            if not _is_impossible(problem := await response.aread()):
-                return httpx.Response(400, headers=response.headers, content=problem)
             self._faults.appendleft(fault)
-            del request.headers["Trandb-Test"]
-        return await self._transport.handle_async_request(request)
+        return await self._network.exchange(endpoint, request, deadline)
+
+    def close(self) -> None:
+        pass
 
 
 def _is_impossible(problem: bytes) -> bool:

@@ -1,0 +1,61 @@
+"""The record of a call's attempts: when it may send another copy, and what its failure means for a write."""
+
+import math
+from dataclasses import dataclass
+from uuid import UUID
+
+from ._clock import now
+from ._http import Effect, Failure
+from .errors import Error, UnknownOutcomeError
+
+# The server keeps an outcome for ten minutes. After that a copy would run again, and an abort would deny a commit.
+# These ages count from the first copy of a write.
+RETRY_AGE_MAX = 280.0
+COPY_AGE_MAX = 300.0
+_OUTCOME_AGE_MAX = 540.0
+
+
+@dataclass(slots=True)
+class Attempts:
+    age_max: float = math.inf
+    """The age after which no copy is sent."""
+    first_sent_at: float = math.inf
+    """The beginning of the first attempt that may have reached a server."""
+    open: Failure | None = None
+    """The latest failure whose copy may have taken effect, or may yet."""
+    count: int = 0
+    receipt: str | None = None
+    """The receipt of the latest response."""
+
+    def note_failure(self, failure: Failure, sent_at: float) -> None:
+        if failure.is_open or failure.problem:
+            self.first_sent_at = min(self.first_sent_at, sent_at)
+        if failure.is_open:
+            self.open = failure
+
+    def limit(self, deadline: float) -> float:
+        """Returns the time after which no attempt runs."""
+        return min(deadline, self.first_sent_at + self.age_max)
+
+    def check_outcome_kept(self, id: UUID) -> None:
+        """Raises `UnknownOutcomeError` if the server may have dropped the outcome."""
+        if now() > self.first_sent_at + _OUTCOME_AGE_MAX:
+            raise self.unknown(id, "the server may have dropped it by now, so read the key before a retry")
+
+    def unknown(self, id: UUID | None, advice: str) -> Error:
+        assert self.open
+        message = f"{self.open}{self}; the outcome of the write is unknown: {advice}"
+        error = UnknownOutcomeError(message, problem=self.open.problem, id=id)
+        error.__cause__ = self.open.__cause__
+        return error
+
+    def failed(self, last: Failure, effect: Effect, id: UUID | None) -> Error:
+        """Returns the error of a call that has changed nothing."""
+        if effect is Effect.READ:
+            advice = "; the call may be retried" if last.is_transient else ""
+        else:
+            advice = "; the write did not happen" + (" and may be retried" if last.is_transient else "")
+        return last.to_error(f"{self}{advice}", id)
+
+    def __str__(self) -> str:
+        return f" (after {self.count} attempts)" if self.count > 1 else ""

@@ -1,0 +1,171 @@
+"""HTTP/1.1 over a pool of sockets, for both clients.
+
+httptools parses the responses. A whole HTTP client, even `http.client` or aiohttp, costs several times as much.
+"""
+
+import ssl
+from collections import deque
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+
+from httptools import HttpParserError, HttpParserUpgrade, HttpResponseParser
+
+from .._clock import now
+from .._endpoints import Endpoint
+from .._http import RESPONSE_BYTES_MAX, Request, Response, is_event_stream, timed_out, too_large
+from .._settings import Settings
+from .failures import broken
+from .sockets import Socket
+
+_IDLE_SECONDS_MAX = 15
+_HEAD_BYTES_MAX = 128 * 1024
+_ERRORS = (OSError, HttpParserError, HttpParserUpgrade)
+
+
+class _Message:
+    """One response, which the parser's callbacks fill."""
+
+    def __init__(self, is_head: bool) -> None:
+        self.status = 0
+        """It is 0 until the head is complete."""
+        self.headers: dict[str, str] = {}
+        self.chunks: list[bytes] = []
+        self.is_complete = self.keeps_alive = False
+        self._is_head = is_head
+        self._parser = HttpResponseParser(self)
+
+    def feed(self, data: bytes) -> None:
+        """Takes the next bytes of the connection, or none at its end."""
+        if data:
+            self._parser.feed_data(data)
+        elif self.status and not self.headers.keys() & {"content-length", "transfer-encoding"}:
+            self.is_complete = True
+        else:
+            raise ConnectionError("it was closed before the end of the response")
+        if self.is_complete:
+            # The parser refers to this object, and that cycle would be left to the garbage collector.
+            del self._parser
+
+    def take_body(self) -> bytes:
+        chunks, self.chunks = self.chunks, []
+        return b"".join(chunks)
+
+    def on_message_begin(self) -> None:
+        if self.status:
+            raise ValueError("a second response")
+        self.headers = {}
+
+    def on_header(self, name: bytes, value: bytes) -> None:
+        self.headers[name.decode("latin-1").lower()] = value.decode("latin-1").rstrip()
+
+    def on_headers_complete(self) -> None:
+        if (status := self._parser.get_status_code()) >= 200:
+            self.status, self.keeps_alive, self.is_complete = status, self._parser.should_keep_alive(), self._is_head
+
+    def on_body(self, body: bytes) -> None:
+        self.chunks.append(body)
+
+    def on_message_complete(self) -> None:
+        self.is_complete = self.status != 0
+
+
+class _Body:
+    def __init__(self, endpoint: Endpoint, socket: Socket, message: _Message) -> None:
+        self._endpoint, self._socket, self._message = endpoint, socket, message
+
+    async def read(self, deadline: float) -> bytes:
+        try:
+            while not (self._message.chunks or self._message.is_complete):
+                self._message.feed(await self._socket.receive(deadline))
+        except TimeoutError:
+            raise
+        except _ERRORS as error:
+            raise broken(self._endpoint, error) from error
+        return self._message.take_body()
+
+    async def close(self) -> None:
+        self._socket.close()
+
+
+class Pool:
+    """A `Network` that keeps its connections alive. Threads share it by the atomic operations of `deque`."""
+
+    def __init__(
+        self, connect: Callable[[Endpoint, ssl.SSLContext | None, float], Awaitable[Socket]], settings: Settings
+    ) -> None:
+        self._connect, self._settings = connect, settings
+        self._idle: dict[Endpoint, deque[tuple[Socket, float]]] = {endpoint: deque() for endpoint in settings.endpoints}
+        self._headers = "".join(f"{name}: {value}\r\n" for name, value in settings.headers.items())
+        self._is_closed = False
+
+    async def exchange(self, endpoint: Endpoint, request: Request, deadline: float) -> Response:
+        sent_at = now()
+        socket = self._take_idle(endpoint, sent_at) or await self._open(endpoint, deadline)
+        try:
+            await socket.send(self._encode(endpoint, request), deadline)
+            message = await _receive(socket, request, deadline)
+        except BaseException as error:
+            socket.close()
+            if isinstance(error, TimeoutError):
+                raise timed_out(endpoint, deadline - sent_at) from None
+            if isinstance(error, _ERRORS):
+                raise broken(endpoint, error) from error
+            raise
+        if is_event_stream(request, message.status, message.headers):
+            return Response(message.status, message.headers, b"", sent_at, _Body(endpoint, socket, message))
+        if message.keeps_alive and not self._is_closed and len(self._idle[endpoint]) < self._settings.max_connections:
+            self._idle[endpoint].append((socket, sent_at))
+        else:
+            socket.close()
+        return Response(message.status, message.headers, message.take_body(), sent_at)
+
+    def close(self) -> None:
+        self._is_closed = True
+        for idle in self._idle.values():
+            with suppress(IndexError):
+                while True:
+                    idle.pop()[0].close()
+
+    def _take_idle(self, endpoint: Endpoint, time: float) -> Socket | None:
+        while True:
+            try:
+                socket, used_at = self._idle[endpoint].pop()
+            except IndexError:
+                return None
+            # A write into a connection that the server has closed would have an unknown outcome.
+            if time - used_at < _IDLE_SECONDS_MAX and socket.is_quiet():
+                return socket
+            socket.close()
+
+    async def _open(self, endpoint: Endpoint, deadline: float) -> Socket:
+        tls = self._settings.tls if endpoint.is_tls else None
+        try:
+            socket = await self._connect(endpoint, tls, min(self._settings.connect_timeout, deadline - now()))
+            if now() >= deadline:
+                socket.close()
+                raise TimeoutError
+        except OSError as error:
+            raise broken(endpoint, error, is_unsent=True) from error
+        return socket
+
+    def _encode(self, endpoint: Endpoint, request: Request) -> bytes:
+        head = f"{request.method} {endpoint.path}{request.target} HTTP/1.1\r\nHost: {endpoint.authority}\r\n"
+        for name, value in request.headers.items():
+            head += f"{name}: {value}\r\n"
+        if request.method in ("PUT", "POST"):
+            head += f"Content-Length: {len(request.body)}\r\n"
+        return f"{head}{self._headers}\r\n".encode() + request.body
+
+
+async def _receive(socket: Socket, request: Request, deadline: float) -> _Message:
+    """Returns a whole response, or the head of a stream."""
+    message, size = _Message(request.method == "HEAD"), 0
+    while True:
+        message.feed(data := await socket.receive(deadline))
+        if message.is_complete or is_event_stream(request, message.status, message.headers):
+            return message
+        size += len(data)
+        if size > (RESPONSE_BYTES_MAX if message.status else _HEAD_BYTES_MAX):
+            raise too_large()
+        if now() >= deadline:
+            raise TimeoutError

@@ -1,0 +1,92 @@
+"""The runtime of the blocking client. Its coroutines block, and never suspend."""
+
+import sys
+import threading
+import time
+from collections.abc import Callable, Coroutine
+from typing import Any, TypeVar
+
+from .._clock import now
+from .._runtime import Flag, Network, Timer, Work
+
+T = TypeVar("T")
+
+
+def run(call: Coroutine[Any, Any, T]) -> T:
+    """Runs a coroutine of the core on the caller's thread."""
+    try:
+        call.send(None)
+    except StopIteration as end:
+        result: T = end.value
+        return result
+    raise AssertionError("the core has awaited something other than its runtime")
+
+
+class _Flag:
+    def __init__(self) -> None:
+        self._event = threading.Event()
+
+    def set(self) -> None:
+        self._event.set()
+
+    def is_set(self) -> bool:
+        return self._event.is_set()
+
+    async def wait(self, timeout: float) -> bool:
+        return self._event.wait(timeout if timeout < threading.TIMEOUT_MAX else None)
+
+
+class ThreadRuntime:
+    def __init__(self, network: Network) -> None:
+        self.network = network
+        self._cleanups: set[Flag] = set()
+
+    def is_current(self) -> bool:
+        return True
+
+    def flag(self) -> Flag:
+        return _Flag()
+
+    async def sleep(self, seconds: float) -> None:
+        time.sleep(seconds)  # noqa: ASYNC251
+
+    def spawn(self, work: Work, *, is_cleanup: bool = False) -> bool:
+        done = _Flag()
+
+        def main() -> None:
+            try:
+                run(work())
+            finally:
+                self._cleanups.discard(done)
+                done.set()
+
+        if is_cleanup:
+            self._cleanups.add(done)
+        has_started = _start(threading.Thread(target=main))
+        if not has_started:
+            self._cleanups.discard(done)
+        return has_started
+
+    def call_later(self, delay: float, callback: Callable[[], None]) -> Timer | None:
+        timer = threading.Timer(delay, callback)
+        return timer if _start(timer) else None
+
+    async def wait_for_cleanups(self, deadline: float) -> None:
+        if not sys.is_finalizing():
+            for done in self._cleanups.copy():
+                await done.wait(deadline - now())
+
+    async def close(self) -> None:
+        self.network.close()
+
+
+def _start(thread: threading.Thread) -> bool:
+    # No other thread runs while the interpreter is finalized. Before Python 3.12, `start` would wait for ever.
+    if sys.is_finalizing():
+        return False
+    thread.name, thread.daemon = "trandb", True
+    try:
+        thread.start()
+    except RuntimeError:
+        return False
+    return True

@@ -1,0 +1,120 @@
+"""The blocking client where programs live: in forks, at the exit, under gevent, and with signals."""
+
+import pickle
+import signal
+import ssl
+import subprocess
+import sys
+
+import pytest
+from support import PATIENT, TIMEOUT
+
+import trandb
+
+
+def program(server, source, first=""):
+    url = server.url.replace("127.0.0.1", "localhost")
+    head = f"{first}\nimport os, sys, trandb\ndb = trandb.Client({url!r}, timeout={TIMEOUT})\n"
+    pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "text": True}
+    return subprocess.Popen([sys.executable, "-W", "ignore::DeprecationWarning", "-c", head + source], **pipes)
+
+
+def output(process):
+    try:
+        printed, errors = process.communicate(timeout=TIMEOUT)
+    finally:
+        process.kill()
+    assert not errors
+    return printed.strip()
+
+
+def test_a_read_needs_no_thread_and_no_httpx(server):
+    source = "import threading; db.get('k'); print(threading.active_count(), 'httpx' in sys.modules)"
+    assert output(program(server, source)) == "1 False"
+
+
+def test_a_child_leaves_its_parent_what_that_holds(server):
+    source = """
+with db.lock("lock", ttl=1000) as lock, db.session(1000) as session, db.snapshot() as snapshot, db.watch() as watch:
+    if not os.fork():
+        sys.exit(lock.is_held or session.is_held or lock.release())
+    print(os.wait()[1], lock.renew(), session.renew(), snapshot.count(), db.add("n"), watch.next().changes[0].key)
+"""
+    assert output(program(server, source)) == "0 True True 1 1 n"
+
+
+def test_the_client_works_until_the_interpreter_ends(server, db):
+    source = """
+import threading
+
+class Owner:
+    def __del__(self, db=db):
+        db.append("log", " finalizer")
+        db.close()
+
+def outlive():
+    threading.main_thread().join()
+    db.append("log", "thread")
+
+owner = Owner()
+threading.Thread(target=outlive).start()
+"""
+    output(program(server, source, "import atexit; atexit.register(lambda: db.append('log', ' atexit'))"))
+    assert db.get("log").text == "thread atexit finalizer"
+
+
+def test_greenlets_share_a_client_and_see_no_event_loop(server):
+    source = """
+import asyncio
+
+def work():
+    with db.lock("lock", ttl=1000):
+        db.put_json("n", (db.get_json("n") or 0) + 1)
+
+with db.watch("quiet/") as watch:
+    reader = gevent.spawn(list, watch)
+    gevent.joinall([gevent.spawn(work) for _ in range(5)], raise_error=True)
+print(db.get_json("n"), reader.get(), asyncio._get_running_loop())
+"""
+    assert output(program(server, source, "import gevent.monkey; gevent.monkey.patch_all()")) == "5 [] None"
+
+
+def test_a_pickled_client_has_its_settings(server):
+    with trandb.Client(server.url, **PATIENT, write_ids=False) as db:
+        db.add("n")
+        with pickle.loads(pickle.dumps(db)) as copy:
+            assert copy.add("n") == 2 and copy.commit(writes=[trandb.Write.add("n")]).id is None
+    with pytest.raises(TypeError, match="a client in each process"):
+        pickle.dumps(trandb.Client("https://db.invalid", ssl_context=ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)))
+
+
+def test_a_forked_process_has_its_own_connections(server, db):
+    source = """
+watch = db.watch()
+db.add("n")
+child = os.fork()
+for _ in range(20):
+    db.add("n")
+if child:
+    assert os.waitpid(child, 0)[1] == 0
+    print([int(watch.next().changes[0].value) for _ in range(41)] == list(range(1, 42)))
+"""
+    assert program(server, source).communicate(timeout=TIMEOUT) == ("True\n", "")
+
+
+def test_an_interrupt_releases_the_lock(server, db):
+    source = """
+import signal
+signal.signal(signal.SIGINT, signal.default_int_handler)
+try:
+    with db.lock("lock", ttl=1000), db.watch("quiet/") as watch:
+        print(flush=True)
+        watch.next()
+except KeyboardInterrupt:
+    print(db.get("lock"))
+"""
+    process = program(server, source)
+    process.stdout.readline()
+    assert db.get("lock")
+    process.send_signal(signal.SIGINT)
+    assert process.communicate(timeout=TIMEOUT) == ("None\n", "")
