@@ -139,10 +139,8 @@ export function checkCount(name, count, least, most = Infinity) {
   return object;
 }
 function checkType(name, value) {
-  const [expected, actual] = [
-    OPTION_TYPES.get(name),
-    typeof value
-  ];
+  const expected = OPTION_TYPES.get(name);
+  const actual = typeof value;
   if (expected && expected !== actual) throw new InvalidArgumentError(`${name} must be a ${expected}, not ${actual}.`);
   if (name === "signal" && typeof value.throwIfAborted !== "function") {
     throw new InvalidArgumentError(`signal must be an AbortSignal, not ${kindOf(value)}.`);

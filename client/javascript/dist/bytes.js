@@ -15,7 +15,7 @@ export function encodeUtf8(text) {
   return NodeBuffer ? NodeBuffer.from(text) : encodeUtf8(text);
 }
 export function decodeUtf8(bytes) {
-  return decoder.decode(bytes);
+  return NodeBuffer?.isBuffer(bytes) ? bytes.toString() : decoder.decode(bytes);
 }
 export function encodeBase64(bytes) {
   if (NodeBuffer) return (NodeBuffer.isBuffer(bytes) ? bytes : NodeBuffer.from(bytes)).toString("base64");

@@ -125,17 +125,24 @@ const RESOLVE_TIMEOUT_MS_MIN = 5000;
       this.#acknowledgements.add(id, operations.home, receipt);
     }
     if (!result.failure) return result.value;
-    const { failure, message } = result;
+    if (isFinal) throw result.failure.toError(result.message);
+    return await this.#settle(id, callWith([]), result, {
+      id: ownId,
+      signal
+    });
+  }
+  /** Handles a write that has failed without a final response. Returns its result if it has happened after all. */ async #settle(id, call, { failure, message, isOpen }, { id: ownId, signal }) {
+    const status = failure.details.problem?.status ?? 0;
     const isRefusedAlways = status >= 400 && status < 500 && status !== 408;
-    if (!isFinal && (result.isOpen || this.#sender.transport.mayResend && !isRefusedAlways)) {
-      const committed = await this.#resolve(id, callWith([]), failure, message);
+    if (isOpen || this.#sender.transport.mayResend && !isRefusedAlways) {
+      const committed = await this.#resolve(id, call, failure, message);
       if (committed) return committed;
       if (!signal?.aborted && failure.details.isTransient) {
         const advice = ownId === undefined ? "try again" : "try again under a new id";
         throw new UnavailableError(`${message}. The write was aborted, and has not happened: ${advice}.`, failure.details);
       }
     }
-    if (!isFinal) signal?.throwIfAborted();
+    signal?.throwIfAborted();
     throw failure.toError(message);
   }
   /** Aborts a write that has failed with `failure`. Returns its result if the abort has come too late. */ async #resolve(id, call, failure, message) {

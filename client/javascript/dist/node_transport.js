@@ -2,34 +2,33 @@
 // HTTP/1.1 by `node:http`. Node's `fetch` takes several times the CPU time, takes no certificates, and blocks ports.
 import { concatenate, NO_BYTES } from "./bytes.js";
 import { InvalidArgumentError } from "./errors.js";
+import { NodePool } from "./node_pool.js";
 import { Failure } from "./response.js";
 import { RESPONSE_BYTES_MAX } from "./transport.js";
-/** Shorter than the time after which the server closes an idle connection. */ const IDLE_TIMEOUT_MS = 30_000;
 export function nodeTransport(endpoints, pem) {
   // No import: a bundler for browsers would look for the modules.
   if (!globalThis.process?.getBuiltinModule) {
     throw new InvalidArgumentError("Certificates in the option tls need Node 20.16 or later, or Deno.");
   }
-  const pools = new Map(endpoints.map((endpoint)=>[
+  const routes = new Map(endpoints.map((endpoint)=>[
       endpoint,
-      createPool(new URL(endpoint), pem)
+      createRoute(new URL(endpoint), pem)
     ]));
   return {
     mayResend: false,
-    send: (endpoint, request)=>pools.get(endpoint).send(request),
-    close: ()=>pools.forEach(({ agent })=>agent.destroy())
+    send: (endpoint, request)=>routes.get(endpoint).send(request),
+    close: ()=>routes.forEach(({ pool })=>pool.close())
   };
 }
-function createPool(url, pem) {
-  const { protocol, host: authority, port } = url;
-  const http = protocol === "https:" ? process.getBuiltinModule("node:https") : process.getBuiltinModule("node:http");
+function createRoute(url, pem) {
+  const hasTls = url.protocol === "https:";
+  const http = hasTls ? process.getBuiltinModule("node:https") : process.getBuiltinModule("node:http");
   const { Buffer } = process.getBuiltinModule("node:buffer");
-  const agent = new http.Agent({
-    keepAlive: true,
-    timeout: IDLE_TIMEOUT_MS,
-    ...pem && secureOptions(pem)
-  });
+  const authority = url.host;
   const host = url.hostname.replace(/^\[|\]$/g, "");
+  const port = Number(url.port || (hasTls ? 443 : 80));
+  const pool = new NodePool(url.protocol, hasTls ? tlsConnector(host, port, pem) : plainConnector(host, port));
+  const agent = pool;
   const base = url.pathname.replace(/\/$/, "");
   const send = ({ method, path, body, headers: given, isStreamed })=>{
     // Node writes a flat list as it is, which costs less than an object.
@@ -57,13 +56,13 @@ function createPool(url, pem) {
     };
   };
   return {
-    agent,
+    pool,
     send
   };
 }
 function receive(message, isStreamed, resolve, reject) {
   const status = message.statusCode;
-  const header = (name)=>message.headers[name];
+  const header = (name)=>findHeader(message.rawHeaders, name);
   message.on("error", reject);
   if (status < 300 && (header("content-encoding") ?? "identity") !== "identity") {
     return reject(Failure.invalid("was compressed by a proxy, although the client has not asked for that"));
@@ -94,11 +93,30 @@ function receive(message, isStreamed, resolve, reject) {
       body: chunks.length === 1 ? chunks[0] : concatenate(chunks)
     }));
 }
-function secureOptions(pem) {
+/** Searches names and values in turn. `message.headers` would build an object of all. */ function findHeader(raw, name) {
+  for(let index = 0; index < raw.length; index += 2){
+    if (raw[index].length === name.length && raw[index].toLowerCase() === name) return raw[index + 1];
+  }
+}
+function plainConnector(host, port) {
+  return ()=>process.getBuiltinModule("node:net").connect({
+      host,
+      port
+    });
+}
+function tlsConnector(host, port, pem) {
+  const servername = process.getBuiltinModule("node:net").isIP(host) ? undefined : host;
+  const options = {
+    host,
+    port,
+    servername,
+    secureContext: pem && secureContext(pem)
+  };
+  return ()=>process.getBuiltinModule("node:tls").connect(options);
+}
+function secureContext(pem) {
   try {
-    return {
-      secureContext: process.getBuiltinModule("node:tls").createSecureContext(pem)
-    };
+    return process.getBuiltinModule("node:tls").createSecureContext(pem);
   } catch (cause) {
     throw new InvalidArgumentError(`The option tls is invalid: ${cause.message}`, {
       cause

@@ -109,10 +109,13 @@ export class Acknowledgements {
 
 /** Returns a batch as members of a transaction's JSON. */
 export function toMembers(batch: readonly Acknowledgement[]): string {
-  const receipts = batch.map(({ receipt }) => receipt).filter((receipt) => receipt !== undefined);
-  if (receipts.length > 0 && receipts.length === batch.length) return `"receipts":${JSON.stringify(receipts)}`;
-  const byKey = `"acknowledged":${JSON.stringify(batch.filter(({ receipt }) => receipt === undefined), ["id", "key"])}`;
-  return receipts.length > 0 ? `${byKey},"receipts":${JSON.stringify(receipts)}` : byKey;
+  let byKey = "";
+  let receipts = "";
+  for (const { id, key, receipt } of batch) {
+    if (receipt === undefined) byKey += (byKey && ",") + JSON.stringify({ id, key });
+    else receipts += (receipts && ",") + JSON.stringify(receipt);
+  }
+  return `"acknowledged":[${byKey}]${receipts && `,"receipts":[${receipts}]`}`;
 }
 
 /**

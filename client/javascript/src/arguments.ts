@@ -154,7 +154,8 @@ export function checkFields<T>(object: T, names: readonly string[]): T {
 }
 
 function checkType(name: string, value: unknown): void {
-  const [expected, actual] = [OPTION_TYPES.get(name), typeof value];
+  const expected = OPTION_TYPES.get(name);
+  const actual = typeof value;
   if (expected && expected !== actual) throw new InvalidArgumentError(`${name} must be a ${expected}, not ${actual}.`);
   if (name === "signal" && typeof (value as AbortSignal).throwIfAborted !== "function") {
     throw new InvalidArgumentError(`signal must be an AbortSignal, not ${kindOf(value)}.`);

@@ -21,7 +21,7 @@ export function encodeUtf8Pooled(text: string): Uint8Array {
 }
 
 export function decodeUtf8(bytes: Uint8Array): string {
-  return decoder.decode(bytes);
+  return NodeBuffer?.isBuffer(bytes) ? bytes.toString() : decoder.decode(bytes);
 }
 
 export function encodeBase64(bytes: Uint8Array): string {

@@ -16,7 +16,7 @@ import {
 } from "./operations.ts";
 import { isRemembered, mayRepeat, UnsettledWrites } from "./outcome_ages.ts";
 import { Failure, readJson, RECEIPT_HEADER } from "./response.ts";
-import type { Call, Sender } from "./sender.ts";
+import type { Call, Result, Sender } from "./sender.ts";
 import { type Moment, moment } from "./time.ts";
 import type { HttpResponse } from "./transport.ts";
 
@@ -132,11 +132,21 @@ export class Committer {
       this.#acknowledgements.add(id, operations.home, receipt);
     }
     if (!result.failure) return result.value;
+    if (isFinal) throw result.failure.toError(result.message);
+    return await this.#settle(id, callWith([]), result, { id: ownId, signal });
+  }
 
-    const { failure, message } = result;
+  /** Handles a write that has failed without a final response. Returns its result if it has happened after all. */
+  async #settle(
+    id: string,
+    call: Call<Committed>,
+    { failure, message, isOpen }: Result<Committed> & { failure: Failure },
+    { id: ownId, signal }: WriteOptions,
+  ): Promise<Committed> {
+    const status = failure.details.problem?.status ?? 0;
     const isRefusedAlways = status >= 400 && status < 500 && status !== 408;
-    if (!isFinal && (result.isOpen || (this.#sender.transport.mayResend && !isRefusedAlways))) {
-      const committed = await this.#resolve(id, callWith([]), failure, message);
+    if (isOpen || (this.#sender.transport.mayResend && !isRefusedAlways)) {
+      const committed = await this.#resolve(id, call, failure, message);
       if (committed) return committed;
       if (!signal?.aborted && failure.details.isTransient) {
         const advice = ownId === undefined ? "try again" : "try again under a new id";
@@ -146,7 +156,7 @@ export class Committer {
         );
       }
     }
-    if (!isFinal) signal?.throwIfAborted();
+    signal?.throwIfAborted();
     throw failure.toError(message);
   }
 

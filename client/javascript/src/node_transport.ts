@@ -1,8 +1,10 @@
 // HTTP/1.1 by `node:http`. Node's `fetch` takes several times the CPU time, takes no certificates, and blocks ports.
 
 import type { Agent, IncomingMessage } from "node:http";
+import type { Socket } from "node:net";
 import { concatenate, NO_BYTES } from "./bytes.ts";
 import { InvalidArgumentError } from "./errors.ts";
+import { NodePool } from "./node_pool.ts";
 import { Failure } from "./response.ts";
 import {
   type HttpRequest,
@@ -13,12 +15,9 @@ import {
   type Transport,
 } from "./transport.ts";
 
-/** Shorter than the time after which the server closes an idle connection. */
-const IDLE_TIMEOUT_MS = 30_000;
-
-/** The connections to one endpoint. */
-interface Pool {
-  readonly agent: Agent;
+/** The way to one endpoint. */
+interface Route {
+  readonly pool: NodePool;
   send(request: HttpRequest): PendingRequest;
 }
 
@@ -27,20 +26,23 @@ export function nodeTransport(endpoints: readonly string[], pem: Pem | undefined
   if (!globalThis.process?.getBuiltinModule) {
     throw new InvalidArgumentError("Certificates in the option tls need Node 20.16 or later, or Deno.");
   }
-  const pools = new Map(endpoints.map((endpoint) => [endpoint, createPool(new URL(endpoint), pem)]));
+  const routes = new Map(endpoints.map((endpoint) => [endpoint, createRoute(new URL(endpoint), pem)]));
   return {
     mayResend: false,
-    send: (endpoint, request) => pools.get(endpoint)!.send(request),
-    close: () => pools.forEach(({ agent }) => agent.destroy()),
+    send: (endpoint, request) => routes.get(endpoint)!.send(request),
+    close: () => routes.forEach(({ pool }) => pool.close()),
   };
 }
 
-function createPool(url: URL, pem: Pem | undefined): Pool {
-  const { protocol, host: authority, port } = url;
-  const http = protocol === "https:" ? process.getBuiltinModule("node:https") : process.getBuiltinModule("node:http");
+function createRoute(url: URL, pem: Pem | undefined): Route {
+  const hasTls = url.protocol === "https:";
+  const http = hasTls ? process.getBuiltinModule("node:https") : process.getBuiltinModule("node:http");
   const { Buffer } = process.getBuiltinModule("node:buffer");
-  const agent = new http.Agent({ keepAlive: true, timeout: IDLE_TIMEOUT_MS, ...(pem && secureOptions(pem)) });
+  const authority = url.host;
   const host = url.hostname.replace(/^\[|\]$/g, "");
+  const port = Number(url.port || (hasTls ? 443 : 80));
+  const pool = new NodePool(url.protocol, hasTls ? tlsConnector(host, port, pem) : plainConnector(host, port));
+  const agent = pool as unknown as Agent;
   const base = url.pathname.replace(/\/$/, "");
   const send = ({ method, path, body, headers: given, isStreamed }: HttpRequest): PendingRequest => {
     // Node writes a flat list as it is, which costs less than an object.
@@ -54,7 +56,7 @@ function createPool(url: URL, pem: Pem | undefined): Pool {
     request.end(body);
     return { response, cancel: () => void request.destroy() };
   };
-  return { agent, send };
+  return { pool, send };
 }
 
 function receive(
@@ -64,7 +66,7 @@ function receive(
   reject: (error: unknown) => void,
 ): void {
   const status = message.statusCode!;
-  const header = (name: string) => message.headers[name] as string | undefined;
+  const header = (name: string) => findHeader(message.rawHeaders, name);
   message.on("error", reject);
   if (status < 300 && (header("content-encoding") ?? "identity") !== "identity") {
     return reject(Failure.invalid("was compressed by a proxy, although the client has not asked for that"));
@@ -84,9 +86,26 @@ function receive(
   message.on("end", () => resolve({ status, header, body: chunks.length === 1 ? chunks[0] : concatenate(chunks) }));
 }
 
-function secureOptions(pem: Pem) {
+/** Searches names and values in turn. `message.headers` would build an object of all. */
+function findHeader(raw: readonly string[], name: string): string | undefined {
+  for (let index = 0; index < raw.length; index += 2) {
+    if (raw[index].length === name.length && raw[index].toLowerCase() === name) return raw[index + 1];
+  }
+}
+
+function plainConnector(host: string, port: number): () => Socket {
+  return () => process.getBuiltinModule("node:net").connect({ host, port });
+}
+
+function tlsConnector(host: string, port: number, pem: Pem | undefined): () => Socket {
+  const servername = process.getBuiltinModule("node:net").isIP(host) ? undefined : host;
+  const options = { host, port, servername, secureContext: pem && secureContext(pem) };
+  return () => process.getBuiltinModule("node:tls").connect(options);
+}
+
+function secureContext(pem: Pem) {
   try {
-    return { secureContext: process.getBuiltinModule("node:tls").createSecureContext(pem) };
+    return process.getBuiltinModule("node:tls").createSecureContext(pem);
   } catch (cause) {
     throw new InvalidArgumentError(`The option tls is invalid: ${(cause as Error).message}`, { cause });
   }

@@ -132,10 +132,15 @@ export function encodeOperations(operations: Operations): EncodedOperations {
   if (checks.length + reads.length + writes.length === 0) {
     throw new InvalidArgumentError("A transaction needs a check, a read or a write.", { code: "empty_transaction" });
   }
-  const list = (rows: readonly object[], names: string[]) => rows.map((row) => encodeRow(row, names)).join(",");
-  const members = `"checks":[${list(checks, CHECK_FIELDS)}],"reads":[${list(reads, READ_FIELDS)}],` +
-    `"writes":[${list(writes, WRITE_FIELDS)}]`;
+  const members = `"checks":[${encodeRows(checks, CHECK_FIELDS)}],"reads":[${encodeRows(reads, READ_FIELDS)}],` +
+    `"writes":[${encodeRows(writes, WRITE_FIELDS)}]`;
   return { members, hasWrites: writes.length > 0, readCount: reads.length, home: homeOf(checks, reads, writes) };
+}
+
+function encodeRows(rows: readonly object[], names: readonly string[]): string {
+  let list = "";
+  for (const row of rows) list += (list && ",") + encodeRow(row, names);
+  return list;
 }
 
 function encodeRow(row: object, names: readonly string[]): string {
@@ -174,13 +179,23 @@ export function readCommitted(response: HttpResponse, { readCount }: EncodedOper
   if (body.outcome !== "committed" || (!resultsOmitted && reads.length !== readCount)) {
     throw Failure.invalid("does not belong to this transaction");
   }
-  return {
+  const committed: Committed = {
     id: body.id,
-    versions: new Map(Object.entries(body.versions)),
-    entries: reads.flatMap((row) => "values" in row ? [] : [entryOfRow(row)]),
-    pages: reads.flatMap((row) => "values" in row ? [pageOfRow(row)] : []),
-    results: new Map(results.flatMap((row) => entryOfRow(row) ?? []).map((entry) => [entry.key, entry])),
+    versions: new Map(),
+    entries: [],
+    pages: [],
+    results: new Map(),
     deleted,
     resultsOmitted,
   };
+  for (const key of Object.keys(body.versions)) committed.versions.set(key, body.versions[key]);
+  for (const row of reads) {
+    if ("values" in row) committed.pages.push(pageOfRow(row));
+    else committed.entries.push(entryOfRow(row));
+  }
+  for (const row of results) {
+    const entry = entryOfRow(row);
+    if (entry) committed.results.set(entry.key, entry);
+  }
+  return committed;
 }

@@ -1,0 +1,56 @@
+import type { ClientRequest } from "node:http";
+import type { Socket } from "node:net";
+import { ageMs, type Moment, moment } from "./time.ts";
+
+/** Shorter than the time after which the server closes an idle connection. */
+const IDLE_MS_MAX = 30_000;
+const IDLE_SOCKETS_MAX = 256;
+
+/**
+ * The connections to one endpoint, as an agent for `node:http`. Node's own agent serves any number of hosts. It copies
+ * its options and resets a timer for each request, which takes about a fifth of a call's CPU time.
+ */
+export class NodePool {
+  /** Tells `node:http` to free a socket after its response, and not to close it. */
+  readonly keepAlive = true;
+  readonly protocol: string;
+  readonly #connect: () => Socket;
+  readonly #sockets = new Set<Socket>();
+  /** The latest one last. */
+  readonly #idle: { readonly socket: Socket; readonly since: Moment; readonly bytesRead: number }[] = [];
+
+  constructor(protocol: string, connect: () => Socket) {
+    this.protocol = protocol;
+    this.#connect = connect;
+  }
+
+  /** `node:http` calls it for each request. */
+  addRequest(request: ClientRequest): void {
+    request.onSocket(this.#takeIdle() ?? this.#open());
+  }
+
+  close(): void {
+    this.#sockets.forEach((socket) => socket.destroy());
+  }
+
+  #takeIdle(): Socket | undefined {
+    for (let idle; (idle = this.#idle.pop());) {
+      const { socket, since, bytesRead } = idle;
+      // Bytes that no request has asked for must not pass for the next response.
+      if (socket.writable && socket.bytesRead === bytesRead && ageMs(since) < IDLE_MS_MAX) return socket.ref();
+      socket.destroy();
+    }
+  }
+
+  #open(): Socket {
+    const socket = this.#connect().setNoDelay();
+    this.#sockets.add(socket);
+    socket.on("close", () => this.#sockets.delete(socket));
+    // A request reports the errors of its socket. Those of an idle socket concern no call.
+    socket.on("error", () => {});
+    return socket.on("free", () => {
+      this.#idle.push({ socket: socket.unref(), since: moment(), bytesRead: socket.bytesRead });
+      if (this.#idle.length > IDLE_SOCKETS_MAX) this.#idle.shift()!.socket.destroy();
+    });
+  }
+}
