@@ -193,16 +193,16 @@ test("the waiters of a client take a few requests each, in their order", async (
 test("a waiter outlasts an outage, also one that hides its success", async (t) => {
   const server = await start(t);
   const held = await server.client.lock("lock", LONG);
-  let [failuresLeft, hasWritten] = [0, false];
-  const [options, requests] = intercept(({ body }, send) => {
+  let [reads, failuresLeft, hasWritten] = [0, 0, false];
+  const [options] = intercept(({ path, body }, send) => {
+    if (path === "/keys/lock" && ++reads === 2) failuresLeft = 2;
     if (failuresLeft-- > 0) throw new TypeError("the connection broke");
     if (!body?.id || hasWritten) return send();
     [failuresLeft, hasWritten] = [3, true];
     return loseResponse(send);
   });
   const waiting = server.connect({ ...options, retries: 0 }).lock("lock", LONG);
-  await eventually(() => requests.length >= 3);
-  failuresLeft = 2;
+  await eventually(() => reads >= 2);
   await held.release();
   assert.equal((await waiting).version, (await server.client.get("lock")).version);
 });
