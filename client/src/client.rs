@@ -107,6 +107,14 @@ impl Client {
             .await
     }
 
+    /// Like [`cluster_overview`](Self::cluster_overview). The server first calls all members, for up to 300 ms, so a
+    /// member whose process has just ended is already silent.
+    pub async fn probe_cluster(&self) -> Result<ClusterOverview, Error> {
+        let request = read_request(Method::GET, "/cluster?probe=true")?;
+        self.send(None, Effect::Read, request, response::parse_cluster)
+            .await
+    }
+
     /// Returns the latest slow requests of the server that responds.
     pub async fn slow_requests(&self) -> Result<SlowRequests, Error> {
         let request = read_request(Method::GET, "/slow")?;

@@ -102,6 +102,8 @@ def call_transactions(api):
     session = api("open_session", 200, body=models.SessionRequest(ttl=600)).body.session
     api("put", 200, "k", body=api.file(b"new"), trandb_session=session)
     assert api("renew_session", 200, session).body.ttl == 600
+    assert [(it.session, it.key) for it in api("list_sessions", 200).body.sessions] == [(session, "k")]
+    assert [it.snapshot for it in api("list_snapshots", 200).body.snapshots] == [snapshot]
     api("close_session", 204, session)
     api("get", 404, "k")
     assert api("get", 200, "k", snapshot=snapshot).body.payload.read() == b"v"

@@ -59,8 +59,10 @@ async fn recover(deployment: &Deployment<'_>, at: HostId, dead: &[HostId]) -> an
     let names: Vec<_> = dead.iter().map(|&host| deployment.name(host)).collect();
     retry("the status names the dead nodes", async || {
         let status = deployment.operate(at, &["cluster", "status"]).await?;
+        // The status names a killed node at once, when its groups have yet to miss it.
+        let members = deployment.operate(at, &["cluster", "members"]).await?;
         let is_named = |name: &String| {
-            let mut rows = status.stdout.lines();
+            let mut rows = members.stdout.lines();
             rows.any(|row| {
                 let words: Vec<_> = row.split_whitespace().collect();
                 matches!(words[..], [member, _, "SILENT" | "DEAD", ..] if member == name)

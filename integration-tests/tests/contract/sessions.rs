@@ -145,6 +145,46 @@ async fn full_session_refuses_a_key() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn keys_that_leave_a_full_session_make_room() {
+    let server = InProcessServer::new(&["--shards=2"]);
+    let keys_in = |shard| -> Vec<String> {
+        let shard_of = |key: &str| {
+            server
+                .app
+                .database()
+                .shard_of(&Key::new(key).expect("legal"))
+        };
+        let keys = (0..9_999).map(|number| format!("k{number:04}"));
+        keys.filter(|key| shard_of(key).0 == shard).collect()
+    };
+    // One of the two shards is the home of the transactions, and the other one prepares.
+    for keys in [keys_in(0), keys_in(1)] {
+        let (session, (members, new)) = (open(&server, 10).await, keys.split_at(1024));
+        write_under(&server, &session, members).await;
+        let join = |key: &str| json!({"op": "put", "key": key, "text": "", "session": session});
+        let cases = [
+            (json!({"op": "delete", "key": members[0]}), 2, 409),
+            (json!({"op": "delete", "key": members[0]}), 1, 200),
+            (json!({"op": "delete", "key": members[0]}), 1, 409),
+            (json!({"op": "delete", "prefix": members[1]}), 1, 200),
+            (json!({"op": "put", "key": members[2], "text": ""}), 1, 200),
+            (json!({"op": "persist", "key": members[3]}), 1, 409),
+            (join(&members[3]), 1, 409),
+        ];
+        for ((write, added, status), new) in cases.into_iter().zip(new.chunks(2)) {
+            let mut writes = vec![json!({"op": "delete", "key": "home"}), write];
+            writes.extend(new[..added].iter().map(|key| join(key)));
+            let request = transaction(&json!({ "writes": writes }));
+            assert_eq!(
+                server.send_request(&request).await.status,
+                status,
+                "{writes:?}"
+            );
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn locked_key_delays_only_its_own_session() {
     let server = server_with(["other"]).await;
     run_maintenance(&server);

@@ -67,6 +67,8 @@ pub enum SplitObstacle {
     NoRoom(ShardId),
     /// The moving keys of the parent never stand still.
     Locked(ShardId),
+    /// The budget for aborts by id has no room for the copies that the child needs.
+    AbortsFull,
 }
 
 /// The condition of a node's disk.

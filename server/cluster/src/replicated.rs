@@ -286,6 +286,13 @@ impl ClusterAdmin for ReplicatedShards {
         self.router.get().map(Router::protocol)
     }
 
+    fn disconnected_members(&self) -> BoxFuture<'_, Vec<u64>> {
+        Box::pin(async move {
+            let members = self.node.disconnected_members().await;
+            members.into_iter().map(|node| node.0).collect()
+        })
+    }
+
     fn report(&self) -> ClusterOverview {
         let Some(status) = self.node.status() else {
             let joining = ClusterStatus {

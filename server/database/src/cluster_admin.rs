@@ -56,6 +56,9 @@ pub trait ClusterAdmin: Send + Sync {
     /// Returns the cluster's version of the protocol, or `None` until this node has joined.
     fn protocol(&self) -> Option<ProtocolVersion>;
 
+    /// Calls all other members, and returns the node ids of those that refuse or close their connection.
+    fn disconnected_members(&self) -> BoxFuture<'_, Vec<u64>>;
+
     /// Returns this node's view of the cluster.
     fn report(&self) -> ClusterOverview;
 

@@ -29,6 +29,7 @@ pub mod protocol;
 mod read_counts;
 pub mod regular_backups;
 pub mod shards;
+pub mod shared_by_key;
 pub mod snapshots;
 pub mod sync;
 pub mod task;

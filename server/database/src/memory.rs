@@ -104,6 +104,13 @@ impl MemoryReport {
         self.used.views < self.old_values_max().max(VIEW_BYTES_MIN)
     }
 
+    /// Whether the aborts by id stay below their budget with `bytes` more, in a database of `shards`.
+    pub fn has_room_for_aborts(&self, bytes: u64, shards: NonZeroU16) -> bool {
+        let reserve =
+            ABORT_RESERVE_BYTES_MAX.min(ABORT_RESERVE_BYTES_PER_SHARD * u64::from(shards.get()));
+        self.used.aborts + bytes < self.outcomes_max() + reserve
+    }
+
     /// The room of a shard that has `own` bytes of outcomes, in a database of `shards`.
     pub fn outcome_room(&self, own: u64, shards: NonZeroU16) -> NodeRoom {
         let is_full = self.used.stored >= self.limit;
@@ -127,12 +134,10 @@ impl MemoryReport {
         } else {
             ShortLivedRoom::Nothing
         };
-        let abort_reserve =
-            ABORT_RESERVE_BYTES_MAX.min(ABORT_RESERVE_BYTES_PER_SHARD * u64::from(shards.get()));
         NodeRoom {
             retained,
             short_lived,
-            aborts: self.used.aborts < pool + abort_reserve,
+            aborts: self.has_room_for_aborts(0, shards),
             large_changes: self.used.large_changes <= large_changes_max(self.limit),
         }
     }

@@ -9,9 +9,9 @@ use std::{
 };
 
 use tokio::{sync::Mutex, task::JoinSet};
-use trandb_database::sync::AtomicU64;
+use trandb_database::{Database, Shards, sync::AtomicU64};
 
-use crate::results::{PendingResults, SMALL_RESPONSE_BYTES};
+use crate::results::{Demand, NoRoom, PendingResults, Reservation, SMALL_RESPONSE_BYTES};
 
 /// The bytes that a page of a stream counts with until its size is known.
 const PAGE_RESERVATION_BYTES: u64 = 1024 * 1024;
@@ -81,6 +81,21 @@ impl InFlightBytes {
     /// Returns the room for results that have no response yet. It is as large as the limit.
     pub fn results(&self) -> &PendingResults {
         &self.results
+    }
+
+    /// Waits for the room for the results of a request, if it has any.
+    pub async fn reserve_results<S: Shards>(
+        &self,
+        database: &Database<S>,
+        demand: Option<Demand<'_>>,
+    ) -> Result<Option<Reservation<'_>>, NoRoom> {
+        let Some(demand) = demand else {
+            return Ok(None);
+        };
+        // Boxed, so that a plain write reserves no space for this future.
+        Box::pin(self.results.reserve(database, demand, || self.used()))
+            .await
+            .map(Some)
     }
 
     /// Returns the current bytes in flight.

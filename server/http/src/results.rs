@@ -4,18 +4,33 @@
 //! refused. A read holds its result while it waits for the disk. So a request reserves an estimate first: the sizes
 //! that its keys have in this process, and a guess for each row of its pages. For pages, and for keys that the process
 //! lacks, the estimate is at least the largest recent result.
+//!
+//! Each append makes a copy of its whole value, which may grow before the append is applied. So its estimate includes
+//! all bodies in flight. For writes that come through other nodes, only a few appends to a key run at a time.
 
 use std::{
-    sync::atomic::{AtomicU64, Ordering},
+    collections::BTreeSet,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
+use futures_util::future::try_join_all;
 use tokio::{
-    sync::{Semaphore, SemaphorePermit},
+    sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit},
     time::timeout,
 };
-use trandb_common::{Key, Update, limits::RANGE_KEYS_MAX};
-use trandb_database::{Database, Shards};
+use trandb_common::{
+    Key, Update,
+    limits::{RANGE_KEYS_MAX, VALUE_BYTES_MAX},
+};
+use trandb_database::{
+    Database, Shards,
+    shards::ShardQueries as _,
+    shared_by_key::{Shared, SharedByKey},
+};
 use trandb_engine::{Mutation, ValidTransaction};
 
 /// The largest result or response that never waits for room, in bytes. Its connection has a buffer of that size anyway.
@@ -33,6 +48,9 @@ const ROW_BYTES: u64 = 400;
 /// Each small result lowers the largest recent one by this fraction.
 const DECAY_DIVISOR: u64 = 16;
 
+/// The appends to one key that run at the same time.
+const APPENDS_PER_KEY: usize = 16;
+
 /// The room for results.
 #[derive(Debug)]
 pub struct PendingResults {
@@ -40,14 +58,89 @@ pub struct PendingResults {
     units: u32,
     /// The largest recent result, in bytes.
     largest: AtomicU64,
+    appends: SharedByKey<Key, Semaphore>,
 }
 
-/// No room has become free in time.
-#[derive(Debug)]
-pub struct NoRoom;
+/// The reason why a request gets no room.
+#[derive(Debug, PartialEq, Eq)]
+pub enum NoRoom {
+    /// None has become free in time.
+    Full,
+    /// Room is scarce, and the request would hold it while it waits for a shard that is down.
+    ShardDown,
+}
 
-/// The room that a request holds until it has its response. A small result needs none.
-pub type Reservation<'a> = Option<SemaphorePermit<'a>>;
+/// The room that a request holds until it has its response.
+#[derive(Debug)]
+pub struct Reservation<'a> {
+    /// A small result needs none.
+    _room: Option<SemaphorePermit<'a>>,
+    _appends: Vec<(OwnedSemaphorePermit, Shared<'a, Key, Semaphore>)>,
+}
+
+/// The parts of a request that make results.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Demand<'a> {
+    reads: &'a [Key],
+    writes: &'a [Mutation],
+    /// The most rows of its pages with values.
+    value_rows: usize,
+    /// The most rows of its listing.
+    key_rows: usize,
+    /// A repeat needs only its home, so another shard that is down is no reason to refuse it.
+    may_be_repeat: bool,
+}
+
+impl<'a> Demand<'a> {
+    /// The demand of one write. Only an append has one.
+    pub fn of_write(write: &'a Mutation) -> Option<Self> {
+        appended_key(write).map(|_| Self {
+            writes: std::slice::from_ref(write),
+            ..Self::default()
+        })
+    }
+
+    /// The demand of a transaction, if it has results.
+    pub fn of_transaction(body: &'a ValidTransaction, has_id: bool) -> Option<Self> {
+        let pages = body.predicates().into_iter().flat_map(|it| &it.range_reads);
+        let demand = Self {
+            reads: &body.operations().reads,
+            writes: &body.operations().writes,
+            value_rows: pages.map(|page| page.limit.unwrap_or(RANGE_KEYS_MAX)).sum(),
+            key_rows: 0,
+            may_be_repeat: has_id,
+        };
+        (demand.value_rows > 0 || demand.keys().next().is_some()).then_some(demand)
+    }
+
+    /// The demand of a listing of up to `rows` keys.
+    pub fn of_listing(rows: usize) -> Self {
+        Self {
+            key_rows: rows,
+            ..Self::default()
+        }
+    }
+
+    fn appended_keys(self) -> impl Iterator<Item = &'a Key> {
+        self.writes.iter().filter_map(appended_key)
+    }
+
+    fn keys(self) -> impl Iterator<Item = &'a Key> {
+        self.reads.iter().chain(self.appended_keys())
+    }
+
+    /// Whether a shard with results does not respond.
+    async fn lacks_a_shard<S: Shards>(self, database: &Database<S>) -> bool {
+        let shards = database.shards();
+        if self.value_rows + self.key_rows > 0 {
+            return shards.probe_all().await.is_err();
+        }
+        let needed: BTreeSet<_> = self.keys().map(|key| database.shard_of(key)).collect();
+        try_join_all(needed.into_iter().map(|shard| shards.probe(shard)))
+            .await
+            .is_err()
+    }
+}
 
 impl PendingResults {
     /// Creates room for `limit` bytes.
@@ -57,38 +150,38 @@ impl PendingResults {
             room: Semaphore::new(units as usize),
             units,
             largest: AtomicU64::new(0),
+            appends: SharedByKey::default(),
         }
     }
 
-    /// Waits for the room for the result of one write.
-    pub async fn reserve_for_write<S: Shards>(
+    /// Waits for the room for the results of a request. `in_flight` returns the bytes of all bodies in flight.
+    pub(crate) async fn reserve<S: Shards>(
         &self,
         database: &Database<S>,
-        write: &Mutation,
+        demand: Demand<'_>,
+        in_flight: impl Fn() -> u64,
     ) -> Result<Reservation<'_>, NoRoom> {
-        let bytes = self.estimate(database, appended_key(write).into_iter(), 0);
-        self.reserve(bytes).await
-    }
-
-    /// Waits for the room for the results of a transaction.
-    pub async fn reserve_for_transaction<S: Shards>(
-        &self,
-        database: &Database<S>,
-        body: &ValidTransaction,
-    ) -> Result<Reservation<'_>, NoRoom> {
-        let operations = body.operations();
-        let keys = operations
-            .reads
-            .iter()
-            .chain(operations.writes.iter().filter_map(appended_key));
-        let pages = body.predicates().into_iter().flat_map(|it| &it.range_reads);
-        let rows = pages.map(|page| page.limit.unwrap_or(RANGE_KEYS_MAX)).sum();
-        self.reserve(self.estimate(database, keys, rows)).await
-    }
-
-    /// Waits for the room for a listing of up to `rows` keys.
-    pub async fn reserve_for_listing(&self, rows: usize) -> Result<Reservation<'_>, NoRoom> {
-        self.reserve(rows as u64 * ROW_BYTES).await
+        let reservation = async {
+            let mut appends = Vec::new();
+            // In the order of the keys, so that no two requests wait for each other.
+            let keys: BTreeSet<_> = demand.appended_keys().collect();
+            for key in keys {
+                let places = self
+                    .appends
+                    .get(key.clone(), || Semaphore::new(APPENDS_PER_KEY));
+                let place = Arc::clone(&places).acquire_owned().await;
+                appends.push((place.or(Err(NoRoom::Full))?, places));
+            }
+            let growth = in_flight().min((appends.len() * VALUE_BYTES_MAX) as u64);
+            let bytes = self.estimate(database, demand) + growth;
+            Ok(Reservation {
+                _room: self.take_room(database, demand, bytes).await?,
+                _appends: appends,
+            })
+        };
+        timeout(WAIT_MAX, reservation)
+            .await
+            .unwrap_or(Err(NoRoom::Full))
     }
 
     /// Records the size of a result.
@@ -103,14 +196,9 @@ impl PendingResults {
         }
     }
 
-    fn estimate<'a, S: Shards>(
-        &self,
-        database: &Database<S>,
-        keys: impl Iterator<Item = &'a Key>,
-        rows: usize,
-    ) -> u64 {
-        let (mut known, mut has_unknown) = (0, rows > 0);
-        for key in keys {
+    fn estimate<S: Shards>(&self, database: &Database<S>, demand: Demand<'_>) -> u64 {
+        let (mut known, mut has_unknown) = (0, demand.value_rows > 0);
+        for key in demand.keys() {
             match database.shards().value_bytes(database.shard_of(key), key) {
                 Some(bytes) => known += bytes,
                 None => has_unknown = true,
@@ -119,26 +207,38 @@ impl PendingResults {
         if known > SMALL_RESPONSE_BYTES {
             self.record(known);
         }
+        let rows = RANGE_KEYS_MAX.min(demand.value_rows + demand.key_rows);
+        let guess = known + rows as u64 * ROW_BYTES;
         if has_unknown {
-            let guess = known + rows.min(RANGE_KEYS_MAX) as u64 * ROW_BYTES;
             guess.max(self.largest.load(Ordering::Relaxed))
         } else {
-            known
+            guess
         }
     }
 
-    async fn reserve(&self, bytes: u64) -> Result<Reservation<'_>, NoRoom> {
+    async fn take_room<S: Shards>(
+        &self,
+        database: &Database<S>,
+        demand: Demand<'_>,
+        bytes: u64,
+    ) -> Result<Option<SemaphorePermit<'_>>, NoRoom> {
         if bytes <= SMALL_RESPONSE_BYTES {
             return Ok(None);
         }
         let units = u32::try_from(bytes / UNIT_BYTES)
             .unwrap_or(u32::MAX)
             .min(self.units);
-        // Boxed because it is rare: its future would enlarge that of every write.
-        match Box::pin(timeout(WAIT_MAX, self.room.acquire_many(units))).await {
-            Ok(Ok(permit)) => Ok(Some(permit)),
-            _ => Err(NoRoom),
+        // Half of the room is kept for requests whose shards respond.
+        let is_scarce = self.room.available_permits() < units as usize + self.units as usize / 2;
+        // Boxed because it is rare: its future would enlarge that of every reservation.
+        if is_scarce && !demand.may_be_repeat && Box::pin(demand.lacks_a_shard(database)).await {
+            return Err(NoRoom::ShardDown);
         }
+        self.room
+            .acquire_many(units)
+            .await
+            .map(Some)
+            .or(Err(NoRoom::Full))
     }
 }
 
@@ -150,5 +250,100 @@ fn appended_key(write: &Mutation) -> Option<&Key> {
             ..
         } => Some(key),
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::num::NonZeroU16;
+
+    use trandb_common::Value;
+    use trandb_database::{
+        hook::{Hook, Hooked},
+        shards::ShardError,
+        sync::Instant,
+        transactions::TransactionContext,
+    };
+    use trandb_engine::{Query, QueryReply, ShardId};
+    use trandb_local::{LocalShards, MemoryBudget};
+
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    /// Only the shard of the key `up` responds.
+    struct Outage;
+
+    impl Hook<LocalShards> for Outage {
+        async fn query(
+            &self,
+            inner: &Arc<LocalShards>,
+            shard: ShardId,
+            query: &Query,
+            deadline: Instant,
+        ) -> Result<QueryReply, ShardError> {
+            if shard != inner.layout().route(append("up").key()) {
+                return Err(ShardError::Unavailable);
+            }
+            inner.query(shard, query, deadline).await
+        }
+    }
+
+    fn append(key: &str) -> Mutation {
+        Mutation::Update {
+            key: Key::new(key).expect("legal"),
+            update: Update::Append(Value::default()),
+            ttl: None,
+        }
+    }
+
+    /// Reserves until a refusal, while `in_flight` bytes are in flight.
+    async fn exhaust<'a>(
+        results: &'a PendingResults,
+        demand: Option<Demand<'_>>,
+        in_flight: u64,
+    ) -> (Vec<Reservation<'a>>, NoRoom) {
+        let memory = Arc::new(MemoryBudget::new(MIB));
+        let shards = LocalShards::new(NonZeroU16::new(64).expect("not zero"), 1, memory);
+        let database = Database::new(Hooked::new(shards, Outage), TransactionContext::new(1, 0));
+        let mut held = Vec::new();
+        while held.len() < 100 {
+            match results
+                .reserve(&database, demand.expect("results"), || in_flight)
+                .await
+            {
+                Ok(reservation) => held.push(reservation),
+                Err(refusal) => return (held, refusal),
+            }
+        }
+        panic!("nothing is refused");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn appends_count_with_the_growth_of_their_value() {
+        let results = PendingResults::new(16 * MIB);
+        let _of_another_key = exhaust(&results, Demand::of_write(&append("other")), 0).await;
+        for (in_flight, count) in [(0, APPENDS_PER_KEY), (2 * MIB, 8), (9 * MIB, 4)] {
+            let (held, refusal) =
+                exhaust(&results, Demand::of_write(&append("up")), in_flight).await;
+            assert_eq!((held.len(), refusal), (count, NoRoom::Full));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn requests_to_a_shard_that_is_down_leave_half_of_the_room() {
+        let (results, down) = (PendingResults::new(16 * MIB), append("down"));
+        let listing = Demand::of_listing(5_000);
+        let repeat = Demand {
+            may_be_repeat: true,
+            ..listing
+        };
+        for demand in [Some(listing), Demand::of_write(&down)] {
+            let (held, refusal) = exhaust(&results, demand, 2 * MIB).await;
+            assert_eq!((held.len(), refusal), (4, NoRoom::ShardDown));
+            for other in [Demand::of_write(&append("up")), Some(repeat)] {
+                assert_eq!(exhaust(&results, other, 2 * MIB).await.0.len(), 4);
+            }
+        }
     }
 }

@@ -336,8 +336,11 @@ pub fn overloaded() -> Rejection {
 }
 
 impl From<NoRoom> for Rejection {
-    fn from(NoRoom: NoRoom) -> Self {
-        overloaded()
+    fn from(reason: NoRoom) -> Self {
+        match reason {
+            NoRoom::Full => overloaded(),
+            NoRoom::ShardDown => trandb_database::Error::ShardUnavailable.into(),
+        }
     }
 }
 

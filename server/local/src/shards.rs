@@ -185,7 +185,7 @@ impl LocalShards {
         let log_end = shard.change_log_end();
         self.follow_time(command, log_end.is_some());
         let stamp = log_end.map(|end| self.clock.stamp_after(end));
-        let accounted = command.concerns_outcomes().then(|| {
+        let accounted = command.needs_account().then(|| {
             let room = self.memory.outcome_room(shard, self.count);
             Command::Accounted(room, Box::new(command.clone()))
         });

@@ -15,6 +15,7 @@ use trandb_http::{
     headers::{self, Preconditions},
     query, rejected,
     rejection::{Rejection, with_receipt},
+    results::Demand,
     single_write::{self, WriteOptions},
     upload::{self, IncomingBody},
 };
@@ -339,9 +340,9 @@ pub(super) async fn write<S: Shards>(
     let id = options.as_ref().and_then(|options| options.id);
     // Boxed, so that a plain write reserves no space for it.
     let receipt = id.and_then(|id| inner.database.receipt(id, mutation.key()).map(Box::new));
-    let results = inner.in_flight.results();
-    let _room = results
-        .reserve_for_write(&inner.database, &mutation)
+    let _room = inner
+        .in_flight
+        .reserve_results(&inner.database, Demand::of_write(&mutation))
         .await?;
     let reply = match single_write::write(&inner.database, options, preconditions, mutation).await {
         Ok(reply) => reply,

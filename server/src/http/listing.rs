@@ -19,7 +19,9 @@ use trandb_common::{
 };
 use trandb_database::{self as database, Shards, ShownTtl};
 use trandb_engine::ListQuery;
-use trandb_http::{ResponseBody, headers, moment::Moment, query, rejection::Rejection, upload};
+use trandb_http::{
+    ResponseBody, headers, moment::Moment, query, rejection::Rejection, results::Demand, upload,
+};
 use trandb_security::{Principal, forbidden};
 use utoipa::IntoParams;
 
@@ -88,8 +90,10 @@ pub(super) async fn list<S: Shards>(
     } else {
         ShownTtl::Own
     };
-    let results = inner.in_flight.results();
-    let _room = results.reserve_for_listing(listing.limit).await?;
+    let _room = inner
+        .in_flight
+        .reserve_results(&inner.database, Some(Demand::of_listing(listing.limit)))
+        .await?;
     let read = |snapshot| inner.database.list_in(snapshot, &ranges, shown);
     let (mut page, consistent) = moment
         .read(&inner.database, &listing, read, |page| page.next.clone())

@@ -26,6 +26,7 @@ use trandb_http::{
     encode::{encode_read_response, encode_response},
     headers, query,
     rejection::Rejection,
+    results::Demand,
 };
 use trandb_security::{Principal, Right};
 use utoipa::ToSchema;
@@ -67,9 +68,9 @@ pub(super) async fn get<S: Shards>(
     if let Some(problem) = refusal(&principal, &body) {
         return Err(problem.into());
     }
-    let results = inner.in_flight.results();
-    let _room = results
-        .reserve_for_transaction(&inner.database, &body)
+    let _room = inner
+        .in_flight
+        .reserve_results(&inner.database, Demand::of_transaction(&body, false))
         .await?;
     let (found, page) = match (
         snapshot,

@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use axum::{Json, extract::State};
+use http::Uri;
 use trandb_common::wire::{Limits, cluster::ClusterOverview};
 use trandb_database::Shards;
+use trandb_http::{query, rejection::Rejection};
 
 use super::Inner;
 
@@ -32,12 +34,23 @@ pub(super) async fn limits<S: Shards>(State(inner): State<Arc<Inner<S>>>) -> Jso
 #[utoipa::path(
     get, path = "/cluster", tag = "operation", operation_id = "cluster",
     summary = "Cluster state as seen by this node",
+    params(("probe" = Option<bool>, Query, description = "Call all members first, to find those that have just ended")),
     responses(
         (status = 200, description = "Members, replicas and problems", body = ClusterOverview),
     ),
 )]
 pub(super) async fn cluster<S: Shards>(
     State(inner): State<Arc<Inner<S>>>,
-) -> Json<ClusterOverview> {
-    Json(inner.database.cluster_report())
+    uri: Uri,
+) -> Result<Json<ClusterOverview>, Rejection> {
+    // Other parameters are ignored, such as one that evades a cache.
+    let pairs = uri.query().unwrap_or_default().split('&');
+    let known: Vec<_> = pairs.filter(|pair| pair.starts_with("probe=")).collect();
+    let known = known.join("&");
+    let [probe] = query::values(&known, ["probe"])?;
+    Ok(Json(if query::flag("probe", probe.as_deref())? {
+        inner.database.probed_cluster_report().await
+    } else {
+        inner.database.cluster_report()
+    }))
 }

@@ -233,7 +233,7 @@ routes! {
         "/livez" { get ops::livez [Overloaded] }
         "/readyz" { get readiness::readyz [Overloaded NotReady] }
         "/metrics" { get metrics::show [Overloaded] }
-        "/cluster" { get ops::cluster [Overloaded] }
+        "/cluster" { get ops::cluster [InvalidQuery Overloaded] }
         "/activity" { get activity::show [InvalidQuery Overloaded] }
         "/diagnostics" { get diagnostics::show [Overloaded] }
     }

@@ -24,6 +24,7 @@ use trandb_http::{
     headers,
     in_flight::Permit,
     rejection::{Rejection, with_receipt},
+    results::Demand,
     upload,
 };
 use trandb_security::{Principal, Right};
@@ -83,9 +84,9 @@ pub(super) async fn commit<S: Shards>(
     let receipt = transaction
         .id
         .and_then(|id| inner.database.receipt(id, &body.home_key()));
-    let (in_flight, results) = (&inner.in_flight, inner.in_flight.results());
-    let _room = results
-        .reserve_for_transaction(&inner.database, &body)
+    let in_flight = &inner.in_flight;
+    let _room = in_flight
+        .reserve_results(&inner.database, Demand::of_transaction(&body, has_id))
         .await?;
     let committed = inner.database.transact(transaction).await;
     drop(permit);

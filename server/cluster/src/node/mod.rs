@@ -52,6 +52,7 @@ use trandb_storage::JournalStats;
 use crate::{
     bootstrap::{Bootstrapper, Commitment, IncarnationId},
     group::Group as _,
+    ids::NodeId,
     limits::DRAIN_TIMEOUT,
     node_health::MemoryUsage,
     peer::{
@@ -353,6 +354,15 @@ impl Node {
     /// Status of this node and its cluster; `None` until the node joins.
     pub fn status(&self) -> Option<NodeStatus> {
         Some(self.member.get()?.status.status())
+    }
+
+    /// Calls all other members, and returns those that refuse or close their connection. The [status](Self::status)
+    /// shows them only seconds later.
+    pub async fn disconnected_members(&self) -> Vec<NodeId> {
+        match self.member.get() {
+            Some(member) => member.admin.disconnected_members().await,
+            None => Vec::new(),
+        }
     }
 
     /// Waits until this node must exit: it is evicted and no longer needed, or a replica has

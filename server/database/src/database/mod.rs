@@ -15,7 +15,7 @@ use trandb_common::{
     Key, TransactionId, Value, Version,
     limits::LOCK_WAIT_MAX,
     wire::{
-        cluster::{ClusterOverview, ClusterReport, ClusterStatus},
+        cluster::{ClusterOverview, ClusterReport, ClusterStatus, MemberState},
         receipt::Receipt,
     },
 };
@@ -130,6 +130,22 @@ impl<S: Shards> Database<S> {
             None => Some(format!("{:016x}", self.id)),
         };
         overview.runs = self.runs.iter().map(|run| format!("{run:016x}")).collect();
+        overview
+    }
+
+    /// Like [`cluster_report`](Self::cluster_report), after a call to each member. A member whose process has just
+    /// ended is then already silent.
+    pub async fn probed_cluster_report(&self) -> ClusterOverview {
+        let Some(admin) = self.shards.cluster_admin() else {
+            return self.cluster_report();
+        };
+        let disconnected = admin.disconnected_members().await;
+        let mut overview = self.cluster_report();
+        for member in &mut overview.report.status.members {
+            if member.state == MemberState::Up && disconnected.contains(&member.node) {
+                member.state = MemberState::Silent;
+            }
+        }
         overview
     }
 

@@ -1,11 +1,13 @@
 //! The beginning of a watch with `initial=true`: the keys of a snapshot as events, before the changes after it.
 
+use std::sync::Arc;
+
 use trandb_common::{KeyRange, predicate::RangeRead};
 use trandb_engine::ViewError;
 
 use crate::{
     Database, Error, Shards,
-    snapshots::{OwnedSnapshot, Snapshots},
+    snapshots::{LeasedSnapshot, Snapshots},
     watch::{self, Selection, WatchError, Watcher},
 };
 
@@ -20,7 +22,7 @@ const PAGE_BYTES: usize = 256 * 1024;
 #[derive(Debug)]
 pub struct PresentKeys<S: Shards> {
     snapshots: Snapshots<S>,
-    snapshot: OwnedSnapshot<S>,
+    snapshot: Arc<LeasedSnapshot>,
     /// The keys that are still to come.
     rest: Option<KeyRange>,
     /// The most keys of the next event.
@@ -37,10 +39,18 @@ impl<S: Shards> Database<S> {
         if let Selection::Key(key) = selection {
             range.last = Some(key.clone());
         }
+        // With a topic that is older than the snapshot, the watcher needs no change log. Writes of other keys may
+        // displace its cursor from the logs while it reads the present keys.
+        self.snapshots.check_protocol()?;
+        let _topic = self
+            .watches
+            .open_topic(selection)
+            .await
+            .or(Err(Error::ShardUnavailable))?;
         let snapshot = self.snapshots.open_leased(range.prefix.clone()).await?;
         let watcher = self
             .watches
-            .begin(selection, Some(snapshot.cursor().clone()))
+            .begin(selection, Some(snapshot.cursor.clone()))
             .await;
         let present = PresentKeys {
             snapshots: self.snapshots.clone(),
@@ -64,7 +74,7 @@ impl<S: Shards> PresentKeys<S> {
             return Ok(None);
         };
         let read = RangeRead::new(0, range, Some(self.page_keys), false);
-        let page = self.snapshots.page(self.snapshot.id(), &read).await;
+        let page = self.snapshots.page(self.snapshot.id, &read).await;
         let page = page.map_err(|error| match error {
             Error::Snapshot(ViewError::Ended | ViewError::Lost) => WatchError::CursorExpired,
             _ => WatchError::Unavailable,

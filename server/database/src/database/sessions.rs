@@ -11,13 +11,13 @@ use std::{
 
 use futures_util::{
     StreamExt as _,
-    future::{join, try_join_all},
-    stream::FuturesUnordered,
+    future::join,
+    stream::{self, FuturesUnordered},
 };
 use tokio::time::{Instant, sleep, timeout};
 use trandb_common::{
     SessionId, SessionOwner, Ttl,
-    limits::{ATTEMPT_GRACE, LOCK_WAIT_MAX, TRANSACTION_TIMEOUT_DEFAULT},
+    limits::{ATTEMPT_GRACE, LOCK_WAIT_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_TIMEOUT_DEFAULT},
     wire::sessions::{ListedSession, SessionPage},
 };
 use trandb_engine::{
@@ -49,6 +49,23 @@ const ORPHAN_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The sessions that one request of that search names.
 const ORPHAN_BATCH: usize = 1024;
+
+/// The keys that one deletion may have in a cluster, in bytes. It names each key twice, and a larger transaction may
+/// never be replicated within its timeout.
+const DELETION_BYTES_MAX: usize = TRANSACTION_BYTES_MAX / 2;
+
+/// The size of a key in a deletion beside its own bytes.
+const DELETED_KEY_BYTES: usize = 64;
+
+/// The shards that are asked for the keys of a session at the same time.
+const KEY_QUERIES_MAX: usize = 16;
+
+/// The keys of a session that one transaction deletes.
+struct Deletion {
+    keys: Vec<Check>,
+    /// Whether the session has no others.
+    is_last: bool,
+}
 
 impl<S: Shards> Database<S> {
     /// Opens a session that ends `ttl` after its last renewal.
@@ -161,16 +178,13 @@ impl<S: Shards> Database<S> {
 
     /// Deletes the keys of a session that has ended, and then the session.
     async fn delete_session(&self, session: SessionId) -> Result<(), Error> {
-        let deadline = Instant::now() + TRANSACTION_TIMEOUT_DEFAULT;
+        let mut deadline = Instant::now() + TRANSACTION_TIMEOUT_DEFAULT;
         loop {
-            let keys = in_one_layout(self.shards(), |layout| {
-                try_join_all(
-                    layout
-                        .shards()
-                        .map(|shard| self.keys_of(session, shard, deadline)),
-                )
+            let deletion = in_one_layout(self.shards(), |layout| {
+                self.next_deletion(session, layout, deadline)
             });
-            let Some(body) = ValidTransaction::deleting(keys.await?.concat()) else {
+            let Deletion { keys, is_last } = deletion.await?;
+            let Some(body) = ValidTransaction::deleting(keys) else {
                 break;
             };
             let timeout = deadline.saturating_duration_since(Instant::now());
@@ -182,7 +196,8 @@ impl<S: Shards> Database<S> {
                 })
                 .await
             {
-                Ok(_) => break,
+                Ok(_) if is_last => break,
+                Ok(_) => deadline = Instant::now() + TRANSACTION_TIMEOUT_DEFAULT,
                 // A key has left the session meanwhile.
                 Err(transactions::Error::Conflict(..)) if !timeout.is_zero() => {}
                 Err(_) => return Err(Error::Unknown),
@@ -191,6 +206,36 @@ impl<S: Shards> Database<S> {
         // The keys are gone. If the session stays, it is due and found again.
         let _ = self.session_step(session, SessionStep::Remove).await;
         Ok(())
+    }
+
+    /// Collects the keys of a session from as many shards as fit into one transaction.
+    async fn next_deletion(
+        &self,
+        session: SessionId,
+        layout: Layout,
+        deadline: Instant,
+    ) -> Result<Deletion, Error> {
+        let queries = stream::iter(layout.shards().collect::<Vec<_>>())
+            .map(|shard| self.keys_of(session, shard, deadline));
+        let mut replies = queries.buffered(KEY_QUERIES_MAX);
+        let (mut keys, mut bytes) = (Vec::new(), 0);
+        while let Some(of_shard) = replies.next().await.transpose()? {
+            bytes += of_shard
+                .iter()
+                .map(|check| check.key.as_bytes().len() + DELETED_KEY_BYTES)
+                .sum::<usize>();
+            if bytes > DELETION_BYTES_MAX && self.shards.is_replicated() {
+                return Ok(Deletion {
+                    keys,
+                    is_last: false,
+                });
+            }
+            keys.extend(of_shard);
+        }
+        Ok(Deletion {
+            keys,
+            is_last: true,
+        })
     }
 
     /// Returns the keys of a session in one shard, once its prepared writes are finalized.
@@ -252,9 +297,12 @@ impl<S: Shards> Database<S> {
     /// Ends the sessions that are due. One whose keys are locked does not delay the others.
     async fn end_due_sessions(&self) {
         let (mut ending, mut endings) = (BTreeSet::new(), FuturesUnordered::new());
-        loop {
-            let mut has_more = false;
-            for shard in self.own_shards() {
+        for round in 0_usize.. {
+            let (mut has_more, mut shards) = (false, self.own_shards());
+            // The first shard may take all places, so each is the first in turn.
+            let first = round.checked_rem(shards.len()).unwrap_or(0);
+            shards.rotate_left(first);
+            for shard in shards {
                 let due = SessionQuery::Due {
                     now: self.now(),
                     limit: ENDINGS_MAX,

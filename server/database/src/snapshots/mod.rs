@@ -2,7 +2,9 @@
 //!
 //! A snapshot is a [view](trandb_engine::ViewCommand) in every shard, all with one id. This process keeps nothing of
 //! it. `round` opens the views, `reads` combines their replies, and `listing` finds them for an operator.
+//! `leased` serves the readers in this process.
 
+mod leased;
 mod listing;
 mod reads;
 mod round;
@@ -17,12 +19,14 @@ use trandb_common::{SnapshotId, Ttl};
 use trandb_engine::{AttemptId, Cursor};
 use trandb_trace::Instrument as _;
 
-use self::round::Round;
+pub(crate) use self::leased::{LEASE, LeasedSnapshot};
+use self::{leased::Openings, round::Round};
 use crate::{
     Shards,
     error::Error,
     protocol,
     shards::{FIRST_ROUND_TIMEOUT, LATER_ROUND_TIMEOUT, ShardQueries as _, speaks},
+    shared_by_key::SharedByKey,
     task,
     transactions::TransactionContext,
 };
@@ -35,15 +39,6 @@ const PAUSE_FACTOR: u32 = 2;
 
 /// The least pause after a lock round that has failed.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
-
-/// The time for which a snapshot of this process outlives it.
-pub(crate) const LEASE: Duration = Duration::from_secs(10);
-
-/// The time to live of such a snapshot in a cluster that cannot extend it.
-const UNLEASED_TTL: Duration = Duration::from_mins(10);
-
-/// The time between two extensions of that lease.
-const LEASE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The result of the last lock round.
 #[derive(Debug, Clone, Copy)]
@@ -60,6 +55,8 @@ pub struct Snapshots<S> {
     context: Arc<TransactionContext>,
     /// A running round holds the lock.
     next_round: Arc<Mutex<Option<Pace>>>,
+    /// The requests for leased snapshots, by their prefix.
+    openings: Arc<SharedByKey<String, Openings>>,
 }
 
 /// A snapshot that was just opened. Dropping it ends the snapshot, unless it is [kept](Self::keep).
@@ -69,8 +66,6 @@ pub struct OwnedSnapshot<S: Shards> {
     owner: Option<Snapshots<S>>,
     id: SnapshotId,
     cursor: Cursor,
-    /// Dropping it ends the extensions of a lease.
-    lease: Option<oneshot::Sender<()>>,
 }
 
 impl<S> Clone for Snapshots<S> {
@@ -79,6 +74,7 @@ impl<S> Clone for Snapshots<S> {
             shards: Arc::clone(&self.shards),
             context: Arc::clone(&self.context),
             next_round: Arc::clone(&self.next_round),
+            openings: Arc::clone(&self.openings),
         }
     }
 }
@@ -89,6 +85,7 @@ impl<S: Shards> Snapshots<S> {
             shards,
             context,
             next_round: Arc::default(),
+            openings: Arc::default(),
         }
     }
 
@@ -120,27 +117,6 @@ impl<S: Shards> Snapshots<S> {
             .wait_durable()
             .await
             .map_err(|_| Error::ShardUnavailable)?;
-        Ok(snapshot)
-    }
-
-    /// Like [`open`](Self::open), for a reader in this process. The snapshot lasts until it is dropped, and ends within
-    /// [`LEASE`] if the process dies.
-    pub(crate) async fn open_leased(&self, prefix: String) -> Result<OwnedSnapshot<S>, Error> {
-        if !speaks(&*self.shards, protocol::LISTED_HOLDERS) {
-            return self.open(prefix, Ttl::rounded_up(UNLEASED_TTL)).await;
-        }
-        let term = Ttl::rounded_up(LEASE);
-        let mut snapshot = self.open(prefix, term).await?;
-        let (snapshots, id, (lease, mut dropped)) = (self.clone(), snapshot.id, oneshot::channel());
-        snapshot.lease = Some(lease);
-        task::spawn(async move {
-            while tokio::time::timeout(LEASE_INTERVAL, &mut dropped)
-                .await
-                .is_err()
-            {
-                snapshots.round_of(id).extend(term).await;
-            }
-        });
         Ok(snapshot)
     }
 
@@ -189,7 +165,6 @@ impl<S: Shards> Snapshots<S> {
                 owner: Some(self.clone()),
                 id: round.view.0.into(),
                 cursor: Cursor(Vec::new()),
-                lease: None,
             };
             match opened {
                 Ok(cursor) => {

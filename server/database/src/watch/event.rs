@@ -21,6 +21,14 @@ pub(super) fn write_changes(output: &mut Vec<u8>, record: &MergedRecord, prefix:
     let selected = record
         .changes()
         .filter(|change| selects(prefix, change.key().as_bytes()));
+    write_selected(output, selected)
+}
+
+/// Like [`write_changes`], for changes that the caller has selected.
+pub(super) fn write_selected<'a>(
+    output: &mut Vec<u8>,
+    selected: impl Iterator<Item = &'a KeyChange>,
+) -> bool {
     let mut changes: Vec<_> = selected.cloned().filter_map(to_wire).collect();
     if changes.is_empty() {
         return false;

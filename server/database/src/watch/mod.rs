@@ -121,6 +121,20 @@ impl<S: Shards> Watches<S> {
             .unwrap_or(Err(WatchError::Unavailable))
     }
 
+    /// Makes the feed keep the events of `selection` from now on, while the returned watcher or another one exists.
+    pub(crate) async fn open_topic(&self, selection: &Selection) -> Result<Watcher<S>, WatchError> {
+        let feed = self.running_feed();
+        timeout(BEGIN_TIMEOUT, feed.reach(None))
+            .await
+            .unwrap_or(Err(WatchError::Unavailable))?;
+        Ok(Watcher::new(
+            Arc::clone(&self.shards),
+            feed,
+            selection,
+            None,
+        ))
+    }
+
     /// Whether the cluster has full watches yet.
     pub fn supports_full(&self) -> bool {
         speaks(&*self.shards, protocol::FULL_CHANGES)

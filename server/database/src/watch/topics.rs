@@ -1,13 +1,12 @@
 //! The latest events of each watched prefix, and the watchers that wait for them.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
-    ops::Bound,
+    collections::{BTreeMap, VecDeque},
     sync::Arc,
 };
 
 use tokio::sync::oneshot;
-use trandb_engine::{ChangeMerger, Cursor, MergedRecord, Prefixes, ShardId};
+use trandb_engine::{ChangeMerger, Cursor, MergedRecord, Prefixes, ShardId, prefixes_of};
 
 use super::{
     WatchError, event,
@@ -173,16 +172,18 @@ impl Topics {
 
     /// Adds the record of `shard` that ends at `cursor` to the topics of its keys.
     fn add_record(&mut self, shard: ShardId, record: &MergedRecord, cursor: &Cursor) {
-        let mut prefixes = BTreeSet::new();
+        let mut by_topic = BTreeMap::<_, Vec<_>>::new();
         for change in record.changes() {
             self.marked_key.clear();
             self.marked_key.extend_from_slice(change.key().as_bytes());
             self.marked_key.push(KEY_END);
-            prefixes.extend(prefixes_of(&self.by_prefix, &self.marked_key).cloned());
+            for (prefix, _) in prefixes_of(&self.by_prefix, &self.marked_key) {
+                by_topic.entry(Arc::clone(prefix)).or_default().push(change);
+            }
         }
-        for prefix in prefixes {
+        for (prefix, changes) in by_topic {
             let mut text = Vec::with_capacity(512);
-            event::write_changes(&mut text, record, &prefix);
+            event::write_selected(&mut text, changes.into_iter());
             let data_bytes = text.len();
             event::write_id(&mut text, cursor);
             self.add_event(
@@ -305,31 +306,6 @@ impl Topics {
     }
 }
 
-/// The keys of `map` that are prefixes of `text`, the longest first.
-fn prefixes_of<'a, T>(
-    map: &'a BTreeMap<Prefix, T>,
-    text: &'a [u8],
-) -> impl Iterator<Item = &'a Prefix> {
-    let mut rest = Some(text);
-    std::iter::from_fn(move || {
-        loop {
-            let (candidate, _) = map
-                .range::<[u8], _>((Bound::Unbounded, Bound::Included(rest?)))
-                .next_back()?;
-            let shared = candidate
-                .iter()
-                .zip(text)
-                .take_while(|(a, b)| a == b)
-                .count();
-            if shared == candidate.len() {
-                rest = shared.checked_sub(1).map(|shorter| &text[..shorter]);
-                return Some(candidate);
-            }
-            rest = Some(&text[..shared]);
-        }
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -409,13 +385,6 @@ mod tests {
             let delivered: Vec<_> = output.lines().filter(|line| line.starts_with("data")).collect();
             prop_assert_eq!(delivered, lacking);
             prop_assert!(cursor.covers(topics.by_prefix[&prefix].end()));
-        }
-
-        #[test]
-        fn prefix_search_equals_a_scan(prefixes in prop::collection::vec("[abc]{0,4}", 0..20), text in "[abc]{1,5}") {
-            let map: BTreeMap<Prefix, u8> = prefixes.iter().map(|prefix| (prefix.as_bytes().into(), 0)).collect();
-            let scan = map.keys().rev().filter(|prefix| text.as_bytes().starts_with(prefix));
-            prop_assert!(prefixes_of(&map, text.as_bytes()).eq(scan));
         }
     }
 }

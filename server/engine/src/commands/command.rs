@@ -114,7 +114,8 @@ pub enum Command {
     Split(Box<SplitCommand>),
     /// Another command, under the account of its node's memory. The room replaces the shard's own budget for outcomes.
     /// A `Forget` also removes a backlog of expired records, and the large changes for which the node has no room. It
-    /// names the acknowledged transactions that the shard lacks.
+    /// names the acknowledged transactions that the shard lacks. The keys that a transaction takes out of a session make
+    /// room for those that it adds.
     Accounted(NodeRoom, Box<Command>),
     /// A `Commit` or a `Resolve`, with a note for the record of its outcome. The reply to a repeat has the
     /// [failure](crate::ReplyExtension::Failure) of the first copy.
@@ -284,13 +285,16 @@ impl Command {
         }
     }
 
-    /// Whether the command may add or remove records of outcomes, so that its node [accounts](Self::Accounted) for it.
-    /// A batch is not decoded for that.
-    pub fn concerns_outcomes(&self) -> bool {
-        matches!(
-            self.unstamped(),
-            Self::Commit(_) | Self::Resolve(_) | Self::Forget(_) | Self::Batch(_)
-        )
+    /// Whether its node [accounts](Self::Accounted) for the command: it may add or remove records of outcomes, or add
+    /// keys to a session. A batch is not decoded for that.
+    pub fn needs_account(&self) -> bool {
+        match self.unstamped() {
+            Self::Commit(_) | Self::Resolve(_) | Self::Forget(_) | Self::Batch(_) => true,
+            Self::Prepare(_) => self
+                .extension()
+                .is_some_and(|one| one.predicates.joins().next().is_some()),
+            _ => false,
+        }
     }
 
     /// Wraps the command if there is a note.

@@ -15,8 +15,8 @@ use super::{Shard, take_per_shard};
 use crate::{
     AttemptId, Commit, Digest, Extension, FailedCheck, FailedPredicate, FinalizedPart, Forget,
     HomeDecision, LogTime, Mutation, OutcomeNote, PartResults, PartVersions, Refusal, Reply,
-    ReplyExtension, Resolve, ResolveScope, TransactionId, TransactionStatus, UnfinalizedCommit,
-    VersionedValue,
+    ReplyExtension, Resolve, ResolveScope, TransactionId, TransactionOps, TransactionStatus,
+    UnfinalizedCommit, VersionedValue,
     changes::change_log::RecordKind,
     commands::{command::read_bytes, extension::results_bytes},
     transactions::{
@@ -180,7 +180,7 @@ impl Shard {
         let part = &*commit.part;
         let failed = self.failed_checks(&part.checks);
         let (ranges, sums, unmet) = extension
-            .map(|one| self.evaluate_predicates(one))
+            .map(|one| self.evaluate_predicates(one, part))
             .unwrap_or_default();
         if !(failed.is_empty() && unmet.is_empty()) {
             return self.conflict(commit, outcome, failed, unmet);
@@ -244,11 +244,12 @@ impl Shard {
     fn evaluate_predicates(
         &self,
         extension: &Extension,
+        part: &TransactionOps,
     ) -> (Vec<RangePart>, Vec<RangeSum>, Vec<FailedPredicate>) {
         let ranges = self.range_parts(extension, self.steady_time());
         let mut sums = extension.sums.clone();
         range::add_parts(&mut sums, &ranges);
-        let mut unmet = self.failed_conditions(&extension.predicates);
+        let mut unmet = self.failed_conditions(&extension.predicates, part);
         unmet.extend(range::failed_checks(&extension.predicates, &sums));
         (ranges, sums, unmet)
     }

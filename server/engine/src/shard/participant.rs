@@ -47,7 +47,7 @@ impl Shard {
             return Reply::Busy { holder };
         }
         let failed = self.failed_checks(&part.checks);
-        let unmet = predicates.map_or_else(Vec::new, |all| self.failed_conditions(all));
+        let unmet = predicates.map_or_else(Vec::new, |all| self.failed_conditions(all, part));
         if !(failed.is_empty() && unmet.is_empty()) {
             return Reply::VoteNo { failed }.with(ReplyExtension::Failed(unmet));
         }

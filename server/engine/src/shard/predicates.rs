@@ -131,8 +131,12 @@ impl Shard {
             .or_else(|| deleted.find_map(|delete| deletion_blocker(&delete.range)))
     }
 
-    pub(super) fn failed_conditions(&self, predicates: &Predicates) -> Vec<FailedPredicate> {
-        let mut has_room = self.room_in_sessions();
+    pub(super) fn failed_conditions(
+        &self,
+        predicates: &Predicates,
+        part: &TransactionOps,
+    ) -> Vec<FailedPredicate> {
+        let mut has_room = self.room_in_sessions(predicates, part);
         // A thousand conditions may name one key, and its parse may have to read 4 MiB.
         let mut long_numbers = BTreeMap::new();
         let failures = predicates.conditions.iter().filter_map(|condition| {

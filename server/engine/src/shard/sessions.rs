@@ -10,14 +10,14 @@ use std::{
 
 use trandb_common::{
     Key, SessionId,
-    limits::SESSION_KEYS_MAX,
+    limits::{RANGE_KEYS_MAX, SESSION_KEYS_MAX},
     predicate::{Predicates, ValueTest},
 };
 
 use super::Shard;
 use crate::{
     AttemptId, Check, LogTime, Mutation, Refusal, Renewals, Reply, SessionCommand, SessionQuery,
-    SessionReply, SessionState, SessionStep, store::entry::Entry,
+    SessionReply, SessionState, SessionStep, TransactionOps, store::entry::Entry,
 };
 
 /// The number of sessions and keys after which a page of renewals ends.
@@ -81,19 +81,67 @@ impl Shard {
     }
 
     /// Returns a function that tells, for each key of a transaction in turn, whether its session has room for it.
-    pub(super) fn room_in_sessions(&self) -> impl FnMut(&Key, SessionId) -> bool {
+    pub(super) fn room_in_sessions(
+        &self,
+        predicates: &Predicates,
+        part: &TransactionOps,
+    ) -> impl FnMut(&Key, SessionId) -> bool {
         let mut added = BTreeMap::<SessionId, usize>::new();
+        let mut leaving = None;
         move |key, session| {
-            let present = self
-                .entries
-                .get(key)
-                .and_then(|entry| self.members.session_of(entry.counter));
-            present == Some(session) || {
-                let added = added.entry(session).or_default();
-                *added += 1;
-                self.members.count(session) + *added <= SESSION_KEYS_MAX
+            if self.session_of_key(key) == Some(session) {
+                return true;
+            }
+            let added = added.entry(session).or_default();
+            *added += 1;
+            let excess = (self.members.count(session) + *added).saturating_sub(SESSION_KEYS_MAX);
+            excess == 0 || {
+                let leaving =
+                    leaving.get_or_insert_with(|| self.count_leaving_keys(predicates, part));
+                leaving.get(&session).is_some_and(|count| excess <= *count)
             }
         }
+    }
+
+    /// Counts the keys that a transaction takes out of each session. They count only in an
+    /// [accounted](crate::Command::Accounted) command, since older replicas must decide alike.
+    fn count_leaving_keys(
+        &self,
+        predicates: &Predicates,
+        part: &TransactionOps,
+    ) -> BTreeMap<SessionId, usize> {
+        let mut counts = BTreeMap::new();
+        if self.outcomes.room.is_none() {
+            return counts;
+        }
+        let joins: BTreeMap<_, _> = predicates.joins().collect();
+        let replaces =
+            |write: &&Mutation| write.sets_value() || matches!(write, Mutation::Delete { .. });
+        let written = part
+            .writes
+            .iter()
+            .filter(replaces)
+            .filter_map(|write| self.entries.get(write.key()));
+        let ranges = predicates.range_deletes.iter();
+        let deleted = ranges.flat_map(|delete| self.entries_in(&delete.range).take(RANGE_KEYS_MAX));
+        let members: BTreeMap<_, _> = written
+            .chain(deleted)
+            .filter_map(|entry| {
+                self.members
+                    .session_of(entry.counter)
+                    .map(|session| (entry.to_key(), session))
+            })
+            .collect();
+        for (key, session) in members {
+            if joins.get(&key) != Some(&session) {
+                *counts.entry(session).or_default() += 1;
+            }
+        }
+        counts
+    }
+
+    fn session_of_key(&self, key: &Key) -> Option<SessionId> {
+        self.members.session_of(self.entries.get(key)?.counter)
     }
 
     /// Makes members of those `writes` that are under a session. They take the counters from `first` on.

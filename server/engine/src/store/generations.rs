@@ -17,6 +17,7 @@ use trandb_common::{Key, KeyRange, Ttl};
 
 use super::{
     entry::{BeforeImage, Entry, entry_bytes},
+    prefix_search::prefixes_of,
     undo_log::MemorySize as _,
 };
 use crate::AttemptId;
@@ -37,6 +38,8 @@ impl Borrow<[u8]> for ImageKey {
 #[derive(Debug, Clone)]
 struct Generation {
     view: AttemptId,
+    /// Greater than that of each older generation.
+    number: u64,
     prefix: String,
     /// The shard's latest version when the view opened.
     counter: u64,
@@ -47,6 +50,14 @@ struct Generation {
 }
 
 impl Generation {
+    /// The keys of the images under `prefix`.
+    fn keys_under<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a Key> {
+        self.images
+            .range::<[u8], _>((Included(prefix.as_bytes()), Unbounded))
+            .map(|(key, _)| &key.0)
+            .take_while(move |key| key.as_str().starts_with(prefix))
+    }
+
     fn note_session(&mut self, counter: u64, ttl: Ttl) {
         if counter <= self.counter {
             self.session_ttls.insert(counter, ttl);
@@ -58,6 +69,8 @@ impl Generation {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Generations {
     all: VecDeque<Generation>,
+    /// The number of the newest generation of each prefix.
+    newest: BTreeMap<Box<[u8]>, u64>,
     bytes: u64,
     budget: u64,
 }
@@ -87,8 +100,11 @@ impl Generations {
     /// Starts the generation of `view`. From now on all images together may take `budget` bytes.
     pub(crate) fn begin(&mut self, view: AttemptId, prefix: String, counter: u64, budget: u64) {
         self.budget = budget;
+        let number = self.all.back().map_or(0, |last| last.number + 1);
+        self.newest.insert(prefix.as_bytes().into(), number);
         self.all.push_back(Generation {
             view,
+            number,
             prefix,
             counter,
             images: BTreeMap::new(),
@@ -111,13 +127,14 @@ impl Generations {
         let Some(mut ended) = self.all.remove(index) else {
             return;
         };
+        let prefix = ended.prefix.as_bytes();
+        match self.all.iter().rfind(|one| one.prefix == ended.prefix) {
+            Some(other) => self.newest.insert(prefix.into(), other.number),
+            None => self.newest.remove(prefix),
+        };
         // Each older generation takes the images of its prefix that no newer one has taken.
         for heir in (0..index).rev() {
-            let prefix = self.all[heir].prefix.as_bytes();
-            let keys = ended.images.range::<[u8], _>((Included(prefix), Unbounded));
-            let keys = keys
-                .map(|(key, _)| &key.0)
-                .take_while(|key| key.as_bytes().starts_with(prefix));
+            let keys = ended.keys_under(&self.all[heir].prefix);
             for key in keys.cloned().collect::<Vec<_>>() {
                 let image = ended.images.remove(key.as_bytes()).flatten();
                 self.bytes -= image_bytes(&key, image.as_ref());
@@ -137,9 +154,26 @@ impl Generations {
 
     /// The newest generation whose prefix has `key`.
     fn newest_with(&self, key: &Key) -> Option<usize> {
+        if key.as_str().starts_with(&self.all.back()?.prefix) {
+            return Some(self.all.len() - 1);
+        }
+        let numbers = prefixes_of(&self.newest, key.as_bytes()).map(|(_, number)| *number);
         self.all
-            .iter()
-            .rposition(|one| key.as_str().starts_with(&one.prefix))
+            .binary_search_by_key(&numbers.max()?, |one| one.number)
+            .ok()
+    }
+
+    /// Ends the oldest generation that has images, and the older ones that need any of them.
+    fn drop_oldest_images(&mut self) {
+        let Some(holder) = self.all.iter().find(|one| !one.images.is_empty()) else {
+            return;
+        };
+        let lost = self.all.iter().filter(|one| {
+            one.number <= holder.number && holder.keys_under(&one.prefix).next().is_some()
+        });
+        for view in lost.map(|one| one.view).collect::<Vec<_>>() {
+            self.end(view);
+        }
     }
 
     /// Adds an image, unless the generation has an earlier one.
@@ -151,7 +185,7 @@ impl Generations {
         }
     }
 
-    /// Records the entry that `key` has before a change. Beyond the budget the oldest views lose their images.
+    /// Records the entry that `key` has before a change. Beyond the budget the oldest images are dropped.
     pub(crate) fn record(&mut self, key: &Key, before: Option<Entry<'_>>) {
         let Some(newest) = self.newest_with(key) else {
             return;
@@ -162,7 +196,7 @@ impl Generations {
         }
         self.insert(newest, key.clone(), || before.map(BeforeImage::from));
         while self.bytes > self.budget {
-            self.remove(0);
+            self.drop_oldest_images();
         }
     }
 

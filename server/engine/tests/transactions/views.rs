@@ -84,9 +84,13 @@ fn oldest_view_is_lost_beyond_the_budget() {
     for name in ["p1", "p2", "p3"] {
         put(&mut world, name, 10_000, None);
     }
+    let unchanged = Round::opened(2, "q", &mut world);
+    let same_images = Round::opened(3, "", &mut world);
     let older = Round::opened(0, "p", &mut world);
     put(&mut world, "p1", 1, None);
     let newer = Round::opened(1, "p", &mut world);
+    Round::opened(4, "r", &mut world);
+    Round::opened(5, "p", &mut world).end(&mut world);
     put(&mut world, "p2", 1, None);
     assert_eq!(
         older.assert_shows_prefix(&world),
@@ -94,6 +98,11 @@ fn oldest_view_is_lost_beyond_the_budget() {
         "each image is stored once"
     );
     put(&mut world, "p3", 1, None);
+    assert_eq!(unchanged.assert_shows_prefix(&world), Ok(()));
+    assert_eq!(
+        same_images.assert_shows_prefix(&world),
+        Err(ViewError::Lost)
+    );
     assert_eq!(older.assert_shows_prefix(&world), Err(ViewError::Lost));
     assert_eq!(newer.assert_shows_prefix(&world), Ok(()));
 }

@@ -59,7 +59,7 @@ pub(crate) struct Recover {
 /// Prints members, groups and problems. The exit code is 5 unless the responding node is ready, all
 /// members are up, and no node has a problem.
 pub(crate) async fn status(context: &Context) -> Result<(), Failure> {
-    let overview = context.client.cluster_overview().await?;
+    let overview = context.client.probe_cluster().await?;
     let status = &overview.report.status;
     show(context, &overview, |overview| {
         format!(
@@ -276,6 +276,18 @@ fn show(
     output.finish()
 }
 
+/// Whether the leader of a group is silent, or half of its voters are. The group notices that only after a timeout.
+fn needs_silent_node(group: &GroupStatus, status: &ClusterStatus) -> bool {
+    let is_silent = |node: &u64| {
+        status
+            .members
+            .iter()
+            .any(|member| member.node == *node && member.state == MemberState::Silent)
+    };
+    let silent_voters = group.voters.iter().filter(|node| is_silent(node)).count();
+    2 * silent_voters >= group.voters.len().max(1) || group.leader.as_ref().is_some_and(is_silent)
+}
+
 /// The headline of the status.
 fn summary(overview: &ClusterOverview) -> String {
     let (status, names) = (&overview.report.status, Names::new(overview));
@@ -283,7 +295,11 @@ fn summary(overview: &ClusterOverview) -> String {
         return "The responding node has not joined its cluster yet.".to_owned();
     };
     let me = names.of(node);
-    let trouble = status.groups.iter().filter(|group| !group.ready).count();
+    let trouble = status
+        .groups
+        .iter()
+        .filter(|group| !group.ready || needs_silent_node(group, status))
+        .count();
     let health = match trouble {
         0 if overview.problems.is_empty() => "all of them well".to_owned(),
         0 => "with PROBLEMS".to_owned(),
@@ -411,6 +427,7 @@ fn health(group: &GroupStatus, overview: &ClusterOverview) -> &'static str {
     };
     match group {
         GroupStatus { leader: None, .. } => "NO LEADER",
+        _ if needs_silent_node(group, status) => "NEEDS A SILENT NODE",
         _ if has("disk_stalled") => "A DISK HANGS",
         GroupStatus { shard: Some(_), .. } if has("disk_full") => "A DISK IS FULL",
         GroupStatus { shard: Some(_), .. } if has("memory_full") => "MEMORY IS FULL",
@@ -535,6 +552,17 @@ members  n1         3  n1 n2 n\\u{1b}[2J  n2 7, n\\u{1b}[2J all  well
 shard 0  NOBODY    12  (node 9) n1       itself 4              NO LEADER
 "
         );
+    }
+
+    #[test]
+    fn group_is_not_well_without_its_leader_or_its_majority() {
+        for (leader, voters) in [(13, vec![1, 2, 13]), (1, vec![1, 13])] {
+            let mut status = in_trouble();
+            let group = &mut status.report.status.groups[0];
+            (group.leader, group.voters) = (Some(leader), voters);
+            assert!(summary(&status).contains("2 of them NOT WELL"));
+            assert!(groups_table(&status).contains("NEEDS A SILENT NODE"));
+        }
     }
 
     #[test]

@@ -259,13 +259,12 @@ impl<S: StateMachine> RaftStateMachine<TypeConfig<S>> for StateMachineStore<S> {
         while let Some(batch) = entries.next().await {
             let batch = batch.into_iter().collect::<Result<Vec<_>, _>>()?;
             let replies: Vec<_> = self.update(|applied| {
-                let apply = |(entry, responder)| (applied.apply(&entry), responder);
-                batch.into_iter().map(apply).collect()
+                // A reply that nobody awaits is dropped at once: that of an append has the whole value.
+                let apply = |(entry, responder)| Some(applied.apply(&entry)).zip(responder);
+                batch.into_iter().filter_map(apply).collect()
             })?;
             for (reply, responder) in replies {
-                if let Some(responder) = responder {
-                    responder.send(reply);
-                }
+                responder.send(reply);
             }
         }
         Ok(())

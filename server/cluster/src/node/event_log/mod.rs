@@ -127,7 +127,12 @@ impl EventLog {
 
     fn observe_voters(&mut self, status: &NodeStatus) -> Vec<Line> {
         let mut changes: BTreeMap<(&str, NodeId), Vec<GroupId>> = BTreeMap::new();
-        for group in status.groups.iter().filter(|group| group.available) {
+        // A new replica passes through the old memberships of its group until it is ready.
+        for group in status
+            .groups
+            .iter()
+            .filter(|group| group.available && group.ready)
+        {
             let [voters] = &group.voters[..] else {
                 continue;
             };

@@ -191,3 +191,11 @@ fn majority_is_lost_in_the_third_round() {
     };
     assert_eq!([2, 3].map(warns), [false, true]);
 }
+
+#[test]
+fn old_memberships_of_a_new_replica_are_no_events() {
+    let mut replaying = healthy();
+    replaying.groups[1].ready = false;
+    replaying.groups[1].voters = vec![[2, 7, 8].map(NodeId).into()];
+    assert_eq!(lines(&[healthy(), replaying, healthy()]), [ELECTED]);
+}

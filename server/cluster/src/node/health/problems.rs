@@ -84,6 +84,9 @@ impl ProblemKind {
             Self::ReshardingStalled(SplitObstacle::NoRoom(_)) => {
                 "Delete keys, raise --memory-limit, or free disk space."
             }
+            Self::ReshardingStalled(SplitObstacle::AbortsFull) => {
+                "Each abort expires after ten minutes. Wait for that, and stop clients that abort many transactions."
+            }
             Self::ReshardingStalled(SplitObstacle::Locked(_)) => {
                 "Look for transactions in doubt with `trandb doctor`, or lower the load."
             }
@@ -132,6 +135,9 @@ impl fmt::Display for ProblemKind {
                         f,
                         "a node lacks the memory or the disk space for the new shard {shard}"
                     ),
+                    SplitObstacle::AbortsFull => {
+                        f.write_str("the budget for aborts by id has no room for another shard")
+                    }
                     SplitObstacle::Locked(shard) => {
                         write!(f, "keys of shard {shard} stay locked or busy")
                     }

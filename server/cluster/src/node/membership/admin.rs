@@ -16,7 +16,7 @@ use trandb_database::{
     cluster_admin::AdminError,
     protocol::{OBSTACLES, REPLICA_CHANGES, SPLITS},
 };
-use trandb_engine::{ShardId, Stamp};
+use trandb_engine::ShardId;
 
 use super::admin_command::{AdminCommand, AdminReply};
 use crate::{
@@ -33,13 +33,13 @@ use crate::{
     },
     node_health::MemoryUsage,
     peer::Peers,
-    transport::Address,
+    transport::{Address, Transport as _, TransportError},
 };
 
 /// Time between two checks whether another node leads.
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Time in which a member must respond, so that a new shard may count on it.
+/// Time in which a member must answer a roll call.
 const ROLL_CALL_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Runs operator commands, here or at the leader of the group that they concern.
@@ -149,17 +149,36 @@ impl Admin {
         {
             return None;
         }
+        let absent: BTreeSet<_> = self.roll_call().await.into_keys().collect();
+        (!absent.is_empty()).then_some(absent)
+    }
+
+    /// Finds the members that refuse or close their connection now. A member that is merely slow is not among them.
+    pub(crate) async fn disconnected_members(&self) -> Vec<NodeId> {
+        let mut absent = self.roll_call().await;
+        absent.retain(|_, error| {
+            matches!(
+                error,
+                TransportError::Unreachable(_) | TransportError::Disconnected(_)
+            )
+        });
+        absent.into_keys().collect()
+    }
+
+    /// Calls all other members, and returns the errors of those that do not respond.
+    async fn roll_call(&self) -> BTreeMap<NodeId, TransportError> {
         let (others, deadline) = (
             self.groups.other_members(),
             Instant::now() + ROLL_CALL_TIMEOUT,
         );
         let calls = others.iter().map(async |to| {
-            let time: Option<Stamp> =
-                peer_request::send(&self.peers, to, &PeerRequest::Time, deadline).await;
-            time.is_none().then_some(to.node)
+            let response = self
+                .peers
+                .call(to, PeerRequest::Time.to_request(), deadline)
+                .await;
+            Some((to.node, response.err()?))
         });
-        let absent: BTreeSet<_> = join_all(calls).await.into_iter().flatten().collect();
-        (!absent.is_empty()).then_some(absent)
+        join_all(calls).await.into_iter().flatten().collect()
     }
 
     /// Runs a command here, or at the leader that this node or another one names. Retries until the

@@ -239,7 +239,7 @@ impl LocalReplicas {
 
     /// Adds the room for outcomes to `command`, if it needs that.
     fn accounted(&self, group: &RaftGroup<Replica>, command: Command) -> Command {
-        if !command.concerns_outcomes()
+        if !command.needs_account()
             || self.groups.map(ClusterMap::protocol) < protocol::NODE_BUDGETS
         {
             return command;

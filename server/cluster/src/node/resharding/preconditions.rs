@@ -44,6 +44,12 @@ impl Resharder {
         if !self.has_enough_voters(child, parent) {
             return Err(SplitObstacle::LacksVoters(child));
         }
+        // An abort by id knows no home, so the child gets a copy of each.
+        let aborts = parent.read_with(|replica| replica.shard().memory_use().aborts);
+        let memory = self.admin.local_shards.health.memory.budget.report();
+        if !memory.has_room_for_aborts(aborts, layout.count().saturating_add(1)) {
+            return Err(SplitObstacle::AbortsFull);
+        }
         Ok(self.groups.layout.get() == layout)
     }
 

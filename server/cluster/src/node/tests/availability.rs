@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
+use trandb_common::wire::cluster::MemberState;
 use trandb_engine::ReadReply;
 use trandb_storage::Fsync;
 
@@ -117,4 +118,18 @@ async fn ready_node_serves_a_shard_while_it_receives_it() {
         assert!(matches!(read, Ok(ReadReply::Done(Some(_)))), "{read:?}");
         sleep(Duration::from_millis(50)).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn probed_status_shows_a_crash_at_once_and_leaves_a_slow_node_to_the_detector() {
+    let mut cluster = Cluster::new(3).run().await;
+    let database = cluster.database(0).await;
+    cluster.network.isolate(&[1]);
+    cluster.crash(&[2]);
+    let members = database.probed_cluster_report().await.report.status.members;
+    let states: Vec<_> = members.iter().map(|member| member.state).collect();
+    assert_eq!(
+        states,
+        [MemberState::Up, MemberState::Up, MemberState::Silent]
+    );
 }

@@ -188,3 +188,28 @@ async fn change_log_follows_the_limit_of_its_own_node() {
     let logged = |at| cluster.node(at).memory_report().used.change_log >> 20;
     assert_eq!([logged(0), logged(2)], [12, 8]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn split_waits_until_its_copies_of_aborts_fit_their_budget() {
+    let cluster = Cluster::new(1)
+        .with_shards(1, 1)
+        .with(|config| config.memory_limit = 16 << 20);
+    let cluster = cluster.run().await;
+    let database = &cluster.serve(0).await;
+    // Two shards have 4 MiB for aborts, and would need 4.3.
+    for number in 0..7_000 {
+        assert!(
+            database
+                .abort_transaction(TransactionId(number))
+                .await
+                .is_ok()
+        );
+    }
+    assert_eq!(cluster.reshard(0, 2).await, Ok(()));
+    within(20, "the problem shows", || {
+        cluster.problems(0) == ["n1 resharding_stalled"]
+    })
+    .await;
+    sleep(Duration::from_mins(10)).await;
+    cluster.await_shards(&[0], 2).await;
+}

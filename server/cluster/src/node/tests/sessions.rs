@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use trandb_common::{Key, SessionId, SessionOwner, Ttl, predicate::Predicates};
-use trandb_database::{Error, transactions::TransactionSpec};
+use trandb_database::{Error, transactions::TransactionSpec, watch::Selection};
 use trandb_engine::{Mutation, ShardId, TransactionOps, ValidTransaction};
 use trandb_storage::Fsync;
 
@@ -38,6 +38,11 @@ impl Session {
         let id = try_open(database, seconds).await.expect("a session");
         let keys = (0..KEYS).map(|number| key(&format!("{seconds}/{number}")));
         let keys: Vec<_> = keys.collect();
+        Self::join(database, id, &keys).await;
+        Self { id, keys, due }
+    }
+
+    async fn join(database: &NodeDatabase, id: SessionId, keys: &[Key]) {
         let (mut operations, mut predicates) = (TransactionOps::default(), Predicates::default());
         for (index, key) in keys.iter().enumerate() {
             let put = Mutation::put(key.clone(), value("held"), None);
@@ -50,7 +55,6 @@ impl Session {
             timeout: Duration::from_secs(5),
         });
         joined.await.expect("a commit");
-        Self { id, keys, due }
     }
 
     async fn count_keys(&self, database: &NodeDatabase) -> usize {
@@ -222,6 +226,45 @@ async fn pages_list_each_session_once_with_the_keys_of_all_shards() {
         assert_eq!(
             row.key.is_some_and(|key| holder.keys.contains(&key)),
             row.keys > 0
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn session_beyond_the_size_of_a_transaction_ends_in_several() {
+    let cluster = Cluster::new(1).with_shards(16, 1).with(|config| {
+        (config.memory_limit, config.cluster.outcome_bytes) = (1 << 30, 64 << 20);
+    });
+    let cluster = cluster.run().await;
+    let database = &cluster.database(0).await;
+    let marks: Vec<_> = (0..100)
+        .map(|number| key(&format!("mark/{number}")))
+        .collect();
+    for (count, transactions) in [(7_600, 1), (7_800, 2)] {
+        let id = try_open(database, LONG_TTL).await.expect("a session");
+        let keys: Vec<_> = (0..count)
+            .map(|number| key(&format!("{number:01024}")))
+            .collect();
+        for keys in keys.chunks(400).chain([&marks[..]]) {
+            Session::join(database, id, keys).await;
+        }
+        let selection = Selection::Prefix("mark/".into());
+        let mut watcher = database
+            .watches()
+            .begin(&selection, None)
+            .await
+            .expect("a watch");
+        assert_eq!(database.close_session(id).await, Ok(()));
+        let mut text = String::new();
+        while !text.contains("heartbeat") {
+            text += &String::from_utf8_lossy(&watcher.next().await.expect("events"));
+        }
+        assert_eq!(
+            (
+                text.matches("changes").count(),
+                text.matches("mark/").count()
+            ),
+            (transactions, marks.len())
         );
     }
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tokio::time::sleep;
 use trandb_common::{KeyRange, SnapshotId, Ttl, Value, predicate::RangeRead};
 use trandb_database::{Error, Shards as _, watch::Selection};
@@ -12,7 +13,7 @@ use trandb_engine::{
 use trandb_storage::Fsync;
 
 use super::{
-    cluster::{Cluster, SHARD, after, key, name, value, within},
+    cluster::{Cluster, SHARD, after, key, large_text, name, value, within},
     databases::{NodeDatabase, outrun_logs, put_key},
 };
 
@@ -206,4 +207,46 @@ async fn snapshot_of_a_slow_watcher_lasts_as_long_as_its_node() {
     cluster.crash(&[2]);
     sleep(Duration::from_secs(15)).await;
     assert_eq!(listed().await, [(true, PREFIX.into())]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn initial_watches_share_only_a_snapshot_that_opens_after_them() {
+    let cluster = Cluster::new(3).run().await;
+    let (database, selection) = (&cluster.database(0).await, Selection::Prefix(PREFIX.into()));
+    let _feed = database.watches().begin(&selection, None).await;
+    let watches = join_all((0..20).map(|_| database.watch_with_present_keys(&selection))).await;
+    assert!(watches.iter().all(Result::is_ok));
+    sleep(Duration::from_secs(1)).await;
+    let views = || {
+        cluster
+            .router(0)
+            .inspect_replica(SHARD, |shard, _| shard.view_count())
+    };
+    assert_eq!(
+        views(),
+        Some(2),
+        "one for the first watch, and one for those behind it"
+    );
+    drop(watches);
+    within(1, "the snapshots end", || views() == Some(0)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_initial_watch_outlasts_the_changes_of_other_keys() {
+    let cluster = Cluster::new(3).with(|config| config.cluster.outcome_bytes = 1 << 20);
+    let cluster = cluster.run().await;
+    let (database, selection) = (&cluster.database(0).await, Selection::Prefix(PREFIX.into()));
+    let (begun, ()) = tokio::join!(biased; database.watch_with_present_keys(&selection), async {
+        for _ in 0..100 {
+            put_key(database, "other", "small").await;
+        }
+    });
+    let (_unread, mut watcher) = begun.expect("a watch");
+    for _ in 0..50 {
+        put_key(database, "other", &large_text()).await;
+        sleep(Duration::from_millis(200)).await;
+    }
+    put_key(database, "p/new", "v").await;
+    let events = watcher.next().await.expect("its place");
+    assert!(String::from_utf8_lossy(&events).contains("p/new"));
 }

@@ -1,0 +1,91 @@
+//! Snapshots for the readers in this process. They end with their last reader, or soon after the process dies.
+//!
+//! Lock rounds run one after another. So the readers that wait for the same prefix share the next one.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use tokio::{
+    sync::{Mutex, oneshot},
+    time::timeout,
+};
+use trandb_common::{SnapshotId, Ttl};
+use trandb_engine::Cursor;
+
+use super::Snapshots;
+use crate::{Shards, error::Error, protocol, shards::speaks, task};
+
+/// The time for which a snapshot of this process outlives it.
+pub(crate) const LEASE: Duration = Duration::from_secs(10);
+
+/// The time to live of such a snapshot in a cluster that cannot extend it.
+const UNLEASED_TTL: Duration = Duration::from_mins(10);
+
+/// The time between two extensions of a lease.
+const LEASE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// A snapshot that lasts until it is dropped.
+#[derive(Debug)]
+pub(crate) struct LeasedSnapshot {
+    pub(crate) id: SnapshotId,
+    /// The position of its moment among the changes of its prefix.
+    pub(crate) cursor: Cursor,
+    /// Keeps the task alive that owns the snapshot.
+    _lease: oneshot::Sender<()>,
+}
+
+type Opened = Result<Arc<LeasedSnapshot>, Error>;
+
+/// The openings of snapshots of one prefix.
+#[derive(Debug, Default)]
+pub(super) struct Openings {
+    /// The number of those that have begun.
+    begun: AtomicU64,
+    /// The index and the result of the last one. A running one holds the lock.
+    last: Mutex<Option<(u64, Opened)>>,
+}
+
+impl<S: Shards> Snapshots<S> {
+    /// Returns a snapshot of the keys with `prefix`, at a moment within the call.
+    pub(crate) async fn open_leased(&self, prefix: String) -> Opened {
+        let openings = self.openings.get(prefix.clone(), Openings::default);
+        // The moment of an opening that has already begun may precede the call.
+        let first_usable = openings.begun.load(Ordering::SeqCst);
+        let mut last = openings.last.lock().await;
+        match &*last {
+            Some((index, opened)) if *index >= first_usable => opened.clone(),
+            _ => {
+                let index = openings.begun.fetch_add(1, Ordering::SeqCst);
+                let opened = self.open_with_lease(prefix).await;
+                *last = Some((index, opened.clone()));
+                opened
+            }
+        }
+    }
+
+    async fn open_with_lease(&self, prefix: String) -> Opened {
+        let can_extend = speaks(&*self.shards, protocol::LISTED_HOLDERS);
+        let term = Ttl::rounded_up(if can_extend { LEASE } else { UNLEASED_TTL });
+        let snapshot = self.open(prefix, term).await?;
+        let (snapshots, (lease, mut dropped)) = (self.clone(), oneshot::channel());
+        let leased = LeasedSnapshot {
+            id: snapshot.id(),
+            cursor: snapshot.cursor().clone(),
+            _lease: lease,
+        };
+        task::spawn(async move {
+            while timeout(LEASE_INTERVAL, &mut dropped).await.is_err() {
+                if can_extend {
+                    snapshots.round_of(snapshot.id()).extend(term).await;
+                }
+            }
+            drop(snapshot);
+        });
+        Ok(Arc::new(leased))
+    }
+}
