@@ -211,3 +211,85 @@ fn page_of_one_key_costs_at_most_linear_work() {
         (server, Request::get("/values?prefix=k&limit=1"))
     });
 }
+
+#[test]
+fn refusal_of_a_transaction_that_is_far_too_large_copies_no_row() {
+    let server = Server::new(&["--memory-limit", "1GiB"]);
+    let range = json!([{"prefix": "k"}]);
+    let early = post(
+        "/transactions",
+        &json!({"id": TransactionId(1).to_string(), "reads": range}),
+    );
+    let first = server.send(&early, 200);
+    for block in 0..21 {
+        let put = |number| json!({"op": "put", "key": format!("k{block}/{number}"), "text": "v", "ttl": 60});
+        server.send(
+            &post(
+                "/transactions",
+                &json!({"writes": (0..1_000).map(put).collect::<Vec<_>>()}),
+            ),
+            200,
+        );
+    }
+    let append = |number| {
+        server.send(
+            &Request::put(format!("/keys/large{number}"), vec![0; 3 * MIB]),
+            200,
+        );
+        json!({"op": "append", "key": format!("large{number}"), "text": "v"})
+    };
+    let late = json!({"id": TransactionId(2).to_string(), "reads": range});
+    let delete = json!({"checks": [{"prefix": "none", "version": null}], "writes": [{"op": "delete", "prefix": "k"}]});
+    for (body, at) in [
+        (
+            &json!({"reads": [{"prefix": "k", "limit": 1}, {"prefix": "k"}]}),
+            Some("reads[1]"),
+        ),
+        (&late, Some("reads[0]")),
+        (&delete, Some("writes[0]")),
+        (
+            &json!({"writes": (0..11).map(append).collect::<Vec<_>>()}),
+            None,
+        ),
+    ] {
+        let mut problem = Json::Null;
+        let heap = measure(|| {
+            let refusal = server.send(&post("/transactions", body), 413);
+            problem = serde_json::from_slice(&refusal).expect("JSON");
+        });
+        assert!(heap.bytes_total < MIB as u64, "{body}: {heap:?}");
+        assert_eq!(problem["at"].as_str(), at);
+    }
+    assert_eq!(server.send(&early, 200), first, "a repeat");
+    server.send(
+        &post(
+            "/transactions",
+            &json!({"writes": [{"op": "delete", "prefix": "large"}]}),
+        ),
+        200,
+    );
+    server
+        .1
+        .block_on(async { sleep(Duration::from_secs(62)).await });
+    server.send(&post("/transactions", &json!({"reads": range})), 200);
+    server.send(&post("/transactions", &late), 413);
+}
+
+#[test]
+fn watches_of_nested_prefixes_do_not_multiply_the_work_of_a_write() {
+    let [few, many] = [4, 40].map(|count| {
+        let server = Server::new(&["--memory-limit", "1GiB"]);
+        let watch = |length| {
+            let request = Request::get(format!("/watch?prefix={}", "p".repeat(length)));
+            server.1.block_on(async { server.0.start_request(&request).await })
+        };
+        let _unread: Vec<_> = (1..=count).map(watch).collect();
+        let put = |number| json!({"op": "put", "key": format!("{number:p>50}"), "text": "v".repeat(60_000)});
+        server.send(&post("/transactions", &json!({"writes": (0..40).map(put).collect::<Vec<_>>()})), 200);
+        measure(|| server.1.block_on(async { sleep(Duration::from_secs(1)).await })).bytes_total
+    });
+    assert!(
+        few > 8 * MIB as u64 && many < 2 * few,
+        "{few} and {many} bytes"
+    );
+}

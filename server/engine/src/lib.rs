@@ -142,6 +142,7 @@ pub use transactions::{
     optimistic_read::OptimisticRead,
     range::{Page, RangePart, RangeResults, RangeRow, RangeSum, Withheld},
     resolver::Resolver,
+    size_check::{PartSize, SizeCheck},
     transaction::{Digest, ValidTransaction},
 };
 

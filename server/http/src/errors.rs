@@ -174,7 +174,8 @@ impl From<transactions::Error> for Rejection {
                 let limit = TRANSACTION_BYTES_MAX as u64;
                 let detail = format!(
                     "The values that a transaction reads, or the keys that it deletes, may have at most {limit} bytes \
-                     in total. These have {bytes}. This request changed nothing. Split it into several transactions."
+                     in total. These have at least {bytes}. This request changed nothing. Split it into several \
+                     transactions."
                 );
                 let mut problem = Problem::new(ErrorCode::TransactionTooLarge, detail);
                 (problem.limit, problem.actual) = (Some(limit), Some(bytes));

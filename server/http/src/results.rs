@@ -87,8 +87,8 @@ pub struct Demand<'a> {
     value_rows: usize,
     /// The most rows of its listing.
     key_rows: usize,
-    /// A repeat needs only its home, so another shard that is down is no reason to refuse it.
-    may_be_repeat: bool,
+    /// The whole transaction, which may need further shards.
+    body: Option<&'a ValidTransaction>,
 }
 
 impl<'a> Demand<'a> {
@@ -101,14 +101,14 @@ impl<'a> Demand<'a> {
     }
 
     /// The demand of a transaction, if it has results.
-    pub fn of_transaction(body: &'a ValidTransaction, has_id: bool) -> Option<Self> {
+    pub fn of_transaction(body: &'a ValidTransaction) -> Option<Self> {
         let pages = body.predicates().into_iter().flat_map(|it| &it.range_reads);
         let demand = Self {
             reads: &body.operations().reads,
             writes: &body.operations().writes,
             value_rows: pages.map(|page| page.limit.unwrap_or(RANGE_KEYS_MAX)).sum(),
             key_rows: 0,
-            may_be_repeat: has_id,
+            body: Some(body),
         };
         (demand.value_rows > 0 || demand.keys().next().is_some()).then_some(demand)
     }
@@ -129,13 +129,18 @@ impl<'a> Demand<'a> {
         self.reads.iter().chain(self.appended_keys())
     }
 
-    /// Whether a shard with results does not respond.
+    /// Whether a shard of the request does not respond.
     async fn lacks_a_shard<S: Shards>(self, database: &Database<S>) -> bool {
         let shards = database.shards();
-        if self.value_rows + self.key_rows > 0 {
+        let predicates = self.body.and_then(ValidTransaction::predicates);
+        if self.key_rows > 0 || predicates.is_some_and(|all| all.has_ranges()) {
             return shards.probe_all().await.is_err();
         }
-        let needed: BTreeSet<_> = self.keys().map(|key| database.shard_of(key)).collect();
+        let needed: BTreeSet<_> = self
+            .keys()
+            .chain(self.body.into_iter().flat_map(ValidTransaction::keys))
+            .map(|key| database.shard_of(key))
+            .collect();
         try_join_all(needed.into_iter().map(|shard| shards.probe(shard)))
             .await
             .is_err()
@@ -162,13 +167,20 @@ impl PendingResults {
         in_flight: impl Fn() -> u64,
     ) -> Result<Reservation<'_>, NoRoom> {
         let reservation = async {
-            let mut appends = Vec::new();
+            let (mut appends, mut may_need_other_shards) = (Vec::new(), demand.body.is_some());
             // In the order of the keys, so that no two requests wait for each other.
             let keys: BTreeSet<_> = demand.appended_keys().collect();
             for key in keys {
                 let places = self
                     .appends
                     .get(key.clone(), || Semaphore::new(APPENDS_PER_KEY));
+                // As with the room, half of the places are kept for requests whose shards respond.
+                if may_need_other_shards && places.available_permits() <= APPENDS_PER_KEY / 2 {
+                    if Box::pin(demand.lacks_a_shard(database)).await {
+                        return Err(NoRoom::ShardDown);
+                    }
+                    may_need_other_shards = false;
+                }
                 let place = Arc::clone(&places).acquire_owned().await;
                 appends.push((place.or(Err(NoRoom::Full))?, places));
             }
@@ -231,7 +243,7 @@ impl PendingResults {
         // Half of the room is kept for requests whose shards respond.
         let is_scarce = self.room.available_permits() < units as usize + self.units as usize / 2;
         // Boxed because it is rare: its future would enlarge that of every reservation.
-        if is_scarce && !demand.may_be_repeat && Box::pin(demand.lacks_a_shard(database)).await {
+        if is_scarce && Box::pin(demand.lacks_a_shard(database)).await {
             return Err(NoRoom::ShardDown);
         }
         self.room
@@ -264,7 +276,7 @@ mod tests {
         sync::Instant,
         transactions::TransactionContext,
     };
-    use trandb_engine::{Query, QueryReply, ShardId};
+    use trandb_engine::{Query, QueryReply, ShardId, TransactionOps};
     use trandb_local::{LocalShards, MemoryBudget};
 
     use super::*;
@@ -304,7 +316,7 @@ mod tests {
         in_flight: u64,
     ) -> (Vec<Reservation<'a>>, NoRoom) {
         let memory = Arc::new(MemoryBudget::new(MIB));
-        let shards = LocalShards::new(NonZeroU16::new(64).expect("not zero"), 1, memory);
+        let shards = LocalShards::new(NonZeroU16::new(7).expect("not zero"), 1, memory);
         let database = Database::new(Hooked::new(shards, Outage), TransactionContext::new(1, 0));
         let mut held = Vec::new();
         while held.len() < 100 {
@@ -333,17 +345,25 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn requests_to_a_shard_that_is_down_leave_half_of_the_room() {
         let (results, down) = (PendingResults::new(16 * MIB), append("down"));
-        let listing = Demand::of_listing(5_000);
-        let repeat = Demand {
-            may_be_repeat: true,
-            ..listing
+        let up = append("up");
+        let delete = Mutation::Delete {
+            key: down.key().clone(),
         };
-        for demand in [Some(listing), Demand::of_write(&down)] {
-            let (held, refusal) = exhaust(&results, demand, 2 * MIB).await;
-            assert_eq!((held.len(), refusal), (4, NoRoom::ShardDown));
-            for other in [Demand::of_write(&append("up")), Some(repeat)] {
-                assert_eq!(exhaust(&results, other, 2 * MIB).await.0.len(), 4);
-            }
+        let operations = TransactionOps {
+            writes: vec![up.clone(), delete],
+            ..TransactionOps::default()
+        };
+        let both = ValidTransaction::new(operations).expect("legal");
+        for (demand, in_flight, half) in [
+            (Some(Demand::of_listing(5_000)), 2 * MIB, 4),
+            (Demand::of_write(&down), 2 * MIB, 4),
+            (Demand::of_transaction(&both), 2 * MIB, 4),
+            (Demand::of_transaction(&both), 0, APPENDS_PER_KEY / 2),
+        ] {
+            let (held, refusal) = exhaust(&results, demand, in_flight).await;
+            assert_eq!((held.len(), refusal), (half, NoRoom::ShardDown));
+            let (healthy, _) = exhaust(&results, Demand::of_write(&up), in_flight).await;
+            assert_eq!(healthy.len(), half);
         }
     }
 }

@@ -377,6 +377,7 @@ impl Shards for LocalShards {
                     | Query::PredicateBlocker(..)
                     | Query::ObserveRanges { .. }
                     | Query::OutlineRanges { .. }
+                    | Query::Measure { .. }
                     | Query::ConfirmRanges { .. }
                     | Query::TransactionStatus(_)
                     | Query::Unresolved { .. }

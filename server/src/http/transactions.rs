@@ -85,10 +85,17 @@ pub(super) async fn commit<S: Shards>(
         .id
         .and_then(|id| inner.database.receipt(id, &body.home_key()));
     let in_flight = &inner.in_flight;
-    let _room = in_flight
-        .reserve_results(&inner.database, Demand::of_transaction(&body, has_id))
-        .await?;
-    let committed = inner.database.transact(transaction).await;
+    let room = in_flight.reserve_results(&inner.database, Demand::of_transaction(&body));
+    let (_room, committed) = match room.await {
+        Ok(room) => (room, inner.database.transact(transaction).await),
+        // The results of a repeat are small, and need no room.
+        Err(refusal) => (
+            None,
+            Box::pin(inner.database.recall(transaction))
+                .await
+                .ok_or(refusal)?,
+        ),
+    };
     drop(permit);
     let response = match committed {
         Ok(committed) if has_id || body.has_writes() => {

@@ -20,8 +20,8 @@ use trandb_common::{
     },
 };
 use trandb_engine::{
-    Command, Condition, Layout, LockMode, LogTime, Mutation, ReadReply, Refusal, Reply, ShardId,
-    TimedWrite, Ttl, VersionedValue,
+    Command, Condition, Input, Layout, LockMode, LogTime, Mutation, ReadReply, Refusal, Reply,
+    ShardId, TimedWrite, Ttl, VersionedValue,
 };
 use trandb_trace::{Instrument as _, Stage};
 
@@ -353,7 +353,24 @@ impl<S: Shards> Database<S> {
         &self,
         spec: TransactionSpec,
     ) -> impl Future<Output = Result<Committed, transactions::Error>> + Send {
-        self.transactions.run(spec).in_span(Stage::Coordinator)
+        self.transactions
+            .run(spec, None)
+            .in_span(Stage::Coordinator)
+    }
+
+    /// Returns the outcome of an earlier copy of a transaction, without running it. That needs only its home.
+    pub async fn recall(
+        &self,
+        spec: TransactionSpec,
+    ) -> Option<Result<Committed, transactions::Error>> {
+        use transactions::Error::{
+            DiskFull, LockTimeout, MemoryFull, Overloaded, ShardUnavailable,
+        };
+        spec.id?;
+        match self.transactions.run(spec, Some(Input::ShardDown)).await {
+            Err(ShardUnavailable | LockTimeout | Overloaded | DiskFull | MemoryFull { .. }) => None,
+            outcome => Some(outcome),
+        }
     }
 
     /// Returns the status of the transaction `id`, or `None` if no shard knows it.

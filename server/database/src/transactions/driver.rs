@@ -61,11 +61,13 @@ pub(super) struct PendingTransaction<S: Shards> {
 }
 
 /// Starts a transaction and runs it as far as possible without waiting. Usually that completes it,
-/// because a command at a shard whose shard lock is free is a function call.
+/// because a command at a shard whose shard lock is free is a function call. A `refusal` takes the place of the first
+/// attempt.
 pub(super) fn start<S: Shards>(
     services: &Arc<Services<S>>,
     mut transaction: Transaction,
     time_limit: Duration,
+    refusal: Option<Input>,
 ) -> Progress<S> {
     let deadline = tokio::time::Instant::now() + time_limit;
     let mechanisms = services.mechanisms(&transaction.body);
@@ -77,11 +79,12 @@ pub(super) fn start<S: Shards>(
     let (shards, context) = (services.shards.layout(), &services.context);
     let (attempt, now) = (context.new_attempt_id(), context.now());
     let mut coordinator = Coordinator::paused(transaction, shards, attempt, time_limit, now);
-    let has_to_prepare = plan.precheck || !services.doubtful_shards(&coordinator).is_empty();
+    let has_to_prepare =
+        refusal.is_none() && (plan.precheck || !services.doubtful_shards(&coordinator).is_empty());
     let effects = if has_to_prepare {
         Vec::new()
     } else {
-        coordinator.step(now, Input::Retry { attempt })
+        coordinator.step(now, refusal.unwrap_or(Input::Retry { attempt }))
     };
     let is_within_one_shard = coordinator.is_within_one_shard();
     let machine = Machine::Coordinator(Box::new(coordinator), policy);

@@ -6,6 +6,7 @@
 //!
 //! - `driver` runs one coordinator or resolver to its end.
 //! - `optimistic_read` runs a transaction without writes and without an id, unless writers interfere.
+//! - `size_check` refuses a transaction that is far too large, before it runs.
 //! - `down_shards` keeps a transaction from locking some shards while another one is down.
 //! - `hot_keys` remembers the keys at which transactions have lately met, for the engine's contention policy.
 //! - `queue_place` gives a request that keeps meeting locks priority by its age.
@@ -28,6 +29,7 @@ mod pending_forgets;
 mod queue_place;
 mod resolver_task;
 mod services;
+mod size_check;
 
 use std::{
     collections::BTreeMap,
@@ -43,10 +45,10 @@ use trandb_common::{
     wire::receipt::Receipt,
 };
 use trandb_engine::{
-    Command, FailedCheck, FailedPredicate, Forget, HomeDecision, Layout, LockMode, MutationError,
-    NotCommittedReason, OptimisticRead, RangeResults, Refusal, Reply, Resolve, ResolveScope,
-    ShardId, Slot, Ticket, Transaction, TransactionOutcome, TransactionStatus, ValidTransaction,
-    VersionedValue, Waiter, route,
+    Command, FailedCheck, FailedPredicate, Forget, HomeDecision, Input, Layout, LockMode,
+    MutationError, NotCommittedReason, OptimisticRead, RangeResults, Refusal, Reply, Resolve,
+    ResolveScope, ShardId, SizeCheck, Slot, Ticket, Transaction, TransactionOutcome,
+    TransactionStatus, ValidTransaction, VersionedValue, Waiter, route,
 };
 use trandb_trace::Instrument as _;
 
@@ -209,8 +211,12 @@ impl<S: Shards> Transactions<S> {
         self.in_doubt.load(Ordering::Relaxed)
     }
 
-    /// See [`Database::transact`](crate::Database::transact).
-    pub(crate) async fn run(&self, mut spec: TransactionSpec) -> Result<Committed, Error> {
+    /// See [`Database::transact`](crate::Database::transact). With a `refusal` no attempt runs.
+    pub(crate) async fn run(
+        &self,
+        mut spec: TransactionSpec,
+        mut refusal: Option<Input>,
+    ) -> Result<Committed, Error> {
         match operations_added_in(spec.body.operations()) {
             Some(version) if speaks(&*self.shards, version) => {}
             Some(protocol::TRUE_TTLS) => return Err(Error::NoHolds),
@@ -232,18 +238,36 @@ impl<S: Shards> Transactions<S> {
         if spec.id.is_some() && speaks(&*self.shards, protocol::NODE_BUDGETS) {
             spec.body = spec.body.noting_outcome();
         }
+        if refusal.is_none()
+            && let Some(check) =
+                SizeCheck::new(&spec.body, self.shards.layout(), self.context.now())
+        {
+            let began = tokio::time::Instant::now();
+            // Boxed, so that other transactions reserve no space for this future.
+            let checked = Box::pin(tokio::time::timeout(
+                spec.timeout / 2,
+                self.services.check_size(&check),
+            ));
+            refusal = checked.await.unwrap_or_default();
+            spec.timeout = spec
+                .timeout
+                .saturating_sub(began.elapsed())
+                .max(spec.timeout / 2);
+        }
         let transaction = Transaction {
             id: spec.id.unwrap_or_else(|| self.context.new_transaction_id()),
             retain_outcome: spec.id.is_some(),
             body: spec.body,
         };
-        let may_skip_log = spec.id.is_none() && speaks(&*self.shards, protocol::OPTIMISTIC_READS);
+        let may_skip_log = spec.id.is_none()
+            && refusal.is_none()
+            && speaks(&*self.shards, protocol::OPTIMISTIC_READS);
         let layout = self.shards.layout();
         let read = may_skip_log.then(|| OptimisticRead::new(&transaction.body, layout));
         match read.flatten() {
             // Boxed, so that other transactions reserve no space for this future.
             Some(read) => Box::pin(self.read((layout, read), transaction, spec.timeout)).await,
-            None => self.coordinate(transaction, spec.timeout).await,
+            None => self.coordinate(transaction, spec.timeout, refusal).await,
         }
     }
 
@@ -270,7 +294,7 @@ impl<S: Shards> Transactions<S> {
             }
             let left = deadline.saturating_duration_since(tokio::time::Instant::now());
             if may_lock {
-                match self.coordinate(transaction.clone(), left).await {
+                match self.coordinate(transaction.clone(), left, None).await {
                     Err(Error::DiskFull | Error::MemoryFull { .. } | Error::Overloaded) => {
                         may_lock = false;
                     }
@@ -287,9 +311,10 @@ impl<S: Shards> Transactions<S> {
         &self,
         transaction: Transaction,
         timeout: Duration,
+        refusal: Option<Input>,
     ) -> Result<Committed, Error> {
         let (id, has_client_id) = (transaction.id, transaction.retain_outcome);
-        let progress = driver::start(&self.services, transaction, timeout);
+        let progress = driver::start(&self.services, transaction, timeout, refusal);
         let completion = match progress {
             Progress::Completed(completion) => Some(completion),
             Progress::Pending(pending) => {

@@ -164,6 +164,14 @@ impl Feed {
         self.charge(BYTE_COST * u32::try_from(bytes).unwrap_or(u32::MAX));
     }
 
+    /// Waits until the deliveries so far are paid for, apart from a burst.
+    pub(super) async fn await_pace(&self) {
+        let paid_at = self.charge(Duration::ZERO);
+        if paid_at > Instant::now() + BURST_COST {
+            sleep_until(paid_at - BURST_COST).await;
+        }
+    }
+
     fn charge(&self, cost: Duration) -> Instant {
         let mut paid_at = self.paid_at.lock().unwrap_or_else(PoisonError::into_inner);
         *paid_at = paid_at.max(Instant::now()) + cost;
@@ -219,12 +227,12 @@ impl Feed {
     async fn publish(&self, merger: &mut ChangeMerger) -> usize {
         let mut records = 0;
         loop {
-            let published = self.topics().publish(merger, RECORDS_PER_LOCK);
+            let (published, is_large) = self.topics().publish(merger, RECORDS_PER_LOCK);
             records += published;
-            if published < RECORDS_PER_LOCK {
+            if published < RECORDS_PER_LOCK && !is_large {
                 break;
             }
-            if records % RECORDS_PER_YIELD == 0 {
+            if is_large || records % RECORDS_PER_YIELD < RECORDS_PER_LOCK {
                 self.watcher_ready.notify_one();
                 yield_now().await;
             }

@@ -157,3 +157,27 @@ proptest! {
         runtime.expect("a runtime").block_on(check_loads(&loads));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn watchers_of_nested_prefixes_get_a_change_whose_events_exceed_the_feed() {
+    let (shards, watches) = OneShard::with_watches();
+    let mut tasks = Vec::new();
+    for length in 1..=150 {
+        let watcher = watches
+            .begin(&Selection::Prefix("p".repeat(length)), None)
+            .await;
+        tasks.push(tokio::spawn(receive(
+            watcher.expect("begun"),
+            length,
+            3,
+            Arc::default(),
+        )));
+    }
+    for value_bytes in [1, 60_000, 1] {
+        sleep(Duration::from_secs(1)).await;
+        shards.put(&"p".repeat(150), value_bytes);
+    }
+    for task in tasks {
+        task.await.expect("all events");
+    }
+}

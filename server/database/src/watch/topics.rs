@@ -6,7 +6,9 @@ use std::{
 };
 
 use tokio::sync::oneshot;
-use trandb_engine::{ChangeMerger, Cursor, MergedRecord, Prefixes, ShardId, prefixes_of};
+use trandb_engine::{
+    ChangeMerger, Cursor, KeyChange, MergedRecord, Prefixes, ShardId, prefixes_of,
+};
 
 use super::{
     WatchError, event,
@@ -19,6 +21,9 @@ const EVENT_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Memory of an event beside its text and its cursor, in bytes.
 const EVENT_OVERHEAD_BYTES: usize = 160;
+
+/// The text after which the feed lets other tasks have the thread, in bytes.
+const PUBLISHED_BYTES_MAX: usize = 1024 * 1024;
 
 /// The size at which a delivery ends, in bytes. Its last event may exceed it.
 const DELIVERY_BYTES: usize = 16 * 1024;
@@ -60,6 +65,14 @@ struct Topic {
 }
 
 impl Topic {
+    /// Queues the idle watchers for their turns.
+    fn wake(&mut self, prefix: &Prefix, turns: &mut VecDeque<Prefix>) {
+        if self.ready.is_empty() && !self.idle.is_empty() {
+            turns.push_back(Arc::clone(prefix));
+        }
+        self.ready.extend(self.idle.drain(..));
+    }
+
     fn end(&self) -> &Cursor {
         self.events.back().map_or(&self.start, |last| &last.cursor)
     }
@@ -145,20 +158,22 @@ impl Topics {
         self.filter.begin_round(merger, self.by_prefix.keys())
     }
 
-    /// Publishes up to `count` records that `merger` releases, and returns their number.
-    pub(super) fn publish(&mut self, merger: &mut ChangeMerger, count: usize) -> usize {
-        let mut published = 0;
+    /// Publishes up to `count` records that `merger` releases. Returns their number, and whether it has stopped because
+    /// of their size.
+    pub(super) fn publish(&mut self, merger: &mut ChangeMerger, count: usize) -> (usize, bool) {
+        let (mut published, mut bytes) = (0, 0);
         while published < count
+            && bytes < PUBLISHED_BYTES_MAX
             && !self.filter.is_outdated()
             && let Some((shard, record)) = merger.release()
         {
             if self.may_be_watched(&record) {
-                self.add_record(shard, &record, merger.cursor());
+                bytes += self.add_record(shard, &record, merger.cursor());
             }
             published += 1;
         }
         self.advance_to(merger.cursor());
-        published
+        (published, bytes >= PUBLISHED_BYTES_MAX)
     }
 
     /// Returns `false` only if no topic has a key of `record`.
@@ -170,22 +185,26 @@ impl Topics {
             })
     }
 
-    /// Adds the record of `shard` that ends at `cursor` to the topics of its keys.
-    fn add_record(&mut self, shard: ShardId, record: &MergedRecord, cursor: &Cursor) {
-        let mut by_topic = BTreeMap::<_, Vec<_>>::new();
-        for change in record.changes() {
-            self.marked_key.clear();
-            self.marked_key.extend_from_slice(change.key().as_bytes());
-            self.marked_key.push(KEY_END);
-            for (prefix, _) in prefixes_of(&self.by_prefix, &self.marked_key) {
-                by_topic.entry(Arc::clone(prefix)).or_default().push(change);
+    /// Adds the record of `shard` that ends at `cursor` to the topics of its keys. Returns the size of its events.
+    fn add_record(&mut self, shard: ShardId, record: &MergedRecord, cursor: &Cursor) -> usize {
+        let mut changes: Vec<_> = record.changes().collect();
+        changes.sort_by_key(|change| change.key());
+        let mut bytes = 0;
+        for (prefix, first) in self.topics_of(&changes) {
+            // Further events would only displace the earlier ones of the record.
+            if bytes > EVENT_BYTES_MAX {
+                self.leave_to_logs(&prefix, cursor);
+                continue;
             }
-        }
-        for (prefix, changes) in by_topic {
+            let selected = changes[first..]
+                .iter()
+                .copied()
+                .take_while(|change| selects(&prefix, change.key().as_bytes()));
             let mut text = Vec::with_capacity(512);
-            event::write_selected(&mut text, changes.into_iter());
+            event::write_selected(&mut text, selected);
             let data_bytes = text.len();
             event::write_id(&mut text, cursor);
+            bytes += text.len();
             self.add_event(
                 prefix,
                 Arc::new(Event {
@@ -195,6 +214,33 @@ impl Topics {
                     data_bytes,
                 }),
             );
+        }
+        bytes
+    }
+
+    /// Returns the topics of `changes`, which are sorted by key, each with the index of its first change.
+    fn topics_of(&mut self, changes: &[&KeyChange]) -> BTreeMap<Prefix, usize> {
+        let mut topics = BTreeMap::new();
+        for (index, change) in changes.iter().enumerate() {
+            self.marked_key.clear();
+            self.marked_key.extend_from_slice(change.key().as_bytes());
+            self.marked_key.push(KEY_END);
+            for (prefix, _) in prefixes_of(&self.by_prefix, &self.marked_key) {
+                // An earlier key with this prefix has the shorter ones too.
+                if *topics.entry(Arc::clone(prefix)).or_insert(index) != index {
+                    break;
+                }
+            }
+        }
+        topics
+    }
+
+    /// Makes the watchers of a topic read the logs up to `cursor`, at the pace of their deliveries.
+    fn leave_to_logs(&mut self, prefix: &Prefix, cursor: &Cursor) {
+        if let Some(topic) = self.by_prefix.get_mut(prefix) {
+            topic.events.clear();
+            topic.start.join(cursor);
+            topic.wake(prefix, &mut self.turns);
         }
     }
 
@@ -215,10 +261,7 @@ impl Topics {
         }
         if let Some(topic) = self.by_prefix.get_mut(&prefix) {
             topic.events.push_back(Arc::clone(&event));
-            if topic.ready.is_empty() && !topic.idle.is_empty() {
-                self.turns.push_back(Arc::clone(&prefix));
-            }
-            topic.ready.extend(topic.idle.drain(..));
+            topic.wake(&prefix, &mut self.turns);
         }
         self.events.push_back((prefix, event));
     }

@@ -119,6 +119,8 @@ impl<S: Shards> Watcher<S> {
     /// Reads the next events from the logs.
     async fn catch_up(&mut self) -> Result<Vec<u8>, WatchError> {
         let _permit = self.feed.catch_ups.acquire().await;
+        // The turns of a burst begin before their sizes are known.
+        self.feed.await_pace().await;
         let mut merger = ChangeMerger::new(self.cursor.clone());
         let (mut output, mut rounds, mut records) = (Vec::new(), 0, 0);
         while output.len() < CATCH_UP_BYTES {

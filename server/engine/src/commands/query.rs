@@ -7,9 +7,9 @@ use trandb_common::{Key, KeyRange, TransactionId, Version, predicate::Predicates
 
 use crate::{
     AttemptId, BackupPage, Blocker, ChangePage, ChangeRecord, Check, Extension, InDoubtAttempt,
-    ListQuery, ListedEntry, LockRequest, LogTime, Observation, OpenView, RangeObservation,
-    SessionQuery, SessionReply, Stamp, TransactionOps, TransactionStatus, UnfinalizedCommit,
-    Unsettled, ViewError, ViewRead, ViewReply, Withheld,
+    ListQuery, ListedEntry, LockRequest, LogTime, Observation, OpenView, PartSize,
+    RangeObservation, SessionQuery, SessionReply, Stamp, TransactionOps, TransactionStatus,
+    UnfinalizedCommit, Unsettled, ViewError, ViewRead, ViewReply, Withheld,
 };
 
 /// The keys that begin with any of these bytes.
@@ -158,6 +158,15 @@ pub enum Query {
     },
     /// Lists the open views.
     Views,
+    /// Measures this shard's part of a transaction, for a [`SizeCheck`](crate::SizeCheck).
+    Measure {
+        /// The keys whose values it returns.
+        keys: Vec<Key>,
+        /// Its ranges.
+        predicates: Arc<Predicates>,
+        /// The reader's time.
+        now: LogTime,
+    },
 }
 
 /// The state of the due keys of a range.
@@ -242,6 +251,8 @@ pub enum QueryReply {
     OutlineRanges(Result<RangeObservation, Unsettled>, Withheld),
     /// The views, ascending by id.
     Views(Vec<OpenView>),
+    /// The size.
+    Measure(PartSize),
 }
 
 impl QueryReply {

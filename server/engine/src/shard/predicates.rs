@@ -18,11 +18,15 @@ use trandb_common::{
 
 use super::Shard;
 use crate::{
-    AttemptId, Extension, FailedPredicate, LogTime, Mutation, RangeObservation, Refusal, Reply,
-    ReplyExtension, TransactionOps, Unsettled, Withheld,
+    AttemptId, Extension, FailedPredicate, LogTime, Mutation, PartSize, RangeObservation, Refusal,
+    Reply, ReplyExtension, TransactionOps, Unsettled, Withheld,
     store::{entry::Entry, generations::in_order},
-    transactions::range::{
-        self, OUTLINED_VALUE_BYTES_MAX, PAGE_BYTES_MAX, RangePart, RangeSum, entry_hash, row_bytes,
+    transactions::{
+        range::{
+            self, OUTLINED_VALUE_BYTES_MAX, PAGE_BYTES_MAX, RangePart, RangeSum, entry_hash,
+            row_bytes,
+        },
+        size_check,
     },
 };
 
@@ -160,6 +164,32 @@ impl Shard {
             })
         });
         failures.collect()
+    }
+
+    /// Returns a lower bound of the size of this shard's part of a transaction. It copies nothing.
+    pub(super) fn measure(&self, keys: &[Key], predicates: &Predicates, now: LogTime) -> PartSize {
+        let now = self.to_steady_time(now.max(self.clock));
+        let is_alive = |entry: &Entry<'_>| !entry.is_due(now);
+        let values = keys
+            .iter()
+            .filter_map(|key| self.entries.get(key))
+            .filter(is_alive);
+        let mut size = PartSize {
+            bytes: values.map(|entry| entry.value.len() as u64).sum(),
+            keys: Vec::new(),
+        };
+        for whole in size_check::whole_ranges(predicates) {
+            let count = size.keys.push_mut(0);
+            for entry in self
+                .entries_in(whole.range)
+                .take(size_check::KEYS_MAX)
+                .filter(is_alive)
+            {
+                *count += 1;
+                size.bytes += row_bytes(entry.key, if whole.is_read { entry.value } else { &[] });
+            }
+        }
+        size
     }
 
     /// This shard's part of each range, whose keys must be neither due nor locked by a writer.

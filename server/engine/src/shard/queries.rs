@@ -126,6 +126,11 @@ impl Shard {
                 let observed = self.observe_ranges(extension, *now, Some(&mut withheld));
                 QueryReply::OutlineRanges(observed, withheld)
             }
+            Query::Measure {
+                keys,
+                predicates,
+                now,
+            } => QueryReply::Measure(self.measure(keys, predicates, *now)),
             Query::Views => QueryReply::Views(self.describe_views()),
             Query::ConfirmRanges {
                 covered,

@@ -28,7 +28,7 @@
 //! | resolving | the home is splitting, or has split | `Resolve` of the attempt | resolving |
 //! | resolving | no decision available | outcome | done |
 //! | backing off | `Retry` | as `start` | as `start` |
-//! | backing off | `ChecksFailed` | outcome, or `Resolve` of the transaction | done, resolving |
+//! | backing off | `ChecksFailed`, `TooManyKeys`, `TooMuchRead` | outcome, or `Resolve` of the transaction | done, resolving |
 //! | backing off | `ShardDown` | outcome, or `Resolve` of the attempt | done, resolving |
 //! | backing off | `Timeout` | outcome, or `Resolve` of the attempt | done, resolving |
 //! | finalizing | last `Finalized` | `Forget` to the home | done |
@@ -67,8 +67,8 @@ use self::{
     results::{Results, committed_outcome, parts_at_commit},
 };
 use crate::{
-    AttemptId, Call, Decision, Digest, Effect, FailedCheck, FailedPredicate, HomeDecision, Input,
-    Layout, LogTime, NotCommittedReason, PartVersions, Refusal, Reply, ReplyExtension, SendFailure,
+    AttemptId, Call, Decision, Digest, Effect, FailedPredicate, HomeDecision, Input, Layout,
+    LogTime, NotCommittedReason, PartVersions, Refusal, Reply, ReplyExtension, SendFailure,
     ShardId, Step, Ticket, Transaction, TransactionOps, TransactionOutcome, ValidTransaction,
     Waiter,
     contention::gate::{COMMIT_WAIT_MAX, PREPARE_WAIT_MAX},
@@ -187,7 +187,15 @@ impl Coordinator {
             Input::Replied { call, reply } => self.on_reply(call, reply, now),
             Input::Failed { call, failure } => self.on_failure(call, failure, now),
             Input::Retry { attempt } => self.retry(attempt, now),
-            Input::ChecksFailed(failed) => self.on_failed_precheck(failed, now),
+            Input::ChecksFailed(failed) => {
+                self.on_failed_precheck(AbortReason::Precheck(failed), now)
+            }
+            Input::TooManyKeys(range) => {
+                self.on_failed_precheck(AbortReason::TooManyKeys(range), now)
+            }
+            Input::TooMuchRead(bytes) => {
+                self.on_failed_precheck(AbortReason::TooMuchRead(bytes), now)
+            }
             Input::ShardDown => self.on_shard_down(now),
             Input::Timeout => self.on_timeout(now),
         }
@@ -499,11 +507,10 @@ impl Coordinator {
 
     /// Ends the transaction between two attempts. Only the home knows whether an earlier `Commit` is the reason
     /// why the checks fail (I7).
-    fn on_failed_precheck(&mut self, failed: Vec<FailedCheck>, now: LogTime) -> Vec<Effect> {
+    fn on_failed_precheck(&mut self, reason: AbortReason, now: LogTime) -> Vec<Effect> {
         let State::BackingOff { keep_attempt } = self.state else {
             return Vec::new();
         };
-        let reason = AbortReason::Precheck(failed);
         if self.transaction.retain_outcome || (keep_attempt && self.commit_in_log) {
             return self.send_resolve(reason, now);
         }

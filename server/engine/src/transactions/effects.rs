@@ -86,6 +86,10 @@ pub enum Input {
     /// Instead of `Retry`, in a transaction over several shards: one of them does not respond. An attempt would only
     /// lock the others.
     ShardDown,
+    /// Instead of `Retry`: a [size check](crate::SizeCheck) has found too many keys in the range with this index.
+    TooManyKeys(usize),
+    /// Instead of `Retry`: a size check has found at least this many bytes, which are too many.
+    TooMuchRead(u64),
     /// The client's timeout has passed. Reported at most once.
     Timeout,
 }

@@ -10,4 +10,5 @@ pub(super) mod optimistic_read;
 pub(super) mod outcomes;
 pub(super) mod range;
 pub(super) mod resolver;
+pub(super) mod size_check;
 pub(super) mod transaction;

@@ -21,7 +21,7 @@ use trandb_database::{
 use trandb_engine::{Condition, Query, QueryReply, ShardId, TransactionOps, ValidTransaction};
 use trandb_local::{LocalShards, MemoryBudget};
 
-use super::harness::{Harness, TIMEOUT, key, put, transaction, value};
+use super::harness::{Harness, TIMEOUT, key, put, transaction, value, write_to_all_shards};
 
 async fn put_with_id(harness: &Harness, id: u128, shard: u16) -> Result<Committed, Error> {
     let writes = vec![put(&key("k", shard), "v")];
@@ -209,4 +209,18 @@ async fn page_of_large_values_moves_its_own_size_from_any_number_of_shards() {
             "{count} shards: {moved}"
         );
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn recall_runs_nothing_and_needs_only_the_home() {
+    let (harness, spec) = (Harness::new(), write_to_all_shards("v"));
+    assert_eq!(harness.0.recall(spec.clone()).await, None);
+    assert_eq!(harness.get(&key("a", 0)).await, None);
+    let first = harness
+        .0
+        .transact(spec.clone())
+        .await
+        .expect("an unused id");
+    harness.faults().make_unavailable(ShardId(2));
+    assert_eq!(harness.0.recall(spec).await, Some(Ok(first)));
 }

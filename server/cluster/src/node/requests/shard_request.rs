@@ -209,6 +209,9 @@ impl ShardRequest {
             }
             Self::Query(query) if lists_holders(query) => Some(protocol::LISTED_HOLDERS),
             Self::Query(query) if asks_for_outlines(query) => Some(protocol::OUTLINES),
+            Self::Query(query) if matches!(**query, Query::Measure { .. }) => {
+                Some(protocol::NODE_BUDGETS)
+            }
             Self::ExecuteGated { .. } => Some(protocol::GATES),
             Self::Execute(Command::Backup(_)) | Self::BackupPage { .. } => Some(protocol::BACKUPS),
             Self::Execute(Command::Batch(_)) | Self::ReadBatch(_) => Some(protocol::BATCHES),

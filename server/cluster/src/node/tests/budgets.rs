@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use tokio::{task::yield_now, time::sleep};
-use trandb_common::{TransactionId, Update};
+use trandb_common::{
+    KeyRange, TransactionId, Update,
+    predicate::{Predicates, RangeRead},
+};
 use trandb_database::{
     transactions::{Committed, Error, TransactionSpec},
     watch::Selection,
@@ -212,4 +215,32 @@ async fn split_waits_until_its_copies_of_aborts_fit_their_budget() {
     .await;
     sleep(Duration::from_mins(10)).await;
     cluster.await_shards(&[0], 2).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_with_some_of_the_shards_stops_measuring_at_twice_the_limit() {
+    let cluster = Cluster::new(3)
+        .with_shards(9, 1)
+        .with(|config| config.memory_limit = 1 << 30);
+    let cluster = cluster.run().await;
+    let database = &cluster.database(0).await;
+    for number in 0..100 {
+        put_key(database, &number.to_string(), &"v".repeat(32 << 10)).await;
+    }
+    // Together the ranges have 50 MiB.
+    let mut predicates = Predicates::default();
+    predicates.range_reads = (0..16)
+        .map(|at| RangeRead::new(at, KeyRange::prefix(""), None, false))
+        .collect();
+    let read = database.transact(TransactionSpec {
+        id: None,
+        body: ValidTransaction::with_predicates(TransactionOps::default(), predicates)
+            .expect("legal"),
+        timeout: Duration::from_secs(5),
+    });
+    let refusal = read.await.map(drop);
+    assert!(
+        matches!(refusal, Err(Error::TooMuchRead { bytes }) if (32..45).contains(&(bytes >> 20))),
+        "{refusal:?}"
+    );
 }

@@ -371,6 +371,14 @@ fn queries(now: LogTime) -> Vec<(u16, Query)> {
         (12, Query::Sessions(SessionQuery::List(Box::new(all())))),
         (12, Query::SkippedTime),
         (12, Query::Views),
+        (
+            12,
+            Query::Measure {
+                keys: Vec::new(),
+                predicates: Arc::default(),
+                now,
+            },
+        ),
         (12, Query::Sessions(SessionQuery::Sizes(Vec::new()))),
         (
             12,

@@ -1,0 +1,153 @@
+//! Finds a transaction that is far too large before any shard copies a row or takes a lock for it.
+//!
+//! A shard knows only its own part, and may return as much as a whole transaction may have. Without this check a
+//! refusal could thus cost the largest transaction once for each shard.
+//!
+//! The shards measure at different moments. So the check refuses only beyond [`MARGIN`] times a limit, and leaves the
+//! exact decision to the transaction itself.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use trandb_common::{
+    Key, KeyRange,
+    limits::{RANGE_KEYS_MAX, TRANSACTION_BYTES_MAX, VALUE_BYTES_MAX},
+    predicate::Predicates,
+};
+
+use crate::{
+    Input, Layout, LogTime, Mutation, Query, ShardId, TransactionOps, Update, ValidTransaction,
+};
+
+/// The multiple of a limit up to which the check refuses nothing.
+const MARGIN: usize = 2;
+
+/// The most keys of a range, and the most bytes, that pass the check.
+pub(crate) const KEYS_MAX: usize = MARGIN * RANGE_KEYS_MAX;
+const BYTES_MAX: usize = MARGIN * TRANSACTION_BYTES_MAX;
+
+/// The size of the part that one shard or several have of a transaction.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PartSize {
+    /// The values and rows that it returns, and the keys that its ranges delete, in bytes.
+    pub(crate) bytes: u64,
+    /// The number of keys in each of the [`whole_ranges`].
+    pub(crate) keys: Vec<u64>,
+}
+
+impl PartSize {
+    /// Adds the part of another shard, `times` times.
+    pub fn add(&mut self, other: &Self, times: u64) {
+        self.bytes += times * other.bytes;
+        self.keys.resize(other.keys.len(), 0);
+        for (sum, keys) in self.keys.iter_mut().zip(&other.keys) {
+            *sum += times * keys;
+        }
+    }
+}
+
+/// A range that is deleted, or read without a limit.
+pub(crate) struct WholeRange<'a> {
+    /// The index among all [ranges](Predicates::ranges).
+    index: usize,
+    pub(crate) range: &'a KeyRange,
+    pub(crate) is_read: bool,
+}
+
+pub(crate) fn whole_ranges(predicates: &Predicates) -> impl Iterator<Item = WholeRange<'_>> {
+    let reads = predicates
+        .range_reads
+        .iter()
+        .map(|read| read.limit.is_none().then_some((&read.range, true)));
+    let deletes = predicates
+        .range_deletes
+        .iter()
+        .map(|delete| Some((&delete.range, false)));
+    let indexed = (predicates.range_checks.len()..).zip(reads.chain(deletes));
+    indexed.filter_map(|(index, whole)| {
+        whole.map(|(range, is_read)| WholeRange {
+            index,
+            range,
+            is_read,
+        })
+    })
+}
+
+/// The keys whose values are results.
+fn returned_keys(operations: &TransactionOps) -> impl Iterator<Item = &Key> {
+    let is_append = |write: &&Mutation| {
+        matches!(
+            write,
+            Mutation::Update {
+                update: Update::Append(_),
+                ..
+            }
+        )
+    };
+    operations.reads.iter().chain(
+        operations
+            .writes
+            .iter()
+            .filter(is_append)
+            .map(Mutation::key),
+    )
+}
+
+/// The check of one transaction.
+#[derive(Debug)]
+pub struct SizeCheck {
+    predicates: Arc<Predicates>,
+    queries: Vec<(ShardId, Query)>,
+}
+
+impl SizeCheck {
+    /// Returns `None` if `body` cannot cost much more than the largest transaction.
+    pub fn new(body: &ValidTransaction, layout: Layout, now: LogTime) -> Option<Self> {
+        let has_ranges = body
+            .predicates()
+            .is_some_and(|all| whole_ranges(all).next().is_some());
+        let has_many_keys = returned_keys(body.operations()).count() > BYTES_MAX / VALUE_BYTES_MAX;
+        if usize::from(layout.count().get()) <= MARGIN || !(has_ranges || has_many_keys) {
+            return None;
+        }
+        let predicates = body.predicates().map(|all| {
+            let mut ranges = Predicates::clone(all);
+            ranges.conditions.clear();
+            ranges
+        });
+        let predicates = Arc::new(predicates.unwrap_or_default());
+        let query = |(shard, part): (_, Arc<TransactionOps>)| {
+            let (keys, predicates) = (
+                returned_keys(&part).cloned().collect(),
+                Arc::clone(&predicates),
+            );
+            (
+                shard,
+                Query::Measure {
+                    keys,
+                    predicates,
+                    now,
+                },
+            )
+        };
+        let queries = body.parts(layout).into_iter().map(query).collect();
+        Some(Self {
+            predicates,
+            queries,
+        })
+    }
+
+    /// The queries for the size of each part.
+    pub fn queries(&self) -> &[(ShardId, Query)] {
+        &self.queries
+    }
+
+    /// Returns the input that ends the transaction, if some of its parts together have the size `sum`.
+    pub fn refusal(&self, sum: &PartSize) -> Option<Input> {
+        let mut ranges = whole_ranges(&self.predicates).zip(&sum.keys);
+        match ranges.find(|(_, keys)| **keys > KEYS_MAX as u64) {
+            Some((range, _)) => Some(Input::TooManyKeys(range.index)),
+            None => (sum.bytes > BYTES_MAX as u64).then_some(Input::TooMuchRead(sum.bytes)),
+        }
+    }
+}
