@@ -138,6 +138,12 @@ async fn rate_slows_a_watch_and_does_not_end_it() {
     while !text.contains("event: synced") {
         let chunk = events.chunk().await.expect("no error");
         text += &String::from_utf8_lossy(&chunk.expect("the watch goes on"));
+        if text.ends_with("\n\n") {
+            let read = by("app", Request::get("/keys/config%2Fnone"));
+            send_request(server.address(), &read)
+                .await
+                .assert_status(404);
+        }
     }
     assert_eq!(text.matches("\"key\"").count(), KEYS);
     assert!(text.contains("\n:\n"), "the watch has not paused");

@@ -179,5 +179,6 @@ async fn large_results_are_made_only_when_they_have_room() {
         );
         refused += 1;
     }
-    assert_eq!(refused, 96);
+    // An append counts with its value, and with 4 MiB for the bodies in flight.
+    assert_eq!(refused, 99);
 }

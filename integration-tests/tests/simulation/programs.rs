@@ -60,7 +60,7 @@ const ELSEWHERE: &[(&str, &[&str])] = &[
             "/watch/tickets ttl",
         ],
     ),
-    ("cluster", &["error member_not_found"]),
+    ("cluster", &["error member_not_found", "GET /cluster probe"]),
     ("data_dir", &["error disk_full"]),
 ];
 

@@ -52,6 +52,8 @@ pub struct Obstacles {
     pub split: Option<SplitObstacle>,
     /// A shard whose copy it cannot store, with the error.
     pub failed_copy: Option<(ShardId, String)>,
+    /// The nodes that have missed its last probes.
+    pub suspects: BTreeSet<NodeId>,
 }
 
 /// The reason why a split does not advance.

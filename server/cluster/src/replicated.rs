@@ -187,10 +187,11 @@ impl Shards for ReplicatedShards {
         or_pending(self.router.get().map(|router| router.lock_released(shard)))
     }
 
+    /// The end of a session and a transaction in doubt need other shards, which a leader that is cut off may not reach.
     fn is_responsible_for(&self, shard: ShardId) -> bool {
         self.router
             .get()
-            .is_some_and(|router| router.is_leader_of(shard))
+            .is_some_and(|router| router.is_leader_of(shard) || self.node.has_cut_off_leader(shard))
     }
 
     fn sleep_between_rounds(&self, interval: Duration) -> Sleep {

@@ -106,6 +106,7 @@ pub use commands::{
     listing::{ListQuery, ListedEntry},
     observation::{Observation, RangeObservation, Unsettled},
     outcome::{Failure, NodeRoom, OutcomeNote, RetainedRoom, ShortLivedRoom},
+    part_size::PartSize,
     query::{Expiries, Prefixes, Query, QueryReply, Unresolved},
     reply::{
         Decision, HomeDecision, InDoubtAttempt, PartVersions, ReadReply, Refusal, Reply,
@@ -142,7 +143,7 @@ pub use transactions::{
     optimistic_read::OptimisticRead,
     range::{Page, RangePart, RangeResults, RangeRow, RangeSum, Withheld},
     resolver::Resolver,
-    size_check::{PartSize, SizeCheck},
+    size_check::SizeCheck,
     transaction::{Digest, ValidTransaction},
 };
 

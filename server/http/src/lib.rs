@@ -25,6 +25,7 @@ pub mod rival;
 mod service;
 pub mod single_write;
 pub mod upload;
+pub mod watch_query;
 
 pub use self::{
     body::{BoxError, RequestBody, ResponseBody, ResponseLost},

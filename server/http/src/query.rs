@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 
-use trandb_common::{ErrorCode, SnapshotId, path};
+use trandb_common::{ErrorCode, InvalidKey, SnapshotId, limits::KEY_BYTES_MAX, path};
 
 use super::rejection::Rejection;
 
@@ -57,6 +57,15 @@ pub fn once_each<'a, const N: usize>(
         }
     }
     Ok(values)
+}
+
+/// Parses the parameter `prefix`, which is empty by default.
+pub fn prefix(prefix: Option<Cow<'_, str>>) -> Result<String, Rejection> {
+    let prefix = prefix.unwrap_or_default().into_owned();
+    match prefix.len() {
+        ..=KEY_BYTES_MAX => Ok(prefix),
+        actual => Err(invalid_value("prefix", InvalidKey::TooLong { actual })),
+    }
 }
 
 /// Parses the parameter `name`, which is false by default.

@@ -55,8 +55,16 @@ impl Tokens {
 
     fn of(entries: Vec<TokenEntry>) -> Self {
         let tokens = entries.into_iter().map(|entry| {
-            let rate = entry.rate.map(|rate| RateLimit::new(rate, DEBT_MAX));
-            (entry.hash, Arc::new(Token { entry, rate }))
+            let [rate, stream_rate] =
+                [entry.rate; 2].map(|rate| Some(RateLimit::new(rate?, DEBT_MAX)));
+            (
+                entry.hash,
+                Arc::new(Token {
+                    entry,
+                    rate,
+                    stream_rate,
+                }),
+            )
         });
         Self(tokens.collect())
     }
@@ -77,6 +85,8 @@ impl Tokens {
 pub struct Token {
     entry: TokenEntry,
     pub(super) rate: Option<RateLimit>,
+    /// The same rate for its watches. They take all that a rate allows, and would starve the requests of a shared one.
+    stream_rate: Option<RateLimit>,
 }
 
 /// The token with which a request was admitted. The request's body may arrive much later.
@@ -249,12 +259,25 @@ impl Principal {
         }
     }
 
-    /// Counts a chunk of a stream against the client's rate, and returns the pause that must follow it. The pause
-    /// outlasts the debt, so that the client's other requests get their turn.
+    /// Counts a chunk of a stream against the rate of the client's streams, and returns the pause that must follow it.
     pub fn charge_stream(&self, bytes: u64) -> Duration {
-        self.charge(0, bytes);
-        let rate = self.rate().filter(|_| bytes >= BYTES_PER_REQUEST);
-        rate.map_or(Duration::ZERO, RateLimit::recovery_time)
+        let Some(rate) = self.stream_rate().filter(|_| bytes >= BYTES_PER_REQUEST) else {
+            return Duration::ZERO;
+        };
+        rate.charge(bytes / BYTES_PER_REQUEST);
+        rate.debt()
+    }
+
+    /// The pause before the first chunk of a stream. Without it a client could escape its rate by reconnecting.
+    pub fn stream_debt(&self) -> Duration {
+        self.stream_rate().map_or(Duration::ZERO, RateLimit::debt)
+    }
+
+    fn stream_rate(&self) -> Option<&RateLimit> {
+        match self {
+            Self::Token(token) => token.stream_rate.as_ref(),
+            Self::Unrestricted | Self::Anonymous => None,
+        }
     }
 
     /// Returns whether the client has `right` to `key`.

@@ -11,12 +11,13 @@ use http::{
 use http_body_util::BodyExt as _;
 use trandb_common::wire::watch::EVENT_STREAM_CONTENT_TYPE;
 use trandb_database::watch::parse_cursor;
-use trandb_http::{HandlerFuture, ResponseBody, rejection::Rejection};
-
-use super::{
-    watch::{CONTENT_TYPE_UTF_8, LAST_EVENT_ID},
+use trandb_http::{
+    HandlerFuture, ResponseBody,
+    rejection::Rejection,
     watch_query::{ErrorForm, WatchQuery},
 };
+
+use super::watch::{CONTENT_TYPE_UTF_8, LAST_EVENT_ID};
 
 /// A page that ignores `lost` gets it again after this many seconds. It never gets events after a gap.
 const LOST_RETRY_SECONDS: u64 = 10;

@@ -13,8 +13,8 @@ use http::{
 };
 use serde::Serialize;
 use trandb_common::{
-    InvalidKey, Key, SnapshotId,
-    limits::{KEY_BYTES_MAX, LIST_LIMIT_DEFAULT, LIST_LIMIT_MAX},
+    Key, SnapshotId,
+    limits::{LIST_LIMIT_DEFAULT, LIST_LIMIT_MAX},
     wire::keys::{KeyCount, KeyPage},
 };
 use trandb_database::{self as database, Shards, ShownTtl};
@@ -238,23 +238,12 @@ pub(super) fn parse_range(
             .transpose()
     };
     Ok(ListQuery {
-        prefix: parse_prefix(prefix)?,
+        prefix: query::prefix(prefix)?,
         start: key("start", start)?,
         before: key("end", end)?,
         after: key("after", after)?,
         ..ListQuery::default()
     })
-}
-
-pub(super) fn parse_prefix(prefix: Option<Cow<'_, str>>) -> Result<String, Rejection> {
-    let prefix = prefix.unwrap_or_default().into_owned();
-    match prefix.len() {
-        ..=KEY_BYTES_MAX => Ok(prefix),
-        actual => Err(query::invalid_value(
-            "prefix",
-            InvalidKey::TooLong { actual },
-        )),
-    }
 }
 
 pub(super) fn parse_limit(text: &str) -> Result<usize, Rejection> {

@@ -30,7 +30,6 @@ mod snapshots;
 mod transactions;
 mod updates;
 mod watch;
-mod watch_query;
 mod watch_tickets;
 
 use std::{

@@ -22,7 +22,7 @@ use trandb_http::{
 };
 use trandb_security::{Principal, Right};
 
-use super::{Inner, listing::parse_prefix};
+use super::Inner;
 
 #[utoipa::path(
     get, path = "/snapshots", tag = "snapshots", operation_id = "list_snapshots",
@@ -60,7 +60,7 @@ pub(super) async fn open<S: Shards>(
         .read_options(request, r#"{"prefix":"accounts/","ttl":60}"#)
         .await?;
     let ttl = json::ttl_option(options.ttl, SNAPSHOT_TTL_DEFAULT, SNAPSHOT_TTL_MAX)?;
-    let prefix = parse_prefix(Some(options.prefix.into()))?;
+    let prefix = query::prefix(Some(options.prefix.into()))?;
     if let Some(problem) = principal.prefix_refusal(Right::Read, &prefix) {
         return Err(problem.into());
     }

@@ -25,14 +25,11 @@ use trandb_http::{
     in_flight::{PageTurn, Permit},
     rejection::Rejection,
     watch_problem,
+    watch_query::{WatchQuery, check_right},
 };
 use trandb_security::{Audience, Principal};
 
-use super::{
-    Inner, OwnRequest,
-    watch_query::{WatchQuery, check_right},
-    watch_tickets::TicketExpiry,
-};
+use super::{Inner, OwnRequest, watch_tickets::TicketExpiry};
 
 /// Keeps nginx from buffering the response.
 const ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
@@ -128,7 +125,7 @@ pub(super) async fn watch<S: Shards>(
             selection,
             authorization,
             ticket_expiry: ticket_expiry.map(|Extension(expiry)| expiry),
-            pause: Duration::ZERO,
+            pause: principal.stream_debt(),
             turn: PageTurn::default(),
         }),
         async |events| events?.next().await,

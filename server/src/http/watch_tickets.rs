@@ -14,13 +14,14 @@ use http::{
 use trandb_access::Ticket;
 use trandb_common::{ErrorCode, Problem, wire::watch::WatchTicket};
 use trandb_database::Shards;
-use trandb_http::{query, rejection::Rejection};
-use trandb_security::{AccessControl, Principal, unauthorized};
-
-use super::{
-    Inner,
+use trandb_http::{
+    query,
+    rejection::Rejection,
     watch_query::{WatchQuery, check_right, parse_selection},
 };
+use trandb_security::{AccessControl, Principal, unauthorized};
+
+use super::Inner;
 
 const TTL_DEFAULT_SECONDS: u32 = 600;
 const TTL_MAX_SECONDS: u32 = 86_400;

@@ -42,12 +42,6 @@ impl RateLimit {
         *self.paid_at() - (Instant::now() + BURST)
     }
 
-    /// The time until the whole burst is available again, if there is a debt. Zero within the limit.
-    pub fn recovery_time(&self) -> Duration {
-        let debt = self.debt();
-        if debt.is_zero() { debt } else { debt + BURST }
-    }
-
     /// Takes `units` from the bucket.
     pub fn charge(&self, units: u64) {
         let cost = (Duration::from_secs(units) / self.per_second.get()).min(BURST + self.debt_max);

@@ -179,6 +179,7 @@ impl Node {
             peers: Arc::new(peers),
             clock: Clock::unset(),
             health: Arc::new(LocalHealth {
+                suspects: tokio::sync::watch::Sender::default(),
                 journal: disk.as_ref().map(|disk| Arc::clone(disk.journal())),
                 memory: Arc::new(LocalMemory::new(config.memory_limit)),
                 incoming: IncomingShards::default(),
@@ -354,6 +355,15 @@ impl Node {
     /// Status of this node and its cluster; `None` until the node joins.
     pub fn status(&self) -> Option<NodeStatus> {
         Some(self.member.get()?.status.status())
+    }
+
+    /// Whether another node leads `shard`, and does not reach a node that this one reaches.
+    pub(crate) fn has_cut_off_leader(&self, shard: ShardId) -> bool {
+        self.member.get().is_some_and(|member| {
+            let peers = member.status.peer_health.borrow();
+            let leader = peers.leader(shard).map(|leader| leader.node);
+            peers.cut_links().any(|(from, _)| Some(from) == leader)
+        })
     }
 
     /// Calls all other members, and returns those that refuse or close their connection. The [status](Self::status)

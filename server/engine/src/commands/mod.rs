@@ -9,6 +9,7 @@ pub(super) mod failed_predicate;
 pub(super) mod listing;
 pub(super) mod observation;
 pub(super) mod outcome;
+pub(super) mod part_size;
 pub(super) mod query;
 pub(super) mod reply;
 pub(super) mod session;

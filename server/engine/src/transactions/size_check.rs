@@ -8,7 +8,6 @@
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
 use trandb_common::{
     Key, KeyRange,
     limits::{RANGE_KEYS_MAX, TRANSACTION_BYTES_MAX, VALUE_BYTES_MAX},
@@ -16,7 +15,8 @@ use trandb_common::{
 };
 
 use crate::{
-    Input, Layout, LogTime, Mutation, Query, ShardId, TransactionOps, Update, ValidTransaction,
+    Input, Layout, LogTime, Mutation, PartSize, Query, ShardId, TransactionOps, Update,
+    ValidTransaction,
 };
 
 /// The multiple of a limit up to which the check refuses nothing.
@@ -25,26 +25,6 @@ const MARGIN: usize = 2;
 /// The most keys of a range, and the most bytes, that pass the check.
 pub(crate) const KEYS_MAX: usize = MARGIN * RANGE_KEYS_MAX;
 const BYTES_MAX: usize = MARGIN * TRANSACTION_BYTES_MAX;
-
-/// The size of the part that one shard or several have of a transaction.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PartSize {
-    /// The values and rows that it returns, and the keys that its ranges delete, in bytes.
-    pub(crate) bytes: u64,
-    /// The number of keys in each of the [`whole_ranges`].
-    pub(crate) keys: Vec<u64>,
-}
-
-impl PartSize {
-    /// Adds the part of another shard, `times` times.
-    pub fn add(&mut self, other: &Self, times: u64) {
-        self.bytes += times * other.bytes;
-        self.keys.resize(other.keys.len(), 0);
-        for (sum, keys) in self.keys.iter_mut().zip(&other.keys) {
-            *sum += times * keys;
-        }
-    }
-}
 
 /// A range that is deleted, or read without a limit.
 pub(crate) struct WholeRange<'a> {

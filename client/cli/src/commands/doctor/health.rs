@@ -43,6 +43,10 @@ const NO_LEADER: Check = Check::problem(
     "no_leader",
     "Start the missing nodes. Only if their data is lost: `trandb cluster recover --help`.",
 );
+const ELECTIONS_FAIL: Check = Check::problem(
+    "no_leader",
+    "No node is missing. Check the network and the disks: an election needs syncs of less than 150 ms.",
+);
 const DIVERGED: Check = Check::problem(
     "replicas_differ",
     "This is a defect: report it with `trandb doctor --bundle`. See docs/operating/cluster.md for the repair.",
@@ -154,7 +158,11 @@ fn members(survey: &Survey, report: &mut Report) {
             let is_member = |node: &Node| node.cluster.node == Some(member.node);
             let is_missed = matches!(member.state, MemberState::Silent | MemberState::Dead);
             if is_missed && survey.nodes.iter().any(is_member) {
-                let detail = format!("no contact with {}, which is running", member.name);
+                // The whole cluster declares a death, so it does not tell whose link is cut.
+                let detail = match member.state {
+                    MemberState::Dead => format!("{} counts as dead, but is running", member.name),
+                    _ => format!("no contact with {}, which is running", member.name),
+                };
                 report.add_at(&observer.name, NODE_CUT_OFF, detail);
             }
         }
@@ -198,7 +206,19 @@ fn groups(survey: &Survey, report: &mut Report) {
         .map(group_name)
         .collect();
     if !leaderless.is_empty() {
-        report.add(NO_LEADER, format!("no leader for {}", listed(leaderless)));
+        let runs = |voter: &u64| {
+            survey
+                .nodes
+                .iter()
+                .any(|node| node.cluster.node == Some(*voter))
+        };
+        let mut voters = survey.cluster.groups.iter().flat_map(|group| &group.voters);
+        let check = if survey.unreached.is_empty() && voters.all(runs) {
+            ELECTIONS_FAIL
+        } else {
+            NO_LEADER
+        };
+        report.add(check, format!("no leader for {}", listed(leaderless)));
     }
     for node in &survey.nodes {
         for (shard, diverged) in node.metrics.samples("group_diverged") {

@@ -185,6 +185,18 @@ fn guessed_leaders_do_not_count() {
 }
 
 #[test]
+fn recovery_is_advised_only_if_a_node_is_missing() {
+    let mut survey = healthy();
+    for node in &mut survey.nodes {
+        node.cluster.groups[0].leader = None;
+    }
+    let advises = |survey: &Survey| examine(survey).to_string().contains("recover");
+    assert!(!advises(&survey));
+    lose_last_node(&mut survey, MemberState::Silent);
+    assert!(advises(&survey));
+}
+
+#[test]
 fn unwise_settings_are_reported() {
     finds("no_data_dir", |s| first(s).settings.clear());
     finds("unprotected", |s| {

@@ -1,7 +1,8 @@
 //! The health of this node, as it reports it to others.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
+use tokio::sync::watch;
 use trandb_engine::ShardId;
 use trandb_storage::{DiskState, Journal};
 
@@ -9,6 +10,7 @@ use super::{memory::LocalMemory, standstill::Standstill};
 use crate::{
     cluster_map::ClusterMap,
     group::{Group as _, RaftGroup, Role},
+    ids::NodeId,
     node::replicas::{groups::Groups, incoming_shards::IncomingShards},
     node_health::{DiskCondition, HealthReport, LedShard, Obstacles},
 };
@@ -20,6 +22,8 @@ pub(crate) struct LocalHealth {
     pub(crate) memory: Arc<LocalMemory>,
     pub(crate) incoming: IncomingShards,
     pub(crate) resharding: Standstill,
+    /// The nodes that have missed its last probes.
+    pub(crate) suspects: watch::Sender<BTreeSet<NodeId>>,
 }
 
 impl LocalHealth {
@@ -76,6 +80,7 @@ impl LocalHealth {
             obstacles: Obstacles {
                 has_full_outcomes: self.memory.budget.report().has_full_outcomes(),
                 split: self.resharding.obstacle(),
+                suspects: self.suspects.borrow().clone(),
                 failed_copy: groups.shards().find_map(|(shard, slot)| {
                     Some((shard, slot.current_replica()?.receive_failure()?))
                 }),

@@ -20,6 +20,9 @@ use crate::{
 /// Time for which a node gets no leaderships after its disk was bad. A failing disk often hangs again.
 const DISK_PROBATION: Duration = Duration::from_secs(10);
 
+/// The rounds of probes after which a link counts as cut. Nodes notice a death or a return a few rounds apart.
+const CUT_AFTER_ROUNDS: u32 = 5;
+
 /// The latest health reports of the other nodes.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct PeerHealth {
@@ -30,6 +33,8 @@ pub(crate) struct PeerHealth {
     leaders: BTreeMap<ShardId, Leader>,
     /// The end of the probation of each node whose disk was bad.
     probations: BTreeMap<NodeId, Instant>,
+    /// The rounds in a row in which a node has suspected another one, while this node suspected neither.
+    failing_links: BTreeMap<(NodeId, NodeId), u32>,
 }
 
 /// The node that has last reported to lead a shard.
@@ -67,6 +72,20 @@ impl PeerHealth {
             }
             self.reports.insert(report.node, report);
         }
+        let earlier = std::mem::take(&mut self.failing_links);
+        for (from, report) in &self.reports {
+            for to in report.obstacles.suspects.difference(&self.suspects) {
+                let rounds = earlier.get(&(*from, *to)).copied().unwrap_or(0);
+                self.failing_links
+                    .insert((*from, *to), rounds.saturating_add(1));
+            }
+        }
+    }
+
+    /// Each other node with a node that it does not reach, although that one runs.
+    pub(crate) fn cut_links(&self) -> impl Iterator<Item = (NodeId, NodeId)> {
+        let links = self.failing_links.iter();
+        links.filter_map(|(link, rounds)| (*rounds >= CUT_AFTER_ROUNDS).then_some(*link))
     }
 
     fn record_leader(&mut self, node: NodeId, group: &LedShard) {

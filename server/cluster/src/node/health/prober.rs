@@ -208,6 +208,7 @@ impl Prober {
         let answered = health().map(|(node, health)| (node, health.is_some()));
         self.detector.record_round(now, answered);
         let suspects = self.detector.suspects();
+        self.local_health.suspects.send_replace(suspects.clone());
         let memory = health().map(|(node, health)| (node, health.map(|health| health.memory)));
         self.peer_memory.update(memory, &suspects);
         let has_full_outcomes = |probe: &&Probe| {

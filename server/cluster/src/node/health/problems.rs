@@ -39,6 +39,8 @@ pub enum ProblemKind {
     ReshardingStalled(SplitObstacle),
     /// It cannot store the copy of this shard, because of this error.
     CopyFails(ShardId, String),
+    /// It does not reach the node of this name, which runs.
+    CutOff(String),
 }
 
 impl ProblemKind {
@@ -53,6 +55,7 @@ impl ProblemKind {
             Self::OutcomesFull => "outcomes_full",
             Self::ReshardingStalled(_) => "resharding_stalled",
             Self::CopyFails(..) => "copy_fails",
+            Self::CutOff(_) => "node_cut_off",
         }
     }
 
@@ -67,6 +70,7 @@ impl ProblemKind {
                 "Start it again if a shard has no leader. If it is gone for good: `trandb cluster recover --help`."
             }
             Self::CopyFails(..) => "Free space on the disk of its --data-dir, or enlarge it.",
+            Self::CutOff(_) => "Check the network between the two nodes, and their certificates.",
             Self::OutcomesFull => {
                 "Make clients acknowledge their outcomes, or raise --memory-limit."
             }
@@ -116,6 +120,7 @@ impl fmt::Display for ProblemKind {
             Self::OutcomesFull => f.write_str(
                 "its budget for outcomes is full, so its busiest shards refuse writes with an id",
             ),
+            Self::CutOff(other) => write!(f, "no contact with {other}, which is running"),
             Self::CopyFails(shard, error) => {
                 write!(f, "it cannot store its copy of shard {shard}: {error}")
             }

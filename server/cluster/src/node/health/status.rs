@@ -241,7 +241,12 @@ fn find_problems(
         .keys()
         .filter(|node| peers.suspects.contains(node))
         .filter(votes);
-    let all = reported.chain(down.map(|node| (*node, ProblemKind::RemovedVoterDown)));
+    let cut_off = peers
+        .cut_links()
+        .filter_map(|(from, to)| Some((from, ProblemKind::CutOff(map.info(to)?.name.clone()))));
+    let all = reported
+        .chain(cut_off)
+        .chain(down.map(|node| (*node, ProblemKind::RemovedVoterDown)));
     let mut problems: Vec<_> = all
         .map(|(node, kind)| NodeProblem::new(map, node, kind))
         .collect();

@@ -32,8 +32,15 @@ const PACKET_BYTES: usize = 4_096;
 #[derive(Clone, Default)]
 pub(super) struct Switch {
     state: Arc<Mutex<State>>,
-    /// The machines that reach only each other.
-    isolated: watch::Sender<BTreeSet<usize>>,
+    partition: watch::Sender<Partition>,
+}
+
+#[derive(Default)]
+struct Partition {
+    /// The machines that reach only each other, and the bridge.
+    isolated: BTreeSet<usize>,
+    /// A machine that reaches all others.
+    bridge: Option<usize>,
 }
 
 #[derive(Default)]
@@ -79,8 +86,13 @@ impl Switch {
 
     /// Holds back all traffic between `machines` and the others. Ends the previous partition.
     pub(super) fn isolate(&self, machines: &[usize]) {
-        self.isolated
-            .send_replace(machines.iter().copied().collect());
+        self.isolate_with_bridge(machines, None);
+    }
+
+    /// Like [`isolate`](Self::isolate), but `bridge` reaches both sides.
+    pub(super) fn isolate_with_bridge(&self, machines: &[usize], bridge: Option<usize>) {
+        let isolated = machines.iter().copied().collect();
+        self.partition.send_replace(Partition { isolated, bridge });
     }
 
     /// Ends the partition.
@@ -102,8 +114,10 @@ impl Switch {
     }
 
     async fn wait_for_link(&self, [a, b]: [usize; 2]) {
-        let mut isolated = self.isolated.subscribe();
-        let link = isolated.wait_for(|isolated| isolated.contains(&a) == isolated.contains(&b));
+        let mut partition = self.partition.subscribe();
+        let link = partition.wait_for(|Partition { isolated, bridge }| {
+            isolated.contains(&a) == isolated.contains(&b) || [Some(a), Some(b)].contains(bridge)
+        });
         drop(link.await);
     }
 

@@ -268,3 +268,24 @@ async fn session_beyond_the_size_of_a_transaction_ends_in_several() {
         );
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn cut_link_is_a_problem_and_keeps_no_session() {
+    let mut cluster = Cluster::new(3).with_shards(3, 3).run().await;
+    let [database, ..] = &cluster.serve_three().await;
+    let mut sessions = Vec::new();
+    for seconds in 3..11 {
+        sessions.push(Session::open(database, seconds).await);
+    }
+    cluster.network.isolate_with_bridge(&[1], Some(0));
+    sleep(Duration::from_secs(20)).await;
+    assert_eq!(cluster.problems(0), ["n2 node_cut_off", "n3 node_cut_off"]);
+    for session in sessions {
+        assert_eq!(session.count_keys(database).await, 0);
+    }
+    cluster.crash(&[2]);
+    within(5, "a dead node is no cut link", || {
+        cluster.problems(0).is_empty()
+    })
+    .await;
+}

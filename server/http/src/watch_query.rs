@@ -5,32 +5,39 @@ use std::borrow::Cow;
 use http::Uri;
 use trandb_common::Key;
 use trandb_database::watch::Selection;
-use trandb_http::{query, rejection::Rejection};
 use trandb_security::{Principal, Right};
 
-use super::listing::parse_prefix;
+use crate::{query, rejection::Rejection};
 
 /// The parameters of a watch.
-pub(super) struct WatchQuery<'a> {
-    pub(super) selection: Selection,
-    pub(super) after: Option<Cow<'a, str>>,
-    pub(super) ticket: Option<Cow<'a, str>>,
-    pub(super) errors: Option<ErrorForm>,
+#[derive(Debug)]
+pub struct WatchQuery<'a> {
+    /// The watched keys.
+    pub selection: Selection,
+    /// The id of the event after which it resumes.
+    pub after: Option<Cow<'a, str>>,
+    /// The ticket that replaces a token.
+    pub ticket: Option<Cow<'a, str>>,
+    /// The form of errors, if the client has chosen one.
+    pub errors: Option<ErrorForm>,
     /// Whether the present keys come first.
-    pub(super) initial: bool,
+    pub initial: bool,
     /// Whether the events have large values, expiry and times.
-    pub(super) full: bool,
+    pub full: bool,
 }
 
 /// The form in which a client gets a 503 or a 410.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum ErrorForm {
+pub enum ErrorForm {
+    /// As the status of the response.
     Status,
+    /// As an event, with status 200.
     Events,
 }
 
 impl<'a> WatchQuery<'a> {
-    pub(super) fn parse(uri: &'a Uri) -> Result<Self, Rejection> {
+    /// Parses the query of `uri`.
+    pub fn parse(uri: &'a Uri) -> Result<Self, Rejection> {
         let names = [
             "prefix", "key", "after", "ticket", "errors", "initial", "full",
         ];
@@ -54,12 +61,13 @@ impl<'a> WatchQuery<'a> {
     }
 }
 
-pub(super) fn parse_selection(
+/// Parses the parameters `prefix` and `key`.
+pub fn parse_selection(
     prefix: Option<Cow<'_, str>>,
     key: Option<Cow<'_, str>>,
 ) -> Result<Selection, Rejection> {
     match (prefix, key) {
-        (prefix, None) => parse_prefix(prefix).map(Selection::Prefix),
+        (prefix, None) => query::prefix(prefix).map(Selection::Prefix),
         (None, Some(key)) => Key::new(&key)
             .map(Selection::Key)
             .map_err(|error| query::invalid_value("key", error)),
@@ -69,7 +77,8 @@ pub(super) fn parse_selection(
     }
 }
 
-pub(super) fn check_right(principal: &Principal, selection: &Selection) -> Result<(), Rejection> {
+/// Fails unless the client may read all keys of `selection`.
+pub fn check_right(principal: &Principal, selection: &Selection) -> Result<(), Rejection> {
     let refusal = match selection {
         Selection::Prefix(prefix) => principal.prefix_refusal(Right::Read, prefix),
         Selection::Key(key) => principal.key_refusal(Right::Read, key),
