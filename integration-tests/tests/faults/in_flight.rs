@@ -182,3 +182,27 @@ async fn large_results_are_made_only_when_they_have_room() {
     // An append counts with its value, and with 4 MiB for the bodies in flight.
     assert_eq!(refused, 99);
 }
+
+#[tokio::test(start_paused = true)]
+async fn rows_need_room_while_repeats_and_small_requests_go_on() {
+    let server = InProcessServer::new(&["--in-flight-limit", "8MiB"]);
+    let body = r#"{"id":"0199c2f4-5d1e-7c3a-9a41-2f60c1f0a7d2","reads":[{"prefix":"p"}]}"#;
+    let repeat = Request::post("/transactions", body).header("content-type", "application/json");
+    server.send_request(&repeat).await.assert_status(200);
+    let put = Request::put("/keys/k", vec![b'v'; 4 << 20]);
+    server.send_request(&put).await.assert_status(200);
+    let _slow_readers = server.app.in_flight().force_acquire(9 << 20);
+    // Its result takes all the room, and waits for the slow readers.
+    let mut append = Box::pin(server.start_request(&Request::post("/keys/k/append", "")));
+    assert!(timeout(Duration::from_secs(1), &mut append).await.is_err());
+    for (request, status) in [
+        (Request::get("/keys?prefix=p&limit=50"), 503),
+        (Request::get("/values?prefix=p&limit=50"), 503),
+        (Request::delete("/keys?prefix=p"), 503),
+        (Request::get("/keys?prefix=p&limit=5"), 200),
+        (Request::put("/keys/small", "v"), 200),
+        (repeat, 200),
+    ] {
+        server.send_request(&request).await.assert_status(status);
+    }
+}

@@ -307,6 +307,10 @@ impl ClusterAdmin for ReplicatedShards {
         overview
     }
 
+    fn has_leader(&self, shard: ShardId) -> bool {
+        self.node.has_leader(shard)
+    }
+
     fn is_evicted(&self) -> bool {
         self.node.is_evicted()
     }

@@ -64,6 +64,9 @@ pub trait ClusterAdmin: Send + Sync {
 
     /// Returns whether this node was removed or replaced. It must then serve no clients.
     fn is_evicted(&self) -> bool;
+
+    /// Returns whether this node has lately heard of a leader of `shard`.
+    fn has_leader(&self, shard: ShardId) -> bool;
 }
 
 /// Reasons why an operator's command failed.

@@ -22,6 +22,7 @@ pub mod cluster_admin;
 mod commit_barrier;
 mod database;
 mod error;
+mod first_keys;
 pub mod hook;
 pub mod log_space;
 pub mod memory;

@@ -1,20 +1,31 @@
 //! A limit on the bytes of request and response bodies in flight.
 //!
 //! Requests are either many or large. A limit on their number alone would be too low for small
-//! values, or useless for large ones.
+//! values, or useless for large ones. Small bodies may exceed the limit, so that a few large ones stop no other client.
 
 use std::{
+    collections::BTreeSet,
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
 use tokio::{sync::Mutex, task::JoinSet};
+use trandb_common::{
+    Key,
+    limits::{ANSWER_BYTES_MAX, VALUE_BYTES_MAX},
+};
 use trandb_database::{Database, Shards, sync::AtomicU64};
 
 use crate::results::{Demand, NoRoom, PendingResults, Reservation, SMALL_RESPONSE_BYTES};
 
 /// The bytes that a page of a stream counts with until its size is known.
 const PAGE_RESERVATION_BYTES: u64 = 1024 * 1024;
+
+/// The bytes by which small bodies may exceed the limit. One response may have done so before them.
+pub const SMALL_BODY_RESERVE_BYTES: u64 = (ANSWER_BYTES_MAX + VALUE_BYTES_MAX) as u64;
+
+/// A body is small up to this fraction of the limit.
+const SMALL_BODY_DIVISOR: u64 = 1024;
 
 /// The time between two checks for room.
 const ROOM_POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -106,12 +117,39 @@ impl InFlightBytes {
     /// Returns whether `bytes` would currently fit. For bodies that are in flight only during a
     /// function call.
     pub fn has_room(&self, bytes: usize) -> bool {
-        bytes == 0 || self.used().saturating_add(bytes as u64) <= self.limit
+        bytes == 0 || self.used().saturating_add(bytes as u64) <= self.limit_for(bytes as u64)
+    }
+
+    /// The count up to which a body of `bytes` is admitted.
+    fn limit_for(&self, bytes: u64) -> u64 {
+        if bytes <= self.limit / SMALL_BODY_DIVISOR {
+            self.limit.saturating_add(SMALL_BODY_RESERVE_BYTES)
+        } else {
+            self.limit
+        }
+    }
+
+    /// Refuses a request whose body would wait for a shard without a leader, once half of the limit is taken. A request
+    /// that `has_ranges` needs all shards.
+    pub fn check_leaders<'a, S: Shards>(
+        &self,
+        database: &Database<S>,
+        keys: impl Iterator<Item = &'a Key>,
+        has_ranges: bool,
+    ) -> Result<(), NoRoom> {
+        if self.used() <= self.limit / 2 {
+            return Ok(());
+        }
+        let layout = database.shards().layout();
+        let of_ranges = layout.shards().filter(|_| has_ranges);
+        let shards: BTreeSet<_> = keys.map(|key| layout.route(key)).chain(of_ranges).collect();
+        let are_led = shards.into_iter().all(|shard| database.has_leader(shard));
+        are_led.then_some(()).ok_or(NoRoom::ShardDown)
     }
 
     /// Reserves `bytes`, unless that exceeds the limit. 0 bytes always fit.
     pub fn try_acquire(self: &Arc<Self>, bytes: u64) -> Option<Permit> {
-        self.try_add(bytes, bytes).then(|| Permit {
+        self.try_add(bytes, bytes, bytes).then(|| Permit {
             bytes,
             counter: Arc::clone(self),
         })
@@ -121,7 +159,7 @@ impl InFlightBytes {
     /// limit is room enough for any size, and the count exceeds the limit by less than one response.
     pub fn try_acquire_any_size(self: &Arc<Self>, bytes: u64) -> Option<Permit> {
         let room = bytes.min(self.limit / 2);
-        self.try_add(bytes, room).then(|| Permit {
+        self.try_add(bytes, room, bytes).then(|| Permit {
             bytes,
             counter: Arc::clone(self),
         })
@@ -138,7 +176,7 @@ impl InFlightBytes {
 
     /// Runs `respond` once the count is within the limit. It makes the response to a request that has taken effect, of
     /// about `bytes`, and [forces](Self::force_acquire) its reservation. Such responses take turns, so the count exceeds
-    /// the limit by less than one of them. New requests are refused meanwhile, which bounds the queue.
+    /// the limit by less than one of them. The room for [results](Self::results) bounds the queue.
     pub async fn in_turn<R>(&self, bytes: u64, respond: impl FnOnce() -> R) -> R {
         self.results.record(bytes);
         if bytes <= SMALL_RESPONSE_BYTES {
@@ -170,11 +208,12 @@ impl InFlightBytes {
         self.force_acquire(PAGE_RESERVATION_BYTES)
     }
 
-    /// Adds `bytes` if `room` is free.
-    fn try_add(&self, bytes: u64, room: u64) -> bool {
+    /// Adds `bytes` if `room` is free for a body of the size `whole`.
+    fn try_add(&self, bytes: u64, room: u64, whole: u64) -> bool {
+        let limit = self.limit_for(whole);
         // Atomic, so that a rejected reservation never counts against others.
         let fitting =
-            |now: u64| (now.saturating_add(room) <= self.limit).then(|| now.saturating_add(bytes));
+            |now: u64| (now.saturating_add(room) <= limit).then(|| now.saturating_add(bytes));
         bytes == 0
             || self
                 .bytes
@@ -187,7 +226,7 @@ impl Permit {
     /// Reserves `bytes` more. Returns `false` and changes nothing if that exceeds the limit.
     #[must_use]
     pub fn try_grow(&mut self, bytes: u64) -> bool {
-        let fits = self.counter.try_add(bytes, bytes);
+        let fits = self.counter.try_add(bytes, bytes, self.bytes + bytes);
         if fits {
             self.bytes += bytes;
         }
@@ -224,6 +263,18 @@ mod tests {
         assert!(respond(SMALL_RESPONSE_BYTES).await.is_some());
         let (waiting, ()) = tokio::join!(biased; respond(LARGE), async { drop(held.0) });
         assert!(waiting.is_some());
+    }
+
+    #[test]
+    fn small_bodies_pass_the_largest_response() {
+        let in_flight = InFlightBytes::new(1 << 20);
+        let _slow_reader = in_flight.try_acquire_any_size(ANSWER_BYTES_MAX as u64);
+        assert!(in_flight.try_acquire(1_025).is_none());
+        let small = std::iter::from_fn(|| in_flight.try_acquire(1_024));
+        let mut small: Vec<_> = small.take(10_000).collect();
+        assert_eq!(small.len(), 5 * 1_024);
+        small.truncate(1);
+        assert!(!small[0].try_grow(1), "it would no longer be small");
     }
 
     #[test]

@@ -24,7 +24,7 @@ use tokio::{
 };
 use trandb_common::{
     Key, Update,
-    limits::{RANGE_KEYS_MAX, VALUE_BYTES_MAX},
+    limits::{KEY_BYTES_MAX, RANGE_KEYS_MAX, VALUE_BYTES_MAX},
 };
 use trandb_database::{
     Database, Shards,
@@ -42,8 +42,11 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 /// The unit of a reservation, in bytes.
 const UNIT_BYTES: u64 = 1024;
 
-/// The guess for a row of a page, in bytes.
-const ROW_BYTES: u64 = 400;
+/// The guess for a row, in bytes. It covers the longest key.
+const ROW_BYTES: usize = KEY_BYTES_MAX + 128;
+
+/// The rows that each shard may return for a page, beyond twice its share.
+const SPARE_ROWS: usize = 16;
 
 /// Each small result lowers the largest recent one by this fraction.
 const DECAY_DIVISOR: u64 = 16;
@@ -219,8 +222,11 @@ impl PendingResults {
         if known > SMALL_RESPONSE_BYTES {
             self.record(known);
         }
-        let rows = RANGE_KEYS_MAX.min(demand.value_rows + demand.key_rows);
-        let guess = known + rows as u64 * ROW_BYTES;
+        // Shards return about twice the rows that the result keeps.
+        let spare_rows =
+            demand.value_rows.min(SPARE_ROWS) * usize::from(database.shards().count().get());
+        let rows = 2 * (demand.value_rows + demand.key_rows) + spare_rows;
+        let guess = known + (rows * ROW_BYTES).min(VALUE_BYTES_MAX) as u64;
         if has_unknown {
             guess.max(self.largest.load(Ordering::Relaxed))
         } else {
@@ -355,7 +361,7 @@ mod tests {
         };
         let both = ValidTransaction::new(operations).expect("legal");
         for (demand, in_flight, half) in [
-            (Some(Demand::of_listing(5_000)), 2 * MIB, 4),
+            (Some(Demand::of_listing(900)), 2 * MIB, 4),
             (Demand::of_write(&down), 2 * MIB, 4),
             (Demand::of_transaction(&both), 2 * MIB, 4),
             (Demand::of_transaction(&both), 0, APPENDS_PER_KEY / 2),

@@ -340,6 +340,9 @@ pub(super) async fn write<S: Shards>(
     let id = options.as_ref().and_then(|options| options.id);
     // Boxed, so that a plain write reserves no space for it.
     let receipt = id.and_then(|id| inner.database.receipt(id, mutation.key()).map(Box::new));
+    inner
+        .in_flight
+        .check_leaders(&inner.database, [mutation.key()].into_iter(), false)?;
     let _room = inner
         .in_flight
         .reserve_results(&inner.database, Demand::of_write(&mutation))

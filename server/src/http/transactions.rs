@@ -85,7 +85,13 @@ pub(super) async fn commit<S: Shards>(
         .id
         .and_then(|id| inner.database.receipt(id, &body.home_key()));
     let in_flight = &inner.in_flight;
-    let room = in_flight.reserve_results(&inner.database, Demand::of_transaction(&body));
+    let room = async {
+        let has_ranges = body.predicates().is_some_and(|all| all.has_ranges());
+        in_flight.check_leaders(&inner.database, body.keys(), has_ranges)?;
+        in_flight
+            .reserve_results(&inner.database, Demand::of_transaction(&body))
+            .await
+    };
     let (_room, committed) = match room.await {
         Ok(room) => (room, inner.database.transact(transaction).await),
         // The results of a repeat are small, and need no room.

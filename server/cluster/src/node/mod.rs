@@ -357,6 +357,13 @@ impl Node {
         Some(self.member.get()?.status.status())
     }
 
+    /// Whether this node has lately heard of a leader of `shard`.
+    pub(crate) fn has_leader(&self, shard: ShardId) -> bool {
+        self.member
+            .get()
+            .is_some_and(|member| member.status.has_leader(shard))
+    }
+
     /// Whether another node leads `shard`, and does not reach a node that this one reaches.
     pub(crate) fn has_cut_off_leader(&self, shard: ShardId) -> bool {
         self.member.get().is_some_and(|member| {

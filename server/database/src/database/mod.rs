@@ -155,6 +155,13 @@ impl<S: Shards> Database<S> {
         admin.is_some_and(ClusterAdmin::is_evicted)
     }
 
+    /// Returns whether `shard` has a leader, as far as this process knows. Those of a single server need none.
+    pub fn has_leader(&self, shard: ShardId) -> bool {
+        self.shards
+            .cluster_admin()
+            .is_none_or(|admin| admin.has_leader(shard))
+    }
+
     /// Returns the shard of `key`.
     pub fn shard_of(&self, key: &Key) -> ShardId {
         self.shards.layout().route(key)
@@ -366,7 +373,9 @@ impl<S: Shards> Database<S> {
         use transactions::Error::{
             DiskFull, LockTimeout, MemoryFull, Overloaded, ShardUnavailable,
         };
-        spec.id?;
+        if spec.id.is_none() || !self.has_leader(self.shard_of(&spec.body.home_key())) {
+            return None;
+        }
         match self.transactions.run(spec, Some(Input::ShardDown)).await {
             Err(ShardUnavailable | LockTimeout | Overloaded | DiskFull | MemoryFull { .. }) => None,
             outcome => Some(outcome),

@@ -24,6 +24,7 @@ use trandb_engine::{
 use crate::{
     Database, Error, Shards,
     commit_barrier::await_commits,
+    first_keys::keep_first_keys,
     protocol,
     shards::{ShardQueries as _, in_one_layout, shard_ids, speaks},
     snapshots::LEASE,
@@ -103,16 +104,7 @@ impl<S: Shards> Database<S> {
                 ShownTtl::Own => self.shards.list(shard, &listing, deadline).await?,
                 ShownTtl::OfCopy => self.shards.list_copies(shard, &listing, deadline).await?,
             });
-            keys.sort_unstable_by(|a, b| listing.order(&a.key, &b.key));
-            keys.truncate(listing.limit);
-            if keys.len() == listing.limit {
-                let bound = if listing.reverse {
-                    &mut listing.after
-                } else {
-                    &mut listing.before
-                };
-                *bound = keys.last().map(|last| last.key.clone());
-            }
+            keep_first_keys(&mut keys, &mut listing);
         }
         Ok(keys)
     }

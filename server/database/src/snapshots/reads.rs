@@ -17,6 +17,7 @@ use super::Snapshots;
 use crate::{
     Shards,
     error::Error,
+    first_keys::keep_first_keys,
     protocol,
     shards::{in_one_layout, speaks},
     sync::Instant,
@@ -126,14 +127,18 @@ impl<S: Shards> Snapshots<S> {
         snapshot: SnapshotId,
         listing: &ListQuery,
     ) -> Result<Vec<ListedEntry>, Error> {
-        let list = ViewRead::List(listing.into());
-        let mut keys = self
-            .ask_all(snapshot, &list, expect_reply!(List))
-            .await?
-            .concat();
-        keys.sort_by(|one, other| listing.order(&one.key, &other.key));
-        keys.truncate(listing.limit);
-        Ok(keys)
+        self.in_layout_of(snapshot, |layout| async move {
+            let (mut keys, mut listing) = (Vec::new(), listing.clone());
+            for shard in layout.shards() {
+                let reply = self
+                    .ask(snapshot, shard, ViewRead::List((&listing).into()))
+                    .await;
+                keys.extend(reply.and_then(expect_reply!(List))?);
+                keep_first_keys(&mut keys, &mut listing);
+            }
+            Ok(keys)
+        })
+        .await
     }
 
     /// Returns the number of keys in a range.

@@ -156,6 +156,13 @@ impl StatusReporter {
         })
     }
 
+    /// Whether this node or another one knows an active leader of `shard`.
+    pub(crate) fn has_leader(&self, shard: ShardId) -> bool {
+        let peers = self.peer_health.borrow();
+        let is_available = |slot| shard_status(&self.groups, &peers, shard, slot).available;
+        peers.leader(shard).is_some() || self.groups.slot(shard).is_some_and(is_available)
+    }
+
     fn group_statuses(&self, peers: &PeerHealth) -> Vec<GroupStatus> {
         let shards = self.groups.shards().map(|(shard, slot)| GroupStatus {
             diverged: self.diverged.borrow().contains(&shard),

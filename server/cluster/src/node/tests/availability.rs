@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use trandb_common::wire::cluster::MemberState;
-use trandb_engine::ReadReply;
+use trandb_engine::{ReadReply, ShardId};
 use trandb_storage::Fsync;
 
 use super::cluster::{Cluster, SHARD, after, key, large_text, put, value, within};
@@ -132,4 +132,15 @@ async fn probed_status_shows_a_crash_at_once_and_leaves_a_slow_node_to_the_detec
         states,
         [MemberState::Up, MemberState::Up, MemberState::Silent]
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_knows_which_shards_have_a_leader() {
+    let mut cluster = Cluster::new(3).with_shards(3, 1).run().await;
+    let (database, shards) = (cluster.database(0).await, [0, 1, 2].map(ShardId));
+    let survives = shards.map(|shard| !cluster.router(2).is_leader_of(shard));
+    assert!(survives.contains(&false));
+    cluster.crash(&[2]);
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!(shards.map(|shard| database.has_leader(shard)), survives);
 }

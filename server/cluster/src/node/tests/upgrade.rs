@@ -308,8 +308,29 @@ fn commands(now: LogTime) -> Vec<(u16, Command)> {
     commands
 }
 
-/// The queries, each with the first version that has it.
-fn queries(now: LogTime) -> Vec<(u16, Query)> {
+fn queries_of_version_12(now: LogTime) -> impl Iterator<Item = (u16, Query)> {
+    let all = || ListQuery::new("k", 10);
+    let queries = [
+        Query::Sessions(SessionQuery::List(Box::new(all()))),
+        Query::SkippedTime,
+        Query::Views,
+        Query::Measure {
+            keys: Vec::new(),
+            predicates: Arc::default(),
+            now,
+        },
+        Query::Sessions(SessionQuery::Sizes(Vec::new())),
+        Query::OutlineRanges {
+            extension: no_predicates(),
+            now,
+        },
+        Query::Expiries(all()),
+    ];
+    queries.into_iter().map(|query| (12, query))
+}
+
+/// The queries of earlier versions, each with the first one that has it.
+fn earlier_queries(now: LogTime) -> Vec<(u16, Query)> {
     let all = || ListQuery::new("k", 10);
     let since = Version {
         epoch: 1,
@@ -368,26 +389,6 @@ fn queries(now: LogTime) -> Vec<(u16, Query)> {
         (4, Query::Count(all())),
         (9, Query::View(AttemptId(9), Box::new(ViewRead::Prefix))),
         (9, Query::Sessions(SessionQuery::Keys(9.into()))),
-        (12, Query::Sessions(SessionQuery::List(Box::new(all())))),
-        (12, Query::SkippedTime),
-        (12, Query::Views),
-        (
-            12,
-            Query::Measure {
-                keys: Vec::new(),
-                predicates: Arc::default(),
-                now,
-            },
-        ),
-        (12, Query::Sessions(SessionQuery::Sizes(Vec::new()))),
-        (
-            12,
-            Query::OutlineRanges {
-                extension: no_predicates(),
-                now,
-            },
-        ),
-        (12, Query::Expiries(all())),
         (4, Query::LogEnd),
         (
             10,
@@ -458,7 +459,7 @@ async fn use_all_features(cluster: &Cluster, version: u16) {
         let reply = cluster.execute(0, &command).await;
         assert_eq!(reply.is_ok(), first <= version, "{version}: {command:?}");
     }
-    for (first, query) in queries(now) {
+    for (first, query) in queries_of_version_12(now).chain(earlier_queries(now)) {
         let reply = router.query(SHARD, &query, after(1)).await;
         assert_eq!(reply.is_ok(), first <= version, "{version}: {query:?}");
     }
