@@ -4,7 +4,6 @@
 use tokio::time::Instant;
 use trandb_common::{Key, limits::LOCK_WAIT_MAX};
 use trandb_engine::{AttemptId, ShardId};
-use trandb_http::in_flight::SMALL_BODY_RESERVE_BYTES;
 use trandb_integration_tests::{
     contract::{self, FLAGS, Script, ScriptRun, Target, assert_recorded},
     in_process::InProcessServer,
@@ -71,11 +70,17 @@ pub(crate) async fn occupied() -> ScriptRun {
     run
 }
 
-/// Requests while 1,000 bytes are left for small bodies in flight.
+/// Requests while 1,000 bytes are left of the in-flight limit, and nothing of its reserve.
 pub(crate) async fn in_flight() -> ScriptRun {
     let server = InProcessServer::new(FLAGS);
     let in_flight = server.app.in_flight();
-    let _others = in_flight.force_acquire(in_flight.limit() + SMALL_BODY_RESERVE_BYTES - 1000);
+    let (_others, left) = (
+        in_flight.force_acquire(in_flight.limit() - 1000),
+        in_flight.force_acquire(1000),
+    );
+    let exhaust = |bytes| std::iter::from_fn(move || in_flight.try_acquire(bytes));
+    let _reserve: Vec<_> = exhaust(4096).chain(exhaust(1)).collect();
+    drop(left);
     let of = |bytes| vec![b'x'; bytes];
     let requests = vec![
         Request::put("/keys/a", of(1000)).about("as much as the limit permits"),

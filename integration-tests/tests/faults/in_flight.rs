@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use http_body_util::BodyExt as _;
 use tokio::{task::JoinSet, time::timeout};
+use trandb_http::results::Demand;
 use trandb_integration_tests::{
     eventually,
     in_process::{InProcessServer, LoopbackServer},
@@ -192,9 +193,13 @@ async fn rows_need_room_while_repeats_and_small_requests_go_on() {
     let put = Request::put("/keys/k", vec![b'v'; 4 << 20]);
     server.send_request(&put).await.assert_status(200);
     let _slow_readers = server.app.in_flight().force_acquire(9 << 20);
-    // Its result takes all the room, and waits for the slow readers.
+    // Its result takes all the room of writes, and waits for the slow readers.
     let mut append = Box::pin(server.start_request(&Request::post("/keys/k/append", "")));
     assert!(timeout(Duration::from_secs(1), &mut append).await.is_err());
+    let (in_flight, database) = (server.app.in_flight(), server.app.database());
+    let read = || in_flight.reserve_results(database, Some(Demand::of_listing(10_000)));
+    let _other_reads =
+        [read().await, read().await].map(|room| room.expect("reads have their own room"));
     for (request, status) in [
         (Request::get("/keys?prefix=p&limit=50"), 503),
         (Request::get("/values?prefix=p&limit=50"), 503),

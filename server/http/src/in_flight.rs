@@ -1,7 +1,7 @@
 //! A limit on the bytes of request and response bodies in flight.
 //!
 //! Requests are either many or large. A limit on their number alone would be too low for small
-//! values, or useless for large ones. Small bodies may exceed the limit, so that a few large ones stop no other client.
+//! values, or useless for large ones. Small bodies have a reserve, so that a few large ones stop no other client.
 
 use std::{
     collections::BTreeSet,
@@ -10,10 +10,7 @@ use std::{
 };
 
 use tokio::{sync::Mutex, task::JoinSet};
-use trandb_common::{
-    Key,
-    limits::{ANSWER_BYTES_MAX, VALUE_BYTES_MAX},
-};
+use trandb_common::Key;
 use trandb_database::{Database, Shards, sync::AtomicU64};
 
 use crate::results::{Demand, NoRoom, PendingResults, Reservation, SMALL_RESPONSE_BYTES};
@@ -21,8 +18,8 @@ use crate::results::{Demand, NoRoom, PendingResults, Reservation, SMALL_RESPONSE
 /// The bytes that a page of a stream counts with until its size is known.
 const PAGE_RESERVATION_BYTES: u64 = 1024 * 1024;
 
-/// The bytes by which small bodies may exceed the limit. One response may have done so before them.
-pub const SMALL_BODY_RESERVE_BYTES: u64 = (ANSWER_BYTES_MAX + VALUE_BYTES_MAX) as u64;
+/// The reserve for small bodies is this fraction of the limit.
+const RESERVE_DIVISOR: u64 = 2;
 
 /// A body is small up to this fraction of the limit.
 const SMALL_BODY_DIVISOR: u64 = 1024;
@@ -34,6 +31,8 @@ const ROOM_POLL_INTERVAL: Duration = Duration::from_millis(10);
 #[derive(Debug)]
 pub struct InFlightBytes {
     bytes: AtomicU64,
+    /// The bytes of small bodies that have found the limit taken. They are no part of `bytes`.
+    in_reserve: AtomicU64,
     limit: u64,
     /// The queue of the responses that wait for room.
     turn: Mutex<()>,
@@ -69,6 +68,7 @@ impl PageTurn {
 #[derive(Debug)]
 pub struct Permit {
     bytes: u64,
+    in_reserve: u64,
     counter: Arc<InFlightBytes>,
 }
 
@@ -77,6 +77,7 @@ impl InFlightBytes {
     pub fn new(limit: u64) -> Arc<Self> {
         Arc::new(Self {
             bytes: AtomicU64::new(0),
+            in_reserve: AtomicU64::new(0),
             limit,
             turn: Mutex::new(()),
             turn_of_streams: Mutex::new(()),
@@ -89,7 +90,7 @@ impl InFlightBytes {
         self.limit
     }
 
-    /// Returns the room for results that have no response yet. It is as large as the limit.
+    /// Returns the room for results that have no response yet. Reads and writes each have as much as the limit.
     pub fn results(&self) -> &PendingResults {
         &self.results
     }
@@ -111,22 +112,13 @@ impl InFlightBytes {
 
     /// Returns the current bytes in flight.
     pub fn used(&self) -> u64 {
-        self.bytes.load(Ordering::Relaxed)
+        self.bytes.load(Ordering::Relaxed) + self.in_reserve.load(Ordering::Relaxed)
     }
 
     /// Returns whether `bytes` would currently fit. For bodies that are in flight only during a
     /// function call.
     pub fn has_room(&self, bytes: usize) -> bool {
-        bytes == 0 || self.used().saturating_add(bytes as u64) <= self.limit_for(bytes as u64)
-    }
-
-    /// The count up to which a body of `bytes` is admitted.
-    fn limit_for(&self, bytes: u64) -> u64 {
-        if bytes <= self.limit / SMALL_BODY_DIVISOR {
-            self.limit.saturating_add(SMALL_BODY_RESERVE_BYTES)
-        } else {
-            self.limit
-        }
+        bytes == 0 || self.used().saturating_add(bytes as u64) <= self.limit
     }
 
     /// Refuses a request whose body would wait for a shard without a leader, once half of the limit is taken. A request
@@ -149,27 +141,28 @@ impl InFlightBytes {
 
     /// Reserves `bytes`, unless that exceeds the limit. 0 bytes always fit.
     pub fn try_acquire(self: &Arc<Self>, bytes: u64) -> Option<Permit> {
-        self.try_add(bytes, bytes, bytes).then(|| Permit {
-            bytes,
-            counter: Arc::clone(self),
-        })
+        let mut permit = self.permit(0);
+        permit.try_grow(bytes).then_some(permit)
     }
 
     /// Reserves `bytes` for the response to a read of many values, which may be larger than the limit. So half of the
     /// limit is room enough for any size, and the count exceeds the limit by less than one response.
     pub fn try_acquire_any_size(self: &Arc<Self>, bytes: u64) -> Option<Permit> {
         let room = bytes.min(self.limit / 2);
-        self.try_add(bytes, room, bytes).then(|| Permit {
-            bytes,
-            counter: Arc::clone(self),
-        })
+        let mut permit = self.permit(0);
+        permit.try_take(bytes, room).then_some(permit)
     }
 
     /// Reserves `bytes` even beyond the limit, for bodies that can no longer be rejected.
     pub fn force_acquire(self: &Arc<Self>, bytes: u64) -> Permit {
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.permit(bytes)
+    }
+
+    fn permit(self: &Arc<Self>, bytes: u64) -> Permit {
         Permit {
             bytes,
+            in_reserve: 0,
             counter: Arc::clone(self),
         }
     }
@@ -207,28 +200,36 @@ impl InFlightBytes {
         }
         self.force_acquire(PAGE_RESERVATION_BYTES)
     }
+}
 
-    /// Adds `bytes` if `room` is free for a body of the size `whole`.
-    fn try_add(&self, bytes: u64, room: u64, whole: u64) -> bool {
-        let limit = self.limit_for(whole);
-        // Atomic, so that a rejected reservation never counts against others.
-        let fitting =
-            |now: u64| (now.saturating_add(room) <= limit).then(|| now.saturating_add(bytes));
-        bytes == 0
-            || self
-                .bytes
-                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, fitting)
-                .is_ok()
-    }
+/// Adds `bytes` to `count` if `room` is free below `limit`.
+fn try_add(count: &AtomicU64, bytes: u64, room: u64, limit: u64) -> bool {
+    // Atomic, so that a rejected reservation never counts against others.
+    let fitting = |now: u64| (now.saturating_add(room) <= limit).then(|| now.saturating_add(bytes));
+    bytes == 0
+        || count
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, fitting)
+            .is_ok()
 }
 
 impl Permit {
     /// Reserves `bytes` more. Returns `false` and changes nothing if that exceeds the limit.
     #[must_use]
     pub fn try_grow(&mut self, bytes: u64) -> bool {
-        let fits = self.counter.try_add(bytes, bytes, self.bytes + bytes);
-        if fits {
+        self.try_take(bytes, bytes)
+    }
+
+    /// Reserves `bytes` more if `room` is free, or if the body stays small and the reserve has them.
+    fn try_take(&mut self, bytes: u64, room: u64) -> bool {
+        let all = &*self.counter;
+        if try_add(&all.bytes, bytes, room, all.limit) {
             self.bytes += bytes;
+            return true;
+        }
+        let is_small = self.bytes + self.in_reserve + bytes <= all.limit / SMALL_BODY_DIVISOR;
+        let fits = is_small && try_add(&all.in_reserve, bytes, bytes, all.limit / RESERVE_DIVISOR);
+        if fits {
+            self.in_reserve += bytes;
         }
         fits
     }
@@ -237,6 +238,11 @@ impl Permit {
 impl Drop for Permit {
     fn drop(&mut self) {
         self.counter.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+        if self.in_reserve > 0 {
+            self.counter
+                .in_reserve
+                .fetch_sub(self.in_reserve, Ordering::Relaxed);
+        }
     }
 }
 
@@ -268,12 +274,13 @@ mod tests {
     #[test]
     fn small_bodies_pass_the_largest_response() {
         let in_flight = InFlightBytes::new(1 << 20);
-        let _slow_reader = in_flight.try_acquire_any_size(ANSWER_BYTES_MAX as u64);
+        let _slow_reader = in_flight.try_acquire_any_size(1 << 30);
         assert!(in_flight.try_acquire(1_025).is_none());
         let small = std::iter::from_fn(|| in_flight.try_acquire(1_024));
         let mut small: Vec<_> = small.take(10_000).collect();
-        assert_eq!(small.len(), 5 * 1_024);
+        assert_eq!(small.len(), 512);
         small.truncate(1);
+        assert_eq!(in_flight.used(), (1 << 30) + 1_024);
         assert!(!small[0].try_grow(1), "it would no longer be small");
     }
 

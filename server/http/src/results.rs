@@ -57,7 +57,11 @@ const APPENDS_PER_KEY: usize = 16;
 /// The room for results.
 #[derive(Debug)]
 pub struct PendingResults {
-    room: Semaphore,
+    /// The room of responses that cannot be refused. They keep it while they wait for slow readers.
+    of_writes: Semaphore,
+    /// The room of all others, which never wait for a client.
+    of_reads: Semaphore,
+    /// The size of each.
     units: u32,
     /// The largest recent result, in bytes.
     largest: AtomicU64,
@@ -90,6 +94,8 @@ pub struct Demand<'a> {
     value_rows: usize,
     /// The most rows of its listing.
     key_rows: usize,
+    /// Whether the request has an effect, so that its response cannot be refused.
+    is_write: bool,
     /// The whole transaction, which may need further shards.
     body: Option<&'a ValidTransaction>,
 }
@@ -99,18 +105,20 @@ impl<'a> Demand<'a> {
     pub fn of_write(write: &'a Mutation) -> Option<Self> {
         appended_key(write).map(|_| Self {
             writes: std::slice::from_ref(write),
+            is_write: true,
             ..Self::default()
         })
     }
 
     /// The demand of a transaction, if it has results.
-    pub fn of_transaction(body: &'a ValidTransaction) -> Option<Self> {
+    pub fn of_transaction(body: &'a ValidTransaction, has_id: bool) -> Option<Self> {
         let pages = body.predicates().into_iter().flat_map(|it| &it.range_reads);
         let demand = Self {
             reads: &body.operations().reads,
             writes: &body.operations().writes,
             value_rows: pages.map(|page| page.limit.unwrap_or(RANGE_KEYS_MAX)).sum(),
             key_rows: 0,
+            is_write: has_id || body.has_writes(),
             body: Some(body),
         };
         (demand.value_rows > 0 || demand.keys().next().is_some()).then_some(demand)
@@ -155,7 +163,8 @@ impl PendingResults {
     pub(crate) fn new(limit: u64) -> Self {
         let units = u32::try_from(limit / UNIT_BYTES).unwrap_or(u32::MAX).max(1);
         Self {
-            room: Semaphore::new(units as usize),
+            of_writes: Semaphore::new(units as usize),
+            of_reads: Semaphore::new(units as usize),
             units,
             largest: AtomicU64::new(0),
             appends: SharedByKey::default(),
@@ -246,14 +255,18 @@ impl PendingResults {
         let units = u32::try_from(bytes / UNIT_BYTES)
             .unwrap_or(u32::MAX)
             .min(self.units);
+        let room = if demand.is_write {
+            &self.of_writes
+        } else {
+            &self.of_reads
+        };
         // Half of the room is kept for requests whose shards respond.
-        let is_scarce = self.room.available_permits() < units as usize + self.units as usize / 2;
+        let is_scarce = room.available_permits() < units as usize + self.units as usize / 2;
         // Boxed because it is rare: its future would enlarge that of every reservation.
         if is_scarce && Box::pin(demand.lacks_a_shard(database)).await {
             return Err(NoRoom::ShardDown);
         }
-        self.room
-            .acquire_many(units)
+        room.acquire_many(units)
             .await
             .map(Some)
             .or(Err(NoRoom::Full))
@@ -360,11 +373,12 @@ mod tests {
             ..TransactionOps::default()
         };
         let both = ValidTransaction::new(operations).expect("legal");
+        let (reads, refusal) = exhaust(&results, Some(Demand::of_listing(900)), 0).await;
+        assert_eq!((reads.len(), refusal), (4, NoRoom::ShardDown));
         for (demand, in_flight, half) in [
-            (Some(Demand::of_listing(900)), 2 * MIB, 4),
             (Demand::of_write(&down), 2 * MIB, 4),
-            (Demand::of_transaction(&both), 2 * MIB, 4),
-            (Demand::of_transaction(&both), 0, APPENDS_PER_KEY / 2),
+            (Demand::of_transaction(&both, false), 2 * MIB, 4),
+            (Demand::of_transaction(&both, false), 0, APPENDS_PER_KEY / 2),
         ] {
             let (held, refusal) = exhaust(&results, demand, in_flight).await;
             assert_eq!((held.len(), refusal), (half, NoRoom::ShardDown));

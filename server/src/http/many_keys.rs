@@ -70,7 +70,7 @@ pub(super) async fn get<S: Shards>(
     }
     let _room = inner
         .in_flight
-        .reserve_results(&inner.database, Demand::of_transaction(&body))
+        .reserve_results(&inner.database, Demand::of_transaction(&body, false))
         .await?;
     let (found, page) = match (
         snapshot,

@@ -89,7 +89,7 @@ pub(super) async fn commit<S: Shards>(
         let has_ranges = body.predicates().is_some_and(|all| all.has_ranges());
         in_flight.check_leaders(&inner.database, body.keys(), has_ranges)?;
         in_flight
-            .reserve_results(&inner.database, Demand::of_transaction(&body))
+            .reserve_results(&inner.database, Demand::of_transaction(&body, has_id))
             .await
     };
     let (_room, committed) = match room.await {

@@ -7,6 +7,7 @@ mod expiry;
 mod key_wait;
 mod present_keys;
 mod ranges;
+mod session_deletion;
 mod sessions;
 
 use std::{num::NonZeroU16, sync::Arc, time::Duration};
@@ -25,7 +26,7 @@ use trandb_engine::{
 };
 use trandb_trace::{Instrument as _, Stage};
 
-use self::key_wait::KeyWait;
+use self::{key_wait::KeyWait, session_deletion::SessionDeletions};
 pub use self::{present_keys::PresentKeys, ranges::ShownTtl};
 use crate::{
     backup::{BackupError, BackupReader},
@@ -63,6 +64,7 @@ pub struct Database<S> {
     reads: ReadCounts,
     watches: Watches<S>,
     snapshots: Snapshots<S>,
+    session_deletions: SessionDeletions,
 }
 
 impl<S: Shards> Database<S> {
@@ -73,6 +75,7 @@ impl<S: Shards> Database<S> {
         Self {
             id,
             runs: Vec::new(),
+            session_deletions: SessionDeletions::default(),
             watches: Watches::new(Arc::clone(&shards), Arc::clone(transactions.context())),
             snapshots: Snapshots::new(Arc::clone(&shards), Arc::clone(transactions.context())),
             transactions,

@@ -1,4 +1,4 @@
-//! Sessions: opening, renewing, and the deletion of their keys at their end.
+//! Sessions: opening, renewing, and ending.
 //!
 //! The leader of a session's shard ends it when it is due, by the [steps](trandb_engine::SessionCommand) that a
 //! client's `close` takes as well. A session stays in its shard until its keys are gone, so a lost attempt is repeated.
@@ -9,27 +9,22 @@ use std::{
     time::Duration,
 };
 
-use futures_util::{
-    StreamExt as _,
-    future::join,
-    stream::{self, FuturesUnordered},
-};
-use tokio::time::{Instant, sleep, timeout};
+use futures_util::{StreamExt as _, future::join, stream::FuturesUnordered};
+use tokio::time::sleep;
 use trandb_common::{
     SessionId, SessionOwner, Ttl,
-    limits::{ATTEMPT_GRACE, LOCK_WAIT_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_TIMEOUT_DEFAULT},
+    limits::{ATTEMPT_GRACE, LOCK_WAIT_MAX},
     wire::sessions::{ListedSession, SessionPage},
 };
 use trandb_engine::{
-    Check, Command, Layout, Query, QueryReply, Refusal, Reply, SessionCommand, SessionQuery,
-    SessionReply, SessionState, SessionStep, ShardId, ValidTransaction,
+    Command, Layout, Query, QueryReply, Refusal, Reply, SessionCommand, SessionQuery, SessionReply,
+    SessionState, SessionStep, ShardId,
 };
 
 use crate::{
     Database, Error, Shards, protocol,
     shards::{in_one_layout, shard_ids, speaks},
     sync,
-    transactions::{self, TransactionSpec},
 };
 
 /// Time between two searches for due sessions.
@@ -41,31 +36,11 @@ const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// The sessions that one process ends at the same time.
 const ENDINGS_MAX: usize = 64;
 
-/// Longest wait for a release before a shard is asked again.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
-
 /// Time between two searches for keys whose session is unknown.
 const ORPHAN_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The sessions that one request of that search names.
 const ORPHAN_BATCH: usize = 1024;
-
-/// The keys that one deletion may have in a cluster, in bytes. It names each key twice, and a larger transaction may
-/// never be replicated within its timeout.
-const DELETION_BYTES_MAX: usize = TRANSACTION_BYTES_MAX / 2;
-
-/// The size of a key in a deletion beside its own bytes.
-const DELETED_KEY_BYTES: usize = 64;
-
-/// The shards that are asked for the keys of a session at the same time.
-const KEY_QUERIES_MAX: usize = 16;
-
-/// The keys of a session that one transaction deletes.
-struct Deletion {
-    keys: Vec<Check>,
-    /// Whether the session has no others.
-    is_last: bool,
-}
 
 impl<S: Shards> Database<S> {
     /// Opens a session that ends `ttl` after its last renewal.
@@ -144,7 +119,7 @@ impl<S: Shards> Database<S> {
     }
 
     /// Runs a step at the session's shard, and waits for the transactions that delay its end.
-    async fn session_step(
+    pub(super) async fn session_step(
         &self,
         session: SessionId,
         step: SessionStep,
@@ -176,89 +151,7 @@ impl<S: Shards> Database<S> {
         }
     }
 
-    /// Deletes the keys of a session that has ended, and then the session.
-    async fn delete_session(&self, session: SessionId) -> Result<(), Error> {
-        let mut deadline = Instant::now() + TRANSACTION_TIMEOUT_DEFAULT;
-        loop {
-            let deletion = in_one_layout(self.shards(), |layout| {
-                self.next_deletion(session, layout, deadline)
-            });
-            let Deletion { keys, is_last } = deletion.await?;
-            let Some(body) = ValidTransaction::deleting(keys) else {
-                break;
-            };
-            let timeout = deadline.saturating_duration_since(Instant::now());
-            match self
-                .transact(TransactionSpec {
-                    id: None,
-                    body,
-                    timeout,
-                })
-                .await
-            {
-                Ok(_) if is_last => break,
-                Ok(_) => deadline = Instant::now() + TRANSACTION_TIMEOUT_DEFAULT,
-                // A key has left the session meanwhile.
-                Err(transactions::Error::Conflict(..)) if !timeout.is_zero() => {}
-                Err(_) => return Err(Error::Unknown),
-            }
-        }
-        // The keys are gone. If the session stays, it is due and found again.
-        let _ = self.session_step(session, SessionStep::Remove).await;
-        Ok(())
-    }
-
-    /// Collects the keys of a session from as many shards as fit into one transaction.
-    async fn next_deletion(
-        &self,
-        session: SessionId,
-        layout: Layout,
-        deadline: Instant,
-    ) -> Result<Deletion, Error> {
-        let queries = stream::iter(layout.shards().collect::<Vec<_>>())
-            .map(|shard| self.keys_of(session, shard, deadline));
-        let mut replies = queries.buffered(KEY_QUERIES_MAX);
-        let (mut keys, mut bytes) = (Vec::new(), 0);
-        while let Some(of_shard) = replies.next().await.transpose()? {
-            bytes += of_shard
-                .iter()
-                .map(|check| check.key.as_bytes().len() + DELETED_KEY_BYTES)
-                .sum::<usize>();
-            if bytes > DELETION_BYTES_MAX && self.shards.is_replicated() {
-                return Ok(Deletion {
-                    keys,
-                    is_last: false,
-                });
-            }
-            keys.extend(of_shard);
-        }
-        Ok(Deletion {
-            keys,
-            is_last: true,
-        })
-    }
-
-    /// Returns the keys of a session in one shard, once its prepared writes are finalized.
-    async fn keys_of(
-        &self,
-        session: SessionId,
-        shard: ShardId,
-        deadline: Instant,
-    ) -> Result<Vec<Check>, Error> {
-        while Instant::now() < deadline {
-            let released = self.shards.lock_released(shard);
-            match self
-                .ask_about_sessions(shard, SessionQuery::Keys(session))
-                .await?
-            {
-                SessionReply::Keys(keys) => return Ok(keys),
-                _ => drop(timeout(POLL_INTERVAL, released).await),
-            }
-        }
-        Err(Error::LockTimeout)
-    }
-
-    async fn ask_about_sessions(
+    pub(super) async fn ask_about_sessions(
         &self,
         shard: ShardId,
         query: SessionQuery,

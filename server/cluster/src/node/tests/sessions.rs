@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 use trandb_common::{Key, SessionId, SessionOwner, Ttl, predicate::Predicates};
 use trandb_database::{Error, transactions::TransactionSpec, watch::Selection};
-use trandb_engine::{Mutation, ShardId, TransactionOps, ValidTransaction};
+use trandb_engine::{LogTime, Mutation, ShardId, TransactionOps, ValidTransaction};
 use trandb_storage::Fsync;
 
 use super::{
@@ -288,4 +289,50 @@ async fn cut_link_is_a_problem_and_keeps_no_session() {
         cluster.problems(0).is_empty()
     })
     .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_sessions_end_one_at_a_time_and_hold_up_no_small_one() {
+    let cluster = Cluster::new(3)
+        .with_shards(3, 3)
+        .with(|config| config.memory_limit = 1 << 30);
+    let cluster = cluster.run().await;
+    let (database, mut sessions) = (&cluster.database(0).await, Vec::new());
+    for (index, count) in [600, 600, 600, 16].into_iter().enumerate() {
+        let id = try_open(database, LONG_TTL).await.expect("a session");
+        let keys: Vec<_> = (0..count)
+            .map(|number| key(&format!("{index}/{number:0100}")))
+            .collect();
+        for keys in keys.chunks(300) {
+            Session::join(database, id, keys).await;
+        }
+        sessions.push(id);
+    }
+    sleep(Duration::from_secs(1)).await;
+    let close = async |id: &SessionId| {
+        let closes = join_all((0..10).map(|_| database.close_session(*id))).await;
+        assert!(closes.iter().all(Result::is_ok), "{closes:?}");
+        Instant::now()
+    };
+    let prepared = |shard| {
+        cluster
+            .router(0)
+            .inspect_replica(ShardId(shard), |shard, _| {
+                shard.in_doubt(LogTime(u64::MAX), 9).len()
+            })
+    };
+    let watch_attempts = async {
+        for _ in 0..2_000 {
+            assert!(
+                (0..3).all(|shard| prepared(shard) <= Some(2)),
+                "one large and the small one"
+            );
+            sleep(Duration::from_millis(1)).await;
+        }
+    };
+    let (ends, ()) = tokio::join!(biased; join_all(sessions.iter().map(close)), watch_attempts);
+    assert!(
+        ends[..3].iter().filter(|end| **end > ends[3]).count() >= 2,
+        "{ends:?}"
+    );
 }

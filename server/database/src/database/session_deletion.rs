@@ -1,0 +1,211 @@
+//! The deletion of the keys of a session that has ended.
+//!
+//! Requests for the same session share one deletion. In a cluster, large deletions take turns.
+
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, future::try_join_all, stream};
+use tokio::{
+    sync::{Mutex, Semaphore, SemaphorePermit},
+    time::{Instant, timeout},
+};
+use trandb_common::{
+    SessionId,
+    limits::{TRANSACTION_BYTES_MAX, TRANSACTION_TIMEOUT_DEFAULT},
+};
+use trandb_engine::{
+    Check, Layout, Query, QueryReply, SessionQuery, SessionReply, SessionStep, ShardId,
+    ValidTransaction,
+};
+
+use crate::{
+    Database, Error, Shards, protocol,
+    shards::{in_one_layout, speaks},
+    shared_by_key::SharedByKey,
+    transactions::{self, TransactionSpec},
+};
+
+/// The keys that the deletions of a node have together. A larger session is deleted alone.
+const KEYS_UNDER_WAY_MAX: u32 = 1024;
+
+/// The most keys of a session whose deletion never waits for others.
+const SMALL_SESSION_KEYS: u64 = 16;
+
+/// Longest wait for a release before a shard is asked again.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The keys that one deletion may have in a cluster, in bytes. It names each key twice, and a larger transaction may
+/// never be replicated within its timeout.
+const DELETION_BYTES_MAX: usize = TRANSACTION_BYTES_MAX / 2;
+
+/// The size of a key in a deletion beside its own bytes.
+const DELETED_KEY_BYTES: usize = 64;
+
+/// The shards that are asked for the keys of a session at the same time.
+const KEY_QUERIES_MAX: usize = 16;
+
+/// The keys of a session that one transaction deletes.
+struct Deletion {
+    keys: Vec<Check>,
+    /// Whether the session has no others.
+    is_last: bool,
+}
+
+/// The deletions that are under way in this process.
+#[derive(Debug)]
+pub(super) struct SessionDeletions {
+    /// Whether a session is deleted. The running deletion holds the lock.
+    by_session: SharedByKey<SessionId, Mutex<bool>>,
+    /// One permit for each key.
+    keys: Semaphore,
+}
+
+impl Default for SessionDeletions {
+    fn default() -> Self {
+        Self {
+            by_session: SharedByKey::default(),
+            keys: Semaphore::new(KEYS_UNDER_WAY_MAX as usize),
+        }
+    }
+}
+
+impl<S: Shards> Database<S> {
+    /// Deletes the keys of a session that has ended, and then the session.
+    pub(super) async fn delete_session(&self, session: SessionId) -> Result<(), Error> {
+        let shared = self
+            .session_deletions
+            .by_session
+            .get(session, Mutex::default);
+        let mut is_deleted = timeout(TRANSACTION_TIMEOUT_DEFAULT, shared.lock())
+            .await
+            .or(Err(Error::Unknown))?;
+        if !*is_deleted {
+            let _turn = self.await_turn(session).await?;
+            self.run_deletion(session).await?;
+            *is_deleted = true;
+        }
+        Ok(())
+    }
+
+    /// Waits until the keys of a large session fit beside those of the other deletions.
+    async fn await_turn(&self, session: SessionId) -> Result<Option<SemaphorePermit<'_>>, Error> {
+        if !(self.shards.is_replicated() && speaks(self.shards(), protocol::LISTED_HOLDERS)) {
+            return Ok(None);
+        }
+        let counts = self
+            .shards
+            .layout()
+            .shards()
+            .map(|shard| self.estimate_keys(session, shard));
+        let keys: u64 = try_join_all(counts).await?.into_iter().sum();
+        if keys <= SMALL_SESSION_KEYS {
+            return Ok(None);
+        }
+        let permits = u32::try_from(keys)
+            .unwrap_or(u32::MAX)
+            .min(KEYS_UNDER_WAY_MAX);
+        match timeout(
+            TRANSACTION_TIMEOUT_DEFAULT,
+            self.session_deletions.keys.acquire_many(permits),
+        )
+        .await
+        {
+            Ok(Ok(turn)) => Ok(Some(turn)),
+            _ => Err(Error::Unknown),
+        }
+    }
+
+    /// Counts the keys of a session in one shard, at this node's replica if there is one.
+    async fn estimate_keys(&self, session: SessionId, shard: ShardId) -> Result<u64, Error> {
+        let query = SessionQuery::Sizes(vec![session]);
+        let reply = match self.shards.peek(shard, &Query::Sessions(query.clone())) {
+            Some(QueryReply::Sessions(reply)) => reply,
+            _ => self.ask_about_sessions(shard, query).await?,
+        };
+        match reply {
+            SessionReply::Sizes(sizes) => Ok(sizes.iter().map(|(keys, _)| keys).sum()),
+            _ => Err(Error::ShardUnavailable),
+        }
+    }
+
+    async fn run_deletion(&self, session: SessionId) -> Result<(), Error> {
+        let mut deadline = Instant::now() + TRANSACTION_TIMEOUT_DEFAULT;
+        loop {
+            let deletion = in_one_layout(self.shards(), |layout| {
+                self.next_deletion(session, layout, deadline)
+            });
+            let Deletion { keys, is_last } = deletion.await?;
+            let Some(body) = ValidTransaction::deleting(keys) else {
+                break;
+            };
+            let timeout = deadline.saturating_duration_since(Instant::now());
+            match self
+                .transact(TransactionSpec {
+                    id: None,
+                    body,
+                    timeout,
+                })
+                .await
+            {
+                Ok(_) if is_last => break,
+                Ok(_) => deadline = Instant::now() + TRANSACTION_TIMEOUT_DEFAULT,
+                // A key has left the session meanwhile.
+                Err(transactions::Error::Conflict(..)) if !timeout.is_zero() => {}
+                Err(_) => return Err(Error::Unknown),
+            }
+        }
+        // The keys are gone. If the session stays, it is due and found again.
+        let _ = self.session_step(session, SessionStep::Remove).await;
+        Ok(())
+    }
+
+    /// Collects the keys of a session from as many shards as fit into one transaction.
+    async fn next_deletion(
+        &self,
+        session: SessionId,
+        layout: Layout,
+        deadline: Instant,
+    ) -> Result<Deletion, Error> {
+        let queries = stream::iter(layout.shards().collect::<Vec<_>>())
+            .map(|shard| self.keys_of(session, shard, deadline));
+        let mut replies = queries.buffered(KEY_QUERIES_MAX);
+        let (mut keys, mut bytes) = (Vec::new(), 0);
+        while let Some(of_shard) = replies.next().await.transpose()? {
+            bytes += of_shard
+                .iter()
+                .map(|check| check.key.as_bytes().len() + DELETED_KEY_BYTES)
+                .sum::<usize>();
+            if bytes > DELETION_BYTES_MAX && self.shards.is_replicated() {
+                return Ok(Deletion {
+                    keys,
+                    is_last: false,
+                });
+            }
+            keys.extend(of_shard);
+        }
+        Ok(Deletion {
+            keys,
+            is_last: true,
+        })
+    }
+
+    /// Returns the keys of a session in one shard, once its prepared writes are finalized.
+    async fn keys_of(
+        &self,
+        session: SessionId,
+        shard: ShardId,
+        deadline: Instant,
+    ) -> Result<Vec<Check>, Error> {
+        while Instant::now() < deadline {
+            let released = self.shards.lock_released(shard);
+            match self
+                .ask_about_sessions(shard, SessionQuery::Keys(session))
+                .await?
+            {
+                SessionReply::Keys(keys) => return Ok(keys),
+                _ => drop(timeout(POLL_INTERVAL, released).await),
+            }
+        }
+        Err(Error::LockTimeout)
+    }
+}
