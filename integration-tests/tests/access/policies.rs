@@ -444,14 +444,23 @@ async fn rate_counts_the_events_of_a_ticket_until_a_reload() {
             break Instant::now();
         }
     };
-    // Each of these values counts as 16 requests.
+    // Each of these values counts as 16 requests, of which the burst pays five.
     let mut arrivals = Vec::new();
     for letter in ["a", "b"] {
         let value = letter.repeat(64 << 10);
         service.send("admin", "PUT /keys/k", &value).await;
         arrivals.push(await_text(&value[..100]).await);
     }
-    assert!(arrivals[1] - arrivals[0] >= 3 * SECOND, "{arrivals:?}");
+    assert!(arrivals[1] - arrivals[0] >= 2 * SECOND, "{arrivals:?}");
+    // A new watch pays the debt of the others first.
+    let (_, mut second) = service.open("", &watch, "").await;
+    let _ready = second.frame().await;
+    let pause = second.frame().await.expect("no end").expect("no error");
+    assert_eq!(pause.into_data().expect("data"), ":\n");
+    // Requests have a rate of their own, which admits a burst of six.
+    for _ in 0..6 {
+        assert_eq!(service.open("", &watch, "").await.0, 200);
+    }
     assert_eq!(service.status("", &watch).await, 503);
     let (status, refusal) = service
         .send("", &format!("{watch}&errors=events"), "")
