@@ -2,9 +2,12 @@
 //!
 //! The allocator counts for one thread, on which the whole server runs.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, fmt::Debug, pin::Pin, time::Duration};
 
 use allocation_counter::{AllocationInfo, measure};
+use bytes::Bytes;
+use http_body::Body;
+use http_body_util::BodyExt as _;
 use serde_json::{Value as Json, json};
 use tokio::{runtime::Runtime, task::JoinSet, time::sleep};
 use trandb_common::TransactionId;
@@ -33,6 +36,41 @@ impl Server {
         let response = self.1.block_on(self.0.send_request(request));
         response.assert_status(status);
         response.body
+    }
+
+    fn open_full_watches(
+        &self,
+        prefix: &str,
+    ) -> Vec<Pin<Box<impl Body<Data = Bytes, Error: Debug> + use<>>>> {
+        let request = Request::get(format!("/watch?full=true&prefix={prefix}"));
+        let open = |_| {
+            self.1
+                .block_on(async { Box::pin(self.0.start_request(&request).await.into_body()) })
+        };
+        (0..16).map(open).collect()
+    }
+
+    /// Returns the keys of the next event of a full watch that has any.
+    fn next_keys(
+        &self,
+        watch: &mut Pin<Box<impl Body<Data = Bytes, Error: Debug>>>,
+    ) -> Vec<String> {
+        for _ in 0..10 {
+            let frame = self
+                .1
+                .block_on(watch.frame())
+                .expect("an event")
+                .expect("no error");
+            let text = str::from_utf8(frame.data_ref().expect("data")).expect("text");
+            let keys = text.split(r#""key":""#).skip(1);
+            let keys: Vec<_> = keys
+                .filter_map(|rest| Some(rest.split_once('"')?.0.to_owned()))
+                .collect();
+            if !keys.is_empty() {
+                return keys;
+            }
+        }
+        panic!("the watch has only heartbeats");
     }
 
     fn open_snapshot(&self) -> String {
@@ -292,4 +330,28 @@ fn watches_of_nested_prefixes_do_not_multiply_the_work_of_a_write() {
         few > 8 * MIB as u64 && many < 2 * few,
         "{few} and {many} bytes"
     );
+}
+
+#[test]
+fn slow_full_watches_hold_few_keys_of_sessions_and_get_all() {
+    const KEYS: usize = 8_000;
+    let server = Server::new(&["--memory-limit", "1GiB"]);
+    for first in (0..KEYS).step_by(500) {
+        let opened = server.send(&post("/sessions", &json!({"ttl": 3600})), 200);
+        let opened: Json = serde_json::from_slice(&opened).expect("JSON");
+        let put = |number| json!({"op": "put", "key": format!("k{number:01000}"), "text": "", "session": opened["session"]});
+        let writes: Vec<_> = (first..first + 500).map(put).collect();
+        server.send(&post("/transactions", &json!({"writes": writes})), 200);
+    }
+    let mut watches = server.open_full_watches("k");
+    let mut of_last = BTreeSet::new();
+    let heap = measure(|| {
+        for watch in &mut watches {
+            of_last = server.next_keys(watch).into_iter().collect();
+        }
+    });
+    assert!(held_bytes(&heap) < 64 * MIB as u64, "{heap:?}");
+    while of_last.len() < KEYS {
+        of_last.extend(server.next_keys(&mut watches[15]));
+    }
 }

@@ -83,30 +83,28 @@ impl<S: Shards> BackupReader<S> {
         }
         let deadline = Instant::now() + BEGIN_TIMEOUT;
         let mut lock_timeout = FIRST_ROUND_TIMEOUT;
+        let mut error = BackupError::LockTimeout;
         loop {
-            let reader = Self {
-                shards: Arc::clone(shards),
-                context: Arc::clone(context),
-                attempt: context.new_attempt_id(),
-                unread: 0..shards.count().get(),
-                after: None,
-                renewed_at: Instant::now(),
-            };
-            let Err(error) = reader.fix_moment(lock_timeout).await else {
-                return Ok(reader);
-            };
-            drop(reader);
-            lock_timeout = LATER_ROUND_TIMEOUT;
-            loop {
-                if Instant::now() >= deadline {
-                    return Err(error);
+            // A round without one shard would only hold up the writers of the others.
+            if shards.probe_all().await.is_ok() {
+                let reader = Self {
+                    shards: Arc::clone(shards),
+                    context: Arc::clone(context),
+                    attempt: context.new_attempt_id(),
+                    unread: 0..shards.count().get(),
+                    after: None,
+                    renewed_at: Instant::now(),
+                };
+                match reader.fix_moment(lock_timeout).await {
+                    Ok(()) => return Ok(reader),
+                    Err(failure) => error = failure,
                 }
-                sleep(RETRY_DELAY).await;
-                // A round without one shard would only hold up the writers of the others.
-                if shards.probe_all().await.is_ok() {
-                    break;
-                }
+                lock_timeout = LATER_ROUND_TIMEOUT;
             }
+            if Instant::now() >= deadline {
+                return Err(error);
+            }
+            sleep(RETRY_DELAY).await;
         }
     }
 

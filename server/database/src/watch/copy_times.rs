@@ -8,13 +8,13 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::future::try_join_all;
-use tokio::time::Instant;
-use trandb_common::Key;
+use tokio::{task::yield_now, time::Instant};
+use trandb_common::{Key, SessionId};
 use trandb_engine::{
-    Cursor, Layout, LogTime, Query, QueryReply, Renewals, SessionQuery, SessionReply, ShardId,
+    Cursor, LogTime, Query, QueryReply, Renewals, SessionQuery, SessionReply, ShardId,
 };
 
-use super::{WatchError, logs};
+use super::{WatchError, logs, read_ahead::ReadAhead};
 use crate::{
     Shards, protocol,
     shards::{in_one_layout, speaks},
@@ -27,6 +27,19 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// one.
 const STEADY_ORIGIN_MS: u64 = 1 << 40;
 
+/// The memory of a renewal beside its key, in bytes.
+const RENEWAL_BYTES: usize = 64;
+
+/// The progress of one round of queries for renewals.
+///
+/// It visits the shards by their numbers. A split moves keys only to a higher number, so the round misses none.
+#[derive(Debug, Clone, Copy)]
+struct Round {
+    began: LogTime,
+    shard: ShardId,
+    after: Option<SessionId>,
+}
+
 /// The state of one full watcher.
 #[derive(Debug)]
 pub(super) struct CopyTimes {
@@ -35,8 +48,10 @@ pub(super) struct CopyTimes {
     /// lacks its query.
     skipped_ms: Option<u64>,
     asked_at: Instant,
-    /// The log time of the last query for renewals.
+    /// The log time at which the last complete round began.
     renewed_until: LogTime,
+    round: Option<Round>,
+    read_ahead: ReadAhead,
     /// The renewals to send, with the milliseconds that each key has left.
     renewals: BTreeMap<Key, u64>,
     /// The ends of the logs after the query. The renewals describe the keys at this position, unless they have changed.
@@ -44,13 +59,19 @@ pub(super) struct CopyTimes {
 }
 
 impl CopyTimes {
-    pub(super) async fn begin(shards: &impl Shards, prefix: &str) -> Result<Self, WatchError> {
+    pub(super) async fn begin(
+        shards: &impl Shards,
+        prefix: &str,
+        read_ahead: ReadAhead,
+    ) -> Result<Self, WatchError> {
         Ok(Self {
             prefix: prefix.to_owned(),
             skipped_ms: skipped_ms(shards).await?,
             asked_at: Instant::now(),
             // The first round renews all keys, since the copy may have been away.
             renewed_until: LogTime::default(),
+            round: None,
+            read_ahead,
             renewals: BTreeMap::new(),
             due_at: Cursor(Vec::new()),
         })
@@ -67,36 +88,57 @@ impl CopyTimes {
         shards: &impl Shards,
         now: LogTime,
     ) -> Result<(), WatchError> {
-        if self.asked_at.elapsed() < INTERVAL || !speaks(shards, protocol::TRUE_TTLS) {
-            return Ok(());
+        if self.asked_at.elapsed() >= INTERVAL && speaks(shards, protocol::TRUE_TTLS) {
+            self.asked_at = Instant::now();
+            self.skipped_ms = skipped_ms(shards).await?;
+            self.round.get_or_insert(Round {
+                began: now,
+                shard: ShardId(0),
+                after: None,
+            });
         }
-        self.asked_at = Instant::now();
-        self.skipped_ms = skipped_ms(shards).await?;
+        if self.renewals.is_empty() {
+            self.read_renewals(shards, now).await?;
+        }
+        Ok(())
+    }
+
+    /// Goes on with the round until it is complete, or the memory for reading ahead is taken.
+    async fn read_renewals(
+        &mut self,
+        shards: &impl Shards,
+        now: LogTime,
+    ) -> Result<(), WatchError> {
+        self.read_ahead.release();
+        let mut bytes = 0;
+        while let Some(mut round) = self.round.filter(|_| self.read_ahead.try_grow_to(bytes)) {
+            let selection = Renewals {
+                prefix: self.prefix.clone(),
+                since: self.renewed_until,
+                now,
+                after: round.after,
+            };
+            let query = Query::Sessions(SessionQuery::Renewals(Box::new(selection)));
+            let QueryReply::Sessions(SessionReply::Renewals(page, next)) =
+                logs::query(shards, round.shard, query).await?
+            else {
+                return Err(WatchError::Unavailable);
+            };
+            for (key, left) in page {
+                bytes += key.as_bytes().len() + RENEWAL_BYTES;
+                self.renewals.insert(key, left);
+            }
+            round.after = next;
+            round.shard.0 += u16::from(next.is_none());
+            self.round = (round.shard.0 < shards.count().get()).then_some(round);
+            if self.round.is_none() {
+                self.renewed_until = round.began;
+            }
+            yield_now().await;
+        }
         if !self.renewals.is_empty() {
-            return Ok(());
-        }
-        let selection = Renewals {
-            prefix: self.prefix.clone(),
-            since: self.renewed_until,
-            now,
-            after: None,
-        };
-        let of_all = |layout: Layout| {
-            try_join_all(
-                layout
-                    .shards()
-                    .map(|shard| renewals(shards, shard, selection.clone())),
-            )
-        };
-        let found: BTreeMap<_, _> = in_one_layout(shards, of_all)
-            .await?
-            .into_iter()
-            .flatten()
-            .collect();
-        if !found.is_empty() {
             self.due_at = logs::ends(shards).await?;
         }
-        (self.renewals, self.renewed_until) = (found, now);
         Ok(())
     }
 
@@ -125,25 +167,4 @@ async fn skipped_ms(shards: &impl Shards) -> Result<Option<u64>, WatchError> {
     };
     let all = in_one_layout(shards, |layout| try_join_all(layout.shards().map(of_one))).await?;
     Ok(all.into_iter().max())
-}
-
-async fn renewals(
-    shards: &impl Shards,
-    shard: ShardId,
-    mut selection: Renewals,
-) -> Result<Vec<(Key, u64)>, WatchError> {
-    let mut keys = Vec::new();
-    loop {
-        let query = Query::Sessions(SessionQuery::Renewals(Box::new(selection.clone())));
-        let QueryReply::Sessions(SessionReply::Renewals(page, next)) =
-            logs::query(shards, shard, query).await?
-        else {
-            return Err(WatchError::Unavailable);
-        };
-        keys.extend(page);
-        selection.after = next;
-        if next.is_none() {
-            return Ok(keys);
-        }
-    }
 }

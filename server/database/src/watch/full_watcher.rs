@@ -23,6 +23,7 @@ use super::{
     event,
     feed::RENEW_INTERVAL,
     logs,
+    read_ahead::ReadAhead,
     selection::{Prefix, Selection, selects},
 };
 use crate::{Shards, shards::shard_ids, transactions::TransactionContext};
@@ -48,9 +49,13 @@ pub struct FullWatcher<S> {
     /// The position after `transactions`, and the time before which all commits lie before it.
     cursor: Cursor,
     complete_until: LogTime,
+    /// The same two at the last event.
+    sent: (Cursor, LogTime),
     /// The transactions of the next event, with the number and the bytes of their changes.
     transactions: Vec<FullTransaction>,
     size: (usize, usize),
+    /// The memory of the merger and of `transactions` between two events.
+    read_ahead: ReadAhead,
     times: CopyTimes,
     renewed_at: Instant,
     _permit: OwnedSemaphorePermit,
@@ -63,6 +68,7 @@ impl<S: Shards> FullWatcher<S> {
         cursor: Option<Cursor>,
         wall_clock: fn() -> u64,
         permit: OwnedSemaphorePermit,
+        read_ahead: ReadAhead,
     ) -> Result<Self, WatchError> {
         let full_since = keep_full_logs(&*shards, &context).await?;
         let merger = match cursor {
@@ -74,13 +80,15 @@ impl<S: Shards> FullWatcher<S> {
             }
         };
         Ok(Self {
-            times: CopyTimes::begin(&*shards, selection.text()).await?,
+            times: CopyTimes::begin(&*shards, selection.text(), read_ahead.another()).await?,
+            read_ahead,
             offset: wall_clock_offset(&context, wall_clock),
             shards,
             context,
             wall_clock,
             prefix: selection.to_bytes(),
             cursor: merger.cursor().clone(),
+            sent: (merger.cursor().clone(), LogTime::default()),
             merger,
             complete_until: LogTime::default(),
             transactions: Vec::new(),
@@ -101,6 +109,27 @@ impl<S: Shards> FullWatcher<S> {
 
     /// Returns the text of the next event. It has no transactions after [`FULL_WATCH_HEARTBEAT`] without any.
     pub async fn next(&mut self) -> Result<Vec<u8>, WatchError> {
+        let before = self.sent.0.clone();
+        let event = self.next_event().await?;
+        // The client may take long for this event, while the logs drop the records that the merger has.
+        let bytes =
+            usize::try_from(self.merger.bytes()).map_or(usize::MAX, |bytes| bytes + self.size.1);
+        self.read_ahead.release();
+        // After an event without progress the records stay: slow rounds would otherwise never release one.
+        if !self.read_ahead.try_grow_to(bytes) && self.sent.0 != before {
+            self.rewind();
+        }
+        Ok(event)
+    }
+
+    /// Drops all that follows the last event.
+    fn rewind(&mut self) {
+        (self.cursor, self.complete_until) = self.sent.clone();
+        self.merger = ChangeMerger::new(self.cursor.clone());
+        (self.transactions, self.size) = (Vec::new(), (0, 0));
+    }
+
+    async fn next_event(&mut self) -> Result<Vec<u8>, WatchError> {
         let due = Instant::now() + FULL_WATCH_HEARTBEAT;
         if self.renewed_at.elapsed() >= RENEW_INTERVAL {
             self.renewed_at = Instant::now();
@@ -191,6 +220,7 @@ impl<S: Shards> FullWatcher<S> {
     }
 
     fn take_event(&mut self) -> Vec<u8> {
+        self.sent = (self.cursor.clone(), self.complete_until);
         let transactions = mem::take(&mut self.transactions);
         let data = self.event_at(self.complete_until, transactions);
         let (changes, bytes) = mem::take(&mut self.size);
@@ -261,4 +291,36 @@ fn full_changes(
         }
     }
     Ok((changes, bytes))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::watch::one_shard::OneShard;
+
+    #[tokio::test(start_paused = true)]
+    async fn watcher_without_shared_memory_keeps_no_change_and_sends_each_once() {
+        let (shards, watches) = OneShard::with_watches();
+        let mut others = watches.read_ahead.another();
+        assert!((1..100).any(|steps| !others.try_grow_to(steps << 19)));
+        let all = Selection::Prefix(String::new());
+        let begun = watches.begin_full(&all, None, || 0).await;
+        let mut watcher = begun.expect("available").expect("the first");
+        let keys = ["small1", "large1", "small2", "large2"];
+        for key in keys {
+            shards.put(key, if key.starts_with("large") { 1 << 20 } else { 1 });
+        }
+        for key in keys {
+            let event = String::from_utf8(watcher.next().await.expect("an event")).expect("text");
+            assert_eq!(
+                keys.map(|other| event.contains(other)),
+                keys.map(|other| other == key)
+            );
+            assert!(
+                watcher.merger.bytes() + (watcher.size.1 as u64) < 1 << 20,
+                "{key}"
+            );
+        }
+        assert_eq!(watches.count(), 1);
+    }
 }

@@ -5,7 +5,7 @@
 //!   feed        one per process: merges them, encodes events      feed, filter, event
 //!     topics    one per selection: the latest events, shared      topics, selection
 //!       watcher one per client: only a cursor                     watcher
-//!   full watcher  one per follower or mirror: its own merge       full_watcher, copy_times
+//!   full watcher  one per follower or mirror: its own merge       full_watcher, copy_times, read_ahead
 //! ```
 //!
 //! A writer appends to its shard's log and nothing else, however many watchers there are. A watcher behind its
@@ -23,6 +23,7 @@ mod logs;
 mod one_shard;
 #[cfg(test)]
 mod pacing_tests;
+mod read_ahead;
 mod selection;
 mod topics;
 mod watcher;
@@ -36,7 +37,6 @@ use tokio::{sync::Semaphore, time::timeout};
 use trandb_common::limits::FULL_WATCHES_MAX;
 use trandb_engine::{Cursor, CursorExpired, ListQuery};
 
-use self::feed::FeedHandle;
 pub(crate) use self::{
     event::present_keys_event,
     logs::{ends as log_ends, keep_change_logs},
@@ -47,6 +47,7 @@ pub use self::{
     selection::Selection,
     watcher::Watcher,
 };
+use self::{feed::FeedHandle, read_ahead::ReadAhead};
 use crate::{
     Shards,
     commit_barrier::await_commits,
@@ -87,6 +88,7 @@ pub struct Watches<S> {
     /// The feed runs while watchers hold it.
     feed: Mutex<Weak<FeedHandle>>,
     full_permits: Arc<Semaphore>,
+    read_ahead: ReadAhead,
 }
 
 impl<S: Shards> Watches<S> {
@@ -96,6 +98,7 @@ impl<S: Shards> Watches<S> {
             context,
             feed: Mutex::default(),
             full_permits: Arc::new(Semaphore::new(FULL_WATCHES_MAX)),
+            read_ahead: ReadAhead::new(),
         }
     }
 
@@ -152,7 +155,14 @@ impl<S: Shards> Watches<S> {
             return Ok(None);
         };
         let database = (Arc::clone(&self.shards), Arc::clone(&self.context));
-        let begun = FullWatcher::begin(database, selection, cursor, wall_clock, permit);
+        let begun = FullWatcher::begin(
+            database,
+            selection,
+            cursor,
+            wall_clock,
+            permit,
+            self.read_ahead.another(),
+        );
         timeout(BEGIN_TIMEOUT, begun)
             .await
             .unwrap_or(Err(WatchError::Unavailable))
@@ -193,7 +203,7 @@ impl<S: Shards> Watches<S> {
 
     /// The number of watchers, including those that are beginning.
     pub fn count(&self) -> usize {
-        self.feed().strong_count()
+        self.feed().strong_count() + FULL_WATCHES_MAX - self.full_permits.available_permits()
     }
 
     /// Ends all watches. Their clients resume elsewhere.

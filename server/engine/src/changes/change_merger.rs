@@ -186,6 +186,12 @@ impl ChangeMerger {
         }
     }
 
+    /// The memory of the unreleased records, in bytes.
+    pub fn bytes(&self) -> u64 {
+        let records = self.queues.iter().flat_map(|queue| &queue.records);
+        records.map(MergedRecord::bytes).sum()
+    }
+
     /// Drops the unreleased records, so that the next round reads them again.
     pub fn rewind(&mut self) {
         *self = Self::new(self.cursor.clone());

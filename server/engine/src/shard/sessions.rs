@@ -23,6 +23,9 @@ use crate::{
 /// The number of sessions and keys after which a page of renewals ends.
 const RENEWALS_PAGE: usize = 2_048;
 
+/// A key counts once more in that page for each such number of bytes.
+const RENEWAL_KEY_BYTES: usize = 128;
+
 impl Shard {
     /// The number of sessions whose deadline this shard keeps.
     pub fn session_count(&self) -> usize {
@@ -213,7 +216,7 @@ impl Shard {
                 .of(session)
                 .filter(|_| renewals.is_due(session))
             {
-                visited += 1;
+                visited += 1 + key.as_bytes().len() / RENEWAL_KEY_BYTES;
                 // The write that holds a lock may be committed already.
                 let is_wanted = key.as_str().starts_with(&renewals.prefix)
                     && !self.has_moved(key)

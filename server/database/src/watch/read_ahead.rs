@@ -1,0 +1,59 @@
+//! The memory that the full watchers of a process share for what they have read and not yet sent.
+//!
+//! It only saves work. A watcher that finds it taken reads less at a time, or reads records a second time.
+
+use std::sync::Arc;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// The size of the shared memory.
+const SHARED_BYTES: usize = 32 << 20;
+
+/// The bytes that each reservation has without the shared memory.
+const OWN_BYTES: usize = 512 << 10;
+
+/// One reservation in the shared memory.
+#[derive(Debug)]
+pub(super) struct ReadAhead {
+    shared: Arc<Semaphore>,
+    reserved: Option<OwnedSemaphorePermit>,
+}
+
+impl ReadAhead {
+    /// Creates the shared memory, with an empty reservation.
+    pub(super) fn new() -> Self {
+        Self {
+            shared: Arc::new(Semaphore::new(SHARED_BYTES)),
+            reserved: None,
+        }
+    }
+
+    /// Returns a further empty reservation in the same memory.
+    pub(super) fn another(&self) -> Self {
+        Self {
+            shared: Arc::clone(&self.shared),
+            reserved: None,
+        }
+    }
+
+    /// Makes the reservation cover at least `bytes`. Returns `false` and changes nothing if the memory is taken.
+    pub(super) fn try_grow_to(&mut self, bytes: usize) -> bool {
+        let reserved = self
+            .reserved
+            .as_ref()
+            .map_or(0, OwnedSemaphorePermit::num_permits);
+        let missing = u32::try_from(bytes.saturating_sub(OWN_BYTES + reserved)).unwrap_or(u32::MAX);
+        let Ok(more) = Arc::clone(&self.shared).try_acquire_many_owned(missing) else {
+            return false;
+        };
+        match &mut self.reserved {
+            Some(reserved) => reserved.merge(more),
+            None => self.reserved = Some(more),
+        }
+        true
+    }
+
+    pub(super) fn release(&mut self) {
+        self.reserved = None;
+    }
+}
