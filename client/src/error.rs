@@ -197,6 +197,31 @@ impl Error {
         )
     }
 
+    /// Creates the error that the server would return for a step of a transaction that the client has evaluated.
+    pub(crate) fn failed_step(
+        code: ErrorCode,
+        detail: &str,
+        failure: Option<CheckFailure>,
+    ) -> Self {
+        let mut problem = Problem::new(code, format!("{detail}; the write did not happen"));
+        let key = failure.as_ref().and_then(|failure| failure.key.clone());
+        problem.failed = key.map(|key| {
+            vec![FailedCheck {
+                key,
+                expected: None,
+                actual: None,
+            }]
+        });
+        let details = ProblemDetails {
+            failures: Vec::from_iter(failure),
+            reason: None,
+        };
+        Self::not_sent(
+            Kind::Problem(problem.into(), details.into()),
+            Effect::IdempotentWrite,
+        )
+    }
+
     /// Creates the error of a transaction that failed with `error`, which left its outcome unknown,
     /// and that was then aborted for good.
     pub(crate) fn aborted(id: TransactionId, error: Self) -> Self {

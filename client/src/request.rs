@@ -1,11 +1,13 @@
 //! Checks arguments and builds HTTP requests, without I/O.
 
+use std::{sync::Once, time::Duration};
+
 use bytes::Bytes;
 use http::{HeaderName, Method, Request, header::CONTENT_TYPE, request};
 use serde::Serialize;
 use trandb_common::wire::transaction::JSON_CONTENT_TYPE;
 
-use crate::{Error, InvalidKey, Key, Value, ValueTooLarge, effect::Effect, error::Kind};
+use crate::{Error, InvalidKey, Key, Ttl, Value, ValueTooLarge, effect::Effect, error::Kind};
 
 /// The header with a key's time to live, in requests and responses.
 pub(crate) const TTL: HeaderName = HeaderName::from_static("ttl");
@@ -60,4 +62,20 @@ pub(crate) fn parse_value(
 pub(crate) fn parse_key(key: impl TryInto<Key, Error: Into<InvalidKey>>) -> Result<Key, Error> {
     key.try_into()
         .map_err(|error| Error::not_sent(Kind::InvalidKey(error.into()), Effect::Read))
+}
+
+/// Refuses zero. Rounds any other time up to whole seconds, and warns of that once in a process.
+pub(crate) fn parse_ttl(time: Duration) -> Result<Ttl, Error> {
+    static WARNING: Once = Once::new();
+    if time.is_zero() {
+        let what = "nothing was sent: a time to live is at least one second, not zero";
+        return Err(Error::configuration(what, None));
+    }
+    let ttl = Ttl::rounded_up(time);
+    if Duration::from(ttl) != time {
+        WARNING.call_once(|| {
+            tracing::warn!("a time to live has whole seconds: {time:?} becomes {ttl}s")
+        });
+    }
+    Ok(ttl)
 }

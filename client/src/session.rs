@@ -8,10 +8,10 @@ use tokio::time::Instant;
 use trandb_common::wire::sessions::{LiveSession, SessionRequest};
 
 use crate::{
-    Client, Error, Reason, SessionId, Ttl,
+    Client, Error, Reason, SessionId,
     effect::Effect,
     lease::Lease,
-    request::{admin_request, build_request, open_request},
+    request::{admin_request, build_request, open_request, parse_ttl},
     response,
 };
 
@@ -43,10 +43,7 @@ impl Client {
     /// Opens a [`Session`] that ends `ttl` after its last renewal. `ttl` is rounded up to whole seconds, and is at
     /// most a day. The request is retried like a read: a session whose response was lost has no keys, and expires.
     pub async fn open_session(&self, ttl: Duration) -> Result<Session, Error> {
-        let request = open_request(
-            "/sessions",
-            &SessionRequest::new(Some(Ttl::rounded_up(ttl))),
-        )?;
+        let request = open_request("/sessions", &SessionRequest::new(Some(parse_ttl(ttl)?)))?;
         let sent_at = Instant::now();
         let opened: LiveSession = self
             .send(None, Effect::Read, request, response::parse_json)

@@ -14,9 +14,9 @@ use trandb_common::{
 };
 
 use crate::{
-    Client, Entry, Error, InvalidKey, Key, KeyCount, List, SnapshotId, Ttl, Watch,
+    Client, Entry, Error, InvalidKey, Key, KeyCount, List, SnapshotId, Watch,
     effect::Effect,
-    request::{open_request, parse_key, read_request},
+    request::{open_request, parse_key, parse_ttl, read_request},
     response,
 };
 
@@ -70,7 +70,7 @@ impl Client {
         prefix: impl Into<String>,
         ttl: Duration,
     ) -> Result<Snapshot, Error> {
-        let options = SnapshotRequest::new(prefix, Some(Ttl::rounded_up(ttl)));
+        let options = SnapshotRequest::new(prefix, Some(parse_ttl(ttl)?));
         let request = open_request("/snapshots", &options)?;
         let opened: OpenedSnapshot = self
             .send(None, Effect::Read, request, response::parse_json)

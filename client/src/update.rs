@@ -8,9 +8,10 @@ use http::{Method, Response, StatusCode};
 use trandb_common::{mutation::parse_integer, path};
 
 use crate::{
-    Client, Error, InvalidKey, Key, SessionId, TransactionId, Ttl, Value, ValueTooLarge, Version,
+    Client, Error, InvalidKey, Key, SessionId, TransactionId, Value, ValueTooLarge, Version,
     effect::Effect,
     error::Kind,
+    request::parse_ttl,
     response::{self, AttemptError},
     write::{self, Condition, WriteId},
 };
@@ -26,7 +27,7 @@ pub struct KeyUpdate<T> {
     action: &'static str,
     operand: Result<Value, ValueTooLarge>,
     parse: Parser<T>,
-    ttl: Option<Ttl>,
+    ttl: Option<Duration>,
     session: Option<SessionId>,
     is_idempotent: bool,
     /// The id that the caller has chosen.
@@ -39,7 +40,7 @@ pub struct KeyUpdate<T> {
 pub struct SetTtl {
     client: Client,
     key: Result<Key, InvalidKey>,
-    ttl: Option<Ttl>,
+    ttl: Option<Duration>,
     condition: Option<Condition>,
 }
 
@@ -111,7 +112,7 @@ impl Client {
         time: Duration,
     ) -> SetTtl {
         SetTtl {
-            ttl: Some(Ttl::rounded_up(time)),
+            ttl: Some(time),
             ..self.persist(key)
         }
     }
@@ -130,7 +131,7 @@ impl Client {
 impl<T> KeyUpdate<T> {
     /// Lets the key expire after `time`, rounded up to whole seconds, unless it has an expiry already.
     pub fn ttl(mut self, time: Duration) -> Self {
-        self.ttl = Some(Ttl::rounded_up(time));
+        self.ttl = Some(time);
         self
     }
 
@@ -176,7 +177,7 @@ impl<T: Send + 'static> IntoFuture for KeyUpdate<T> {
                 Method::POST,
                 format!("{}/{}", path::of_key(&key), self.action),
                 None,
-                self.ttl,
+                self.ttl.map(parse_ttl).transpose()?,
             );
             write::send(
                 &self.client,
@@ -204,7 +205,7 @@ impl IntoFuture for SetTtl {
                 method,
                 format!("{}/ttl", path::of_key(&key)),
                 self.condition,
-                self.ttl,
+                self.ttl.map(parse_ttl).transpose()?,
             );
             write::send(
                 &self.client,

@@ -14,7 +14,7 @@ use crate::{
     Client, Error, InvalidKey, Key, SessionId, TransactionId, Ttl, Value, ValueTooLarge, Version,
     effect::Effect,
     error::Kind,
-    request::{TTL, build_request},
+    request::{TTL, build_request, parse_ttl},
     response::{self, AttemptError},
 };
 
@@ -27,7 +27,7 @@ pub struct Put {
     client: Client,
     key: Result<Key, InvalidKey>,
     value: Result<Value, ValueTooLarge>,
-    ttl: Option<Ttl>,
+    ttl: Option<Duration>,
     session: Option<SessionId>,
     condition: Option<Condition>,
     is_idempotent: bool,
@@ -151,7 +151,7 @@ impl Put {
     /// Lets the key expire after `time`, rounded up to whole seconds. Without it the key stays, even if it had an
     /// expiry.
     pub fn ttl(mut self, time: Duration) -> Self {
-        self.ttl = Some(Ttl::rounded_up(time));
+        self.ttl = Some(time);
         self
     }
 
@@ -178,7 +178,8 @@ impl Put {
         let value = self
             .value
             .map_err(|error| refused(Kind::ValueTooLarge(error)))?;
-        let request = request(Method::PUT, path::of_key(&key), self.condition, self.ttl)
+        let ttl = self.ttl.map(parse_ttl).transpose()?;
+        let request = request(Method::PUT, path::of_key(&key), self.condition, ttl)
             .header(CONTENT_TYPE, "application/octet-stream");
         send(
             &self.client,

@@ -45,6 +45,12 @@ impl Committed {
         Self::default()
     }
 
+    /// Adds the results that the client has computed.
+    pub(super) fn with_results(mut self, results: BTreeMap<Key, Bytes>) -> Self {
+        self.results.extend(results);
+        self
+    }
+
     /// Returns the transaction's id, or `None` if there was nothing to commit and no request was
     /// sent.
     pub fn id(&self) -> Option<TransactionId> {

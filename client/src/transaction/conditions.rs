@@ -1,24 +1,15 @@
 //! A transaction's conditions.
 
-use trandb_common::{
-    TransactionOps,
-    predicate::{Predicates, RangeTest, ValueTest},
-};
+use trandb_common::predicate::{RangeTest, ValueTest};
 
-use super::{Transaction, parse_key, parse_value};
-use crate::{CheckFailure, Error, InvalidKey, Key, KeyRange, SessionId, Value, ValueTooLarge};
-
-/// A check that the server evaluates at the commit.
-#[derive(Debug)]
-pub(super) enum Condition {
-    Key(Key, ValueTest),
-    Range(KeyRange, RangeTest),
-}
+use super::{Transaction, parse_key, parse_value, workspace::Condition};
+use crate::{Error, InvalidKey, Key, KeyRange, SessionId, Value, ValueTooLarge};
 
 /// # Conditions
 ///
-/// The server tests a condition at the commit, **before all writes of this transaction**. A condition reads nothing,
-/// so concurrent writes cause no conflict while it holds. If it does not hold, nothing is written, and the error
+/// A condition is tested at the commit, and **sees the earlier writes of this transaction**. Concurrent writes cause
+/// no conflict while it holds, unless the commit has to read a written key to decide it. A bound after additions needs
+/// no such read. If a condition does not hold, nothing is written, and the error
 /// [is an unmet condition](Error::is_unmet_condition). [`Client::transaction`](crate::Client::transaction) returns
 /// that error without a retry. It does retry if a read was stale as well, since the condition may derive from it.
 ///
@@ -88,7 +79,7 @@ impl Transaction {
         self.add_condition(Condition::Range(range, RangeTest::Version(None)))
     }
 
-    /// Commits only if `range` has at most `most` keys. To add a key within a limit of 3, require at most 2.
+    /// Commits only if `range` has at most `most` keys. The transaction's earlier writes count.
     pub fn require_count_at_most(&self, range: KeyRange, most: u64) -> Result<(), Error> {
         self.add_condition(Condition::Range(range, RangeTest::CountAtMost(most)))
     }
@@ -96,49 +87,11 @@ impl Transaction {
     /// Commits only while `session` is alive. Any client may require a session. The error has the
     /// [reason](Error::reason) `session_ended`, unless another check fails as well.
     pub fn require_session(&self, session: SessionId) -> Result<(), Error> {
-        self.add_condition(Condition::Key(
-            session.key(),
-            ValueTest::SessionAlive(session),
-        ))
+        self.add_condition(Condition::session_alive(session))
     }
 
-    fn add_condition(&self, condition: Condition) -> Result<(), Error> {
-        self.state()?.conditions.push(condition);
+    pub(super) fn add_condition(&self, condition: Condition) -> Result<(), Error> {
+        self.state()?.workspace.require(condition);
         Ok(())
     }
-
-    /// Returns whether a commit failed by its conditions alone. Its first `reads` checks are those of its reads.
-    pub(super) async fn is_unmet_condition(
-        &self,
-        error: &Error,
-        reads: usize,
-        operations: &TransactionOps,
-        predicates: &Predicates,
-    ) -> bool {
-        let is_condition = |failure: &CheckFailure| {
-            failure.session.is_some() || index_of(failure).is_some_and(|index| index >= reads)
-        };
-        let failures = error.check_failures();
-        if failures.is_empty() || !failures.iter().all(is_condition) {
-            return false;
-        }
-        if reads == 0 {
-            return true;
-        }
-        // The server may have stopped at the condition, so the reads need a check of their own.
-        let keys = TransactionOps {
-            checks: operations.checks.clone(),
-            ..TransactionOps::default()
-        };
-        let mut pages = Predicates::default();
-        pages.range_checks.clone_from(&predicates.range_checks);
-        pages.range_checks.retain(|check| check.at < reads);
-        self.client.read_at_one_moment(&keys, &pages).await.is_ok()
-    }
-}
-
-/// The index of a failed check in the request.
-fn index_of(failure: &CheckFailure) -> Option<usize> {
-    let index = failure.at.as_ref()?.strip_prefix("checks[")?;
-    index.strip_suffix(']')?.parse().ok()
 }

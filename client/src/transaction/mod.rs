@@ -7,33 +7,32 @@
 //! - [`Transaction`] is one attempt, from [`Client::begin`] to its commit.
 //! - [`RunTransaction`] repeats attempts until one commits (`run`).
 //! - `ranges` reads and deletes ranges, and `conditions` adds checks that need no read.
+//! - `workspace` buffers the `steps`. `folding` turns them into one write for each key, which `submission` commits.
 //! - `commit` sends the request and resolves its outcome if no response arrives.
 //!
 //! Dropping a transaction leaves nothing behind.
 
 mod commit;
 mod conditions;
+mod folding;
 mod ranges;
 mod run;
+mod steps;
+mod submission;
 mod updates;
+mod workspace;
 
 use std::{
-    collections::BTreeMap,
     fmt,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
 use bytes::Bytes;
-use trandb_common::{
-    Mutation, TransactionOps,
-    predicate::{KeyCondition, Predicates, RangeCheck, RangeDelete, RangeTest},
-    transaction::Check,
-};
 
+use self::workspace::Workspace;
 pub use self::{commit::Committed, run::RunTransaction};
-use self::{conditions::Condition, ranges::ReadPage};
 use crate::{
-    Client, Entry, Error, InvalidKey, Key, KeyRange, SessionId, Value, ValueTooLarge,
+    Client, Error, InvalidKey, Key, Mutation, Value, ValueTooLarge,
     request::{parse_key, parse_value},
 };
 
@@ -50,19 +49,9 @@ pub struct Transaction {
 
 #[derive(Debug, Default)]
 struct State {
-    /// Reads from the server.
-    reads: BTreeMap<Key, Option<Entry>>,
-    /// Buffered writes.
-    writes: BTreeMap<Key, Mutation>,
-    /// The sessions of the buffered writes that have one.
-    sessions: BTreeMap<Key, SessionId>,
-    /// Pages of ranges from the server, the earliest first.
-    pages: Vec<ReadPage>,
-    /// Buffered deletions of ranges. They precede all of `writes`.
-    deleted: Vec<KeyRange>,
-    conditions: Vec<Condition>,
-    /// Whether a read comes from a lock instead of the server.
-    requires_lock: bool,
+    workspace: Workspace,
+    /// Each read in flight has a clone.
+    reading: Arc<()>,
     ended: bool,
 }
 
@@ -84,13 +73,20 @@ impl Transaction {
         key: impl TryInto<Key, Error: Into<InvalidKey>>,
     ) -> Result<Option<Bytes>, Error> {
         let key = parse_key(key)?;
-        if let Some(known) = self.state()?.local_value(&key) {
-            return Ok(known);
+        let _reading = self.begin_read()?;
+        if !self.state()?.workspace.is_known(&key) {
+            let entry = self.client.get(&key).await?;
+            self.state()?.workspace.record_read(key.clone(), entry);
         }
-        let entry = self.client.get(&key).await?;
-        let mut state = self.state()?;
-        state.record_read(key.clone(), entry);
-        Ok(state.local_value(&key).flatten())
+        Ok(self.state()?.workspace.value(&key))
+    }
+
+    /// The same as [`get`](Self::get), under the name that all clients share.
+    pub async fn get_value(
+        &self,
+        key: impl TryInto<Key, Error: Into<InvalidKey>>,
+    ) -> Result<Option<Bytes>, Error> {
+        self.get(key).await
     }
 
     /// Returns the values of `keys` in their order. Keys not read before come from one snapshot.
@@ -104,19 +100,20 @@ impl Transaction {
     ) -> Result<Vec<Option<Bytes>>, Error> {
         let keys = keys.into_iter().map(parse_key);
         let keys = keys.collect::<Result<Vec<_>, _>>()?;
+        let _reading = self.begin_read()?;
         let unknown: Vec<_> = {
             let state = self.state()?;
             keys.iter()
-                .filter(|key| state.local_value(key).is_none())
+                .filter(|key| !state.workspace.is_known(key))
                 .cloned()
                 .collect()
         };
         let entries = self.client.get_many(&unknown).await?;
         let mut state = self.state()?;
         for (key, entry) in unknown.into_iter().zip(entries) {
-            state.record_read(key, entry);
+            state.workspace.record_read(key, entry);
         }
-        let value = |key: &Key| state.local_value(key).flatten();
+        let value = |key: &Key| state.workspace.value(key);
         Ok(keys.iter().map(value).collect())
     }
 
@@ -153,30 +150,18 @@ impl Transaction {
     ///
     /// The error [is a conflict](Error::is_conflict) if a value that was read has changed, or a
     /// [condition is unmet](Error::is_unmet_condition). Nothing was written, unless the
-    /// [outcome](Error::outcome) is unknown.
+    /// [outcome](Error::outcome) is unknown. The commit is refused while a read of the transaction is in flight.
     pub async fn commit(self) -> Result<Committed, Error> {
         let state = self.state()?.end();
-        let reads = state.reads.len() + state.pages.len();
-        let only_reads =
-            state.writes.is_empty() && state.deleted.is_empty() && state.conditions.is_empty();
-        if only_reads && reads <= 1 && !state.requires_lock {
+        if Arc::strong_count(&state.reading) > 1 {
+            let what = "a read of the transaction has not ended, so nothing was written: await it";
+            return Err(Error::configuration(what, None));
+        }
+        if !state.workspace.needs_commit() {
             return Ok(Committed::empty());
         }
-        let (operations, predicates) = state.into_request();
-        match self
-            .client
-            .commit_under_new_id(&operations, &predicates)
-            .await
-        {
-            Err(error)
-                if self
-                    .is_unmet_condition(&error, reads, &operations, &predicates)
-                    .await =>
-            {
-                Err(error.with_unmet_condition())
-            }
-            result => result,
-        }
+        // Boxed, so that the caller's future stays small.
+        Box::pin(submission::submit(&self.client, state.workspace)).await
     }
 
     /// Ends the transaction without writing. Dropping all of its handles has the same effect.
@@ -184,6 +169,15 @@ impl Transaction {
         if let Ok(mut state) = self.state() {
             state.end();
         }
+    }
+
+    /// Returns a guard that makes the commit fail for as long as it lives.
+    fn begin_read(&self) -> Result<Arc<()>, Error> {
+        Ok(Arc::clone(&self.state()?.reading))
+    }
+
+    fn has_other_handles(&self) -> bool {
+        Arc::strong_count(&self.state) > 1
     }
 
     fn state(&self) -> Result<MutexGuard<'_, State>, Error> {
@@ -198,97 +192,11 @@ impl Transaction {
 }
 
 impl State {
-    /// Returns what is known of the key without a request.
-    #[expect(
-        clippy::option_option,
-        reason = "whether it is known, and whether there is a value"
-    )]
-    fn local_value(&self, key: &Key) -> Option<Option<Bytes>> {
-        let read = || self.earlier_read(key);
-        match self.writes.get(key) {
-            None if self.is_deleted(key) => Some(None),
-            None | Some(Mutation::SetTtl { .. }) => read(),
-            Some(Mutation::Update { update, .. }) => {
-                let old = read()?.and_then(|old| Value::try_from(old).ok());
-                // An update that does not apply fails the commit.
-                Some(
-                    update
-                        .apply(old.as_ref())
-                        .ok()
-                        .or(old)
-                        .map(Value::into_bytes),
-                )
-            }
-            Some(written) => Some(written.value().cloned().map(Value::into_bytes)),
-        }
-    }
-
-    /// Returns the value that the server had when the key was first read, alone or in a range.
-    #[expect(
-        clippy::option_option,
-        reason = "whether it was read, and whether there was a value"
-    )]
-    fn earlier_read(&self, key: &Key) -> Option<Option<Bytes>> {
-        if let Some(entry) = self.reads.get(key) {
-            return Some(entry.as_ref().map(|entry| entry.value.clone()));
-        }
-        let page = self.pages.iter().find(|page| page.range.contains(key))?;
-        Some(page.values.get(key).cloned())
-    }
-
-    /// If two concurrent reads fetch the same key, the first to return wins.
-    fn record_read(&mut self, key: Key, entry: Option<Entry>) {
-        if self.earlier_read(&key).is_none() {
-            self.reads.insert(key, entry);
-        }
-    }
-
-    fn is_deleted(&self, key: &Key) -> bool {
-        self.deleted.iter().any(|range| range.contains(key))
-    }
-
     /// Ends the transaction, and returns its state.
     fn end(&mut self) -> Self {
         let state = std::mem::take(self);
         self.ended = true;
         state
-    }
-
-    /// The checks are the keys that were read, then the pages, then the conditions.
-    fn into_request(self) -> (TransactionOps, Predicates) {
-        let mut predicates = Predicates::default();
-        let pages = self.pages.into_iter();
-        let pages =
-            pages.map(|page| Condition::Range(page.range, RangeTest::Version(page.version)));
-        for (at, check) in (self.reads.len()..).zip(pages.chain(self.conditions)) {
-            match check {
-                Condition::Key(key, test) => {
-                    predicates.conditions.push(KeyCondition::new(at, key, test));
-                }
-                Condition::Range(range, test) => predicates
-                    .range_checks
-                    .push(RangeCheck::new(at, range, test)),
-            }
-        }
-        for (at, key) in (self.deleted.len()..).zip(self.writes.keys()) {
-            if let Some(session) = self.sessions.get(key) {
-                predicates.join_session(at, key.clone(), *session);
-            }
-        }
-        let deleted = self.deleted.into_iter().enumerate();
-        predicates.range_deletes = deleted
-            .map(|(at, range)| RangeDelete::new(at, range))
-            .collect();
-        let checks = self.reads.into_iter().map(|(key, entry)| Check {
-            key,
-            version: entry.map(|entry| entry.version),
-        });
-        let operations = TransactionOps {
-            checks: checks.collect(),
-            reads: Vec::new(),
-            writes: self.writes.into_values().collect(),
-        };
-        (operations, predicates)
     }
 }
 

@@ -1,21 +1,10 @@
 //! A transaction's reads and deletions of ranges.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use bytes::Bytes;
-use trandb_common::{limits::RANGE_KEYS_MAX, predicate::RangeRead};
+use trandb_common::predicate::RangeRead;
 
-use super::{State, Transaction};
-use crate::{Error, Key, KeyRange, Mutation, RangePage, RangeVersion};
-
-/// A page that was read from the server. The commit checks its version.
-#[derive(Debug)]
-pub(super) struct ReadPage {
-    /// The range that has exactly these values.
-    pub(super) range: KeyRange,
-    pub(super) version: Option<RangeVersion>,
-    pub(super) values: BTreeMap<Key, Bytes>,
-}
+use super::Transaction;
+use crate::{Error, Key, KeyRange};
 
 /// # Ranges
 ///
@@ -46,10 +35,10 @@ impl Transaction {
     ///
     /// Fails if the range has more than 10,000 keys or 16 MiB, and like [`get`](Self::get).
     pub async fn get_range(&self, range: KeyRange) -> Result<Vec<(Key, Bytes)>, Error> {
-        drop(self.state()?);
+        let _reading = self.begin_read()?;
         let read = RangeRead::new(0, range.clone(), None, false);
         let page = self.client.read_range(read).await?;
-        Ok(self.state()?.record_page(&range, page))
+        Ok(self.state()?.workspace.record_page(&range, page))
     }
 
     /// Returns the first `count` keys of `range` with their values, or all if it has fewer.
@@ -73,15 +62,13 @@ impl Transaction {
         self.get_pages(range, count, true).await
     }
 
-    /// Deletes all keys that `range` has at the commit, and discards the transaction's earlier writes into it. It
+    /// Deletes all keys that `range` has at the commit, including those that the transaction has written so far. It
     /// reads nothing, so it causes no conflict. The commit refuses an empty prefix without bounds.
     ///
-    /// A key of the range can afterwards be put, but not updated. The commit fails if the range has more than 10,000
-    /// keys. [`Committed::deleted`](crate::Committed::deleted) has their number.
+    /// The commit fails if the range has more than 10,000 keys.
+    /// [`Committed::deleted`](crate::Committed::deleted) has their number.
     pub fn delete_range(&self, range: KeyRange) -> Result<(), Error> {
-        let mut state = self.state()?;
-        state.writes.retain(|key, _| !range.contains(key));
-        state.deleted.push(range);
+        self.state()?.workspace.writes.delete_range(range);
         Ok(())
     }
 
@@ -92,13 +79,17 @@ impl Transaction {
         count: usize,
         reverse: bool,
     ) -> Result<Vec<(Key, Bytes)>, Error> {
+        let _reading = self.begin_read()?;
         let mut found = Vec::new();
         while found.len() < count {
-            let limit = self.state()?.page_limit(&rest, count - found.len());
+            let limit = self
+                .state()?
+                .workspace
+                .page_limit(&rest, count - found.len());
             let read = RangeRead::new(0, rest.clone(), Some(limit), reverse);
             let mut page = self.client.read_range(read).await?;
             let next = page.next.take().filter(|next| rest.contains(next));
-            let mut visible = self.state()?.record_page(&rest, page);
+            let mut visible = self.state()?.workspace.record_page(&rest, page);
             if reverse {
                 visible.reverse();
             }
@@ -108,46 +99,5 @@ impl Transaction {
         }
         found.truncate(count);
         Ok(found)
-    }
-}
-
-impl State {
-    /// The size of a page of `range` that has `count` keys which this transaction has not deleted.
-    fn page_limit(&self, range: &KeyRange, count: usize) -> usize {
-        if self
-            .deleted
-            .iter()
-            .any(|deleted| deleted.may_overlap(range))
-        {
-            return RANGE_KEYS_MAX;
-        }
-        let is_hidden =
-            |write: &&Mutation| matches!(write, Mutation::Delete { key } if range.contains(key));
-        let hidden = self.writes.values().filter(is_hidden).count();
-        count.saturating_add(hidden).min(RANGE_KEYS_MAX)
-    }
-
-    /// Records a page of `requested`. Returns the keys that it covers as this transaction sees them, in byte order.
-    fn record_page(&mut self, requested: &KeyRange, page: RangePage) -> Vec<(Key, Bytes)> {
-        let (covered, version) = (page.range.range(), page.range.version);
-        let is_known = |earlier: &ReadPage| earlier.range == covered && earlier.version == version;
-        if !self.pages.iter().any(is_known) {
-            let values = page.values.into_iter().map(|entry| {
-                let value = entry.value();
-                (entry.key, value)
-            });
-            self.pages.push(ReadPage {
-                range: covered.clone(),
-                version,
-                values: values.collect(),
-            });
-        }
-        let in_pages = self.pages.iter().flat_map(|page| page.values.keys());
-        let keys = in_pages.chain(self.reads.keys()).chain(self.writes.keys());
-        let keys: BTreeSet<_> = keys
-            .filter(|key| covered.contains(key) && requested.contains(key))
-            .collect();
-        let visible = |key: &Key| Some((key.clone(), self.local_value(key).flatten()?));
-        keys.into_iter().filter_map(visible).collect()
     }
 }

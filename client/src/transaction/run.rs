@@ -34,6 +34,8 @@ impl Client {
     /// outside of its transaction. If it returns an error, nothing is written and the call returns
     /// that error. An [unmet condition](Error::is_unmet_condition) is returned at once as well.
     ///
+    /// The call fails without a write if a clone of the transaction outlives `run`, as in a task that was not awaited.
+    ///
     /// ```
     /// use trandb_client::Client;
     /// # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/memory.rs"));
@@ -138,6 +140,12 @@ impl<F> RunTransaction<'_, F> {
                     return Err(error);
                 }
             };
+            if transaction.has_other_handles() {
+                transaction.rollback();
+                let what = "the transaction is still in use after its function has returned, so nothing was \
+                            written: await the tasks that have a clone of it";
+                return Err(Error::configuration(what, None).into());
+            }
             let Err(error) = transaction.commit().await else {
                 return Ok(value);
             };

@@ -2,14 +2,17 @@
 
 use std::time::Duration;
 
-use super::{Transaction, parse_key, parse_value};
+use super::{Transaction, parse_key, parse_value, steps::Step, workspace::Condition};
 use crate::{
-    Error, InvalidKey, Key, Leadership, Lock, Mutation, SessionId, Ttl, Update, Value,
-    ValueTooLarge,
+    Error, InvalidKey, Key, Leadership, Lock, Mutation, SessionId, Update, Value, ValueTooLarge,
+    request::parse_ttl,
 };
 
-/// A transaction sends one write per key. A put or a delete replaces an earlier write of its key, and additions
-/// add up. Any other second write is an error.
+/// # Several writes to one key
+///
+/// Writes take effect in their order: a put of 5 and an addition of 2 leave 7. Updates of one kind need no read, and
+/// neither do writes after a put or a delete. For any other sequence the commit reads the key, so it can conflict.
+/// A write that does not apply fails the commit, also if a later write replaces it.
 impl Transaction {
     /// Like [`put`](Self::put). The key expires `time` after the commit, rounded up to whole seconds.
     pub fn put_with_ttl(
@@ -21,7 +24,7 @@ impl Transaction {
         self.buffer(Mutation::put(
             parse_key(key)?,
             parse_value(value)?,
-            Some(Ttl::rounded_up(time)),
+            Some(parse_ttl(time)?),
         ))
     }
 
@@ -45,7 +48,7 @@ impl Transaction {
     ) -> Result<(), Error> {
         self.buffer(Mutation::SetTtl {
             key: parse_key(key)?,
-            ttl: Some(Ttl::rounded_up(time)),
+            ttl: Some(parse_ttl(time)?),
         })
     }
 
@@ -85,17 +88,15 @@ impl Transaction {
         self.update(parse_key(key)?, Update::Max(least))
     }
 
-    /// Commits only while `lock` is held. Otherwise the error [is a conflict](Error::is_conflict).
+    /// Commits only while `lock` is held. Otherwise the error [is an unmet condition](Error::is_unmet_condition).
     pub fn require(&self, lock: &Lock) -> Result<(), Error> {
-        let mut state = self.state()?;
-        state.requires_lock = true;
-        state
-            .reads
-            .insert(lock.key.clone(), Some(lock.entry.clone()));
-        Ok(())
+        self.add_condition(Condition::Version(
+            lock.key.clone(),
+            Some(lock.entry.version),
+        ))
     }
 
-    /// Commits only while `leadership` lasts. Otherwise the error [is a conflict](Error::is_conflict).
+    /// Commits only while `leadership` lasts. Otherwise the error [is an unmet condition](Error::is_unmet_condition).
     pub fn require_leadership(&self, leadership: &Leadership) -> Result<(), Error> {
         self.require(&leadership.lock)
     }
@@ -112,51 +113,8 @@ impl Transaction {
         self.buffer_under(write, None)
     }
 
-    fn buffer_under(&self, mut write: Mutation, session: Option<SessionId>) -> Result<(), Error> {
-        let mut state = self.state()?;
-        if state.is_deleted(write.key()) {
-            match &write {
-                Mutation::Put { .. } | Mutation::PutExpiring { .. } => {}
-                Mutation::Delete { key } => {
-                    state.writes.remove(key);
-                    return Ok(());
-                }
-                Mutation::Update { .. } | Mutation::SetTtl { .. } => {
-                    let what =
-                        "the transaction deletes the range of this key: only a put can follow";
-                    return Err(Error::configuration(what, None));
-                }
-            }
-        }
-        match (state.writes.get(write.key()), &mut write) {
-            (
-                Some(Mutation::Update {
-                    update: Update::Add(earlier),
-                    ..
-                }),
-                Mutation::Update {
-                    update: Update::Add(amount),
-                    ..
-                },
-            ) => {
-                let sum = amount.checked_add(*earlier);
-                *amount = sum.ok_or_else(|| {
-                    Error::configuration("the additions to this key exceed 64 bits", None)
-                })?;
-            }
-            (Some(_), Mutation::Update { .. } | Mutation::SetTtl { .. }) => {
-                return Err(Error::configuration(
-                    "the transaction writes this key already: combine both writes into one",
-                    None,
-                ));
-            }
-            _ => {}
-        }
-        match session {
-            Some(session) => state.sessions.insert(write.key().clone(), session),
-            None => state.sessions.remove(write.key()),
-        };
-        state.writes.insert(write.key().clone(), write);
+    fn buffer_under(&self, write: Mutation, session: Option<SessionId>) -> Result<(), Error> {
+        self.state()?.workspace.writes.push(Step { write, session });
         Ok(())
     }
 }
