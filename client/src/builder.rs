@@ -10,11 +10,16 @@ use http::{HeaderValue, header::InvalidHeaderValue};
 
 use crate::{
     Client, Endpoint, Error, InvalidEndpoint, RetryPolicy, Transport,
+    balancer::Balancer,
+    clock::Clock,
     leader_cache::LeaderCache,
+    lock_queues::LockQueues,
     pending_acks::PendingAcks,
-    sender::{Endpoints, JitterSeeds, Sender},
+    sender::{JitterSeeds, Sender},
+    slash_guard::SlashGuard,
     transaction_ids::TransactionIds,
     transport::{DynTransport, HttpOptions, HttpTransport},
+    write_age::UnsettledWrites,
 };
 
 /// The endpoint of a client that is given none.
@@ -47,6 +52,7 @@ pub struct ClientBuilder {
     retry: RetryPolicy,
     jitter_seed: Option<u64>,
     prefer_leaders: bool,
+    spread_requests: bool,
     authorization: Option<Result<HeaderValue, InvalidHeaderValue>>,
 }
 
@@ -82,12 +88,15 @@ impl ClientBuilder {
             retry: RetryPolicy::default(),
             jitter_seed: None,
             prefer_leaders: false,
+            spread_requests: false,
             authorization: None,
         }
     }
 
     /// Adds a server, as `http://host:port`. Requests stay with one endpoint while it responds, and
     /// fail over to the next in order when it does not. The default is `http://127.0.0.1:8080`.
+    ///
+    /// The path of a gateway ends with a slash: `http://gateway/db/`.
     pub fn endpoint(mut self, url: impl AsRef<str>) -> Self {
         self.endpoints.push(url.as_ref().parse());
         self
@@ -128,14 +137,15 @@ impl ClientBuilder {
     }
 
     /// Sends requests through `transport` instead of the network.
-    /// [`connect_timeout`](Self::connect_timeout) does not apply to it.
+    /// [`connect_timeout`](Self::connect_timeout) does not apply to it, and the client does not probe it for a proxy
+    /// that decodes slashes in keys.
     pub fn transport(mut self, transport: impl Transport) -> Self {
         self.transport = Some(Box::new(transport));
         self
     }
 
     /// Limits the time of a whole call, including all attempts and the delays between them. The
-    /// default is 10 s, the maximum a day.
+    /// default is 10 s, the maximum a day. A write with an id ends 280 s after its first unanswered copy at the latest.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout.min(TIMEOUT_MAX);
         self
@@ -161,6 +171,13 @@ impl ClientBuilder {
         self
     }
 
+    /// Gives the calls to the endpoints in turn. An endpoint that has failed is left out, and one call tries it again
+    /// every ten seconds.
+    pub fn spread_requests(mut self) -> Self {
+        self.spread_requests = true;
+        self
+    }
+
     /// Sends requests for a key to the node that leads the key's shard, and transactions to the
     /// leader of their first key's shard. This saves a hop between nodes.
     ///
@@ -175,6 +192,8 @@ impl ClientBuilder {
     /// Seeds the jitter of delays and the ids of transactions, for reproducible simulations and
     /// tests. Both are random by default. Two clients must not share a seed: their retries would
     /// coincide, and each would take the other's transactions for its own.
+    ///
+    /// A seeded client reads only tokio's clock, so it does not notice a suspend of the machine.
     pub fn jitter_seed(mut self, seed: u64) -> Self {
         self.jitter_seed = Some(seed);
         self
@@ -211,8 +230,9 @@ impl ClientBuilder {
             .first()
             .filter(|_| self.prefer_leaders)
             .map(LeaderCache::new);
-        let endpoints = Endpoints::new(endpoints)
+        let endpoints = Balancer::new(endpoints, self.spread_requests)
             .ok_or_else(|| Error::configuration("there is no endpoint", None))?;
+        let slash_guard = self.transport.is_none().then(SlashGuard::default);
         let transport = match self.transport {
             Some(transport) => transport,
             None => Box::new(HttpTransport::new(&self.http, uses_tls)?),
@@ -228,6 +248,10 @@ impl ClientBuilder {
             jitter_seeds: JitterSeeds::new(self.jitter_seed.unwrap_or_else(random_seed)),
             transaction_ids: TransactionIds::new(self.jitter_seed),
             pending_acks: PendingAcks::default(),
+            unsettled: UnsettledWrites::default(),
+            lock_queues: LockQueues::default(),
+            slash_guard,
+            clock: self.jitter_seed.map_or(Clock::Real, |_| Clock::Simulated),
         })))
     }
 }

@@ -58,6 +58,14 @@ impl Client {
             .await
     }
 
+    /// Like [`get`](Self::get), without the version.
+    pub async fn get_value(
+        &self,
+        key: impl TryInto<Key, Error: Into<InvalidKey>>,
+    ) -> Result<Option<Bytes>, Error> {
+        Ok(self.get(key).await?.map(|entry| entry.value))
+    }
+
     /// Like [`get`](Self::get), with the time until the key expires, if it does.
     pub async fn get_with_ttl(
         &self,

@@ -7,8 +7,12 @@ use futures_util::{Stream, stream};
 use tokio::time::sleep;
 
 use crate::{
-    Client, Error, InvalidKey, Key, Lock, Session, Value, ValueTooLarge, Version, effect::Effect,
-    error::Kind, key_waiter::KeyWaiter, lock::Lifetime, request::parse_value,
+    Client, Error, InvalidKey, Key, Lock, Session, Value, ValueTooLarge, Version,
+    effect::Effect,
+    error::Kind,
+    key_waiter::KeyWaiter,
+    lock::{Claim, Lifetime},
+    request::parse_value,
 };
 
 /// Delay after an observer's failed read.
@@ -77,7 +81,8 @@ impl Election {
         value: impl TryInto<Value, Error: Into<ValueTooLarge>>,
     ) -> Result<Leadership, Error> {
         let (key, value) = (self.key()?, parse_value(value)?);
-        let lock = Lock::acquire(&self.client, &key, &value, Lifetime::Session(session)).await?;
+        let claim = Claim::new(&self.client, key, value, Lifetime::Session(session));
+        let lock = claim.acquire().await?;
         Ok(Leadership { lock })
     }
 
@@ -88,8 +93,8 @@ impl Election {
         value: impl TryInto<Value, Error: Into<ValueTooLarge>>,
     ) -> Result<Option<Leadership>, Error> {
         let (key, value) = (self.key()?, parse_value(value)?);
-        let lock =
-            Lock::try_acquire(&self.client, &key, &value, Lifetime::Session(session)).await?;
+        let claim = Claim::new(&self.client, key, value, Lifetime::Session(session));
+        let lock = claim.try_acquire().await?;
         Ok(lock.map(|lock| Leadership { lock }))
     }
 
@@ -150,7 +155,9 @@ impl Observer {
             match &mut self.waiter {
                 None => self.waiter = Some(KeyWaiter::new(client, &key, |_| true)),
                 Some(_) if self.has_failed => sleep(RETRY_DELAY).await,
-                Some(waiter) => waiter.wait().await,
+                Some(waiter) => {
+                    waiter.wait().await;
+                }
             }
             let leader = self.election.leader().await;
             self.has_failed = leader.is_err();
@@ -178,7 +185,13 @@ impl Leadership {
 
     /// The version of the election's key. A check of it [requires](crate::Transaction::require) this leadership.
     pub fn version(&self) -> Version {
-        self.lock.entry.version
+        self.lock.version
+    }
+
+    /// Whether the leadership certainly lasts at this moment, unless another client has ended it since its last renewal.
+    /// It sends nothing.
+    pub fn is_held(&self) -> bool {
+        self.lock.is_held()
     }
 
     /// Renews the session. Returns `false` if the leadership has ended.

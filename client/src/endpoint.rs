@@ -1,13 +1,13 @@
-//! Server addresses: scheme, host and port of a URL.
+//! Server addresses: scheme, host, port and path of a URL.
 
 use std::{fmt, str::FromStr};
 
 use http::Uri;
 
-/// The address of one server, such as `http://127.0.0.1:8080`.
+/// The address of one server, such as `http://127.0.0.1:8080`, or of a gateway, such as `http://gateway/db/`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Endpoint {
-    /// Scheme and authority, without a trailing slash.
+    /// Ends with a slash only if it has a path.
     text: String,
 }
 
@@ -27,7 +27,11 @@ impl Endpoint {
 
     /// Returns the absolute URI of `path_and_query` at this endpoint, or `None` if it is invalid.
     pub fn uri(&self, path_and_query: &Uri) -> Option<Uri> {
-        format!("{self}{path_and_query}").parse().ok()
+        self.url(path_and_query).parse().ok()
+    }
+
+    pub(crate) fn url(&self, path_and_query: &Uri) -> String {
+        format!("{}{path_and_query}", self.text.trim_end_matches('/'))
     }
 }
 
@@ -68,13 +72,30 @@ impl FromStr for Endpoint {
         if !after_host.is_empty() && authority.port_u16().is_none_or(|port| port == 0) {
             return Err(refuse("its port is not between 1 and 65535"));
         }
-        if uri.path() != "/" || uri.query().is_some() || text.ends_with('?') {
-            return Err(refuse("nothing may follow host and port"));
+        if text.contains(['?', '#']) {
+            return Err(refuse("only a path may follow host and port"));
         }
+        let Some(path) = uri.path().strip_suffix('/') else {
+            return Err(refuse(
+                "a path that follows host and port must end with a slash",
+            ));
+        };
+        if !path.split('/').skip(1).all(is_plain_segment) {
+            return Err(refuse(
+                "its path has other parts than names of letters, digits and `-._~`",
+            ));
+        }
+        let slash = if path.is_empty() { "" } else { "/" };
         Ok(Self {
-            text: format!("{scheme}://{authority}"),
+            text: format!("{scheme}://{authority}{path}{slash}"),
         })
     }
+}
+
+/// Whether the normalization of a URL leaves the segment as it is.
+fn is_plain_segment(segment: &str) -> bool {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-._~".contains(c);
+    !matches!(segment, "" | "." | "..") && segment.chars().all(is_plain)
 }
 
 #[cfg(test)]
@@ -94,6 +115,7 @@ mod tests {
         for text in [
             "http://db.example",
             "http://[::1]:8080",
+            "http://gateway/v1.0/db/",
             "http://10.0.0.1:1",
         ] {
             let endpoint: Endpoint = text.parse().expect("legal");
@@ -114,7 +136,10 @@ mod tests {
             ("http://a:99999", "port"),
             ("http://a:", "port"),
             ("http://a:0", "port"),
-            ("http://a/base", "follow"),
+            ("http://a/base", "end with a slash"),
+            ("http://a/db/../", "names"),
+            ("http://a//", "names"),
+            ("http://a/#x", "follow"),
             ("http://a/?x=1", "follow"),
             ("http://a b", "not a URL"),
         ] {

@@ -4,7 +4,7 @@ use std::{borrow::Cow, error::Error as StdError, fmt, time::Duration};
 
 use http::StatusCode;
 use trandb_common::{
-    ErrorCode, InvalidKey, InvalidTransaction, Outcome, Problem, Reason, TransactionId,
+    ErrorCode, InvalidKey, InvalidTransaction, Key, Outcome, Problem, Reason, TransactionId,
     ValueTooLarge, Version,
     wire::transaction::{CheckFailure, FailedCheck},
 };
@@ -70,6 +70,10 @@ pub(crate) enum Kind {
     /// No response arrived, and the transaction was then aborted for good. Holds the original
     /// error.
     Aborted(Error),
+    /// A write without a response is so old that the server may have dropped its outcome.
+    OutcomeExpired,
+    /// The lock on this key may have ended during the work under it.
+    LockLost(Key),
     Transport {
         endpoint: Endpoint,
         error: TransportError,
@@ -116,6 +120,8 @@ impl Kind {
             Self::Transport { .. }
             | Self::TimedOut { .. }
             | Self::NotTrandb(_)
+            | Self::OutcomeExpired
+            | Self::LockLost(_)
             | Self::InvalidResponse { .. } => Outcome::Unknown,
         }
     }
@@ -130,6 +136,8 @@ pub(crate) fn may_retry(effect: Effect, failure: &Kind) -> bool {
     };
     match failure {
         Kind::Configuration { .. }
+        | Kind::OutcomeExpired
+        | Kind::LockLost(_)
         | Kind::InvalidKey(_)
         | Kind::ValueTooLarge(_)
         | Kind::InvalidLimit { .. }
@@ -153,6 +161,8 @@ pub(crate) fn may_retry(effect: Effect, failure: &Kind) -> bool {
 pub(crate) fn is_endpoint_failure(failure: &Kind) -> bool {
     match failure {
         Kind::Configuration { .. }
+        | Kind::OutcomeExpired
+        | Kind::LockLost(_)
         | Kind::InvalidKey(_)
         | Kind::ValueTooLarge(_)
         | Kind::InvalidLimit { .. }
@@ -232,6 +242,17 @@ impl Error {
             .with_server_problem(problem)
     }
 
+    /// Creates the error of a write that is too old for a further copy or an abort.
+    pub(crate) fn outcome_expired(id: TransactionId) -> Self {
+        Self::not_sent(Kind::OutcomeExpired, Effect::IdempotentWrite).with_transaction(id)
+    }
+
+    /// Marks a write whose next call would have another id. It is not retryable while its outcome is unknown.
+    pub(crate) fn without_repeatable_id(mut self) -> Self {
+        self.0.effect = Effect::Write;
+        self
+    }
+
     /// Adds the server's latest error to the message, unless this error is one of the server's.
     pub(crate) fn with_server_problem(mut self, problem: Option<Box<Problem>>) -> Self {
         self.0.server_problem = problem.filter(|_| self.problem().is_none());
@@ -300,6 +321,12 @@ impl Error {
         self.0.is_unmet_condition
     }
 
+    /// Returns whether the lock of [`Client::with_lock`](crate::Client::with_lock) may have ended during its work. The
+    /// [outcome](Self::outcome) of that work is unknown.
+    pub fn is_lock_lost(&self) -> bool {
+        matches!(self.0.kind, Kind::LockLost(_))
+    }
+
     /// Returns whether one of the client's timeouts was the cause.
     pub fn is_timeout(&self) -> bool {
         match &self.0.kind {
@@ -328,6 +355,8 @@ impl Error {
             Kind::InvalidLimit { .. } => ErrorCode::InvalidQuery,
             Kind::InvalidTransaction(error) => error.code(),
             Kind::Configuration { .. }
+            | Kind::OutcomeExpired
+            | Kind::LockLost(_)
             | Kind::Transport { .. }
             | Kind::TimedOut { .. }
             | Kind::Aborted(_)
@@ -448,6 +477,10 @@ impl fmt::Display for Kind {
             Self::Aborted(error) => {
                 write!(f, "{}; the transaction was then aborted", error.0.kind)
             }
+            Self::OutcomeExpired => f.write_str(
+                "the outcome of the write is unknown, and the server may have dropped it by now: read the key before \
+                 retrying"),
+            Self::LockLost(key) => write!(f, "the lock {key:?} may have ended while it was in use; the work may have run in part or in full"),
             Self::Transport { endpoint, error } => write!(f, "{endpoint}: {error}"),
             Self::TimedOut { endpoint, after } => {
                 write!(f, "{endpoint}: no response within {:?}", rounded(*after))

@@ -3,9 +3,12 @@
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, future::BoxFuture};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout};
 
-use crate::{Change, Client, Error, Key, RetryPolicy, WatchStream, retry::Delays};
+use crate::{
+    Change, Client, Error, Key, RetryPolicy, WatchStream,
+    retry::{Delays, jitter},
+};
 
 /// Longest delay between two polls, before jitter.
 const POLL_DELAY_MAX: Duration = Duration::from_millis(100);
@@ -16,6 +19,10 @@ const WATCH_WAIT_MAX: Duration = Duration::from_secs(5);
 /// The time of polling after a failed watch, until the next watch.
 const WATCH_RETRY_DELAY: Duration = Duration::from_secs(10);
 
+/// The bounds of a waiter's backoff after a lost race.
+const BACKOFF_MIN: Duration = Duration::from_millis(50);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
+
 /// Tells its caller when to read a key again. No change after the caller's last read is missed.
 pub(crate) struct KeyWaiter {
     client: Client,
@@ -23,6 +30,8 @@ pub(crate) struct KeyWaiter {
     is_awaited: fn(&Change) -> bool,
     delays: Delays,
     mode: Mode,
+    /// The longest delay between an awaited change and the end of the wait.
+    backoff: Duration,
 }
 
 enum Mode {
@@ -46,11 +55,21 @@ impl KeyWaiter {
             is_awaited,
             delays: policy.delays(client.sender.jitter_seeds.next()),
             mode: Mode::Polling(Instant::now()),
+            backoff: Duration::ZERO,
         }
     }
 
-    /// Returns when the key may have changed. Dropping the future loses nothing.
-    pub(crate) async fn wait(&mut self) {
+    /// Like [`wait`](Self::wait), for a caller that then races with the waiters of other clients.
+    ///
+    /// After each lost race it backs off for a longer random time. It waits on if it sees a rival win meanwhile.
+    pub(crate) async fn wait_with_backoff(&mut self) {
+        if self.wait().await {
+            self.backoff = (4 * self.backoff).clamp(BACKOFF_MIN, BACKOFF_MAX);
+        }
+    }
+
+    /// Ends when the key may have changed, and returns whether the watch has shown an awaited change.
+    pub(crate) async fn wait(&mut self) -> bool {
         if matches!(self.mode, Mode::Polling(until) if Instant::now() >= until) {
             self.mode = Mode::Beginning(self.client.watch_key(self.key.as_str()).into_future());
         }
@@ -69,23 +88,39 @@ impl KeyWaiter {
                 Ok(Err(_)) => true,
                 Err(_) => false,
             },
-            Mode::Watching(events) => !wait_for_event(events, self.is_awaited).await,
+            Mode::Watching(events) => {
+                let backoff = || jitter(self.backoff, self.client.sender.jitter_seeds.next());
+                match wait_for_event(events, self.is_awaited, backoff).await {
+                    Some(has_changed) => return has_changed,
+                    None => true,
+                }
+            }
         };
         if has_failed {
             self.mode = Mode::Polling(Instant::now() + WATCH_RETRY_DELAY);
             sleep(delay).await;
         }
+        false
     }
 }
 
-/// Waits for an awaited change, up to [`WATCH_WAIT_MAX`]. Returns `false` if the watch has failed.
-async fn wait_for_event(events: &mut WatchStream, is_awaited: fn(&Change) -> bool) -> bool {
-    let deadline = Instant::now() + WATCH_WAIT_MAX;
-    loop {
-        match timeout_at(deadline, events.next()).await {
-            Ok(Some(Ok(event))) if !event.changes.iter().any(is_awaited) => {}
-            Ok(Some(Ok(_))) | Err(_) => return true,
-            Ok(Some(Err(_)) | None) => return false,
-        }
+/// Returns `true` after an awaited change that no other change follows within `backoff`, and `false` after a silence
+/// of [`WATCH_WAIT_MAX`]. Returns `None` if the watch has failed.
+async fn wait_for_event(
+    events: &mut WatchStream,
+    is_awaited: fn(&Change) -> bool,
+    backoff: impl Fn() -> Duration,
+) -> Option<bool> {
+    let (mut has_changed, mut silence) = (false, WATCH_WAIT_MAX);
+    while !silence.is_zero()
+        && let Ok(event) = timeout(silence, events.next()).await
+    {
+        has_changed = event?.ok()?.changes.iter().any(is_awaited);
+        silence = if has_changed {
+            backoff()
+        } else {
+            WATCH_WAIT_MAX
+        };
     }
+    Some(has_changed)
 }

@@ -8,10 +8,13 @@ use std::{
 use futures_util::future::{Either, select};
 use tokio::{
     sync::watch,
-    time::{Instant, sleep_until, timeout_at},
+    time::{Instant, sleep},
 };
 
-use crate::Error;
+use crate::{
+    Error,
+    clock::{Moment, run_while},
+};
 
 /// Delay after a failed renewal.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -32,7 +35,7 @@ enum State {
     /// Only another process has renewed the lease.
     Unknown,
     /// The start of the last successful request. The server counts the time to live from a later moment.
-    RenewedAt(Instant),
+    RenewedAt(Moment),
     Ended,
 }
 
@@ -49,7 +52,7 @@ impl Lease {
     }
 
     /// Records the success of a request that started at `sent_at`.
-    pub(crate) fn extend(&self, sent_at: Instant) {
+    pub(crate) fn extend(&self, sent_at: Moment) {
         self.state
             .send_modify(|state| *state = State::RenewedAt(sent_at).max(*state));
     }
@@ -62,20 +65,29 @@ impl Lease {
     /// The time of the next renewal.
     pub(crate) fn due(&self) -> Instant {
         self.renewed_at()
-            .map_or_else(Instant::now, |at| at + self.ttl / 3)
+            .map_or_else(Instant::now, |at| at.after(self.renewal_age()))
     }
 
-    fn renewed_at(&self) -> Option<Instant> {
+    fn renewed_at(&self) -> Option<Moment> {
         match *self.state.borrow() {
             State::RenewedAt(at) => Some(at),
             State::Unknown | State::Ended => None,
         }
     }
 
-    /// The moment from which the lease may have expired, or `None` if that has come.
-    fn safe_until(&self) -> Option<Instant> {
-        let end = self.renewed_at()? + self.ttl - self.ttl / CLOCK_MARGIN_DIVISOR;
-        (Instant::now() < end).then_some(end)
+    fn renewal_age(&self) -> Duration {
+        self.ttl / 3
+    }
+
+    /// The age of the last renewal from which the lease may have expired.
+    fn safe_age(&self) -> Duration {
+        self.ttl.saturating_sub(self.ttl / CLOCK_MARGIN_DIVISOR)
+    }
+
+    /// Whether the lease certainly lasts at this moment.
+    pub(crate) fn is_held(&self) -> bool {
+        self.renewed_at()
+            .is_some_and(|at| at.age() < self.safe_age())
     }
 
     /// Runs `work` until the lease may have expired. `renew` [extends](Self::extend) the lease, or returns `false`.
@@ -90,27 +102,36 @@ impl Lease {
             return None;
         }
         let ended = pin!(states.wait_for(|state| *state == State::Ended));
+        let expired = pin!(self.wait_for_expiry());
         // Boxed, so that the caller's future stays small.
-        let expired = Box::pin(self.renew_until_lost(renew));
-        match select(select(ended, expired), work).await {
+        let refused = Box::pin(self.renew_until_refused(renew));
+        let race = pin!(select(select(select(ended, expired), refused), work));
+        match run_while(|| self.is_held(), race).await? {
             Either::Left(_) => None,
-            Either::Right((result, _)) => Some(result),
+            // Work that blocks its thread can end after the lease.
+            Either::Right((result, _)) => self.is_held().then_some(result),
         }
     }
 
-    async fn renew_until_lost<F: Future<Output = Result<bool, Error>>>(
+    async fn wait_for_expiry(&self) {
+        while let Some(at) = self.renewed_at().filter(|_| self.is_held()) {
+            at.sleep_until_age(self.safe_age()).await;
+        }
+    }
+
+    async fn renew_until_refused<F: Future<Output = Result<bool, Error>>>(
         &self,
         renew: impl Fn() -> F,
     ) {
-        let mut due = self.due();
-        while let Some(end) = self.safe_until() {
-            sleep_until(due.min(end)).await;
-            due = match timeout_at(end, renew()).await {
-                Ok(Ok(true)) => self.due(),
-                Ok(Ok(false)) => return,
-                // After a timeout the loop ends, unless a clone has extended the lease.
-                Ok(Err(_)) | Err(_) => Instant::now() + RETRY_DELAY,
-            };
+        while let Some(at) = self.renewed_at() {
+            at.sleep_until_age(self.renewal_age()).await;
+            loop {
+                match renew().await {
+                    Ok(true) => break,
+                    Ok(false) => return,
+                    Err(_) => sleep(RETRY_DELAY).await,
+                }
+            }
         }
     }
 }

@@ -54,19 +54,18 @@
 //! [conditions](Transaction#conditions) that need no read.
 //!
 //! Keys can [expire](Put::ttl), [count](Client::add), be [watched](Client::watch) and serve as [locks](Lock).
+//! A value can be [JSON](Client::put_json), and a key a [tuple](mod@tuple).
 //! A [`Snapshot`] serves many reads at one moment. A [`Session`] deletes its keys when their owner is gone, and an
 //! [`Election`] chooses one leader among sessions.
 //!
-//! The client has no cache and no queue, and renews nothing in the background.
-//! Every call is one request and its response,
-//! and dropping its future leaves nothing behind. Any node of a cluster serves any key;
-//! [`ClientBuilder::prefer_leaders`] saves a hop between nodes.
+//! The client caches no values, and renews nothing in the background. Any node of a cluster serves any key:
+//! [`ClientBuilder::spread_requests`] uses all endpoints, and [`ClientBuilder::prefer_leaders`] saves a hop.
 //!
 //! # Errors and the outcome of writes
 //!
 //! A failed write either certainly did not happen, or may have happened: [`Error::outcome`] and the
 //! message say which. A write with an unknown outcome is never retried silently. Reads,
-//! transactions and [`idempotent`](Put::idempotent) writes are always safe to retry: the latter two
+//! transactions, additions, appends and [`idempotent`](Put::idempotent) writes are retried: these writes
 //! carry an id, and the server runs them once. If no response arrives, the client aborts them.
 //! Their outcome is unknown only if no server can be reached at all; [`Error::transaction_id`] then
 //! identifies the transaction.
@@ -90,21 +89,28 @@
 //! - A key reaches the server byte for byte, whatever characters it contains.
 //! - Attempts, delays, responses and idle connections are bounded, as is the time of the whole call
 //!   ([`ClientBuilder::timeout`]).
-//! - All time is tokio's and jitter can be seeded, so simulated runs are reproducible. The client
-//!   never reads the wall clock.
+//! - A time to live of zero is refused. A fraction of a second is rounded up, with one warning through `tracing`.
+//! - A call sends no copy of a write after the server may have dropped its outcome, whatever its timeout.
+//! - The age of a write and the time of a lock include a suspend of the machine, which shows in the wall clock. All
+//!   other time is tokio's. A [seeded](ClientBuilder::jitter_seed) client reads no wall clock, and is reproducible.
 
+mod balancer;
 mod builder;
+mod bulk;
 mod client;
+mod clock;
 mod effect;
 mod election;
 mod endpoint;
 mod entry;
 mod error;
+mod json;
 mod key_waiter;
 mod leader_cache;
 mod lease;
 mod list;
 mod lock;
+mod lock_queues;
 mod monitoring;
 pub mod patterns;
 mod pending_acks;
@@ -113,17 +119,21 @@ mod response;
 mod retry;
 mod sender;
 mod session;
+mod slash_guard;
 mod snapshot;
 mod testing;
 mod transaction;
 mod transaction_ids;
 mod transaction_status;
 mod transport;
+pub mod tuple;
 mod update;
 mod watch;
 mod write;
+mod write_age;
 
 pub use builder::ClientBuilder;
+pub use bulk::PutMany;
 pub use client::Client;
 pub use election::{Election, Leader, Leadership};
 pub use endpoint::{Endpoint, InvalidEndpoint};

@@ -242,6 +242,8 @@ impl List {
 
     /// Deletes the first page of the selected keys in one transaction: 1,000 keys, unless a limit is set. An empty
     /// prefix selects all keys.
+    ///
+    /// The request has no id, so a proxy's retry deletes a second page. [`Client::delete_range`] is safe from that.
     pub async fn delete_page(&self) -> Result<DeletedKeys, Error> {
         if self.snapshot.is_some() {
             let what = "a snapshot is read-only: delete by a listing of the client";

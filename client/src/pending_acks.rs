@@ -52,6 +52,10 @@ impl PendingAcks {
         waiting.push_back((id, home));
     }
 
+    pub(crate) fn has_full_batch(&self) -> bool {
+        self.queues().waiting.len() >= BATCH_MAX
+    }
+
     /// Takes the acknowledgements for the next request. If that is lost, the outcomes simply
     /// expire.
     pub(crate) fn take(&self) -> Vec<Acknowledged> {

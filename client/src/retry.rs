@@ -86,6 +86,13 @@ impl RetryPolicy {
     }
 }
 
+/// Returns a time from zero to `most`, which `seed` determines.
+pub(crate) fn jitter(most: Duration, seed: u64) -> Duration {
+    let policy = RetryPolicy::default().min_delay(most).max_delay(most);
+    let jittered = policy.delays(seed).next(None).unwrap_or(most);
+    jittered.saturating_sub(most)
+}
+
 /// The remaining delays of one request.
 pub(crate) struct Delays {
     backoff: ExponentialBackoff,

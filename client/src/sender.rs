@@ -3,7 +3,7 @@
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicU64, AtomicUsize, Ordering},
+        atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -15,21 +15,26 @@ use trandb_common::{Key, Outcome};
 
 use crate::{
     Endpoint, Error, RetryPolicy,
+    balancer::Balancer,
+    clock::{Clock, run_while},
     effect::Effect,
     error::{Kind, is_endpoint_failure, may_retry},
     leader_cache::LeaderCache,
+    lock_queues::LockQueues,
     pending_acks::PendingAcks,
     request::read_request,
     response::{self, AttemptError},
+    slash_guard::SlashGuard,
     transaction_ids::TransactionIds,
     transport::DynTransport,
+    write_age::{UnsettledWrites, WriteAge},
 };
 
 /// The state shared by all clones of a client.
 pub(crate) struct Sender {
     pub(crate) transport: Box<dyn DynTransport>,
     pub(crate) authorization: Option<HeaderValue>,
-    pub(crate) endpoints: Endpoints,
+    pub(crate) endpoints: Balancer,
     /// `None` unless requests are sent to the leaders of their shards.
     pub(crate) leaders: Option<LeaderCache>,
     pub(crate) timeout: Duration,
@@ -38,6 +43,11 @@ pub(crate) struct Sender {
     pub(crate) jitter_seeds: JitterSeeds,
     pub(crate) transaction_ids: TransactionIds,
     pub(crate) pending_acks: PendingAcks,
+    pub(crate) unsettled: UnsettledWrites,
+    pub(crate) lock_queues: LockQueues,
+    /// `None` with a transport of the caller.
+    pub(crate) slash_guard: Option<SlashGuard>,
+    pub(crate) clock: Clock,
 }
 
 /// Marks a response if an earlier attempt of its call may still reach the server.
@@ -112,7 +122,8 @@ impl Sender {
         read: impl Fn(&Response<Bytes>) -> Result<A, AttemptError>,
     ) -> Result<A, Error> {
         let mut delays = None;
-        let mut endpoint = self.endpoints.current();
+        let age = request.extensions().get::<WriteAge>();
+        let mut endpoint = self.endpoints.pick();
         let mut untried = self.endpoints.len() - 1;
         let mut attempts = 0;
         // The failure of an earlier attempt that left the outcome unknown.
@@ -124,8 +135,9 @@ impl Sender {
                 Some(leader) => leader,
                 None => self.endpoints.get(endpoint),
             };
-            let start = Instant::now();
-            let response = self.attempt(at, effect, request.clone(), deadline);
+            let start = self.clock.now();
+            let deadline = || age.map_or(deadline, |age| age.deadline(start).min(deadline));
+            let response = self.attempt(at, effect, request.clone(), deadline());
             let read = |mut response: Response<Bytes>| {
                 if open.is_some() {
                     response.extensions_mut().insert(FollowsOpenAttempt);
@@ -133,11 +145,20 @@ impl Sender {
                 read(&response)
             };
             let failure = match response.await.and_then(read) {
-                Ok(response) => return Ok(response),
+                Ok(response) => {
+                    if leader.is_none() {
+                        self.endpoints.record_response(endpoint);
+                    }
+                    return Ok(response);
+                }
                 Err(failure) => failure,
             };
             if let Kind::Problem(problem, _) = &failure.kind {
                 server_problem = Some(problem.clone());
+            }
+            let is_open = failure.kind.outcome(effect) == Outcome::Unknown;
+            if let Some(age) = age.filter(|_| is_open) {
+                age.record_open_attempt(start);
             }
             let elsewhere = is_endpoint_failure(&failure.kind);
             let from_leader = leader.take_if(|_| elsewhere);
@@ -162,19 +183,19 @@ impl Sender {
             // A slow rejection is likely to be as slow again. A write cut off by the deadline would
             // turn a known outcome into an unknown one.
             let needed = match (effect, &failure.kind) {
-                (Effect::Write, Kind::Problem(..)) => start.elapsed(),
+                (Effect::Write, Kind::Problem(..)) => start.age(),
                 _ => Duration::ZERO,
             };
             match delay {
-                Some(delay) if Instant::now() + delay + needed < deadline => sleep(delay).await,
+                Some(delay) if Instant::now() + delay + needed < deadline() => sleep(delay).await,
                 _ => break failure.kind,
             }
             // A sleep may end late. An attempt without any time left would report an unknown
             // outcome for a write that was never sent.
-            if Instant::now() >= deadline {
+            if Instant::now() >= deadline() {
                 break failure.kind;
             }
-            if failure.kind.outcome(effect) == Outcome::Unknown {
+            if is_open {
                 open = Some(failure.kind);
             }
         };
@@ -211,59 +232,36 @@ impl Sender {
                 .headers_mut()
                 .insert(AUTHORIZATION, authorization.clone());
         }
-        let start = Instant::now();
-        match timeout_at(end, self.transport.send(endpoint, request)).await {
-            Ok(Ok(response)) => Ok(response),
-            Ok(Err(error)) => Err(AttemptError::from(Kind::Transport {
+        let exchange = |request| self.exchange(endpoint, request, end);
+        match &self.slash_guard {
+            Some(guard) if guard.applies_to(endpoint, &request) => {
+                Box::pin(guard.send(endpoint, request, exchange)).await
+            }
+            _ => exchange(request).await,
+        }
+    }
+
+    async fn exchange(
+        &self,
+        endpoint: &Endpoint,
+        mut request: Request<Bytes>,
+        end: Instant,
+    ) -> Result<Response<Bytes>, AttemptError> {
+        let (start, age) = (Instant::now(), request.extensions_mut().remove());
+        // A suspend can come between the start of an attempt and its connection.
+        let may_send = || age.as_ref().is_none_or(WriteAge::is_within_limit);
+        let mut sent = self.transport.send(endpoint, request);
+        match timeout_at(end, run_while(may_send, sent.as_mut())).await {
+            Ok(Some(Ok(response))) => Ok(response),
+            Ok(Some(Err(error))) => Err(AttemptError::from(Kind::Transport {
                 endpoint: endpoint.clone(),
                 error,
             })),
-            Err(_elapsed) => Err(AttemptError::from(Kind::TimedOut {
+            Ok(None) | Err(_) => Err(AttemptError::from(Kind::TimedOut {
                 endpoint: endpoint.clone(),
                 after: end - start,
             })),
         }
-    }
-}
-
-/// The endpoints and the index of the current one.
-#[derive(Debug)]
-pub(crate) struct Endpoints {
-    /// Never empty.
-    all: Vec<Endpoint>,
-    current: AtomicUsize,
-}
-
-impl Endpoints {
-    /// Returns `None` if `all` is empty.
-    pub(crate) fn new(all: Vec<Endpoint>) -> Option<Self> {
-        (!all.is_empty()).then_some(Self {
-            all,
-            current: AtomicUsize::new(0),
-        })
-    }
-
-    pub(crate) fn len(&self) -> usize {
-        self.all.len()
-    }
-
-    pub(crate) fn get(&self, index: usize) -> &Endpoint {
-        &self.all[index]
-    }
-
-    /// Returns the index of the endpoint in use.
-    pub(crate) fn current(&self) -> usize {
-        self.current.load(Ordering::Relaxed)
-    }
-
-    /// Returns the endpoint after `failed`. Later calls use it too, unless they have already moved
-    /// on.
-    fn fail_over(&self, failed: usize) -> usize {
-        let next = (failed + 1) % self.all.len();
-        let _ = self
-            .current
-            .compare_exchange(failed, next, Ordering::Relaxed, Ordering::Relaxed);
-        next
     }
 }
 

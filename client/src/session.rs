@@ -4,7 +4,6 @@ use std::{pin::pin, time::Duration};
 
 use bytes::Bytes;
 use http::Request;
-use tokio::time::Instant;
 use trandb_common::wire::sessions::{LiveSession, SessionRequest};
 
 use crate::{
@@ -44,7 +43,7 @@ impl Client {
     /// most a day. The request is retried like a read: a session whose response was lost has no keys, and expires.
     pub async fn open_session(&self, ttl: Duration) -> Result<Session, Error> {
         let request = open_request("/sessions", &SessionRequest::new(Some(parse_ttl(ttl)?)))?;
-        let sent_at = Instant::now();
+        let sent_at = self.sender.clock.now();
         let opened: LiveSession = self
             .send(None, Effect::Read, request, response::parse_json)
             .await?;
@@ -75,6 +74,12 @@ impl Session {
         self.lease.ttl()
     }
 
+    /// Whether the session certainly lasts at this moment, unless another client has ended it since its last renewal.
+    /// It sends nothing.
+    pub fn is_held(&self) -> bool {
+        self.lease.is_held()
+    }
+
     /// Begins the time to live again. Returns `false` if the session has ended.
     pub async fn renew(&self) -> Result<bool, Error> {
         match self.send_renewal().await {
@@ -87,7 +92,7 @@ impl Session {
     pub(crate) async fn send_renewal(&self) -> Result<(), Error> {
         let effect = Effect::IdempotentWrite;
         let request = admin_request(&format!("/sessions/{}/renew", self.id), effect)?;
-        let (key, sent_at) = (self.id.key(), Instant::now());
+        let (key, sent_at) = (self.id.key(), self.client.sender.clock.now());
         let renewed = self
             .client
             .send(

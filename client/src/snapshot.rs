@@ -120,6 +120,14 @@ impl Snapshot {
             .await
     }
 
+    /// Like [`get`](Self::get), without the version.
+    pub async fn get_value(
+        &self,
+        key: impl TryInto<Key, Error: Into<InvalidKey>>,
+    ) -> Result<Option<Bytes>, Error> {
+        Ok(self.get(key).await?.map(|entry| entry.value))
+    }
+
     /// Like [`Client::get_many`], for any number of keys. A long list takes several requests.
     pub async fn get_many<K: TryInto<Key, Error: Into<InvalidKey>>>(
         &self,

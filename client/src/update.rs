@@ -19,6 +19,9 @@ use crate::{
 type Parser<T> = fn(&Response<Bytes>) -> Result<T, AttemptError>;
 
 /// An update of one key. It is sent when it is awaited, and returns the new value.
+///
+/// An addition or an append carries an id, so it happens once, whoever repeats its request. After each 64 such writes
+/// the client [acknowledges](Client::acknowledge_outcomes) their outcomes in the background.
 #[derive(Debug, Clone)]
 #[must_use = "nothing is sent until it is awaited"]
 pub struct KeyUpdate<T> {
@@ -29,9 +32,7 @@ pub struct KeyUpdate<T> {
     parse: Parser<T>,
     ttl: Option<Duration>,
     session: Option<SessionId>,
-    is_idempotent: bool,
-    /// The id that the caller has chosen.
-    id: Option<TransactionId>,
+    id: WriteId,
 }
 
 /// A change of a key's expiry. It is sent when it is awaited, and returns whether the key has a value.
@@ -42,6 +43,7 @@ pub struct SetTtl {
     key: Result<Key, InvalidKey>,
     ttl: Option<Duration>,
     condition: Option<Condition>,
+    is_idempotent: bool,
 }
 
 impl Client {
@@ -73,10 +75,11 @@ impl Client {
         least: i64,
     ) -> KeyUpdate<i64> {
         self.update(key, "max", least.to_string(), parse_new_integer)
+            .without_id()
     }
 
     /// Appends `suffix` to the value of `key`, and returns the whole value. The result can be `None` only after
-    /// the retry of an [`idempotent`](KeyUpdate::idempotent) append: the server retains at most 64 KiB of a result.
+    /// a retry: the server retains at most 64 KiB of a result.
     pub fn append(
         &self,
         key: impl TryInto<Key, Error: Into<InvalidKey>>,
@@ -100,8 +103,7 @@ impl Client {
             parse,
             ttl: None,
             session: None,
-            is_idempotent: false,
-            id: None,
+            id: WriteId::New,
         }
     }
 
@@ -124,6 +126,7 @@ impl Client {
             key: key.try_into().map_err(Into::into),
             ttl: None,
             condition: None,
+            is_idempotent: false,
         }
     }
 }
@@ -141,21 +144,37 @@ impl<T> KeyUpdate<T> {
         self
     }
 
-    /// Makes the update safe to retry, like [`Put::idempotent`](crate::Put::idempotent).
+    /// Gives the update an id, like [`Put::idempotent`](crate::Put::idempotent). Additions and appends have an id by
+    /// default.
     pub fn idempotent(mut self) -> Self {
-        self.is_idempotent = true;
+        if matches!(self.id, WriteId::None) {
+            self.id = WriteId::New;
+        }
+        self
+    }
+
+    /// Sends the update without an id, which is faster and leaves no outcome at the server. A lost response then leaves
+    /// the outcome unknown, and a proxy's retry applies the update twice.
+    pub fn without_id(mut self) -> Self {
+        self.id = WriteId::None;
         self
     }
 
     /// Like [`idempotent`](Self::idempotent), under an id chosen by the caller, such as one of [`Client::new_id`].
     /// The same update can be sent again for ten minutes, even from another process, and runs once.
     pub fn idempotent_as(mut self, id: TransactionId) -> Self {
-        self.id = Some(id);
-        self.idempotent()
+        self.id = WriteId::Given(id);
+        self
     }
 }
 
 impl SetTtl {
+    /// Makes the change safe to retry, like [`Put::idempotent`](crate::Put::idempotent).
+    pub fn idempotent(mut self) -> Self {
+        self.is_idempotent = true;
+        self
+    }
+
     /// Changes the expiry only if the key has this version. Otherwise the error [is a conflict](Error::is_conflict).
     pub fn if_version(mut self, version: Version) -> Self {
         self.condition = Some(Condition::Version(version));
@@ -179,16 +198,14 @@ impl<T: Send + 'static> IntoFuture for KeyUpdate<T> {
                 None,
                 self.ttl.map(parse_ttl).transpose()?,
             );
-            write::send(
-                &self.client,
-                &key,
-                self.id
-                    .map_or(WriteId::new_if(self.is_idempotent), WriteId::Given),
-                write::under_session(request, self.session),
-                operand.into_bytes(),
-                self.parse,
-            )
-            .await
+            let request = write::under_session(request, self.session);
+            let body = operand.into_bytes();
+            let result = write::send(&self.client, &key, self.id, request, body, self.parse).await;
+            if matches!(self.id, WriteId::New) {
+                self.client.acknowledge_full_batch();
+                return result.map_err(Error::without_repeatable_id);
+            }
+            result
         })
     }
 }
@@ -210,7 +227,7 @@ impl IntoFuture for SetTtl {
             write::send(
                 &self.client,
                 &key,
-                WriteId::None,
+                WriteId::new_if(self.is_idempotent),
                 request,
                 Bytes::new(),
                 parse_has_value,

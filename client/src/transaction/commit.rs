@@ -23,6 +23,7 @@ use crate::{
     request::{build_request, parse_key, read_request},
     response::{self, AttemptError},
     sender::FollowsOpenAttempt,
+    write_age::WriteAge,
 };
 
 /// The time to resolve an unknown outcome, after the timeout of the call.
@@ -242,27 +243,42 @@ impl Client {
     pub async fn acknowledge_outcomes(&self) -> Result<(), Error> {
         loop {
             let batch = self.sender.pending_acks.take();
-            let Some(written) = batch.iter().filter_map(|it| Key::new(&it.key).ok()).max() else {
+            if batch.is_empty() {
                 return Ok(());
-            };
-            // A transaction needs an operation. This check takes no lock, and a token that may write a key may check
-            // its extension.
-            let key = Key::new(&format!("{written}\0")).unwrap_or(written);
-            let operations = TransactionOps {
-                checks: vec![Check { key, version: None }],
-                ..TransactionOps::default()
-            };
-            let mut request =
-                self.transaction_request(None, &operations, &Predicates::default(), Effect::Read)?;
-            request.acknowledged = batch.into_iter().collect();
-            let request = post_request(&request, Effect::Read)?;
-            match self
-                .send(None, Effect::Read, request, response::parse_commit)
-                .await
-            {
-                Err(error) if !error.is_conflict() => return Err(error),
-                _ => {}
             }
+            self.acknowledge(batch).await?;
+        }
+    }
+
+    /// Sends a full batch of acknowledgements in the background, since a program may never commit.
+    pub(crate) fn acknowledge_full_batch(&self) {
+        if self.sender.pending_acks.has_full_batch() {
+            let (client, batch) = (self.clone(), self.sender.pending_acks.take());
+            tokio::spawn(async move { client.acknowledge(batch).await });
+        }
+    }
+
+    async fn acknowledge(&self, batch: Vec<wire::Acknowledged>) -> Result<(), Error> {
+        let Some(written) = batch.iter().filter_map(|it| Key::new(&it.key).ok()).max() else {
+            return Ok(());
+        };
+        // A transaction needs an operation. This check takes no lock, and a token that may write a key may check
+        // its extension.
+        let key = Key::new(&format!("{written}\0")).unwrap_or(written);
+        let operations = TransactionOps {
+            checks: vec![Check { key, version: None }],
+            ..TransactionOps::default()
+        };
+        let mut request =
+            self.transaction_request(None, &operations, &Predicates::default(), Effect::Read)?;
+        request.acknowledged = batch.into_iter().collect();
+        let request = post_request(&request, Effect::Read)?;
+        match self
+            .send(None, Effect::Read, request, response::parse_commit)
+            .await
+        {
+            Err(error) if !error.is_conflict() => Err(error),
+            _ => Ok(()),
         }
     }
 
@@ -290,10 +306,15 @@ impl Client {
         &self,
         id: TransactionId,
         home: &Key,
-        request: Request<Bytes>,
+        mut request: Request<Bytes>,
         read: impl Fn(&Response<Bytes>) -> Result<A, AttemptError>,
         read_again: impl Fn(&Response<Bytes>) -> Result<A, AttemptError>,
     ) -> Result<A, Error> {
+        let age = self.sender.unsettled.age_of(id);
+        if !age.is_within_limit() {
+            return Err(Error::outcome_expired(id));
+        }
+        request.extensions_mut().insert(age.clone());
         let read = |response: &Response<Bytes>| {
             if response.extensions().get::<FollowsOpenAttempt>().is_some() {
                 self.sender.pending_acks.withhold(id);
@@ -304,11 +325,15 @@ impl Client {
             .send(Some(home), Effect::IdempotentWrite, request.clone(), read)
             .await
         {
-            Err(error) => {
-                if error.outcome() == Outcome::Unknown {
-                    self.sender.pending_acks.withhold(id);
-                }
-                self.resolve_outcome(id, error, request, read_again).await
+            Err(error) if error.outcome() == Outcome::Unknown => {
+                self.sender.pending_acks.withhold(id);
+                let age = age.for_settling();
+                let resolved = self.resolve_outcome(id, &age, error, request, read_again);
+                resolved.await.inspect_err(|error| {
+                    if error.outcome() == Outcome::Unknown {
+                        self.sender.unsettled.add(id, age);
+                    }
+                })
             }
             sent => sent,
         }
@@ -371,18 +396,25 @@ impl Client {
     /// Aborts the transaction `id`, unless it is already committed.
     ///
     /// After [`TransactionStatus::NotCommitted`] it can never commit, even if its request is still
-    /// on the way.
+    /// on the way. The call fails for a write of this client whose outcome has been unknown for nine minutes: the
+    /// server may have forgotten its commit.
     pub async fn abort_transaction(&self, id: TransactionId) -> Result<TransactionStatus, Error> {
         let deadline = Instant::now() + self.sender.timeout;
-        self.abort_until(id, deadline).await
+        let age = self.sender.unsettled.age_of(id);
+        self.abort_until(id, &age, deadline).await
     }
 
     async fn abort_until(
         &self,
         id: TransactionId,
+        age: &WriteAge,
         deadline: Instant,
     ) -> Result<TransactionStatus, Error> {
+        if !age.is_within_limit() {
+            return Err(Error::outcome_expired(id));
+        }
         let request = Request::builder()
+            .extension(age.clone())
             .method(Method::POST)
             .uri(format!("/transactions/{id}/abort"));
         let request = build_request(request, Bytes::new(), Effect::IdempotentWrite)?;
@@ -400,15 +432,15 @@ impl Client {
     async fn resolve_outcome<A>(
         &self,
         id: TransactionId,
+        age: &WriteAge,
         error: Error,
-        request: Request<Bytes>,
+        mut request: Request<Bytes>,
         read: impl Fn(&Response<Bytes>) -> Result<A, AttemptError>,
     ) -> Result<A, Error> {
-        if error.outcome() == Outcome::NotCommitted {
-            return Err(error);
-        }
+        request.extensions_mut().insert(age.clone());
         let deadline = Instant::now() + RESOLVE_TIMEOUT;
-        match self.abort_until(id, deadline).await {
+        match self.abort_until(id, age, deadline).await {
+            Err(_) if !age.is_within_limit() => Err(Error::outcome_expired(id)),
             Ok(TransactionStatus::NotCommitted) => Err(Error::aborted(id, error)),
             Ok(TransactionStatus::Committed) => {
                 let effect = Effect::IdempotentWrite;

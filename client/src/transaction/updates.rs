@@ -90,10 +90,7 @@ impl Transaction {
 
     /// Commits only while `lock` is held. Otherwise the error [is an unmet condition](Error::is_unmet_condition).
     pub fn require(&self, lock: &Lock) -> Result<(), Error> {
-        self.add_condition(Condition::Version(
-            lock.key.clone(),
-            Some(lock.entry.version),
-        ))
+        self.add_condition(Condition::Version(lock.key.clone(), Some(lock.version)))
     }
 
     /// Commits only while `leadership` lasts. Otherwise the error [is an unmet condition](Error::is_unmet_condition).
@@ -113,7 +110,11 @@ impl Transaction {
         self.buffer_under(write, None)
     }
 
-    fn buffer_under(&self, write: Mutation, session: Option<SessionId>) -> Result<(), Error> {
+    pub(crate) fn buffer_under(
+        &self,
+        write: Mutation,
+        session: Option<SessionId>,
+    ) -> Result<(), Error> {
         self.state()?.workspace.writes.push(Step { write, session });
         Ok(())
     }

@@ -73,6 +73,11 @@ impl HttpTransport {
             .pool_max_idle_per_host(IDLE_CONNECTIONS_MAX)
             .pool_idle_timeout(IDLE_TIMEOUT)
             .http1_only()
+            // Another crate of the program may enable these features. Compression weakens an `ETag`.
+            .no_gzip()
+            .no_brotli()
+            .no_zstd()
+            .no_deflate()
             .no_proxy()
             .referer(false)
             .redirect(reqwest::redirect::Policy::none())
@@ -116,8 +121,7 @@ fn to_reqwest(
     request: Request<Bytes>,
 ) -> Result<reqwest::Request, TransportError> {
     let (parts, body) = request.into_parts();
-    let url = reqwest::Url::parse(&format!("{endpoint}{}", parts.uri))
-        .map_err(TransportError::not_sent)?;
+    let url = reqwest::Url::parse(&endpoint.url(&parts.uri)).map_err(TransportError::not_sent)?;
     let mut request = reqwest::Request::new(parts.method, url);
     *request.headers_mut() = parts.headers;
     if matches!(*request.method(), Method::PUT | Method::POST) {

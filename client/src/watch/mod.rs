@@ -122,7 +122,7 @@ impl Client {
             client: self.clone(),
             selection,
             cursor: None,
-            endpoint: self.sender.endpoints.current(),
+            endpoint: self.sender.endpoints.pick(),
             is_initial: false,
             beginnings: 0,
             refusal: None,

@@ -1,16 +1,23 @@
 //! A distributed lock: a key with a time to live, or a key of a session.
 
+mod claim;
+
 use std::{
     pin::{Pin, pin},
     sync::atomic::{AtomicBool, Ordering},
     time::Duration,
 };
 
-use tokio::time::{Instant, timeout_at};
+use trandb_common::limits::SESSION_TTL_DEFAULT;
 
+pub(crate) use self::claim::{Claim, Lifetime};
 use crate::{
-    ChangeOp, Client, Entry, Error, InvalidKey, Key, Session, Ttl, Value, key_waiter::KeyWaiter,
-    lease::Lease, request::parse_key,
+    Client, Error, InvalidKey, Key, Session, Value, Version,
+    clock::run_while,
+    effect::Effect,
+    error::Kind,
+    lease::Lease,
+    request::{parse_key, parse_ttl},
 };
 
 /// A lock on a key. It ends by [`release`](Self::release), or when its time passes without a renewal. Dropping
@@ -45,19 +52,12 @@ use crate::{
 pub struct Lock {
     client: Client,
     pub(crate) key: Key,
-    pub(crate) entry: Entry,
+    pub(crate) version: Version,
     lease: Lease,
     /// The session that the key belongs to. It shares the lease.
     session: Option<Session>,
     /// Whether a renewal has found the key gone or replaced. The lease may outlast that.
     is_lost: AtomicBool,
-}
-
-/// The lifetime of a lock's key.
-#[derive(Clone, Copy)]
-pub(crate) enum Lifetime<'a> {
-    Ttl(Duration),
-    Session(&'a Session),
 }
 
 impl Client {
@@ -67,32 +67,50 @@ impl Client {
         key: impl TryInto<Key, Error: Into<InvalidKey>>,
         ttl: Duration,
     ) -> Result<Option<Lock>, Error> {
-        Lock::try_acquire(
-            self,
-            &parse_key(key)?,
-            &Value::default(),
-            Lifetime::Ttl(ttl),
-        )
-        .await
+        self.claim(parse_key(key)?, ttl)?.try_acquire().await
     }
 
     /// Like [`try_lock`](Self::try_lock), but waits for as long as others hold the lock. Waiters succeed in no
     /// particular order. If the future is dropped, the key may stay locked until it expires.
     ///
-    /// A waiter [watches](Self::watch_key) the key, which takes a connection, and also reads it every five seconds.
-    /// It polls if the server, the token or the transport allows no watch.
+    /// The waiters of one client form a queue. The first waiter [watches](Self::watch_key) the key, and also reads it
+    /// after five quiet seconds. It polls if the server, the token or the transport allows no watch. Once the first try
+    /// has found the lock held, the wait outlasts outages and restarts.
     pub async fn lock(
         &self,
         key: impl TryInto<Key, Error: Into<InvalidKey>>,
         ttl: Duration,
     ) -> Result<Lock, Error> {
-        Lock::acquire(
-            self,
-            &parse_key(key)?,
-            &Value::default(),
-            Lifetime::Ttl(ttl),
-        )
-        .await
+        self.claim(parse_key(key)?, ttl)?.acquire().await
+    }
+
+    /// Waits for the [`lock`](Self::lock), [holds](Lock::hold) it during `work`, and releases it.
+    ///
+    /// # Errors
+    ///
+    /// An error of `work` comes first. Otherwise the error [is a lost lock](Error::is_lock_lost) if the lock may have
+    /// ended before its release. A release that fails is no error, since the lock expires.
+    pub async fn with_lock<T, E: From<Error>>(
+        &self,
+        key: impl TryInto<Key, Error: Into<InvalidKey>>,
+        ttl: Duration,
+        work: impl AsyncFnOnce(&Lock) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let lock = Box::pin(self.lock(key, ttl)).await?;
+        let (key, mut result) = (lock.key.clone(), None);
+        let held = lock
+            .hold_shared(pin!(async { result = Some(work(&lock).await) }))
+            .await;
+        let was_found = lock.release().await.unwrap_or(true);
+        match result.transpose()? {
+            Some(value) if held.is_some() && was_found => Ok(value),
+            _ => Err(Error::not_sent(Kind::LockLost(key), Effect::Write).into()),
+        }
+    }
+
+    fn claim(&self, key: Key, ttl: Duration) -> Result<Claim<'_>, Error> {
+        let lifetime = Lifetime::Ttl(parse_ttl(ttl)?);
+        Ok(Claim::new(self, key, Value::default(), lifetime))
     }
 }
 
@@ -106,13 +124,7 @@ impl Session {
         &self,
         key: impl TryInto<Key, Error: Into<InvalidKey>>,
     ) -> Result<Option<Lock>, Error> {
-        Lock::try_acquire(
-            &self.client,
-            &parse_key(key)?,
-            &Value::default(),
-            Lifetime::Session(self),
-        )
-        .await
+        self.claim(parse_key(key)?).try_acquire().await
     }
 
     /// Like [`try_lock`](Self::try_lock), but waits like [`Client::lock`], and renews the session meanwhile. A lock is
@@ -121,92 +133,28 @@ impl Session {
         &self,
         key: impl TryInto<Key, Error: Into<InvalidKey>>,
     ) -> Result<Lock, Error> {
-        Lock::acquire(
-            &self.client,
-            &parse_key(key)?,
-            &Value::default(),
-            Lifetime::Session(self),
-        )
-        .await
+        self.claim(parse_key(key)?).acquire().await
+    }
+
+    fn claim(&self, key: Key) -> Claim<'_> {
+        Claim::new(&self.client, key, Value::default(), Lifetime::Session(self))
     }
 }
 
 impl Lock {
-    /// Creates `key` with `value`, unless it has a value.
-    pub(crate) async fn try_acquire(
-        client: &Client,
-        key: &Key,
-        value: &Value,
-        lifetime: Lifetime<'_>,
-    ) -> Result<Option<Self>, Error> {
-        if let Lifetime::Session(session) = lifetime
-            && session.lease.due() <= Instant::now()
-        {
-            session.send_renewal().await?;
-        }
-        // Unlike a failed write, a read leaves no outcome at the server.
-        if client.stat(key).await?.is_some() {
-            return Ok(None);
-        }
-        let put = client.put(key, value.clone()).if_absent().idempotent();
-        let (put, lease, session) = match lifetime {
-            Lifetime::Ttl(ttl) => (put.ttl(ttl), Lease::new(Ttl::rounded_up(ttl).into()), None),
-            Lifetime::Session(session) => (
-                put.session(session.id()),
-                session.lease.clone(),
-                Some(session.share()),
-            ),
-        };
-        let sent_at = Instant::now();
-        let version = match put.await {
-            Ok(version) => version,
-            // A conflict with a reason concerns the session.
-            Err(error) if error.is_conflict() && error.reason().is_none() => return Ok(None),
-            Err(error) => return Err(error),
-        };
-        // A write does not renew its session.
-        if session.is_none() {
-            lease.extend(sent_at);
-        }
-        Ok(Some(Self {
-            client: client.clone(),
-            key: key.clone(),
-            entry: Entry {
-                value: value.clone().into_bytes(),
-                version,
-            },
-            lease,
-            session,
-            is_lost: AtomicBool::new(false),
-        }))
-    }
-
-    /// Repeats [`try_acquire`](Self::try_acquire) whenever the key may have lost its value.
-    pub(crate) async fn acquire(
-        client: &Client,
-        key: &Key,
-        value: &Value,
-        lifetime: Lifetime<'_>,
-    ) -> Result<Self, Error> {
-        let mut waiter = KeyWaiter::new(client, key, |change| change.op != ChangeOp::Put);
-        loop {
-            if let Some(lock) = Self::try_acquire(client, key, value, lifetime).await? {
-                return Ok(lock);
-            }
-            match lifetime {
-                Lifetime::Ttl(_) => waiter.wait().await,
-                // The next attempt renews the session.
-                Lifetime::Session(session) => {
-                    drop(timeout_at(session.lease.due(), waiter.wait()).await);
-                }
-            }
-        }
-    }
+    /// The time of a lock that the other clients have by default: 30 seconds, as for a session.
+    pub const DEFAULT_TTL: Duration = SESSION_TTL_DEFAULT;
 
     /// A number that is greater than that of every earlier holder of this lock. Across a loss of all data this
     /// relies on the server's wall clock. Other clients get the same number in the header `Trandb-Fencing-Token`.
     pub fn fencing_token(&self) -> u128 {
-        self.entry.version.fencing_token()
+        self.version.fencing_token()
+    }
+
+    /// Whether the lock certainly lasts at this moment, unless another client has ended it since its last renewal.
+    /// It sends nothing.
+    pub fn is_held(&self) -> bool {
+        !self.is_lost.load(Ordering::Relaxed) && self.lease.is_held()
     }
 
     /// Begins the time to live again, which under a session is that of the session. Returns `false` if the lock had
@@ -222,7 +170,7 @@ impl Lock {
     }
 
     async fn extend(&self) -> Result<bool, Error> {
-        let version = self.entry.version;
+        let version = self.version;
         if let Some(session) = &self.session {
             // Another client may have deleted the key while the session lives.
             return Ok(session.renew().await?
@@ -232,7 +180,7 @@ impl Lock {
                     .await?
                     .is_some_and(|stat| stat.version == version));
         }
-        let sent_at = Instant::now();
+        let sent_at = self.client.sender.clock.now();
         match self
             .client
             .set_ttl(&self.key, self.lease.ttl())
@@ -249,6 +197,7 @@ impl Lock {
     }
 
     /// Runs `work` and renews the lock meanwhile. Drops `work` and returns `None` as soon as the lock may have expired.
+    /// It also returns `None` if `work` has blocked its thread beyond that moment.
     pub async fn hold<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
         self.hold_shared(pin!(work)).await
     }
@@ -258,10 +207,10 @@ impl Lock {
         &self,
         work: Pin<&mut impl Future<Output = T>>,
     ) -> Option<T> {
-        if self.is_lost.load(Ordering::Relaxed) {
-            return None;
-        }
-        self.lease.hold(|| self.send_renewal(), work).await
+        // A renewal by `work` itself can find the loss too.
+        let may_last = || !self.is_lost.load(Ordering::Relaxed);
+        let held = pin!(self.lease.hold(|| self.send_renewal(), work));
+        run_while(may_last, held).await?.filter(|_| may_last())
     }
 
     /// Frees the lock. Returns `false` if it had expired. A later holder keeps its lock.
@@ -269,7 +218,7 @@ impl Lock {
         match self
             .client
             .delete(&self.key)
-            .if_version(self.entry.version)
+            .if_version(self.version)
             .idempotent()
             .await
         {

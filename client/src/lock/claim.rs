@@ -1,0 +1,167 @@
+//! The acquisition of a lock: one try, or a wait that outlasts outages.
+
+use std::{pin::pin, sync::atomic::AtomicBool, time::Duration};
+
+use http::Method;
+use tokio::time::{Instant, sleep, timeout_at};
+use trandb_common::path;
+
+use super::Lock;
+use crate::{
+    ChangeOp, Client, Error, Key, Outcome, Session, TransactionId, TransactionStatus, Ttl, Value,
+    key_waiter::KeyWaiter,
+    lease::Lease,
+    response,
+    write::{self, Condition, WriteId},
+};
+
+/// A waiter's delay after a call that has failed despite its retries.
+const OUTAGE_DELAY: Duration = Duration::from_millis(250);
+
+/// A key that a client wants to hold.
+pub(crate) struct Claim<'a> {
+    client: &'a Client,
+    key: Key,
+    value: Value,
+    lifetime: Lifetime<'a>,
+}
+
+/// The lifetime of a lock's key.
+#[derive(Clone, Copy)]
+pub(crate) enum Lifetime<'a> {
+    Ttl(Ttl),
+    Session(&'a Session),
+}
+
+impl<'a> Claim<'a> {
+    pub(crate) fn new(client: &'a Client, key: Key, value: Value, lifetime: Lifetime<'a>) -> Self {
+        Self {
+            client,
+            key,
+            value,
+            lifetime,
+        }
+    }
+
+    /// Creates the key, unless it has a value.
+    pub(crate) async fn try_acquire(&self) -> Result<Option<Lock>, Error> {
+        self.renew_session_if_due().await?;
+        // Unlike a failed write, a read leaves no outcome at the server.
+        if self.client.stat(&self.key).await?.is_some() {
+            return Ok(None);
+        }
+        Box::pin(self.create(WriteId::New)).await
+    }
+
+    /// Waits for the lock. Any error of the first try ends the wait, so a wrong endpoint does not look like a holder.
+    pub(crate) async fn acquire(&self) -> Result<Lock, Error> {
+        if let Some(lock) = self.try_acquire().await? {
+            return Ok(lock);
+        }
+        let queue = self.client.sender.lock_queues.of(&self.key);
+        let _turn = self.renew_session_during(queue.lock()).await?;
+        let mut waiter =
+            KeyWaiter::new(self.client, &self.key, |change| change.op != ChangeOp::Put);
+        loop {
+            self.renew_session_during(waiter.wait_with_backoff())
+                .await?;
+            if let Some(lock) = Box::pin(self.try_through_outage()).await? {
+                return Ok(lock);
+            }
+        }
+    }
+
+    async fn try_through_outage(&self) -> Result<Option<Lock>, Error> {
+        let mut unsettled = None;
+        loop {
+            let tried = match unsettled {
+                Some(id) => self.settle(id).await,
+                None => self.try_acquire().await,
+            };
+            match tried {
+                Ok(None) if unsettled.is_some() => unsettled = None,
+                Err(error) if error.is_retryable() => {
+                    // Such a key would last as long as this waiter renews its session. Any other key expires.
+                    if error.outcome() == Outcome::Unknown && self.session().is_some() {
+                        unsettled = unsettled.or(error.transaction_id());
+                    }
+                    sleep(OUTAGE_DELAY).await;
+                }
+                tried => return tried,
+            }
+        }
+    }
+
+    /// Returns the lock that the put `id` has created, if that lock still lasts.
+    async fn settle(&self, id: TransactionId) -> Result<Option<Lock>, Error> {
+        if self.client.abort_transaction(id).await? == TransactionStatus::NotCommitted {
+            return Ok(None);
+        }
+        // One more copy of the put tells its version.
+        let Some(lock) = self.create(WriteId::Given(id)).await? else {
+            return Ok(None);
+        };
+        Ok(lock.send_renewal().await?.then_some(lock))
+    }
+
+    async fn create(&self, id: WriteId) -> Result<Option<Lock>, Error> {
+        let (ttl, lease) = match self.lifetime {
+            Lifetime::Ttl(ttl) => (Some(ttl), Lease::new(ttl.into())),
+            Lifetime::Session(session) => (None, session.lease.clone()),
+        };
+        let (client, key, session) = (self.client, &self.key, self.session());
+        let put = write::request(Method::PUT, path::of_key(key), Some(Condition::Absent), ttl);
+        let put = write::under_session(put, session.map(Session::id));
+        let value = self.value.clone().into_bytes();
+        let sent_at = client.sender.clock.now();
+        let version = match write::send(client, key, id, put, value, response::parse_put).await {
+            Ok(version) => version,
+            // A conflict with a reason concerns the session.
+            Err(error) if error.is_conflict() && error.reason().is_none() => return Ok(None),
+            Err(error) => return Err(error),
+        };
+        // A write does not renew its session.
+        if session.is_none() {
+            lease.extend(sent_at);
+        }
+        Ok(Some(Lock {
+            client: client.clone(),
+            key: key.clone(),
+            version,
+            lease,
+            session: session.map(Session::share),
+            is_lost: AtomicBool::new(false),
+        }))
+    }
+
+    fn session(&self) -> Option<&'a Session> {
+        match self.lifetime {
+            Lifetime::Ttl(_) => None,
+            Lifetime::Session(session) => Some(session),
+        }
+    }
+
+    async fn renew_session_if_due(&self) -> Result<(), Error> {
+        match self.session() {
+            Some(session) if session.lease.due() <= Instant::now() => session.send_renewal().await,
+            _ => Ok(()),
+        }
+    }
+
+    /// Awaits `wait`. Fails if the session has ended, but not in an outage.
+    async fn renew_session_during<T>(&self, wait: impl Future<Output = T>) -> Result<T, Error> {
+        let mut wait = pin!(wait);
+        let Some(session) = self.session() else {
+            return Ok(wait.await);
+        };
+        loop {
+            if let Ok(result) = timeout_at(session.lease.due(), &mut wait).await {
+                return Ok(result);
+            }
+            match self.renew_session_if_due().await {
+                Err(error) if error.is_retryable() => sleep(OUTAGE_DELAY).await,
+                renewed => renewed?,
+            }
+        }
+    }
+}
