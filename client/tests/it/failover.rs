@@ -126,3 +126,25 @@ async fn concurrent_failures_fail_over_once() {
     client.get("k").await.expect("an answer");
     assert_eq!(script.order(), "aaab");
 }
+
+#[tokio::test(start_paused = true)]
+async fn spread_requests_avoid_a_failed_endpoint_for_a_while() {
+    let script = Script::new(
+        [Step::NotSent]
+            .into_iter()
+            .chain([(); 10].map(|()| found())),
+    );
+    let names = ["http://a", "http://b", "http://c"];
+    let client = script.configure(|builder| {
+        names
+            .iter()
+            .fold(builder.spread_requests(), ClientBuilder::endpoint)
+    });
+    for _ in 0..2 {
+        for _ in 0..5 {
+            client.get("k").await.expect("a response");
+        }
+        tokio::time::sleep(Duration::from_secs(10)).await;
+    }
+    assert_eq!(script.order(), ["abbcbc", "abcab"].concat());
+}

@@ -124,7 +124,7 @@ async fn waiter_tries_after_each_deletion_and_after_no_put() {
     let watch = silent_after(ready("r0") + &put + &change("d2") + &put + &change("d3"));
     let lost_race = [free(), problem(ErrorCode::PreconditionFailed)];
     let (_, waited) = wait_through([taken(), watch, taken()].into_iter().chain(lost_race)).await;
-    assert_eq!(waited, Duration::ZERO);
+    assert!(waited <= Duration::from_millis(50), "one backoff");
 
     // Without a deletion only the read every five seconds remains.
     let (_, waited) = wait_through([taken(), silent_after(ready("r0") + &put), taken()]).await;
@@ -248,4 +248,50 @@ async fn waiter_polls_often_at_first_and_backs_off() {
     let (script, _) = wait_through(refused.into_iter().chain(repeat_with(taken).take(10))).await;
     let waits = script.waits();
     assert!(waits[1] * 4 < waits[10], "{waits:?}");
+}
+
+/// Otherwise the waiter would wait for its own key, and keep it alive.
+#[tokio::test(start_paused = true)]
+async fn waiter_under_a_session_settles_its_unanswered_put() {
+    let live = || {
+        respond(
+            200,
+            &[],
+            r#"{"session":"0000000000000001000000000000001e","ttl":30}"#,
+        )
+    };
+    let waits = [live(), taken(), silent_after(ready("r0")), free()];
+    let outage = [Step::MaybeSent, Step::NotSent, Step::NotSent];
+    let own = respond(200, &["etag: \"e1-2\"", "content-length: 0"], "");
+    let settles = [
+        respond(200, &[], r#"{"outcome":"committed"}"#),
+        written(),
+        live(),
+        own,
+    ];
+    let script = Script::new(waits.into_iter().chain(outage).chain(settles));
+    let session = client(&script).open_session(TTL).await.expect("opened");
+    assert!(session.lock("lock").await.expect("its own").is_held());
+    let sent = script.sent();
+    assert_eq!(sent[4].request.headers(), sent[8].request.headers());
+    assert_eq!(script.steps_left(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn block_reports_its_own_error_before_a_lost_lock() {
+    for (key, time, is_lost) in [("k", DELAY, true), ("k", TTL, true), ("", DELAY, false)] {
+        let refusals = repeat_with(|| problem(ErrorCode::PreconditionFailed)).take(2);
+        let client = client(&Script::new(
+            [free(), written()].into_iter().chain(refusals),
+        ));
+        let task = tokio::spawn(async move {
+            let work = async |_: &Lock| {
+                sleep(time).await;
+                client.begin().delete(key.to_owned())
+            };
+            client.with_lock("lock", TTL, work).await
+        });
+        let error = task.await.expect("no panic").expect_err("lost");
+        assert_eq!(error.is_lock_lost(), is_lost, "{error}");
+    }
 }

@@ -8,6 +8,7 @@ mod leader_routing;
 mod listing;
 mod lock;
 mod network;
+mod proxies;
 mod public_items;
 mod responses;
 mod retries;

@@ -464,3 +464,21 @@ fn scripted_response_has_its_headers() {
     let made = response(200, &["etag: \"x\""], "");
     assert_eq!(made.headers()["etag"], "\"x\"");
 }
+
+#[tokio::test]
+async fn json_is_never_changed_silently() {
+    let (_, client) = client(respond(200, &["etag: \"e1-1\""], "\"text\""));
+    client.get_json::<u32>("k").await.expect_err("no number");
+    let nested = |number: f32| {
+        [std::collections::BTreeMap::from([(
+            "k",
+            (u128::MAX, Ok::<_, ()>(vec![Some(number), None])),
+        )])]
+    };
+    for number in [1.5, f32::NAN, f32::NEG_INFINITY] {
+        assert_eq!(
+            client.put_json("k", &nested(number)).is_ok(),
+            number.is_finite()
+        );
+    }
+}

@@ -388,13 +388,17 @@ async fn late_wakeup_keeps_the_write_uncommitted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn updates_and_deletions_of_ranges_are_sent_once() {
+async fn writes_without_an_id_are_sent_once() {
     let script = repeated(|| Step::MaybeSent);
     let client = script.client();
     for error in [
-        client.add("k", 1).await.expect_err("lost"),
+        client.add("k", 1).without_id().await.expect_err("lost"),
         client.set_if_greater("k", 1).await.expect_err("lost"),
-        client.append("k", "v").await.expect_err("lost"),
+        client
+            .append("k", "v")
+            .without_id()
+            .await
+            .expect_err("lost"),
         client.set_ttl("k", ms(1_000)).await.expect_err("lost"),
         client.persist("k").await.expect_err("lost"),
         client.list("k").delete_page().await.expect_err("lost"),

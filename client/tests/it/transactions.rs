@@ -472,18 +472,57 @@ async fn first_of_two_concurrent_reads_is_checked() {
     assert_eq!(body.operations().checks[0].version, Some(version("e1-1")));
 }
 
-#[test]
-fn second_write_never_drops_the_first_silently() {
-    let tx = Script::new([]).client().begin();
-    tx.put("put", "1").expect("legal");
-    tx.add("sum", i64::MAX).expect("legal");
-    tx.add("sum", 1).expect_err("beyond 64 bits");
-    tx.add("put", 1).expect_err("a second write");
-    for key in ["put", "sum"] {
-        tx.append(key, "1").expect_err("a second write");
-        tx.set_if_greater(key, 1).expect_err("a second write");
-        tx.persist(key).expect_err("a second write");
-        tx.delete(key).expect("it replaces the first");
+#[tokio::test(start_paused = true)]
+async fn nothing_commits_while_work_is_under_way() {
+    let script = Script::new([Step::NoResponse]);
+    let forgotten = script.client().transaction(|tx| async move {
+        tx.add("a", -1)?;
+        tokio::spawn(async move { tx.add("b", 1) });
+        Ok::<_, Error>(())
+    });
+    let error = forgotten.await.expect_err("half a transfer");
+    assert!(error.to_string().contains("still in use"), "{error}");
+
+    let tx = script.client().begin();
+    tx.add("a", -1).expect("legal");
+    let both = futures_util::future::try_join(tx.get("b"), tx.clone().commit());
+    let error = both.await.expect_err("a read is in flight");
+    assert!(error.to_string().contains("has not ended"), "{error}");
+    assert_eq!(script.sent().len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn nothing_is_sent_after_the_outcome_may_be_gone() {
+    let hour = Duration::from_hours(1);
+    for try_timeout in [Duration::from_secs(30), hour] {
+        let script = Script::new([(); 200].map(|()| Step::NoResponse));
+        let retries = RetryPolicy::default().max_retries(u32::MAX);
+        let client = script.configure(|builder| {
+            builder
+                .timeout(hour)
+                .try_timeout(try_timeout)
+                .retries(retries)
+        });
+        let error = client.add("n", 1).await.expect_err("no response");
+        assert!(!error.is_retryable(), "a second call has another id");
+        let id = error.transaction_id().expect("an id");
+        tokio::time::sleep(Duration::from_mins(5)).await;
+        for error in [
+            client
+                .add("n", 1)
+                .idempotent_as(id)
+                .await
+                .expect_err("too late"),
+            client.abort_transaction(id).await.expect_err("too late"),
+        ] {
+            assert_eq!(
+                (error.outcome(), error.is_retryable()),
+                (Outcome::Unknown, false)
+            );
+        }
+        let last = script.sent().pop().expect("sent");
+        assert!(last.request.uri().path().ends_with("/abort"));
+        assert!(last.at < Duration::from_mins(5));
     }
 }
 

@@ -86,11 +86,11 @@ async fn transaction_reads_its_own_additions() {
     tx.add(&key, 1)
         .and_then(|()| tx.add(&key, 2))
         .expect("they add up");
-    tx.append(&key, "0").expect_err("a second write");
-    assert_eq!(tx.get(&key).await.expect("read"), Some("13".into()));
+    tx.append(&key, "0").expect("it follows them");
+    assert_eq!(tx.get(&key).await.expect("read"), Some("130".into()));
     assert_eq!(
         tx.commit().await.expect("committed").integer(&key),
-        Some(13)
+        Some(130)
     );
 }
 

@@ -1,6 +1,7 @@
 //! The Rust client and the command against the real server, in process and over HTTP.
 
 mod archives;
+mod cases;
 mod command;
 mod copies;
 mod elections;
@@ -11,8 +12,10 @@ mod network;
 mod outages;
 mod ranges;
 mod recipes;
+mod sequential;
 mod sessions;
 mod single_keys;
 mod snapshots;
 mod transactions;
+mod waiters;
 mod watches;

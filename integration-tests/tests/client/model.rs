@@ -391,7 +391,11 @@ async fn send(
 ) -> Result<Option<String>, Error> {
     fn configure<T>(update: KeyUpdate<T>, ttl: Option<Duration>, has_id: bool) -> KeyUpdate<T> {
         let update = ttl.into_iter().fold(update, KeyUpdate::ttl);
-        if has_id { update.idempotent() } else { update }
+        if has_id {
+            update.idempotent()
+        } else {
+            update.without_id()
+        }
     }
     let ttl = write.ttl().map(nearly);
     let version = match condition {
@@ -416,6 +420,7 @@ async fn send(
         Mutation::SetTtl { key, .. } => {
             let change = ttl.map_or(client.persist(&key), |ttl| client.set_ttl(&key, ttl));
             let change = version.into_iter().fold(change, SetTtl::if_version);
+            let change = if has_id { change.idempotent() } else { change };
             return Ok(change.await?.then(String::new));
         }
         Mutation::Update { key, update, .. } => {

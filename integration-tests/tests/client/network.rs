@@ -1,11 +1,14 @@
 //! One in-process server behind the two endpoints `a` and `b`, which fail on request.
 
-use std::sync::{Arc, Mutex};
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use http::{Request, Response};
-use tokio::sync::watch;
+use tokio::{sync::watch, time::sleep};
 use trandb_client::{BodyStream, Client, Endpoint, TowerTransport, Transport, TransportError};
 use trandb_integration_tests::in_process::InProcessServer;
 
@@ -20,6 +23,7 @@ pub(crate) struct Network {
     down: watch::Sender<Vec<&'static str>>,
     /// The method and path of each request.
     sent: Arc<Mutex<Vec<String>>>,
+    latency: Option<Duration>,
 }
 
 impl Network {
@@ -31,7 +35,23 @@ impl Network {
             server,
             down: watch::Sender::default(),
             sent: Arc::default(),
+            latency: None,
         }
+    }
+
+    /// Delays each request, so that the requests of rivals interleave.
+    pub(crate) fn with_latency(mut self) -> Self {
+        self.latency = Some(Duration::from_millis(1));
+        self
+    }
+
+    /// Like [`client`](Self::client), with the same jitter in each run. Each client needs its own `number`.
+    pub(crate) fn seeded_client(&self, number: u64) -> Client {
+        let both = Client::builder().endpoint(A).endpoint(B);
+        both.transport(self.clone())
+            .jitter_seed(number << 32)
+            .build()
+            .expect("legal settings")
     }
 
     /// Returns a client that begins at `a`.
@@ -85,6 +105,9 @@ impl Transport for Network {
         request: Request<Bytes>,
     ) -> Result<Response<Bytes>, TransportError> {
         self.admit(endpoint, &request)?;
+        if let Some(latency) = self.latency {
+            sleep(latency).await;
+        }
         TowerTransport::new(self.server.app.clone())
             .send(endpoint, request)
             .await

@@ -237,7 +237,10 @@ async fn error_tells_the_truth_about_its_write() {
         client.put("a", "2").await.map(drop)
     })
     .await;
-    fail_each_step("211111", async |client| client.add("a", 1).await.map(drop)).await;
+    fail_each_step("211111", async |client| {
+        client.add("a", 1).without_id().await.map(drop)
+    })
+    .await;
     fail_each_step("211111", async |client| {
         client.add("a", 1).idempotent().await.map(drop)
     })

@@ -181,7 +181,6 @@ async fn deletion_takes_earlier_writes_and_leaves_later_puts() -> Result<(), Err
     tx.put("p/2", "later")?;
     tx.put("p/4", "later")?;
     tx.delete("p/4")?;
-    tx.add("p/1", 1).expect_err("only a put can follow");
     assert_eq!(tx.get("p/1").await?, None);
     assert_eq!(
         shown(tx.get_first(KeyRange::prefix(""), 3).await),
@@ -400,5 +399,19 @@ async fn condition_is_not_unmet_beside_a_stale_key() -> Result<(), Error> {
         let error = tx.commit().await.expect_err("stale");
         assert!(error.is_conflict() && !error.is_unmet_condition(), "{key}");
     }
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_range_is_deleted_in_pages_within_its_bounds() -> Result<(), Error> {
+    let (_server, client) = in_process(&["--shards=1"]);
+    let keys: Vec<_> = (0..10_004).map(|number| format!("p/{number:05}")).collect();
+    for keys in keys.chunks(1_000) {
+        client.put_many(keys.iter().map(|key| (key, ""))).await?;
+    }
+    let mut range = range();
+    (range.after, range.last) = (Key::new("p/00000").ok(), Key::new("p/10002").ok());
+    assert_eq!(client.delete_range(range).await?, 10_002);
+    assert_eq!(contents(&client, "").await, ["p/00000=", "p/10003="]);
     Ok(())
 }

@@ -276,7 +276,7 @@ async fn every_page_shows_the_time_of_a_session_only_on_request() -> Result<(), 
     let tx = client.begin();
     for key in ["a", "b"] {
         tx.put_in_session(key, "1", session.id())?;
-        tx.add(key, 1).expect_err("a second write");
+        tx.persist(key)?;
     }
     tx.commit().await?;
     let (list, snapshot) = (client.list("").limit(1), client.snapshot("", TTL).await?);

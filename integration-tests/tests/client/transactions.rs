@@ -246,3 +246,14 @@ async fn injected_conflict_of_an_empty_range_creates_the_written_key() -> Result
     );
     Ok(())
 }
+
+/// The server keeps about 1,700 outcomes.
+#[tokio::test(start_paused = true)]
+async fn additions_without_commits_do_not_fill_the_budget_of_outcomes() {
+    let (server, client) = in_process(&["--shards=1", "--memory-limit=5MiB"]);
+    tokio::spawn(async move { server.app.database().run_maintenance().await });
+    for sum in 1..2_000 {
+        assert_eq!(client.add("n", 1).await.expect("room"), sum);
+        sleep(Duration::from_millis(50)).await;
+    }
+}

@@ -6,8 +6,11 @@ mod booking;
 mod cache;
 mod discovery;
 mod election;
+mod index;
+mod payment;
 mod phantom;
 mod queue;
+mod redelivery;
 mod report;
 mod transfer;
 mod unique_index;
@@ -21,13 +24,13 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::{join_all, try_join_all};
 use http::{Method, Request, Response};
 use tokio::{
     sync::{Barrier, watch},
-    time::sleep,
+    time::{sleep, timeout},
 };
-use trandb_client::{Client, Endpoint, TowerTransport, Transport, TransportError};
+use trandb_client::{Client, Endpoint, TowerTransport, Transaction, Transport, TransportError};
 use trandb_common::wire::transaction::TransactionRequest;
 use trandb_integration_tests::in_process::InProcessServer;
 use trandb_server::TestServer;
@@ -99,7 +102,10 @@ fn page_shows_the_tested_programs() {
         include_str!("booking.rs"),
         include_str!("transfer.rs"),
         include_str!("unique_index.rs"),
+        include_str!("index.rs"),
+        include_str!("payment.rs"),
         include_str!("queue.rs"),
+        include_str!("redelivery.rs"),
         include_str!("election.rs"),
         include_str!("discovery.rs"),
         include_str!("report.rs"),
@@ -318,4 +324,84 @@ async fn cache_follows_the_keys_across_an_outage() {
             stored
         );
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn index_has_each_user_in_one_city() {
+    let (server, client) = with_keys(&[]).await;
+    let (rivals, _) = race(&server);
+    let save = async |id, city: &str| {
+        let user = index::User { city: city.into() };
+        index::save_user(&rivals, id, &user).await.expect("saved");
+    };
+    let users_in = async |city| index::users_in(&client, city).await.expect("listed");
+    join_all(RIVALS.map(|city| save(1, city))).await;
+    assert_eq!(
+        join_all(RIVALS.map(|city| users_in(city))).await.concat(),
+        [1]
+    );
+    for (id, city) in [(10, "York"), (9, "York"), (-1, "York"), (2, "York#2")] {
+        save(id, city).await;
+    }
+    assert_eq!(users_in("York").await, [-1, 9, 10]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn order_is_paid_once() {
+    let (server, client) = with_keys(&[]).await;
+    client.put("balance#ada#", "50").await.expect("written");
+    let (rivals, _) = race(&server);
+    let price = payment::Payment {
+        from: "ada",
+        to: "bob",
+        amount: 20,
+    };
+    for order in ["1", "2"] {
+        let paid = RIVALS.map(|_| payment::pay(&rivals, order, &price));
+        assert_eq!(successes(paid).await, 1);
+    }
+    let refused = payment::pay(&client, "3", &price).await;
+    assert!(refused.expect_err("no money").is_unmet_condition());
+    assert_eq!(
+        contents(&client, "balance").await,
+        ["balance#ada#=10", "balance#bob#=40"]
+    );
+}
+
+/// The first worker dies in its first job. The 16 others wait for that job, and then share the rest.
+#[tokio::test(start_paused = true)]
+async fn queue_runs_each_job_once_and_redelivers_after_a_death() {
+    const JOBS: usize = 48;
+    let network = Network::start(&["--shards=2"]).with_latency();
+    let (client, runs) = (network.direct_client(), &AtomicUsize::new(0));
+    let handle = |tx: Transaction, job: Bytes| async move {
+        if runs.fetch_add(1, Ordering::Relaxed) == 0 {
+            std::future::pending::<()>().await;
+        }
+        sleep(Duration::from_millis(200)).await;
+        tx.add(format!("done/{}", job.escape_ascii()), 1)
+    };
+    let work = async |seed| redelivery::work(&network.seeded_client(seed), &handle).await;
+    redelivery::push(&client, "00").await.expect("pushed");
+    timeout(Duration::from_secs(1), work(0))
+        .await
+        .expect_err("it dies");
+    let produce = async {
+        sleep(Duration::from_secs(12)).await;
+        assert_eq!(contents(&client, "done/").await, ["done/00=1"]);
+        for job in 1..JOBS {
+            redelivery::push(&client, &format!("{job:02}"))
+                .await
+                .expect("pushed");
+        }
+        sleep(Duration::from_secs(15)).await;
+    };
+    tokio::select! {
+        ended = try_join_all((1..=16).map(|seed| work(seed))) => panic!("{ended:?}"),
+        () = produce => {}
+    }
+    let done: Vec<_> = (0..JOBS).map(|job| format!("done/{job:02}=1")).collect();
+    assert_eq!(contents(&client, "done/").await, done);
+    assert_eq!(contents(&client, "queue#").await, [""; 0]);
+    assert_eq!(runs.load(Ordering::Relaxed), JOBS + 1);
 }

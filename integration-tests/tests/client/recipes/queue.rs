@@ -3,7 +3,7 @@ use trandb_client::{Client, Error, KeyRange};
 
 /// Appends a job. The leading zeros make the order of the keys that of the numbers.
 pub async fn append(client: &Client, job: &str) -> Result<(), Error> {
-    let number = client.add("jobs-appended", 1).idempotent().await?;
+    let number = client.add("jobs-appended", 1).await?;
     let key = format!("job/{number:020}");
     client.put(key, job).idempotent().await.map(drop)
 }
