@@ -74,7 +74,7 @@ pub(crate) fn parse_ttl(time: Duration) -> Result<Ttl, Error> {
     let ttl = Ttl::rounded_up(time);
     if Duration::from(ttl) != time {
         WARNING.call_once(|| {
-            tracing::warn!("a time to live has whole seconds: {time:?} becomes {ttl}s")
+            tracing::warn!("a time to live has whole seconds: {time:?} becomes {ttl}s");
         });
     }
     Ok(ttl)

@@ -329,7 +329,7 @@ impl Client {
                 self.sender.pending_acks.withhold(id);
                 let age = age.for_settling();
                 let resolved = self.resolve_outcome(id, &age, error, request, read_again);
-                resolved.await.inspect_err(|error| {
+                Box::pin(resolved).await.inspect_err(|error| {
                     if error.outcome() == Outcome::Unknown {
                         self.sender.unsettled.add(id, age);
                     }

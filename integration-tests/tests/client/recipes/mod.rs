@@ -336,10 +336,7 @@ async fn index_has_each_user_in_one_city() {
     };
     let users_in = async |city| index::users_in(&client, city).await.expect("listed");
     join_all(RIVALS.map(|city| save(1, city))).await;
-    assert_eq!(
-        join_all(RIVALS.map(|city| users_in(city))).await.concat(),
-        [1]
-    );
+    assert_eq!(join_all(RIVALS.map(&users_in)).await.concat(), [1]);
     for (id, city) in [(10, "York"), (9, "York"), (-1, "York"), (2, "York#2")] {
         save(id, city).await;
     }
@@ -397,7 +394,7 @@ async fn queue_runs_each_job_once_and_redelivers_after_a_death() {
         sleep(Duration::from_secs(15)).await;
     };
     tokio::select! {
-        ended = try_join_all((1..=16).map(|seed| work(seed))) => panic!("{ended:?}"),
+        ended = try_join_all((1..=16).map(&work)) => panic!("{ended:?}"),
         () = produce => {}
     }
     let done: Vec<_> = (0..JOBS).map(|job| format!("done/{job:02}=1")).collect();
