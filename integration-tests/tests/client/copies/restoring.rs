@@ -99,7 +99,7 @@ impl World {
                 break;
             }
             meanwhile(self).await;
-            self.resume_wrongly(target, place, &expected).await;
+            Box::pin(self.resume_wrongly(target, place, &expected)).await;
             match self.followed.archive().find(Choice::Again(place)) {
                 Ok(again)
                     if again.place() == place || values(&expected) == self.values_at(place) =>
