@@ -261,6 +261,7 @@ pub(crate) async fn delete(context: &Context, delete: &Delete) -> Result<(), Fai
             context,
             delete.prefix.as_deref().unwrap_or_default(),
             delete.dry_run,
+            !delete.id.no_id,
         )
         .await;
     };

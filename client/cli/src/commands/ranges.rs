@@ -3,7 +3,8 @@
 use clap::Args;
 use futures_util::TryStreamExt;
 use serde_json::json;
-use trandb_client::{Entry, Key, List};
+use trandb_client::{Client, Entry, Key, KeyRange, List};
+use trandb_common::limits::LIST_LIMIT_MAX;
 
 use super::snapshot::Moment;
 use crate::{
@@ -126,37 +127,62 @@ pub(crate) async fn delete(
     context: &Context,
     prefix: &str,
     is_dry_run: bool,
+    has_id: bool,
 ) -> Result<(), Failure> {
-    let mut list = context.client.list(prefix);
     if is_dry_run {
-        let remaining = list.count().await?.count;
+        let remaining = context.client.list(prefix).count().await?.count;
         return print(
             context,
             format!("would delete {}", format_key_count(remaining)),
             &json!({ "deleted": 0, "remaining": remaining }),
         );
     }
-    let (mut interrupt, mut deleted) = (Interrupt::listen()?, 0);
+    let (mut interrupt, mut deleted, mut after) = (Interrupt::listen()?, 0, None);
     loop {
         let page = tokio::select! {
             () = interrupt.pressed() => Err(Failure::new(Exit::Interrupted, "interrupted")),
-            page = list.delete_page() => page.map_err(Failure::from),
+            page = delete_page(&context.client, prefix, after, has_id) => page,
         };
-        let page = page.map_err(|failure| match deleted {
+        let (count, next) = page.map_err(|failure| match deleted {
             0 => failure,
             _ => failure.with_hint(format!(
                 "earlier steps have deleted {}: the same command deletes the rest",
                 format_key_count(deleted)
             )),
         })?;
-        deleted += page.deleted;
-        let Some(next) = page.next else {
+        deleted += count;
+        if next.is_none() {
             return print(
                 context,
                 format!("deleted {}", format_key_count(deleted)),
-                &json!({ "deleted": deleted, "remaining": page.remaining }),
+                &json!({ "deleted": deleted, "remaining": 0 }),
             );
-        };
-        list = list.after(next);
+        }
+        after = next;
     }
+}
+
+/// Deletes the next page of a prefix. Returns the number of its keys, and its last key if more keys follow.
+async fn delete_page(
+    client: &Client,
+    prefix: &str,
+    after: Option<Key>,
+    has_id: bool,
+) -> Result<(u64, Option<Key>), Failure> {
+    let list = after.iter().fold(client.list(prefix), List::after);
+    if !has_id {
+        let page = list.delete_page().await?;
+        return Ok((page.deleted, page.next));
+    }
+    // `DELETE /keys` takes no id. A deletion of the listed keys would silently leave those that the token cannot see.
+    let page = list.limit(LIST_LIMIT_MAX).page().await?;
+    let mut range = KeyRange::prefix(prefix);
+    // The least key: the server refuses a deletion without any bound.
+    range.start = Key::new("\0").ok();
+    (range.after, range.last) = (after, page.next.clone());
+    let transaction = client.begin();
+    transaction.delete_range(range)?;
+    // The response to a repeat may lack the number.
+    let deleted = transaction.commit().await?.deleted().first().copied();
+    Ok((deleted.unwrap_or(page.keys.len() as u64), page.next))
 }

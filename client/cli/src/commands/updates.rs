@@ -4,7 +4,10 @@ use std::{ffi::OsString, path::PathBuf};
 
 use clap::Args;
 use serde_json::json;
-use trandb_client::{Key, KeyUpdate, Ttl};
+use trandb_client::{
+    Key, KeyUpdate, Mutation, TransactionOps, Ttl,
+    predicate::{KeyCondition, Predicates, ValueTest},
+};
 
 use super::keys::value_of;
 use crate::{
@@ -14,6 +17,7 @@ use crate::{
         export_format::Payload,
         output::Output,
         print::{self, as_json, print},
+        progress,
     },
     options::times::parse_ttl,
 };
@@ -89,7 +93,7 @@ impl Target {
             .ttl
             .into_iter()
             .map(Into::into)
-            .fold(update, KeyUpdate::ttl)
+            .fold(update.idempotent(), KeyUpdate::ttl)
             .await?;
         if self.quiet {
             return Ok(());
@@ -103,7 +107,7 @@ impl Target {
     }
 
     async fn send_integer(&self, context: &Context, update: KeyUpdate<i64>) -> Result<(), Failure> {
-        self.send(update.idempotent(), |number| {
+        self.send(update, |number| {
             print(
                 context,
                 number,
@@ -138,10 +142,21 @@ pub(crate) async fn append(
         .map_err(|failure| failure.with_outcome(Outcome::NotCommitted))?;
     let update = context.client.append(&target.key, suffix);
     target
-        .send(update, |value| {
-            show_value(context, &target.key, &value.unwrap_or_default())
+        .send(update, |value| match value {
+            Some(value) => show_value(context, &target.key, &value),
+            None => say_value_omitted(context, &target.key),
         })
         .await
+}
+
+/// The response to a repeated append may lack the value.
+fn say_value_omitted(context: &Context, key: &Key) -> Result<(), Failure> {
+    if !context.json {
+        progress::say(
+            b"appended, but the response with the new value was lost: `trandb get` reads it\n",
+        );
+    }
+    print::print_only_json(context, &json!({ "key": key, "results_omitted": true }))
 }
 
 fn show_value(context: &Context, key: &Key, value: &[u8]) -> Result<(), Failure> {
@@ -169,19 +184,31 @@ pub(crate) async fn ttl(
     context: &Context,
     TtlOptions { key, time, remove }: TtlOptions,
 ) -> Result<(), Failure> {
-    let not_found = || Failure::key_not_found(&key);
-    let change = match time {
-        Some(ttl) => context.client.set_ttl(&key, ttl.into()),
-        None if remove => context.client.persist(&key),
-        None => {
-            let (_, ttl) = context
-                .client
-                .get_with_ttl(&key)
-                .await?
-                .ok_or_else(not_found)?;
-            let text = ttl.map_or_else(|| "none".to_owned(), |ttl| ttl.to_string());
-            return print(context, text, &json!({ "key": key, "ttl": ttl }));
-        }
-    };
-    change.await?.then_some(()).ok_or_else(not_found)
+    if time.is_some() || remove {
+        return set_ttl(context, &key, time).await;
+    }
+    let found = context.client.get_with_ttl(&key).await?;
+    let (_, ttl) = found.ok_or_else(|| Failure::key_not_found(&key))?;
+    let text = ttl.map_or_else(|| "none".to_owned(), |ttl| ttl.to_string());
+    print(context, text, &json!({ "key": key, "ttl": ttl }))
+}
+
+/// Changes the expiry in a transaction, which has an id.
+async fn set_ttl(context: &Context, key: &Key, ttl: Option<Ttl>) -> Result<(), Failure> {
+    let (mut operations, mut predicates) = (TransactionOps::default(), Predicates::default());
+    let exists = KeyCondition::new(0, key.clone(), ValueTest::Exists(true));
+    predicates.conditions.push(exists);
+    operations.writes.push(Mutation::SetTtl {
+        key: key.clone(),
+        ttl,
+    });
+    match context
+        .client
+        .commit_under_new_id(&operations, &predicates)
+        .await
+    {
+        Ok(_) => Ok(()),
+        Err(error) if error.is_conflict() => Err(Failure::key_not_found(key)),
+        Err(error) => Err(error.into()),
+    }
 }

@@ -38,6 +38,7 @@ struct State {
     /// Delays of responses, by key.
     delays: HashMap<String, Duration>,
     not_ready: bool,
+    aborts_fail: bool,
     /// The cluster status, by default that of a single process.
     cluster: wire::cluster::ClusterOverview,
     /// A response that replaces those of all transactions.
@@ -150,6 +151,10 @@ impl Fake {
         self.state().delays.insert(key.to_owned(), delay);
     }
 
+    pub(crate) fn fail_aborts(&self) {
+        self.state().aborts_fail = true;
+    }
+
     pub(crate) fn set_not_ready(&self) {
         self.state().not_ready = true;
     }
@@ -211,6 +216,7 @@ impl State {
                 Some(answer) => answer,
                 None => self.transact(&request.body),
             },
+            _ if path.ends_with("/abort") && self.aborts_fail => problem(ErrorCode::OutcomeUnknown),
             _ if path.starts_with("/transactions/") => {
                 ResponseTemplate::new(200).set_body_json(wire::transaction::Status {
                     outcome: wire::transaction::Decision::NotCommitted,

@@ -51,7 +51,8 @@ fn last_duplicate_key_wins() {
     let text: String = (0..200).map(|i| line("same", &i.to_string())).collect();
     trandb_fed(&fake.url(), &["import"], text.as_bytes()).ok();
     assert_eq!(fake.value("same").as_deref(), Some(&b"199"[..]));
-    assert_eq!(fake.requests().len(), 200);
+    // Each write is followed by its acknowledgement.
+    assert_eq!((fake.writes(), fake.requests().len()), (200, 400));
 }
 
 #[test]
@@ -229,10 +230,16 @@ fn an_unknown_outcome_is_reported_before_a_refusal() {
         "k/1025",
         &Problem::new(ErrorCode::OutcomeUnknown, "as told"),
     );
+    // The abort of the unknown write gets no answer either.
+    fake.fail_aborts();
     // The first transaction must not fail before the last line is sent.
     fake.delay("k/1024", Duration::from_secs(1));
     fake.delay("k/1025", Duration::from_secs(2));
-    let ran = trandb_fed(&fake.url(), &["import", "--json"], lines(1025).as_bytes());
+    let ran = trandb_fed(
+        &fake.url(),
+        &["import", "--json", "--retries=0"],
+        lines(1025).as_bytes(),
+    );
     let stderr = ran.fails_with(6);
     let error = stderr.lines().last().expect("an error");
     let error: serde_json::Value = serde_json::from_str(error).expect("JSON");

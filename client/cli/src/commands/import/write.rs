@@ -65,6 +65,10 @@ impl Writer {
             };
             let error = match result {
                 Ok(effect) => {
+                    if part.len() == 1 {
+                        // Unlike a commit, a PUT acknowledges no earlier outcome. After an error they expire.
+                        let _ = self.client.acknowledge_outcomes().await;
+                    }
                     for record in part {
                         record.1 = Some(effect);
                     }
@@ -112,7 +116,10 @@ impl Writer {
     }
 
     async fn put(&self, record: &Record) -> Result<Effect, Error> {
-        let mut write = self.client.put(&record.key, record.value.clone());
+        let mut write = self
+            .client
+            .put(&record.key, record.value.clone())
+            .idempotent();
         if let Some(ttl) = record.ttl {
             write = write.ttl(ttl.into());
         }
