@@ -18,7 +18,10 @@ use crate::{
         token::TokenCommand,
         txn, updates, verify, watch,
     },
-    options::global::{Global, parse_endpoints},
+    options::{
+        global::{Global, parse_endpoints},
+        ineffective,
+    },
 };
 
 const AFTER_HELP: &str = "\
@@ -34,6 +37,7 @@ Exit codes:
     8  bank: the total has changed
     9  doctor: the database has problems
    10  lock, elect: the lock was lost, and the command was ended
+  127  lock, elect: the command was not found
   130  interrupted; 143 by SIGTERM
   141  the reader of the output has closed it
 
@@ -60,7 +64,9 @@ impl Arguments {
     /// Parses the command line and the environment. Ends the process if they are not understood.
     pub(crate) fn read() -> Self {
         let matches = without_empty_variables(Self::command()).get_matches();
-        let arguments = Self::from_arg_matches(&matches).and_then(Self::with_endpoints);
+        let arguments = ineffective::refuse(&Self::command(), &matches)
+            .and_then(|()| Self::from_arg_matches(&matches))
+            .and_then(Self::with_endpoints);
         arguments.unwrap_or_else(|error| error.format(&mut Self::command()).exit())
     }
 
@@ -201,6 +207,16 @@ pub(crate) enum Command {
     Limits,
     /// Check whether the server is ready: exit code 0 or 5
     Status,
+}
+
+impl Command {
+    pub(crate) fn holds_lock(&self) -> bool {
+        match self {
+            Self::Lock(_) => true,
+            Self::Elect(options) => options.is_candidate(),
+            _ => false,
+        }
+    }
 }
 
 #[derive(Debug, Subcommand)]

@@ -46,6 +46,8 @@ pub(crate) enum Exit {
     Undecided,
     /// `lock` or `elect` may have lost its key.
     LockLost,
+    /// The command of `lock` or `elect` does not exist.
+    CommandNotFound,
     /// The exit code of a command that this program has run. Nothing is reported.
     OfCommand(u8),
 }
@@ -64,6 +66,7 @@ impl Exit {
             Self::Unhealthy => 9,
             Self::LockLost => 10,
             Self::OfCommand(code) => code,
+            Self::CommandNotFound => 127,
             Self::Interrupted => 130,
             Self::PipeClosed => 141,
             Self::Terminated => 143,
@@ -78,7 +81,7 @@ impl Exit {
             Self::Refused => "refused",
             Self::RetryLater => "unreachable",
             Self::OutcomeUnknown => "outcome_unknown",
-            Self::Local => "local_file",
+            Self::Local | Self::CommandNotFound => "local_file",
             Self::Interrupted | Self::Terminated => "interrupted",
             Self::PipeClosed => "pipe_closed",
             Self::NotAtomic => "not_atomic",
@@ -160,6 +163,7 @@ impl Failure {
                 | Exit::Anomaly
                 | Exit::Undecided
                 | Exit::LockLost
+                | Exit::CommandNotFound
                 | Exit::OfCommand(_) => None,
             },
             line: None,
@@ -544,6 +548,7 @@ fn reason_hint(reason: Reason) -> Option<&'static str> {
         Reason::TooManySnapshots => {
             "`trandb snapshot close ID` ends a snapshot that is no longer needed"
         }
+        Reason::OutcomesFull => "`put` and `delete` go on with --no-id",
         Reason::SessionEnded => "its keys are deleted: `trandb session open` opens a new session",
         Reason::SessionFull => "delete some of the session's keys, or use a second session",
         Reason::ProtocolTooOld => "upgrade all nodes of the cluster",

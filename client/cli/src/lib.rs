@@ -60,6 +60,9 @@ pub fn main() -> ExitCode {
 }
 
 fn run(global: &Global, command: Command) -> Result<(), Failure> {
+    if command.holds_lock() {
+        lock::signals::block()?;
+    }
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
@@ -94,8 +97,8 @@ async fn dispatch(
         Command::Watch(options) => watch::watch(context.get()?, options).await,
         Command::Snapshot(command) => snapshot::run(context.get()?, command).await,
         Command::Session(command) => session::run(context.get()?, command).await,
-        Command::Lock(options) => lock::lock(context.get()?, options).await,
-        Command::Elect(options) => lock::elect(context.get()?, options).await,
+        Command::Lock(options) => lock::lock(context, options).await,
+        Command::Elect(options) => lock::elect(context, options).await,
         Command::Export(options) => export::export(context.get()?, &options).await,
         Command::Import(options) => import::import(context.get()?, &options).await,
         Command::Backup(options) => backup::run(global, &options).await,

@@ -5,6 +5,7 @@ mod mirrors;
 mod moments;
 mod repairs;
 mod shell;
+mod terminal;
 
 use std::{fs, io::Write as _, process::Stdio};
 
@@ -117,6 +118,9 @@ fn import_resolves_a_lost_response() {
     shell.0.inject("cut");
     let ran = shell.feed("import --if-absent", &records("k", 0..10, "1"));
     assert!(ran.stderr.starts_with("imported 10 keys: "), "{ran:?}");
+    shell.0.inject("cut");
+    let ran = shell.feed("import --if-absent", &records("alone", 0..1, "1"));
+    assert!(ran.stderr.starts_with("imported 1 key: "), "{ran:?}");
 }
 
 #[test]
@@ -157,6 +161,8 @@ fn token_of_some_prefixes_imports_and_exports_them() {
         assert_eq!(json(&ran.stderr)["consistent"], is_consistent, "{export}");
     }
     assert_eq!(run("export c/", "").code, Some(4));
+    assert_eq!(run("delete --all", "").code, Some(4));
+    assert_eq!(run("delete --prefix b/", "").stdout, "deleted 30 keys\n");
 }
 
 #[test]
@@ -166,13 +172,18 @@ fn failure_of_a_later_request_fails_the_command() {
     fail_second("503");
     assert_eq!(shell.code("list --retries=0"), Some(5));
 
-    fail_second("unknown");
+    // The first write is followed by its acknowledgement.
+    shell.0.inject("none");
+    fail_second("503");
     // Two objects of one key need two requests.
     let records = "{\"key\":\"a\",\"text\":\"\"}\n{\"key\":\"a\",\"text\":\"\"}\n";
-    assert_eq!(shell.feed("import --if-absent", records).code, Some(6));
+    assert_eq!(
+        shell.feed("import --if-absent --retries=0", records).code,
+        Some(5)
+    );
 
     fail_second("unknown,committed=no");
-    let ran = shell.feed("delete --prefix k", "");
+    let ran = shell.feed("delete --prefix k --no-id", "");
     assert_eq!((ran.code, ran.stdout.as_str()), (Some(6), ""));
     assert!(ran.stderr.contains("have deleted 1,000 keys"), "{ran:?}");
 }
@@ -202,6 +213,9 @@ fn deletion_takes_all_pages_of_its_prefix_and_no_other_key() {
         shell.ok("delete --prefix p/ --dry-run"),
         "would delete 2,100 keys"
     );
+    // The response to the first deletion is lost.
+    shell.0.inject("none");
+    shell.0.inject("cut");
     assert_eq!(shell.ok("delete --prefix p/"), "deleted 2,100 keys");
     assert_eq!(shell.ok("list"), "p\np0");
     assert_eq!(shell.ok("delete --all"), "deleted 2 keys");
@@ -260,16 +274,25 @@ fn expiry_is_set_kept_and_removed() {
 }
 
 #[test]
-fn updates_happen_once_or_report_the_doubt() {
+fn updates_happen_once_after_a_lost_response() {
     let shell = Shell::with(["n"]);
     for (command, expected) in [("add n", "2"), ("add n -5", "-3"), ("max n -1", "-1")] {
         shell.0.inject("cut");
         assert_eq!(shell.ok(command), expected, "{command}");
     }
     shell.0.inject("cut");
-    assert_eq!(shell.code("append n x"), Some(6));
+    assert_eq!(shell.ok("append n x"), "-1x");
     assert_eq!(shell.ok("append n y"), "-1xy");
     assert_eq!(shell.code("add n"), Some(4));
+    for (command, hours) in [("ttl n 1h", Some(1)), ("ttl n --remove", None)] {
+        shell.0.inject("cut");
+        shell.ok(command);
+        assert_eq!(shell.hours_left("n"), hours);
+    }
+    shell.0.inject("cut");
+    let ran = shell.feed("append n --json --file -", &"z".repeat(70_000));
+    assert_eq!(json(&ran.stdout)["results_omitted"], true);
+    assert_eq!(shell.ok("get n").len(), 70_004);
 }
 
 #[test]
@@ -291,6 +314,7 @@ async fn finished_commands_leave_no_outcomes() {
         ("put k 1", 0),
         ("put k 1 --if-absent", 3),
         ("add k", 0),
+        ("append k 1", 0),
         ("delete k", 0),
     ] {
         let arguments: Vec<_> = command.split(' ').collect();
@@ -308,6 +332,11 @@ async fn finished_commands_leave_no_outcomes() {
 
 #[test]
 fn keys_are_deleted_from_a_full_memory() {
+    frees_a_full_memory("delete k0");
+    frees_a_full_memory("delete --prefix k");
+}
+
+fn frees_a_full_memory(deletion: &str) {
     let server = TestServer::builder().memory_limit(5 << 20).start();
     let shell = Shell(server.expect("a server"));
     let put = |number: usize, bytes| {
@@ -322,7 +351,8 @@ fn keys_are_deleted_from_a_full_memory() {
             .count();
     }
     assert_eq!(put(keys, 0), Some(4));
-    shell.ok("delete k0");
+    shell.ok("ttl k0 1h");
+    shell.ok(deletion);
     assert_eq!(put(keys, 1_000), Some(0));
 }
 

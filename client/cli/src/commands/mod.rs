@@ -3,6 +3,7 @@
 pub(super) mod backup;
 pub(super) mod bank;
 pub(super) mod certs;
+mod child;
 pub(super) mod cluster;
 pub(super) mod completions;
 pub(super) mod doctor;
@@ -18,7 +19,6 @@ pub(super) mod session;
 pub(super) mod shell;
 pub(super) mod slow;
 pub(super) mod snapshot;
-pub(super) mod supervisor;
 pub(super) mod token;
 pub(super) mod txn;
 pub(super) mod updates;

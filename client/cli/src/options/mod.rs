@@ -3,4 +3,5 @@
 pub(super) mod concurrency;
 pub(super) mod credentials;
 pub(super) mod global;
+pub(super) mod ineffective;
 pub(super) mod times;

@@ -8,7 +8,7 @@ use crate::{
 #[test]
 fn help_lists_every_exit_code() {
     let help = trandb(&["--help"]).ok();
-    for code in [0, 1, 2, 3, 4, 5, 6, 7, 10, 130, 141] {
+    for code in [0, 1, 2, 3, 4, 5, 6, 7, 10, 127, 130, 141] {
         let row = format!("\n{code:>5}  ");
         assert!(help.contains(&row), "{code} is missing in:\n{help}");
     }
@@ -41,6 +41,14 @@ fn illegal_arguments_send_nothing() {
         (&["lock", "a"], "required"),
         (&["elect", "a", "--", "true"], "required"),
         (&["elect", "a", "v", "--follow"], "cannot be used"),
+        (&["elect", "a", "--ttl=5"], "required"),
+        (&["elect", "a", "--follow", "--wait=1s"], "cannot be used"),
+        (&["elect", "a", "v", "--kill-after=1s"], "required"),
+        (&["lock", "a", "--ttl=1.5s", "--", "true"], "looks like 30"),
+        (&["--json", "list", "--raw"], "no effect with '--json'"),
+        (&["get", "a", "--client-key=k"], "without '--client-cert'"),
+        (&["mirror", "--prefix=p", "promote"], "before 'promote'"),
+        (&["backup", "--keep=1h", "verify", "f"], "before 'verify'"),
         (&["serve"], "unrecognized subcommand"),
         (&[], "Usage"),
     ];

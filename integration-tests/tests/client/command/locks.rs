@@ -2,18 +2,21 @@
 
 use std::{
     io::{BufRead as _, BufReader, Lines},
-    process::{ChildStdout, Stdio},
+    process::{ChildStdout, Command, Stdio},
     thread,
     time::Duration,
 };
 
 use trandb_integration_tests::{
     TEST_TIMEOUT,
-    process::{ProcessOutput, cli_command, run_cli},
+    process::{ProcessOutput, ServerProcess, cli_command, run_cli},
 };
 use trandb_processes::{ChildProcess, Signal, profile_dir};
 
-use super::{Shell, json};
+use super::{
+    Shell, json,
+    terminal::{Terminal, in_new_session},
+};
 
 /// Works until it is ended, in a child of the shell. That child keeps the output open.
 const ENDLESS: &str = "echo working; sleep 300; echo late";
@@ -26,11 +29,20 @@ struct Background {
 
 impl Background {
     fn start(shell: &Shell, arguments: &[&str]) -> Self {
-        let mut command = cli_command(shell.0.address());
-        command
-            .args(arguments)
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped());
+        Self::of(cli_command(shell.0.address()).args(arguments))
+    }
+
+    /// Starts `script` under the lock `l`, and waits for its line `working`.
+    fn holding(shell: &Shell, script: &str) -> Self {
+        let lock = "lock l --ttl=1h --kill-after=100ms -- sh -c".split(' ');
+        let mut holder = Self::start(shell, &lock.chain([script]).collect::<Vec<_>>());
+        assert_eq!(holder.line().as_deref(), Some("working"));
+        holder
+    }
+
+    fn of(command: &Command) -> Self {
+        let mut command = in_new_session(command);
+        command.stdout(Stdio::piped());
         let mut process = ChildProcess::spawn(&mut command).expect("the command");
         let lines = BufReader::new(process.take_pipes().0.expect("piped")).lines();
         Self { process, lines }
@@ -95,7 +107,7 @@ fn lock_is_released_however_the_command_ends() {
         let ran = locked(&shell, &["--no-wait"], script);
         assert_eq!((ran.code, ran.stderr.as_str()), (Some(code), ""));
     }
-    assert_eq!(shell.code("lock l --no-wait -- no/such/program"), Some(7));
+    assert_eq!(shell.code("lock l --no-wait -- no/such/program"), Some(127));
     assert_eq!(shell.code("get l"), Some(1));
 }
 
@@ -119,6 +131,7 @@ async fn lock_of_the_library_excludes_the_command() {
     for option in ["--no-wait", "--wait=200ms"] {
         let ran = locked(&shell, &[option], "echo ran");
         assert_eq!((ran.code, ran.stdout.as_str()), (Some(3), ""), "{ran:?}");
+        assert_eq!(ran.stderr.starts_with("waiting: "), option != "--no-wait");
     }
     assert!(lock.release().await.expect("released"));
     assert_eq!(locked(&shell, &["--no-wait"], "echo ran").stdout, "ran\n");
@@ -205,11 +218,12 @@ fn leader_excludes_rivals_until_its_key_is_deleted() {
 
 #[test]
 fn command_can_handle_each_signal_and_the_loss_of_its_lock() {
-    let script = "trap 'echo INT; exit 21' INT; trap 'echo HUP; exit 22' HUP; \
+    let script = "trap 'echo INT; exit 21' INT; trap 'echo HUP; exit 22' HUP; trap 'echo USR1; exit 23' USR1; \
                   trap 'sleep 0.1; echo TERM; exit 0' TERM; echo working; for _ in $(seq 600); do sleep 0.1; done";
     for (signal, name, code) in [
         (Some(Signal::SIGINT), "INT", 21),
         (Some(Signal::SIGHUP), "HUP", 22),
+        (Some(Signal::SIGUSR1), "USR1", 23),
         (None, "TERM", 10),
     ] {
         let (shell, lock) = (
@@ -227,4 +241,90 @@ fn command_can_handle_each_signal_and_the_loss_of_its_lock() {
         assert_eq!(holder.line().as_deref(), Some(name));
         assert_eq!(shell.code("get l"), Some(1));
     }
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "only Linux adopts orphans")]
+fn no_descendant_outlives_a_killed_process() {
+    let script = format!("trap '' TERM; (setsid sh -c '{ENDLESS}' &); sleep 300; echo late");
+    let shell = Shell::with(["a"]);
+    let mut front = Background::holding(&shell, &script);
+    front.signal(Signal::SIGKILL);
+    assert_eq!(front.line(), None);
+    assert_eq!(shell.code("get l"), Some(1));
+    for (victim, code) in [("$$", 137), ("$PPID", 10)] {
+        let ran = locked(
+            &shell,
+            &[],
+            &format!("(sleep 30; echo late) & kill -9 {victim}; wait"),
+        );
+        assert_eq!((ran.code, ran.stdout.as_str()), (Some(code), ""));
+    }
+}
+
+#[test]
+fn command_is_warned_and_killed_while_renewals_fail() {
+    let server = ServerProcess::start(&[]);
+    let script =
+        "trap 'echo TERM' TERM; echo working; for _ in $(seq 30); do sleep 1; done; echo late";
+    let lock = "lock l --ttl=6 --kill-after=1h -- sh -c".split(' ');
+    let mut holder = Background::of(cli_command(server.address()).args(lock).arg(script));
+    assert_eq!(holder.line().as_deref(), Some("working"));
+    drop(server);
+    assert_eq!(holder.line().as_deref(), Some("TERM"));
+    assert_eq!((holder.line(), holder.code()), (None, Some(10)));
+}
+
+/// Opens an interactive bash that has the command `trandb` as `$T`.
+fn bash(shell: &Shell) -> Terminal {
+    let mut bash = Command::new("bash");
+    bash.args(["--norc", "--noprofile", "-i"])
+        .envs([("PS1", "trandb> "), ("TERM", "dumb"), ("HISTFILE", "")])
+        .env("TRANDB_ENDPOINT", shell.0.address().to_string())
+        .env("T", profile_dir().join("trandb"));
+    Terminal::open(&bash)
+}
+
+#[test]
+fn stopped_job_keeps_its_lock_and_its_terminal() {
+    let shell = Shell::with(["a"]);
+    let mut terminal = bash(&shell);
+    let ask = "echo $((6 * 7))?; read answer </dev/tty; echo got $answer";
+    terminal.press(&format!(": | $T lock l --ttl=6 -- sh -c '{ask}'\r"), "42?");
+    terminal.press("\x1a", "trandb> ");
+    assert_eq!(shell.code("lock l --wait=7s -- true"), Some(3));
+    terminal.press("fg\r", "--ttl");
+    terminal.enter("yes", "got yes");
+    terminal.close();
+}
+
+#[test]
+fn ctrl_c_ends_the_script_around_the_lock() {
+    let shell = Shell::with(["a"]);
+    let mut terminal = bash(&shell);
+    terminal.press(
+        "bash -c '$T lock l -- $T watch --initial; $T put late 1'\r",
+        "synced",
+    );
+    terminal.press("\x03", "trandb> ");
+    terminal.enter("echo code $?", "code 130");
+    terminal.close();
+    assert_eq!(shell.ok("list"), "a");
+}
+
+#[test]
+fn waiter_under_nohup_outlasts_a_hangup_and_its_session() {
+    let shell = Shell::with(["l"]);
+    let mut terminal = bash(&shell);
+    let waiter = "(trap '' HUP; exec $T lock l -- sh -c 'kill -HUP $$; exit 42') &\r";
+    terminal.press(waiter, "waiting: ");
+    terminal.enter("kill -HUP $!; echo sent $?", "sent 0");
+    let listed = json(&shell.ok("session list --json"));
+    shell.ok(&format!(
+        "session close {}",
+        listed["session"].as_str().expect("an id")
+    ));
+    shell.ok("delete l");
+    terminal.enter("wait $!; echo code $?", "code 42");
+    terminal.close();
 }

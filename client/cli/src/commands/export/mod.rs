@@ -48,7 +48,7 @@ pub(crate) struct Export {
     output: Option<PathBuf>,
 
     /// Read from this snapshot, which stays open, instead of a new one
-    #[arg(long, value_name = "ID")]
+    #[arg(long, value_name = "ID", conflicts_with = "requests")]
     snapshot: Option<SnapshotId>,
 
     /// Read key by key, with --concurrency requests at a time: slower, and not of one moment

@@ -19,6 +19,7 @@ const KEYS_TIMEOUT: Duration = Duration::from_secs(2);
 const PAGE_KEYS: usize = 100;
 const PAGES_MAX: usize = 20;
 
+#[derive(Clone)]
 pub(super) struct Completion {
     program: clap::Command,
     client: Client,

@@ -3,12 +3,13 @@
 //! Tests: `integration-tests/tests/client/command/shell.rs`.
 
 mod completion;
+mod history;
+mod syntax;
 
 use std::{
-    env, fs,
     io::{self, IsTerminal as _},
-    path::PathBuf,
-    process::{Command, Stdio},
+    mem,
+    process::Stdio,
 };
 
 use clap::Args;
@@ -18,8 +19,12 @@ use tokio::{
     task::block_in_place,
 };
 
-use self::completion::Completion;
-use super::supervisor::result_of;
+use self::{
+    completion::Completion,
+    history::HistoryFile,
+    syntax::{Line, split_lines},
+};
+use super::child::{result_of, this_program};
 use crate::{
     context::Context,
     failure::{Exit, Failure},
@@ -28,16 +33,30 @@ use crate::{
 };
 
 pub(crate) const AFTER_HELP: &str = "\
-A line is a command without the word `trandb`, with quotes as in a shell and without variables. The
-options of `trandb shell` hold for all lines. Tab completes commands, options and keys. `help` lists
-the commands, and `exit` or Ctrl-D ends the shell.
+A line is a command without the word `trandb`, with quotes as in a shell and without variables. A
+JSON object or array needs no quotes around it. The options of `trandb shell` hold for all lines. Tab
+completes commands, options and keys. `help` lists the commands, and `exit` or Ctrl-D ends the shell.
 
 The history is kept in ~/.local/state/trandb/history, or below XDG_STATE_HOME. It leaves out lines
-that begin with a space or contain --token.
+that begin with a space, are not understood, or contain a token or a URL with a password.
 
 Lines from a pipe or a file run until the first failure, which gives the exit code.";
 
 const HISTORY_LINES: usize = 1_000;
+
+/// The exit of a line that clap has refused.
+const NOT_UNDERSTOOD: Exit = Exit::OfCommand(2);
+const INTERRUPTED: Exit = Exit::OfCommand(Exit::Interrupted.code());
+
+type LineEditor = Editor<Completion, FileHistory>;
+
+/// The next step after some input.
+enum Next {
+    Read,
+    /// Ctrl-C also cancels the rest of a paste.
+    DiscardInput,
+    Exit,
+}
 
 #[derive(Debug, Args)]
 #[group(skip)]
@@ -62,8 +81,7 @@ pub(crate) fn run(
     let _interrupts = signal(SignalKind::interrupt())
         .map_err(|error| Failure::local("cannot listen to Ctrl-C", &error))?;
     let completion = Completion::new(program, context.client.clone());
-    let history = history_file().filter(|_| !options.no_history);
-    block_in_place(|| shell.interact(completion, history))
+    block_in_place(|| shell.interact(&completion, options))
         .map_err(|error| Failure::local("cannot read from the terminal", &io::Error::other(error)))
 }
 
@@ -77,29 +95,29 @@ impl Shell<'_> {
         for (number, line) in (1..).zip(io::stdin().lines()) {
             let line =
                 line.map_err(|error| Failure::local("cannot read standard input", &error))?;
-            let line = line.trim_start_matches('\u{feff}');
-            if is_exit(line) {
-                break;
+            let locate = |failure: Failure| failure.at_line(number);
+            for line in split_lines(line.trim_start_matches('\u{feff}')).map_err(locate)? {
+                if is_exit(&line) {
+                    return Ok(());
+                }
+                self.run_line(&line, Stdio::null()).map_err(locate)?;
             }
-            self.run_line(line, Stdio::null())
-                .map_err(|failure| failure.at_line(number))?;
         }
         Ok(())
     }
 
-    fn interact(
-        &self,
-        completion: Completion,
-        history: Option<PathBuf>,
-    ) -> Result<(), ReadlineError> {
+    fn interact(&self, completion: &Completion, options: &Options) -> Result<(), ReadlineError> {
         let config = Config::builder()
             .completion_type(CompletionType::List)
             .max_history_size(HISTORY_LINES)?
-            .history_ignore_space(true);
-        let mut editor = Editor::<_, FileHistory>::with_config(config.build())?;
-        editor.set_helper(Some(completion));
-        // The shell works without its history, for example with a read-only home folder.
-        let history = history.inspect(|file| drop(editor.load_history(file)));
+            .history_ignore_space(true)
+            .build();
+        let file = (!options.no_history)
+            .then(|| HistoryFile::locate(config.clone()))
+            .flatten();
+        let mut history = file
+            .as_ref()
+            .map_or_else(|| FileHistory::with_config(&config), HistoryFile::load);
         let endpoints = self.endpoints();
         progress::say(
             format!(
@@ -108,48 +126,67 @@ impl Shell<'_> {
             .as_bytes(),
         );
         loop {
-            let line = match editor.readline("trandb> ") {
-                Ok(line) if !is_exit(&line) => line,
-                Ok(_) | Err(ReadlineError::Eof) => return Ok(()),
-                Err(ReadlineError::Interrupted) => continue,
-                Err(error) => return Err(error),
+            // Only a new editor forgets the input that was read ahead.
+            let mut editor = LineEditor::with_history(config.clone(), history)?;
+            editor.set_helper(Some(completion.clone()));
+            history = loop {
+                match self.run_input(&mut editor, file.as_ref())? {
+                    Next::Read => {}
+                    Next::DiscardInput => break mem::take(editor.history_mut()),
+                    Next::Exit => return Ok(()),
+                }
             };
-            if !line.contains("--token")
-                && editor.add_history_entry(&line)?
-                && let Some(file) = &history
-            {
-                let _ = editor.append_history(file);
-            }
-            if let Err(failure) = self.run_line(&line, Stdio::inherit()) {
-                failure.report(self.global.json);
-            }
         }
     }
 
-    fn run_line(&self, line: &str, input: Stdio) -> Result<(), Failure> {
-        let words = shlex::split(line)
-            .ok_or_else(|| Failure::new(Exit::Refused, "a quote is not closed"))?;
-        let words = words.strip_prefix(&["trandb".to_owned()]).unwrap_or(&words);
+    /// Reads and runs one line, or all lines of a bracketed paste.
+    fn run_input(
+        &self,
+        editor: &mut LineEditor,
+        file: Option<&HistoryFile>,
+    ) -> Result<Next, ReadlineError> {
+        let input = match editor.readline("trandb> ") {
+            Err(ReadlineError::Eof) => return Ok(Next::Exit),
+            Err(ReadlineError::Interrupted) => return Ok(Next::DiscardInput),
+            input => input?,
+        };
+        editor.add_history_entry(input.trim_end_matches('\n'))?;
+        let report = |failure: &Failure| failure.report(self.global.json);
+        for line in split_lines(&input).inspect_err(report).unwrap_or_default() {
+            if is_exit(&line) {
+                return Ok(Next::Exit);
+            }
+            let result = self.run_line(&line, Stdio::inherit()).inspect_err(report);
+            let exit = result.err().map(|failure| failure.exit);
+            // A refused line may be a password, or an attempt to log in.
+            if let Some(file) = file.filter(|_| exit != Some(NOT_UNDERSTOOD)) {
+                file.append(line.text);
+            }
+            if exit == Some(INTERRUPTED) {
+                return Ok(Next::DiscardInput);
+            }
+        }
+        Ok(Next::Read)
+    }
+
+    fn run_line(&self, Line { words, .. }: &Line<'_>, input: Stdio) -> Result<(), Failure> {
+        let words = words.strip_prefix(&["trandb".to_owned()]).unwrap_or(words);
         if words.is_empty() {
             return Ok(());
         }
-        result_of(env::current_exe().and_then(|program| {
-            let mut process = Command::new(program);
-            self.global
-                .credentials
-                .pass_on(&self.context.credentials, &mut process);
-            process
-                .env("TRANDB_ENDPOINT", self.endpoints())
-                .arg(format!(
-                    "--timeout={}",
-                    humantime::format_duration(self.global.timeout)
-                ))
-                .arg(format!("--retries={}", self.global.retries))
-                .args(self.global.json.then_some("--json"))
-                .args(words)
-                .stdin(input)
-                .status()
-        }))
+        let (global, mut process) = (self.global, this_program());
+        global
+            .credentials
+            .pass_on(&self.context.credentials, &mut process);
+        let timeout = humantime::format_duration(global.timeout);
+        process
+            .env("TRANDB_ENDPOINT", self.endpoints())
+            .arg(format!("--timeout={timeout}"))
+            .arg(format!("--retries={}", global.retries))
+            .args(global.json.then_some("--json"))
+            .args(words)
+            .stdin(input);
+        result_of(process.status())
     }
 
     fn endpoints(&self) -> String {
@@ -163,18 +200,6 @@ impl Shell<'_> {
     }
 }
 
-fn is_exit(line: &str) -> bool {
-    matches!(line.trim(), "exit" | "quit")
-}
-
-/// Returns the file of the history, and creates its folder.
-fn history_file() -> Option<PathBuf> {
-    let state = env::var_os("XDG_STATE_HOME")
-        .map(PathBuf::from)
-        .filter(|folder| folder.is_absolute());
-    let folder = state
-        .or_else(|| Some(env::home_dir()?.join(".local/state")))?
-        .join("trandb");
-    fs::create_dir_all(&folder).ok()?;
-    Some(folder.join("history"))
+fn is_exit(line: &Line<'_>) -> bool {
+    line.words == ["exit"] || line.words == ["quit"]
 }

@@ -1,0 +1,245 @@
+//! Acquires the key of a lock or an election, holds it for a command or until a signal, and releases it.
+
+use std::{
+    future::pending, os::unix::process::ExitStatusExt as _, process::ExitStatus, time::Duration,
+};
+
+use clap::Args;
+use nix::unistd::Pid;
+use serde_json::json;
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+use trandb_client::{Error, Key, Leadership, Outcome, Reason, Session, Ttl};
+
+use super::{
+    process_tree::{ProcessTree, Scope},
+    roles::{front_killed, start_launcher},
+    signals::{END_REQUESTS, Signals},
+};
+use crate::{
+    commands::child::result_of,
+    context::Context,
+    failure::{Exit, Failure},
+    io::{escape, print::print, progress},
+    options::times::{parse_ttl, time_limit},
+};
+
+/// The delay before a waiter replaces its session.
+const REOPEN_DELAY: Duration = Duration::from_secs(1);
+
+/// The delay after a failed renewal.
+const RENEW_DELAY: Duration = Duration::from_millis(100);
+
+#[derive(Debug, Args)]
+pub(super) struct Terms {
+    /// Others may take over this long after the last renewal
+    #[arg(long, value_name = "TIME", value_parser = parse_ttl, default_value = "10s")]
+    ttl: Ttl,
+
+    /// Wait at most this long for another holder, instead of without a limit
+    #[arg(long, value_name = "TIME", value_parser = time_limit)]
+    wait: Option<Duration>,
+
+    /// Do not wait for another holder
+    #[arg(long, conflicts_with = "wait")]
+    no_wait: bool,
+
+    /// Time between SIGTERM and SIGKILL for a command that must end; at most a third of --ttl while renewals fail
+    #[arg(long, value_name = "TIME", value_parser = time_limit, default_value = "2s", requires = "command")]
+    kill_after: Duration,
+}
+
+pub(super) struct Holder<'a> {
+    pub(super) context: &'a Context,
+    pub(super) name: &'a Key,
+    pub(super) value: &'a str,
+    pub(super) terms: &'a Terms,
+    /// The parent, if this process is the [keeper](super::roles) of a command.
+    pub(super) front: Option<Pid>,
+}
+
+impl Holder<'_> {
+    pub(super) async fn run(&self) -> Result<(), Failure> {
+        let mut signals = Signals::listen()?;
+        let mut session = tokio::select! {
+            session = self.open_session() => session?,
+            failure = self.interrupted(&mut signals) => return Err(failure),
+        };
+        let acquired = tokio::select! {
+            biased;
+            failure = self.interrupted(&mut signals) => Err(failure),
+            acquired = self.acquire(&mut session) => acquired,
+        };
+        let result = match (acquired, self.front) {
+            (Ok(leadership), Some(_)) => {
+                self.run_command(&session, &leadership, &mut signals).await
+            }
+            (Ok(leadership), None) => self.lead(&leadership, &mut signals).await,
+            (Err(failure), _) => Err(failure),
+        };
+        // After the time to live the server has ended the session by itself.
+        let closed = timeout(session.ttl(), session.close()).await;
+        if let (Ok(Err(error)), Ok(())) = (closed, &result) {
+            let failure = Failure::from(error).with_hint("the lock ends with its --ttl");
+            failure.report(self.context.json);
+        }
+        result
+    }
+
+    async fn open_session(&self) -> Result<Session, Error> {
+        self.context
+            .client
+            .open_session(self.terms.ttl.into())
+            .await
+    }
+
+    async fn interrupted(&self, signals: &mut Signals) -> Failure {
+        tokio::select! {
+            _ = signals.next() => Failure::new(Exit::Interrupted, "interrupted before the lock was acquired"),
+            failure = self.orphaned() => failure,
+        }
+    }
+
+    async fn orphaned(&self) -> Failure {
+        match self.front {
+            Some(front) => front_killed(front).await,
+            None => pending().await,
+        }
+    }
+
+    async fn acquire(&self, session: &mut Session) -> Result<Leadership, Failure> {
+        let election = self.context.client.election(self.name);
+        if let Some(leadership) = election.try_campaign(session, self.value).await? {
+            return Ok(leadership);
+        }
+        let held = format!("{:?} has another holder", self.name);
+        if self.terms.no_wait {
+            return Err(Failure::new(Exit::Conflict, held));
+        }
+        if !self.context.json {
+            progress::say(format!("waiting: {}\n", escape::message(&held)).as_bytes());
+        }
+        let limit = self.terms.wait.unwrap_or(Duration::MAX);
+        let acquired = timeout(limit, self.wait_for_key(session)).await;
+        Ok(acquired.map_err(|_| Failure::new(Exit::Conflict, held))??)
+    }
+
+    /// Outlasts an outage and Ctrl-Z, which may both end the session. A key of the replaced session expires with it.
+    async fn wait_for_key(&self, session: &mut Session) -> Result<Leadership, Error> {
+        let election = self.context.client.election(self.name);
+        let mut acquired = election.campaign(session, self.value).await;
+        while acquired.as_ref().is_err_and(is_temporary) {
+            sleep(REOPEN_DELAY).await;
+            let again = async {
+                *session = self.open_session().await?;
+                election.campaign(session, self.value).await
+            };
+            acquired = again.await;
+        }
+        acquired
+    }
+
+    /// Prints the fencing token, and holds the key until a signal.
+    async fn lead(&self, leadership: &Leadership, signals: &mut Signals) -> Result<(), Failure> {
+        // As text: the number exceeds what many readers of JSON can hold.
+        let token = leadership.fencing_token().to_string();
+        print(
+            self.context,
+            &token,
+            &json!({ "key": self.name, "fencing_token": token }),
+        )?;
+        let signal = leadership.hold(signals.next()).await;
+        signal.map(drop).ok_or_else(|| self.lost(""))
+    }
+
+    /// Runs the command for as long as the key is certainly held.
+    async fn run_command(
+        &self,
+        session: &Session,
+        leadership: &Leadership,
+        signals: &mut Signals,
+    ) -> Result<(), Failure> {
+        let variables = [
+            (
+                "TRANDB_FENCING_TOKEN",
+                leadership.fencing_token().to_string(),
+            ),
+            ("TRANDB_LOCK_VERSION", leadership.version().to_string()),
+        ];
+        let (grace, lost) = (self.terms.kill_after, || {
+            self.lost(": the command was ended")
+        });
+        let (mut running, mut is_ending) = (None, false);
+        // The command starts inside `hold`, which runs nothing under a lock that may have expired.
+        let work = async {
+            let command = running.insert(start_launcher(variables)?);
+            let (scope, result) = tokio::select! {
+                status = pass_signals(command, signals) => match status.signal() {
+                    // A shell that dies leaves its present step running.
+                    Some(_) => (Scope::Job, result_of(Ok(status))),
+                    None => return result_of(Ok(status)),
+                },
+                () = expires_soon(session, grace) => (Scope::All, Err(lost())),
+                failure = self.orphaned() => (Scope::All, Err(failure)),
+            };
+            is_ending = true;
+            command.end(scope, grace).await;
+            result
+        };
+        if let Some(result) = leadership.hold(work).await {
+            return result;
+        }
+        match &mut running {
+            Some(command) if is_ending => command.kill(Scope::All).await,
+            Some(command) => command.end(Scope::All, grace).await,
+            None => {}
+        }
+        Err(lost())
+    }
+
+    fn lost(&self, consequence: &str) -> Failure {
+        let name = self.name;
+        let message = format!("{name:?} was deleted, or could not be renewed in time{consequence}");
+        Failure::new(Exit::LockLost, message)
+    }
+}
+
+fn is_temporary(error: &Error) -> bool {
+    error.is_retryable()
+        || error.outcome() == Outcome::Unknown
+        || error.reason() == Some(Reason::SessionEnded)
+}
+
+/// Passes `signals` on until the command ends.
+async fn pass_signals(command: &mut ProcessTree, signals: &mut Signals) -> ExitStatus {
+    loop {
+        let signal = tokio::select! {
+            status = command.wait() => return status,
+            received = signals.next() => received.signal,
+        };
+        if END_REQUESTS.contains(&signal) {
+            command.signal(Scope::Job, signal);
+        } else {
+            command.signal_child(signal);
+        }
+    }
+}
+
+/// Returns `grace` before the session may expire, so that the command can end under its lock. The grace is at most a
+/// third of the time to live. The function sends its own renewals, since `hold` does not tell the time of its last one.
+async fn expires_soon(session: &Session, grace: Duration) {
+    let interval = session.ttl() / 3;
+    let patience = (2 * interval).saturating_sub(grace).max(interval);
+    // A campaign renews its session at the same interval, so a renewal may be due now.
+    let mut due = Instant::now();
+    let renew = async || loop {
+        let sent_at = Instant::now();
+        if matches!(session.renew().await, Ok(true)) {
+            return sent_at;
+        }
+        sleep(RENEW_DELAY).await;
+    };
+    while let Ok(sent_at) = timeout_at(due + patience, renew()).await {
+        due = sent_at + interval;
+        sleep_until(due).await;
+    }
+}
