@@ -55,6 +55,9 @@ pub const LIST_LIMIT_DEFAULT: usize = 100;
 /// Most keys in a page of a listing.
 pub const LIST_LIMIT_MAX: usize = 1000;
 
+/// Most delimiters of a listing.
+pub const LIST_DELIMITERS_MAX: usize = 8;
+
 /// Largest page of a listing, in bytes: every byte of every key may be escaped (`\u00XX`), with
 /// generous room for the other fields.
 pub const LIST_BYTES_MAX: usize = LIST_LIMIT_MAX * (6 * KEY_BYTES_MAX + 256);

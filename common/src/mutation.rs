@@ -28,13 +28,13 @@ pub enum Mutation {
         /// The key.
         key: Key,
     },
-    /// Sets a value that expires.
+    /// Sets a value that expires, or that [keeps the expiry](Self::put_keeping_ttl) of its key.
     PutExpiring {
         /// The key.
         key: Key,
         /// The new value.
         value: Value,
-        /// The time to live.
+        /// The time to live. Read it with [`ttl`](Self::ttl()) if the put may [keep the expiry](Self::keeps_ttl).
         #[serde(with = "crate::ttl::in_write")]
         ttl: Ttl,
     },
@@ -66,6 +66,17 @@ impl Mutation {
         }
     }
 
+    /// Creates a put that keeps the key's expiry, as an [`Update`] does. `ttl` is for a key without an expiry.
+    pub fn put_keeping_ttl(key: Key, value: Value, ttl: Option<Ttl>) -> Self {
+        let ttl = Ttl::keeping(ttl);
+        Self::PutExpiring { key, value, ttl }
+    }
+
+    /// Whether the write is a [put that keeps the expiry](Self::put_keeping_ttl).
+    pub fn keeps_ttl(&self) -> bool {
+        matches!(self, Self::PutExpiring { ttl, .. } if ttl.is_keeping())
+    }
+
     /// The key that is written.
     pub fn key(&self) -> &Key {
         match self {
@@ -94,7 +105,7 @@ impl Mutation {
     pub fn ttl(&self) -> Option<Ttl> {
         match *self {
             Self::Put { .. } | Self::Delete { .. } => None,
-            Self::PutExpiring { ttl, .. } => Some(ttl),
+            Self::PutExpiring { ttl, .. } => ttl.for_new_key(),
             Self::SetTtl { ttl, .. } | Self::Update { ttl, .. } => ttl,
         }
     }
@@ -176,6 +187,9 @@ pub enum MutationError {
     /// A change of the expiry found no value.
     #[error("the key has no value, or has expired")]
     NoValue,
+    /// A put that keeps the expiry found a key of a session, and names no session. The key would outlive its session.
+    #[error("the key ends with its session, so a put with `keep_ttl` must name that session")]
+    SessionRequired,
 }
 
 impl MutationError {
@@ -186,6 +200,7 @@ impl MutationError {
             Self::Overflow => ErrorCode::IntegerOverflow,
             Self::ValueTooLarge => ErrorCode::ValueTooLarge,
             Self::NoValue => ErrorCode::KeyNotFound,
+            Self::SessionRequired => ErrorCode::Conflict,
         }
     }
 }

@@ -358,6 +358,10 @@ impl Predicates {
                     let what = "a key in a deleted range can only be written by a `put` that follows the deletion";
                     return Err(InvalidTransaction::Malformed { at, what });
                 }
+                if write.keeps_ttl() {
+                    let what = "a key in a deleted range has no expiry to keep";
+                    return Err(InvalidTransaction::Malformed { at, what });
+                }
             }
         }
         Ok(())

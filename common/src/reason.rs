@@ -24,6 +24,8 @@ pub enum Reason {
     OutcomesFull,
     /// `overloaded`: the budget for bodies in flight is full.
     InFlightFull,
+    /// `conflict`: a put that keeps the expiry found a key of a session, and names no session.
+    SessionRequired,
 }
 
 impl Reason {
@@ -38,6 +40,7 @@ impl Reason {
         Self::ProtocolTooOld,
         Self::OutcomesFull,
         Self::InFlightFull,
+        Self::SessionRequired,
     ];
 
     /// The stable name, in snake case.
@@ -52,6 +55,7 @@ impl Reason {
             Self::ProtocolTooOld => "protocol_too_old",
             Self::OutcomesFull => "outcomes_full",
             Self::InFlightFull => "in_flight_full",
+            Self::SessionRequired => "session_required",
         }
     }
 

@@ -15,7 +15,20 @@ use serde::{Deserialize, Serialize};
 #[serde(try_from = "u64", into = "u64")]
 pub struct Ttl {
     seconds: NonZeroU32,
-    is_held: bool,
+    mode: Mode,
+}
+
+/// The use that a write makes of its time. Only writes carry a mode, and its number is a part of their encoding.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Mode {
+    /// The key expires after the time.
+    Plain = 0,
+    /// The time is [held](Ttl::held).
+    Held = 1,
+    /// The key keeps its expiry. A key without an expiry gets the time.
+    KeepOrSet = 2,
+    /// The key keeps its expiry, or stays without one. The time is unused.
+    Keep = 3,
 }
 
 /// The time is zero, too long, or not a number of seconds.
@@ -36,7 +49,7 @@ impl Ttl {
     const fn new(seconds: NonZeroU32) -> Self {
         Self {
             seconds,
-            is_held: false,
+            mode: Mode::Plain,
         }
     }
 
@@ -48,14 +61,36 @@ impl Ttl {
     #[must_use]
     pub fn held(self) -> Self {
         Self {
-            is_held: true,
+            mode: Mode::Held,
             ..self
         }
     }
 
     /// Whether the time is [held](Self::held).
     pub fn is_held(self) -> bool {
-        self.is_held
+        self.mode == Mode::Held
+    }
+
+    /// Creates the time of a put that keeps the expiry. `fallback` is for a key without an expiry.
+    pub(crate) fn keeping(fallback: Option<Self>) -> Self {
+        let (seconds, mode) = match fallback {
+            Some(fallback) => (fallback.seconds, Mode::KeepOrSet),
+            None => (NonZeroU32::MAX, Mode::Keep),
+        };
+        Self { seconds, mode }
+    }
+
+    pub(crate) fn is_keeping(self) -> bool {
+        matches!(self.mode, Mode::KeepOrSet | Mode::Keep)
+    }
+
+    /// The time that a put gives to a key without an expiry.
+    pub(crate) fn for_new_key(self) -> Option<Self> {
+        match self.mode {
+            Mode::Plain | Mode::Held => Some(self),
+            Mode::KeepOrSet => Some(Self::new(self.seconds)),
+            Mode::Keep => None,
+        }
     }
 
     /// The number of seconds.
@@ -64,31 +99,36 @@ impl Ttl {
     }
 }
 
-/// Nodes of different releases compare hashes of commands. So a time that is not held hashes as its seconds alone.
+/// Nodes of different releases compare hashes of commands. So a plain time hashes as its seconds alone.
 impl Hash for Ttl {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.seconds.hash(state);
-        if self.is_held {
-            self.is_held.hash(state);
+        if self.mode != Mode::Plain {
+            (self.mode as u8).hash(state);
         }
     }
 }
 
-/// The encoding of a time in a write, which keeps its hold: the seconds, plus [`HELD`](in_write::HELD).
+/// The encoding of a time in a write, which keeps its mode: the seconds in the lower 32 bits, and the mode above them.
 pub(crate) mod in_write {
     use serde::{Deserialize, Deserializer, Serialize as _, Serializer, de::Error};
 
-    use super::Ttl;
-
-    pub(super) const HELD: u64 = 1 << 32;
+    use super::{InvalidTtl, Mode, Ttl};
 
     fn encode(ttl: Ttl) -> u64 {
-        u64::from(ttl) + if ttl.is_held { HELD } else { 0 }
+        u64::from(ttl) | (ttl.mode as u64) << 32
     }
 
     fn decode<E: Error>(number: u64) -> Result<Ttl, E> {
-        let ttl = Ttl::try_from(number & !HELD).map_err(E::custom)?;
-        Ok(if number & HELD == 0 { ttl } else { ttl.held() })
+        let ttl = Ttl::try_from(number & u64::from(u32::MAX)).map_err(E::custom)?;
+        let mode = match number >> 32 {
+            0 => Mode::Plain,
+            1 => Mode::Held,
+            2 => Mode::KeepOrSet,
+            3 => Mode::Keep,
+            _ => return Err(E::custom(InvalidTtl)),
+        };
+        Ok(Ttl { mode, ..ttl })
     }
 
     #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde's signature")]
@@ -157,8 +197,12 @@ impl FromStr for Ttl {
 
 impl fmt::Debug for Ttl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let hold = if self.is_held { ", held" } else { "" };
-        write!(f, "Ttl({}{hold})", self.seconds)
+        match self.mode {
+            Mode::Plain => write!(f, "Ttl({self})"),
+            Mode::Held => write!(f, "Ttl({self}, held)"),
+            Mode::KeepOrSet => write!(f, "Ttl(kept, or {self})"),
+            Mode::Keep => f.write_str("Ttl(kept)"),
+        }
     }
 }
 

@@ -14,7 +14,11 @@ use crate::{Key, Ttl, Value, Version};
 pub struct KeyPage {
     /// The keys of this page, in byte order or its reverse.
     pub keys: Vec<KeyInfo>,
-    /// The last key of this page if there may be more. Pass it as `after` to get the next page.
+    /// The folders of this page, in the same order. Each is a prefix that ends with a `delimiter`. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub folders: Vec<String>,
+    /// The last key of this page, or a key of its last folder, if there may be more. Pass it as `after` to get the next
+    /// page.
     #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, required))]
     pub next: Option<Key>,
     /// Whether the page shows one moment. Present if the request asked for that.
@@ -29,6 +33,7 @@ impl KeyPage {
         Self {
             next: last.map(|last| last.key.clone()),
             keys,
+            folders: Vec::new(),
             consistent,
         }
     }

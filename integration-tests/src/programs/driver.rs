@@ -403,6 +403,7 @@ impl<'a, D: Backend> Driver<'a, D> {
                 page: all_keys(1_000),
                 is_consistent: false,
                 has_session_ttls,
+                delimiters: &[],
             };
             match self.insist(Call::Read(listing, None)).await {
                 Reply::Rows(found) => found

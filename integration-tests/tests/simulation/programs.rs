@@ -146,6 +146,7 @@ fn assert_covers_everything(counts: &Counts) {
             "snapshot_lost",
             "outside_snapshot",
             "session_ended",
+            "session_required",
             "outcomes_full",
         ]
         .map(coverage::error),

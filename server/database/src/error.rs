@@ -35,6 +35,10 @@ pub enum Error {
     NoFullWatches,
     /// The cluster's protocol cannot tell the session of a listed key yet.
     NoSessionTtls,
+    /// The cluster's protocol has no puts that keep the expiry yet.
+    NoKeepingPuts,
+    /// The cluster's protocol has no listings with folders yet.
+    NoFolders,
     /// The cluster's protocol cannot list snapshots and sessions yet.
     NoListOfHolders,
     /// A snapshot cannot be read.

@@ -19,7 +19,7 @@
 //! | 9 | the snapshots and sessions of clients |
 //! | 10 | commands that wait at a gate; a leader's reads see all that its followers have applied; a moving shard has its packed size; change logs filter their pages |
 //! | 11 | another number of replicas; full change logs; splits of shards |
-//! | 12 | held times to live; locks of snapshots that keep their age; queries for the skipped time, for due keys that a lock keeps, and for listings with the times of sessions; a budget for outcomes of each node; notes of outcomes; outlines of pages; snapshots that are extended; lists of snapshots and sessions; reports of obstacles; children on nodes that respond |
+//! | 12 | held times to live; locks of snapshots that keep their age; queries for the skipped time, for due keys that a lock keeps, and for listings with the times of sessions; a budget for outcomes of each node; notes of outcomes; outlines of pages; snapshots that are extended; lists of snapshots and sessions; reports of obstacles; children on nodes that respond; puts that keep the expiry; listings with folders |
 
 use std::fmt;
 
@@ -131,6 +131,12 @@ pub const LISTED_HOLDERS: ProtocolVersion = ProtocolVersion(12);
 /// The first version in which nodes report obstacles, and a split founds its child on nodes that respond.
 pub const OBSTACLES: ProtocolVersion = ProtocolVersion(12);
 
+/// The first version in which a put can keep the expiry.
+pub const KEEPING_PUTS: ProtocolVersion = ProtocolVersion(12);
+
+/// The first version in which a listing can stop at a delimiter.
+pub const FOLDERS: ProtocolVersion = ProtocolVersion(12);
+
 /// The versions that this release speaks.
 pub const SUPPORTED: VersionRange = VersionRange {
     oldest: ProtocolVersion(1),
@@ -146,6 +152,9 @@ impl VersionRange {
 
 /// The version of the protocol that a transaction needs; `None` if every version will do.
 pub fn operations_added_in(operations: &TransactionOps) -> Option<ProtocolVersion> {
+    if operations.writes.iter().any(Mutation::keeps_ttl) {
+        return Some(KEEPING_PUTS);
+    }
     let is_new = |write| !matches!(write, &Mutation::Put { .. } | &Mutation::Delete { .. });
     let is_held = |write: &Mutation| write.ttl().is_some_and(Ttl::is_held);
     if operations.writes.iter().any(is_held) {

@@ -103,6 +103,7 @@ pub use commands::{
     condition::{Condition, Tags},
     extension::{Extension, PartResults, ReplyExtension},
     failed_predicate::FailedPredicate,
+    folders::{FolderQuery, Folders},
     listing::{ListQuery, ListedEntry},
     observation::{Observation, RangeObservation, Unsettled},
     outcome::{Failure, NodeRoom, OutcomeNote, RetainedRoom, ShortLivedRoom},

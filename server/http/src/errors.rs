@@ -15,7 +15,7 @@ use trandb_engine::ViewError;
 use crate::rejection::{Rejection, to_sentence};
 
 /// The problem of a write that does not apply to the value of its key.
-fn inapplicable(error: MutationError) -> Problem {
+fn inapplicable_problem(error: MutationError) -> Problem {
     let problem = Problem::new(
         error.code(),
         format!("{} This request changed nothing.", to_sentence(&error)),
@@ -24,6 +24,22 @@ fn inapplicable(error: MutationError) -> Problem {
         problem.with_limit(limits::VALUE_BYTES_MAX, None)
     } else {
         problem
+    }
+}
+
+/// The response to a write that does not apply. `write` is its index in a transaction.
+fn inapplicable(error: MutationError, write: Option<usize>) -> Rejection {
+    let mut problem = inapplicable_problem(error);
+    if let Some(write) = write {
+        let at = format!("writes[{write}]");
+        problem.detail = format!("{at}: {}", problem.detail);
+        problem.at = Some(at);
+    }
+    match error {
+        MutationError::SessionRequired => {
+            Rejection::from(problem).with_reason(Reason::SessionRequired)
+        }
+        _ => problem.into(),
     }
 }
 
@@ -54,10 +70,12 @@ impl From<database::Error> for Rejection {
                 "The key's shard is unreachable, has no majority, or its disk is stalled or full. This request \
                  changed nothing. Try again.",
             ),
-            database::Error::Inapplicable(error) => inapplicable(error).into(),
+            database::Error::Inapplicable(error) => inapplicable(error, None),
             database::Error::ProtocolTooOld => protocol_too_old("This request needs protocol version 4, and changed nothing."),
             database::Error::NoSnapshotsOrSessions => protocol_too_old("Snapshots and sessions need protocol version 9. This request changed nothing."),
             database::Error::NoSessionTtls => protocol_too_old("`session_ttl` needs protocol version 12."),
+            database::Error::NoKeepingPuts => protocol_too_old("`keep_ttl` needs protocol version 12. This request changed nothing."),
+            database::Error::NoFolders => protocol_too_old("`delimiter` needs protocol version 12."),
             database::Error::NoListOfHolders => protocol_too_old("Lists of snapshots and sessions need protocol version 12."),
             database::Error::NoFullWatches => protocol_too_old("A full watch needs protocol version 11."),
             database::Error::Snapshot(error) => error.into(),
@@ -169,6 +187,7 @@ impl From<transactions::Error> for Rejection {
             transactions::Error::NoHolds => {
                 protocol_too_old("`hold` needs protocol version 12. This request changed nothing.")
             }
+            transactions::Error::NoKeepingPuts => database::Error::NoKeepingPuts.into(),
             transactions::Error::NoSessions => database::Error::NoSnapshotsOrSessions.into(),
             transactions::Error::TooMuchRead { bytes } => {
                 let limit = TRANSACTION_BYTES_MAX as u64;
@@ -181,15 +200,7 @@ impl From<transactions::Error> for Rejection {
                 (problem.limit, problem.actual) = (Some(limit), Some(bytes));
                 problem.into()
             }
-            transactions::Error::Inapplicable { write, error } => {
-                let (at, problem) = (format!("writes[{write}]"), inapplicable(error));
-                Problem {
-                    detail: format!("{at}: {}", problem.detail),
-                    at: Some(at),
-                    ..problem
-                }
-                .into()
-            }
+            transactions::Error::Inapplicable { write, error } => inapplicable(error, Some(write)),
             transactions::Error::ProtocolTooOld => database::Error::ProtocolTooOld.into(),
             transactions::Error::IdReused => Self::new(
                 ErrorCode::IdReused,

@@ -17,6 +17,7 @@ mod id_path;
 pub mod in_flight;
 pub mod json;
 mod key_path;
+pub mod list_query;
 pub mod moment;
 pub mod query;
 pub mod rejection;

@@ -76,6 +76,7 @@ fn dispatch<S: Shards, B: RequestBody>(
                 target(Right::Write)?,
                 options,
                 headers::ttl(headers)?,
+                keep_ttl(head) == Some(true),
                 body,
             ))
         }
@@ -100,11 +101,18 @@ pub(super) fn authorized_target(
     principal: &Principal,
     right: Right,
 ) -> Result<Target, Rejection> {
+    let unknown_query = head.uri.query().filter(|_| keep_ttl(head).is_none());
     authorize(
-        parse_target(segment, head.uri.query(), &head.headers)?,
+        parse_target(segment, unknown_query, &head.headers)?,
         principal,
         right,
     )
+}
+
+/// The parameter `keep_ttl`, if it is the whole query of a put.
+fn keep_ttl(head: &request::Parts) -> Option<bool> {
+    let query = head.uri.query().filter(|_| head.method == Method::PUT)?;
+    query.strip_prefix("keep_ttl=")?.parse().ok()
 }
 
 fn authorize(target: Target, principal: &Principal, right: Right) -> Result<Target, Rejection> {
@@ -123,7 +131,8 @@ fn parse_target(
     if query.is_some() {
         return Err(Rejection::new(
             ErrorCode::InvalidQuery,
-            "A key has no query parameters, except `snapshot` in a read. Write a `?` in a key as %3F.",
+            "A key has no query parameters, except `snapshot` in a read and `keep_ttl=true` in a put. \
+             Write a `?` in a key as %3F.",
         ));
     }
     Ok(Target {
@@ -268,6 +277,8 @@ fn value_response<S>(
         ("key" = String, Path, min_length = 1, max_length = 1024,
             pattern = r"^([^.]|\.[^.]|\.\.[\s\S])",
             description = "1 to 1,024 bytes of UTF-8, percent-encoded; not `.`, not `..`"),
+        ("keep_ttl" = Option<bool>, Query, description = "Keeps the key's expiry. `TTL` is then for a key without \
+            an expiry. A key of a session needs its `Trandb-Session` too"),
         ("If-Match" = Option<String>, Header, description = "Replace only one of these versions"),
         ("If-None-Match" = Option<String>, Header, description = "`*`: write only if the key has no value"),
         ("TTL" = Option<u64>, Header, description = "The seconds until the key expires. Without it the key stays"),
@@ -289,16 +300,16 @@ async fn put<S: Shards, B: RequestBody>(
     Target { key, preconditions }: Target,
     options: Option<Box<WriteOptions>>,
     ttl: Option<Ttl>,
+    keeps_ttl: bool,
     mut body: IncomingBody<B>,
 ) -> Result<Response<ResponseBody>, Rejection> {
     let upload = inner.read_value(&mut body).await?;
-    write(
-        &inner,
-        options,
-        preconditions,
-        Mutation::put(key, upload.value, ttl),
-    )
-    .await
+    let put = if keeps_ttl {
+        Mutation::put_keeping_ttl
+    } else {
+        Mutation::put
+    };
+    write(&inner, options, preconditions, put(key, upload.value, ttl)).await
 }
 
 #[utoipa::path(

@@ -1,6 +1,6 @@
 //! `GET /keys` and `GET /count`: the keys of a prefix or a range.
 
-use std::{borrow::Cow, sync::Arc};
+use std::sync::Arc;
 
 use axum::{
     Extension,
@@ -13,14 +13,19 @@ use http::{
 };
 use serde::Serialize;
 use trandb_common::{
-    Key, SnapshotId,
-    limits::{LIST_LIMIT_DEFAULT, LIST_LIMIT_MAX},
+    SnapshotId,
     wire::keys::{KeyCount, KeyPage},
 };
-use trandb_database::{self as database, Shards, ShownTtl};
+use trandb_database::{self as database, Shards};
 use trandb_engine::ListQuery;
 use trandb_http::{
-    ResponseBody, headers, moment::Moment, query, rejection::Rejection, results::Demand, upload,
+    ResponseBody, headers,
+    list_query::{ListRequest, parse_range},
+    moment::Moment,
+    query,
+    rejection::Rejection,
+    results::Demand,
+    upload,
 };
 use trandb_security::{Principal, forbidden};
 use utoipa::IntoParams;
@@ -66,6 +71,8 @@ pub(super) struct RangeParameters {
     params(
         RangeParameters,
         ("limit" = Option<usize>, Query, minimum = 1, maximum = 1000, description = "Keys per page, 100 by default"),
+        ("delimiter" = Option<Vec<String>>, Query, max_items = 8, description = "Keys with one of these texts after \
+            the prefix are grouped into `folders`. A folder counts as one key, and `after` skips its own folder"),
         ("reverse" = Option<bool>, Query, description = "Begins with the greatest key"),
         ("session_ttl" = Option<bool>, Query, description = "A key of a session has at most the session's time to \
             live as its `ttl`, as it has in a snapshot"),
@@ -81,20 +88,16 @@ pub(super) async fn list<S: Shards>(
     head: request::Parts,
 ) -> Result<Response, Rejection> {
     headers::reject_conditions(&head.method, &head.headers)?;
-    let (mut listing, moment, has_session_ttls) =
-        parse_listing(head.uri.query().unwrap_or_default())?;
-    default_prefix(&inner, moment.snapshot, &mut listing.prefix).await?;
+    let mut request = ListRequest::parse(head.uri.query().unwrap_or_default())?;
+    let ListRequest { moment, shown, .. } = request;
+    default_prefix(&inner, moment.snapshot, &mut request.range.prefix).await?;
+    let (listing, folders) = request.selection();
     let ranges = readable_ranges(&principal, &listing)?;
-    let shown = if has_session_ttls {
-        ShownTtl::OfCopy
-    } else {
-        ShownTtl::Own
-    };
     let _room = inner
         .in_flight
         .reserve_results(&inner.database, Some(Demand::of_listing(listing.limit)))
         .await?;
-    let read = |snapshot| inner.database.list_in(snapshot, &ranges, shown);
+    let read = |snapshot| inner.database.list_in(snapshot, &ranges, &folders, shown);
     let (mut page, consistent) = moment
         .read(&inner.database, &listing, read, |page| page.next.clone())
         .await?;
@@ -188,118 +191,4 @@ fn readable_ranges(
             ..listing.clone()
         })
         .collect())
-}
-
-/// Returns the selection, its moment, and the parameter `session_ttl`.
-fn parse_listing(query: &str) -> Result<(ListQuery, Moment, bool), Rejection> {
-    let names = [
-        "prefix",
-        "start",
-        "end",
-        "after",
-        "limit",
-        "reverse",
-        "session_ttl",
-        "consistent",
-        "snapshot",
-    ];
-    let [
-        range @ ..,
-        limit,
-        reverse,
-        session_ttl,
-        consistent,
-        snapshot,
-    ] = query::values(query, names)?;
-    let mut listing = ListQuery {
-        limit: limit
-            .as_deref()
-            .map_or(Ok(LIST_LIMIT_DEFAULT), parse_limit)?,
-        reverse: query::flag("reverse", reverse.as_deref())?,
-        ..parse_range(range)?
-    };
-    if listing.reverse {
-        // The keys that follow `after` are the lesser ones.
-        listing.before = listing.before.into_iter().chain(listing.after.take()).min();
-    }
-    Ok((
-        listing,
-        Moment::parse(consistent.as_deref(), snapshot.as_deref())?,
-        query::flag("session_ttl", session_ttl.as_deref())?,
-    ))
-}
-
-/// Parses the [`RangeParameters`].
-pub(super) fn parse_range(
-    [prefix, start, end, after]: [Option<Cow<'_, str>>; 4],
-) -> Result<ListQuery, Rejection> {
-    let key = |name, text: Option<Cow<'_, str>>| {
-        text.map(|text| Key::new(&text).map_err(|error| query::invalid_value(name, error)))
-            .transpose()
-    };
-    Ok(ListQuery {
-        prefix: query::prefix(prefix)?,
-        start: key("start", start)?,
-        before: key("end", end)?,
-        after: key("after", after)?,
-        ..ListQuery::default()
-    })
-}
-
-pub(super) fn parse_limit(text: &str) -> Result<usize, Rejection> {
-    parse_limit_up_to(text, LIST_LIMIT_MAX)
-}
-
-pub(super) fn parse_limit_up_to(text: &str, most: usize) -> Result<usize, Rejection> {
-    let limit = text.parse().ok().filter(|limit| (1..=most).contains(limit));
-    limit.ok_or_else(|| query::invalid_query(format!("`limit` must be a number from 1 to {most}.")))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn parse(query: &str) -> Result<ListQuery, Rejection> {
-        parse_listing(query).map(|(listing, ..)| listing)
-    }
-
-    #[test]
-    fn omitted_list_parameters_have_defaults() {
-        let listing = parse("").expect("legal");
-        assert_eq!(listing, ListQuery::new("", 100));
-    }
-
-    #[test]
-    fn list_parameters_are_form_decoded() {
-        let listing = parse("prefix=a%2Fb+c%2520&after=%C3%A4+%2B&limit=7").expect("legal");
-        assert_eq!(listing.prefix, "a/b c%20");
-        assert_eq!(listing.after, Key::new("ä +").ok());
-        assert_eq!(listing.limit, 7);
-    }
-
-    #[test]
-    fn invalid_list_queries_are_rejected() {
-        for query in [
-            "perfix=a",
-            "prefix=a&prefix=b",
-            "limit=0",
-            "limit=1001",
-            "limit=",
-            "limit=-1",
-            "limit=1e2",
-            "after=",
-            "after=.",
-            "prefix=%zz",
-            "prefix=%FF",
-            "Prefix=a",
-            "reverse=1",
-            "start=",
-            "consistent=yes",
-            "snapshot=7",
-        ] {
-            assert!(parse(query).is_err(), "{query}");
-        }
-        assert!(parse(&format!("prefix={}", "a".repeat(1024))).is_ok());
-        assert!(parse(&format!("prefix={}", "a".repeat(1025))).is_err());
-    }
 }

@@ -24,7 +24,9 @@ use trandb_http::{
     commit::{key_value, range_page},
     commit_request::Format,
     encode::{encode_read_response, encode_response},
-    headers, query,
+    headers,
+    list_query::{parse_limit, parse_limit_up_to, parse_range},
+    query,
     rejection::Rejection,
     results::Demand,
 };
@@ -33,7 +35,7 @@ use utoipa::ToSchema;
 
 use super::{
     Inner,
-    listing::{RangeParameters, default_prefix, parse_limit, parse_limit_up_to, parse_range},
+    listing::{RangeParameters, default_prefix},
     transactions::refusal,
 };
 

@@ -87,6 +87,8 @@ pub enum Query {
         is_consistent: bool,
         /// Whether the keys of a session show its time to live.
         has_session_ttls: bool,
+        /// The texts that end a folder.
+        delimiters: &'static [&'static str],
     },
     /// `GET /count`.
     Count {

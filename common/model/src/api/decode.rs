@@ -162,6 +162,10 @@ fn read(query: &Query, response: &Response<Bytes>, json: &Json) -> Option<Reply>
                 .map(listed)
                 .collect::<Option<_>>()?,
             next: text(&json["next"]),
+            folders: list(&json["folders"])
+                .iter()
+                .map(text)
+                .collect::<Option<_>>()?,
             covered: None,
             is_consistent: json["consistent"] == true,
         },
@@ -237,6 +241,7 @@ fn page(json: &Json) -> Option<Rows> {
             .map(with_value)
             .collect::<Option<_>>()?,
         next: text(&json["next"]),
+        folders: Vec::new(),
         covered: Some((range, text(&bounds["version"]))),
         is_consistent: true,
     })
@@ -252,7 +257,7 @@ fn lacks_fencing_token(transaction: &Transaction, response: &Response<Bytes>) ->
         let token: u128 = header(response, "trandb-fencing-token")?.parse().ok()?;
         Some(token == (number(epoch)? << 64) + number(counter)?)
     };
-    matches!(&transaction.writes[0], Write::Put(.., session) if creates || session.is_some())
+    matches!(&transaction.writes[0], Write::Put(.., session) | Write::PutKeepingTtl(.., session) if creates || session.is_some())
         && is_right() != Some(true)
 }
 
@@ -260,7 +265,7 @@ fn lacks_fencing_token(transaction: &Transaction, response: &Response<Bytes>) ->
 fn written(write: &Write, response: &Response<Bytes>) -> Committed {
     let is_update = matches!(write, Write::Update(..));
     let has_body = response.status() == 200;
-    let sets_value = is_update || matches!(write, Write::Put(..));
+    let sets_value = is_update || matches!(write, Write::Put(..) | Write::PutKeepingTtl(..));
     let version = version(response).filter(|_| sets_value);
     Committed {
         versions: write.key().cloned().zip(version).into_iter().collect(),

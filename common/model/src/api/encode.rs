@@ -158,7 +158,12 @@ fn encode_query(query: &Query, snapshot: Option<&Snapshot>) -> Message {
             page,
             is_consistent,
             has_session_ttls,
-        } => Message::new("GET /keys")
+            delimiters,
+        } => delimiters
+            .iter()
+            .fold(Message::new("GET /keys"), |message, text| {
+                message.parameter("delimiter", Some(text))
+            })
             .page(page, snapshot)
             .flag("consistent", *is_consistent)
             .flag("session_ttl", *has_session_ttls),
@@ -181,6 +186,9 @@ fn encode_write(transaction: &Transaction) -> Message {
     let update = |name| Message::new(format!("POST {path}/{name}"));
     let message = match write {
         Write::Put(_, value, ..) => Message::new(format!("PUT {path}")).body(value.clone()),
+        Write::PutKeepingTtl(_, value, ..) => {
+            Message::new(format!("PUT {path}?keep_ttl=true")).body(value.clone())
+        }
         Write::Update(_, Update::Add(number), ..) => update("add").body(number.to_string()),
         Write::Update(_, Update::Max(number), ..) => update("max").body(number.to_string()),
         Write::Update(_, Update::Append(suffix), ..) => update("append").body(suffix.clone()),
@@ -305,6 +313,10 @@ fn write_row(write: &Write) -> Json {
     };
     match write {
         Write::Put(_, value, ..) => with(row("put"), value_field(value)),
+        Write::PutKeepingTtl(_, value, ..) => with(
+            with(row("put"), value_field(value)),
+            ("keep_ttl", json!(true)),
+        ),
         Write::Update(_, Update::Add(number), ..) => with(row("add"), ("number", json!(number))),
         Write::Update(_, Update::Max(number), ..) => with(row("max"), ("number", json!(number))),
         Write::Update(_, Update::Append(suffix), ..) => with(row("append"), value_field(suffix)),

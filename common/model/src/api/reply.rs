@@ -111,6 +111,8 @@ pub struct Row {
 pub struct Rows {
     /// The keys with a value.
     pub rows: Vec<Row>,
+    /// The folders of a listing.
+    pub folders: Vec<String>,
     /// The last key of a page, if there may be more.
     pub next: Option<Key>,
     /// The range that a page says it covers, and its version.

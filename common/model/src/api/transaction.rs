@@ -148,6 +148,8 @@ pub enum Update {
 pub enum Write {
     /// Sets the value.
     Put(Key, Bytes, Option<Ttl>, Option<Session>),
+    /// Sets the value. The time to live is for a key that has none.
+    PutKeepingTtl(Key, Bytes, Option<Ttl>, Option<Session>),
     /// Changes the value. The time to live is for a key that has none.
     Update(Key, Update, Option<Ttl>, Option<Session>),
     /// Sets or removes the time to live.
@@ -163,6 +165,7 @@ impl Write {
     pub fn key(&self) -> Option<&Key> {
         match self {
             Self::Put(key, ..)
+            | Self::PutKeepingTtl(key, ..)
             | Self::Update(key, ..)
             | Self::SetTtl(key, _)
             | Self::Delete(key) => Some(key),
@@ -174,6 +177,7 @@ impl Write {
     pub fn keys(&self) -> Range {
         match self {
             Self::Put(key, ..)
+            | Self::PutKeepingTtl(key, ..)
             | Self::Update(key, ..)
             | Self::SetTtl(key, _)
             | Self::Delete(key) => Range::key(key),
@@ -184,7 +188,10 @@ impl Write {
     /// The time to live that the write names.
     pub fn ttl(&self) -> Option<Ttl> {
         match self {
-            Self::Put(_, _, ttl, _) | Self::Update(_, _, ttl, _) | Self::SetTtl(_, ttl) => *ttl,
+            Self::Put(_, _, ttl, _)
+            | Self::PutKeepingTtl(_, _, ttl, _)
+            | Self::Update(_, _, ttl, _)
+            | Self::SetTtl(_, ttl) => *ttl,
             Self::Delete(_) | Self::DeleteRange(_) => None,
         }
     }
@@ -192,7 +199,9 @@ impl Write {
     /// The session that the key joins.
     pub fn session(&self) -> Option<&Session> {
         match self {
-            Self::Put(.., session) | Self::Update(.., session) => session.as_ref(),
+            Self::Put(.., session)
+            | Self::PutKeepingTtl(.., session)
+            | Self::Update(.., session) => session.as_ref(),
             Self::SetTtl(..) | Self::Delete(_) | Self::DeleteRange(_) => None,
         }
     }

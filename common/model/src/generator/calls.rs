@@ -66,6 +66,23 @@ const KINDS: [(usize, Option<Feature>, Draw); 21] = [
     }),
 ];
 
+/// The delimiters of listings, which take turns.
+const DELIMITERS: [&[&str]; 7] = [&[], &["/"], &[], &["a", "/1"], &[], &["é", "0", "n/"], &[]];
+
+/// Lets each put keep the expiry, unless it holds its key or follows the deletion of a range.
+fn keep_ttls(writes: &mut [Write]) {
+    for write in writes
+        .iter_mut()
+        .take_while(|write| !matches!(write, Write::DeleteRange(_)))
+    {
+        if let Write::Put(key, value, ttl, session) = write.clone()
+            && !ttl.is_some_and(|ttl| ttl.is_held)
+        {
+            *write = Write::PutKeepingTtl(key, value, ttl, session);
+        }
+    }
+}
+
 fn whole(prefix: &str) -> Page {
     Page {
         range: Range::prefix(prefix),
@@ -83,7 +100,14 @@ impl Generator {
             .flat_map(|(weight, _, draw)| std::iter::repeat_n(*draw, *weight))
             .collect();
         let draw = *self.choices.pick(&lots);
-        draw(self).unwrap_or_else(|| Call::Write(self.single_write()))
+        let mut call = draw(self).unwrap_or_else(|| Call::Write(self.single_write()));
+        if let Call::Write(transaction) | Call::Commit(transaction) = &mut call
+            && self.has(Feature::Expiry)
+            && self.calls.is_multiple_of(4)
+        {
+            keep_ttls(&mut transaction.writes);
+        }
+        call
     }
 
     pub(super) fn watch(&mut self) -> WatchRequest {
@@ -187,6 +211,7 @@ impl Generator {
             page: self.page_within(prefix),
             is_consistent,
             has_session_ttls: self.uses(Feature::Sessions, 3),
+            delimiters: DELIMITERS[self.calls % DELIMITERS.len()],
         }
     }
 

@@ -42,6 +42,8 @@ pub(super) enum Fact<'a> {
     HasCount(Vec<Range>, usize),
     /// The ranges have this number of keys, if each of the restless keys may count or not.
     HasAbout(Vec<Range>, usize, BTreeSet<&'a Key>),
+    /// The ranges of a listed folder have a key that has not expired.
+    HasKey(Vec<Range>),
     Fails(&'a Check),
     /// The write gets the error with this code.
     DoesNotApply(&'a Write, &'a str),
@@ -134,7 +136,7 @@ impl Fact<'_> {
             Self::HasCount(ranges, _) | Self::HasAbout(ranges, ..) => ranges.clone(),
             Self::Fails(check) => Vec::from_iter(check.keys()),
             Self::DoesNotApply(write, _) => vec![write.keys()],
-            Self::Shows(_) | Self::IsAt(_) | Self::ShownBy(..) => Vec::new(),
+            Self::Shows(_) | Self::HasKey(_) | Self::IsAt(_) | Self::ShownBy(..) => Vec::new(),
         }
     }
 
@@ -204,6 +206,13 @@ impl Fact<'_> {
                     "a wrong count",
                 )
             }
+            Self::HasKey(ranges) => (
+                ranges
+                    .iter()
+                    .flat_map(|range| store.range(range))
+                    .any(|(_, entry)| !entry.is_due(now)),
+                "a listing has an empty folder",
+            ),
             Self::Fails(check) => (
                 !store.holds(check, now),
                 "a conflict names a check that holds",

@@ -12,6 +12,7 @@
 //! later read.
 
 mod actions;
+mod folders;
 mod history;
 mod outcomes;
 mod responses;

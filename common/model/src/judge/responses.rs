@@ -1,6 +1,6 @@
 //! The rules for a reply that need no knowledge of the state.
 
-use super::{Environment, History, Record};
+use super::{Environment, History, Record, folders::Folders};
 use crate::api::{Call, Page, Problem, Query, Read, ReadCondition, Reply, Rows, Write};
 
 /// The default limits of a listing, of a page with values, and of a deletion.
@@ -111,7 +111,9 @@ fn is_expected(call: &Call, problem: &Problem) -> bool {
         Call::Read(Query::Get(..), _) => &["key_not_found"],
         // One backup runs at a time.
         Call::Read(Query::Backup, _) => &["conflict", "cluster_conflict"],
-        Call::Write(_) if problem.code == "conflict" => return problem.reason == "session_ended",
+        Call::Write(_) if problem.code == "conflict" => {
+            return matches!(&*problem.reason, "session_ended" | "session_required");
+        }
         Call::Write(_) => &[
             "precondition_failed",
             "key_not_found",
@@ -157,6 +159,7 @@ fn check_success(call: &Call, reply: &Reply, history: &History) -> Result<(), &'
                 Query::List {
                     page,
                     is_consistent,
+                    delimiters,
                     ..
                 },
                 _,
@@ -167,7 +170,10 @@ fn check_success(call: &Call, reply: &Reply, history: &History) -> Result<(), &'
                 rows.is_consistent || !is_consistent || may_be_inconsistent,
                 "a listing is not of one moment",
             )?;
-            check_page(page, LIST_LIMIT, rows, history)
+            if delimiters.is_empty() && rows.folders.is_empty() {
+                return check_page(page, LIST_LIMIT, rows, history);
+            }
+            Folders { page, delimiters }.check(rows, LIST_LIMIT)
         }
         (
             Call::Read(

@@ -8,6 +8,7 @@ use std::{collections::BTreeSet, fmt::Display};
 use super::{
     Event, History, Moment, Record, Watch,
     actions::{Action, Cut, Deletion, Fact, view_of},
+    folders::Folders,
     outcomes::{Attempt, Outcome, attempts},
     responses::{DELETION_LIMIT, refusal},
     snapshots,
@@ -127,12 +128,18 @@ impl<'a> Splitter<'a> {
                 &session.ok_or("a refusal names a foreign session")?.id,
             )]);
         }
-        if matches!(problem.status, 404 | 422) {
+        let lacks_session = problem.reason == "session_required";
+        if matches!(problem.status, 404 | 422) || lacks_session {
+            let error = if lacks_session {
+                &problem.reason
+            } else {
+                &problem.code
+            };
             let write = transaction
                 .writes
                 .get(problem.write)
                 .ok_or("a refusal names no write")?;
-            return Ok(vec![observe(Fact::DoesNotApply(write, &problem.code))]);
+            return Ok(vec![observe(Fact::DoesNotApply(write, error))]);
         }
         // An aborted write gets 412 whatever its condition is. So does any repeat of a refusal in an old cluster.
         let lacks_reason =
@@ -199,22 +206,27 @@ impl<'a> Splitter<'a> {
     }
 
     fn add_read(&mut self, record: &'a Record, query: &'a Query) {
-        let facts = match (fact_of(record, query, false), &record.reply) {
+        let mut facts = facts_of(record, query, false);
+        match (facts.last(), &record.reply) {
             (
                 Some(Fact::Shows(view)),
                 Reply::Rows(Rows {
                     is_consistent: false,
                     ..
                 }),
-            ) if matches!(query, Query::List { .. }) => self.key_by_key(&view),
-            (Some(Fact::HasCount(ranges, count)), Reply::Count(_, false)) => {
-                let restless = self.restless(record, &ranges);
-                vec![Fact::HasAbout(ranges, count, restless)]
+            ) if matches!(query, Query::List { .. }) => {
+                let of_keys = self.key_by_key(view);
+                facts.pop();
+                for fact in facts.into_iter().chain(of_keys) {
+                    self.add(record, Action::Observe(vec![fact]));
+                }
             }
-            (fact, _) => Vec::from_iter(fact),
-        };
-        for fact in facts {
-            self.add(record, Action::Observe(vec![fact]));
+            (Some(Fact::HasCount(ranges, count)), Reply::Count(_, false)) => {
+                let fact = Fact::HasAbout(ranges.clone(), *count, self.restless(record, ranges));
+                self.add(record, Action::Observe(vec![fact]));
+            }
+            (Some(_), _) => self.add(record, Action::Observe(facts)),
+            (None, _) => {}
         }
     }
 
@@ -255,7 +267,9 @@ impl<'a> Splitter<'a> {
         for read in snapshots::reads(id, self.history).filter(|read| refusal(read).is_none()) {
             if let Call::Read(query, _) = &read.request.call {
                 facts.extend(
-                    fact_of(read, query, true).map(|fact| Fact::ShownBy(read, Box::new(fact))),
+                    facts_of(read, query, true)
+                        .into_iter()
+                        .map(|fact| Fact::ShownBy(read, Box::new(fact))),
                 );
             }
         }
@@ -377,7 +391,29 @@ impl<'a> Splitter<'a> {
     }
 }
 
-/// What a read says about the state, if all of it is of one moment.
+/// What a read says about the state, if all of it is of one moment. The facts of its folders come first.
+fn facts_of<'a>(record: &'a Record, query: &'a Query, is_of_snapshot: bool) -> Vec<Fact<'a>> {
+    match (fact_of(record, query, is_of_snapshot), query, &record.reply) {
+        (
+            Some(Fact::Shows(view)),
+            Query::List {
+                page, delimiters, ..
+            },
+            Reply::Rows(found),
+        ) => {
+            let (keys, within) = Folders { page, delimiters }.split(view.keys, &found.folders);
+            let of_keys = Fact::Shows(View { keys, ..view });
+            within
+                .into_iter()
+                .map(Fact::HasKey)
+                .chain([of_keys])
+                .collect()
+        }
+        (fact, ..) => Vec::from_iter(fact),
+    }
+}
+
+/// Like [`facts_of`], without regard to folders.
 fn fact_of<'a>(record: &'a Record, query: &'a Query, is_of_snapshot: bool) -> Option<Fact<'a>> {
     let ttl = if is_of_snapshot {
         TtlShown::OfCopy
@@ -424,6 +460,7 @@ fn fact_of<'a>(record: &'a Record, query: &'a Query, is_of_snapshot: bool) -> Op
                 page,
                 has_session_ttls,
                 is_consistent,
+                ..
             },
             Reply::Rows(found),
         ) => {

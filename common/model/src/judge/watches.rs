@@ -174,7 +174,11 @@ fn check_full_puts(changes: &[&Change], event: &Event, history: &History) -> Res
             .iter()
             .find(|change| write.key() == Some(&change.row.key));
         change.is_none_or(|change| match write {
-            Write::Put(_, value, ..) if change.row.value.as_ref() != Some(value) => false,
+            Write::Put(_, value, ..) | Write::PutKeepingTtl(_, value, ..)
+                if change.row.value.as_ref() != Some(value) =>
+            {
+                false
+            }
             Write::Put(.., None) => shows_ttl(change, write, history),
             // The time of the session, or the one that the key has had, may take the place of the write's.
             _ => change.row.ttl.is_some() || (write.ttl().is_none() && write.session().is_none()),

@@ -123,9 +123,10 @@ impl Token {
         let may_write = |write: &Write| {
             let has_right = match write {
                 Write::Update(..) | Write::DeleteRange(_) => self.updates(&write.keys().prefix),
-                Write::Put(key, ..) | Write::SetTtl(key, _) | Write::Delete(key) => {
-                    self.writes(key)
-                }
+                Write::Put(key, ..)
+                | Write::PutKeepingTtl(key, ..)
+                | Write::SetTtl(key, _)
+                | Write::Delete(key) => self.writes(key),
             };
             has_right && write.session().is_none_or(|session| self.owns(session))
         };

@@ -51,7 +51,7 @@ impl Entry {
             .is_some_and(|deadline| deadline.may_have_passed(now))
     }
 
-    pub(super) fn is_due(&self, now: Now) -> bool {
+    pub(crate) fn is_due(&self, now: Now) -> bool {
         self.deadline()
             .is_some_and(|deadline| deadline.has_passed(now))
     }
@@ -181,7 +181,7 @@ impl Store {
         }
     }
 
-    /// The code of the error that a write gets in this state.
+    /// The code or the reason of the error that a write gets in this state.
     pub fn error_of(&self, write: &Write) -> Option<&'static str> {
         self.write(write, Now::default(), &mut Effect::default())
             .err()
@@ -265,6 +265,14 @@ impl Store {
         };
         match write {
             Write::Put(key, value, ..) => effect.set(key, Some(entry(value, expiry))),
+            Write::PutKeepingTtl(key, value, _, session) => {
+                let old = self.get(key);
+                if session.is_none() && old.is_some_and(|old| old.session.is_some()) {
+                    return Err("session_required");
+                }
+                let kept = old.and_then(|old| old.expiry);
+                effect.set(key, Some(entry(value, kept.or(expiry))));
+            }
             Write::Update(key, update, ..) => {
                 let value = self.updated(key, update)?;
                 let kept = self.get(key).and_then(|old| old.expiry);

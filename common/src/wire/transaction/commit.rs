@@ -84,6 +84,10 @@ row_with_target! {
         /// write. Mirrors use it.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         hold: Option<bool>,
+        /// Whether a `put` keeps the key's expiry. Its `ttl` is then for a key without an expiry. A key of a session needs
+        /// its `session` too.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        keep_ttl: Option<bool>,
         /// The session whose end deletes the key. The transaction commits only while that session is alive.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, pattern = "^[0-9a-f]{32}$"))]
@@ -203,6 +207,7 @@ impl From<&Mutation> for MutationRow {
             number,
             ttl: write.ttl(),
             hold: write.ttl().is_some_and(Ttl::is_held).then_some(true),
+            keep_ttl: write.keeps_ttl().then_some(true),
             ..Self::new(op).with_key(write.key())
         }
     }
@@ -235,6 +240,7 @@ impl MutationRow {
             number: None,
             ttl: None,
             hold: None,
+            keep_ttl: None,
             session: None,
         }
     }
@@ -257,6 +263,10 @@ impl MutationRow {
             && self.session.is_none();
         if self.hold.is_some() && !can_hold {
             let what = "only `put` and `ttl` take `hold`, with a `ttl` and without a `session`";
+            return Err(InvalidTransaction::Malformed { at, what });
+        }
+        if self.keep_ttl.is_some() && (self.op != MutationOp::Put || self.hold.is_some()) {
+            let what = "only `put` takes `keep_ttl`, and not with `hold`";
             return Err(InvalidTransaction::Malformed { at, what });
         }
         let range = match self.target(at)? {
@@ -298,6 +308,9 @@ fn convert_mutation(
         _ => row.ttl,
     };
     match (row.op, value, row.number, ttl) {
+        (MutationOp::Put, Some(value), None, ttl) if row.keep_ttl == Some(true) => {
+            Ok(Mutation::put_keeping_ttl(key, value, ttl))
+        }
         (MutationOp::Put, Some(value), None, ttl) => Ok(Mutation::put(key, value, ttl)),
         (MutationOp::Delete, None, None, None) => Ok(Mutation::Delete { key }),
         (MutationOp::Ttl, None, None, ttl @ Some(_))

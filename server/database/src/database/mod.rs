@@ -318,6 +318,9 @@ impl<S: Shards> Database<S> {
                 condition,
             },
             Mutation::Delete { key } if is_timeless => Command::Delete { key, condition },
+            mutation if mutation.keeps_ttl() && !speaks(self.shards(), protocol::KEEPING_PUTS) => {
+                return Err(Error::NoKeepingPuts);
+            }
             mutation => {
                 self.check_key_features()?;
                 Command::Write(Box::new(TimedWrite {

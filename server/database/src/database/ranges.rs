@@ -18,7 +18,8 @@ use trandb_common::{
     wire::keys::{KeyInfo, KeyPage},
 };
 use trandb_engine::{
-    Command, Expiries, Layout, ListQuery, ListedEntry, LogTime, Query, QueryReply,
+    Command, Expiries, FolderQuery, Folders, Layout, ListQuery, ListedEntry, LogTime, Query,
+    QueryReply,
 };
 
 use crate::{
@@ -66,12 +67,14 @@ impl<S: Shards> Database<S> {
     /// Any shard may contain the whole page, so each is asked for a full page, but only for keys before
     /// the last one found so far. With n shards, about log n pages are read in total.
     pub async fn list(&self, listing: ListQuery) -> Result<KeyPage, Error> {
-        self.list_in(None, &[listing], ShownTtl::Own).await
+        self.list_in(None, &[listing], &Folders::default(), ShownTtl::Own)
+            .await
     }
 
     async fn list_now(
         &self,
         listing: ListQuery,
+        folders: &Folders,
         shown: ShownTtl,
         time: &ReadTime,
     ) -> Result<Vec<ListedEntry>, Error> {
@@ -82,7 +85,7 @@ impl<S: Shards> Database<S> {
             self.check_key_features()?;
         }
         in_one_layout(self.shards(), |layout| {
-            self.list_shards(layout, listing.clone(), shown, time)
+            self.list_shards(layout, listing.clone(), folders, shown, time)
         })
         .await
     }
@@ -91,6 +94,7 @@ impl<S: Shards> Database<S> {
         &self,
         layout: Layout,
         mut listing: ListQuery,
+        folders: &Folders,
         shown: ShownTtl,
         time: &ReadTime,
     ) -> Result<Vec<ListedEntry>, Error> {
@@ -101,10 +105,18 @@ impl<S: Shards> Database<S> {
         let mut keys = Vec::new();
         for shard in layout.shards() {
             keys.extend(match shown {
+                _ if !folders.is_flat() => {
+                    let query = FolderQuery {
+                        listing: listing.clone(),
+                        folders: folders.clone(),
+                        has_session_ttls: shown == ShownTtl::OfCopy,
+                    };
+                    self.shards.list_folders(shard, query, deadline).await?
+                }
                 ShownTtl::Own => self.shards.list(shard, &listing, deadline).await?,
                 ShownTtl::OfCopy => self.shards.list_copies(shard, &listing, deadline).await?,
             });
-            keep_first_keys(&mut keys, &mut listing);
+            keep_first_keys(&mut keys, &mut listing, folders);
         }
         Ok(keys)
     }
@@ -115,24 +127,32 @@ impl<S: Shards> Database<S> {
         &self,
         snapshot: Option<SnapshotId>,
         ranges: &[ListQuery],
+        folders: &Folders,
         shown: ShownTtl,
     ) -> Result<KeyPage, Error> {
+        if !folders.is_flat() && !speaks(self.shards(), protocol::FOLDERS) {
+            return Err(Error::NoFolders);
+        }
         let limit = ranges.first().map_or(0, |first| first.limit);
-        let (time, mut keys) = (ReadTime::new(), Vec::new());
+        let (time, mut keys) = (ReadTime::new(), Vec::<ListedEntry>::new());
         for range in ranges {
-            let rest = ListQuery {
+            let mut rest = ListQuery {
                 limit: limit - keys.len(),
                 ..range.clone()
             };
+            // A folder may reach into several ranges.
+            if let Some(last) = keys.last() {
+                folders.skip_past(&last.key, &mut rest);
+            }
             keys.extend(match snapshot {
-                Some(snapshot) => self.snapshots.list(snapshot, &rest).await?,
-                None => self.list_now(rest, shown, &time).await?,
+                Some(snapshot) => self.snapshots.list(snapshot, &rest, folders).await?,
+                None => self.list_now(rest, folders, shown, &time).await?,
             });
             if keys.len() == limit {
                 break;
             }
         }
-        Ok(key_page(keys, limit))
+        Ok(key_page(keys, limit, folders))
     }
 
     /// Like [`count`](Self::count), for several `ranges`, and from a snapshot if there is one.
@@ -283,8 +303,14 @@ impl<S: Shards> Database<S> {
     }
 }
 
-fn key_page(keys: Vec<ListedEntry>, limit: usize) -> KeyPage {
+fn key_page(keys: Vec<ListedEntry>, limit: usize, folders: &Folders) -> KeyPage {
     let row =
         |listed: ListedEntry| KeyInfo::new(listed.key, listed.version, listed.size, listed.ttl);
-    KeyPage::new(keys.into_iter().map(row).collect(), limit, None)
+    let mut page = KeyPage::new(keys.into_iter().map(row).collect(), limit, None);
+    page.keys.retain(|row| {
+        let folder = folders.folder_of(&row.key);
+        page.folders.extend(folder.map(str::to_owned));
+        folder.is_none()
+    });
+    page
 }

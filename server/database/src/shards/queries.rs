@@ -3,8 +3,8 @@
 use futures_util::{TryFutureExt as _, future::try_join_all};
 use trandb_common::{Key, TransactionId, limits::LOCK_WAIT_MAX};
 use trandb_engine::{
-    AttemptId, BackupPage, Command, ListQuery, ListedEntry, LogTime, Query, QueryReply, Reply,
-    SessionQuery, SessionReply, ShardId, TransactionStatus, Unresolved,
+    AttemptId, BackupPage, Command, FolderQuery, ListQuery, ListedEntry, LogTime, Query,
+    QueryReply, Reply, SessionQuery, SessionReply, ShardId, TransactionStatus, Unresolved,
 };
 
 use super::{ShardError, Shards};
@@ -60,6 +60,22 @@ pub trait ShardQueries: Shards {
         async move {
             match self.query(shard, &query, deadline).await? {
                 QueryReply::Sessions(SessionReply::List(keys)) => Ok(keys),
+                _ => Err(ShardError::Unavailable),
+            }
+        }
+    }
+
+    /// Like [`list`](Self::list), with one key for each folder.
+    fn list_folders(
+        &self,
+        shard: ShardId,
+        query: FolderQuery,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<Vec<ListedEntry>, ShardError>> + Send {
+        let query = Query::Folders(Box::new(query));
+        async move {
+            match self.query(shard, &query, deadline).await? {
+                QueryReply::List(keys) => Ok(keys),
                 _ => Err(ShardError::Unavailable),
             }
         }

@@ -9,7 +9,7 @@ use trandb_common::{
     predicate::RangeRead,
 };
 use trandb_engine::{
-    AttemptId, Layout, ListQuery, ListedEntry, Page, Query, QueryReply, RangeRow, ShardId,
+    AttemptId, Folders, Layout, ListQuery, ListedEntry, Page, Query, QueryReply, RangeRow, ShardId,
     ViewError, ViewRead, ViewReply, Withheld,
 };
 
@@ -126,15 +126,19 @@ impl<S: Shards> Snapshots<S> {
         &self,
         snapshot: SnapshotId,
         listing: &ListQuery,
+        folders: &Folders,
     ) -> Result<Vec<ListedEntry>, Error> {
         self.in_layout_of(snapshot, |layout| async move {
             let (mut keys, mut listing) = (Vec::new(), listing.clone());
             for shard in layout.shards() {
-                let reply = self
-                    .ask(snapshot, shard, ViewRead::List((&listing).into()))
-                    .await;
+                let read = if folders.is_flat() {
+                    ViewRead::List((&listing).into())
+                } else {
+                    ViewRead::Folders(listing.clone(), folders.clone())
+                };
+                let reply = self.ask(snapshot, shard, read).await;
                 keys.extend(reply.and_then(expect_reply!(List))?);
-                keep_first_keys(&mut keys, &mut listing);
+                keep_first_keys(&mut keys, &mut listing, folders);
             }
             Ok(keys)
         })

@@ -45,7 +45,7 @@ use trandb_common::{
     wire::receipt::Receipt,
 };
 use trandb_engine::{
-    Command, FailedCheck, FailedPredicate, Forget, HomeDecision, Input, Layout, LockMode,
+    Command, FailedCheck, FailedPredicate, Forget, HomeDecision, Input, Layout, LockMode, Mutation,
     MutationError, NotCommittedReason, OptimisticRead, RangeResults, Refusal, Reply, Resolve,
     ResolveScope, ShardId, SizeCheck, Slot, Ticket, Transaction, TransactionOutcome,
     TransactionStatus, ValidTransaction, VersionedValue, Waiter, route,
@@ -110,6 +110,8 @@ pub enum Error {
     NoSessions,
     /// The cluster's protocol has no held times to live yet.
     NoHolds,
+    /// Not committed: the cluster's protocol has no puts that keep the expiry yet.
+    NoKeepingPuts,
     /// Not committed: the reads would return more than
     /// [`TRANSACTION_BYTES_MAX`](trandb_common::limits::TRANSACTION_BYTES_MAX).
     TooMuchRead {
@@ -219,6 +221,16 @@ impl<S: Shards> Transactions<S> {
     ) -> Result<Committed, Error> {
         match operations_added_in(spec.body.operations()) {
             Some(version) if speaks(&*self.shards, version) => {}
+            Some(_)
+                if spec
+                    .body
+                    .operations()
+                    .writes
+                    .iter()
+                    .any(Mutation::keeps_ttl) =>
+            {
+                return Err(Error::NoKeepingPuts);
+            }
             Some(protocol::TRUE_TTLS) => return Err(Error::NoHolds),
             Some(_) => return Err(Error::ProtocolTooOld),
             None => {}

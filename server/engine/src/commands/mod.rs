@@ -6,6 +6,7 @@ pub(super) mod condition;
 pub(super) mod encoded;
 pub(super) mod extension;
 pub(super) mod failed_predicate;
+pub(super) mod folders;
 pub(super) mod listing;
 pub(super) mod observation;
 pub(super) mod outcome;

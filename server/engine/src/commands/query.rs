@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use trandb_common::{Key, KeyRange, TransactionId, Version, predicate::Predicates};
 
 use crate::{
-    AttemptId, BackupPage, Blocker, ChangePage, ChangeRecord, Check, Extension, InDoubtAttempt,
-    ListQuery, ListedEntry, LockRequest, LogTime, Observation, OpenView, PartSize,
+    AttemptId, BackupPage, Blocker, ChangePage, ChangeRecord, Check, Extension, FolderQuery,
+    InDoubtAttempt, ListQuery, ListedEntry, LockRequest, LogTime, Observation, OpenView, PartSize,
     RangeObservation, SessionQuery, SessionReply, Stamp, TransactionOps, TransactionStatus,
     UnfinalizedCommit, Unsettled, ViewError, ViewRead, ViewReply, Withheld,
 };
@@ -167,6 +167,8 @@ pub enum Query {
         /// The reader's time.
         now: LogTime,
     },
+    /// Lists keys and folders. Its reply is [`QueryReply::List`].
+    Folders(Box<FolderQuery>),
 }
 
 /// The state of the due keys of a range.

@@ -12,7 +12,7 @@ use std::num::NonZeroU16;
 use serde::{Deserialize, Serialize};
 use trandb_common::{Key, KeyRange, Ttl, predicate::RangeRead};
 
-use crate::{AttemptId, ListedEntry, LogTime, RangePart, RangeRow, Withheld};
+use crate::{AttemptId, Folders, ListQuery, ListedEntry, LogTime, RangePart, RangeRow, Withheld};
 
 /// A step of a view. Each may be repeated.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -81,6 +81,8 @@ pub enum ViewRead {
     Count(KeyRange),
     /// Like [`Page`](Self::Page), without the large values.
     Outline(RangeRead, NonZeroU16),
+    /// Lists keys and folders. Its reply is [`ViewReply::List`].
+    Folders(ListQuery, Folders),
 }
 
 /// The reply to a [`ViewRead`].

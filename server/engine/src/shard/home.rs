@@ -190,6 +190,9 @@ impl Shard {
             Ok(reads) => reads,
             Err(refusal) => return Reply::Refused(refusal),
         };
+        if let Err(refusal) = self.check_kept_sessions(&part.writes, extension) {
+            return Reply::Refused(refusal);
+        }
         let mut extended = None;
         if let Some(Extension { predicates, .. }) = extension {
             let bytes = commit.read_bytes + read_bytes(&reads);

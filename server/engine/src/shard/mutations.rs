@@ -35,6 +35,15 @@ impl Shard {
         let deadline = write.ttl().map(|ttl| now.deadline_after(ttl));
         Ok(Some(match write {
             Mutation::Delete { .. } => return Ok(None),
+            Mutation::PutExpiring { key, value, .. } if write.keeps_ttl() => NewEntry {
+                value: value.clone(),
+                counter,
+                deadline: self
+                    .entries
+                    .get(key)
+                    .and_then(|old| old.deadline)
+                    .or(deadline),
+            },
             Mutation::Put { value, .. } | Mutation::PutExpiring { value, .. } => NewEntry {
                 value: value.clone(),
                 counter,
@@ -73,6 +82,9 @@ impl Shard {
         }
         if let Err(failed) = self.check_write(key, condition) {
             return failed;
+        }
+        if let Err(refusal) = self.check_kept_sessions(std::slice::from_ref(mutation), None) {
+            return Reply::Refused(refusal);
         }
         let NewEntry {
             value,

@@ -81,6 +81,8 @@ impl Shard {
         let reads = self
             .results(part, first_version, 0)
             .map_err(Reply::Refused)?;
+        self.check_kept_sessions(&part.writes, extension)
+            .map_err(Reply::Refused)?;
         let mut ranges = Vec::new();
         if let Some(extension) = extension {
             ranges = self.range_parts(extension, self.steady_time());

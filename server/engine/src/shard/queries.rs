@@ -4,8 +4,8 @@ use trandb_common::Key;
 
 use super::Shard;
 use crate::{
-    ChangePage, ChangeRecord, Decisions, Expiries, ListQuery, ListedEntry, LogTime, Mutation,
-    Query, QueryReply, Stamp, Unresolved, Withheld,
+    ChangePage, ChangeRecord, Decisions, Expiries, FolderQuery, ListQuery, ListedEntry, LogTime,
+    Mutation, Query, QueryReply, Stamp, Unresolved, Withheld,
     changes::change_log::{PAGE_BYTES, RecordKind},
     contention::locks::Lock,
     store::entry::Entry,
@@ -39,6 +39,17 @@ impl Shard {
         } else {
             rows.take(query.limit).collect()
         }
+    }
+
+    fn list_folders(&self, query: &FolderQuery) -> Vec<ListedEntry> {
+        let list = if query.has_session_ttls {
+            Self::list_copies
+        } else {
+            Self::list
+        };
+        query
+            .folders
+            .list(&query.listing, |rest| list(self, rest).pop())
     }
 
     /// Whether a key of `range` is due at the reader's time, but not yet at log time. A command with the reader's
@@ -131,6 +142,7 @@ impl Shard {
                 predicates,
                 now,
             } => QueryReply::Measure(self.measure(keys, predicates, *now)),
+            Query::Folders(query) => QueryReply::List(self.list_folders(query)),
             Query::Views => QueryReply::Views(self.describe_views()),
             Query::ConfirmRanges {
                 covered,

@@ -16,8 +16,9 @@ use trandb_common::{
 
 use super::Shard;
 use crate::{
-    AttemptId, Check, LogTime, Mutation, Refusal, Renewals, Reply, SessionCommand, SessionQuery,
-    SessionReply, SessionState, SessionStep, TransactionOps, store::entry::Entry,
+    AttemptId, Check, Extension, ListQuery, ListedEntry, LogTime, Mutation, MutationError, Refusal,
+    Renewals, Reply, SessionCommand, SessionQuery, SessionReply, SessionState, SessionStep,
+    TransactionOps, store::entry::Entry,
 };
 
 /// The number of sessions and keys after which a page of renewals ends.
@@ -147,6 +148,31 @@ impl Shard {
         self.members.session_of(self.entries.get(key)?.counter)
     }
 
+    /// Refuses a put that is to keep the expiry, but would take its key out of a session.
+    ///
+    /// The new value cannot inherit the session. A write under a session must check that it is alive: otherwise a steady
+    /// writer would restart the deletion of an ended session forever.
+    pub(super) fn check_kept_sessions(
+        &self,
+        writes: &[Mutation],
+        extension: Option<&Extension>,
+    ) -> Result<(), Refusal> {
+        let mut joining: Option<BTreeMap<_, _>> = None;
+        let joins = || {
+            extension
+                .into_iter()
+                .flat_map(|one| one.predicates.joins())
+                .collect()
+        };
+        let leaving = writes.iter().position(|write| {
+            write.keeps_ttl()
+                && self.session_of_key(write.key()).is_some()
+                && !joining.get_or_insert_with(joins).contains_key(write.key())
+        });
+        let error = MutationError::SessionRequired;
+        leaving.map_or(Ok(()), |write| Err(Refusal::Inapplicable { write, error }))
+    }
+
     /// Makes members of those `writes` that are under a session. They take the counters from `first` on.
     pub(super) fn join_sessions(
         &mut self,
@@ -252,6 +278,16 @@ impl Shard {
         (count as u64, keys().next().cloned())
     }
 
+    /// Like [`list`](Self::list), with the times to live of copies.
+    pub(super) fn list_copies(&self, listing: &ListQuery) -> Vec<ListedEntry> {
+        let mut rows = self.list(listing);
+        for row in &mut rows {
+            let session = self.members.session_of(row.version.counter);
+            row.ttl = row.ttl.into_iter().chain(session.map(SessionId::ttl)).min();
+        }
+        rows
+    }
+
     pub(super) fn query_sessions(&self, query: &SessionQuery) -> SessionReply {
         SessionReply::Sessions(match query {
             SessionQuery::Due { now, limit } => self
@@ -268,14 +304,7 @@ impl Shard {
                     .filter(|one| !self.sessions.all().contains_key(one))
                     .collect()
             }
-            SessionQuery::List(listing) => {
-                let mut rows = self.list(listing);
-                for row in &mut rows {
-                    let session = self.members.session_of(row.version.counter);
-                    row.ttl = row.ttl.into_iter().chain(session.map(SessionId::ttl)).min();
-                }
-                return SessionReply::List(rows);
-            }
+            SessionQuery::List(listing) => return SessionReply::List(self.list_copies(listing)),
             SessionQuery::Renewals(renewals) => return self.renewals(renewals),
             SessionQuery::Deadlines { after, limit } => {
                 let later = (after.map_or(Unbounded, Excluded), Unbounded);

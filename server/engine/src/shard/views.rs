@@ -321,6 +321,16 @@ impl Shard {
                         .collect(),
                 )
             }
+            ViewRead::Folders(listing, folders) => {
+                // The reads below have the same prefix, so only this check can fail.
+                changes(listing.prefix.starts_with(prefix))?;
+                ViewReply::List(folders.list(listing, |rest| {
+                    match self.read_view(id, &ViewRead::List(rest.into())) {
+                        Ok(ViewReply::List(mut rows)) => rows.pop(),
+                        _ => None,
+                    }
+                }))
+            }
             ViewRead::Count(range) => {
                 let mut count = self.count_for(Some(id), |key| range.locate(key)) as u64;
                 for (key, image) in changes_in(range)?.images(range, false) {

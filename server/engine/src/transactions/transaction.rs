@@ -29,6 +29,7 @@
 //!       | 0x04, key, number, ttl       add
 //!       | 0x05, key, value, ttl        append
 //!       | 0x06, key, number, ttl       max
+//!       | 0x07, key, value, ttl        put that keeps the expiry
 //! ttl   = seconds, 0 for none
 //! ```
 //!
@@ -306,6 +307,7 @@ fn hash_write(hash: &mut Sha256, write: &Mutation) {
     let (tag, number) = match write {
         Mutation::Delete { .. } => (0, None),
         Mutation::Put { .. } => (1, None),
+        Mutation::PutExpiring { .. } if write.keeps_ttl() => (7, None),
         Mutation::PutExpiring { .. } => (2, None),
         Mutation::SetTtl { .. } => (3, None),
         Mutation::Update { update, .. } => match update {

@@ -266,6 +266,8 @@ fn refused(error: &Error, condition: Option<RecordedCondition>) -> Option<KvActi
         | Error::Inapplicable(_)
         | Error::ProtocolTooOld
         | Error::NoSessionTtls
+        | Error::NoKeepingPuts
+        | Error::NoFolders
         | Error::ShardUnavailable
         | Error::Unknown => None,
         Error::PreconditionFailed(current) => Some(KvAction::ConditionFailed {

@@ -189,7 +189,15 @@ async fn all_ranges_of_a_read_have_one_time() {
         let found = if is_count {
             harness.0.count_in(None, &ranges).await
         } else {
-            let page = harness.0.list_in(None, &ranges, ShownTtl::Own).await;
+            let page = harness
+                .0
+                .list_in(
+                    None,
+                    &ranges,
+                    &trandb_engine::Folders::default(),
+                    ShownTtl::Own,
+                )
+                .await;
             page.map(|page| page.keys.len() as u64)
         };
         assert_eq!(found, Ok(3), "a count: {is_count}");

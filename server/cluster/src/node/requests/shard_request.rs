@@ -207,6 +207,10 @@ impl ShardRequest {
             Self::Execute(Command::View(view)) if matches!(view.step, ViewStep::Extend(_)) => {
                 Some(protocol::LISTED_HOLDERS)
             }
+            Self::Execute(Command::Write(write)) if write.mutation.keeps_ttl() => {
+                Some(protocol::KEEPING_PUTS)
+            }
+            Self::Query(query) if lists_folders(query) => Some(protocol::FOLDERS),
             Self::Query(query) if lists_holders(query) => Some(protocol::LISTED_HOLDERS),
             Self::Query(query) if asks_for_outlines(query) => Some(protocol::OUTLINES),
             Self::Query(query) if matches!(**query, Query::Measure { .. }) => {
@@ -297,6 +301,7 @@ impl ShardRequest {
             Self::List(range) => Some(range),
             Self::Query(query) => match &**query {
                 Query::Count(range) => Some(range),
+                Query::Folders(query) => Some(&query.listing),
                 Query::Sessions(SessionQuery::List(range)) => Some(range),
                 _ => None,
             },
@@ -388,6 +393,13 @@ fn lists_holders(query: &Query) -> bool {
         query,
         Query::Views | Query::Sessions(SessionQuery::Deadlines { .. } | SessionQuery::Sizes(_))
     )
+}
+
+fn lists_folders(query: &Query) -> bool {
+    match query {
+        Query::View(_, read) => matches!(**read, ViewRead::Folders(..)),
+        query => matches!(query, Query::Folders(_)),
+    }
 }
 
 fn asks_for_outlines(query: &Query) -> bool {
