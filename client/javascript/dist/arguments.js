@@ -13,6 +13,7 @@ const LONE_SURROGATE = /\p{Surrogate}/u;
     "exists",
     "initial",
     "keepAlive",
+    "keepTtl",
     "mayResend",
     "reload",
     "reverse"

@@ -27,6 +27,7 @@ export interface FailedCheck {
 /** The fields of a new error. */
 export interface ErrorDetails {
     readonly code?: string;
+    readonly reason?: string;
     readonly status?: number;
     readonly problem?: Problem;
     readonly cause?: unknown;

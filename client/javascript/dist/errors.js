@@ -11,7 +11,7 @@
       cause: details.cause
     });
     this.code = details.code ?? details.problem?.code;
-    this.reason = details.problem?.reason;
+    this.reason = details.reason ?? details.problem?.reason;
     this.status = details.status ?? details.problem?.status;
     // Not enumerable: a printed error would repeat its message.
     Object.defineProperty(this, "problem", {

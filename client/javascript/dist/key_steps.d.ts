@@ -17,6 +17,7 @@ type Update = StepLifetime & {
 export type WriteStep = Update | StepLifetime & {
     readonly op: "put";
     readonly value: Uint8Array;
+    readonly keepTtl?: boolean;
 } | {
     readonly op: "delete" | "persist";
 } | {
@@ -40,11 +41,8 @@ export type Step = WriteStep | {
     readonly op: "require";
     readonly condition: Condition;
 };
-/** A key before the commit, as far as the transaction has read it. */
-export interface Stored {
-    readonly value: Uint8Array | null | undefined;
-    readonly expires: boolean | undefined;
-}
+/** The value of a key before the commit, or `undefined` if the transaction has not read it. */
+export type Stored = Uint8Array | null | undefined;
 /** The share of one key in a commit. */
 export interface Folded {
     readonly checks: Check[];
@@ -53,7 +51,7 @@ export interface Folded {
 export declare function isUpdate(step: Step): step is Update;
 export declare function changesValue(step: Step): boolean;
 /** Returns the value after the steps, or `undefined` if that needs a read. It skips steps that will fail the commit. */
-export declare function valueAfter(steps: readonly Step[], stored: Stored["value"]): Stored["value"];
+export declare function valueAfter(steps: readonly Step[], stored: Stored): Stored;
 /** Returns `undefined` if the key must be read first. Throws the error of a step that fails on `stored`. */
 export declare function fold(key: string, steps: readonly Step[], stored: Stored): Folded | undefined;
 export declare function unmetError(subject: string): UnmetConditionError;

@@ -11,6 +11,9 @@ export function isUpdate(step) {
 function replacesValue({ op }) {
   return op === "put" || op === "delete";
 }
+function keepsTtl(step) {
+  return step.op === "put" && step.keepTtl === true;
+}
 export function changesValue(step) {
   return replacesValue(step) || isUpdate(step);
 }
@@ -88,12 +91,12 @@ export function changesValue(step) {
   return undefined;
 }
 /** Runs the steps on the value that was read, or on that of a first put or delete. One step changes the value. */ function foldByValue(key, steps, stored) {
-  if (stored.value === undefined && !replacesValue(steps.find(({ op })=>op !== "require"))) return undefined;
+  if (stored === undefined && !replacesValue(steps.find(({ op })=>op !== "require"))) return undefined;
   const firstChange = steps.findIndex(changesValue);
   const checks = [];
-  let value = stored.value ?? null;
+  let value = stored ?? null;
   let expiry = {
-    isKept: value !== null
+    isKept: stored !== null
   };
   let session;
   for (const [index, step] of steps.entries()){
@@ -112,6 +115,7 @@ export function changesValue(step) {
         code: next
       });
     }
+    if (step.op === "put" && step.keepTtl && session && !step.session) throw sessionRequiredError(key);
     value = next;
     expiry = expiryAfter(step, expiry);
     if (changesValue(step)) session = "session" in step ? step.session : undefined;
@@ -124,11 +128,14 @@ export function changesValue(step) {
     }
   };
   if (expiry.ttl && session) throw inexpressibleError(key, "give it both a ttl and a session");
-  const write = expiry.isKept ? keepingExpiry(key, stored, value) : {
+  // Older servers keep an expiry only in an update.
+  const update = stored && expiry.isKept && !steps.some(keepsTtl) ? asUpdate(stored, value) : undefined;
+  const write = update ?? {
     op: "put",
-    value
+    value,
+    keepTtl: expiry.isKept
   };
-  return write && {
+  return {
     checks,
     write: {
       key,
@@ -138,8 +145,7 @@ export function changesValue(step) {
     }
   };
 }
-/** Returns the write that turns the stored value into `value`. Only an update keeps an expiry. */ function keepingExpiry(key, stored, value) {
-  const old = stored.value;
+/** Returns the update that turns `old` into `value`, if there is one. */ function asUpdate(old, value) {
   if (startsWith(value, old)) return {
     op: "append",
     value: value.subarray(old.length)
@@ -154,15 +160,10 @@ export function changesValue(step) {
       number: to - from
     };
   }
-  if (stored.expires === undefined) return undefined;
-  if (stored.expires) throw inexpressibleError(key, "keep its expiry through these updates");
-  return {
-    op: "put",
-    value
-  };
+  return undefined;
 }
 function expiryAfter(step, { isKept, ttl }) {
-  if (isUpdate(step)) return {
+  if (isUpdate(step) || step.op === "put" && step.keepTtl) return {
     isKept,
     ttl: ttl ?? step.ttl
   };
@@ -215,6 +216,13 @@ export function unmetError(subject) {
   const message = `A condition on ${subject} does not hold at its place in the transaction. Nothing was written.`;
   return new UnmetConditionError(message, {
     code: "conflict"
+  });
+}
+function sessionRequiredError(key) {
+  const message = `The put of ${JSON.stringify(key)} needs the key's session beside keepTtl. Nothing was written.`;
+  return new TranDBError(message, {
+    code: "conflict",
+    reason: "session_required"
   });
 }
 function inexpressibleError(key, effect) {

@@ -41,8 +41,20 @@ export interface Lifetime {
     /** The session whose end deletes the key. */
     readonly session?: SessionLike;
 }
+/** The end of a key that is put. */
+export interface PutLifetime extends Lifetime {
+    /**
+     * Keeps the key's expiry. `ttl` is then for a key without an expiry. A key of a session needs its `session`, or the
+     * put is refused.
+     */
+    readonly keepTtl?: boolean;
+}
 /** A write of a transaction. */
-export type Write = Lifetime & {
+export type Write = PutLifetime & {
+    readonly op: "put";
+    readonly key: string;
+    readonly value: Value;
+} | Lifetime & {
     readonly op: "put" | "append";
     readonly key: string;
     readonly value: Value;

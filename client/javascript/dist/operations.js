@@ -76,6 +76,10 @@ const encodeKey = (key)=>JSON.stringify(checkKey(key));
     "ttl",
     toTtl
   ],
+  keepTtl: [
+    "keep_ttl",
+    JSON.stringify
+  ],
   session: [
     "session",
     (session)=>`"${sessionId(session)}"`
@@ -110,6 +114,7 @@ const WRITE_FIELDS = [
   "value",
   "number",
   "ttl",
+  "keepTtl",
   "session"
 ];
 export function sessionId(session) {
@@ -151,7 +156,8 @@ function encodeRow(row, names) {
   let members = "";
   for (const field of Object.keys(row)){
     const given = row[field];
-    if (given === undefined) continue;
+    // An older server does not know `keep_ttl`, not even as false.
+    if (given === undefined || field === "keepTtl" && !given) continue;
     const [name, encode] = FIELDS[field];
     members += `${members && ","}"${name}":${encode(given)}`;
   }

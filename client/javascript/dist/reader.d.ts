@@ -28,6 +28,11 @@ export interface KeyPage {
     /** The `after` of the next page, or `null` at the end of the range. */
     readonly next: string | null;
 }
+/** The keys and folders below a prefix. */
+export interface FolderPage extends KeyPage {
+    /** The prefixes of the other keys, each up to its first delimiter. */
+    readonly folders: string[];
+}
 /** The reads that a client and a snapshot share. Keys come in the byte order of their UTF-8. */
 export declare abstract class Reader {
     #private;
@@ -48,6 +53,11 @@ export declare abstract class Reader {
     entries(range?: Selection, options?: IterationOptions): AsyncGenerator<Entry, void, undefined>;
     /** Returns one page of keys: 100 by default, and up to 1,000. */
     keyPage(range?: Selection, options?: PageOptions & ConsistencyOptions): Promise<KeyPage>;
+    /**
+     * Like `keyPage`, but keys with a delimiter after the prefix are grouped into folders, as in S3. There are one to
+     * eight delimiters. A folder counts as one key, and costs as much.
+     */
+    folderPage(range: Selection, delimiter: string | readonly string[], options?: PageOptions & ConsistencyOptions): Promise<FolderPage>;
     /** Returns one page of entries at one moment: 1,000 by default, and up to 10,000. A page may end sooner. */
     page(range?: Selection, options?: PageOptions): Promise<Page>;
     /** Counts the keys of a range. */

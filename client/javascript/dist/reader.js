@@ -1,10 +1,11 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
-import { checkCount, checkFields, checkKey, keyPath, signalOf } from "./arguments.js";
+import { checkCount, checkFields, checkKey, checkPrefix, keyPath, signalOf } from "./arguments.js";
 import { Entry } from "./entry.js";
-import { onCode, UnavailableError } from "./errors.js";
+import { InvalidArgumentError, onCode, UnavailableError } from "./errors.js";
 import { compareKeys, pageOfRow, RANGE_KEYS_MAX, toRange } from "./range.js";
 import { Failure, readJson, readVersion } from "./response.js";
 import { toQuery } from "./sender.js";
+const DELIMITERS_MAX = 8;
 const LIST_LIMIT_MAX = 1000;
 const PAGE_FIELDS = [
   "after",
@@ -78,6 +79,27 @@ const PAGE_FIELDS = [
       next
     };
   }
+  /**
+   * Like `keyPage`, but keys with a delimiter after the prefix are grouped into folders, as in S3. There are one to
+   * eight delimiters. A folder counts as one key, and costs as much.
+   */
+  async folderPage(range, delimiter, options = {}) {
+    checkFields(options, [
+      ...PAGE_FIELDS,
+      "consistent"
+    ]);
+    const delimiters = [
+      delimiter
+    ].flat().map((text)=>checkPrefix(text, "A delimiter"));
+    checkCount("The number of delimiters", delimiters.length, 1, DELIMITERS_MAX);
+    if (delimiters.includes("")) throw new InvalidArgumentError("A delimiter must not be empty.");
+    const page = await this.#readRange("/keys", range, options, LIST_LIMIT_MAX, delimiters);
+    return {
+      keys: page.keys,
+      folders: page.folders ?? [],
+      next: page.next
+    };
+  }
   /** Returns one page of entries at one moment: 1,000 by default, and up to 10,000. A page may end sooner. */ async page(range = "", options = {}) {
     checkFields(options, PAGE_FIELDS);
     return pageOfRow(await this.#readRange("/values", range, options, RANGE_KEYS_MAX));
@@ -98,7 +120,7 @@ const PAGE_FIELDS = [
       read
     }).catch(onCode("key_not_found", null));
   }
-  async #readRange(route, range, options, limitMax) {
+  async #readRange(route, range, options, limitMax, delimiters = []) {
     const { after, reverse, limit, consistent, signal } = options;
     if (after !== undefined) checkKey(after);
     if (limit !== undefined) checkCount("limit", limit, 1, limitMax);
@@ -109,7 +131,7 @@ const PAGE_FIELDS = [
       limit,
       consistent,
       snapshot: this.#snapshot
-    });
+    }) + delimiters.map((text)=>`&delimiter=${encodeURIComponent(text)}`).join("");
     const read = (response)=>{
       const body = readJson(response);
       // The pages of a listing must lead to its end.

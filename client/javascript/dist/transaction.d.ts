@@ -3,7 +3,7 @@ import { type CallOptions, type Integer, type Value } from "./arguments.js";
 import { type WriteOptions } from "./committer.js";
 import type { KeyValue } from "./entry.js";
 import type { Lock } from "./lock.js";
-import { type Committed, type Lifetime, type SessionLike } from "./operations.js";
+import { type Committed, type Lifetime, type PutLifetime, type SessionLike } from "./operations.js";
 import { type Selection } from "./range.js";
 import type { Writer } from "./writer.js";
 /** The limits of the reruns of a transaction. */
@@ -48,10 +48,10 @@ export declare class Transaction {
      * created, changed or deleted in the part that was read, so there are no phantoms. A commit has up to 16 ranges.
      */
     getRange(selection: Selection, options?: RangeOptions): Promise<KeyValue[]>;
-    /** Sets the value of `key`. */
-    put(key: string, value: Value, options?: Lifetime): void;
+    /** Sets the value of `key`. It removes the key's expiry, unless `keepTtl` is set. */
+    put(key: string, value: Value, options?: PutLifetime): void;
     /** Like `client.putJson`. */
-    putJson(key: string, value: unknown, options?: Lifetime): void;
+    putJson(key: string, value: unknown, options?: PutLifetime): void;
     /** Deletes `key`, which need not have a value. */
     delete(key: string, ...rest: never[]): void;
     /** Deletes the keys that a range has at the commit, up to 10,000. */

@@ -108,11 +108,17 @@ export class Transaction {
     }
     return found.slice(0, count);
   }
-  /** Sets the value of `key`. */ put(key, value, options) {
+  /** Sets the value of `key`. It removes the key's expiry, unless `keepTtl` is set. */ put(key, value, options) {
+    const lifetime = toLifetime(options, [
+      "ttl",
+      "keepTtl",
+      "session"
+    ]);
     this.#addStep(key, {
       op: "put",
       value: toOwnBytes(value),
-      ...toLifetime(options)
+      keepTtl: options?.keepTtl,
+      ...lifetime
     });
   }
   /** Like `client.putJson`. */ putJson(key, value, options) {
@@ -292,12 +298,12 @@ export class Transaction {
     }
   }
 }
-function toLifetime(options) {
+function toLifetime(options, fields = [
+  "ttl",
+  "session"
+]) {
   if (options === undefined) return undefined;
-  const { ttl, session } = checkFields(options, [
-    "ttl",
-    "session"
-  ]);
+  const { ttl, session } = checkFields(options, fields);
   if (ttl !== undefined && session !== undefined) throw new InvalidArgumentError("A write takes a ttl or a session.");
   return {
     ttl: ttl === undefined ? undefined : toTtl(ttl),

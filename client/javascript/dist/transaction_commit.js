@@ -60,9 +60,8 @@ import { ConflictError, UnmetConditionError } from "./errors.js";
         ]
       }, options)).pages[0]);
     }
-    // `getMany` would not report the expiries.
-    const read = async (key)=>state.recordPlannedKey(key, await client.get(key, options));
-    await Promise.all(Array.from(new Set(plan.unreadKeys), read));
+    const entries = await client.getMany(plan.unreadKeys, options);
+    plan.unreadKeys.forEach((key, index)=>state.recordRead(key, entries[index]));
   }
 }
 function isRead({ at, key, session }, reads) {

@@ -21,8 +21,6 @@ export declare class TransactionState {
     lookUp(key: string): KeyValue | null | undefined;
     /** If two concurrent reads fetch the same key, the first to return wins. */
     recordRead(key: string, entry: Entry | null): void;
-    /** Records the read of one of a plan's `unreadKeys`. The entry must report its `ttl`. */
-    recordPlannedKey(key: string, entry: Entry | null): void;
     /** Records the whole of one of a plan's `unreadRanges`. */
     recordPlannedRange(range: KeyRange, page: Page): void;
     /** Records a page, and returns the keys that it covers as the transaction sees them, in their order. */

@@ -6,7 +6,6 @@ import { compareKeys, contains, mayOverlap, RANGE_KEYS_MAX } from "./range.js";
 /** The reads and the buffered steps of a transaction. */ export class TransactionState {
   #reads = new Map();
   /** The earliest first. */ #pages = [];
-  /** Whether each key that the commit has read has an expiry. */ #expires = new Map();
   #steps = new Map();
   /** The deletions of ranges. Each is also a step of the keys in `#steps` that it covers. */ #deleted = [];
   /** The deleted ranges that the commit has read. */ #readDeleted = [];
@@ -28,10 +27,6 @@ import { compareKeys, contains, mayOverlap, RANGE_KEYS_MAX } from "./range.js";
   }
   /** If two concurrent reads fetch the same key, the first to return wins. */ recordRead(key, entry) {
     if (this.#earlierRead(key) === undefined) this.#reads.set(key, entry);
-  }
-  /** Records the read of one of a plan's `unreadKeys`. The entry must report its `ttl`. */ recordPlannedKey(key, entry) {
-    this.recordRead(key, entry);
-    this.#expires.set(key, entry?.ttl !== undefined);
   }
   /** Records the whole of one of a plan's `unreadRanges`. */ recordPlannedRange(range, page) {
     this.recordPage(page);
@@ -112,10 +107,7 @@ import { compareKeys, contains, mayOverlap, RANGE_KEYS_MAX } from "./range.js";
   }
   #planKey(plan, key, steps) {
     const read = this.#earlierRead(key);
-    const folded = fold(key, steps, {
-      value: read && read.value,
-      expires: this.#expires.get(key)
-    });
+    const folded = fold(key, steps, read && read.value);
     if (!folded) return void plan.unreadKeys.push(key);
     const { checks, write } = folded;
     if (write && !(write.op === "delete" && this.#isDeleted(key))) plan.writes.push(write);

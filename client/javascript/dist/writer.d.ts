@@ -2,7 +2,7 @@
 import { type CallOptions, type Integer, type Value } from "./arguments.js";
 import { type Committer, type Outcome, type WriteOptions } from "./committer.js";
 import type { Entry } from "./entry.js";
-import type { Committed, Lifetime, Operations } from "./operations.js";
+import type { Committed, Lifetime, Operations, PutLifetime } from "./operations.js";
 import { type Selection } from "./range.js";
 import { Reader } from "./reader.js";
 import type { Sender } from "./sender.js";
@@ -28,13 +28,15 @@ export declare abstract class Writer extends Reader {
     /** Returns the entries of up to 1,024 keys in their order, at one moment. A key without a value yields `null`. */
     getMany(keys: Iterable<string>, options?: CallOptions): Promise<(Entry | null)[]>;
     /** Sets the value of `key`, and returns its new version. */
-    put(key: string, value: Value, options?: PutOptions): Promise<string>;
+    put(key: string, value: Value, options?: PutOptions & PutLifetime): Promise<string>;
     /** Like `put`, with `value` as JSON. It refuses values that JSON would change, such as `NaN` or a `Map`. */
-    putJson(key: string, value: unknown, options?: PutOptions): Promise<string>;
+    putJson(key: string, value: unknown, options?: PutOptions & PutLifetime): Promise<string>;
     /** Sets up to 1,024 keys of up to 16 MiB in one transaction. Returns the new version of each key. */
-    putMany(entries: KeyValues, options?: WriteOptions & Lifetime): Promise<Map<string, string>>;
+    putMany(entries: KeyValues, options?: WriteOptions & PutLifetime): Promise<Map<string, string>>;
     /** Deletes `key`, which need not have a value. */
     delete(key: string, options?: ConditionalOptions): Promise<void>;
+    /** Deletes `key`, and returns whether it had a value. A repeat under the same `id` returns the same. */
+    deleteIfExists(key: string, options?: WriteOptions): Promise<boolean>;
     /** Adds to the integer under `key`, and returns the sum. A key without a value counts as 0. */
     add(key: string, amount?: Integer, options?: PutOptions): Promise<bigint>;
     /** Sets `key` to `least` unless it has a greater integer, and returns the greater one. */

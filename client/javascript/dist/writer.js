@@ -2,7 +2,7 @@
 import { checkFields, checkKey, kindOf, signalOf, toBytes, toKeys, toTtl } from "./arguments.js";
 import { encodeUtf8Pooled } from "./bytes.js";
 import { ignoreLostResult } from "./committer.js";
-import { InvalidArgumentError, onCode, ResultLostError } from "./errors.js";
+import { ConflictError, InvalidArgumentError, onCode, ResultLostError } from "./errors.js";
 import { toJson } from "./json.js";
 import { toDeletedRange } from "./range.js";
 import { Reader } from "./reader.js";
@@ -11,10 +11,14 @@ const CONDITIONAL_FIELDS = [
   "id",
   "signal"
 ];
-const PUT_FIELDS = [
+const UPDATE_FIELDS = [
   ...CONDITIONAL_FIELDS,
   "ttl",
   "session"
+];
+const PUT_FIELDS = [
+  ...UPDATE_FIELDS,
+  "keepTtl"
 ];
 const DELETED_PAGE_KEYS = 1000;
 const OPERATIONS_MAX = 1024;
@@ -48,7 +52,8 @@ const TRANSACTION_BYTES_MAX = 16 * 1024 * 1024;
     const committed = await this.#write({
       op: "put",
       key,
-      value: toBytes(value)
+      value: toBytes(value),
+      keepTtl: options?.keepTtl
     }, options, PUT_FIELDS);
     return required(committed, committed.versions.get(key));
   }
@@ -56,8 +61,9 @@ const TRANSACTION_BYTES_MAX = 16 * 1024 * 1024;
     return await this.put(key, toJson(value), options);
   }
   /** Sets up to 1,024 keys of up to 16 MiB in one transaction. Returns the new version of each key. */ async putMany(entries, options = {}) {
-    const { ttl, session, id, signal } = checkFields(options, [
+    const { ttl, keepTtl, session, id, signal } = checkFields(options, [
       "ttl",
+      "keepTtl",
       "session",
       "id",
       "signal"
@@ -67,6 +73,7 @@ const TRANSACTION_BYTES_MAX = 16 * 1024 * 1024;
         key,
         value,
         ttl,
+        keepTtl,
         session
       }));
     return writes.length === 0 ? new Map() : (await this.commit({
@@ -82,12 +89,36 @@ const TRANSACTION_BYTES_MAX = 16 * 1024 * 1024;
       key
     }, options, CONDITIONAL_FIELDS).catch(ignoreLostResult);
   }
+  /** Deletes `key`, and returns whether it had a value. A repeat under the same `id` returns the same. */ async deleteIfExists(key, options = {}) {
+    const checks = [
+      {
+        key: checkKey(key),
+        exists: true
+      }
+    ];
+    try {
+      await this.commit({
+        checks,
+        writes: [
+          {
+            op: "delete",
+            key
+          }
+        ]
+      }, options).catch(ignoreLostResult);
+      return true;
+    } catch (error) {
+      // Without a failed check, the caller may have aborted its own id.
+      if (error instanceof ConflictError && (error.failed.length > 0 || options.id === undefined)) return false;
+      throw error;
+    }
+  }
   /** Adds to the integer under `key`, and returns the sum. A key without a value counts as 0. */ async add(key, amount = 1, options = {}) {
     const committed = await this.#write({
       op: "add",
       key,
       number: amount
-    }, options, PUT_FIELDS);
+    }, options, UPDATE_FIELDS);
     return required(committed, committed.results.get(key)).integer;
   }
   /** Sets `key` to `least` unless it has a greater integer, and returns the greater one. */ async max(key, least, options = {}) {
@@ -95,7 +126,7 @@ const TRANSACTION_BYTES_MAX = 16 * 1024 * 1024;
       op: "max",
       key,
       number: least
-    }, options, PUT_FIELDS);
+    }, options, UPDATE_FIELDS);
     return required(committed, committed.results.get(key)).integer;
   }
   /** Appends to the value of `key`, and returns its entry. After a retry that is `null` if it was not retained. */ async append(key, suffix, options = {}) {
@@ -103,7 +134,7 @@ const TRANSACTION_BYTES_MAX = 16 * 1024 * 1024;
       op: "append",
       key,
       value: toBytes(suffix)
-    }, options, PUT_FIELDS);
+    }, options, UPDATE_FIELDS);
     return (await write.catch(ignoreLostResult))?.results.get(key) ?? null;
   }
   /** Lets `key` expire in `ttl` seconds, and keeps its value and version. Returns `false` if it has no value. */ async setTtl(key, ttl, options = {}) {

@@ -28,6 +28,7 @@ export interface FailedCheck {
 /** The fields of a new error. */
 export interface ErrorDetails {
   readonly code?: string;
+  readonly reason?: string;
   readonly status?: number;
   readonly problem?: Problem;
   readonly cause?: unknown;
@@ -52,7 +53,7 @@ export class TranDBError extends Error {
   constructor(message: string, details: ErrorDetails = {}) {
     super(message, details.cause === undefined ? undefined : { cause: details.cause });
     this.code = details.code ?? details.problem?.code;
-    this.reason = details.problem?.reason;
+    this.reason = details.reason ?? details.problem?.reason;
     this.status = details.status ?? details.problem?.status;
     // Not enumerable: a printed error would repeat its message.
     Object.defineProperty(this, "problem", { value: details.problem });

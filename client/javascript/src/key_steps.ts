@@ -20,7 +20,7 @@ type Update =
 /** A step that writes its key. */
 export type WriteStep =
   | Update
-  | StepLifetime & { readonly op: "put"; readonly value: Uint8Array }
+  | StepLifetime & { readonly op: "put"; readonly value: Uint8Array; readonly keepTtl?: boolean }
   | { readonly op: "delete" | "persist" }
   | { readonly op: "ttl"; readonly ttl: number };
 
@@ -35,11 +35,8 @@ export type Condition =
 /** One call of a transaction for a key. */
 export type Step = WriteStep | { readonly op: "require"; readonly condition: Condition };
 
-/** A key before the commit, as far as the transaction has read it. */
-export interface Stored {
-  readonly value: Uint8Array | null | undefined;
-  readonly expires: boolean | undefined;
-}
+/** The value of a key before the commit, or `undefined` if the transaction has not read it. */
+export type Stored = Uint8Array | null | undefined;
 
 /** The share of one key in a commit. */
 export interface Folded {
@@ -61,12 +58,16 @@ function replacesValue({ op }: Step): boolean {
   return op === "put" || op === "delete";
 }
 
+function keepsTtl(step: Step): boolean {
+  return step.op === "put" && step.keepTtl === true;
+}
+
 export function changesValue(step: Step): boolean {
   return replacesValue(step) || isUpdate(step);
 }
 
 /** Returns the value after the steps, or `undefined` if that needs a read. It skips steps that will fail the commit. */
-export function valueAfter(steps: readonly Step[], stored: Stored["value"]): Stored["value"] {
+export function valueAfter(steps: readonly Step[], stored: Stored): Stored {
   const start = steps.findLastIndex(replacesValue);
   if (start < 0 && stored === undefined) return undefined;
   return steps.slice(Math.max(start, 0)).reduce((value, step) => {
@@ -126,11 +127,11 @@ function moveBefore(write: WriteStep, condition: Condition): Condition | undefin
 
 /** Runs the steps on the value that was read, or on that of a first put or delete. One step changes the value. */
 function foldByValue(key: string, steps: readonly Step[], stored: Stored): Folded | undefined {
-  if (stored.value === undefined && !replacesValue(steps.find(({ op }) => op !== "require")!)) return undefined;
+  if (stored === undefined && !replacesValue(steps.find(({ op }) => op !== "require")!)) return undefined;
   const firstChange = steps.findIndex(changesValue);
   const checks: Check[] = [];
-  let value = stored.value ?? null;
-  let expiry: Expiry = { isKept: value !== null };
+  let value = stored ?? null;
+  let expiry: Expiry = { isKept: stored !== null };
   let session: string | undefined;
   for (const [index, step] of steps.entries()) {
     if (step.op === "require") {
@@ -143,31 +144,31 @@ function foldByValue(key: string, steps: readonly Step[], stored: Stored): Folde
       const message = `The transaction's ${step.op} of ${JSON.stringify(key)} fails with ${next}. Nothing was written.`;
       throw new TranDBError(message, { code: next });
     }
+    if (step.op === "put" && step.keepTtl && session && !step.session) throw sessionRequiredError(key);
     value = next;
     expiry = expiryAfter(step, expiry);
     if (changesValue(step)) session = "session" in step ? step.session : undefined;
   }
   if (!value) return { checks, write: { op: "delete", key } };
   if (expiry.ttl && session) throw inexpressibleError(key, "give it both a ttl and a session");
-  const write = expiry.isKept ? keepingExpiry(key, stored, value) : { op: "put", value } as const;
-  return write && { checks, write: { key, ...write, ttl: expiry.ttl, session } };
+  // Older servers keep an expiry only in an update.
+  const update = stored && expiry.isKept && !steps.some(keepsTtl) ? asUpdate(stored, value) : undefined;
+  const write = update ?? { op: "put", value, keepTtl: expiry.isKept } as const;
+  return { checks, write: { key, ...write, ttl: expiry.ttl, session } };
 }
 
-/** Returns the write that turns the stored value into `value`. Only an update keeps an expiry. */
-function keepingExpiry(key: string, stored: Stored, value: Uint8Array) {
-  const old = stored.value!;
+/** Returns the update that turns `old` into `value`, if there is one. */
+function asUpdate(old: Uint8Array, value: Uint8Array) {
   if (startsWith(value, old)) return { op: "append", value: value.subarray(old.length) } as const;
   const [from, to] = [parseInteger(old), parseInteger(value)];
   if (from !== undefined && to !== undefined && String(to).length === value.length && isInteger64(to - from)) {
     return { op: "add", number: to - from } as const;
   }
-  if (stored.expires === undefined) return undefined;
-  if (stored.expires) throw inexpressibleError(key, "keep its expiry through these updates");
-  return { op: "put", value } as const;
+  return undefined;
 }
 
 function expiryAfter(step: WriteStep, { isKept, ttl }: Expiry): Expiry {
-  if (isUpdate(step)) return { isKept, ttl: ttl ?? step.ttl };
+  if (isUpdate(step) || (step.op === "put" && step.keepTtl)) return { isKept, ttl: ttl ?? step.ttl };
   return { isKept: false, ttl: "ttl" in step ? step.ttl : undefined };
 }
 
@@ -214,6 +215,11 @@ function holds(condition: Condition, value: Uint8Array | null): boolean {
 export function unmetError(subject: string): UnmetConditionError {
   const message = `A condition on ${subject} does not hold at its place in the transaction. Nothing was written.`;
   return new UnmetConditionError(message, { code: "conflict" });
+}
+
+function sessionRequiredError(key: string): TranDBError {
+  const message = `The put of ${JSON.stringify(key)} needs the key's session beside keepTtl. Nothing was written.`;
+  return new TranDBError(message, { code: "conflict", reason: "session_required" });
 }
 
 function inexpressibleError(key: string, effect: string): InvalidArgumentError {

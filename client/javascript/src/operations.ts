@@ -44,8 +44,18 @@ export interface Lifetime {
   readonly session?: SessionLike;
 }
 
+/** The end of a key that is put. */
+export interface PutLifetime extends Lifetime {
+  /**
+   * Keeps the key's expiry. `ttl` is then for a key without an expiry. A key of a session needs its `session`, or the
+   * put is refused.
+   */
+  readonly keepTtl?: boolean;
+}
+
 /** A write of a transaction. */
 export type Write =
+  | PutLifetime & { readonly op: "put"; readonly key: string; readonly value: Value }
   | Lifetime & { readonly op: "put" | "append"; readonly key: string; readonly value: Value }
   | Lifetime & { readonly op: "add" | "max"; readonly key: string; readonly number: Integer }
   | { readonly op: "delete" | "persist"; readonly key: string }
@@ -108,13 +118,14 @@ const FIELDS: Readonly<Record<string, readonly [string, (value: unknown) => stri
   countAtMost: ["count_at_most", toInteger],
   limit: ["limit", toInteger],
   ttl: ["ttl", toTtl],
+  keepTtl: ["keep_ttl", JSON.stringify],
   session: ["session", (session) => `"${sessionId(session)}"`],
 };
 
 const TARGET = ["key", "prefix", "start", "after", "end", "last"];
 const CHECK_FIELDS = [...TARGET, "version", "exists", "value", "atLeast", "atMost", "countAtMost", "session"];
 const READ_FIELDS = [...TARGET, "limit", "reverse"];
-const WRITE_FIELDS = [...TARGET, "op", "value", "number", "ttl", "session"];
+const WRITE_FIELDS = [...TARGET, "op", "value", "number", "ttl", "keepTtl", "session"];
 
 type Fields = { readonly key?: string; readonly prefix?: string; readonly session?: SessionLike };
 
@@ -148,7 +159,8 @@ function encodeRow(row: object, names: readonly string[]): string {
   let members = "";
   for (const field of Object.keys(row)) {
     const given = row[field as keyof object];
-    if (given === undefined) continue;
+    // An older server does not know `keep_ttl`, not even as false.
+    if (given === undefined || (field === "keepTtl" && !given)) continue;
     const [name, encode] = FIELDS[field];
     members += `${members && ","}"${name}":${encode(given)}`;
   }

@@ -1,6 +1,6 @@
-import { type CallOptions, checkCount, checkFields, checkKey, keyPath, signalOf } from "./arguments.ts";
+import { type CallOptions, checkCount, checkFields, checkKey, checkPrefix, keyPath, signalOf } from "./arguments.ts";
 import { Entry, type KeyInfo } from "./entry.ts";
-import { onCode, UnavailableError } from "./errors.ts";
+import { InvalidArgumentError, onCode, UnavailableError } from "./errors.ts";
 import { compareKeys, type Page, pageOfRow, type PageRow, RANGE_KEYS_MAX, type Selection, toRange } from "./range.ts";
 import { Failure, readJson, readVersion } from "./response.ts";
 import { type Sender, toQuery } from "./sender.ts";
@@ -35,6 +35,13 @@ export interface KeyPage {
   readonly next: string | null;
 }
 
+/** The keys and folders below a prefix. */
+export interface FolderPage extends KeyPage {
+  /** The prefixes of the other keys, each up to its first delimiter. */
+  readonly folders: string[];
+}
+
+const DELIMITERS_MAX = 8;
 const LIST_LIMIT_MAX = 1000;
 const PAGE_FIELDS = ["after", "reverse", "limit", "signal"];
 
@@ -103,6 +110,23 @@ export abstract class Reader {
     return { keys, next };
   }
 
+  /**
+   * Like `keyPage`, but keys with a delimiter after the prefix are grouped into folders, as in S3. There are one to
+   * eight delimiters. A folder counts as one key, and costs as much.
+   */
+  async folderPage(
+    range: Selection,
+    delimiter: string | readonly string[],
+    options: PageOptions & ConsistencyOptions = {},
+  ): Promise<FolderPage> {
+    checkFields(options, [...PAGE_FIELDS, "consistent"]);
+    const delimiters = [delimiter].flat().map((text) => checkPrefix(text, "A delimiter"));
+    checkCount("The number of delimiters", delimiters.length, 1, DELIMITERS_MAX);
+    if (delimiters.includes("")) throw new InvalidArgumentError("A delimiter must not be empty.");
+    const page = await this.#readRange<FolderPage>("/keys", range, options, LIST_LIMIT_MAX, delimiters);
+    return { keys: page.keys, folders: page.folders ?? [], next: page.next };
+  }
+
   /** Returns one page of entries at one moment: 1,000 by default, and up to 10,000. A page may end sooner. */
   async page(range: Selection = "", options: PageOptions = {}): Promise<Page> {
     checkFields(options, PAGE_FIELDS);
@@ -130,11 +154,13 @@ export abstract class Reader {
     range: Selection,
     options: PageOptions & ConsistencyOptions,
     limitMax: number,
+    delimiters: readonly string[] = [],
   ): Promise<T> {
     const { after, reverse, limit, consistent, signal } = options;
     if (after !== undefined) checkKey(after);
     if (limit !== undefined) checkCount("limit", limit, 1, limitMax);
-    const path = route + toQuery({ ...toRange(range), after, reverse, limit, consistent, snapshot: this.#snapshot });
+    const path = route + toQuery({ ...toRange(range), after, reverse, limit, consistent, snapshot: this.#snapshot }) +
+      delimiters.map((text) => `&delimiter=${encodeURIComponent(text)}`).join("");
     const read = (response: HttpResponse) => {
       const body = readJson<T & { next?: string | null; consistent?: boolean }>(response);
       // The pages of a listing must lead to its end.

@@ -79,7 +79,8 @@ export class Failure extends Error {
   /** Returns the error of a call that has changed nothing. */
   toError(message: string = this.message): TranDBError {
     const { problem, isTransient } = this.details;
-    if (problem?.status === 409 || problem?.status === 412) return new ConflictError(`${message}.`, this.details);
+    const isConflict = problem?.status === 412 || (problem?.status === 409 && problem.reason !== "session_required");
+    if (isConflict) return new ConflictError(`${message}.`, this.details);
     if (isTransient) return new UnavailableError(`${message}. Nothing was written: try again.`, this.details);
     return new TranDBError(`${message}.`, this.details);
   }

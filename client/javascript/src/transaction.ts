@@ -21,7 +21,7 @@ import { ConflictError, InvalidArgumentError, TranDBError, UnmetConditionError }
 import { toJson } from "./json.ts";
 import type { Condition, Step, StepLifetime } from "./key_steps.ts";
 import type { Lock } from "./lock.ts";
-import { type Committed, type Lifetime, sessionId, type SessionLike } from "./operations.ts";
+import { type Committed, type Lifetime, type PutLifetime, sessionId, type SessionLike } from "./operations.ts";
 import { type Selection, toDeletedRange, toRange } from "./range.ts";
 import { backoffMs, childController, nextTask, now, sleep } from "./time.ts";
 import { checkReads, commitState } from "./transaction_commit.ts";
@@ -145,13 +145,14 @@ export class Transaction {
     return found.slice(0, count);
   }
 
-  /** Sets the value of `key`. */
-  put(key: string, value: Value, options?: Lifetime): void {
-    this.#addStep(key, { op: "put", value: toOwnBytes(value), ...toLifetime(options) });
+  /** Sets the value of `key`. It removes the key's expiry, unless `keepTtl` is set. */
+  put(key: string, value: Value, options?: PutLifetime): void {
+    const lifetime = toLifetime(options, ["ttl", "keepTtl", "session"]);
+    this.#addStep(key, { op: "put", value: toOwnBytes(value), keepTtl: options?.keepTtl, ...lifetime });
   }
 
   /** Like `client.putJson`. */
-  putJson(key: string, value: unknown, options?: Lifetime): void {
+  putJson(key: string, value: unknown, options?: PutLifetime): void {
     this.put(key, toJson(value), options);
   }
 
@@ -328,9 +329,9 @@ export class Transaction {
   }
 }
 
-function toLifetime(options: Lifetime | undefined): StepLifetime | undefined {
+function toLifetime(options: Lifetime | undefined, fields = ["ttl", "session"]): StepLifetime | undefined {
   if (options === undefined) return undefined;
-  const { ttl, session } = checkFields(options, ["ttl", "session"]);
+  const { ttl, session } = checkFields(options, fields);
   if (ttl !== undefined && session !== undefined) throw new InvalidArgumentError("A write takes a ttl or a session.");
   return {
     ttl: ttl === undefined ? undefined : toTtl(ttl),

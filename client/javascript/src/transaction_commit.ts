@@ -46,9 +46,8 @@ async function completePlan(client: Writer, state: TransactionState, options: Ca
     for (const range of new Set(plan.unreadRanges)) {
       state.recordPlannedRange(range, (await client.commit({ reads: [range] }, options)).pages[0]);
     }
-    // `getMany` would not report the expiries.
-    const read = async (key: string) => state.recordPlannedKey(key, await client.get(key, options));
-    await Promise.all(Array.from(new Set(plan.unreadKeys), read));
+    const entries = await client.getMany(plan.unreadKeys, options);
+    plan.unreadKeys.forEach((key, index) => state.recordRead(key, entries[index]));
   }
 }
 

@@ -38,8 +38,6 @@ export class TransactionState {
   readonly #reads = new Map<string, Entry | null>();
   /** The earliest first. */
   readonly #pages: { readonly range: VersionedRange; readonly entries: Map<string, Entry> }[] = [];
-  /** Whether each key that the commit has read has an expiry. */
-  readonly #expires = new Map<string, boolean>();
   readonly #steps = new Map<string, Step[]>();
   /** The deletions of ranges. Each is also a step of the keys in `#steps` that it covers. */
   readonly #deleted: KeyRange[] = [];
@@ -67,12 +65,6 @@ export class TransactionState {
   /** If two concurrent reads fetch the same key, the first to return wins. */
   recordRead(key: string, entry: Entry | null): void {
     if (this.#earlierRead(key) === undefined) this.#reads.set(key, entry);
-  }
-
-  /** Records the read of one of a plan's `unreadKeys`. The entry must report its `ttl`. */
-  recordPlannedKey(key: string, entry: Entry | null): void {
-    this.recordRead(key, entry);
-    this.#expires.set(key, entry?.ttl !== undefined);
   }
 
   /** Records the whole of one of a plan's `unreadRanges`. */
@@ -142,7 +134,7 @@ export class TransactionState {
 
   #planKey(plan: Plan, key: string, steps: readonly Step[]): void {
     const read = this.#earlierRead(key);
-    const folded = fold(key, steps, { value: read && read.value, expires: this.#expires.get(key) });
+    const folded = fold(key, steps, read && read.value);
     if (!folded) return void plan.unreadKeys.push(key);
     const { checks, write } = folded;
     if (write && !(write.op === "delete" && this.#isDeleted(key))) plan.writes.push(write);

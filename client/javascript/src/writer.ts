@@ -13,9 +13,9 @@ import {
 import { encodeUtf8Pooled } from "./bytes.ts";
 import { type Committer, ignoreLostResult, type Outcome, type WriteOptions } from "./committer.ts";
 import type { Entry } from "./entry.ts";
-import { InvalidArgumentError, onCode, ResultLostError } from "./errors.ts";
+import { ConflictError, InvalidArgumentError, onCode, ResultLostError } from "./errors.ts";
 import { toJson } from "./json.ts";
-import type { Committed, Lifetime, Operations, Write } from "./operations.ts";
+import type { Committed, Lifetime, Operations, PutLifetime, Write } from "./operations.ts";
 import { type Bounds, type Selection, toDeletedRange } from "./range.ts";
 import { Reader } from "./reader.ts";
 import type { Sender } from "./sender.ts";
@@ -39,7 +39,8 @@ export interface DeleteRangeOptions extends CallOptions {
 }
 
 const CONDITIONAL_FIELDS = ["ifVersion", "id", "signal"];
-const PUT_FIELDS = [...CONDITIONAL_FIELDS, "ttl", "session"];
+const UPDATE_FIELDS = [...CONDITIONAL_FIELDS, "ttl", "session"];
+const PUT_FIELDS = [...UPDATE_FIELDS, "keepTtl"];
 const DELETED_PAGE_KEYS = 1000;
 const OPERATIONS_MAX = 1024;
 const TRANSACTION_BYTES_MAX = 16 * 1024 * 1024;
@@ -66,20 +67,24 @@ export abstract class Writer extends Reader {
   }
 
   /** Sets the value of `key`, and returns its new version. */
-  async put(key: string, value: Value, options: PutOptions = {}): Promise<string> {
-    const committed = await this.#write({ op: "put", key, value: toBytes(value) }, options, PUT_FIELDS);
+  async put(key: string, value: Value, options: PutOptions & PutLifetime = {}): Promise<string> {
+    const committed = await this.#write(
+      { op: "put", key, value: toBytes(value), keepTtl: options?.keepTtl },
+      options,
+      PUT_FIELDS,
+    );
     return required(committed, committed.versions.get(key));
   }
 
   /** Like `put`, with `value` as JSON. It refuses values that JSON would change, such as `NaN` or a `Map`. */
-  async putJson(key: string, value: unknown, options?: PutOptions): Promise<string> {
+  async putJson(key: string, value: unknown, options?: PutOptions & PutLifetime): Promise<string> {
     return await this.put(key, toJson(value), options);
   }
 
   /** Sets up to 1,024 keys of up to 16 MiB in one transaction. Returns the new version of each key. */
-  async putMany(entries: KeyValues, options: WriteOptions & Lifetime = {}): Promise<Map<string, string>> {
-    const { ttl, session, id, signal } = checkFields(options, ["ttl", "session", "id", "signal"]);
-    const writes = toPairs(entries).map(([key, value]) => ({ op: "put", key, value, ttl, session } as const));
+  async putMany(entries: KeyValues, options: WriteOptions & PutLifetime = {}): Promise<Map<string, string>> {
+    const { ttl, keepTtl, session, id, signal } = checkFields(options, ["ttl", "keepTtl", "session", "id", "signal"]);
+    const writes = toPairs(entries).map(([key, value]) => ({ op: "put", key, value, ttl, keepTtl, session } as const));
     return writes.length === 0 ? new Map() : (await this.commit({ writes }, { id, signal })).versions;
   }
 
@@ -88,21 +93,34 @@ export abstract class Writer extends Reader {
     await this.#write({ op: "delete", key }, options, CONDITIONAL_FIELDS).catch(ignoreLostResult);
   }
 
+  /** Deletes `key`, and returns whether it had a value. A repeat under the same `id` returns the same. */
+  async deleteIfExists(key: string, options: WriteOptions = {}): Promise<boolean> {
+    const checks = [{ key: checkKey(key), exists: true }];
+    try {
+      await this.commit({ checks, writes: [{ op: "delete", key }] }, options).catch(ignoreLostResult);
+      return true;
+    } catch (error) {
+      // Without a failed check, the caller may have aborted its own id.
+      if (error instanceof ConflictError && (error.failed.length > 0 || options.id === undefined)) return false;
+      throw error;
+    }
+  }
+
   /** Adds to the integer under `key`, and returns the sum. A key without a value counts as 0. */
   async add(key: string, amount: Integer = 1, options: PutOptions = {}): Promise<bigint> {
-    const committed = await this.#write({ op: "add", key, number: amount }, options, PUT_FIELDS);
+    const committed = await this.#write({ op: "add", key, number: amount }, options, UPDATE_FIELDS);
     return required(committed, committed.results.get(key)).integer;
   }
 
   /** Sets `key` to `least` unless it has a greater integer, and returns the greater one. */
   async max(key: string, least: Integer, options: PutOptions = {}): Promise<bigint> {
-    const committed = await this.#write({ op: "max", key, number: least }, options, PUT_FIELDS);
+    const committed = await this.#write({ op: "max", key, number: least }, options, UPDATE_FIELDS);
     return required(committed, committed.results.get(key)).integer;
   }
 
   /** Appends to the value of `key`, and returns its entry. After a retry that is `null` if it was not retained. */
   async append(key: string, suffix: Value, options: PutOptions = {}): Promise<Entry | null> {
-    const write = this.#write({ op: "append", key, value: toBytes(suffix) }, options, PUT_FIELDS);
+    const write = this.#write({ op: "append", key, value: toBytes(suffix) }, options, UPDATE_FIELDS);
     return (await write.catch(ignoreLostResult))?.results.get(key) ?? null;
   }
 

@@ -36,14 +36,16 @@ async function runSteps(target, steps, lock) {
   }
 }
 
-async function runStep(target, { call, args, ttl, steps }, lock) {
+async function runStep(target, { call, args, steps, ttl, keep_ttl: keepTtl, id, after, limit }, lock) {
+  const given = Object.entries({ ttl, keepTtl, id, after, limit }).filter(([, value]) => value !== undefined);
   if (call === "transaction") return target.transaction((tx) => runSteps(tx, steps, lock));
   if (call === "with_lock") return target.withLock(...args, (lock) => runSteps(target, steps, lock));
   if (call === "require_lock") return target.requireLock(lock);
   if (call === "try_lock") return await target.tryLock(...args) !== null;
   if (call === "put_if_absent") return target.put(...args, { ifVersion: null });
   const method = call.replace(/_(.)/g, (_, letter) => letter.toUpperCase());
-  const result = await target[method](...args, ttl === undefined ? undefined : { ttl });
+  const result = await target[method](...args, given.length > 0 ? Object.fromEntries(given) : undefined);
+  if (call === "folder_page") return { ...result, keys: result.keys.map(({ key }) => key) };
   if (result instanceof Uint8Array) return new TextDecoder().decode(result);
   return typeof result === "bigint" ? Number(result) : result;
 }

@@ -207,3 +207,17 @@ test("a snapshot shows one moment, and its watch follows", async (t) => {
   await snapshot.close();
   await assert.rejects(snapshot.get("s/new"), { reason: "snapshot_ended" });
 });
+
+test("a put that keeps the expiry needs the session of its key", async (t) => {
+  const { client } = await start(t);
+  const [session, keepTtl] = [await client.session({ ttl: 3600 }), true];
+  const refusal = { name: "TranDBError", reason: "session_required" };
+  await client.put("k", "1", { session });
+  await assert.rejects(client.put("k", "2", { keepTtl }), refusal);
+  await assert.rejects(client.transaction((tx) => tx.put("k", "2", { keepTtl })), refusal);
+  const joinAndLeave = (tx) => (tx.put("j", "1", { session }), tx.put("j", "2", { keepTtl }));
+  await assert.rejects(client.transaction(joinAndLeave), refusal);
+  await client.put("k", "3", { keepTtl, session });
+  await session.close();
+  assert.equal(await client.count(), 0);
+});

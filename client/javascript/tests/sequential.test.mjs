@@ -25,6 +25,7 @@ const CALLS = [
   ...Array(4).fill(["add", key, number, lifetime]),
   ...Array(2).fill(["append", key, text, lifetime]),
   ["put", key, text, lifetime],
+  ["put", key, text, () => ({ ...lifetime(), keepTtl: true })],
   ["max", key, number, lifetime],
   ["setTtl", key, ttl],
   ["requireEquals", key, text],
@@ -51,7 +52,7 @@ function modelOf(keys) {
   return {
     get,
     getRange: (prefix) => within(prefix).map(get),
-    put: (key, text, { ttl }) => void keys.set(key, { text, ttl }),
+    put: (key, text, { ttl, keepTtl }) => keepTtl ? update(key, text, { ttl }) : void keys.set(key, { text, ttl }),
     delete: (key) => void keys.delete(key),
     deleteRange: (prefix) => within(prefix).forEach((key) => keys.delete(key)),
     add: (key, amount, options) => update(key, integer(key) + amount, options),
@@ -92,7 +93,6 @@ function drawProgram(keys) {
 
 test("random programs agree with the sequential model", async (t) => {
   const { client } = await start(t, { flags: ["--shards", "2"] });
-  let refusals = 0;
   for (let round = 0; round < PROGRAMS; round++) {
     const before = new Map(KEYS.filter(() => below(3)).map((key) => [key, { text: text(), ttl: lifetime().ttl }]));
     const puts = Array.from(before, ([key, { text, ttl }]) => ({ op: "put", key, value: text, ttl }));
@@ -106,13 +106,11 @@ test("random programs agree with the sequential model", async (t) => {
 
     const story = `${JSON.stringify([...before])} ${JSON.stringify(steps)}: ${error}`;
     const isFailure = error instanceof UnmetConditionError || ["not_an_integer", "key_not_found"].includes(error?.code);
-    if (/can keep its expiry/.test(error)) refusals++;
-    else if (fails) assert.ok(isFailure, story);
+    if (fails) assert.ok(isFailure, story);
     else assert.deepEqual([error, seen], [undefined, results], story);
     const toPair = ({ key, text, ttl }) => [key, { text, ttl: ttl && Math.ceil(ttl / 10_000) * 10_000 }];
     assert.deepEqual(new Map(await collect(client.entries(), toPair)), error ? before : after, story);
   }
-  assert.ok(refusals < PROGRAMS / 20, `${refusals} refusals`);
 });
 
 test("bounds between additions, and steps after a put, need no read", async (t) => {

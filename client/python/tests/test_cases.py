@@ -18,7 +18,8 @@ KINDS = {
 
 
 def call(target, step, lock):
-    name, arguments, options = step["call"], step.get("args", []), {"ttl": step["ttl"]} if "ttl" in step else {}
+    name, arguments = step["call"], step.get("args", [])
+    options = {option: step[option] for option in ("ttl", "keep_ttl", "id", "after", "limit") if option in step}
     match name:
         case "transaction":
             return target.transaction(lambda tx: run(tx, step["steps"], lock))
@@ -29,6 +30,9 @@ def call(target, step, lock):
             return bool(target.try_lock(*arguments, **options))
         case "put_if_absent":
             return target.put(*arguments, if_absent=True, **options)
+        case "folder_page":
+            page = target.folder_page(*arguments, **options)
+            return {"keys": [row.key for row in page.keys], "folders": page.folders, "next": page.next}
         case "require_lock":
             return target.require(lock)
     if name.startswith("require_"):

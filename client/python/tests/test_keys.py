@@ -229,3 +229,18 @@ def test_help_shows_the_results():
     assert str(inspect.signature(trandb.Client.put)).endswith("-> str")
     assert str(inspect.signature(trandb.Client.entries)).endswith("Iterator[trandb._results.Entry]")
     assert inspect.signature(trandb.Client.try_lock).return_annotation == trandb.Lock | None
+
+
+def test_a_put_that_keeps_the_expiry_needs_the_session_of_its_key(db):
+    with db.session() as session:
+        db.put("k", "1", session=session)
+        for write in (
+            lambda: db.put("k", "2", keep_ttl=True),
+            lambda: db.transaction(lambda tx: tx.put("k", "2", keep_ttl=True)),
+            lambda: db.transaction(lambda tx: (tx.put("j", "1", session=session), tx.put("j", "2", keep_ttl=True))),
+        ):
+            with pytest.raises(trandb.RefusedError) as raised:
+                write()
+            assert raised.value.reason == "session_required"
+        db.put("k", "3", keep_ttl=True, session=session)
+    assert db.count() == 0

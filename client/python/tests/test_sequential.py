@@ -42,8 +42,10 @@ class Model:
     def get_range(self, keys):
         return {key: self.get(key) for key in self.rows if key in keys}
 
-    def put(self, key, text, ttl):
-        self.rows[key] = text, ttl
+    def put(self, key, text, ttl, keep_ttl=False):
+        if not keep_ttl:
+            self.delete(key)
+        self.update(key, text, ttl)
 
     def delete(self, key):
         self.rows.pop(key, None)
@@ -90,7 +92,8 @@ def draw_step(draw):
     checks = [("exists", key), ("absent", key), ("equals", key, text), ("at_least", key, number)]
     checks += [("at_most", key, number), ("empty", keys), ("count_at_most", keys, abs(number))]
     kinds = [(draw.choice(updates), lifetime), (draw.choice(others), {}), (("require", *draw.choice(checks)), {})]
-    return draw.choices(kinds, [2, 1, 1])[0]
+    kinds.append((("put", key, text), lifetime | {"keep_ttl": True}))
+    return draw.choices(kinds, [4, 2, 2, 1])[0]
 
 
 def run(target, program):
@@ -113,9 +116,6 @@ def compare(db, before, program):
         results, ending = db.transaction(lambda tx: run(tx, program)), "committed"
     except (trandb.UnmetConditionError, trandb.RefusedError):
         results, ending = None, "failed"
-    except trandb.InvalidArgumentError as error:
-        assert any(ttl and f"{key!r} and keeps its expiry" in str(error) for key, (_, ttl) in before.items())
-        results, ending, expected = None, "refused", (None, before)
     after = {entry.key: (entry.text, entry.ttl and HOUR * math.ceil(entry.ttl / HOUR)) for entry in db.entries()}
     assert (results, after) == expected, (before, program)
     return ending
@@ -126,4 +126,4 @@ def test_a_transaction_reads_like_sequential_code(rival):
     for _ in range(PROGRAMS):
         before = {key: (draw.choice(TEXTS), draw.choice(TTLS)) for key in KEYS if draw.random() < 0.7}
         endings[compare(rival, before, [draw_step(draw) for _ in range(draw.randint(2, 5))])] += 1
-    assert min(endings["committed"], endings["failed"]) > PROGRAMS / 4 and endings["refused"] < PROGRAMS / 20
+    assert min(endings["committed"], endings["failed"]) > PROGRAMS / 4

@@ -6,7 +6,7 @@ from ._election import AsyncElection
 from ._lock import AsyncLock
 from ._operations import Check, Read, Write
 from ._range import Range
-from ._results import Committed, Entry, KeyInfo, KeyPage, Outcome, Page, fencing_token
+from ._results import Committed, Entry, FolderPage, KeyInfo, KeyPage, Outcome, Page, fencing_token
 from ._session import AsyncSession
 from ._settings import Retries
 from ._snapshot import AsyncSnapshot
@@ -55,6 +55,7 @@ __all__ = [
     "Error",
     "Event",
     "FailedCheck",
+    "FolderPage",
     "InvalidArgumentError",
     "InvalidResponseError",
     "KeyInfo",

@@ -260,6 +260,7 @@ class _Reader(_Closing):
     keys = _iterating(AsyncReader.keys)
     entries = _iterating(AsyncReader.entries)
     key_page = _blocking(AsyncReader.key_page)
+    folder_page = _blocking(AsyncReader.folder_page)
     page = _blocking(AsyncReader.page)
     count = _blocking(AsyncReader.count)
 
@@ -333,6 +334,7 @@ class Client(_Reader):
     put_json = _blocking(AsyncClient.put_json)
     put_many = _blocking(AsyncClient.put_many)
     delete = _blocking(AsyncClient.delete)
+    delete_if_exists = _blocking(AsyncClient.delete_if_exists)
     add = _blocking(AsyncClient.add)
     set_if_greater = _blocking(AsyncClient.set_if_greater)
     append = _blocking(AsyncClient.append)

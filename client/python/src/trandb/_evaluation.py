@@ -2,6 +2,7 @@
 
 import re
 from base64 import b64decode
+from itertools import pairwise
 
 from ._arguments import INTEGERS, VALUE_BYTES_MAX
 from ._operations import Check, Write
@@ -41,6 +42,13 @@ def apply(write: Write, old: bytes | None) -> bytes | None:
     return str(operand).encode()
 
 
+def check_kept_sessions(steps: list[Write]) -> None:
+    """Refuses a put that is to keep the expiry, but would take its key out of the session of an earlier step."""
+    for earlier, step in pairwise(step for step in steps if not step._is_expiry):
+        if step._keeps_ttl and earlier._session and not step._session:
+            raise _refusal(step, 409, "conflict", "needs its session beside keep_ttl", reason="session_required")
+
+
 def holds(check: Check, value: bytes | None) -> bool:
     """Tests a condition of equality or of bounds."""
     row = check._row
@@ -50,6 +58,6 @@ def holds(check: Check, value: bytes | None) -> bool:
     return number is not None and bool(row.get("at_least", number) <= number <= row.get("at_most", number))
 
 
-def _refusal(write: Write, status: int, code: str, detail: str) -> RefusedError:
+def _refusal(write: Write, status: int, code: str, detail: str, **more: str) -> RefusedError:
     message = f"{status} {code}: {write._target!r} {detail} at that step of the transaction; the write did not happen"
-    return RefusedError(message, problem={"status": status, "code": code})
+    return RefusedError(message, problem={"status": status, "code": code, **more})

@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import Any
 
 from ._arguments import INTEGERS, VALUE_BYTES_MAX
-from ._evaluation import apply, holds, to_integer
+from ._evaluation import apply, check_kept_sessions, holds, to_integer
 from ._operations import Check, Write
 from ._range import Range, from_fields
 from ._workspace import Condition, Workspace
@@ -94,21 +94,19 @@ class Folding:
 
     async def _evaluate_write(self, key: str, steps: list[Write]) -> Write:
         value = await self._evaluate(key, steps)
+        check_kept_sessions(steps)
         if value is None:
             return Write.delete(key)
         if not next(step for step in reversed(steps) if not step._is_expiry)._replaces:
             self.results[key] = value
         put, old = Write("put", key, value, *_lifetime(steps)), self._workspace.old_value(key)
-        if old is None or any(step._replaces or step._is_expiry for step in steps):
+        if any(step._replaces_expiry for step in steps):
             return put
-        # Updates keep the key's expiry, which a put would remove.
-        if update := _as_update(put, old, value):
-            return update
-        if (found := await self._client.stat(key)) and found.ttl is not None:
-            raise InvalidArgumentError(
-                f"no single write combines the updates of {key!r} and keeps its expiry: call set_ttl or persist too"
-            )
-        return put
+        keeping_put = replace(put, _keeps_ttl=True)
+        if any(step._keeps_ttl for step in steps):
+            return keeping_put
+        # Older servers keep an expiry only in an update.
+        return put if old is None else _as_update(put, old, value) or keeping_put
 
 
 def unmet(check: Check) -> UnmetConditionError:
@@ -138,7 +136,7 @@ def _lifetime(steps: list[Write]) -> tuple[int | None, str | None]:
     """Returns the time to live and the session that the steps give to a key without an expiry."""
     ttl, session = None, None
     for step in steps:
-        ttl = step._ttl if step._replaces or step._is_expiry else ttl or step._ttl
+        ttl = step._ttl if step._replaces_expiry else ttl or step._ttl
         session = session if step._is_expiry else step._session
     return ttl, session
 

@@ -153,7 +153,7 @@ class Failure(Exception):
         status, reason = self.problem.get("status"), self.problem.get("reason")
         if self.is_transient:
             return errors.UnavailableError
-        if self.is_conflict:
+        if self.is_conflict and reason != "session_required":
             return errors.SessionEndedError if reason == "session_ended" else errors.ConflictError
         if status == 410:
             is_snapshot = reason in ("snapshot_ended", "snapshot_lost")

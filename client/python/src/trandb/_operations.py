@@ -107,6 +107,7 @@ class Write:
     _operand: bytes | int | None = None
     _ttl: int | None = None
     _session: str | None = None
+    _keeps_ttl: bool = False
 
     @property
     def _replaces(self) -> bool:
@@ -116,9 +117,22 @@ class Write:
     def _is_expiry(self) -> bool:
         return self._op in ("ttl", "persist")
 
+    @property
+    def _replaces_expiry(self) -> bool:
+        return self._is_expiry or (self._replaces and not self._keeps_ttl)
+
     @staticmethod
-    def put(key: str, value: Value, *, ttl: Seconds | None = None, session: HasId | str | None = None) -> "Write":
-        return Write("put", check_key(key), to_bytes(value), *_lifetime(ttl, session))
+    def put(
+        key: str,
+        value: Value,
+        *,
+        ttl: Seconds | None = None,
+        session: HasId | str | None = None,
+        keep_ttl: bool = False,
+    ) -> "Write":
+        if not isinstance(keep_ttl, bool):
+            raise TypeError(f"keep_ttl must be a bool, not {type(keep_ttl).__name__}")
+        return Write("put", check_key(key), to_bytes(value), *_lifetime(ttl, session), keep_ttl)
 
     @staticmethod
     def delete(key: str) -> "Write":
@@ -162,7 +176,7 @@ def _lifetime(ttl: Seconds | None, session: HasId | str | None) -> tuple[int | N
 
 def _write_row(write: Write) -> Json:
     target, operand = write._target, write._operand
-    row: Json = {"op": write._op, "ttl": write._ttl, "session": write._session}
+    row: Json = {"op": write._op, "ttl": write._ttl, "session": write._session, "keep_ttl": write._keeps_ttl or None}
     row |= {"key": target} if isinstance(target, str) else to_fields(target)
     row |= {"value": b64encode(operand).decode()} if isinstance(operand, bytes) else {"number": operand}
     return {name: value for name, value in row.items() if value is not None}

@@ -6,17 +6,29 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from typing import Any, Generic, TypeVar
 from urllib.parse import quote
 
-from ._arguments import check_key
+from ._arguments import check_key, check_prefix
 from ._http import Failure, Request, Response, key_path, post_json, with_query
 from ._operations import to_body
 from ._proxies import could_be_misrouted
 from ._range import Range, to_fields, to_range
-from ._results import Entry, Json, KeyInfo, KeyPage, Page, parse_key_page, parse_optional_entry, parse_page
+from ._results import (
+    Entry,
+    FolderPage,
+    Json,
+    KeyInfo,
+    KeyPage,
+    Page,
+    parse_folder_page,
+    parse_key_page,
+    parse_optional_entry,
+    parse_page,
+)
 from ._sender import Sender
 from .errors import InvalidArgumentError
 
 T = TypeVar("T")
 
+_DELIMITERS_MAX = 8
 _PAGE_SIZE = 1000
 # Many proxies refuse a target of more than 8 KiB.
 _QUERY_BYTES_MAX = 7 * 1024
@@ -160,6 +172,30 @@ class AsyncReader:
         """Returns the first `limit` keys, up to 1,000. With `consistent` they are of one moment."""
         request = self._range_request("/keys", keys, limit=limit, reverse=reverse, consistent=consistent)
         return await self._sender.send(request, lambda response: parse_key_page(_range_body(response, keys)))
+
+    async def folder_page(
+        self,
+        prefix: str,
+        delimiter: str | Iterable[str],
+        *,
+        after: str | None = None,
+        limit: int = _PAGE_SIZE,
+        reverse: bool = False,
+        consistent: bool = False,
+    ) -> FolderPage:
+        """Like `key_page`, but keys with a delimiter after the prefix are grouped into folders, as in S3.
+
+        There are one to eight delimiters. A folder counts as one key, and costs as much.
+        """
+        delimiters = [check_prefix(text) for text in ([delimiter] if isinstance(delimiter, str) else delimiter)]
+        if not (1 <= len(delimiters) <= _DELIMITERS_MAX and all(delimiters)):
+            raise InvalidArgumentError(f"a listing takes 1 to {_DELIMITERS_MAX} delimiters that are not empty")
+        bounds = {"prefix": check_prefix(prefix), "after": None if after is None else check_key(after)}
+        options = {"limit": limit, "reverse": reverse, "consistent": consistent}
+        request = self._request(
+            "/keys", [*bounds.items(), *options.items(), *(("delimiter", text) for text in delimiters)]
+        )
+        return await self._sender.send(request, lambda response: parse_folder_page(_range_body(response, prefix)))
 
     async def page(self, keys: Range | str = "", *, limit: int = _PAGE_SIZE, reverse: bool = False) -> Page:
         """Returns up to `limit` keys with their values, at one moment. Only `next` tells whether more follow."""

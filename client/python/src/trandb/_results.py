@@ -54,6 +54,17 @@ class KeyPage:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class FolderPage:
+    """Consecutive keys and folders below a prefix."""
+
+    keys: Sequence[KeyInfo]
+    folders: Sequence[str]
+    """The prefixes of the other keys, each up to its first delimiter."""
+    next: str | None
+    """The `after` of the next page, if more may follow."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Page:
     """Consecutive keys of a range with their values, at one moment."""
 
@@ -105,6 +116,10 @@ def parse_key_page(body: Json) -> KeyPage:
         KeyInfo(key=row["key"], version=row["version"], size=row["size"], ttl=row.get("ttl")) for row in body["keys"]
     ]
     return KeyPage(keys=keys, next=body["next"])
+
+
+def parse_folder_page(body: Json) -> FolderPage:
+    return FolderPage(keys=parse_key_page(body).keys, folders=body.get("folders", []), next=body["next"])
 
 
 def parse_page(body: Json) -> Page:

@@ -65,15 +65,29 @@ class TransactionWrites:
         for condition in conditions:
             self._state.require(condition if isinstance(condition, Check) else condition.guard)
 
-    def put(self, key: str, value: Value, *, ttl: Seconds | None = None, session: HasId | str | None = None) -> None:
-        """Sets the key's value."""
-        self._state.write(Write.put(key, value, ttl=ttl, session=session))
+    def put(
+        self,
+        key: str,
+        value: Value,
+        *,
+        ttl: Seconds | None = None,
+        session: HasId | str | None = None,
+        keep_ttl: bool = False,
+    ) -> None:
+        """Sets the key's value. It removes the key's expiry, unless `keep_ttl` is set."""
+        self._state.write(Write.put(key, value, ttl=ttl, session=session, keep_ttl=keep_ttl))
 
     def put_json(
-        self, key: str, value: object, *, ttl: Seconds | None = None, session: HasId | str | None = None
+        self,
+        key: str,
+        value: object,
+        *,
+        ttl: Seconds | None = None,
+        session: HasId | str | None = None,
+        keep_ttl: bool = False,
     ) -> None:
         """Like `put`, with the value as compact JSON."""
-        self.put(key, to_json(value), ttl=ttl, session=session)
+        self.put(key, to_json(value), ttl=ttl, session=session, keep_ttl=keep_ttl)
 
     def delete(self, key: str) -> None:
         """Deletes the key. It need not have a value."""

@@ -46,6 +46,7 @@ class AsyncWriter(AsyncReader):
         *,
         ttl: Seconds | None = None,
         session: HasId | str | None = None,
+        keep_ttl: bool = False,
         if_version: str | Unset = UNSET,
         if_absent: bool = False,
         id: UUID | str | None = None,
@@ -55,10 +56,13 @@ class AsyncWriter(AsyncReader):
         The key expires after `ttl`, or ends with `session`. A put without them removes both. If `if_version` or
         `if_absent` does not hold, the call raises `ConflictError`.
 
+        With `keep_ttl` the key keeps its expiry, and `ttl` is for a key without an expiry. A key of a session then
+        needs its `session`, or the put is refused.
+
         Like each write it happens once, however often the client has to send it. With an `id` of your own, a later call
         or another process can repeat the write for five minutes, or ask for its `outcome`.
         """
-        write = Write.put(key, value, ttl=ttl, session=session)
+        write = Write.put(key, value, ttl=ttl, session=session, keep_ttl=keep_ttl)
         return await self._write(write, parse_put, id, if_version, if_absent)
 
     async def put_json(
@@ -68,12 +72,13 @@ class AsyncWriter(AsyncReader):
         *,
         ttl: Seconds | None = None,
         session: HasId | str | None = None,
+        keep_ttl: bool = False,
         if_version: str | Unset = UNSET,
         if_absent: bool = False,
         id: UUID | str | None = None,
     ) -> str:
         """Like `put`, with the value as compact JSON."""
-        write = Write.put(key, to_json(value), ttl=ttl, session=session)
+        write = Write.put(key, to_json(value), ttl=ttl, session=session, keep_ttl=keep_ttl)
         return await self._write(write, parse_put, id, if_version, if_absent)
 
     async def put_many(
@@ -82,6 +87,7 @@ class AsyncWriter(AsyncReader):
         *,
         ttl: Seconds | None = None,
         session: HasId | str | None = None,
+        keep_ttl: bool = False,
         id: UUID | str | None = None,
     ) -> Mapping[str, str]:
         """Sets up to 1,024 keys with up to 16 MiB in one transaction. Returns the new version of each key."""
@@ -92,12 +98,23 @@ class AsyncWriter(AsyncReader):
                 f"a transaction has at most {_OPERATIONS_MAX} keys and {_TRANSACTION_BYTES_MAX} bytes, "
                 f"not {len(rows)} and {size}: put them in several calls"
             )
-        writes = [Write.put(key, value, ttl=ttl, session=session) for key, value in rows.items()]
+        writes = [Write.put(key, value, ttl=ttl, session=session, keep_ttl=keep_ttl) for key, value in rows.items()]
         return (await self.commit(writes=writes, id=id)).versions
 
     async def delete(self, key: str, *, if_version: str | Unset = UNSET, id: UUID | str | None = None) -> None:
         """Deletes the key. It need not have a value, unless `if_version` is given."""
         await self._write(Write.delete(key), lambda response: response.expect(204), id, if_version)
+
+    async def delete_if_exists(self, key: str, *, id: UUID | str | None = None) -> bool:
+        """Deletes the key, and returns whether it had a value. A repeat under the same `id` returns the same."""
+        try:
+            await self.commit(checks=[Check.exists(key)], writes=[Write.delete(key)], id=id)
+        except ConflictError as error:
+            # Without a failed check, the caller may have aborted its own id.
+            if id is not None and not error.failed:
+                raise
+            return False
+        return True
 
     async def add(
         self,
@@ -279,7 +296,8 @@ def key_request(write: Write, if_version: str | Unset = UNSET, if_absent: bool =
     body = str(write._operand).encode() if isinstance(write._operand, int) else write._operand or b""
     given = {name: value for name, value in headers.items() if value}
     key = str(write._target)
-    return Request(method, key_path(key) + action, body, given, needs_exact_path=could_be_misrouted(key))
+    query = "?keep_ttl=true" if write._keeps_ttl else ""
+    return Request(method, key_path(key) + action + query, body, given, needs_exact_path=could_be_misrouted(key))
 
 
 def parse_put(response: Response) -> str:
