@@ -41,13 +41,13 @@ def test_large_folder_costs_few_requests_until_its_size_is_wanted(page, node):
     page.on("request", lambda request: re.search(r"/(keys|count)\?", request.url) and urls.append(request.url))
     page.add_init_script("addEventListener('DOMContentLoaded', () => document.getElementById('live').checked = false)")
     page.goto(f"{node.url}/#/keys")
-    totals(page).to_have_text(["10,240 keys · ≥ 100 B", "1 key · 1 B"])
+    totals(page).to_have_text(["10,240 keys", "1 key"])
     assert len(urls) == 4, urls
     page.get_by_role("button", name="Add up sizes").click()
     totals(page).to_have_text(["10,240 keys · 10 KiB", "1 key · 1 B"])
     node.put_all([f"large/more/{number}" for number in range(1024)], "x")
     page.get_by_label("Live updates").check()
-    totals(page).to_have_text(["11,264 keys · ≈ 11 KiB", "1 key · 1 B"])
+    totals(page).to_have_text(["11,264 keys · ≈ 11 KiB", "1 key · ≈ 1 B"])
 
 
 def test_pages_have_fifty_rows_within_a_prefix(page, node):
@@ -83,6 +83,27 @@ def test_links_and_history_lead_to_folders_and_keys(page, node):
     expect(page).to_have_url(f"{node.url}/#/keys?prefix=a/")
     page.get_by_role("link", name="All keys").click()
     names(page).to_have_text(["a/"])
+
+
+def test_colon_ends_a_folder_too(page, node):
+    node.put_all([*(f"cache:page:{number}" for number in range(200)), "cache:a/b", "cache:\uffff", "cache:😀:"], "x")
+    page.goto(f"{node.url}/#/keys")
+    click(page, "cache:")
+    totals(page).to_have_text(["1 key · 1 B", "200 keys · 200 B", "1 B", "1 key · 1 B"])
+    click(page, "page:")
+    click(page, "0")
+    expect(page).to_have_url(f"{node.url}/#/keys?key=cache:page:0")
+    expect(page.locator("#path a")).to_have_text(["All keys", "cache:", "page:"])
+
+
+def test_phone_shows_the_open_key_above_the_list(page, node):
+    node.put_all([f"{number:02}" for number in range(50)], "x")
+    page.set_viewport_size({"width": 375, "height": 667})
+    page.goto(f"{node.url}/#/keys")
+    click(page, "40")
+    expect(page.get_by_label("Value")).to_be_in_viewport()
+    expect(page.locator("#key")).to_be_in_viewport()
+    assert page.locator("#editor").bounding_box()["y"] < page.locator("#key-list").bounding_box()["y"]
 
 
 def test_keyboard_enters_folders(page, node):

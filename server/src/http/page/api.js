@@ -11,7 +11,7 @@ function storedToken() {
   }
 }
 
-/** Returns a successful response. Otherwise throws an error, with the `status` if there is one. */
+/** Returns a successful response. Otherwise throws an error, with the `status` and the `reason` if there are any. */
 async function request(path, { method = "GET", headers = {}, body, signal, timeoutMs = 30_000 } = {}) {
   const token = storedToken();
   const unknownOutcome = method === "GET" || method === "HEAD" ? "" : " The write may have happened: open the key again.";
@@ -31,5 +31,5 @@ async function request(path, { method = "GET", headers = {}, body, signal, timeo
   const problem = await response.json().catch(() => null);
   const sender = method === "HEAD" ? "The server" : "A proxy";
   const message = problem?.detail ?? `${sender} has responded with status ${response.status}.${unknownOutcome}`;
-  throw Object.assign(new Error(message), { status: response.status });
+  throw Object.assign(new Error(message), { status: response.status, reason: problem?.reason });
 }

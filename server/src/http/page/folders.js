@@ -1,7 +1,6 @@
-// Keys as folders: a folder is all keys that agree up to a `/`. The server knows only prefixes.
+// Keys as folders: a folder is all keys that agree up to a `/` or a `:`.
 
 const ROWS_PER_PAGE = 50;
-const KEYS_PER_LISTING = 100;
 const KEYS_PER_SCAN = 1000;
 
 /**
@@ -28,42 +27,39 @@ async function readRange(route, query, signal) {
 
 /** @type {(key: string, prefix: string) => ?string} Returns the folder below `prefix` that has `key`, if any. */
 function subfolderOf(key, prefix) {
-  const slash = key.indexOf("/", prefix.length);
-  return slash < 0 ? null : key.slice(0, slash + 1);
+  const delimiter = key.slice(prefix.length).search(/[/:]/);
+  return delimiter < 0 ? null : key.slice(0, prefix.length + delimiter + 1);
 }
 
 /** @type {(ttl: ?(number | string)) => ?number} Returns the end of a time to live, on the clock of `Date.now`. */
 export const expiryOf = (ttl) => (ttl ? Date.now() + ttl * 1000 : null);
 
+/** @type {(a: Row, b: Row) => number} Compares in the order of UTF-8. The operator `<` differs beyond U+FFFF. */
+function compareRows({ path: a }, { path: b }) {
+  let index = 0;
+  while (index < a.length && a[index] === b[index]) index += 1;
+  return (a.codePointAt(index) ?? -1) - (b.codePointAt(index) ?? -1);
+}
+
 /**
- * Lists one page of rows. Each request adds a row or more, since the rest of a large folder is skipped. The totals
- * cover only the keys that were listed.
+ * Lists one page of rows. The totals lack the keys within folders.
  * @param {Place} place
  * @param {AbortSignal} signal
  * @returns {Promise<Page>}
  */
 export async function listPage({ prefix, start }, signal) {
-  const rows = [];
-  let bound = start === null ? {} : { start };
-  while (bound && rows.length <= ROWS_PER_PAGE) {
-    const { keys, next } = await readRange("/keys", { prefix, limit: KEYS_PER_LISTING, ...bound }, signal);
-    for (const { key, size, ttl } of keys) {
-      const folder = subfolderOf(key, prefix);
-      const [path, isFolder] = [folder ?? key, folder !== null];
-      if (rows.at(-1)?.path !== path) {
-        rows.push({ path, isFolder, keys: 0, bytes: 0, precision: "exact", expiresAt: isFolder ? null : expiryOf(ttl) });
-      }
-      rows.at(-1).keys += 1;
-      rows.at(-1).bytes += size;
-    }
-    bound = next === null ? null : { after: next };
-    if (bound && rows.at(-1).isFolder) {
-      rows.at(-1).precision = "at least";
-      // `0` follows `/`, so this is the least key behind the folder.
-      bound = { start: `${rows.at(-1).path.slice(0, -1)}0` };
-    }
-  }
-  const isWhole = start === null && !bound && rows.every(({ precision }) => precision === "exact");
+  const flat = Object.entries({ prefix, limit: ROWS_PER_PAGE + 1, ...(start !== null && { start }) });
+  const query = [...flat, ["delimiter", "/"], ["delimiter", ":"]];
+  const { keys, folders = [], next } = await readRange("/keys", query, signal).catch((error) => {
+    if (error.reason !== "protocol_too_old") throw error;
+    // A cluster in an upgrade shows its keys without folders.
+    return readRange("/keys", flat, signal);
+  });
+  const rows = [
+    ...keys.map(({ key, size, ttl }) => ({ path: key, isFolder: false, keys: 1, bytes: size, precision: "exact", expiresAt: expiryOf(ttl) })),
+    ...folders.map((path) => ({ path, isFolder: true, keys: 0, bytes: 0, precision: "at least", expiresAt: null })),
+  ].sort(compareRows);
+  const isWhole = start === null && next === null && rows.every(({ precision }) => precision === "exact");
   const totals = {
     keys: sum(rows.map(({ keys }) => keys)),
     bytes: sum(rows.map(({ bytes }) => bytes)),
@@ -79,13 +75,16 @@ function incompleteTotals(page, prefix) {
 }
 
 /**
- * Completes the numbers of keys. One request at a time leaves the browser's other connections free.
- * @type {(page: Page, prefix: string, signal: AbortSignal) => Promise<void>}
+ * Completes the numbers of keys, and the sizes of up to `keysMax` keys. One request at a time leaves the browser's
+ * other connections free.
+ * @type {(page: Page, prefix: string, signal: AbortSignal, keysMax: number) => Promise<void>}
  */
-export async function countKeys(page, prefix, signal) {
-  for (const [path, totals] of incompleteTotals(page, prefix)) {
-    totals.keys = (await readRange("/count", { prefix: path }, signal)).count;
-  }
+export async function completeTotals(page, prefix, signal, keysMax) {
+  if (page.totals.precision === "exact") return;
+  const count = async (path) => (await readRange("/count", { prefix: path }, signal)).count;
+  page.totals.keys = await count(prefix);
+  await measureSizes(page, prefix, signal, keysMax);
+  for (const row of page.rows.filter(({ precision }) => precision !== "exact")) row.keys = await count(row.path);
 }
 
 /**

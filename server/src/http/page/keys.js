@@ -76,8 +76,7 @@ async function readPlace(signal) {
     shownPage ??= page;
     showList();
     await refreshEditor();
-    await countKeys(page, prefix, signal);
-    await measureSizes(page, prefix, signal, MEASURED_KEYS_MAX);
+    await completeTotals(page, prefix, signal, MEASURED_KEYS_MAX);
     signal.throwIfAborted();
     if (earlier) keepSizes(page, prefix, earlier);
     shownPage = Object.assign(page, { isCounted: true });
@@ -114,7 +113,8 @@ async function measureAll(signal) {
 function describeTotals({ keys, bytes, precision }) {
   if (precision !== "exact" && !shownPage.isCounted) return "…";
   const sign = { "exact": "", "at least": "≥ ", "about": "≈ " }[precision];
-  return `${keys.toLocaleString("en")} ${keys === 1 ? "key" : "keys"} · ${sign}${formatBytes(bytes)}`;
+  const size = precision === "at least" && bytes === 0 ? "" : ` · ${sign}${formatBytes(bytes)}`;
+  return `${keys.toLocaleString("en")} ${keys === 1 ? "key" : "keys"}${size}`;
 }
 
 function showList() {
@@ -136,7 +136,7 @@ function showList() {
 /** Shows a link to each folder above the list. */
 function showPath() {
   let prefix = "";
-  const links = (place.prefix.match(/[^/]*\//g) ?? []).map((name) => {
+  const links = (place.prefix.match(/[^/:]*[/:]/g) ?? []).map((name) => {
     prefix += name;
     return element("a", { href: linkTo({ prefix }) }, element("code", {}, visible(name)));
   });

@@ -7,8 +7,8 @@
  * @property {?string} key The key in the editor.
  */
 
-/** @type {(path: string) => string} Returns `path` up to its last `/`. */
-export const folderOf = (path) => path.slice(0, path.lastIndexOf("/") + 1);
+/** @type {(path: string) => string} Returns `path` up to its last `/` or `:`. */
+export const folderOf = (path) => path.slice(0, Math.max(path.lastIndexOf("/"), path.lastIndexOf(":")) + 1);
 
 /**
  * Returns the place that a fragment names, or `null` for another view.
@@ -37,5 +37,5 @@ export function linkTo({ key = null, start = null, prefix = folderOf(key ?? "") 
     ...(start !== null && { start }),
     ...(key !== null && { key }),
   }).toString();
-  return query ? `#/keys?${query.replaceAll("%2F", "/")}` : "#/keys";
+  return query ? `#/keys?${query.replaceAll("%2F", "/").replaceAll("%3A", ":")}` : "#/keys";
 }
