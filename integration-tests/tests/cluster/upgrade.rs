@@ -38,6 +38,17 @@ async fn release_holds(cluster: &mut ProcessCluster, writers: &BackgroundWriters
             let refusal = send_request(cluster.address(0), &request).await.problem();
             assert!(refusal.detail.contains("protocol version 4"), "{refusal:?}");
         }
+        let keeping = Request::put("/keys/k?keep_ttl=true", "");
+        let with_id = keeping
+            .clone()
+            .header("idempotency-key", "0199c2f4-5d1e-7c3a-9a41-2f60c1f0a7d2");
+        for request in [keeping, with_id, Request::get("/keys?delimiter=/")] {
+            let refusal = send_request(cluster.address(0), &request).await.problem();
+            assert!(
+                refusal.detail.contains("protocol version 12"),
+                "{refusal:?}"
+            );
+        }
         let page = Request::get("/values?prefix=new");
         let refusal = send_request(cluster.address(0), &page).await.problem();
         assert!(refusal.detail.contains("protocol version 8"), "{refusal:?}");

@@ -6,6 +6,7 @@
 
 mod arm64;
 mod error_codes;
+mod folders;
 mod internal_state;
 mod metrics;
 mod openapi;

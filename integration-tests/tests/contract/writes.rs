@@ -12,7 +12,7 @@ use super::ranges::{json_of, lock, server_with, transaction};
 const ID: &str = "0199c2f4-5d1e-7c3a-9a41-2f60c1f0a7d2";
 
 /// Returns each kind of write of the key `k`.
-fn writes() -> [Request; 7] {
+fn writes() -> [Request; 8] {
     [
         Request::put("/keys/k", "2"),
         Request::delete("/keys/k"),
@@ -21,6 +21,7 @@ fn writes() -> [Request; 7] {
         Request::post("/keys/k/append", "2"),
         Request::post("/keys/k/ttl", "").header("ttl", "5"),
         Request::delete("/keys/k/ttl"),
+        Request::put("/keys/k?keep_ttl=true", "2"),
     ]
 }
 
@@ -81,6 +82,52 @@ async fn id_belongs_to_one_write() {
             let response = server.send_request(&with_id(second.clone())).await;
             assert_eq!(response.status, 422, "{first:?}, then {second:?}");
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn put_keeps_the_exact_deadline() {
+    let server = server_with(["other"]).await;
+    server
+        .send_request(&Request::put("/keys/k", "").header("ttl", "2"))
+        .await;
+    let put = Request::put("/keys/k?keep_ttl=true", "");
+    let row = json!({"op": "put", "key": "k", "text": "", "keep_ttl": true, "ttl": 9});
+    for write in [
+        put.clone(),
+        with_id(put),
+        transaction(&json!({"writes": [row]})),
+    ] {
+        sleep(Duration::from_millis(650)).await;
+        server.send_request(&write).await.assert_status(200);
+    }
+    for status in [200, 404] {
+        server
+            .send_request(&Request::get("/keys/k"))
+            .await
+            .assert_status(status);
+        sleep(Duration::from_millis(100)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_write_ignores_keep_ttl() {
+    let server = server_with(["k"]).await;
+    let put = json!({"op": "put", "key": "k", "text": "", "keep_ttl": true});
+    let held =
+        json!({"op": "put", "key": "k", "text": "", "keep_ttl": true, "ttl": 5, "hold": true});
+    for write in [
+        Request::put("/keys/k?keep_ttl=1", ""),
+        Request::put("/keys/k?keep_ttl=true&ttl=5", ""),
+        Request::delete("/keys/k?keep_ttl=true"),
+        Request::post("/keys/k/add?keep_ttl=false", ""),
+        transaction(
+            &json!({"writes": [{"op": "add", "key": "k", "number": 1, "keep_ttl": false}]}),
+        ),
+        transaction(&json!({"writes": [held]})),
+        transaction(&json!({"writes": [{"op": "delete", "prefix": "k"}, put]})),
+    ] {
+        assert_eq!(server.send_request(&write).await.status, 400, "{write:?}");
     }
 }
 
