@@ -4,14 +4,13 @@ use std::{pin::pin, time::Duration};
 
 use bytes::Bytes;
 use http::Request;
-use tokio::time::Instant;
 use trandb_common::wire::sessions::{LiveSession, SessionRequest};
 
 use crate::{
-    Client, Error, Reason, SessionId, Ttl,
+    Client, Error, Reason, SessionId,
     effect::Effect,
     lease::Lease,
-    request::{admin_request, build_request, open_request},
+    request::{admin_request, build_request, open_request, parse_ttl},
     response,
 };
 
@@ -43,11 +42,8 @@ impl Client {
     /// Opens a [`Session`] that ends `ttl` after its last renewal. `ttl` is rounded up to whole seconds, and is at
     /// most a day. The request is retried like a read: a session whose response was lost has no keys, and expires.
     pub async fn open_session(&self, ttl: Duration) -> Result<Session, Error> {
-        let request = open_request(
-            "/sessions",
-            &SessionRequest::new(Some(Ttl::rounded_up(ttl))),
-        )?;
-        let sent_at = Instant::now();
+        let request = open_request("/sessions", &SessionRequest::new(Some(parse_ttl(ttl)?)))?;
+        let sent_at = self.sender.clock.now();
         let opened: LiveSession = self
             .send(None, Effect::Read, request, response::parse_json)
             .await?;
@@ -78,6 +74,12 @@ impl Session {
         self.lease.ttl()
     }
 
+    /// Whether the session certainly lasts at this moment, unless another client has ended it since its last renewal.
+    /// It sends nothing.
+    pub fn is_held(&self) -> bool {
+        self.lease.is_held()
+    }
+
     /// Begins the time to live again. Returns `false` if the session has ended.
     pub async fn renew(&self) -> Result<bool, Error> {
         match self.send_renewal().await {
@@ -90,7 +92,7 @@ impl Session {
     pub(crate) async fn send_renewal(&self) -> Result<(), Error> {
         let effect = Effect::IdempotentWrite;
         let request = admin_request(&format!("/sessions/{}/renew", self.id), effect)?;
-        let (key, sent_at) = (self.id.key(), Instant::now());
+        let (key, sent_at) = (self.id.key(), self.client.sender.clock.now());
         let renewed = self
             .client
             .send(

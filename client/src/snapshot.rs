@@ -14,9 +14,9 @@ use trandb_common::{
 };
 
 use crate::{
-    Client, Entry, Error, InvalidKey, Key, KeyCount, List, SnapshotId, Ttl, Watch,
+    Client, Entry, Error, InvalidKey, Key, KeyCount, List, SnapshotId, Watch,
     effect::Effect,
-    request::{open_request, parse_key, read_request},
+    request::{open_request, parse_key, parse_ttl, read_request},
     response,
 };
 
@@ -70,7 +70,7 @@ impl Client {
         prefix: impl Into<String>,
         ttl: Duration,
     ) -> Result<Snapshot, Error> {
-        let options = SnapshotRequest::new(prefix, Some(Ttl::rounded_up(ttl)));
+        let options = SnapshotRequest::new(prefix, Some(parse_ttl(ttl)?));
         let request = open_request("/snapshots", &options)?;
         let opened: OpenedSnapshot = self
             .send(None, Effect::Read, request, response::parse_json)
@@ -118,6 +118,14 @@ impl Snapshot {
         self.client
             .send(Some(&key), Effect::Read, request, response::parse_get)
             .await
+    }
+
+    /// Like [`get`](Self::get), without the version.
+    pub async fn get_value(
+        &self,
+        key: impl TryInto<Key, Error: Into<InvalidKey>>,
+    ) -> Result<Option<Bytes>, Error> {
+        Ok(self.get(key).await?.map(|entry| entry.value))
     }
 
     /// Like [`Client::get_many`], for any number of keys. A long list takes several requests.
