@@ -21,6 +21,7 @@ pub struct PutMany {
     client: Client,
     values: Result<Vec<(Key, Value)>, Error>,
     ttl: Option<Duration>,
+    keeps_ttl: bool,
     session: Option<SessionId>,
 }
 
@@ -37,6 +38,7 @@ impl Client {
             client: self.clone(),
             values: values.into_iter().map(parse).collect(),
             ttl: None,
+            keeps_ttl: false,
             session: None,
         }
     }
@@ -100,6 +102,12 @@ impl PutMany {
         self
     }
 
+    /// Like [`Put::keep_ttl`](crate::Put::keep_ttl), for each key.
+    pub fn keep_ttl(mut self) -> Self {
+        self.keeps_ttl = true;
+        self
+    }
+
     /// Like [`Put::session`](crate::Put::session), for each key.
     pub fn session(mut self, session: SessionId) -> Self {
         self.session = Some(session);
@@ -114,8 +122,13 @@ impl IntoFuture for PutMany {
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
             let (tx, ttl) = (self.client.begin(), self.ttl.map(parse_ttl).transpose()?);
+            let put = if self.keeps_ttl {
+                Mutation::put_keeping_ttl
+            } else {
+                Mutation::put
+            };
             for (key, value) in self.values? {
-                tx.buffer_under(Mutation::put(key, value, ttl), self.session)?;
+                tx.buffer_under(put(key, value, ttl), self.session)?;
             }
             tx.commit().await
         })

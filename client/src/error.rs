@@ -271,6 +271,14 @@ impl Error {
         self
     }
 
+    /// Gives a [failed step](Self::failed_step) its reason.
+    pub(crate) fn with_reason(mut self, reason: Reason) -> Self {
+        if let Kind::Problem(_, details) = &mut self.0.kind {
+            details.reason = Some(reason);
+        }
+        self
+    }
+
     /// Creates the error of a call with several attempts. `last` ended the last one. `open` ended
     /// an earlier one and left the outcome unknown: it is returned, unless `last` is a conflict and
     /// so decides the outcome.
@@ -307,10 +315,12 @@ impl Error {
     }
 
     /// Returns whether a condition failed: the key has another version (412), or a check of a
-    /// transaction failed (409). The write did not happen.
+    /// transaction failed (409). The write did not happen. The [reason](Self::reason) `session_required` is no
+    /// conflict, since a retry does not change it.
     pub fn is_conflict(&self) -> bool {
         self.problem()
             .is_some_and(|problem| matches!(problem.status, 409 | 412))
+            && self.reason() != Some(Reason::SessionRequired)
     }
 
     /// Returns whether a [`Transaction`](crate::Transaction) failed by its

@@ -99,6 +99,7 @@ mod builder;
 mod bulk;
 mod client;
 mod clock;
+mod delete_if_exists;
 mod effect;
 mod election;
 mod endpoint;

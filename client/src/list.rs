@@ -7,7 +7,7 @@ use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use http::{Method, Response};
 use trandb_common::{
     SnapshotId,
-    limits::{KEY_BYTES_MAX, LIST_LIMIT_MAX, RANGE_KEYS_MAX},
+    limits::{KEY_BYTES_MAX, LIST_DELIMITERS_MAX, LIST_LIMIT_MAX, RANGE_KEYS_MAX},
     path,
 };
 
@@ -175,7 +175,27 @@ impl List {
 
     /// Returns one page, with the time to live of each key.
     pub async fn page(&self) -> Result<KeyPage, Error> {
-        let request = read_request(Method::GET, &self.target(path::KEYS, false)?)?;
+        self.fetch_page(&self.target(path::KEYS, false)?).await
+    }
+
+    /// Like [`page`](Self::page), but keys with a delimiter after the prefix are grouped into
+    /// [`folders`](KeyPage::folders), as in S3. There are one to eight delimiters. A folder counts as one key, and costs
+    /// as much. [`after`](Self::after) skips the whole folder of its key. An older server refuses the request.
+    pub async fn folder_page(&self, delimiters: &[&str]) -> Result<KeyPage, Error> {
+        if !(1..=LIST_DELIMITERS_MAX).contains(&delimiters.len()) || delimiters.contains(&"") {
+            let what = "a listing takes one to eight delimiters that are not empty";
+            return Err(Error::configuration(what, None));
+        }
+        let mut target = self.target(path::KEYS, false)?;
+        for delimiter in delimiters {
+            let separator = if target.contains('?') { '&' } else { '?' };
+            target = format!("{target}{separator}delimiter={}", path::encode(delimiter));
+        }
+        self.fetch_page(&target).await
+    }
+
+    async fn fetch_page(&self, target: &str) -> Result<KeyPage, Error> {
+        let request = read_request(Method::GET, target)?;
         let after = self.after.as_ref().and_then(|after| after.as_ref().ok());
         let page = |response: &Response<Bytes>| {
             response::parse_page(

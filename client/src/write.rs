@@ -28,6 +28,7 @@ pub struct Put {
     key: Result<Key, InvalidKey>,
     value: Result<Value, ValueTooLarge>,
     ttl: Option<Duration>,
+    keeps_ttl: bool,
     session: Option<SessionId>,
     condition: Option<Condition>,
     is_idempotent: bool,
@@ -114,6 +115,7 @@ impl Put {
             key,
             value,
             ttl: None,
+            keeps_ttl: false,
             session: None,
             condition: None,
             is_idempotent: false,
@@ -155,6 +157,14 @@ impl Put {
         self
     }
 
+    /// Keeps the key's expiry. [`ttl`](Self::ttl) is then for a key without an expiry. A key of a session needs its
+    /// [`session`](Self::session) too, or the error has the [reason](Error::reason) `session_required`. An older server
+    /// refuses the put.
+    pub fn keep_ttl(mut self) -> Self {
+        self.keeps_ttl = true;
+        self
+    }
+
     /// Lets the end of a [`Session`](crate::Session) delete the key. A later write without the session takes the key
     /// out of it. The error [is a conflict](Error::is_conflict) with the [reason](Error::reason) `session_ended` or
     /// `session_full` if the session cannot take the key. It excludes [`ttl`](Self::ttl).
@@ -179,7 +189,8 @@ impl Put {
             .value
             .map_err(|error| refused(Kind::ValueTooLarge(error)))?;
         let ttl = self.ttl.map(parse_ttl).transpose()?;
-        let request = request(Method::PUT, path::of_key(&key), self.condition, ttl)
+        let query = if self.keeps_ttl { "?keep_ttl=true" } else { "" };
+        let request = request(Method::PUT, path::of_key(&key) + query, self.condition, ttl)
             .header(CONTENT_TYPE, "application/octet-stream");
         send(
             &self.client,

@@ -9,12 +9,12 @@ use std::{collections::BTreeMap, mem::take};
 
 use bytes::Bytes;
 use trandb_common::{
-    ErrorCode,
+    ErrorCode, Reason,
     predicate::{RangeRead, RangeTest, ValueTest},
 };
 
 use super::{
-    steps::{Step, difference, final_ttl, leaves_value, merge},
+    steps::{Step, difference, final_ttl, lacks_session, leaves_value, merge},
     workspace::{Condition, Workspace, Writes},
 };
 use crate::{CheckFailure, Client, Error, Key, KeyRange, Mutation, Update, Value};
@@ -215,6 +215,11 @@ impl<'a> Folding<'a> {
     }
 
     async fn evaluate_write(&mut self, key: &Key, steps: &[Step]) -> Result<Step, Error> {
+        if lacks_session(steps) {
+            let detail = format!("a put that keeps the expiry of {key:?} must name its session");
+            return Err(Error::failed_step(ErrorCode::Conflict, &detail, None)
+                .with_reason(Reason::SessionRequired));
+        }
         let Some(value) = self.evaluate(key, steps).await? else {
             return Ok(Step::delete(key));
         };
@@ -222,8 +227,8 @@ impl<'a> Folding<'a> {
         if last.is_some_and(|step| step.write.is_update()) {
             self.results.insert(key.clone(), value.clone().into_bytes());
         }
-        let write = if steps.iter().all(|step| step.write.is_update()) {
-            self.write_keeping_expiry(key.clone(), value).await?
+        let write = if steps.iter().all(Step::keeps_expiry) {
+            self.write_keeping_expiry(key.clone(), value, steps)
         } else {
             Mutation::put(key.clone(), value, final_ttl(steps))
         };
@@ -231,26 +236,18 @@ impl<'a> Folding<'a> {
         Ok(Step { write, session })
     }
 
-    /// Updates keep the key's expiry, which a put would remove.
-    async fn write_keeping_expiry(&self, key: Key, value: Value) -> Result<Mutation, Error> {
-        if let Some(old) = self.old_value(&key) {
+    /// Returns the write for `steps` that all keep the expiry. Updates prefer a form that older servers know.
+    fn write_keeping_expiry(&self, key: Key, value: Value, steps: &[Step]) -> Mutation {
+        let ttl = final_ttl(steps);
+        if steps.iter().all(|step| step.write.is_update()) {
+            let Some(old) = self.old_value(&key) else {
+                return Mutation::put(key, value, ttl);
+            };
             if let Some(update) = difference(&old, &value) {
-                return Ok(Mutation::Update {
-                    key,
-                    update,
-                    ttl: None,
-                });
-            }
-            if let Some((_, Some(_))) = self.client.get_with_ttl(&key).await? {
-                let what = "no single write combines the updates of a key and keeps its expiry: \
-                            call `set_ttl` or `persist` too";
-                return Err(Error::configuration(
-                    what,
-                    Some(format!("the key is {key:?}").into()),
-                ));
+                return Mutation::Update { key, update, ttl };
             }
         }
-        Ok(Mutation::put(key, value, None))
+        Mutation::put_keeping_ttl(key, value, ttl)
     }
 }
 

@@ -34,6 +34,10 @@ impl Step {
         matches!(self.write, Mutation::SetTtl { .. })
     }
 
+    pub(super) fn keeps_expiry(&self) -> bool {
+        self.write.is_update() || self.write.keeps_ttl()
+    }
+
     pub(super) fn is_delete(&self) -> bool {
         matches!(self.write, Mutation::Delete { .. })
     }
@@ -90,11 +94,17 @@ pub(super) fn merge(steps: &[Step]) -> Option<Step> {
 
 /// Returns the time to live that `steps` give to a key without an expiry.
 pub(super) fn final_ttl(steps: &[Step]) -> Option<Ttl> {
-    steps
-        .iter()
-        .rfind(|step| !step.write.is_update())?
-        .write
-        .ttl()
+    steps.iter().fold(None, |ttl, step| {
+        ttl.filter(|_| step.keeps_expiry()).or(step.write.ttl())
+    })
+}
+
+/// Whether a put is to keep the expiry, but would take its key out of the session of an earlier step.
+pub(super) fn lacks_session(steps: &[Step]) -> bool {
+    let writes = || steps.iter().filter(|step| !step.is_expiry());
+    writes().zip(writes().skip(1)).any(|(earlier, step)| {
+        step.write.keeps_ttl() && earlier.session.is_some() && step.session.is_none()
+    })
 }
 
 /// Returns the update that turns `old` into `new`, if there is one.

@@ -40,6 +40,31 @@ impl Transaction {
         self.buffer_under(put, Some(session))
     }
 
+    /// Like [`put`](Self::put). The key [keeps its expiry](crate::Put::keep_ttl). The commit fails for a key of a
+    /// session.
+    pub fn put_keeping_ttl(
+        &self,
+        key: impl TryInto<Key, Error: Into<InvalidKey>>,
+        value: impl TryInto<Value, Error: Into<ValueTooLarge>>,
+    ) -> Result<(), Error> {
+        self.buffer(Mutation::put_keeping_ttl(
+            parse_key(key)?,
+            parse_value(value)?,
+            None,
+        ))
+    }
+
+    /// Like [`put_in_session`](Self::put_in_session). The key also keeps an expiry of its own.
+    pub fn put_in_session_keeping_ttl(
+        &self,
+        key: impl TryInto<Key, Error: Into<InvalidKey>>,
+        value: impl TryInto<Value, Error: Into<ValueTooLarge>>,
+        session: SessionId,
+    ) -> Result<(), Error> {
+        let put = Mutation::put_keeping_ttl(parse_key(key)?, parse_value(value)?, None);
+        self.buffer_under(put, Some(session))
+    }
+
     /// Lets `key` expire `time` after the commit. The commit fails with `key_not_found` if it has no value.
     pub fn set_ttl(
         &self,

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use trandb_client::{
-    Client, Error, Key, KeyRange, KeyUpdate, Lock, Put, PutMany, Transaction,
+    Client, Error, Key, KeyRange, KeyUpdate, List, Lock, Put, PutMany, Transaction, TransactionId,
     tuple::{self, Part},
 };
 
@@ -32,6 +32,10 @@ struct Step {
     call: String,
     args: Json,
     ttl: Option<u64>,
+    keep_ttl: bool,
+    id: Option<TransactionId>,
+    after: Option<String>,
+    limit: Option<usize>,
     #[serde(deserialize_with = "even_if_null")]
     returns: Option<Json>,
     fails: Option<String>,
@@ -166,6 +170,7 @@ impl Step {
         Ok(match self.call.as_str() {
             "get_value" => json!(client.get_value(self.key()).await?.map(text)),
             "get_json" => json!(client.get_json::<Json>(self.key()).await?),
+            "put" if self.keep_ttl => nothing(put().keep_ttl().await?),
             "put" => nothing(put().await?),
             "put_if_absent" => nothing(put().if_absent().await?),
             "put_json" => nothing(client.put_json(self.key(), &self.args[1])?.await?),
@@ -179,6 +184,11 @@ impl Step {
                 json!(self.with_ttl(add, KeyUpdate::ttl).await?)
             }
             "delete" => client.delete(self.key()).await.map(nothing)?,
+            "delete_if_exists" => Json::Bool(match self.id {
+                Some(id) => client.delete_if_exists_as(id, self.key()).await?,
+                None => client.delete_if_exists(self.key()).await?,
+            }),
+            "folder_page" => self.folder_page(client).await?,
             "delete_range" => json!(client.delete_range(self.range()).await?),
             "set_ttl" => json!(client.set_ttl(self.key(), self.seconds()).await?),
             "persist" => json!(client.persist(self.key()).await?),
@@ -203,9 +213,19 @@ impl Step {
         })
     }
 
+    async fn folder_page(&self, client: &Client) -> Result<Json, Error> {
+        let list = self.after.iter().fold(client.list(self.key()), List::after);
+        let list = self.limit.into_iter().fold(list, List::limit);
+        let delimiters = Vec::<&str>::deserialize(&self.args[1]).expect("texts");
+        let page = list.folder_page(&delimiters).await?;
+        let keys: Vec<_> = page.keys.iter().map(|row| &row.key).collect();
+        Ok(json!({"keys": keys, "folders": page.folders, "next": page.next}))
+    }
+
     async fn call_transaction(&self, tx: &Transaction, lock: Option<&Lock>) -> Result<Json, Error> {
         match (self.call.as_str(), self.ttl.map(Duration::from_secs)) {
             ("put", Some(ttl)) => tx.put_with_ttl(self.key(), self.value(), ttl),
+            ("put", None) if self.keep_ttl => tx.put_keeping_ttl(self.key(), self.value()),
             ("put", None) => tx.put(self.key(), self.value()),
             ("get_value", None) => return Ok(json!(tx.get_value(self.key()).await?.map(text))),
             ("get_json", None) => return Ok(json!(tx.get_json::<Json>(self.key()).await?)),

@@ -3,7 +3,7 @@
 use std::{future::pending, time::Duration};
 
 use tokio::time::sleep;
-use trandb_client::{Key, Ttl};
+use trandb_client::{Error, Key, Reason, Ttl};
 use trandb_server::http::Phase;
 
 use super::single_keys::in_process;
@@ -110,4 +110,33 @@ async fn read_of_the_lock_does_not_lift_the_fence() {
         tx.put("report", "stale").expect("legal");
         assert!(tx.commit().await.expect_err("fenced").is_conflict());
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn put_that_keeps_the_expiry_needs_the_session_of_its_key() -> Result<(), Error> {
+    let (_server, client) = in_process(&[]);
+    let session = client.open_session(TTL).await?;
+    client.put("k", "1").session(session.id()).await?;
+    let tx = client.begin();
+    tx.put_in_session("j", "1", session.id())?;
+    tx.put_keeping_ttl("j", "2")?;
+    for refused in [
+        client.put("k", "2").keep_ttl().await.err(),
+        client
+            .put_many([("a", ""), ("k", "2")])
+            .keep_ttl()
+            .await
+            .err(),
+        tx.commit().await.err(),
+    ] {
+        let error = refused.expect("a refusal");
+        assert_eq!(error.reason(), Some(Reason::SessionRequired));
+        assert!(!error.is_conflict());
+    }
+    let tx = client.begin();
+    tx.put_in_session_keeping_ttl("k", "3", session.id())?;
+    tx.commit().await?;
+    session.close().await?;
+    assert_eq!(client.list("").count().await?.count, 0);
+    Ok(())
 }

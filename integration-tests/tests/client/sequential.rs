@@ -21,6 +21,7 @@ const TTLS: [Option<u64>; 4] = [None, None, Some(3_600), Some(7_200)];
 #[derive(Debug, Clone)]
 enum Step {
     Put(&'static str, Option<u64>),
+    PutKeepingTtl(&'static str),
     Append(&'static str),
     Max(i64),
     Add(i64),
@@ -50,7 +51,7 @@ fn draw_step(rng: &mut Rng) -> (&'static str, Step) {
         1 => range.end = Key::new("p/b").ok(),
         _ => range.prefix = draw(rng, &["p/", "p/a"]).into(),
     }
-    let step = match rng.u8(..26) {
+    let step = match rng.u8(..28) {
         0..3 => Step::Put(text, ttl),
         3..6 => Step::Append(text),
         6..8 => Step::Max(number),
@@ -64,6 +65,7 @@ fn draw_step(rng: &mut Rng) -> (&'static str, Step) {
         21 => Step::Equals(text),
         22 => Step::AtLeast(number),
         23 => Step::AtMost(number),
+        24..26 => Step::PutKeepingTtl(text),
         _ => Step::CountAtMost(range, rng.u64(..3)),
     };
     (KEYS[rng.usize(..7).saturating_sub(4)], step)
@@ -84,6 +86,7 @@ fn run_model(mut rows: Rows, program: &Program) -> Option<(Vec<String>, Rows)> {
         let kept = old_ttl.flatten();
         match step {
             Step::Put(text, ttl) => put(text.into(), ttl),
+            Step::PutKeepingTtl(text) => put(text.into(), kept),
             Step::Append(text) => put(old.unwrap_or_default() + text, kept),
             Step::Max(least) => put(number(least)?.max(least).to_string(), kept),
             Step::Add(amount) => put((number(0)? + amount).to_string(), kept),
@@ -113,6 +116,7 @@ async fn run_transaction(tx: Transaction, program: &Program) -> Result<Vec<Strin
         match step {
             Step::Put(text, None) => tx.put(key, text)?,
             Step::Put(text, Some(ttl)) => tx.put_with_ttl(key, text, Duration::from_secs(ttl))?,
+            Step::PutKeepingTtl(text) => tx.put_keeping_ttl(key, text)?,
             Step::Append(text) => tx.append(key, text)?,
             Step::Max(least) => tx.set_if_greater(key, least)?,
             Step::Add(amount) => tx.add(key, amount)?,
@@ -149,10 +153,6 @@ async fn compare(client: &Client, before: &Rows, program: &Program) -> &'static 
             assert_eq!(Some((reads, after)), expected, "{case}");
             "committed"
         }
-        Err(error) if error.to_string().contains("keeps its expiry") => {
-            assert!(before.values().any(|(_, ttl)| ttl.is_some()), "{case}");
-            "refused"
-        }
         Err(error) => {
             let is_of_write = matches!(error.code(), Some("not_an_integer" | "key_not_found"));
             assert!(
@@ -168,7 +168,7 @@ async fn compare(client: &Client, before: &Rows, program: &Program) -> &'static 
 async fn transaction_reads_like_sequential_code() {
     let (_server, client) = in_process(&["--shards=2"]);
     let seed = std::env::var("PROPTEST_RNG_SEED").map_or(1, |seed| seed.parse().expect("a seed"));
-    let (rng, mut endings) = (&mut Rng::with_seed(seed), BTreeMap::from([("refused", 0)]));
+    let (rng, mut endings) = (&mut Rng::with_seed(seed), BTreeMap::<_, usize>::new());
     for _ in 0..PROGRAMS {
         let mut before =
             Rows::from(KEYS.map(|key| (key.into(), (draw(rng, &TEXTS).into(), draw(rng, &TTLS)))));
@@ -182,7 +182,6 @@ async fn transaction_reads_like_sequential_code() {
         endings["committed"].min(endings["failed"]) > PROGRAMS / 4,
         "{endings:?}"
     );
-    assert!(endings["refused"] < PROGRAMS / 20, "{endings:?}");
 }
 
 #[tokio::test(start_paused = true)]
