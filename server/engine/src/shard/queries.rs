@@ -103,11 +103,7 @@ impl Shard {
                 QueryReply::Count((self.count_for(None, locate) - due.count()) as u64)
             }
             Query::DueKeys { now, limit } => {
-                let unlocked = self
-                    .due_entries(self.to_steady_time(*now))
-                    .map(Entry::to_key)
-                    .filter(|key| self.write_blocker(key).is_none());
-                QueryReply::DueKeys(unlocked.take(*limit).collect())
+                QueryReply::DueKeys(self.unlocked_due_keys(*now, *limit))
             }
             Query::Observe { .. } | Query::Confirm { .. } => {
                 self.query_after(query, &Decisions::default())
@@ -192,6 +188,15 @@ impl Shard {
                 QueryReply::PreparedWriters(writers.map(|writer| writer.in_doubt).collect())
             }
         })
+    }
+
+    fn unlocked_due_keys(&self, now: LogTime, limit: usize) -> Vec<Key> {
+        let due = self
+            .due_entries(self.to_steady_time(now))
+            .map(Entry::to_key);
+        due.filter(|key| self.write_blocker(key).is_none())
+            .take(limit)
+            .collect()
     }
 
     fn has_changed(&self, after: Stamp, is_selected: impl Fn(&Key) -> bool) -> Option<bool> {
