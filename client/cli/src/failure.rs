@@ -551,6 +551,7 @@ fn reason_hint(reason: Reason) -> Option<&'static str> {
         Reason::OutcomesFull => "`put` and `delete` go on with --no-id",
         Reason::SessionEnded => "its keys are deleted: `trandb session open` opens a new session",
         Reason::SessionFull => "delete some of the session's keys, or use a second session",
+        Reason::SessionRequired => "name the session too: `trandb session list` shows the sessions",
         Reason::ProtocolTooOld => "upgrade all nodes of the cluster",
         _ => return None,
     })

@@ -101,6 +101,34 @@ fn export_and_import_keep_the_remaining_time() {
 }
 
 #[test]
+fn put_can_keep_the_expiry() {
+    let shell = Shell::with(["k"]);
+    shell.ok("put k 2 --keep-ttl --ttl 2h");
+    shell.ok("put k 3 --keep-ttl");
+    assert_eq!(shell.feed("txn", "put-keep-ttl k 4 ttl 5h").code, Some(0));
+    assert_eq!(
+        (shell.ok("get k"), shell.hours_left("k")),
+        ("4".into(), Some(2))
+    );
+}
+
+#[test]
+fn delete_can_tell_of_a_missing_value() {
+    let shell = Shell::with(["k"]);
+    shell.ok("delete k --must-exist");
+    assert_eq!(shell.code("delete k --must-exist"), Some(1));
+}
+
+#[test]
+fn list_shows_folders_among_the_keys() {
+    let shell = Shell::with(["a/1", "a/2", "b", "c:d:1", "c:d:2"]);
+    assert_eq!(shell.ok("list --folders"), "a/\nb\nc:");
+    assert_eq!(shell.ok("list --folders --reverse -n 2"), "c:\nb");
+    assert_eq!(shell.ok("list --folders --long a"), "-\t-\ta/");
+    assert_eq!(shell.ok("list --folders --json c:"), r#"{"folder":"c:d:"}"#);
+}
+
+#[test]
 fn import_if_absent_keeps_the_keys_of_every_shard() {
     let shell = Shell::with((0..1_200).step_by(3).map(|number| format!("k{number}")));
     let ran = shell.feed("import --if-absent --json", &records("k", 0..1_200, "2"));

@@ -9,12 +9,16 @@ use std::{
 };
 
 use clap::{ArgGroup, Args};
-use futures_util::StreamExt;
 use serde::Serialize;
+use serde_json::json;
 use trandb_client::{Entry, Error, Key, KeyInfo, SessionId, Ttl, Value, Version};
 use trandb_common::limits::{LIST_LIMIT_MAX, VALUE_BYTES_MAX};
 
-use super::{ranges, snapshot::Moment};
+use super::{
+    folders::{self, DELIMITERS},
+    ranges,
+    snapshot::Moment,
+};
 use crate::{
     context::Context,
     failure::{Exit, Failure, Outcome},
@@ -77,6 +81,10 @@ pub(crate) struct Put {
     #[arg(long, value_name = "TIME", value_parser = parse_ttl)]
     ttl: Option<Ttl>,
 
+    /// Keep the key's expiry; --ttl is then for a key without one, and a key of a session needs --session
+    #[arg(long)]
+    keep_ttl: bool,
+
     /// Let the end of this session delete the key: exit code 3 if it has ended
     #[arg(long, value_name = "ID", conflicts_with = "ttl")]
     session: Option<SessionId>,
@@ -116,6 +124,10 @@ pub(crate) struct Delete {
     #[arg(long, conflicts_with = "key")]
     dry_run: bool,
 
+    /// Fail like get if the key had no value
+    #[arg(long, conflicts_with_all = ["prefix", "all", "if_version", "no_id"])]
+    must_exist: bool,
+
     /// Delete only if the key has this version
     #[arg(long, value_name = "VERSION")]
     if_version: Option<Version>,
@@ -125,9 +137,14 @@ pub(crate) struct Delete {
 }
 
 #[derive(Debug, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 pub(crate) struct List {
     #[command(flatten)]
     range: ranges::Range,
+
+    /// Print one line for all keys that agree up to the next / or : after the prefix; --json names it `folder`
+    #[arg(long)]
+    folders: bool,
 
     /// Begin with the greatest key
     #[arg(long, short)]
@@ -195,6 +212,9 @@ pub(crate) async fn put(context: &Context, put: Put) -> Result<(), Failure> {
     }
     if let Some(ttl) = put.ttl {
         write = write.ttl(ttl.into());
+    }
+    if put.keep_ttl {
+        write = write.keep_ttl();
     }
     if let Some(session) = put.session {
         write = write.session(session);
@@ -265,6 +285,12 @@ pub(crate) async fn delete(context: &Context, delete: &Delete) -> Result<(), Fai
         )
         .await;
     };
+    if delete.must_exist {
+        let had_value = context.client.delete_if_exists(key).await?;
+        return had_value
+            .then_some(())
+            .ok_or_else(|| Failure::key_not_found(key));
+    }
     let mut write = context.client.delete(key);
     if !delete.id.no_id {
         write = write.idempotent();
@@ -278,36 +304,42 @@ pub(crate) async fn delete(context: &Context, delete: &Delete) -> Result<(), Fai
 
 pub(crate) async fn list(context: &Context, list: &List) -> Result<(), Failure> {
     let limit = list.limit.and_then(|limit| usize::try_from(limit).ok());
-    let limit = limit.unwrap_or(usize::MAX);
-    let pages = list.range.select(context);
-    let pages = if list.reverse { pages.reverse() } else { pages };
-    let keys = pages.limit(limit.min(LIST_LIMIT_MAX)).stream_with_ttl();
-    let mut keys = keys.take(limit);
+    let mut left = limit.unwrap_or(usize::MAX);
+    let pages = list.range.select(context).limit(left.min(LIST_LIMIT_MAX));
+    let mut pages = if list.reverse { pages.reverse() } else { pages };
 
     let mut output = Output::stdout();
     let escaped = output.is_terminal() && !list.raw;
-    while let Some(listed) = keys.next().await {
-        let listed = listed?;
-        let row = if context.json {
-            as_json(&listed)?
+    while left > 0 {
+        let page = if list.folders {
+            pages.folder_page(&DELIMITERS).await?
         } else {
-            row(&listed, list.long, escaped).into_bytes()
+            pages.page().await?
         };
-        output.write(&row)?;
+        for (name, listed) in folders::rows(&page, list.reverse).into_iter().take(left) {
+            output.write(&match (listed, context.json) {
+                (Some(listed), true) => as_json(listed)?,
+                (None, true) => as_json(&json!({ "folder": name }))?,
+                (_, false) => row(name, listed, list.long, escaped).into_bytes(),
+            })?;
+            left -= 1;
+        }
+        let Some(next) = page.next else { break };
+        pages = pages.after(next);
     }
     output.finish()
 }
 
-fn row(listed: &KeyInfo, long: bool, escaped: bool) -> String {
-    let key = if escaped {
-        &escape::line(listed.key.as_bytes())
+fn row(name: &str, listed: Option<&KeyInfo>, long: bool, escaped: bool) -> String {
+    let name = if escaped {
+        &escape::line(name.as_bytes())
     } else {
-        listed.key.as_str()
+        name
     };
-    if long {
-        format!("{}\t{}\t{key}\n", listed.version, listed.size)
-    } else {
-        format!("{key}\n")
+    match listed {
+        _ if !long => format!("{name}\n"),
+        Some(listed) => format!("{}\t{}\t{name}\n", listed.version, listed.size),
+        None => format!("-\t-\t{name}\n"),
     }
 }
 

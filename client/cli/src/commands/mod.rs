@@ -8,6 +8,7 @@ pub(super) mod cluster;
 pub(super) mod completions;
 pub(super) mod doctor;
 pub(super) mod export;
+mod folders;
 pub(super) mod following;
 pub(super) mod import;
 pub(super) mod keys;

@@ -36,7 +36,7 @@ fn lines_from_a_pipe_run_until_the_first_failure() {
 
 #[test]
 fn tab_completes_commands_options_and_keys_by_folder() {
-    let many = (0..2_500).map(|number| format!("user/all/{number}"));
+    let many = (0..2_500).map(|number| format!("user/all:{number}"));
     let shell = Shell::with(many.chain(["user/with space".to_owned()]));
     let state = tempfile::tempdir().expect("a folder");
     let mut terminal = open(&shell, state.path());

@@ -11,13 +11,15 @@ use rustyline::{
 };
 use tokio::{runtime::Handle, time::timeout};
 use trandb_client::{Client, Error};
+use trandb_common::limits::LIST_LIMIT_MAX;
 
-use crate::io::escape;
+use crate::{
+    commands::folders::{self, DELIMITERS},
+    io::escape,
+};
 
 /// The longest time for which Tab blocks the line.
 const KEYS_TIMEOUT: Duration = Duration::from_secs(2);
-const PAGE_KEYS: usize = 100;
-const PAGES_MAX: usize = 20;
 
 #[derive(Clone)]
 pub(super) struct Completion {
@@ -45,40 +47,28 @@ impl Completion {
                 .map(|it| it.get_name().to_owned())
                 .collect()
         } else {
-            let mut keys = Vec::new();
-            // After a failure the keys so far are offered.
-            let listing = async { timeout(KEYS_TIMEOUT, self.list_folder(typed, &mut keys)).await };
-            let _ = Handle::current().block_on(listing);
-            keys
+            let listing = async {
+                timeout(KEYS_TIMEOUT, self.list_folder(typed))
+                    .await
+                    .ok()?
+                    .ok()
+            };
+            Handle::current().block_on(listing).unwrap_or_default()
         };
         words.retain(|word| word.starts_with(typed) && word.chars().all(escape::is_visible));
         words
     }
 
-    /// Adds the keys with `prefix` to `found`, each up to its next `/`.
-    async fn list_folder(&self, prefix: &str, found: &mut Vec<String>) -> Result<(), Error> {
-        let first_page = || self.client.list(prefix).limit(PAGE_KEYS);
-        let mut list = first_page();
-        for _ in 0..PAGES_MAX {
-            let page = list.page().await?;
-            for listed in &page.keys {
-                let rest = listed.key.as_str().strip_prefix(prefix).unwrap_or_default();
-                found.push(format!(
-                    "{prefix}{}",
-                    rest.split_inclusive('/').next().unwrap_or_default()
-                ));
-            }
-            found.dedup();
-            let (Some(next), Some(last)) = (page.next, found.last()) else {
-                break;
-            };
-            list = match last.strip_suffix('/').filter(|_| last != prefix) {
-                // `0` follows `/`, so this skips the rest of the folder.
-                Some(folder) => first_page().start(format!("{folder}0")),
-                None => first_page().after(next),
-            };
-        }
-        Ok(())
+    /// Returns the first keys and folders with `prefix`.
+    async fn list_folder(&self, prefix: &str) -> Result<Vec<String>, Error> {
+        let list = self.client.list(prefix).limit(LIST_LIMIT_MAX);
+        let page = match timeout(KEYS_TIMEOUT / 2, list.folder_page(&DELIMITERS)).await {
+            Ok(Ok(page)) => page,
+            // An older server or cluster has no folders.
+            _ => list.page().await?,
+        };
+        let rows = folders::rows(&page, false).into_iter();
+        Ok(rows.map(|(name, _)| name.to_owned()).collect())
     }
 }
 
@@ -92,8 +82,9 @@ impl Completer for Completion {
         _: &rustyline::Context<'_>,
     ) -> rustyline::Result<(usize, Vec<Pair>)> {
         let (earlier, start, typed) = split_at_last_word(&line[..cursor]);
+        let is_folder = |word: &str| DELIMITERS.iter().any(|end| word.ends_with(end));
         let pair = |word: String| Pair {
-            replacement: escape_word(&word) + if word.ends_with('/') { "" } else { " " },
+            replacement: escape_word(&word) + if is_folder(&word) { "" } else { " " },
             display: word,
         };
         Ok((

@@ -52,6 +52,8 @@ A script has one operation a line:
     put KEY @FILE        write the bytes of a file
     put KEY VALUE session ID
                          let the end of the session delete the key; also for add, max and append
+    put-keep-ttl KEY VALUE
+                         like put, but the key keeps its expiry
     delete KEY           delete a key; it need not have a value
     delete-prefix PREFIX delete all keys with the prefix, at most 10,000; a put may follow
     add KEY NUMBER       add to a decimal integer

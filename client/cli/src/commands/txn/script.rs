@@ -42,7 +42,8 @@ const OPERATIONS: &str = "check KEY VERSION, check KEY absent, get KEY, put KEY 
                           check KEY equals VALUE, check KEY at-least NUMBER, \
                           check KEY at-most NUMBER, check-prefix PREFIX empty, \
                           check-prefix PREFIX at-most COUNT, get-prefix PREFIX, \
-                          delete-prefix PREFIX, check-session ID, put KEY VALUE session ID";
+                          delete-prefix PREFIX, check-session ID, put KEY VALUE session ID, \
+                          put-keep-ttl KEY VALUE";
 
 const VALUE_TESTS: [&str; 4] = ["exists", "equals", "at-least", "at-most"];
 
@@ -293,6 +294,9 @@ fn write(name: &str, arguments: &[Word]) -> Result<Mutation, Failure> {
     };
     match (name, arguments) {
         ("put", [word, operand]) => Ok(Mutation::put(key(word)?, value(operand)?, ttl)),
+        ("put-keep-ttl", [word, operand]) => {
+            Ok(Mutation::put_keeping_ttl(key(word)?, value(operand)?, ttl))
+        }
         ("delete", [word]) => Ok(Mutation::Delete { key: key(word)? }),
         ("add", [word, operand]) => update(word, Update::Add(number(operand)?)),
         ("max", [word, operand]) => update(word, Update::Max(number(operand)?)),
