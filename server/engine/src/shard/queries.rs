@@ -4,8 +4,8 @@ use trandb_common::Key;
 
 use super::Shard;
 use crate::{
-    ChangePage, ChangeRecord, Decisions, Expiries, ListQuery, ListedEntry, LogTime, Mutation,
-    Query, QueryReply, Stamp, Unresolved, Withheld,
+    ChangePage, ChangeRecord, Decisions, Expiries, FolderQuery, ListQuery, ListedEntry, LogTime,
+    Mutation, Query, QueryReply, Stamp, Unresolved, Withheld,
     changes::change_log::{PAGE_BYTES, RecordKind},
     contention::locks::Lock,
     store::entry::Entry,
@@ -39,6 +39,17 @@ impl Shard {
         } else {
             rows.take(query.limit).collect()
         }
+    }
+
+    fn list_folders(&self, query: &FolderQuery) -> Vec<ListedEntry> {
+        let list = if query.has_session_ttls {
+            Self::list_copies
+        } else {
+            Self::list
+        };
+        query
+            .folders
+            .list(&query.listing, |rest| list(self, rest).pop())
     }
 
     /// Whether a key of `range` is due at the reader's time, but not yet at log time. A command with the reader's
@@ -92,11 +103,7 @@ impl Shard {
                 QueryReply::Count((self.count_for(None, locate) - due.count()) as u64)
             }
             Query::DueKeys { now, limit } => {
-                let unlocked = self
-                    .due_entries(self.to_steady_time(*now))
-                    .map(Entry::to_key)
-                    .filter(|key| self.write_blocker(key).is_none());
-                QueryReply::DueKeys(unlocked.take(*limit).collect())
+                QueryReply::DueKeys(self.unlocked_due_keys(*now, *limit))
             }
             Query::Observe { .. } | Query::Confirm { .. } => {
                 self.query_after(query, &Decisions::default())
@@ -131,6 +138,7 @@ impl Shard {
                 predicates,
                 now,
             } => QueryReply::Measure(self.measure(keys, predicates, *now)),
+            Query::Folders(query) => QueryReply::List(self.list_folders(query)),
             Query::Views => QueryReply::Views(self.describe_views()),
             Query::ConfirmRanges {
                 covered,
@@ -180,6 +188,15 @@ impl Shard {
                 QueryReply::PreparedWriters(writers.map(|writer| writer.in_doubt).collect())
             }
         })
+    }
+
+    fn unlocked_due_keys(&self, now: LogTime, limit: usize) -> Vec<Key> {
+        let due = self
+            .due_entries(self.to_steady_time(now))
+            .map(Entry::to_key);
+        due.filter(|key| self.write_blocker(key).is_none())
+            .take(limit)
+            .collect()
     }
 
     fn has_changed(&self, after: Stamp, is_selected: impl Fn(&Key) -> bool) -> Option<bool> {
