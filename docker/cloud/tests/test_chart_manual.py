@@ -1,10 +1,11 @@
 """The names, defaults and values of the chart on which docs/operating/cloud.md relies."""
 
+import re
 from typing import Any
 
 import pytest
 
-from .chart import ROLLBACK_HOOK, SECURE, HelmError, helm, pod_template, render
+from .chart import CHART, ROLLBACK_HOOK, SECURE, HelmError, helm, pod_template, render
 
 SHRINK_HOOK = "Job/trandb-shrink"
 
@@ -75,6 +76,13 @@ def test_rollback_moves_data_too(default: dict[str, Any]) -> None:
 
 def test_shrink_ends_within_the_documented_timeout(default: dict[str, Any]) -> None:
     assert default[SHRINK_HOOK]["spec"]["activeDeadlineSeconds"] < 35 * 60
+
+
+def test_documented_upgrades_update_the_pods_before_the_splits() -> None:
+    manual = (CHART.parents[2] / "docs/operating/cloud.md").read_text()
+    rolling = [command for command in re.findall(r"helm upgrade [^`\n]*", manual) if "OnDelete" not in command]
+    assert rolling
+    assert [command for command in rolling if "--wait" not in command] == []
 
 
 @pytest.mark.parametrize("hook", [SHRINK_HOOK, ROLLBACK_HOOK])

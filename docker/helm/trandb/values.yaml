@@ -9,7 +9,7 @@ imagePullSecrets: []
 nodes: 3
 # 3, 5, 7 or 9, and at most as many as nodes.
 replicasPerShard: 3
-# It can only be doubled: 4, 8, 16 and so on.
+# It can only be doubled: 4, 8, 16 and so on. Upgrade with `--wait`, so that the pods are updated before the splits.
 shards: 4
 
 # always, everysec or never: see docs/operating/durability.md.

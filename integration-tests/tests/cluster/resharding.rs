@@ -12,6 +12,11 @@ async fn shards_double_twice_while_a_node_dies() {
     cli(address, "cluster reshard 8 --detach", 0);
     cluster.kill(0);
     assert!(cli(address, "cluster reshard 8", 0).contains("the cluster has 8 shards"));
+    // A deployment that was rolled back asks for an earlier number.
+    for command in ["cluster reshard 4 --detach", "cluster reshard 2"] {
+        assert!(cli(address, command, 0).contains("already has 8 shards"));
+    }
+    cli(address, "cluster reshard 3", 3);
     writers.wait_for_progress().await;
 
     // The node returns with the founding number in its flags.

@@ -1,6 +1,7 @@
 //! The command `cluster reshard`: doubles the shards, once or several times.
 //!
-//! The command is idempotent, so that a deployment can run it after each change.
+//! The command is idempotent, so that a deployment can run it after each change. A number that the cluster has
+//! passed is no error either: the rollback of a deployment lowers its setting, but merges no shards.
 //!
 //! Tests: against real nodes, `integration-tests/tests/cluster/resharding.rs`.
 
@@ -9,9 +10,9 @@ use std::time::Duration;
 use clap::Args;
 use tokio::time::{Instant, sleep};
 use trandb_client::cluster::ClusterOverview;
-use trandb_common::limits::SHARDS_MAX;
+use trandb_common::{ErrorCode, limits::SHARDS_MAX};
 
-use super::{done, shard_count};
+use super::{done, shard_count, unreached_target};
 use crate::{
     context::Context,
     failure::{Exit, Failure},
@@ -50,7 +51,12 @@ pub(crate) async fn reshard(context: &Context, options: &Reshard) -> Result<(), 
     if before.target_shards.is_none() && shard_count(&before.report.status) == target {
         return done(context, &finished);
     }
-    client.reshard(count).await?;
+    if let Err(error) = client.reshard(count).await {
+        if error.code() == Some(ErrorCode::ClusterConflict.as_str()) && has_passed(&before, count) {
+            return done(context, &nothing_to_split(&before));
+        }
+        return Err(error.into());
+    }
     if detach {
         return done(
             context,
@@ -80,6 +86,25 @@ pub(crate) async fn reshard(context: &Context, options: &Reshard) -> Result<(), 
         "the change is decided, but not all shards have split yet",
     )
     .with_hint("it goes on without this command, and `trandb cluster status` shows the progress"))
+}
+
+/// Whether the cluster has reached `count` shards, and has doubled them or is doubling them.
+fn has_passed(overview: &ClusterOverview, count: u16) -> bool {
+    let is_doubled = |target: u16| {
+        target > count && target.is_multiple_of(count) && (target / count).is_power_of_two()
+    };
+    shard_count(&overview.report.status) >= usize::from(count)
+        && overview.target_shards.is_some_and(is_doubled)
+}
+
+fn nothing_to_split(overview: &ClusterOverview) -> String {
+    let shards = shard_count(&overview.report.status);
+    let resharding = unreached_target(overview).map_or_else(String::new, |target| {
+        format!("; the resharding to {target} goes on")
+    });
+    format!(
+        "nothing was changed: the cluster already has {shards} shards, which cannot be merged{resharding}"
+    )
 }
 
 fn progress(overview: &ClusterOverview, shards: usize, target: usize) -> String {
