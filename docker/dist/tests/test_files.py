@@ -26,6 +26,10 @@ def test_checksums_cover_every_file():
     assert sorted(checked) == sorted(f"{name}: OK" for name in files)
 
 
+def test_github_keeps_the_names():
+    assert [path.name for path in DIST.iterdir() if not re.fullmatch(r"[\w.+-]+", path.name)] == []
+
+
 @each_architecture
 def test_programs_are_static_and_the_same_in_both_files(architecture, tmp_path):
     run("tar", "--extract", "--strip-components=1", "--file", archive(architecture), "--directory", tmp_path)
