@@ -1,9 +1,10 @@
-//! The log of a single server: its first lines, and an output that fails.
+//! The reports of a single server: its first log lines, a log output that fails, and its notification to systemd.
 
 use std::{
     fs::File,
     io::{BufRead as _, BufReader},
     net::{SocketAddr, TcpListener},
+    os::unix::net::UnixDatagram,
     process::{Child, Command, Stdio},
     time::{Duration, Instant},
 };
@@ -81,4 +82,24 @@ fn plain_start_names_the_page_and_the_lack_of_a_directory() {
         .collect();
     assert!(log.contains(&format!("http://{address}/")), "{log}");
     assert!(log.contains("data is not kept"), "{log}");
+}
+
+#[test]
+fn systemd_learns_that_the_server_is_ready() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (path, address) = (folder.path().join("notify"), free_address());
+    let systemd = UnixDatagram::bind(&path).expect("a socket");
+    systemd
+        .set_read_timeout(Some(START_TIMEOUT))
+        .expect("not 0");
+    let child = Command::new(BINARY)
+        .args(["--listen", &address.to_string()])
+        .env("NOTIFY_SOCKET", &path)
+        .stderr(Stdio::null())
+        .spawn();
+    let _server = Server(child.expect("the binary runs"));
+    let mut message = [0; 64];
+    let length = systemd.recv(&mut message).expect("a notification");
+    assert_eq!(&message[..length], b"READY=1\nSTATUS=serving\n");
+    assert!(is_alive(address));
 }

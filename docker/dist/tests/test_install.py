@@ -113,6 +113,31 @@ def test_invalid_setting_is_not_retried(booted):
     booted.wait_until("journalctl --unit trandb | grep 'a size looks like'")
 
 
+def test_missing_certificate_is_not_retried_for_ever(booted):
+    booted.run(INSTALL)
+    booted.run("sed -i 's/^#TRANDB_TLS/TRANDB_TLS/' /etc/default/trandb")
+    assert not booted.succeeds("systemctl restart trandb")
+    booted.wait_until("systemctl is-failed trandb")
+    booted.wait_until("journalctl --unit trandb | grep /etc/trandb/server")
+
+    booted.run("trandb certs /etc/trandb --host db.example; chown -R trandb /etc/trandb")
+    booted.run("systemctl reset-failed trandb; systemctl start trandb; curl --fail http://127.0.0.1:8080/readyz")
+
+
+def test_node_starts_before_its_peers(booted):
+    status = "systemctl show --property StatusText --value trandb"
+    peers = "127.0.0.1:8081,127.0.0.2:8081,127.0.0.3:8081"
+    booted.run(INSTALL)
+    settings = f"DATA_DIR=/var/lib/trandb/node NAME=n1 PEER_LISTEN=127.0.0.1:8081 PEERS={peers} BOOTSTRAP_EXPECT=3"
+    booted.run(f"printf 'TRANDB_%s\\n' {settings} >>/etc/default/trandb; systemctl restart trandb")
+    assert booted.output(status) == "waiting for the cluster"
+
+    for n in (2, 3):
+        addresses = f"--listen 127.0.0.{n}:8080 --peer-listen 127.0.0.{n}:8081 --peers {peers}"
+        booted.run(f"trandb-server --name n{n} {addresses} --bootstrap-expect 3 --data-dir /tmp/n{n} &>/tmp/log{n} &")
+    booted.wait_until(f"{status} | grep -x serving")
+
+
 @pytest.mark.parametrize("architecture", ARCHITECTURES)
 def test_image_is_built_from_the_archive(architecture):
     if architecture != NATIVE and run("docker", "buildx", "version", check=False).returncode != 0:

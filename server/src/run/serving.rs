@@ -1,10 +1,10 @@
 //! Serves clients, from the first connection to the end of the drain.
 
-use std::{net::SocketAddr, os::fd::AsFd as _, time::Duration};
+use std::{net::SocketAddr, os::fd::AsFd as _};
 
 use anyhow::Context as _;
 use futures_util::FutureExt as _;
-use tokio::{net::TcpListener, task::JoinSet, time::sleep};
+use tokio::{net::TcpListener, task::JoinSet};
 use tracing::{info, warn};
 use trandb_common::wire::Limits;
 use trandb_config::{ByteLimits, Config};
@@ -14,11 +14,8 @@ use trandb_server::{
     App,
     http::{Layers, Settings},
 };
-use trandb_startup::{following::Following, signals::TerminationSignals};
+use trandb_startup::{following::Following, readiness, signals::TerminationSignals};
 use trandb_telemetry::logging;
-
-/// Time between two checks whether a node has become ready.
-const READY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The reason why a server has stopped serving.
 #[derive(Debug)]
@@ -68,7 +65,7 @@ pub(super) async fn serve_database<S: Shards>(
     let tls = layers.access.tls.clients.is_some();
     info!(%address, status_page = page_url(address, tls), "listening for clients");
     // Programs wait for this line.
-    let log_ready = move || {
+    let announce_ready = move || {
         info!(
             %address,
             tls,
@@ -78,15 +75,16 @@ pub(super) async fn serve_database<S: Shards>(
             version = env!("CARGO_PKG_VERSION"),
             "ready"
         );
+        readiness::notify_ready();
     };
     if app.database().shards().cluster_admin().is_some() {
         let app = app.clone();
         tasks.spawn(async move {
-            wait_for_cluster(app.database().shards()).await;
-            log_ready();
+            readiness::wait_for_cluster(app.database().shards()).await;
+            announce_ready();
         });
     } else {
-        log_ready();
+        announce_ready();
     }
     // Gets the signals back if none has arrived.
     let mut unused_signals = None;
@@ -153,16 +151,6 @@ fn start_backups<S: Shards>(
 async fn bind(address: SocketAddr) -> anyhow::Result<TcpListener> {
     let remedy = || format!("cannot listen on {address}; use --listen to choose another address");
     TcpListener::bind(address).await.with_context(remedy)
-}
-
-/// Waits until this node is ready in its cluster, as `/readyz` requires.
-async fn wait_for_cluster(shards: &impl Shards) {
-    while shards
-        .cluster_admin()
-        .is_some_and(|admin| !admin.report().report.status.ready)
-    {
-        sleep(READY_POLL_INTERVAL).await;
-    }
 }
 
 /// The URL of the status page for a browser on this machine.

@@ -1,5 +1,5 @@
-//! The parts of a server process that need no routes: its data directory, its follower, its signals and its health
-//! check.
+//! The parts of a server process that need no routes: its data directory, its follower, its signals, its health
+//! check and its notifications to systemd.
 
 pub mod conversion;
 pub mod disk;
@@ -7,4 +7,5 @@ pub mod following;
 pub mod health_check;
 pub mod identity;
 pub mod node;
+pub mod readiness;
 pub mod signals;
