@@ -50,6 +50,8 @@ struct Inner {
     /// The server's latest error for any attempt. It only explains a missing response, and decides nothing.
     server_problem: Option<Box<Problem>>,
     is_unmet_condition: bool,
+    /// Whether the call has drawn the id of its write, so that the next call would have another one.
+    has_drawn_id: bool,
 }
 
 /// The cause of the last attempt's failure.
@@ -193,6 +195,7 @@ impl Error {
             transaction: None,
             server_problem: None,
             is_unmet_condition: false,
+            has_drawn_id: false,
         }))
     }
 
@@ -248,8 +251,8 @@ impl Error {
     }
 
     /// Marks a write whose next call would have another id. It is not retryable while its outcome is unknown.
-    pub(crate) fn without_repeatable_id(mut self) -> Self {
-        self.0.effect = Effect::Write;
+    pub(crate) fn with_drawn_id(mut self) -> Self {
+        self.0.has_drawn_id = true;
         self
     }
 
@@ -308,9 +311,14 @@ impl Error {
         self.0.kind.outcome(self.0.effect)
     }
 
-    /// Returns whether the same call may succeed later and is safe to repeat. The client itself
-    /// would have retried it, had attempts and time not run out.
+    /// Returns whether the same call may succeed later and is safe to repeat. After an unknown
+    /// [outcome](Self::outcome) that holds only for a write whose id the caller has chosen.
     pub fn is_retryable(&self) -> bool {
+        self.may_be_sent_again() && !(self.0.has_drawn_id && self.outcome() == Outcome::Unknown)
+    }
+
+    /// Like [`is_retryable`](Self::is_retryable), for the same request under the same id.
+    pub(crate) fn may_be_sent_again(&self) -> bool {
         may_retry(self.0.effect, &self.0.kind)
     }
 
@@ -453,7 +461,7 @@ impl fmt::Display for Error {
 impl Error {
     fn advice(&self) -> &'static str {
         let success = matches!(self.0.kind, Kind::InvalidResponse { .. });
-        match (self.0.effect, self.outcome(), self.is_retryable()) {
+        match (self.0.effect, self.outcome(), self.may_be_sent_again()) {
             _ if self.0.attempts == 0 => "",
             (Effect::Read, _, true) => "; the read may be retried",
             (Effect::Read, _, false) => "",

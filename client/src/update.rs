@@ -203,7 +203,6 @@ impl<T: Send + 'static> IntoFuture for KeyUpdate<T> {
             let result = write::send(&self.client, &key, self.id, request, body, self.parse).await;
             if matches!(self.id, WriteId::New) {
                 self.client.acknowledge_full_batch();
-                return result.map_err(Error::without_repeatable_id);
             }
             result
         })

@@ -295,6 +295,7 @@ pub(crate) async fn send<A>(
     let result = client.send_with_id(id, key, request, &read, &read).await;
     if matches!(write_id, WriteId::New) {
         client.acknowledge_later(id, key.clone(), &result);
+        return result.map_err(Error::with_drawn_id);
     }
     result
 }

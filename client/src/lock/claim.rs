@@ -80,7 +80,7 @@ impl<'a> Claim<'a> {
             };
             match tried {
                 Ok(None) if unsettled.is_some() => unsettled = None,
-                Err(error) if error.is_retryable() => {
+                Err(error) if error.may_be_sent_again() => {
                     // Such a key would last as long as this waiter renews its session. Any other key expires.
                     if error.outcome() == Outcome::Unknown && self.session().is_some() {
                         unsettled = unsettled.or(error.transaction_id());

@@ -220,7 +220,7 @@ impl Client {
         let id = self.new_id();
         let result = self.send_commit(id, operations, predicates).await;
         self.acknowledge_later(id, predicates.home(operations), &result);
-        result
+        result.map_err(Error::with_drawn_id)
     }
 
     /// Queues the acknowledgement of a write that has left an outcome at the server.

@@ -550,3 +550,19 @@ async fn transaction_without_a_key_is_acknowledged_at_its_prefix() {
     let acknowledged = posted(&script.sent()[1]).check_acknowledged();
     assert_eq!(acknowledged.expect("legal")[0].1, key("p/"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn unknown_outcome_is_retryable_only_under_an_id_of_the_caller() {
+    let script = Script::new([(); 200].map(|()| Step::NoResponse));
+    let client = script.configure(|builder| builder.retries(RetryPolicy::none()));
+    let errors = [
+        client.commit(write_a()).await.err(),
+        client.put("a", "1").idempotent().await.err(),
+        client.commit_as(TransactionId(7), write_a()).await.err(),
+    ];
+    let verdicts = errors.map(|error| error.map(|it| (it.outcome(), it.is_retryable())));
+    assert_eq!(
+        verdicts,
+        [false, false, true].map(|it| Some((Outcome::Unknown, it)))
+    );
+}

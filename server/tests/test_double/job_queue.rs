@@ -30,6 +30,8 @@ pub(crate) async fn work(client: &Client, retries: u32) -> Result<(), Error> {
             Ok(true) => failures = 0,
             Err(error) if failures == retries => return Err(error),
             Err(error) if error.is_conflict() || error.is_retryable() => failures += 1,
+            // The next attempt reads whether the job is still there.
+            Err(error) if error.outcome() == trandb_client::Outcome::Unknown => failures += 1,
             Err(error) => return Err(error),
         }
     }

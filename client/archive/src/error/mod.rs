@@ -158,8 +158,8 @@ impl Error {
         use io::ErrorKind::{NotFound, QuotaExceeded, StorageFull};
         match self {
             // A snapshot that was lost, or the changes during a copy.
-            Self::Database(error) => error.is_retryable() || error.code() == Some("cursor_expired"),
-            Self::Target(error) => {
+            Self::Database(error) if error.code() == Some("cursor_expired") => true,
+            Self::Database(error) | Self::Target(error) => {
                 error.is_retryable() || error.outcome() == trandb_client::Outcome::Unknown
             }
             // The next attempt creates a directory again that was removed.

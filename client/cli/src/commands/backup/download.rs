@@ -85,11 +85,8 @@ async fn request_any(global: &Global) -> Result<Response, Failure> {
 
 async fn request(client: &Client, endpoint: &Endpoint) -> Result<Response, Failure> {
     let failed = |error| Failure::from_connection(format!("no response from {endpoint}"), &error);
-    let response = client
-        .get(format!("{endpoint}/backup"))
-        .send()
-        .await
-        .map_err(failed)?;
+    let url = format!("{}/backup", endpoint.to_string().trim_end_matches('/'));
+    let response = client.get(&url).send().await.map_err(failed)?;
     let status = response.status();
     if status.is_success() {
         return Ok(response);
@@ -107,7 +104,7 @@ async fn request(client: &Client, endpoint: &Endpoint) -> Result<Response, Failu
     } else {
         Exit::Refused
     };
-    let failure = Failure::new(exit, format!("{endpoint}/backup has returned {status}"));
+    let failure = Failure::new(exit, format!("{url} has returned {status}"));
     Err(failure.with_hint("is it a TranDB with backups? `trandb export` works with every release"))
 }
 
