@@ -119,14 +119,20 @@ impl Disk for RealDisk {
 
 /// Allocates `bytes` at the end of a file of `size`.
 fn extend(file: &File, size: u64, bytes: u64) -> io::Result<()> {
+    // On macOS, rustix allocates `size + bytes` beyond the file's end, so repeated calls take quadratic space.
+    if cfg!(target_vendor = "apple") {
+        return append_zeros(file, size, bytes);
+    }
     match retry_on_intr(|| fallocate(file, FallocateFlags::empty(), size, bytes)) {
-        Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => {
-            let zeros = vec![0; usize::try_from(bytes).map_err(io::Error::other)?];
-            file.write_all_at(&zeros, size)?;
-            file.sync_data()
-        }
+        Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => append_zeros(file, size, bytes),
         allocated => Ok(allocated?),
     }
+}
+
+fn append_zeros(file: &File, size: u64, bytes: u64) -> io::Result<()> {
+    let zeros = vec![0; usize::try_from(bytes).map_err(io::Error::other)?];
+    file.write_all_at(&zeros, size)?;
+    file.sync_data()
 }
 
 impl DiskFile for File {

@@ -123,7 +123,7 @@ fn reserve_is_private_and_takes_real_space() {
     for bytes in [BYTES, 3 * BYTES, 2 * BYTES] {
         disk.resize_reserve(bytes).expect("space");
         let file = fs::metadata(&path).expect("it exists");
-        assert!(file.blocks() * 512 >= bytes);
+        assert!((bytes..bytes + BYTES).contains(&(file.blocks() * 512)));
         assert_eq!(file.len(), bytes);
         assert_eq!(disk.reserve_bytes().expect("a file"), bytes);
     }
