@@ -327,9 +327,16 @@ planted-sample: (planted "commit-waits-below-its-locks" "counter-not-raised-by-d
     "range-insert-passes-the-lock" "read-passes-a-prepared-write" "session-revived-by-a-renewal" "snapshot-of-two-moments" \
     "split-drops-a-delete" "tx-answered-before-the-commit" "watch-commit-passes-its-votes")
 
-# Measure against the goals that need nothing installed; `just bench transactions`, `transfers`, `checker`, `cluster`, `disk`, `access`, `keys`, `ranges`
-bench *FLAGS: _bench-build
+# Measure against the goals that need nothing installed; `just bench transactions`, `transfers`, `checker`, `cluster`, `disk`, `access`, `keys`, `ranges`, `clients`
+bench *FLAGS:
+    @if [ "${1-}" = clients ]; then just _bench-clients "${@:2}"; else just _bench-servers "$@"; fi
+
+_bench-servers *FLAGS: _bench-build
     {{ shipped }}/trandb-bench "$@"
+
+# A slower server would raise the clients' CPU time too.
+_bench-clients *FLAGS: _static-binary _python-client
+    {{ target_dir }}/python-client/bin/python -B client/python/bench/cost.py --server {{ shipped }}/trandb-server "$@"
 
 # Measure against Redis, Valkey, memcached, nginx, webdis and etcd, as far as they are installed; `cluster`: three nodes against etcd's
 bench-peers *FLAGS: _bench-build
