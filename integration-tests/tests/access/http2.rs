@@ -155,6 +155,45 @@ async fn cancelled_upload_stores_nothing() {
 }
 
 #[tokio::test]
+async fn cancelled_batch_leaves_its_connection_open() {
+    const HEADERS: u8 = 1;
+    const RST_STREAM: u8 = 3;
+    const SETTINGS: u8 = 4;
+    const GOAWAY: u8 = 7;
+    const LAST_STREAM: u8 = 201;
+    let frame = |kind, flags, stream, payload: &[u8]| {
+        let length = u8::try_from(payload.len()).expect("short");
+        [&[0, 0, length, kind, flags, 0, 0, 0, stream][..], payload].concat()
+    };
+    // A whole `GET https://localhost/`.
+    let get = |stream| frame(HEADERS, 5, stream, b"\x82\x87\x84\x01\x09localhost");
+    let mut batch = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
+    batch.extend(frame(SETTINGS, 0, 0, b""));
+    for stream in (1..LAST_STREAM).step_by(2) {
+        batch.extend(get(stream));
+        batch.extend(frame(
+            RST_STREAM,
+            0,
+            stream,
+            &u32::from(Reason::CANCEL).to_be_bytes(),
+        ));
+    }
+    batch.extend(get(LAST_STREAM));
+
+    let secrets = Secrets::new();
+    let server = secrets.start(TLS);
+    let mut connection = connect_tls(&secrets, &server).await;
+    connection.write_all(&batch).await.expect("sent");
+    let mut head = [0; 9];
+    while (head[3], head[8]) != (HEADERS, LAST_STREAM) {
+        connection.read_exact(&mut head).await.expect("a frame");
+        assert_ne!(head[3], GOAWAY);
+        let mut payload = vec![0; u16::from_be_bytes([head[1], head[2]]).into()];
+        connection.read_exact(&mut payload).await.expect("whole");
+    }
+}
+
+#[tokio::test]
 async fn one_connection_holds_many_watches() {
     let (_server, client) = start("").await;
     let mut watches = Vec::new();

@@ -82,6 +82,8 @@ impl<S: Service> Http2Connection<S> {
         stream.set_timeout(Some(self.settings.write_timeout));
         let handshake = Builder::new()
             .max_concurrent_streams(STREAMS_MAX)
+            // A client may cancel all of its requests before the server has seen them.
+            .max_pending_accept_reset_streams(STREAMS_MAX as usize)
             .max_header_list_size(u32::try_from(READ_BUFFER_BYTES_MAX).unwrap_or(u32::MAX))
             .initial_window_size(RECEIVE_WINDOW_BYTES)
             .initial_connection_window_size(RECEIVE_WINDOW_BYTES)
