@@ -42,10 +42,18 @@ const ORPHAN_INTERVAL: Duration = Duration::from_secs(10);
 /// The sessions that one request of that search names.
 const ORPHAN_BATCH: usize = 1024;
 
+/// The ids that a new session tries.
+const SESSION_DRAWS_MAX: usize = 32;
+
 impl<S: Shards> Database<S> {
     /// Opens a session that ends `ttl` after its last renewal.
     pub async fn open_session(&self, owner: SessionOwner, ttl: Ttl) -> Result<SessionId, Error> {
-        let session = SessionId::new(self.transactions.context().random(), owner, ttl);
+        let draw = || SessionId::new(self.transactions.context().random(), owner, ttl);
+        // The id decides the shard, and any shard with a leader will do.
+        let mut drawn = std::iter::repeat_with(draw).take(SESSION_DRAWS_MAX);
+        let session = drawn
+            .find(|session| self.has_leader(self.shard_of(&session.key())))
+            .unwrap_or_else(draw);
         let open = SessionStep::Open(self.now().after(ATTEMPT_GRACE));
         match self.session_step(session, open).await? {
             SessionState::Alive => Ok(session),

@@ -9,14 +9,14 @@ use std::{
 
 use futures_util::future::select_all;
 use tokio::{
-    sync::{Notify, Semaphore, oneshot},
+    sync::{Notify, oneshot},
     task::yield_now,
     time::{Instant, sleep, sleep_until, timeout},
 };
 use trandb_common::limits::WATCH_RETENTION;
 use trandb_engine::{ChangeMerger, Command, Cursor};
 
-use super::{WatchError, logs, selection::Prefix, topics::Topics};
+use super::{WatchError, catch_ups::CatchUps, logs, selection::Prefix, topics::Topics};
 use crate::{Shards, shards::shard_ids, task, transactions::TransactionContext};
 
 /// Time between two renewals of the change logs' lifetime.
@@ -47,9 +47,6 @@ const BYTE_COST: Duration = Duration::from_nanos(10);
 /// The cost of the deliveries that follow each other without a pause.
 const BURST_COST: Duration = Duration::from_millis(2);
 
-/// The watchers that may read the logs at the same time. Each holds a page of every shard.
-const CATCH_UPS_MAX: usize = 4;
-
 /// The state that the task shares with the watchers.
 #[derive(Debug)]
 pub(super) struct Feed {
@@ -60,7 +57,7 @@ pub(super) struct Feed {
     watcher_ready: Notify,
     /// The time at which all deliveries so far are paid for.
     paid_at: Mutex<Instant>,
-    pub(super) catch_ups: Semaphore,
+    pub(super) catch_ups: CatchUps,
 }
 
 /// Keeps a feed's task running.
@@ -77,7 +74,7 @@ impl FeedHandle {
             progressed: Notify::new(),
             watcher_ready: Notify::new(),
             paid_at: Mutex::new(Instant::now()),
-            catch_ups: Semaphore::new(CATCH_UPS_MAX),
+            catch_ups: CatchUps::default(),
         });
         let (stop, stopped) = oneshot::channel();
         let handle = Self {

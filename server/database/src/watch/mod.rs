@@ -4,13 +4,14 @@
 //! change logs   one per shard, replicated, with a lifetime        logs
 //!   feed        one per process: merges them, encodes events      feed, filter, event
 //!     topics    one per selection: the latest events, shared      topics, selection
-//!       watcher one per client: only a cursor                     watcher
+//!       watcher one per client: only a cursor                     watcher, catch_ups
 //!   full watcher  one per follower or mirror: its own merge       full_watcher, copy_times, read_ahead
 //! ```
 //!
 //! A writer appends to its shard's log and nothing else, however many watchers there are. A watcher behind its
 //! topic reads the logs by itself. It has lost its place once they have dropped its cursor.
 
+mod catch_ups;
 mod copy_times;
 mod event;
 mod feed;

@@ -5,8 +5,9 @@ use std::{
     num::NonZeroU16,
     sync::{
         Arc, Mutex,
-        atomic::{AtomicUsize, Ordering},
+        atomic::{AtomicU64, AtomicUsize, Ordering},
     },
+    time::Duration,
 };
 
 use tokio::{sync::Notify, time::Instant};
@@ -16,12 +17,13 @@ use trandb_engine::{Command, Condition, Query, QueryReply, ReadReply, Reply, Sha
 use super::Watches;
 use crate::{Shards, shards::ShardError, transactions::TransactionContext};
 
-/// A single shard that answers at once.
+/// A single shard.
 pub(super) struct OneShard {
     shard: Mutex<Shard>,
     changed: Notify,
     /// The records that its pages have had.
     pub(super) sent_records: AtomicUsize,
+    pub(super) query_delay_ms: AtomicU64,
 }
 
 impl OneShard {
@@ -30,6 +32,7 @@ impl OneShard {
             shard: Mutex::new(Shard::new(1)),
             changed: Notify::new(),
             sent_records: AtomicUsize::new(0),
+            query_delay_ms: AtomicU64::new(0),
         });
         let context = Arc::new(TransactionContext::new(1, 0));
         (Arc::clone(&shards), Watches::new(shards, context))
@@ -68,6 +71,9 @@ impl Shards for OneShard {
     }
 
     async fn query(&self, _: ShardId, query: &Query, _: Instant) -> Result<QueryReply, ShardError> {
+        if let delay @ 1.. = self.query_delay_ms.load(Ordering::Relaxed) {
+            tokio::time::sleep(Duration::from_millis(delay)).await;
+        }
         let reply = self.shard.lock().expect("no panic").query(query);
         if let QueryReply::Changes(page) = &reply {
             self.sent_records

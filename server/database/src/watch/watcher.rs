@@ -11,7 +11,9 @@ use trandb_common::limits::WATCH_HEARTBEAT;
 use trandb_engine::{ChangeMerger, Cursor};
 
 use super::{
-    WatchError, event,
+    WatchError,
+    catch_ups::Ticket,
+    event,
     feed::{FeedHandle, RECORDS_PER_YIELD},
     logs,
     selection::{Prefix, Selection},
@@ -34,6 +36,8 @@ pub struct Watcher<S> {
     cursor: Cursor,
     /// The place in the feed's queue, which a heartbeat does not give up.
     turn: Option<oneshot::Receiver<()>>,
+    /// The same for the queue of those that read the logs.
+    ticket: Option<Ticket>,
 }
 
 impl<S: Shards> Watcher<S> {
@@ -51,6 +55,7 @@ impl<S: Shards> Watcher<S> {
             prefix,
             cursor: cursor.unwrap_or(present),
             turn: None,
+            ticket: None,
         }
     }
 
@@ -76,8 +81,9 @@ impl<S: Shards> Watcher<S> {
 
     /// Returns the text of the next events, or of a heartbeat.
     pub async fn next(&mut self) -> Result<Vec<u8>, WatchError> {
-        if let Ok(events) = timeout_at(Instant::now() + WATCH_HEARTBEAT, self.next_events()).await {
-            return events;
+        let events = self.next_events(Instant::now() + WATCH_HEARTBEAT).await?;
+        if !events.is_empty() {
+            return Ok(events);
         }
         self.feed
             .topics()
@@ -92,13 +98,15 @@ impl<S: Shards> Watcher<S> {
         output
     }
 
-    /// Cancel safe: the cursor moves only past events that are returned.
-    async fn next_events(&mut self) -> Result<Vec<u8>, WatchError> {
-        loop {
-            let _ = self
+    /// Returns no events if there are none until `due`. Cancel safe: the cursor moves only past events that are returned.
+    async fn next_events(&mut self, due: Instant) -> Result<Vec<u8>, WatchError> {
+        while Instant::now() < due {
+            let turn = self
                 .turn
-                .get_or_insert_with(|| self.feed.enqueue(&self.prefix, &self.cursor))
-                .await;
+                .get_or_insert_with(|| self.feed.enqueue(&self.prefix, &self.cursor));
+            if timeout_at(due, turn).await.is_err() {
+                break;
+            }
             self.turn = None;
             if let Some(error) = self.feed.topics().failure() {
                 return Err(error);
@@ -107,18 +115,24 @@ impl<S: Shards> Watcher<S> {
             let events = match shared {
                 Some(events) => events,
                 // Boxed, so that idle watchers stay small.
-                None => Box::pin(self.catch_up()).await?,
+                None => Box::pin(self.catch_up(due)).await?,
             };
             if !events.is_empty() {
                 self.feed.charge_bytes(events.len());
                 return Ok(events);
             }
         }
+        Ok(Vec::new())
     }
 
-    /// Reads the next events from the logs.
-    async fn catch_up(&mut self) -> Result<Vec<u8>, WatchError> {
-        let _permit = self.feed.catch_ups.acquire().await;
+    /// Reads the next events from the logs, if its turn comes before `due`. A read that has begun delays the heartbeat.
+    async fn catch_up(&mut self, due: Instant) -> Result<Vec<u8>, WatchError> {
+        let queue = &self.feed.catch_ups;
+        let ticket = *self.ticket.get_or_insert_with(|| queue.draw_ticket());
+        let Ok(_turn) = timeout_at(due, queue.await_turn(ticket)).await else {
+            return Ok(Vec::new());
+        };
+        self.ticket = None;
         // The turns of a burst begin before their sizes are known.
         self.feed.await_pace().await;
         let mut merger = ChangeMerger::new(self.cursor.clone());
