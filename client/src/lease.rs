@@ -75,7 +75,7 @@ impl Lease {
         }
     }
 
-    fn renewal_age(&self) -> Duration {
+    pub(crate) fn renewal_age(&self) -> Duration {
         self.ttl / 3
     }
 
@@ -86,8 +86,14 @@ impl Lease {
 
     /// Whether the lease certainly lasts at this moment.
     pub(crate) fn is_held(&self) -> bool {
-        self.renewed_at()
-            .is_some_and(|at| at.age() < self.safe_age())
+        !self.time_left().is_zero()
+    }
+
+    /// The time for which the lease certainly lasts without a further renewal.
+    pub(crate) fn time_left(&self) -> Duration {
+        self.renewed_at().map_or(Duration::ZERO, |at| {
+            self.safe_age().saturating_sub(at.age())
+        })
     }
 
     /// Runs `work` until the lease may have expired. `renew` [extends](Self::extend) the lease, or returns `false`.

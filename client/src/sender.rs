@@ -50,7 +50,10 @@ pub(crate) struct Sender {
     pub(crate) clock: Clock,
 }
 
-/// Marks a response if an earlier attempt of its call may still reach the server.
+/// Within this time a proxy may have given up on one node, and sent a copy of the request to another.
+const PROXY_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+
+/// Marks a response if an earlier attempt may still reach the server: one of this call, or one of a proxy.
 #[derive(Clone, Copy)]
 pub(crate) struct FollowsOpenAttempt;
 
@@ -139,7 +142,7 @@ impl Sender {
             let deadline = || age.map_or(deadline, |age| age.deadline(start).min(deadline));
             let response = self.attempt(at, effect, request.clone(), deadline());
             let read = |mut response: Response<Bytes>| {
-                if open.is_some() {
+                if open.is_some() || start.age() >= PROXY_TIMEOUT_MIN {
                     response.extensions_mut().insert(FollowsOpenAttempt);
                 }
                 read(&response)

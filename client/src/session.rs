@@ -80,6 +80,11 @@ impl Session {
         self.lease.is_held()
     }
 
+    /// The time for which the session stays [held](Self::is_held) without a further renewal.
+    pub fn time_left(&self) -> Duration {
+        self.lease.time_left()
+    }
+
     /// Begins the time to live again. Returns `false` if the session has ended.
     pub async fn renew(&self) -> Result<bool, Error> {
         match self.send_renewal().await {

@@ -20,7 +20,7 @@ type Parser<T> = fn(&Response<Bytes>) -> Result<T, AttemptError>;
 
 /// An update of one key. It is sent when it is awaited, and returns the new value.
 ///
-/// An addition or an append carries an id, so it happens once, whoever repeats its request. After each 64 such writes
+/// An addition or an append carries an id, so a repeated request does not run again. After each 64 such writes
 /// the client [acknowledges](Client::acknowledge_outcomes) their outcomes in the background.
 #[derive(Debug, Clone)]
 #[must_use = "nothing is sent until it is awaited"]

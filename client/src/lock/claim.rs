@@ -131,6 +131,7 @@ impl<'a> Claim<'a> {
             lease,
             session: session.map(Session::share),
             is_lost: AtomicBool::new(false),
+            seen_at: sent_at.into(),
         }))
     }
 

@@ -4,7 +4,10 @@ mod claim;
 
 use std::{
     pin::{Pin, pin},
-    sync::atomic::{AtomicBool, Ordering},
+    sync::{
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -13,7 +16,7 @@ use trandb_common::limits::SESSION_TTL_DEFAULT;
 pub(crate) use self::claim::{Claim, Lifetime};
 use crate::{
     Client, Error, InvalidKey, Key, Session, Value, Version,
-    clock::run_while,
+    clock::{Moment, run_while},
     effect::Effect,
     error::Kind,
     lease::Lease,
@@ -58,6 +61,8 @@ pub struct Lock {
     session: Option<Session>,
     /// Whether a renewal has found the key gone or replaced. The lease may outlast that.
     is_lost: AtomicBool,
+    /// The last time at which the key was seen. The renewals of a session do not look at it.
+    seen_at: Mutex<Moment>,
 }
 
 impl Client {
@@ -166,7 +171,12 @@ impl Lock {
     pub(crate) async fn send_renewal(&self) -> Result<bool, Error> {
         let is_held = self.extend().await?;
         self.is_lost.store(!is_held, Ordering::Relaxed);
+        *self.seen_at() = self.client.sender.clock.now();
         Ok(is_held)
+    }
+
+    fn seen_at(&self) -> MutexGuard<'_, Moment> {
+        self.seen_at.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn extend(&self) -> Result<bool, Error> {
@@ -209,8 +219,16 @@ impl Lock {
     ) -> Option<T> {
         // A renewal by `work` itself can find the loss too.
         let may_last = || !self.is_lost.load(Ordering::Relaxed);
+        // Short work may end before any renewal, however often it runs.
+        let is_overdue = self.session.is_some() && self.seen_at().age() >= self.lease.renewal_age();
+        let work = pin!(async {
+            if is_overdue && matches!(Box::pin(self.send_renewal()).await, Ok(false)) {
+                return None;
+            }
+            Some(work.await)
+        });
         let held = pin!(self.lease.hold(|| self.send_renewal(), work));
-        run_while(may_last, held).await?.filter(|_| may_last())
+        run_while(may_last, held).await??.filter(|_| may_last())
     }
 
     /// Frees the lock. Returns `false` if it had expired. A later holder keeps its lock.

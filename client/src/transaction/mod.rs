@@ -23,6 +23,7 @@ mod updates;
 mod workspace;
 
 use std::{
+    collections::BTreeSet,
     fmt,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
@@ -101,7 +102,7 @@ impl Transaction {
         let keys = keys.into_iter().map(parse_key);
         let keys = keys.collect::<Result<Vec<_>, _>>()?;
         let _reading = self.begin_read()?;
-        let unknown: Vec<_> = {
+        let unknown: BTreeSet<_> = {
             let state = self.state()?;
             keys.iter()
                 .filter(|key| !state.workspace.is_known(key))

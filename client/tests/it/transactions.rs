@@ -337,6 +337,24 @@ async fn commit_with_an_unanswered_copy_is_never_acknowledged() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn response_that_a_proxy_may_have_asked_for_twice_is_not_acknowledged() {
+    for (delay_ms, is_acknowledged) in [(900, true), (1_000, false)] {
+        let Step::Response(response) = committed(TransactionId(0)) else {
+            panic!("a commit has a response");
+        };
+        let first = Step::DelayedResponse(Duration::from_millis(delay_ms), response);
+        let script = Script::new([first, committed(TransactionId(0))]);
+        let client = script.client();
+        client.commit(write_a()).await.expect("committed");
+        client.commit(write_a()).await.expect("committed");
+        assert_ne!(
+            posted(&script.sent()[1]).acknowledged.is_empty(),
+            is_acknowledged
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn id_of_the_caller_is_never_acknowledged() {
     let script = Script::new([committed(TransactionId(7)), committed(TransactionId(0))]);
     let client = script.client();

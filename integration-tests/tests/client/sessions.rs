@@ -293,3 +293,17 @@ async fn every_page_shows_the_time_of_a_session_only_on_request() -> Result<(), 
     }
     Ok(())
 }
+
+#[tokio::test(start_paused = true)]
+async fn short_holds_learn_that_the_key_of_their_lock_is_gone() -> Result<(), Error> {
+    let client = Network::start(&[]).client();
+    let session = client.open_session(TTL).await?;
+    let mut lock = session.lock("l").await?;
+    client.delete("l").await?;
+    sleep(TTL / 2).await;
+    assert!((TTL / 3..TTL / 2).contains(&session.time_left()));
+    assert!(session.renew().await?);
+    assert_eq!(lock.hold(async {}).await, None);
+    assert!(session.is_held() && !lock.is_held());
+    Ok(())
+}

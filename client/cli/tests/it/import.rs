@@ -40,8 +40,11 @@ fn every_line_is_written_once() {
     );
     assert_eq!(ran.ok(), "");
     assert_eq!(fake.entries().len(), 2000);
-    // Two transactions, and the acknowledgement of the last outcomes.
-    assert_eq!((fake.writes(), fake.requests().len()), (2000, 3));
+    // Two transactions, and the acknowledgement of the last outcomes, unless they were slow.
+    assert!(matches!(
+        (fake.writes(), fake.requests().len()),
+        (2000, 2..=3)
+    ));
     assert_eq!(fake.value("k/1234").as_deref(), Some(&b"1234"[..]));
 }
 
@@ -51,8 +54,9 @@ fn last_duplicate_key_wins() {
     let text: String = (0..200).map(|i| line("same", &i.to_string())).collect();
     trandb_fed(&fake.url(), &["import"], text.as_bytes()).ok();
     assert_eq!(fake.value("same").as_deref(), Some(&b"199"[..]));
-    // Each write is followed by its acknowledgement.
-    assert_eq!((fake.writes(), fake.requests().len()), (200, 400));
+    // Each write is followed by its acknowledgement, unless its response was slow.
+    assert_eq!(fake.writes(), 200);
+    assert!((300..=400).contains(&fake.requests().len()));
 }
 
 #[test]

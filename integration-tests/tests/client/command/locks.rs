@@ -177,6 +177,18 @@ fn signal_reaches_the_command() {
 }
 
 #[test]
+fn signal_ends_a_step_that_has_its_own_process_group() {
+    let shell = Shell::with(["a"]);
+    let step = "sh -c 'echo working; sleep 20; echo late'";
+    let mut holder = Background::holding(
+        &shell,
+        &format!("perl -e 'setpgrp; exec @ARGV' {step}; true"),
+    );
+    holder.signal(Signal::SIGTERM);
+    assert_eq!((holder.line(), holder.code()), (None, Some(128 + 15)));
+}
+
+#[test]
 fn next_candidate_follows_a_leader_that_resigns() {
     let shell = Shell::with(["a"]);
     assert_eq!(shell.code("elect e"), Some(1));

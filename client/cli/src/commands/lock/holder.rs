@@ -7,7 +7,7 @@ use std::{
 use clap::Args;
 use nix::unistd::Pid;
 use serde_json::json;
-use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+use tokio::time::{sleep, timeout};
 use trandb_client::{Error, Key, Leadership, Outcome, Reason, Session, Ttl};
 
 use super::{
@@ -25,9 +25,6 @@ use crate::{
 
 /// The delay before a waiter replaces its session.
 const REOPEN_DELAY: Duration = Duration::from_secs(1);
-
-/// The delay after a failed renewal.
-const RENEW_DELAY: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Args)]
 pub(super) struct Terms {
@@ -168,6 +165,10 @@ impl Holder<'_> {
         let (grace, lost) = (self.terms.kill_after, || {
             self.lost(": the command was ended")
         });
+        // A slow acquisition has used up time. The command should not begin in its grace.
+        if session.time_left() < session.ttl() / 2 {
+            let _ = timeout(session.time_left(), session.renew()).await;
+        }
         let (mut running, mut is_ending) = (None, false);
         // The command starts inside `hold`, which runs nothing under a lock that may have expired.
         let work = async {
@@ -225,21 +226,10 @@ async fn pass_signals(command: &mut ProcessTree, signals: &mut Signals) -> ExitS
 }
 
 /// Returns `grace` before the session may expire, so that the command can end under its lock. The grace is at most a
-/// third of the time to live. The function sends its own renewals, since `hold` does not tell the time of its last one.
+/// third of the time to live.
 async fn expires_soon(session: &Session, grace: Duration) {
-    let interval = session.ttl() / 3;
-    let patience = (2 * interval).saturating_sub(grace).max(interval);
-    // A campaign renews its session at the same interval, so a renewal may be due now.
-    let mut due = Instant::now();
-    let renew = async || loop {
-        let sent_at = Instant::now();
-        if matches!(session.renew().await, Ok(true)) {
-            return sent_at;
-        }
-        sleep(RENEW_DELAY).await;
-    };
-    while let Ok(sent_at) = timeout_at(due + patience, renew()).await {
-        due = sent_at + interval;
-        sleep_until(due).await;
+    let grace = grace.min(session.ttl() / 3);
+    while let Some(margin) = session.time_left().checked_sub(grace) {
+        sleep(margin).await;
     }
 }

@@ -13,7 +13,7 @@ use std::{
 
 use nix::{
     sys::signal::{Signal, kill, killpg},
-    unistd::{Pid, getpgid, getpgrp},
+    unistd::{Pid, getpgid, getsid},
 };
 use rustix::process::{WaitOptions, wait};
 use sysinfo::{ProcessRefreshKind, ProcessStatus, ProcessesToUpdate, System};
@@ -31,15 +31,15 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 /// A part of a tree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Scope {
-    /// The child, and the descendants in its process group. A daemon has left that group.
+    /// The child, and the descendants in its session. A daemon has left that session.
     Job,
     All,
 }
 
 pub(super) struct ProcessTree {
     child: Pid,
-    /// The process group of this process at the start, which the child may share with a pipeline or a script.
-    shared_group: Pid,
+    /// The session in which the child has begun.
+    session: Pid,
     status: Option<ExitStatus>,
     exits: unix::Signal,
     /// The children that this process has inherited, as from `helper & exec trandb`.
@@ -54,10 +54,11 @@ impl ProcessTree {
         let _ = nix::sys::prctl::set_child_subreaper(true);
         let has_children = wait(WaitOptions::NOHANG).is_ok();
         let inherited = has_children.then(|| descendants(&HashSet::new()));
+        let session = getsid(None)?;
         let exits = unix::signal(SignalKind::child())?;
         Ok(Self {
             child: Pid::from_raw(command.spawn()?.id().cast_signed()),
-            shared_group: getpgrp(),
+            session,
             status: None,
             exits,
             inherited: inherited.unwrap_or_default(),
@@ -121,8 +122,7 @@ impl ProcessTree {
         self.reap();
         let mut members = descendants(&self.inherited);
         if scope == Scope::Job {
-            let groups = [Ok(self.child), Ok(self.shared_group)];
-            members.retain(|pid| groups.contains(&getpgid(Some(*pid))));
+            members.retain(|pid| getsid(Some(*pid)) == Ok(self.session));
         }
         members.extend(self.status.is_none().then_some(self.child));
         members

@@ -69,6 +69,9 @@ A word with spaces, quotes or a leading # or @ needs double quotes, as a JSON st
 Text that begins with { is JSON instead, the body of POST /transactions:
     {\"checks\":[{\"key\":\"a\",\"version\":null}],\"writes\":[{\"op\":\"put\",\"key\":\"a\",\"text\":\"1\"}]}
 
+All checks and gets see the values before the writes, so write them first. The check of a value is
+refused if it follows an add, max or append of its key.
+
 A key may have one check of its version, one get, and one write. Exit code 3 means that a check
 failed, 6 that the outcome is unknown: send the same transaction again under the printed id. Ctrl-C
 aborts the transaction, unless it has committed.";

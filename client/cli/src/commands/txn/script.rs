@@ -160,7 +160,9 @@ fn add(
             if let ValueTest::Equals(value) = &test {
                 bytes = value.len();
             }
-            let condition = KeyCondition::new(lines.checks.len(), self::key(key)?, test);
+            let key = self::key(key)?;
+            check_order(&key, &test, &operations.writes)?;
+            let condition = KeyCondition::new(lines.checks.len(), key, test);
             predicates.conditions.push(condition);
             lines.checks.push(number);
         }
@@ -214,6 +216,22 @@ fn add(
         }
     }
     Ok(bytes)
+}
+
+/// Refuses a check that reads as one of an update's result, since the server tests the old value.
+fn check_order(key: &Key, test: &ValueTest, earlier: &[Mutation]) -> Result<(), Failure> {
+    let is_updated = earlier
+        .iter()
+        .any(|write| write.is_update() && write.key() == key);
+    if is_updated && !matches!(test, ValueTest::Exists(_)) {
+        let failure = refused(format!(
+            "this check would not see the earlier update of {key:?}"
+        ));
+        return Err(
+            failure.with_hint("check the old value first: `check n at-least 3`, then `add n -3`")
+        );
+    }
+    Ok(())
 }
 
 fn value_test(name: &str, operands: &[Word]) -> Result<ValueTest, Failure> {
@@ -508,6 +526,11 @@ mod tests {
                 &["cannot read \\\"no/such/file\\\"", "needs quotes"],
             ),
             ("put @\"a\" b", 1, &["a key is not read from a file"]),
+            (
+                "add n -3\ncheck n at-least 0",
+                2,
+                &["earlier update", "old value first"],
+            ),
             ("# one\nput a 1\ndelete a", 3, &["twice"]),
         ] {
             let failure = parse(text).expect_err(text);
