@@ -1,3 +1,4 @@
+import math
 import os
 import time
 from contextlib import ExitStack
@@ -56,3 +57,9 @@ def clock(monkeypatch):
     clock = Clock()
     monkeypatch.setattr(time, "clock_gettime", clock.read)
     return clock
+
+
+@pytest.fixture
+def no_proxy(monkeypatch):
+    """Lets clients acknowledge slow responses too, which a loaded machine has at random."""
+    monkeypatch.setattr("trandb._attempts._PROXY_TIMEOUT_MIN", math.inf)

@@ -115,3 +115,23 @@ async def test_work_that_ends_after_a_loss_has_no_result(clock, db):
     lock = await db.lock("lock", ttl=1000)
     with pytest.raises(trandb.LostError):
         await lock.hold(work())
+
+
+@pytest.mark.parametrize("depth", [1, 2, 8])
+@pytest.mark.parametrize("is_managed", [False, True])
+async def test_a_forgotten_gather_is_refused(db, depth, is_managed):
+    async def credit(tx, depth):
+        if depth > 1:
+            await asyncio.gather(credit(tx, depth - 1))
+        else:
+            tx.put("bob", await tx.get("bob") or "1")
+
+    async def transfer(tx):
+        tx.add("ada", -1)
+        asyncio.gather(credit(tx, depth), return_exceptions=True)
+        if not is_managed:
+            await tx.commit()
+
+    with pytest.raises(trandb.InvalidArgumentError, match="await"):
+        await (db.transaction(transfer) if is_managed else transfer(db.begin()))
+    assert await db.count() == 0

@@ -52,6 +52,7 @@ def test_a_refused_connection_is_no_unknown_outcome(nobody):
         db.put("k", "")
 
 
+@pytest.mark.usefixtures("no_proxy")
 def test_tls_and_tokens(tmp_path, monkeypatch):
     command("certs", "certs", cwd=tmp_path)
     certs, tokens, token_file = tmp_path / "certs", tmp_path / "tokens", tmp_path / "token"

@@ -244,3 +244,21 @@ def test_a_put_that_keeps_the_expiry_needs_the_session_of_its_key(db):
             assert raised.value.reason == "session_required"
         db.put("k", "3", keep_ttl=True, session=session)
     assert db.count() == 0
+
+
+@pytest.mark.parametrize(
+    "call",
+    [
+        lambda db: db.put_json("k", [{1: "a", "1": "b"}]),
+        lambda db: db.begin().put_json("k", {None: "a", "null": "b"}),
+        lambda db: db.delete_range("", all="false"),
+        lambda db: db.put("k", "", if_absent="false"),
+        lambda db: db.keys(reverse="false"),
+        lambda db: db.session(keep_alive="false"),
+        lambda db: db.put("k", "", ttl=True),
+        lambda db: db.lock("k", wait=True),
+    ],
+)
+def test_an_argument_that_would_change_its_meaning_is_refused(db, call):
+    with pytest.raises((TypeError, trandb.InvalidArgumentError), match=r"must be|same text"):
+        call(db)

@@ -224,3 +224,37 @@ def test_a_waiter_outlasts_an_outage_during_its_put(server, rival):
         eventually(lambda: len(network.ids()) > 1)
         network.intercept = None
         assert waiter.result(TIMEOUT).version == rival.get("lock").version
+
+
+def test_the_end_of_a_block_tells_that_another_client_has_closed_its_session(db, rival):
+    with pytest.raises(trandb.LostError), db.session(LONG) as session:
+        rival.session_by_id(session.id).close()
+
+
+def test_a_release_is_repeated_while_its_session_lives(server, rival, clock):
+    with server.client(timeout=TIMEOUT, retries=0, transport=(network := Network())) as db:
+        lock = db.lock("lock", session=(session := db.session(10 * LONG)))
+        network.intercept = refuse
+        with pytest.raises(trandb.UnavailableError):
+            lock.release()
+        clock.suspend(LONG)
+        sent = len(network.ids())
+        eventually(lambda: len(network.ids()) > sent + 1)
+        network.intercept = None
+        eventually(lambda: rival.get("lock") is None)
+        assert session.is_held
+
+
+def test_an_acquisition_that_stays_unknown_ends_its_session(server, clock):
+    async def go_down(request, forward):
+        if request.method != "PUT":
+            return await forward(request)
+        network.intercept = refuse
+        return await lose_response(request, forward)
+
+    with server.client(timeout=TIMEOUT, retries=0, transport=(network := Network(go_down))) as db:
+        session = db.session(10 * LONG)
+        with pytest.raises(trandb.UnknownOutcomeError):
+            db.lock("lock", session=session)
+        clock.suspend(LONG)
+        assert session.wait_lost(TIMEOUT)

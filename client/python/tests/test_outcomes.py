@@ -104,6 +104,7 @@ def acknowledged(network):
 @pytest.mark.parametrize(
     ("old_for", "forms"), [(None, ["receipts"]), ("PUT", ["acknowledged"]), ("POST", ["receipts", "acknowledged"])]
 )
+@pytest.mark.usefixtures("no_proxy")
 def test_a_node_without_receipts_gets_ids(server, old_for, forms):
     async def be_old(request, forward):
         if request.method != old_for:
@@ -145,6 +146,7 @@ def test_no_copy_is_sent_after_five_minutes(server, clock, age, has_arrived, kin
         assert db.put_many({"k": "a long timeout is none for the server"})
 
 
+@pytest.mark.usefixtures("no_proxy")
 def test_a_write_that_may_come_again_is_never_acknowledged(server):
     network = Network()
 
@@ -162,6 +164,7 @@ def test_a_write_that_may_come_again_is_never_acknowledged(server):
     assert len(network.ids()) == 5 and acknowledged(network) == network.ids()[:1]
 
 
+@pytest.mark.usefixtures("no_proxy")
 def test_a_lost_acknowledgement_is_sent_again(server):
     async def refuse_first(request, forward):
         return await (refuse(request, forward) if len(network.requests) == 2 else forward(request))
@@ -172,10 +175,12 @@ def test_a_lost_acknowledgement_is_sent_again(server):
         eventually(lambda: acknowledged(network) == 2 * network.ids())
 
 
+@pytest.mark.usefixtures("no_proxy")
 def test_the_server_drops_each_kind_of_outcome():
     network = Network()
     script = (
-        "import sys, trandb; db = trandb.Client(sys.argv[1]); print(db.commit(writes=[trandb.Write.delete('k')]).id)"
+        "import math, sys, trandb; trandb._attempts._PROXY_TIMEOUT_MIN = math.inf; "
+        "db = trandb.Client(sys.argv[1]); print(db.commit(writes=[trandb.Write.delete('k')]).id)"
     )
     with TestServer("--shards", "16") as server:
         with server.client(transport=network, timeout=TIMEOUT, attempt_timeout=4) as db:
@@ -222,6 +227,7 @@ ROUNDS, ROUND = 70, 50
 SMALL = ("--memory-limit", "8MiB", "--shards", "16")
 
 
+@pytest.mark.usefixtures("no_proxy")
 def test_writes_outlast_the_budget_for_outcomes():
     """An acknowledged outcome stays for some seconds, which the retries wait out. Any other stays ten minutes."""
 
@@ -240,3 +246,53 @@ def test_the_budget_fills_without_acknowledgements(monkeypatch, write):
     with TestServer(*SMALL) as server, trandb.Client(server.url, **ONCE) as db, is_full:
         for _ in range(ROUNDS):
             write(db, server.url)
+
+
+@pytest.mark.parametrize(("seconds", "count"), [(0.9, 2), (1, 0)])
+def test_a_response_that_a_proxy_may_have_asked_for_twice_is_not_acknowledged(server, clock, seconds, count):
+    async def delay(request, forward):
+        clock.suspend(seconds if request.method == "PUT" else 0)
+        return await forward(request)
+
+    clock.is_stopped = True
+    with server.client(**PATIENT, transport=(network := Network(delay))) as db:
+        db.put("k", "")
+        with pytest.raises(trandb.ConflictError):
+            db.put("k", "", if_absent=True)
+    assert len(set(acknowledged(network))) == count
+
+
+def withdrawal(db, *conditions):
+    tx = db.begin()
+    tx.add("n", -3)
+    tx.set_ttl("n", 1000)
+    tx.require(*conditions)
+    return tx
+
+
+@pytest.mark.parametrize("conditions", [[], [Check.equals("n", "-3")]])
+def test_a_repeat_that_reads_its_own_commit_does_not_deny_it(db, rival, conditions):
+    id = withdrawal(db, *conditions).commit(id=uuid.uuid4()).id
+    with pytest.raises(trandb.UnknownOutcomeError, match="has committed"):
+        withdrawal(rival, *conditions).commit(id=id)
+    with pytest.raises(trandb.UnmetConditionError):
+        withdrawal(db, Check.equals("n", "0")).commit(id=uuid.uuid4())
+    assert db.get("n").text == "-3"
+
+
+def test_a_failed_repeat_leaves_an_outcome_unknown(server):
+    async def go_down(request, forward):
+        if request.method == "GET":
+            return await forward(request)
+        network.intercept = refuse
+        return await lose_response(request, forward)
+
+    id, network = uuid.uuid4(), Network(go_down)
+    with server.client(**ONCE, transport=network) as db:
+        for tx in (first := withdrawal(db), first, withdrawal(db)):
+            with pytest.raises(trandb.UnknownOutcomeError):
+                tx.commit(id=id)
+    with pytest.raises(trandb.UnknownOutcomeError):
+        db.add("n", id=id)
+    with server.client(**ONCE, transport=network) as other, pytest.raises(trandb.UnavailableError, match="same id"):
+        other.add("n", id=id)

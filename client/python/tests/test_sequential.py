@@ -39,8 +39,9 @@ class Model:
     def get(self, key):
         return self.text(key).encode() if key in self.rows else None
 
-    def get_range(self, keys):
-        return {key: self.get(key) for key in self.rows if key in keys}
+    def get_range(self, keys, limit=None, reverse=False):
+        found = sorted((key for key in self.rows if key in keys), reverse=reverse)
+        return {key: self.get(key) for key in found[:limit]}
 
     def put(self, key, text, ttl, keep_ttl=False):
         if not keep_ttl:
@@ -93,7 +94,8 @@ def draw_step(draw):
     checks += [("at_most", key, number), ("empty", keys), ("count_at_most", keys, abs(number))]
     kinds = [(draw.choice(updates), lifetime), (draw.choice(others), {}), (("require", *draw.choice(checks)), {})]
     kinds.append((("put", key, text), lifetime | {"keep_ttl": True}))
-    return draw.choices(kinds, [4, 2, 2, 1])[0]
+    kinds.append((("get_range", keys), {"limit": draw.randint(1, 2), "reverse": draw.random() < 0.5}))
+    return draw.choices(kinds, [4, 2, 2, 1, 2])[0]
 
 
 def run(target, program):

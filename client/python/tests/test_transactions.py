@@ -1,4 +1,6 @@
+import itertools
 import json
+from contextvars import ContextVar
 
 import httpx
 import pytest
@@ -223,3 +225,75 @@ def test_a_function_that_returns_its_work_is_refused(db):
         with pytest.raises(TypeError, match="nothing was written"):
             db.transaction(lambda tx, lazy=lazy: tx.put("half", "") or lazy(tx))
     assert list(db.transaction(lambda tx: (value for value in tx.get_many(["half"])))) == [None]
+
+
+CURRENT = ContextVar("transaction")
+
+
+class Accounts:
+    def __init__(self, tx=None):
+        self.tx = tx
+
+    def credit(self, key):
+        (self.tx or CURRENT.get()).add(key)
+
+    def credit_all(self, keys):
+        return (self.credit(key) for key in keys)
+
+
+@pytest.mark.parametrize(
+    "lazy",
+    [
+        lambda tx: Accounts(tx).credit_all("bc"),
+        lambda tx: CURRENT.set(tx) and Accounts().credit_all("bc"),
+        lambda tx: map(tx.add, "bc"),
+        lambda tx: enumerate(filter(lambda key: tx.add(key), "bc")),
+        lambda tx: (1, {"credits": itertools.starmap(tx.add, [("b", 2)])}),
+    ],
+)
+def test_an_iterator_that_can_reach_the_transaction_is_refused(db, lazy):
+    with pytest.raises(TypeError, match="nothing was written"):
+        db.transaction(lambda tx: tx.add("a", -2) or lazy(tx))
+    assert list(db.transaction(lambda tx: map(json.dumps, tx.get_many(["a"])))) == ["null"]
+    assert list(db.transaction(lambda tx: db.keys())) == []
+
+
+def test_a_function_that_ends_its_transaction_writes_nothing(db):
+    with pytest.raises(trandb.InvalidArgumentError, match="begin"):
+        db.transaction(lambda tx: tx.add("n") or tx.commit())
+    with pytest.raises(trandb.ClosedError, match="rollback"):
+        db.transaction(lambda tx: tx.add("n") or tx.rollback())
+    assert db.count() == 0
+
+
+def test_a_second_commit_has_the_result_of_the_first(db):
+    tx = db.begin()
+    tx.add("n")
+    assert tx.commit() == tx.commit() and db.get("n").text == "1"
+
+
+@pytest.mark.parametrize("reverse", [False, True])
+def test_a_loop_over_one_range_counts_once(db, reverse):
+    def move(tx, most):
+        for _ in range(20):
+            (key,) = tx.get_range("q/", limit=1, reverse=reverse)
+            tx.delete(key)
+            tx.put(f"done/{key}", "")
+            tx.require(Check.count_at_most("done/", most))
+
+    db.put_many({f"q/{number}": "" for number in range(30)} | {"done/old": ""})
+    with pytest.raises(trandb.UnmetConditionError):
+        db.transaction(lambda tx: move(tx, 20))
+    db.transaction(lambda tx: move(tx, 21))
+    assert db.count("q/") == 10
+    with pytest.raises(trandb.RefusedError, match="one larger range"):
+        db.transaction(lambda tx: [tx.get_range(f"{number}/") for number in range(17)])
+
+
+def test_a_wider_read_does_not_hide_a_stale_one(db, rival):
+    tx = db.begin()
+    tx.get_range("p/a")
+    rival.put("p/a", "")
+    assert tx.get_range("p/") == {}
+    with pytest.raises(trandb.ConflictError):
+        tx.commit()

@@ -96,6 +96,24 @@ def to_json(value: object) -> bytes:
         raise InvalidArgumentError(f"the value has no form in JSON: {error}") from None
 
 
+def to_json_value(value: object) -> bytes:
+    """Like `to_json`, but refuses a `dict` whose keys become the same text, as `1` and `"1"` do."""
+    json.loads(data := to_json(value), object_pairs_hook=_check_names)
+    return data
+
+
+def _check_names(members: list[tuple[str, object]]) -> None:
+    if len(dict(members)) < len(members):
+        raise InvalidArgumentError("two keys of a dict are the same text in JSON: use only str as keys")
+
+
+def check_flags(**flags: object) -> None:
+    """Refuses a value such as "false", which would count as true."""
+    for name, flag in flags.items():
+        if flag not in (True, False, None):
+            raise TypeError(f"{name} must be a bool, not {type(flag).__name__}")
+
+
 def check_integer(number: int) -> int:
     if not isinstance(number, int):
         raise TypeError(f"a number must be an int, not {type(number).__name__}")
@@ -105,6 +123,8 @@ def check_integer(number: int) -> int:
 
 
 def to_seconds(time: Seconds) -> float:
+    if time is True:
+        raise TypeError("a time must be seconds or a timedelta, not True")
     seconds = time.total_seconds() if isinstance(time, timedelta) else time
     if math.isnan(seconds):
         raise InvalidArgumentError("a time must be a number")

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from uuid import UUID
 
 from ._clock import now
-from ._http import Effect, Failure
+from ._http import Effect, Failure, Response
 from .errors import Error, UnknownOutcomeError
 
 # The server keeps an outcome for ten minutes. After that a copy would run again, and an abort would deny a commit.
@@ -13,6 +13,8 @@ from .errors import Error, UnknownOutcomeError
 RETRY_AGE_MAX = 280.0
 COPY_AGE_MAX = 300.0
 _OUTCOME_AGE_MAX = 540.0
+# A proxy waits at least this long for a node before it sends a copy to another one.
+_PROXY_TIMEOUT_MIN = 1.0
 
 
 @dataclass(slots=True)
@@ -26,6 +28,18 @@ class Attempts:
     count: int = 0
     receipt: str | None = None
     """The receipt of the latest response."""
+    was_slow: bool = False
+    """Whether a response took so long that a proxy may have left a copy at another node."""
+    may_be_repeat: bool = False
+    """Whether the id is the caller's, so that an earlier call may have used it."""
+
+    @property
+    def may_arrive_again(self) -> bool:
+        return self.was_slow or self.open is not None
+
+    def note_response(self, response: Response) -> None:
+        self.receipt = response.headers.get("trandb-receipt")
+        self.was_slow |= now() - response.sent_at >= _PROXY_TIMEOUT_MIN
 
     def note_failure(self, failure: Failure, sent_at: float) -> None:
         if failure.is_open or failure.problem:
@@ -53,6 +67,9 @@ class Attempts:
         """Returns the error of a call that has changed nothing."""
         if effect is Effect.READ:
             advice = "; the call may be retried" if last.is_transient else ""
+        elif self.may_be_repeat and not last.is_conflict:
+            advice = "; this call wrote nothing, but an earlier one under its id may have: "
+            advice += "retry under the same id" if last.is_transient else "outcome(id) tells"
         else:
             advice = "; the write did not happen" + (" and may be retried" if last.is_transient else "")
         return last.to_error(f"{self}{advice}", id)

@@ -15,6 +15,7 @@ from ._client import AsyncClient
 from ._clock import now
 from ._election import AsyncElection
 from ._io.threads import run
+from ._laziness import check_finished
 from ._lease import AsyncHolding, Lease
 from ._lock import AsyncLock
 from ._operations import Check
@@ -27,7 +28,7 @@ from ._settings import FilePath, Retries
 from ._sharing import WeakGroup
 from ._snapshot import AsyncSnapshot
 from ._stream import AsyncStream
-from ._transaction import RERUNS, AsyncTransaction, TransactionWrites, check_finished
+from ._transaction import RERUNS, AsyncTransaction, TransactionWrites
 from ._watch import AsyncWatch, Event
 from ._workspace import Workspace
 from .errors import ClosedError, ConflictError
@@ -375,7 +376,7 @@ class Client(_Reader):
             raise TypeError("an async function needs an AsyncClient")
         reruns = self._inner._reruns(retries, timeout)
         while True:
-            transaction = self.begin()
+            transaction = Transaction(AsyncTransaction(self._inner, is_managed=True))
             try:
                 result = function(transaction)
                 check_finished(result, transaction)
@@ -384,7 +385,7 @@ class Client(_Reader):
                     raise
             else:
                 try:
-                    transaction.commit()
+                    run(transaction._inner._commit(None))
                     return result
                 except ConflictError as error:
                     if (delay := reruns.after_commit(error)) is None:

@@ -5,19 +5,20 @@ import ssl
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from ._arguments import Seconds, check_key, check_prefix, to_hex_id, to_limit, to_seconds, to_ttl
+from ._arguments import Seconds, check_flags, check_key, check_prefix, to_hex_id, to_limit, to_seconds, to_ttl
 from ._clock import now
 from ._election import AsyncElection
 from ._endpoints import parse_endpoints
 from ._http import Failure, Request, Response, post_json
 from ._io import choose_runtime
+from ._laziness import check_finished
 from ._lock import AsyncLock, Claim, lock_ttl
 from ._resource import Resource, opening
 from ._sender import Sender
 from ._session import AnySession, AsyncSession
 from ._settings import FilePath, Retries, Settings, load_tls, load_token, read_variables, to_retries, warn_of_unused
 from ._snapshot import AsyncSnapshot
-from ._transaction import RERUNS, AsyncTransaction, Reruns, check_finished
+from ._transaction import RERUNS, AsyncTransaction, Reruns
 from ._watch import AsyncWatch
 from ._writer import AsyncWriter
 from .errors import ConflictError
@@ -73,6 +74,7 @@ class AsyncClient(AsyncWriter, Resource):
         use_environment: bool = True,
         transport: "httpx.AsyncBaseTransport | None" = None,
     ) -> None:
+        check_flags(write_ids=write_ids, use_environment=use_environment)
         files = {"ca_cert": ca_cert, "client_cert": client_cert, "client_key": client_key}
         variables = read_variables(use_environment)
         ca_cert = ca_cert or variables.get("CA_CERT")
@@ -135,18 +137,16 @@ class AsyncClient(AsyncWriter, Resource):
         """
         reruns = self._reruns(retries, timeout)
         while True:
-            transaction = self.begin()
+            transaction = AsyncTransaction(self, is_managed=True)
             try:
                 result = await function(transaction)
                 check_finished(result, transaction)
-                # A task that the function has created takes its first step, so that the commit sees its read.
-                await asyncio.sleep(0)
             except Exception as error:
                 if (delay := await reruns.after_function(transaction, error)) is None:
                     raise
             else:
                 try:
-                    await transaction.commit()
+                    await transaction._commit(None)
                     return result
                 except ConflictError as error:
                     if (delay := reruns.after_commit(error)) is None:
@@ -191,11 +191,13 @@ class AsyncClient(AsyncWriter, Resource):
     @opening
     async def session(self, ttl: Seconds = 30, *, keep_alive: bool = True) -> AsyncSession:
         """Opens a session that ends `ttl` after its last renewal. With `keep_alive` the client renews it."""
+        check_flags(keep_alive=keep_alive)
         return await AsyncSession._open(self._sender, to_ttl(ttl), keep_alive)
 
     @opening
     async def session_by_id(self, id: str, *, keep_alive: bool = False) -> AsyncSession:
         """Returns a session that another client has opened. It counts as held only after a renewal."""
+        check_flags(keep_alive=keep_alive)
         session = AsyncSession(self._sender, to_hex_id(id))
         if keep_alive:
             await session._keep_alive()

@@ -43,8 +43,15 @@ class Folding:
     def _require(self, folded: Check | bool, original: Check) -> None:
         if folded is False:
             raise unmet(original)
-        if isinstance(folded, Check) and folded not in self.conditions:
-            self.conditions.append(folded)
+        if not isinstance(folded, Check) or folded in self.conditions:
+            return
+        if (most := folded._row.get("count_at_most")) is not None:
+            # A request has few ranges, so only the least count of each is sent.
+            for at, known in enumerate(self.conditions):
+                if known._row | {"count_at_most": most} == folded._row:
+                    self.conditions[at] = folded if most < known._row["count_at_most"] else known
+                    return
+        self.conditions.append(folded)
 
     async def _fold_condition(self, condition: Condition) -> Check | bool:
         """Returns the equivalent check on the state before the commit, or else the condition's result."""

@@ -67,7 +67,7 @@ class Response:
     headers: Mapping[str, str]
     body: bytes
     sent_at: float
-    """The time at which its attempt began."""
+    """The last known time before its request was sent."""
     stream: Body | None = None
 
     def expect(self, *statuses: int) -> None:

@@ -1,5 +1,6 @@
 """Locks: a key that its holder has created, with a time to live or under a session."""
 
+import math
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -98,7 +99,7 @@ class Claim:
             return None
         except BaseException as error:
             if not isinstance(error, Error) or error.outcome == "unknown":
-                self.clean_up(lambda: self._undo(id))
+                self.clean_up(lambda: self._undo(id), RETRY_AGE_MAX)
             raise
         return await self._confirm(AsyncLock(self, version, sent_at))
 
@@ -132,16 +133,22 @@ class Claim:
             return False
         return True
 
-    def clean_up(self, step: Callable[[], Awaitable[object]]) -> None:
-        """Repeats `step` in the background while the key may last. A session would keep the key for ever."""
+    def clean_up(self, step: Callable[[], Awaitable[object]], seconds: float = math.inf) -> None:
+        """Repeats `step` in the background while the key may last, for at most `seconds`.
+
+        A session would keep the key for ever, so it is given up after that time.
+        """
         sender, session = self.client._sender, self.session
-        deadline = now() + (RETRY_AGE_MAX if session else min(self.ttl, RETRY_AGE_MAX))
+        deadline = now() + (seconds if session else min(self.ttl, seconds))
 
         async def repeat() -> None:
             while True:
                 with suppress(Error):
                     await step()
                     return
+                if session and now() > deadline:
+                    log.warning("the session %s is given up, since it may hold the lock %r", session.id, self.key)
+                    session._lease.end()
                 if sender.is_closed or now() > deadline or (session and session._lease.time_left <= 0):
                     return
                 await sender.runtime.sleep(_CLEANUP_DELAY)

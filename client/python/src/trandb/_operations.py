@@ -9,6 +9,7 @@ from ._arguments import (
     HasId,
     Seconds,
     Value,
+    check_flags,
     check_integer,
     check_key,
     check_version,
@@ -186,6 +187,7 @@ def _read_row(read: str | Range | Read) -> Json:
     if isinstance(read, str):
         return {"key": check_key(read)}
     read = read if isinstance(read, Read) else Read(read)
+    check_flags(reverse=read.reverse)
     options: Json = {} if read.limit is None else {"limit": read.limit}
     return to_fields(to_range(read.keys)) | options | ({"reverse": True} if read.reverse else {})
 

@@ -72,6 +72,16 @@ def overlap(one: Range, other: Range) -> bool:
     return least in one and least in other
 
 
+def covers(outer: Range, inner: Range) -> bool:
+    """Whether the prefix and each bound of `inner` are at least as narrow as those of `outer`."""
+    wide, narrow = to_fields(outer), to_fields(inner)
+    return (
+        inner.prefix.startswith(outer.prefix)
+        and wide.get("start", "") <= narrow.get("start", "")
+        and ("end" not in wide or ("end" in narrow and narrow["end"] <= wide["end"]))
+    )
+
+
 def _successor(key: str) -> str | None:
     """Returns the least key that is greater than `key`, if there is one."""
     if len(key.encode()) < KEY_BYTES_MAX:

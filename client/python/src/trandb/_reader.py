@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from typing import Any, Generic, TypeVar
 from urllib.parse import quote
 
-from ._arguments import check_key, check_prefix
+from ._arguments import check_flags, check_key, check_prefix
 from ._http import Failure, Request, Response, key_path, post_json, with_query
 from ._operations import to_body
 from ._proxies import could_be_misrouted
@@ -45,6 +45,7 @@ class Scan(Generic[T]):
         limit: int | None,
         page_size: int,
     ) -> None:
+        check_flags(reverse=reverse)
         if page_size < 1 or (limit or 0) < 0:
             raise InvalidArgumentError("a page has at least one key, and a limit is not negative")
         self._fetch, self._reverse, self._left, self._page_size = fetch, reverse, limit, page_size

@@ -52,6 +52,9 @@ class Runtime(Protocol):
 
     async def sleep(self, seconds: float) -> None: ...
 
+    async def let_tasks_begin(self) -> None:
+        """Lets the tasks that the caller has created take their first steps."""
+
     def spawn(self, work: Work, *, is_cleanup: bool = False) -> bool:
         """Runs `work` in the background. Returns `False` if no thread can start, as at the end of the interpreter."""
 

@@ -102,7 +102,9 @@ class Sender:
         """Gives a write its `id`, and sends it. With a `home` it acknowledges the outcome, if no copy is open."""
         request.headers, request.effect = {**request.headers, "Idempotency-Key": str(id)}, Effect.REPEATABLE
         earlier = self._unsettled.get(id)
-        attempts = replace(earlier, count=0) if earlier else Attempts(RETRY_AGE_MAX)
+        attempts = replace(earlier, count=0) if earlier else Attempts(RETRY_AGE_MAX, may_be_repeat=home is None)
+        if self.is_closed and not request.is_urgent:
+            self.check_settled(id)
         try:
             result = await self._send(request, parse, attempts, self.settings.timeout)
         except Failure as failure:
@@ -111,10 +113,10 @@ class Sender:
             self._note_unsettled(id, attempts)
             raise
         else:
-            if home and not attempts.open:
+            if home and not attempts.may_arrive_again:
                 self.state.acknowledgements.add(id, home, attempts.receipt)
             return result
-        if home and not attempts.open and last.problem.get("status") not in (None, 400, 401, 403):
+        if home and not attempts.may_arrive_again and last.problem.get("status") not in (None, 400, 401, 403):
             self.state.acknowledgements.add(id, home, attempts.receipt)
         # A conflict is the outcome of the id, so it holds for all copies.
         if not attempts.open or last.is_conflict:
@@ -152,6 +154,11 @@ class Sender:
             if len(self._unsettled) > _UNSETTLED_MAX:
                 self._unsettled.popitem(last=False)
 
+    def check_settled(self, id: UUID) -> None:
+        """Raises `UnknownOutcomeError` if an earlier call of this client under `id` has ended without an outcome."""
+        if attempts := self._unsettled.get(id):
+            raise attempts.unknown(id, f"abort the id {id} to settle it")
+
     def check_outcome(self, id: UUID, outcome: Outcome | None) -> None:
         """Raises `UnknownOutcomeError` if the server denies a write of this client that it may have forgotten."""
         if outcome != "committed" and (attempts := self._unsettled.get(id)):
@@ -177,7 +184,7 @@ class Sender:
             if request.needs_exact_path:
                 await self._slash_guard.check(state.runtime.network, endpoint, deadline)
             response = await state.runtime.network.exchange(endpoint, request, deadline)
-            attempts.receipt = response.headers.get("trandb-receipt")
+            attempts.note_response(response)
             return interpret(lambda: parse(response))
 
         if request.is_urgent:

@@ -1,5 +1,6 @@
 """Sessions: keys that last as long as their client."""
 
+from contextlib import suppress
 from dataclasses import replace
 from typing import Protocol
 
@@ -13,7 +14,7 @@ from .errors import Error, SessionEndedError
 class AsyncSession(AsyncHolding):
     """A time to live that the client renews. One transaction deletes the session's keys when it ends.
 
-    The end of a `with` block closes the session, and raises `LostError` if its renewals have failed.
+    The end of a `with` block closes the session, and raises `LostError` if it was kept alive and may have ended before.
     """
 
     def __init__(self, sender: Sender, id: str) -> None:
@@ -79,9 +80,15 @@ class AsyncSession(AsyncHolding):
             return
         was_lost = self._lease.is_kept and not self.is_held
         try:
-            await self.close()
-        except Error as error:
-            log.warning("%s was not closed, and will expire: %s", self._name, error)
+            if self._lease.is_kept and not (was_lost or has_failed):
+                # The response to a close does not tell whether another client has closed the session before.
+                with suppress(Error):
+                    was_lost = not await self.renew()
+        finally:
+            try:
+                await self.close()
+            except Error as error:
+                log.warning("%s was not closed, and will expire: %s", self._name, error)
         if was_lost and not has_failed:
             raise self._lost()
 

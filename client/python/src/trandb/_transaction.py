@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import Any, Concatenate, ParamSpec, Protocol, TypeVar
 from uuid import UUID
 
-from ._arguments import HasId, Seconds, Value, check_key, to_json
+from ._arguments import HasId, Seconds, Value, check_flags, check_key, to_json_value, to_uuid
 from ._clock import now
 from ._folding import Folding, unmet
 from ._operations import Check, Read, Write
@@ -19,12 +19,14 @@ from ._settings import Retries
 from ._workspace import Workspace
 from ._writer import AsyncWriter
 from .errors import (
+    AccessError,
     ClosedError,
     ConflictError,
     Error,
     FailedCheck,
     InvalidArgumentError,
     RefusedError,
+    UnknownOutcomeError,
     UnmetConditionError,
 )
 
@@ -32,6 +34,7 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 RERUNS = Retries(count=50, min_delay=0.005, max_delay=0.25)
+_RANGES_MAX = 16
 
 
 class Guard(Protocol):
@@ -49,11 +52,13 @@ class TransactionWrites:
 
     def __init__(self) -> None:
         self._open_state: Workspace | None = Workspace()
+        self._was_used_late = False
 
     @property
     def _state(self) -> Workspace:
         if self._open_state is None:
-            raise ClosedError("the transaction has already ended")
+            self._was_used_late = True
+            raise ClosedError("the transaction has already ended by a commit or a rollback, so this call has no effect")
         return self._open_state
 
     def require(self, *conditions: Check | Guard) -> None:
@@ -87,7 +92,7 @@ class TransactionWrites:
         keep_ttl: bool = False,
     ) -> None:
         """Like `put`, with the value as compact JSON."""
-        self.put(key, to_json(value), ttl=ttl, session=session, keep_ttl=keep_ttl)
+        self.put(key, to_json_value(value), ttl=ttl, session=session, keep_ttl=keep_ttl)
 
     def delete(self, key: str) -> None:
         """Deletes the key. It need not have a value."""
@@ -146,9 +151,11 @@ class AsyncTransaction(TransactionWrites):
     all reads, so successive reads are known to be of one moment only once it succeeds.
     """
 
-    def __init__(self, client: AsyncWriter) -> None:
+    def __init__(self, client: AsyncWriter, *, is_managed: bool = False) -> None:
         super().__init__()
-        self._client = client
+        self._client, self._is_managed = client, is_managed
+        self._ending: Committed | UnknownOutcomeError | None = None
+        """The result of a commit that has written, or may have."""
         self._calls: list[Coroutine[Any, Any, object]] = []
 
     @_tracked
@@ -184,6 +191,7 @@ class AsyncTransaction(TransactionWrites):
 
         The commit conflicts if a key was created, changed or deleted in the part that was read.
         """
+        check_flags(reverse=reverse)
         rest, state = to_range(keys), self._state
         if (limit or 0) < 0:
             raise InvalidArgumentError("a limit is not negative")
@@ -200,10 +208,59 @@ class AsyncTransaction(TransactionWrites):
 
     async def commit(self, *, id: UUID | str | None = None) -> Committed:
         """Writes at one moment, if all reads are still current. Otherwise it raises `ConflictError`."""
+        if self._is_managed:
+            raise InvalidArgumentError("a transaction function must not commit: return from it, or use begin()")
+        return await self._commit(None if id is None else to_uuid(id))
+
+    async def _commit(self, id: UUID | None) -> Committed:
+        if isinstance(self._ending, Committed):
+            return self._ending
+        if self._ending:
+            raise self._ending
         state = self._state
         self.rollback()
-        if any(inspect.getcoroutinestate(call) != inspect.CORO_CLOSED for call in self._calls):
-            raise InvalidArgumentError("a read of the transaction has not ended, so nothing was written: await it")
+        self._ending = UnknownOutcomeError("an earlier commit of the transaction has not returned", id=id)
+        try:
+            await self._check_idle()
+            self._ending = await (self._write_as(state, id) if id else self._write(state, None))
+        except Error as error:
+            self._ending = error if isinstance(error, UnknownOutcomeError) else None
+            raise
+        return self._ending
+
+    async def _check_idle(self) -> None:
+        """Refuses the commit if a read or a task is still at work on the ended transaction."""
+        is_reading = any(inspect.getcoroutinestate(call) != inspect.CORO_CLOSED for call in self._calls)
+        await self._client._sender.runtime.let_tasks_begin()
+        if is_reading or self._was_used_late:
+            raise InvalidArgumentError("work on the transaction has not ended, so nothing was written: await it")
+
+    async def _write_as(self, state: Workspace, id: UUID) -> Committed:
+        """A repeat reads what the first commit under `id` has written, and may fail by just that."""
+        try:
+            return await self._write(state, id)
+        except Error as error:
+            if error.outcome == "unknown" or (error.id == id and error.code != "id_reused"):
+                raise
+            if isinstance(error, (ConflictError, RefusedError)) and not isinstance(error, AccessError):
+                await self._check_not_committed(id, error)
+            else:
+                self._client._sender.check_settled(id)
+            raise
+
+    async def _check_not_committed(self, id: UUID, refusal: Error) -> None:
+        try:
+            outcome = await self._client.outcome(id)
+        except Error as error:
+            message = f"this call wrote nothing, but an earlier one may have: abort the id {id} to settle it"
+            raise UnknownOutcomeError(message, problem=refusal.problem, id=id) from error
+        if outcome == "committed":
+            message = f"an earlier call under the id {id} has committed, but its result is lost, so do not repeat it"
+            raise UnknownOutcomeError(message, problem=refusal.problem, id=id) from None
+        if outcome != "not_committed":
+            self._client._sender.check_settled(id)
+
+    async def _write(self, state: Workspace, id: UUID | None) -> Committed:
         if len(state.reads) + len(state.pages) <= 1 and not (state.steps or state.deleted or state.conditions or id):
             return Committed()
         folding = Folding(self._client, state)
@@ -232,6 +289,12 @@ class AsyncTransaction(TransactionWrites):
             return await self._client.commit(checks=reads + conditions, writes=writes, id=id)
         except UnmetConditionError:
             raise
+        except RefusedError as error:
+            ranges = len(state.deleted) + sum("prefix" in check._row for check in reads + conditions)
+            if ranges > _RANGES_MAX and error.status in (400, 413):
+                advice = f"each get_range, delete_range and condition on a range counts, up to {_RANGES_MAX}"
+                error.args = (f"{error}; {advice}: use one larger range outside of the loop",)
+            raise
         except ConflictError as error:
             is_of_conditions = error.failed and not any(_is_read(check, state) for check in error.failed)
             # The server may have stopped at a condition, which may derive from a stale read.
@@ -250,20 +313,6 @@ class AsyncTransaction(TransactionWrites):
     async def _may_have_mixed_moments(self) -> bool:
         reads = self._open_state.read_checks() if self._open_state else []
         return len(reads) > 1 and await self._are_current(reads) is False
-
-
-def check_finished(result: object, transaction: object) -> None:
-    """Refuses a result of a transaction function that is work yet to run."""
-    is_lazy = inspect.isawaitable(result) or inspect.isasyncgen(result)
-    if inspect.isgenerator(result):
-        # A generator expression over values that were already read is a result like a list.
-        variables = inspect.getgeneratorlocals(result).values()
-        is_lazy = result.__name__ != "<genexpr>" or any(variable is transaction for variable in variables)
-    if is_lazy:
-        raise TypeError(
-            f"the transaction function has returned a {type(result).__name__}, so nothing was written: "
-            "it must finish its work before it returns"
-        )
 
 
 def _is_read(check: FailedCheck, state: Workspace) -> bool:

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from ._arguments import RANGE_KEYS_MAX
 from ._evaluation import apply
 from ._operations import Check, Write
-from ._range import Range, from_fields, overlap
+from ._range import Range, covers, from_fields, overlap
 from ._results import Entry, Page
 from .errors import RefusedError
 
@@ -83,7 +83,8 @@ class Workspace:
 
     def record_page(self, page: Page, requested: Range) -> list[tuple[str, bytes]]:
         """Returns the keys that the page covers as the transaction sees them, in byte order."""
-        if not any((page.range, page.version) == (known.range, known.version) for known, _ in self.pages):
+        if not any(_implies(known, page) for known, _ in self.pages):
+            self.pages = [(known, values) for known, values in self.pages if not _implies(page, known)]
             self.pages.append((page, {entry.key: entry.value for entry in page.entries}))
         known_keys = {*self.reads, *self.steps}.union(*(values for _, values in self.pages))
         keys = sorted(key for key in known_keys if key in page.range and key in requested)
@@ -99,3 +100,11 @@ class Workspace:
     def read_checks(self) -> list[Check]:
         versions = [Check.version(key, entry.version if entry else None) for key, entry in self.reads.items()]
         return versions + [Check.unchanged(page) for page, _ in self.pages]
+
+
+def _implies(outer: Page, inner: Page) -> bool:
+    """Whether `inner` is current if `outer` is, so that it needs no check of its own."""
+    if not covers(outer.range, inner.range):
+        return False
+    shared = {entry.key: entry.version for entry in outer.entries if entry.key in inner.range}
+    return shared == {entry.key: entry.version for entry in inner.entries}

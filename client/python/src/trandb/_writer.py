@@ -13,10 +13,11 @@ from ._arguments import (
     Seconds,
     Unset,
     Value,
+    check_flags,
     check_key,
     check_version,
     to_bytes,
-    to_json,
+    to_json_value,
     to_uuid,
 )
 from ._http import Request, Response, key_path, post_json
@@ -78,7 +79,7 @@ class AsyncWriter(AsyncReader):
         id: UUID | str | None = None,
     ) -> str:
         """Like `put`, with the value as compact JSON."""
-        write = Write.put(key, to_json(value), ttl=ttl, session=session, keep_ttl=keep_ttl)
+        write = Write.put(key, to_json_value(value), ttl=ttl, session=session, keep_ttl=keep_ttl)
         return await self._write(write, parse_put, id, if_version, if_absent)
 
     async def put_many(
@@ -186,6 +187,7 @@ class AsyncWriter(AsyncReader):
         Up to 10,000 keys go at one moment. Of a larger range each 1,000 keys are one transaction. An error then
         concerns only its transaction, and another call deletes the rest.
         """
+        check_flags(all=all)
         rest, deleted = to_range(keys), 0
         if rest == Range() and not all:
             raise InvalidArgumentError("an empty prefix selects all keys: pass all=True to delete them")
@@ -280,6 +282,7 @@ def _lost_refusals(may_conflict: bool) -> Iterator[None]:
 
 
 def key_request(write: Write, if_version: str | Unset = UNSET, if_absent: bool = False) -> Request:
+    check_flags(if_absent=if_absent)
     if if_version is None:
         raise InvalidArgumentError(
             "if_version=None is ambiguous: put with if_absent=True if the key must have no value, or leave it out"

@@ -99,15 +99,16 @@ class Pool:
         self._is_closed = False
 
     async def exchange(self, endpoint: Endpoint, request: Request, deadline: float) -> Response:
+        began_at = now()
+        socket = self._take_idle(endpoint, began_at) or await self._open(endpoint, deadline)
         sent_at = now()
-        socket = self._take_idle(endpoint, sent_at) or await self._open(endpoint, deadline)
         try:
             await socket.send(self._encode(endpoint, request), deadline)
             message = await _receive(socket, request, deadline)
         except BaseException as error:
             socket.close()
             if isinstance(error, TimeoutError):
-                raise timed_out(endpoint, deadline - sent_at) from None
+                raise timed_out(endpoint, deadline - began_at) from None
             if isinstance(error, _ERRORS):
                 raise broken(endpoint, error) from error
             raise

@@ -10,6 +10,9 @@ from .._clock import now
 from .._runtime import Flag, Network, Timer, Work
 from ..errors import InvalidArgumentError
 
+# Each level of tasks that create tasks takes one turn of the loop.
+_NESTING_MAX = 8
+
 
 def wake(waiter: asyncio.Future[None]) -> None:
     if not waiter.done():
@@ -78,6 +81,10 @@ class TaskRuntime:
 
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
+
+    async def let_tasks_begin(self) -> None:
+        for _ in range(_NESTING_MAX):
+            await asyncio.sleep(0)
 
     def spawn(self, work: Work, *, is_cleanup: bool = False) -> bool:
         tasks = self._cleanups if is_cleanup else self._tasks

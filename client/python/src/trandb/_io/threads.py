@@ -50,6 +50,9 @@ class ThreadRuntime:
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)  # noqa: ASYNC251
 
+    async def let_tasks_begin(self) -> None:
+        """A blocking caller has no tasks."""
+
     def spawn(self, work: Work, *, is_cleanup: bool = False) -> bool:
         done = _Flag()
 
