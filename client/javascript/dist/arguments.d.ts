@@ -38,7 +38,7 @@ export declare function checkHandle(id: unknown, what: string): string;
 export declare function checkFields<T>(object: T, names: readonly string[]): T;
 /** Returns the signal of a call that has no other option. */
 export declare function signalOf(options: CallOptions | undefined): AbortSignal | undefined;
-/** Refuses the further arguments of a call that has no options. */
+/** Refuses the arguments behind the last one that a call takes. */
 export declare function checkNoMore(rest: readonly unknown[]): void;
-/** Refuses the result of a generator function, whose body has yet to run. */
-export declare function checkHasRun<T>(result: T): T;
+/** Refuses fields that are present but `undefined`: an unset variable must not drop a bound or a condition. */
+export declare function checkDefined(object: object, names: readonly string[]): void;

@@ -152,12 +152,12 @@ function checkType(name, value) {
     "signal"
   ]).signal;
 }
-/** Refuses the further arguments of a call that has no options. */ export function checkNoMore(rest) {
+/** Refuses the arguments behind the last one that a call takes. */ export function checkNoMore(rest) {
   if (rest.some((argument)=>argument !== undefined)) {
-    throw new InvalidArgumentError("This call takes no options, and no further argument.");
+    throw new InvalidArgumentError("This call has too many arguments. It takes no options, or all in one object.");
   }
 }
-/** Refuses the result of a generator function, whose body has yet to run. */ export function checkHasRun(result) {
-  if (typeof result !== "object" || !kindOf(result).endsWith("Generator")) return result;
-  throw new InvalidArgumentError("The function has returned a generator, which has not run. Pass an async function.");
+/** Refuses fields that are present but `undefined`: an unset variable must not drop a bound or a condition. */ export function checkDefined(object, names) {
+  const unset = names.find((name)=>name in object && object[name] === undefined);
+  if (unset) throw new InvalidArgumentError(`${unset} is undefined. Give it a value, or leave it out.`);
 }

@@ -27,41 +27,41 @@ export declare class Client extends Writer {
      * Runs `work`, commits its transaction, and returns its result. If anything that it read has changed, `work` runs
      * again, so it must have no other effects. If it throws, nothing is written.
      */
-    transaction<T>(work: (tx: Transaction) => T | Promise<T>, options?: TransactionOptions): Promise<T>;
+    transaction<T>(work: (tx: Transaction) => T | Promise<T>, options?: TransactionOptions, ...rest: never[]): Promise<T>;
     /** Begins a transaction that the caller commits, and that is not run again. */
-    begin(options?: CallOptions): Transaction;
+    begin(options?: CallOptions, ...rest: never[]): Transaction;
     /** Watches the keys that start with `prefix`. It returns once the watch has begun. */
-    watch(prefix?: string, options?: WatchOptions): Promise<Watch>;
+    watch(prefix?: string, options?: WatchOptions, ...rest: never[]): Promise<Watch>;
     /** Like `watch`, for one key. */
-    watchKey(key: string, options?: WatchOptions): Promise<Watch>;
+    watchKey(key: string, options?: WatchOptions, ...rest: never[]): Promise<Watch>;
     /** Returns a ticket, with which the `EventSource` of a page watches `prefix` for `ttl` seconds without the token. */
     watchTicket(prefix: string, options?: CallOptions & {
         readonly ttl?: number;
-    }): Promise<string>;
+    }, ...rest: never[]): Promise<string>;
     /** Opens a snapshot of the keys that start with `prefix`. That briefly pauses their writers. */
-    snapshot(prefix?: string, options?: SnapshotOptions): Promise<Snapshot>;
+    snapshot(prefix?: string, options?: SnapshotOptions, ...rest: never[]): Promise<Snapshot>;
     /** Returns the snapshot that has this id, for example in another process. It sends nothing. */
     snapshotById(id: string, ...rest: never[]): Snapshot;
     /** Opens a session, and renews it in the background until it is closed. */
-    session(options?: SessionOptions): Promise<Session>;
+    session(options?: SessionOptions, ...rest: never[]): Promise<Session>;
     /** Returns the session that has this id, for example in another process. It sends nothing, and does not renew it. */
     sessionById(id: string, ...rest: never[]): Session;
     /**
      * Acquires the lock `key`, and waits for as long as others hold it. Once it has found the lock held, it outlasts
-     * outages. A lock is not reentrant. After an unknown outcome the key may stay until it expires or its session ends.
+     * outages. A lock is not reentrant. After an unknown outcome the key expires, or is removed in the background.
      */
-    lock(key: string, options?: LockOptions): Promise<Lock>;
+    lock(key: string, options?: LockOptions, ...rest: never[]): Promise<Lock>;
     /** Like `lock`, but returns `null` if the lock is held. */
-    tryLock(key: string, options?: LockOptions): Promise<Lock | null>;
+    tryLock(key: string, options?: LockOptions, ...rest: never[]): Promise<Lock | null>;
     /**
      * Runs `work` under the lock `key`, and returns its result. If the lock was lost meanwhile, or may have been, it
      * throws a `LeaseEndedError` once `work` has ended. A lock whose release fails expires by itself.
      */
-    withLock<T>(key: string, work: (lock: Lock) => T | Promise<T>, options?: Omit<LockOptions, "session">): Promise<T>;
+    withLock<T>(key: string, work: (lock: Lock) => T | Promise<T>, options?: Omit<LockOptions, "session">, ...rest: never[]): Promise<T>;
     /** Returns the election that has the key `key`. It sends nothing. */
     election(key: string, ...rest: never[]): Election;
     /** Returns the server's limits, as `GET /limits` has them. */
-    limits(options?: CallOptions): Promise<Record<string, number>>;
+    limits(options?: CallOptions, ...rest: never[]): Promise<Record<string, number>>;
     /**
      * Ends the client's watches, locks and renewed sessions, waits for its calls, and sends its last acknowledgements.
      * It never throws: what it cannot end expires. A process also exits without it.

@@ -48,23 +48,28 @@ export class Client extends Writer {
    * Runs `work`, commits its transaction, and returns its result. If anything that it read has changed, `work` runs
    * again, so it must have no other effects. If it throws, nothing is written.
    */
-  transaction(work, options = {}) {
-    return Transaction.run(this, work, options, this.#context.sender.settings.timeoutMs);
+  async transaction(work, options = {}, ...rest) {
+    checkNoMore(rest);
+    return await Transaction.run(this, work, options, this.#context.sender.settings.timeoutMs);
   }
-  /** Begins a transaction that the caller commits, and that is not run again. */ begin(options = {}) {
+  /** Begins a transaction that the caller commits, and that is not run again. */ begin(options = {}, ...rest) {
+    checkNoMore(rest);
     return new Transaction(this, signalOf(options));
   }
-  /** Watches the keys that start with `prefix`. It returns once the watch has begun. */ async watch(prefix = "", options = {}) {
+  /** Watches the keys that start with `prefix`. It returns once the watch has begun. */ async watch(prefix = "", options = {}, ...rest) {
+    checkNoMore(rest);
     return await Watch.open(this.#context, {
       prefix: checkPrefix(prefix)
     }, options);
   }
-  /** Like `watch`, for one key. */ async watchKey(key, options = {}) {
+  /** Like `watch`, for one key. */ async watchKey(key, options = {}, ...rest) {
+    checkNoMore(rest);
     return await Watch.open(this.#context, {
       key: checkKey(key)
     }, options);
   }
-  /** Returns a ticket, with which the `EventSource` of a page watches `prefix` for `ttl` seconds without the token. */ async watchTicket(prefix, options = {}) {
+  /** Returns a ticket, with which the `EventSource` of a page watches `prefix` for `ttl` seconds without the token. */ async watchTicket(prefix, options = {}, ...rest) {
+    checkNoMore(rest);
     const { ttl = 600, signal } = checkFields(options, [
       "ttl",
       "signal"
@@ -81,15 +86,17 @@ export class Client extends Writer {
       read
     })).ticket;
   }
-  /** Opens a snapshot of the keys that start with `prefix`. That briefly pauses their writers. */ snapshot(prefix = "", options = {}) {
-    return openSnapshot(this.#context, prefix, options);
+  /** Opens a snapshot of the keys that start with `prefix`. That briefly pauses their writers. */ async snapshot(prefix = "", options = {}, ...rest) {
+    checkNoMore(rest);
+    return await openSnapshot(this.#context, prefix, options);
   }
   /** Returns the snapshot that has this id, for example in another process. It sends nothing. */ snapshotById(id, ...rest) {
     checkNoMore(rest);
     return new Snapshot(this.#context, id);
   }
-  /** Opens a session, and renews it in the background until it is closed. */ session(options = {}) {
-    return openSession(this.#context, options);
+  /** Opens a session, and renews it in the background until it is closed. */ async session(options = {}, ...rest) {
+    checkNoMore(rest);
+    return await openSession(this.#context, options);
   }
   /** Returns the session that has this id, for example in another process. It sends nothing, and does not renew it. */ sessionById(id, ...rest) {
     checkNoMore(rest);
@@ -97,19 +104,22 @@ export class Client extends Writer {
   }
   /**
    * Acquires the lock `key`, and waits for as long as others hold it. Once it has found the lock held, it outlasts
-   * outages. A lock is not reentrant. After an unknown outcome the key may stay until it expires or its session ends.
+   * outages. A lock is not reentrant. After an unknown outcome the key expires, or is removed in the background.
    */
-  lock(key, options = {}) {
-    return Lock.acquire(this.#context, key, options);
+  async lock(key, options = {}, ...rest) {
+    checkNoMore(rest);
+    return await Lock.acquire(this.#context, key, options);
   }
-  /** Like `lock`, but returns `null` if the lock is held. */ tryLock(key, options = {}) {
-    return Lock.tryAcquire(this.#context, key, options);
+  /** Like `lock`, but returns `null` if the lock is held. */ async tryLock(key, options = {}, ...rest) {
+    checkNoMore(rest);
+    return await Lock.tryAcquire(this.#context, key, options);
   }
   /**
    * Runs `work` under the lock `key`, and returns its result. If the lock was lost meanwhile, or may have been, it
    * throws a `LeaseEndedError` once `work` has ended. A lock whose release fails expires by itself.
    */
-  async withLock(key, work, options = {}) {
+  async withLock(key, work, options = {}, ...rest) {
+    checkNoMore(rest);
     checkFields(options, [
       "ttl",
       "value",
@@ -121,7 +131,8 @@ export class Client extends Writer {
     checkNoMore(rest);
     return new Election(this.#context, key);
   }
-  /** Returns the server's limits, as `GET /limits` has them. */ async limits(options) {
+  /** Returns the server's limits, as `GET /limits` has them. */ async limits(options, ...rest) {
+    checkNoMore(rest);
     const signal = signalOf(options);
     return await this.#context.sender.send({
       method: "GET",

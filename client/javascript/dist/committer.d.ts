@@ -1,12 +1,14 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
 import { type CallOptions } from "./arguments.js";
+import { UnknownOutcomeError } from "./errors.js";
 import { type Committed, type Operations } from "./operations.js";
 import type { Sender } from "./sender.js";
 /** The options of every write. */
 export interface WriteOptions extends CallOptions {
     /**
      * Your own id, a UUID. The same write can then be sent again for five minutes, even by another process, and runs
-     * once. Its outcome is never acknowledged. An id that the client has aborted conflicts from then on.
+     * once. Its outcome is never acknowledged. An id that the client has aborted conflicts from then on. An outage
+     * causes an `UnknownOutcomeError` even if nothing was sent, since an earlier call may have used the id.
      */
     readonly id?: string;
 }
@@ -23,5 +25,7 @@ export declare class Committer {
     /** Sends the remaining acknowledgements. */
     close(): Promise<void>;
 }
+/** Returns the error of a call that has written nothing itself, but may be the repeat of one that has. */
+export declare function earlierCallError(message: string, id: string, cause: unknown): UnknownOutcomeError;
 /** Rethrows an error, unless the write has happened. For callers that need no result. */
 export declare function ignoreLostResult(error: unknown): undefined;

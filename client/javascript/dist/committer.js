@@ -6,7 +6,7 @@
 import { Acknowledgements, toMembers } from "./acknowledgements.js";
 import { checkId } from "./arguments.js";
 import { newId } from "./bytes.js";
-import { ConflictError, onCode, ResultLostError, UnavailableError, UnknownOutcomeError } from "./errors.js";
+import { ConflictError, onCode, ResultLostError, TranDBError, UnavailableError, UnknownOutcomeError } from "./errors.js";
 import { encodeOperations, readCommitted } from "./operations.js";
 import { isRemembered, mayRepeat, UnsettledWrites } from "./outcome_ages.js";
 import { Failure, readJson, RECEIPT_HEADER } from "./response.js";
@@ -28,17 +28,17 @@ const RESOLVE_TIMEOUT_MS_MIN = 5000;
   }
   async commit(operations, { id, signal }) {
     const encoded = encodeOperations(operations);
-    if (id !== undefined) checkId(id);
-    else if (!encoded.hasWrites) return await this.#read(encoded, signal);
+    if (id !== undefined) return await this.#commitAs(checkId(id), encoded, signal);
+    if (!encoded.hasWrites) return await this.#read(encoded, signal);
     for(let retry = 0;; retry++){
       try {
         return await this.#sender.admit({
           signal
-        }, ()=>this.#write(encoded, id, signal));
+        }, ()=>this.#write(encoded, undefined, signal));
       } catch (error) {
         // A repeated response reports any failure as a conflict without a cause. A new id shows the cause.
         const lacksCause = error instanceof ConflictError && error.failed.length === 0 && !operations.checks?.length;
-        if (!lacksCause || id !== undefined || retry >= this.#sender.settings.retries) throw error;
+        if (!lacksCause || retry >= this.#sender.settings.retries) throw error;
       }
     }
   }
@@ -59,6 +59,20 @@ const RESOLVE_TIMEOUT_MS_MIN = 5000;
   }
   /** Sends the remaining acknowledgements. */ close() {
     return this.#acknowledgements.close();
+  }
+  async #commitAs(id, operations, signal) {
+    let wasAdmitted = false;
+    try {
+      return await this.#sender.admit({
+        signal
+      }, ()=>{
+        wasAdmitted = true;
+        return this.#write(operations, id, signal);
+      });
+    } catch (error) {
+      const isInDoubt = error instanceof UnavailableError || this.#unsettled.firstSent(id);
+      throw !wasAdmitted && isInDoubt ? earlierCallError("The call has ended before its turn", id, error) : error;
+    }
   }
   /** Returns the outcome that the server reports, unless it may have forgotten a commit. */ async #trust(id, report) {
     const outcome = await report.catch((cause)=>{
@@ -113,14 +127,15 @@ const RESOLVE_TIMEOUT_MS_MIN = 5000;
       const second = await this.#sender.exchange(callWith(byKey, signal));
       result = {
         ...second,
-        isOpen: result.isOpen || second.isOpen
+        isOpen: result.isOpen || second.isOpen,
+        wasSlow: result.wasSlow || second.wasSlow
       };
     }
     const status = result.failure?.details.problem?.status ?? 0;
     const isFinal = !result.failure || FINAL_STATUSES.includes(status);
     if (!isFinal) this.#acknowledgements.restore(batch);
-    // An unanswered copy may still arrive, and the caller may send its own id again. Both need the outcome.
-    if ((isFinal || status === 413) && !result.isOpen && ownId === undefined) {
+    // An unanswered copy or a proxy's may still arrive, and the caller may repeat its own id. All need the outcome.
+    if ((isFinal || status === 413) && !result.isOpen && !result.wasSlow && ownId === undefined) {
       const receipt = result.failure ? result.failure.details.receipt : result.response.header(RECEIPT_HEADER);
       this.#acknowledgements.add(id, operations.home, receipt);
     }
@@ -141,6 +156,9 @@ const RESOLVE_TIMEOUT_MS_MIN = 5000;
         const advice = ownId === undefined ? "try again" : "try again under a new id";
         throw new UnavailableError(`${message}. The write was aborted, and has not happened: ${advice}.`, failure.details);
       }
+    } else if (ownId !== undefined && (failure.details.isTransient || this.#unsettled.firstSent(id))) {
+      // No abort follows, so that the caller can still repeat the write.
+      throw earlierCallError(message, id, failure);
     }
     signal?.throwIfAborted();
     throw failure.toError(message);
@@ -179,6 +197,14 @@ function unknownError(message, id, firstSent, failure) {
   const advice = isRemembered(firstSent) ? "client.abort(error.id) decides it" : "read the keys";
   const text = `${message}. The outcome of the write ${id} is unknown: ${advice}.`;
   return new UnknownOutcomeError(text, id, failure?.details);
+}
+/** Returns the error of a call that has written nothing itself, but may be the repeat of one that has. */ export function earlierCallError(message, id, cause) {
+  const text = `${message}. An earlier call under the id ${id} may have written: client.abort(error.id) decides it.`;
+  const problem = cause instanceof TranDBError ? cause.problem : undefined;
+  return new UnknownOutcomeError(text, id, cause instanceof Failure ? cause.details : {
+    problem,
+    cause
+  });
 }
 function abortCall(id) {
   return {

@@ -15,11 +15,11 @@ export declare class Election {
     /** Use `client.election`. */
     constructor(context: Context, key: string);
     /** Waits until the caller is the leader, and publishes `value`. */
-    campaign(value: Value, options?: CampaignOptions): Promise<Lock>;
+    campaign(value: Value, options?: CampaignOptions, ...rest: never[]): Promise<Lock>;
     /** Like `campaign`, but returns `null` if there is a leader. */
-    tryCampaign(value: Value, options?: CampaignOptions): Promise<Lock | null>;
+    tryCampaign(value: Value, options?: CampaignOptions, ...rest: never[]): Promise<Lock | null>;
     /** Returns the leader's value and fencing token, or `null` without a leader. */
-    leader(options?: CallOptions): Promise<Entry | null>;
+    leader(options?: CallOptions, ...rest: never[]): Promise<Entry | null>;
     /**
      * Yields the `leader`, and then each different one. It may skip a short leadership or vacancy, but never returns
      * to an earlier leader. After its first read it outlasts outages. It ends when the client closes.

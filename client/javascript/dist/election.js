@@ -1,5 +1,5 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
-import { checkFields, checkKey, signalOf } from "./arguments.js";
+import { checkFields, checkKey, checkNoMore, signalOf } from "./arguments.js";
 import { TranDBError } from "./errors.js";
 import { KeyWaiter } from "./key_waiter.js";
 import { Lock } from "./lock.js";
@@ -21,20 +21,23 @@ export class Election {
     this.key = checkKey(key);
     this.#context = context;
   }
-  /** Waits until the caller is the leader, and publishes `value`. */ async campaign(value, options = {}) {
+  /** Waits until the caller is the leader, and publishes `value`. */ async campaign(value, options = {}, ...rest) {
+    checkNoMore(rest);
     return await Lock.acquire(this.#context, this.key, {
       ...checkFields(options, CAMPAIGN_FIELDS),
       value
     });
   }
-  /** Like `campaign`, but returns `null` if there is a leader. */ async tryCampaign(value, options = {}) {
+  /** Like `campaign`, but returns `null` if there is a leader. */ async tryCampaign(value, options = {}, ...rest) {
+    checkNoMore(rest);
     return await Lock.tryAcquire(this.#context, this.key, {
       ...checkFields(options, CAMPAIGN_FIELDS),
       value
     });
   }
-  /** Returns the leader's value and fencing token, or `null` without a leader. */ leader(options) {
-    return this.#context.client.get(this.key, options);
+  /** Returns the leader's value and fencing token, or `null` without a leader. */ async leader(options, ...rest) {
+    checkNoMore(rest);
+    return await this.#context.client.get(this.key, options);
   }
   /**
    * Yields the `leader`, and then each different one. It may skip a short leadership or vacancy, but never returns

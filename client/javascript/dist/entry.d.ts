@@ -8,7 +8,7 @@ export declare class KeyValue {
     get text(): string;
     /** The value as a decimal integer of 64 bits. Any other value throws the code `not_an_integer`. */
     get integer(): bigint;
-    /** Parses the value as JSON. */
+    /** Parses the value by `JSON.parse`, which rounds integers beyond 2⁵³. */
     json<T = unknown>(): T;
 }
 /** A stored key with its value and version. */

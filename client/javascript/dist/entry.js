@@ -18,7 +18,7 @@ import { TranDBError } from "./errors.js";
       code: "not_an_integer"
     });
   }
-  /** Parses the value as JSON. */ json() {
+  /** Parses the value by `JSON.parse`, which rounds integers beyond 2⁵³. */ json() {
     return JSON.parse(this.text);
   }
 }

@@ -20,9 +20,24 @@ const EXACT_KINDS = [
   if (text === undefined) throw new InvalidArgumentError("The value is not JSON: it is undefined.");
   return text;
 }
-function refuseInexact(_name, value) {
+function refuseInexact(name, value) {
+  // `value` is the result of any `toJSON`. That of the caller's own class is meant, unlike that of a Date or a Buffer.
+  const given = this[name];
+  if (typeof given === "object" && !EXACT_KINDS.includes(kindOf(given))) value = given;
   if (Number.isFinite(value) || EXACT_KINDS.includes(kindOf(value))) return value;
   // A property that is left out is still `undefined` for its reader.
   if (value === undefined && !Array.isArray(this)) return value;
   throw new TypeError(`it contains ${typeof value === "number" ? value : kindOf(value)}`);
+}
+/** Like `JSON.parse`, but refuses integers that `toJson` would write back with other digits. */ export function fromJson(found) {
+  if (!found) return null;
+  const { key, text } = found;
+  const value = JSON.parse(text);
+  if (!/\d{16}/.test(text)) return value;
+  for (const [token] of text.replace(/\\./g, "").matchAll(/"[^"]*"|\d[\d.eE+-]*/g)){
+    if (/^\d+$/.test(token) && String(Number(token)) !== token) {
+      throw new RangeError(`The JSON of ${JSON.stringify(key)} has an integer too large for a number: parse its text.`);
+    }
+  }
+  return value;
 }

@@ -4,7 +4,7 @@
 import { isInteger64, VALUE_BYTES_MAX } from "./arguments.js";
 import { concatenate, encodeUtf8, startsWith } from "./bytes.js";
 import { parseInteger } from "./entry.js";
-import { InvalidArgumentError, TranDBError, UnmetConditionError } from "./errors.js";
+import { TranDBError, UnmetConditionError } from "./errors.js";
 export function isUpdate(step) {
   return step.op === "add" || step.op === "max" || step.op === "append";
 }
@@ -56,7 +56,6 @@ export function changesValue(step) {
   if (!changesValue(first) && !changesValue(second)) return second;
   if (!isUpdate(first) || !isUpdate(second) || first.op !== second.op) return undefined;
   const ttl = first.ttl ?? second.ttl;
-  if (ttl && second.session) return undefined;
   if (first.op === "append" && second.op === "append") {
     const value = concatenate([
       first.value,
@@ -127,7 +126,6 @@ export function changesValue(step) {
       key
     }
   };
-  if (expiry.ttl && session) throw inexpressibleError(key, "give it both a ttl and a session");
   // Older servers keep an expiry only in an update.
   const update = stored && expiry.isKept && !steps.some(keepsTtl) ? asUpdate(stored, value) : undefined;
   const write = update ?? {
@@ -224,7 +222,4 @@ function sessionRequiredError(key) {
     code: "conflict",
     reason: "session_required"
   });
-}
-function inexpressibleError(key, effect) {
-  return new InvalidArgumentError(`No single write of ${JSON.stringify(key)} can ${effect}. Nothing was written: get the key, and put its new value.`);
 }

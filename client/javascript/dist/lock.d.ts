@@ -33,11 +33,11 @@ export declare class Lock {
     get fencingToken(): bigint;
     /** Aborts with a `LeaseEndedError` once the lock is released or lost, or may have expired. */
     get signal(): AbortSignal;
-    /** Renews the lock or its session now. Returns `false` if the lock is lost. */
+    /** Renews the lock or its session now. Returns `false` if the lock is lost, or its `signal` has aborted. */
     renew(options?: CallOptions): Promise<boolean>;
     /**
-     * Frees the lock. Returns `false` if it was not held any more. A later holder keeps its lock. After an error, call
-     * it again, or the key stays until it expires or its session ends.
+     * Frees the lock. Returns `false` if it was not held any more. A later holder keeps its lock. After an error the
+     * key expires by its `ttl`. Under a session the client repeats the release in the background.
      */
     release(options?: CallOptions): Promise<boolean>;
     /** Releases the lock. It throws a `LeaseEndedError` if the lock was lost before, or may have been. */

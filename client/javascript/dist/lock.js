@@ -1,14 +1,16 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
 var _computedKey;
-import { checkFields, checkHasRun, checkKey, keyPath, signalOf, toBytes, toTtl } from "./arguments.js";
+import { checkFields, checkKey, keyPath, signalOf, toBytes, toTtl } from "./arguments.js";
 import { fencingToken } from "./entry.js";
 import { ConflictError, InvalidArgumentError, LeaseEndedError, onCode, ResultLostError, TranDBError, UnknownOutcomeError } from "./errors.js";
 import { Lease } from "./lease.js";
+import { cleanUp } from "./lock_cleanup.js";
 import { pauseInOutage, waitForLock } from "./lock_queue.js";
 import { mayRepeat } from "./outcome_ages.js";
 import { readNothing } from "./response.js";
 import { leaseOf } from "./session.js";
 import { moment, onAbort } from "./time.js";
+import { checkHasFinished, checkHasRun } from "./unfinished_work.js";
 _computedKey = Symbol.asyncDispose;
 /**
  * A lock: a key that its holder has created. The client renews it until `release`.
@@ -24,6 +26,7 @@ export class Lock {
   #session;
   /** Under a session it has no time of its own, and ends with that session. */ #lease;
   #isReleased = false;
+  /** The repeats of a release that has failed. */ #cleaning;
   /** Whether the holder itself has ended the lease, by `release`. */ #isGivenUp = false;
   constructor(context, key, version, ttl, session){
     this.key = key;
@@ -63,6 +66,19 @@ export class Lock {
     } catch (error) {
       // A conflict with a reason concerns the session. A repeated response lacks that reason.
       if (error instanceof ConflictError && error.reason === undefined) return null;
+      if (session && (error instanceof UnknownOutcomeError || error instanceof ResultLostError)) {
+        const { id } = error;
+        void cleanUp(context, session, async ()=>{
+          if (!mayRepeat(sentAt) || await client.abort(id) === "not_committed") return;
+          // Only the repeat of the put tells its version.
+          const version = await client.put(key, value, {
+            ifVersion: null,
+            id,
+            session
+          });
+          await new Lock(context, key, version, ttl, session).release().catch(()=>{});
+        });
+      }
       throw error;
     }
     const lock = new Lock(context, key, version, ttl, session);
@@ -89,7 +105,10 @@ export class Lock {
   /** Use `client.withLock`. */ static async hold(lock, work) {
     let result;
     try {
-      result = checkHasRun(await work(lock));
+      result = await work(lock);
+      // A promise in an object is the usual way to let work outlast a lock.
+      if (Array.isArray(result)) await checkHasFinished(result);
+      else checkHasRun(result);
     } catch (error) {
       // An error of the release would hide what became of `work`.
       await lock.release().catch(()=>{});
@@ -107,16 +126,18 @@ export class Lock {
     if (this.#session?.signal.aborted) this.#lease.end("has ended with its session");
     return this.#lease.signal;
   }
-  /** Renews the lock or its session now. Returns `false` if the lock is lost. */ async renew(options) {
+  /** Renews the lock or its session now. Returns `false` if the lock is lost, or its `signal` has aborted. */ async renew(options) {
     const signal = signalOf(options);
-    if (!this.#session) return await this.#renewKey(signal);
-    return await this.#session.renew({
+    if (this.signal.aborted) return false;
+    if (!this.#session) await this.#renewKey(signal);
+    else if (await this.#session.renew({
       signal
-    }) && await this.#checkKey(signal);
+    })) await this.#checkKey(signal);
+    return !this.signal.aborted;
   }
   /**
-   * Frees the lock. Returns `false` if it was not held any more. A later holder keeps its lock. After an error, call
-   * it again, or the key stays until it expires or its session ends.
+   * Frees the lock. Returns `false` if it was not held any more. A later holder keeps its lock. After an error the
+   * key expires by its `ttl`. Under a session the client repeats the release in the background.
    */
   async release(options) {
     const signal = signalOf(options);
@@ -143,7 +164,10 @@ export class Lock {
       ifVersion: this.version,
       signal
     });
-    const wasHeld = await deletion.then(()=>true, onCode("conflict", false));
+    const wasHeld = await deletion.then(()=>true, onCode("conflict", false)).catch((error)=>{
+      if (this.#session) this.#cleaning ??= cleanUp(this.#context, this.#session, ()=>this.#delete(how));
+      throw error;
+    });
     this.#isReleased = true;
     return wasHeld;
   }
@@ -180,14 +204,12 @@ export class Lock {
     }).then(()=>true, onCode("precondition_failed", false)).catch(onCode("key_not_found", false));
     if (isHeld) this.#lease.extend(sentAt);
     else this.#lease.end("has expired, or was deleted or replaced");
-    return isHeld;
   }
   /** Another client may delete the key while its session lives. */ async #checkKey(signal) {
     const isHeld = (await this.#context.client.get(this.key, {
       signal
     }))?.version === this.version;
     if (!isHeld) this.#lease.end("was deleted or replaced");
-    return isHeld;
   }
 }
 /** Repeats a put without a result under its id. Otherwise a waiter might wait for the key that it has created. */ async function putThroughOutage(put, sentAt, signal) {

@@ -34,7 +34,7 @@ export type Read = string | Bounds & {
     readonly limit?: number;
     readonly reverse?: boolean;
 };
-/** The end of a key that is written. The two options exclude each other. */
+/** The end of a key that is written. With both options, the earlier end counts. */
 export interface Lifetime {
     /** The seconds until the key expires. A put without it removes an expiry, and an update keeps one. */
     readonly ttl?: number;

@@ -1,6 +1,6 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
 // The checks, reads and writes of a transaction, and their form in JSON.
-import { checkFields, checkHandle, checkKey, checkPrefix, isKey, toBytes, toInteger, toTtl } from "./arguments.js";
+import { checkDefined, checkFields, checkHandle, checkKey, checkPrefix, isKey, toBytes, toInteger, toTtl } from "./arguments.js";
 import { encodeBase64 } from "./bytes.js";
 import { entryOfRow } from "./entry.js";
 import { InvalidArgumentError } from "./errors.js";
@@ -93,8 +93,7 @@ const TARGET = [
   "end",
   "last"
 ];
-const CHECK_FIELDS = [
-  ...TARGET,
+const CONDITIONS = [
   "version",
   "exists",
   "value",
@@ -102,6 +101,10 @@ const CHECK_FIELDS = [
   "atMost",
   "countAtMost",
   "session"
+];
+const CHECK_FIELDS = [
+  ...TARGET,
+  ...CONDITIONS
 ];
 const READ_FIELDS = [
   ...TARGET,
@@ -139,6 +142,10 @@ export function encodeOperations(operations) {
     });
   }
   const members = `"checks":[${encodeRows(checks, CHECK_FIELDS)}],"reads":[${encodeRows(reads, READ_FIELDS)}],` + `"writes":[${encodeRows(writes, WRITE_FIELDS)}]`;
+  for (const check of checks)checkDefined(check, CONDITIONS);
+  for (const write of writes){
+    if (write.key === undefined) checkDefined(write, TARGET);
+  }
   return {
     members,
     hasWrites: writes.length > 0,

@@ -1,8 +1,13 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
-import { checkFields, checkKey, checkPrefix } from "./arguments.js";
+import { checkDefined, checkFields, checkKey, checkPrefix } from "./arguments.js";
 import { entryOfRow } from "./entry.js";
 import { InvalidArgumentError } from "./errors.js";
 /** The most keys that a transaction reads from a range, or deletes in it. */ export const RANGE_KEYS_MAX = 10_000;
+const RANGE_FIELDS = [
+  "prefix",
+  "start",
+  "end"
+];
 export function pageOfRow({ values, next, range }) {
   return {
     entries: values.flatMap((row)=>entryOfRow(row) ?? []),
@@ -14,21 +19,21 @@ export function toRange(selection) {
   if (typeof selection === "string") return {
     prefix: checkPrefix(selection)
   };
-  checkFields(selection, [
-    "prefix",
-    "start",
-    "end"
-  ]);
+  checkFields(selection, RANGE_FIELDS);
   const { prefix = "", start, end } = selection;
-  const bound = (key)=>key === undefined ? undefined : checkKey(key);
   return {
     prefix: checkPrefix(prefix),
-    start: bound(start),
-    end: bound(end)
+    ...start !== undefined && {
+      start: checkKey(start)
+    },
+    ...end !== undefined && {
+      end: checkKey(end)
+    }
   };
 }
 /** Returns the range of a deletion. An unset variable must not empty the database, so that needs `all`. */ export function toDeletedRange(selection, all) {
   const range = toRange(selection);
+  if (typeof selection !== "string") checkDefined(selection, RANGE_FIELDS);
   if (range.prefix || range.start || range.end) return range;
   if (all === true) return {
     prefix: "",

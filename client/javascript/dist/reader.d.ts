@@ -38,28 +38,28 @@ export declare abstract class Reader {
     #private;
     protected constructor(sender: Sender, snapshot?: string);
     /** Returns the entry of `key`, or `null` if it has no value. */
-    get(key: string, options?: CallOptions): Promise<Entry | null>;
+    get(key: string, options?: CallOptions, ...rest: never[]): Promise<Entry | null>;
     /** Returns the bytes of `key`, or `null` if it has no value. */
-    getValue(key: string, options?: CallOptions): Promise<Uint8Array | null>;
-    /** Parses the value of `key` as JSON. Returns `null` if it has no value. */
-    getJson<T = unknown>(key: string, options?: CallOptions): Promise<T | null>;
+    getValue(key: string, options?: CallOptions, ...rest: never[]): Promise<Uint8Array | null>;
+    /** Parses the value of `key` as JSON, or returns `null`. An integer that would be rounded throws a `RangeError`. */
+    getJson<T = unknown>(key: string, options?: CallOptions, ...rest: never[]): Promise<T | null>;
     /** Like `get`, without the value. */
-    stat(key: string, options?: CallOptions): Promise<KeyInfo | null>;
+    stat(key: string, options?: CallOptions, ...rest: never[]): Promise<KeyInfo | null>;
     /** Returns the entries of `keys` in their order, at one moment. A key without a value yields `null`. */
     abstract getMany(keys: Iterable<string>, options?: CallOptions): Promise<(Entry | null)[]>;
     /** Yields the keys of a range. Outside a snapshot, a key that is written meanwhile may be missing or present. */
-    keys(range?: Selection, options?: IterationOptions): AsyncGenerator<KeyInfo, void, undefined>;
+    keys(range?: Selection, options?: IterationOptions, ...rest: never[]): AsyncGenerator<KeyInfo, void, undefined>;
     /** Like `keys`, with the values. Outside a snapshot each page is a moment of its own. */
-    entries(range?: Selection, options?: IterationOptions): AsyncGenerator<Entry, void, undefined>;
+    entries(range?: Selection, options?: IterationOptions, ...rest: never[]): AsyncGenerator<Entry, void, undefined>;
     /** Returns one page of keys: 100 by default, and up to 1,000. */
-    keyPage(range?: Selection, options?: PageOptions & ConsistencyOptions): Promise<KeyPage>;
+    keyPage(range?: Selection, options?: PageOptions & ConsistencyOptions, ...rest: never[]): Promise<KeyPage>;
     /**
      * Like `keyPage`, but keys with a delimiter after the prefix are grouped into folders, as in S3. There are one to
      * eight delimiters. A folder counts as one key, and costs as much.
      */
-    folderPage(range: Selection, delimiter: string | readonly string[], options?: PageOptions & ConsistencyOptions): Promise<FolderPage>;
+    folderPage(range: Selection, delimiter: string | readonly string[], options?: PageOptions & ConsistencyOptions, ...rest: never[]): Promise<FolderPage>;
     /** Returns one page of entries at one moment: 1,000 by default, and up to 10,000. A page may end sooner. */
-    page(range?: Selection, options?: PageOptions): Promise<Page>;
+    page(range?: Selection, options?: PageOptions, ...rest: never[]): Promise<Page>;
     /** Counts the keys of a range. */
-    count(range?: Selection, options?: ConsistencyOptions): Promise<number>;
+    count(range?: Selection, options?: ConsistencyOptions, ...rest: never[]): Promise<number>;
 }

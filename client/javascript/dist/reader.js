@@ -1,7 +1,8 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
-import { checkCount, checkFields, checkKey, checkPrefix, keyPath, signalOf } from "./arguments.js";
+import { checkCount, checkFields, checkKey, checkNoMore, checkPrefix, keyPath, signalOf } from "./arguments.js";
 import { Entry } from "./entry.js";
 import { InvalidArgumentError, onCode, UnavailableError } from "./errors.js";
+import { fromJson } from "./json.js";
 import { compareKeys, pageOfRow, RANGE_KEYS_MAX, toRange } from "./range.js";
 import { Failure, readJson, readVersion } from "./response.js";
 import { toQuery } from "./sender.js";
@@ -20,17 +21,21 @@ const PAGE_FIELDS = [
     this.#sender = sender;
     this.#snapshot = snapshot;
   }
-  /** Returns the entry of `key`, or `null` if it has no value. */ async get(key, options) {
+  /** Returns the entry of `key`, or `null` if it has no value. */ async get(key, options, ...rest) {
+    checkNoMore(rest);
     const read = (response)=>new Entry(key, new Uint8Array(response.body), readVersion(response), readTtl(response));
     return await this.#readKey("GET", key, signalOf(options), read);
   }
-  /** Returns the bytes of `key`, or `null` if it has no value. */ async getValue(key, options) {
+  /** Returns the bytes of `key`, or `null` if it has no value. */ async getValue(key, options, ...rest) {
+    checkNoMore(rest);
     return (await this.get(key, options))?.value ?? null;
   }
-  /** Parses the value of `key` as JSON. Returns `null` if it has no value. */ async getJson(key, options) {
-    return (await this.get(key, options))?.json() ?? null;
+  /** Parses the value of `key` as JSON, or returns `null`. An integer that would be rounded throws a `RangeError`. */ async getJson(key, options, ...rest) {
+    checkNoMore(rest);
+    return fromJson(await this.get(key, options));
   }
-  /** Like `get`, without the value. */ async stat(key, options) {
+  /** Like `get`, without the value. */ async stat(key, options, ...rest) {
+    checkNoMore(rest);
     const info = await this.#readKey("HEAD", key, signalOf(options), (response)=>{
       const size = response.header("content-encoding") ? NaN : Number(response.header("content-length"));
       return {
@@ -50,7 +55,8 @@ const PAGE_FIELDS = [
       ttl: entry.ttl
     };
   }
-  /** Yields the keys of a range. Outside a snapshot, a key that is written meanwhile may be missing or present. */ keys(range = "", options = {}) {
+  /** Yields the keys of a range. Outside a snapshot, a key that is written meanwhile may be missing or present. */ keys(range = "", options = {}, ...rest) {
+    checkNoMore(rest);
     return iterate(options, async (page)=>{
       const { keys, next } = await this.keyPage(range, page);
       return [
@@ -59,7 +65,8 @@ const PAGE_FIELDS = [
       ];
     });
   }
-  /** Like `keys`, with the values. Outside a snapshot each page is a moment of its own. */ entries(range = "", options = {}) {
+  /** Like `keys`, with the values. Outside a snapshot each page is a moment of its own. */ entries(range = "", options = {}, ...rest) {
+    checkNoMore(rest);
     return iterate(options, async (page)=>{
       const { entries, next } = await this.page(range, page);
       return [
@@ -68,7 +75,8 @@ const PAGE_FIELDS = [
       ];
     });
   }
-  /** Returns one page of keys: 100 by default, and up to 1,000. */ async keyPage(range = "", options = {}) {
+  /** Returns one page of keys: 100 by default, and up to 1,000. */ async keyPage(range = "", options = {}, ...rest) {
+    checkNoMore(rest);
     checkFields(options, [
       ...PAGE_FIELDS,
       "consistent"
@@ -83,7 +91,8 @@ const PAGE_FIELDS = [
    * Like `keyPage`, but keys with a delimiter after the prefix are grouped into folders, as in S3. There are one to
    * eight delimiters. A folder counts as one key, and costs as much.
    */
-  async folderPage(range, delimiter, options = {}) {
+  async folderPage(range, delimiter, options = {}, ...rest) {
+    checkNoMore(rest);
     checkFields(options, [
       ...PAGE_FIELDS,
       "consistent"
@@ -100,11 +109,13 @@ const PAGE_FIELDS = [
       next: page.next
     };
   }
-  /** Returns one page of entries at one moment: 1,000 by default, and up to 10,000. A page may end sooner. */ async page(range = "", options = {}) {
+  /** Returns one page of entries at one moment: 1,000 by default, and up to 10,000. A page may end sooner. */ async page(range = "", options = {}, ...rest) {
+    checkNoMore(rest);
     checkFields(options, PAGE_FIELDS);
     return pageOfRow(await this.#readRange("/values", range, options, RANGE_KEYS_MAX));
   }
-  /** Counts the keys of a range. */ async count(range = "", options = {}) {
+  /** Counts the keys of a range. */ async count(range = "", options = {}, ...rest) {
+    checkNoMore(rest);
     checkFields(options, [
       "consistent",
       "signal"

@@ -22,6 +22,8 @@ type Success<T> = {
 export type Result<T> = {
     /** Whether any failed attempt may have taken effect, or may yet. */
     readonly isOpen: boolean;
+    /** Whether any attempt took so long that a proxy may have left a copy at another node. */
+    readonly wasSlow: boolean;
 } & (Success<T> | {
     readonly failure: Failure;
     readonly message: string;

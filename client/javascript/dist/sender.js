@@ -6,10 +6,11 @@ import { mayRepeat } from "./outcome_ages.js";
 import { blameProxy, needsProbe, PROBE } from "./proxy.js";
 import { Failure, readNothing } from "./response.js";
 import { Semaphore } from "./semaphore.js";
-import { backoffMs, now, onAbort, sleep, startTimer } from "./time.js";
+import { ageMs, backoffMs, moment, now, onAbort, sleep, startTimer } from "./time.js";
 const RETRY_DELAY_MS_MIN = 50;
 const RETRY_DELAY_MS_MAX = 2000;
 const RETRY_AFTER_MS_MAX = 5000;
+/** A proxy waits at least this long for a node before it sends the request to another one. */ const PROXY_PATIENCE_MS = 1000;
 /** The endpoints of a client, and its calls in progress. */ export class Sender {
   settings;
   transport;
@@ -67,18 +68,22 @@ const RETRY_AFTER_MS_MAX = 5000;
     const tried = [];
     let untried = settings.endpoints.length - 1;
     let isOpen = false;
+    let wasSlow = false;
     let lastProblem;
     for(let attempts = 1, retry = 0;; attempts++){
       const endpoint = endpoints.choose(tried);
       const limitMs = Math.min(attemptTimeoutMs, deadline - now());
       const isUnprobed = needsProbe(call) && !this.#probed.has(endpoint);
+      const sentAt = moment();
       const outcome = await (isUnprobed ? this.#probeAndAttempt(call, endpoint, limitMs) : this.#attempt(call, endpoint, limitMs));
+      wasSlow ||= ageMs(sentAt) >= PROXY_PATIENCE_MS;
       if (!(outcome instanceof Failure)) {
         this.#recordResponse(endpoint);
         return {
           value: outcome.value,
           response: outcome.response,
-          isOpen
+          isOpen,
+          wasSlow
         };
       }
       const { isTransient, blamesEndpoint, problem, retryAfterMs = 0 } = outcome.details;
@@ -91,7 +96,8 @@ const RETRY_AFTER_MS_MAX = 5000;
       const failed = {
         failure: outcome,
         message,
-        isOpen
+        isOpen,
+        wasSlow
       };
       if (!isTransient || signal?.aborted) return failed;
       if (blamesEndpoint && tried.push(endpoint) === settings.endpoints.length) tried.shift();

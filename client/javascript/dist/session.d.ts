@@ -29,6 +29,7 @@ export declare class Session {
      * may have ended, and does so with its time to live at the latest.
      */
     close(options?: CallOptions): Promise<void>;
+    /** Closes the session. It throws a `LeaseEndedError` if one with `keepAlive` was lost before, or may have been. */
     [Symbol.asyncDispose](): Promise<void>;
 }
 export declare function openSession(context: Context, options: SessionOptions): Promise<Session>;

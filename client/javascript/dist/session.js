@@ -6,6 +6,7 @@ import { Lease } from "./lease.js";
 import { readJson, readNothing } from "./response.js";
 import { moment, onAbort } from "./time.js";
 const leases = new WeakMap();
+/** The sessions that the client is to keep alive, and that their holder has not given up. */ const kept = new WeakSet();
 /** Returns the lease of a session, which is no part of its interface. */ export function leaseOf(session) {
   return leases.get(session);
 }
@@ -52,6 +53,7 @@ _computedKey = Symbol.asyncDispose;
    */
   async close(options) {
     const signal = signalOf(options);
+    if (!this.signal.aborted) kept.delete(this);
     this.#lease.end("was closed");
     const { sender } = this.#context;
     await sender.admit({
@@ -70,8 +72,12 @@ _computedKey = Symbol.asyncDispose;
       throw new UnknownOutcomeError(message, this.id, result.failure.details);
     });
   }
-  [_computedKey]() {
-    return this.close();
+  /** Closes the session. It throws a `LeaseEndedError` if one with `keepAlive` was lost before, or may have been. */ async [_computedKey]() {
+    // The response to a close does not tell whether the session was alive.
+    const wasLost = kept.has(this) && (this.signal.aborted || !await this.renew().catch(()=>true));
+    if (!wasLost) return await this.close();
+    await this.close().catch(()=>{});
+    throw this.signal.reason;
   }
 }
 export async function openSession(context, options) {
@@ -101,6 +107,7 @@ export async function openSession(context, options) {
     }));
   if (keepAlive) {
     context.closing.throwIfAborted();
+    kept.add(session);
     const cleanup = ()=>session.close();
     context.cleanups.add(cleanup);
     onAbort(lease.signal, ()=>context.cleanups.delete(cleanup));

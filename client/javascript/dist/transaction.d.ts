@@ -39,7 +39,7 @@ export declare class Transaction {
     get(key: string, ...rest: never[]): Promise<KeyValue | null>;
     /** Returns the bytes of `key`, or `null` if it has no value. */
     getValue(key: string, ...rest: never[]): Promise<Uint8Array | null>;
-    /** Parses the value of `key` as JSON. Returns `null` if it has no value. */
+    /** Like `client.getJson`. */
     getJson<T = unknown>(key: string, ...rest: never[]): Promise<T | null>;
     /** Like `get` for each key. The keys that were not read before come from one moment. */
     getMany(keys: Iterable<string>, ...rest: never[]): Promise<(KeyValue | null)[]>;
@@ -47,23 +47,23 @@ export declare class Transaction {
      * Returns the keys of a range with their values, at most 10,000 without `limit`. The commit conflicts if a key was
      * created, changed or deleted in the part that was read, so there are no phantoms. A commit has up to 16 ranges.
      */
-    getRange(selection: Selection, options?: RangeOptions): Promise<KeyValue[]>;
+    getRange(selection: Selection, options?: RangeOptions, ...rest: never[]): Promise<KeyValue[]>;
     /** Sets the value of `key`. It removes the key's expiry, unless `keepTtl` is set. */
-    put(key: string, value: Value, options?: PutLifetime): void;
+    put(key: string, value: Value, options?: PutLifetime, ...rest: never[]): void;
     /** Like `client.putJson`. */
-    putJson(key: string, value: unknown, options?: PutLifetime): void;
+    putJson(key: string, value: unknown, options?: PutLifetime, ...rest: never[]): void;
     /** Deletes `key`, which need not have a value. */
     delete(key: string, ...rest: never[]): void;
     /** Deletes the keys that a range has at the commit, up to 10,000. */
     deleteRange(range: Selection, options?: {
         readonly all?: boolean;
-    }): void;
+    }, ...rest: never[]): void;
     /** Like `client.add`. It reads nothing, so it causes no conflict. */
-    add(key: string, amount?: Integer, options?: Lifetime): void;
+    add(key: string, amount?: Integer, options?: Lifetime, ...rest: never[]): void;
     /** Like `client.max`. */
-    max(key: string, least: Integer, options?: Lifetime): void;
+    max(key: string, least: Integer, options?: Lifetime, ...rest: never[]): void;
     /** Like `client.append`. */
-    append(key: string, suffix: Value, options?: Lifetime): void;
+    append(key: string, suffix: Value, options?: Lifetime, ...rest: never[]): void;
     /** Lets `key` expire `ttl` seconds after the commit. That fails with `key_not_found` if it has no value. */
     setTtl(key: string, ttl: number, ...rest: never[]): void;
     /** Like `setTtl`, but removes the expiry. */
@@ -87,7 +87,7 @@ export declare class Transaction {
     /** Commits only while the lock or the leadership is held. */
     requireLock({ key, version }: Pick<Lock, "key" | "version">, ...rest: never[]): void;
     /** Commits a transaction of `client.begin`. It throws a `ConflictError` if anything that it read has changed. */
-    commit(options?: WriteOptions): Promise<Committed>;
+    commit(options?: WriteOptions, ...rest: never[]): Promise<Committed>;
     /** Ends the transaction without writing. */
     rollback(): void;
 }

@@ -1,15 +1,16 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
 // Optimistic transactions. The client remembers the version of each read and buffers the writes. One request commits
 // them, if everything that was read is unchanged.
-import { checkCount, checkFields, checkHasRun, checkKey, checkNoMore, toInteger, toKeys, toOwnBytes, toTtl } from "./arguments.js";
+import { checkCount, checkFields, checkKey, checkNoMore, toInteger, toKeys, toOwnBytes, toTtl } from "./arguments.js";
 import { ignoreLostResult } from "./committer.js";
 import { ConflictError, InvalidArgumentError, TranDBError, UnmetConditionError } from "./errors.js";
-import { toJson } from "./json.js";
+import { fromJson, toJson } from "./json.js";
 import { sessionId } from "./operations.js";
 import { toDeletedRange, toRange } from "./range.js";
 import { backoffMs, childController, nextTask, now, sleep } from "./time.js";
 import { checkReads, commitState } from "./transaction_commit.js";
 import { TransactionState } from "./transaction_state.js";
+import { checkHasFinished } from "./unfinished_work.js";
 const RERUN_DELAY_MS_MIN = 5;
 const RERUN_DELAY_MS_MAX = 250;
 /**
@@ -62,8 +63,8 @@ export class Transaction {
   /** Returns the bytes of `key`, or `null` if it has no value. */ async getValue(key, ...rest) {
     return (await this.get(key, ...rest))?.value ?? null;
   }
-  /** Parses the value of `key` as JSON. Returns `null` if it has no value. */ async getJson(key, ...rest) {
-    return (await this.get(key, ...rest))?.json() ?? null;
+  /** Like `client.getJson`. */ async getJson(key, ...rest) {
+    return fromJson(await this.get(key, ...rest));
   }
   /** Like `get` for each key. The keys that were not read before come from one moment. */ async getMany(keys, ...rest) {
     checkNoMore(rest);
@@ -77,7 +78,8 @@ export class Transaction {
    * Returns the keys of a range with their values, at most 10,000 without `limit`. The commit conflicts if a key was
    * created, changed or deleted in the part that was read, so there are no phantoms. A commit has up to 16 ranges.
    */
-  async getRange(selection, options = {}) {
+  async getRange(selection, options = {}, ...rest) {
+    checkNoMore(rest);
     checkFields(options, [
       "limit",
       "reverse"
@@ -108,7 +110,8 @@ export class Transaction {
     }
     return found.slice(0, count);
   }
-  /** Sets the value of `key`. It removes the key's expiry, unless `keepTtl` is set. */ put(key, value, options) {
+  /** Sets the value of `key`. It removes the key's expiry, unless `keepTtl` is set. */ put(key, value, options, ...rest) {
+    checkNoMore(rest);
     const lifetime = toLifetime(options, [
       "ttl",
       "keepTtl",
@@ -121,7 +124,8 @@ export class Transaction {
       ...lifetime
     });
   }
-  /** Like `client.putJson`. */ putJson(key, value, options) {
+  /** Like `client.putJson`. */ putJson(key, value, options, ...rest) {
+    checkNoMore(rest);
     this.put(key, toJson(value), options);
   }
   /** Deletes `key`, which need not have a value. */ delete(key, ...rest) {
@@ -130,26 +134,30 @@ export class Transaction {
       op: "delete"
     });
   }
-  /** Deletes the keys that a range has at the commit, up to 10,000. */ deleteRange(range, options = {}) {
+  /** Deletes the keys that a range has at the commit, up to 10,000. */ deleteRange(range, options = {}, ...rest) {
+    checkNoMore(rest);
     this.#state.deleteRange(toDeletedRange(range, checkFields(options, [
       "all"
     ]).all));
   }
-  /** Like `client.add`. It reads nothing, so it causes no conflict. */ add(key, amount = 1, options) {
+  /** Like `client.add`. It reads nothing, so it causes no conflict. */ add(key, amount = 1, options, ...rest) {
+    checkNoMore(rest);
     this.#addStep(key, {
       op: "add",
       number: toInteger(amount),
       ...toLifetime(options)
     });
   }
-  /** Like `client.max`. */ max(key, least, options) {
+  /** Like `client.max`. */ max(key, least, options, ...rest) {
+    checkNoMore(rest);
     this.#addStep(key, {
       op: "max",
       number: toInteger(least),
       ...toLifetime(options)
     });
   }
-  /** Like `client.append`. */ append(key, suffix, options) {
+  /** Like `client.append`. */ append(key, suffix, options, ...rest) {
+    checkNoMore(rest);
     this.#addStep(key, {
       op: "append",
       value: toOwnBytes(suffix),
@@ -220,7 +228,8 @@ export class Transaction {
       version
     });
   }
-  /** Commits a transaction of `client.begin`. It throws a `ConflictError` if anything that it read has changed. */ async commit(options = {}) {
+  /** Commits a transaction of `client.begin`. It throws a `ConflictError` if anything that it read has changed. */ async commit(options = {}, ...rest) {
+    checkNoMore(rest);
     const { id, signal } = checkFields(options, [
       "id",
       "signal"
@@ -275,7 +284,8 @@ export class Transaction {
   /** Runs `work` and commits. Returns the conflict if the run has lost a race. */ async #runOnce(work) {
     let value;
     try {
-      value = checkHasRun(await work(this));
+      value = await work(this);
+      if (typeof value === "object") await checkHasFinished(value);
     } catch (error) {
       const reads = this.#stateUntilEnd?.readChecks ?? [];
       this.rollback();
@@ -304,7 +314,6 @@ function toLifetime(options, fields = [
 ]) {
   if (options === undefined) return undefined;
   const { ttl, session } = checkFields(options, fields);
-  if (ttl !== undefined && session !== undefined) throw new InvalidArgumentError("A write takes a ttl or a session.");
   return {
     ttl: ttl === undefined ? undefined : toTtl(ttl),
     session: session === undefined ? undefined : sessionId(session)

@@ -1,6 +1,6 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
-import type { CallOptions } from "./arguments.js";
-import type { WriteOptions } from "./committer.js";
+import { type CallOptions } from "./arguments.js";
+import { type WriteOptions } from "./committer.js";
 import type { Check, Committed } from "./operations.js";
 import type { TransactionState } from "./transaction_state.js";
 import type { Writer } from "./writer.js";

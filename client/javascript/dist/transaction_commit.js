@@ -1,10 +1,18 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
 // The commit of a transaction's state, and the difference between a lost race and a failure of its own steps.
-import { ConflictError, UnmetConditionError } from "./errors.js";
+import { checkId } from "./arguments.js";
+import { earlierCallError } from "./committer.js";
+import { ConflictError, TranDBError, UnmetConditionError } from "./errors.js";
 /** Commits. A `ConflictError` that is no `UnmetConditionError` means that another run may succeed. */ export async function commitState(client, state, options) {
   const { id, signal } = options;
+  if (id !== undefined) checkId(id);
   const { reads, conditions, writes } = await completePlan(client, state, {
     signal
+  }).catch(async (error)=>{
+    if (id === undefined || await isOwnFailure(client, id, error, {
+      signal
+    })) throw error;
+    throw earlierCallError("The commit has failed before it was sent", id, error);
   });
   if (writes.length + conditions.length === 0 && reads.length <= 1 && id === undefined) {
     const empty = {
@@ -28,6 +36,9 @@ import { ConflictError, UnmetConditionError } from "./errors.js";
     state.completeResults(committed);
     return committed;
   } catch (error) {
+    if (id !== undefined && reads.length > 0 && error instanceof TranDBError && error.code === "id_reused") {
+      throw earlierCallError("The id was used with other writes, or before a key that was read changed", id, error);
+    }
     if (!(error instanceof ConflictError) || error.failed.length === 0) throw error;
     if (error.failed.some((failed)=>isRead(failed, reads))) throw error;
     // The server may have stopped at the condition, which may derive from a stale read.
@@ -43,6 +54,10 @@ import { ConflictError, UnmetConditionError } from "./errors.js";
   if (checks.length > 0) return await client.commit({
     checks
   }, options).then(()=>undefined, (error)=>error);
+}
+/** Returns whether the failure of a plan is the outcome of `id`. A repeat may fail on the effects of its first call. */ async function isOwnFailure(client, id, error, options) {
+  if (error instanceof TranDBError && error.retryable) return false;
+  return await client.outcome(id, options).then((outcome)=>!outcome || outcome === "not_committed", ()=>false);
 }
 /** Reads the values that the plan needs. The second plan needs no more. */ async function completePlan(client, state, options) {
   for(;;){

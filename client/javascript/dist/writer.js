@@ -1,5 +1,5 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
-import { checkFields, checkKey, kindOf, signalOf, toBytes, toKeys, toTtl } from "./arguments.js";
+import { checkFields, checkKey, checkNoMore, kindOf, signalOf, toBytes, toKeys, toTtl } from "./arguments.js";
 import { encodeUtf8Pooled } from "./bytes.js";
 import { ignoreLostResult } from "./committer.js";
 import { ConflictError, InvalidArgumentError, onCode, ResultLostError } from "./errors.js";
@@ -29,7 +29,8 @@ const TRANSACTION_BYTES_MAX = 16 * 1024 * 1024;
     super(sender);
     this.#committer = committer;
   }
-  /** Returns the entries of up to 1,024 keys in their order, at one moment. A key without a value yields `null`. */ async getMany(keys, options) {
+  /** Returns the entries of up to 1,024 keys in their order, at one moment. A key without a value yields `null`. */ async getMany(keys, options, ...rest) {
+    checkNoMore(rest);
     const signal = signalOf(options);
     const all = toKeys(keys);
     const reads = [
@@ -48,7 +49,8 @@ const TRANSACTION_BYTES_MAX = 16 * 1024 * 1024;
       ]));
     return all.map((key)=>found.get(key) ?? null);
   }
-  /** Sets the value of `key`, and returns its new version. */ async put(key, value, options = {}) {
+  /** Sets the value of `key`, and returns its new version. */ async put(key, value, options = {}, ...rest) {
+    checkNoMore(rest);
     const committed = await this.#write({
       op: "put",
       key,
@@ -57,10 +59,12 @@ const TRANSACTION_BYTES_MAX = 16 * 1024 * 1024;
     }, options, PUT_FIELDS);
     return required(committed, committed.versions.get(key));
   }
-  /** Like `put`, with `value` as JSON. It refuses values that JSON would change, such as `NaN` or a `Map`. */ async putJson(key, value, options) {
+  /** Like `put`, with `value` as JSON. It refuses values that JSON would change, such as `NaN` or a `Date`. */ async putJson(key, value, options, ...rest) {
+    checkNoMore(rest);
     return await this.put(key, toJson(value), options);
   }
-  /** Sets up to 1,024 keys of up to 16 MiB in one transaction. Returns the new version of each key. */ async putMany(entries, options = {}) {
+  /** Sets up to 1,024 keys of up to 16 MiB in one transaction. Returns the new version of each key. */ async putMany(entries, options = {}, ...rest) {
+    checkNoMore(rest);
     const { ttl, keepTtl, session, id, signal } = checkFields(options, [
       "ttl",
       "keepTtl",
@@ -83,13 +87,15 @@ const TRANSACTION_BYTES_MAX = 16 * 1024 * 1024;
       signal
     })).versions;
   }
-  /** Deletes `key`, which need not have a value. */ async delete(key, options = {}) {
+  /** Deletes `key`, which need not have a value. */ async delete(key, options = {}, ...rest) {
+    checkNoMore(rest);
     await this.#write({
       op: "delete",
       key
     }, options, CONDITIONAL_FIELDS).catch(ignoreLostResult);
   }
-  /** Deletes `key`, and returns whether it had a value. A repeat under the same `id` returns the same. */ async deleteIfExists(key, options = {}) {
+  /** Deletes `key`, and returns whether it had a value. A repeat under the same `id` returns the same. */ async deleteIfExists(key, options = {}, ...rest) {
+    checkNoMore(rest);
     const checks = [
       {
         key: checkKey(key),
@@ -113,7 +119,8 @@ const TRANSACTION_BYTES_MAX = 16 * 1024 * 1024;
       throw error;
     }
   }
-  /** Adds to the integer under `key`, and returns the sum. A key without a value counts as 0. */ async add(key, amount = 1, options = {}) {
+  /** Adds to the integer under `key`, and returns the sum. A key without a value counts as 0. */ async add(key, amount = 1, options = {}, ...rest) {
+    checkNoMore(rest);
     const committed = await this.#write({
       op: "add",
       key,
@@ -121,7 +128,8 @@ const TRANSACTION_BYTES_MAX = 16 * 1024 * 1024;
     }, options, UPDATE_FIELDS);
     return required(committed, committed.results.get(key)).integer;
   }
-  /** Sets `key` to `least` unless it has a greater integer, and returns the greater one. */ async max(key, least, options = {}) {
+  /** Sets `key` to `least` unless it has a greater integer, and returns the greater one. */ async max(key, least, options = {}, ...rest) {
+    checkNoMore(rest);
     const committed = await this.#write({
       op: "max",
       key,
@@ -129,7 +137,8 @@ const TRANSACTION_BYTES_MAX = 16 * 1024 * 1024;
     }, options, UPDATE_FIELDS);
     return required(committed, committed.results.get(key)).integer;
   }
-  /** Appends to the value of `key`, and returns its entry. After a retry that is `null` if it was not retained. */ async append(key, suffix, options = {}) {
+  /** Appends to the value of `key`, and returns its entry. After a retry that is `null` if it was not retained. */ async append(key, suffix, options = {}, ...rest) {
+    checkNoMore(rest);
     const write = this.#write({
       op: "append",
       key,
@@ -137,14 +146,16 @@ const TRANSACTION_BYTES_MAX = 16 * 1024 * 1024;
     }, options, UPDATE_FIELDS);
     return (await write.catch(ignoreLostResult))?.results.get(key) ?? null;
   }
-  /** Lets `key` expire in `ttl` seconds, and keeps its value and version. Returns `false` if it has no value. */ async setTtl(key, ttl, options = {}) {
+  /** Lets `key` expire in `ttl` seconds, and keeps its value and version. Returns `false` if it has no value. */ async setTtl(key, ttl, options = {}, ...rest) {
+    checkNoMore(rest);
     return await this.#changeExpiry({
       op: "ttl",
       key,
       ttl: toTtl(ttl)
     }, options);
   }
-  /** Like `setTtl`, but removes the expiry. */ async persist(key, options = {}) {
+  /** Like `setTtl`, but removes the expiry. */ async persist(key, options = {}, ...rest) {
+    checkNoMore(rest);
     return await this.#changeExpiry({
       op: "persist",
       key
@@ -154,7 +165,8 @@ const TRANSACTION_BYTES_MAX = 16 * 1024 * 1024;
    * Deletes the keys of a range, and returns their number. Up to 10,000 keys go at one moment. A larger range goes
    * page by page: an error then concerns only its page, and another call deletes the rest.
    */
-  async deleteRange(selection, options = {}) {
+  async deleteRange(selection, options = {}, ...rest) {
+    checkNoMore(rest);
     const { all, signal } = checkFields(options, [
       "all",
       "signal"
@@ -186,8 +198,12 @@ const TRANSACTION_BYTES_MAX = 16 * 1024 * 1024;
         signal
       })).next ?? undefined;
       deleted += await deletePart({
-        after,
-        last
+        ...after && {
+          after
+        },
+        ...last && {
+          last
+        }
       }).catch((error)=>{
         ignoreLostResult(error);
         lost = error;
@@ -198,21 +214,24 @@ const TRANSACTION_BYTES_MAX = 16 * 1024 * 1024;
     if (lost) throw lost;
     return deleted;
   }
-  /** Commits checks, reads and writes in one request. A failed check throws a `ConflictError`. */ async commit(operations, options = {}) {
+  /** Commits checks, reads and writes in one request. A failed check throws a `ConflictError`. */ async commit(operations, options = {}, ...rest) {
+    checkNoMore(rest);
     checkFields(options, [
       "id",
       "signal"
     ]);
     return await this.#committer.commit(operations, options);
   }
-  /** Returns the outcome of the write `id`, or `null` if the server does not know it. It may then still arrive. */ async outcome(id, options) {
+  /** Returns the outcome of the write `id`, or `null` if the server does not know it. It may then still arrive. */ async outcome(id, options, ...rest) {
+    checkNoMore(rest);
     return await this.#committer.outcome(id, signalOf(options));
   }
   /**
    * Aborts the write `id`, unless it has committed. After `not_committed` it never will. Call it within nine minutes
    * of the write: later the server may have forgotten a commit.
    */
-  async abort(id, options) {
+  async abort(id, options, ...rest) {
+    checkNoMore(rest);
     return await this.#committer.abort(id, signalOf(options));
   }
   #write(write, options, fields) {

@@ -44,22 +44,30 @@ export class Client extends Writer {
    * Runs `work`, commits its transaction, and returns its result. If anything that it read has changed, `work` runs
    * again, so it must have no other effects. If it throws, nothing is written.
    */
-  transaction<T>(work: (tx: Transaction) => T | Promise<T>, options: TransactionOptions = {}): Promise<T> {
-    return Transaction.run(this, work, options, this.#context.sender.settings.timeoutMs);
+  async transaction<T>(
+    work: (tx: Transaction) => T | Promise<T>,
+    options: TransactionOptions = {},
+    ...rest: never[]
+  ): Promise<T> {
+    checkNoMore(rest);
+    return await Transaction.run(this, work, options, this.#context.sender.settings.timeoutMs);
   }
 
   /** Begins a transaction that the caller commits, and that is not run again. */
-  begin(options: CallOptions = {}): Transaction {
+  begin(options: CallOptions = {}, ...rest: never[]): Transaction {
+    checkNoMore(rest);
     return new Transaction(this, signalOf(options));
   }
 
   /** Watches the keys that start with `prefix`. It returns once the watch has begun. */
-  async watch(prefix = "", options: WatchOptions = {}): Promise<Watch> {
+  async watch(prefix = "", options: WatchOptions = {}, ...rest: never[]): Promise<Watch> {
+    checkNoMore(rest);
     return await Watch.open(this.#context, { prefix: checkPrefix(prefix) }, options);
   }
 
   /** Like `watch`, for one key. */
-  async watchKey(key: string, options: WatchOptions = {}): Promise<Watch> {
+  async watchKey(key: string, options: WatchOptions = {}, ...rest: never[]): Promise<Watch> {
+    checkNoMore(rest);
     return await Watch.open(this.#context, { key: checkKey(key) }, options);
   }
 
@@ -67,7 +75,9 @@ export class Client extends Writer {
   async watchTicket(
     prefix: string,
     options: CallOptions & { readonly ttl?: number } = {},
+    ...rest: never[]
   ): Promise<string> {
+    checkNoMore(rest);
     const { ttl = 600, signal } = checkFields(options, ["ttl", "signal"]);
     const path = `/watch/tickets${toQuery({ prefix: checkPrefix(prefix), ttl: toTtl(ttl) })}`;
     const read = readJson<{ ticket: string }>;
@@ -75,8 +85,9 @@ export class Client extends Writer {
   }
 
   /** Opens a snapshot of the keys that start with `prefix`. That briefly pauses their writers. */
-  snapshot(prefix = "", options: SnapshotOptions = {}): Promise<Snapshot> {
-    return openSnapshot(this.#context, prefix, options);
+  async snapshot(prefix = "", options: SnapshotOptions = {}, ...rest: never[]): Promise<Snapshot> {
+    checkNoMore(rest);
+    return await openSnapshot(this.#context, prefix, options);
   }
 
   /** Returns the snapshot that has this id, for example in another process. It sends nothing. */
@@ -86,8 +97,9 @@ export class Client extends Writer {
   }
 
   /** Opens a session, and renews it in the background until it is closed. */
-  session(options: SessionOptions = {}): Promise<Session> {
-    return openSession(this.#context, options);
+  async session(options: SessionOptions = {}, ...rest: never[]): Promise<Session> {
+    checkNoMore(rest);
+    return await openSession(this.#context, options);
   }
 
   /** Returns the session that has this id, for example in another process. It sends nothing, and does not renew it. */
@@ -98,15 +110,17 @@ export class Client extends Writer {
 
   /**
    * Acquires the lock `key`, and waits for as long as others hold it. Once it has found the lock held, it outlasts
-   * outages. A lock is not reentrant. After an unknown outcome the key may stay until it expires or its session ends.
+   * outages. A lock is not reentrant. After an unknown outcome the key expires, or is removed in the background.
    */
-  lock(key: string, options: LockOptions = {}): Promise<Lock> {
-    return Lock.acquire(this.#context, key, options);
+  async lock(key: string, options: LockOptions = {}, ...rest: never[]): Promise<Lock> {
+    checkNoMore(rest);
+    return await Lock.acquire(this.#context, key, options);
   }
 
   /** Like `lock`, but returns `null` if the lock is held. */
-  tryLock(key: string, options: LockOptions = {}): Promise<Lock | null> {
-    return Lock.tryAcquire(this.#context, key, options);
+  async tryLock(key: string, options: LockOptions = {}, ...rest: never[]): Promise<Lock | null> {
+    checkNoMore(rest);
+    return await Lock.tryAcquire(this.#context, key, options);
   }
 
   /**
@@ -117,7 +131,9 @@ export class Client extends Writer {
     key: string,
     work: (lock: Lock) => T | Promise<T>,
     options: Omit<LockOptions, "session"> = {},
+    ...rest: never[]
   ): Promise<T> {
+    checkNoMore(rest);
     checkFields(options, ["ttl", "value", "signal"]);
     return await Lock.hold(await this.lock(key, options), work);
   }
@@ -129,7 +145,8 @@ export class Client extends Writer {
   }
 
   /** Returns the server's limits, as `GET /limits` has them. */
-  async limits(options?: CallOptions): Promise<Record<string, number>> {
+  async limits(options?: CallOptions, ...rest: never[]): Promise<Record<string, number>> {
+    checkNoMore(rest);
     const signal = signalOf(options);
     return await this.#context.sender.send({
       method: "GET",

@@ -6,7 +6,14 @@
 import { type Acknowledgement, Acknowledgements, toMembers } from "./acknowledgements.ts";
 import { type CallOptions, checkId } from "./arguments.ts";
 import { newId } from "./bytes.ts";
-import { ConflictError, onCode, ResultLostError, UnavailableError, UnknownOutcomeError } from "./errors.ts";
+import {
+  ConflictError,
+  onCode,
+  ResultLostError,
+  TranDBError,
+  UnavailableError,
+  UnknownOutcomeError,
+} from "./errors.ts";
 import {
   type Committed,
   type EncodedOperations,
@@ -24,7 +31,8 @@ import type { HttpResponse } from "./transport.ts";
 export interface WriteOptions extends CallOptions {
   /**
    * Your own id, a UUID. The same write can then be sent again for five minutes, even by another process, and runs
-   * once. Its outcome is never acknowledged. An id that the client has aborted conflicts from then on.
+   * once. Its outcome is never acknowledged. An id that the client has aborted conflicts from then on. An outage
+   * causes an `UnknownOutcomeError` even if nothing was sent, since an earlier call may have used the id.
    */
   readonly id?: string;
 }
@@ -51,15 +59,15 @@ export class Committer {
 
   async commit(operations: Operations, { id, signal }: WriteOptions): Promise<Committed> {
     const encoded = encodeOperations(operations);
-    if (id !== undefined) checkId(id);
-    else if (!encoded.hasWrites) return await this.#read(encoded, signal);
+    if (id !== undefined) return await this.#commitAs(checkId(id), encoded, signal);
+    if (!encoded.hasWrites) return await this.#read(encoded, signal);
     for (let retry = 0;; retry++) {
       try {
-        return await this.#sender.admit({ signal }, () => this.#write(encoded, id, signal));
+        return await this.#sender.admit({ signal }, () => this.#write(encoded, undefined, signal));
       } catch (error) {
         // A repeated response reports any failure as a conflict without a cause. A new id shows the cause.
         const lacksCause = error instanceof ConflictError && error.failed.length === 0 && !operations.checks?.length;
-        if (!lacksCause || id !== undefined || retry >= this.#sender.settings.retries) throw error;
+        if (!lacksCause || retry >= this.#sender.settings.retries) throw error;
       }
     }
   }
@@ -77,6 +85,19 @@ export class Committer {
   /** Sends the remaining acknowledgements. */
   close(): Promise<void> {
     return this.#acknowledgements.close();
+  }
+
+  async #commitAs(id: string, operations: EncodedOperations, signal: AbortSignal | undefined): Promise<Committed> {
+    let wasAdmitted = false;
+    try {
+      return await this.#sender.admit({ signal }, () => {
+        wasAdmitted = true;
+        return this.#write(operations, id, signal);
+      });
+    } catch (error) {
+      const isInDoubt = error instanceof UnavailableError || this.#unsettled.firstSent(id);
+      throw !wasAdmitted && isInDoubt ? earlierCallError("The call has ended before its turn", id, error) : error;
+    }
   }
 
   /** Returns the outcome that the server reports, unless it may have forgotten a commit. */
@@ -121,13 +142,13 @@ export class Committer {
     if (result.failure && refusesReceipts(result.failure) && mayRepeat(firstSent)) {
       const byKey = batch.map((acknowledgement) => ({ ...acknowledgement, receipt: undefined }));
       const second = await this.#sender.exchange(callWith(byKey, signal));
-      result = { ...second, isOpen: result.isOpen || second.isOpen };
+      result = { ...second, isOpen: result.isOpen || second.isOpen, wasSlow: result.wasSlow || second.wasSlow };
     }
     const status = result.failure?.details.problem?.status ?? 0;
     const isFinal = !result.failure || FINAL_STATUSES.includes(status);
     if (!isFinal) this.#acknowledgements.restore(batch);
-    // An unanswered copy may still arrive, and the caller may send its own id again. Both need the outcome.
-    if ((isFinal || status === 413) && !result.isOpen && ownId === undefined) {
+    // An unanswered copy or a proxy's may still arrive, and the caller may repeat its own id. All need the outcome.
+    if ((isFinal || status === 413) && !result.isOpen && !result.wasSlow && ownId === undefined) {
       const receipt = result.failure ? result.failure.details.receipt : result.response.header(RECEIPT_HEADER);
       this.#acknowledgements.add(id, operations.home, receipt);
     }
@@ -155,6 +176,9 @@ export class Committer {
           failure.details,
         );
       }
+    } else if (ownId !== undefined && (failure.details.isTransient || this.#unsettled.firstSent(id))) {
+      // No abort follows, so that the caller can still repeat the write.
+      throw earlierCallError(message, id, failure);
     }
     signal?.throwIfAborted();
     throw failure.toError(message);
@@ -187,6 +211,13 @@ function unknownError(message: string, id: string, firstSent: Moment, failure?: 
   const advice = isRemembered(firstSent) ? "client.abort(error.id) decides it" : "read the keys";
   const text = `${message}. The outcome of the write ${id} is unknown: ${advice}.`;
   return new UnknownOutcomeError(text, id, failure?.details);
+}
+
+/** Returns the error of a call that has written nothing itself, but may be the repeat of one that has. */
+export function earlierCallError(message: string, id: string, cause: unknown): UnknownOutcomeError {
+  const text = `${message}. An earlier call under the id ${id} may have written: client.abort(error.id) decides it.`;
+  const problem = cause instanceof TranDBError ? cause.problem : undefined;
+  return new UnknownOutcomeError(text, id, cause instanceof Failure ? cause.details : { problem, cause });
 }
 
 function abortCall(id: string): Call<Outcome> {

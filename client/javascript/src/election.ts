@@ -1,4 +1,4 @@
-import { type CallOptions, checkFields, checkKey, signalOf, type Value } from "./arguments.ts";
+import { type CallOptions, checkFields, checkKey, checkNoMore, signalOf, type Value } from "./arguments.ts";
 import type { Context } from "./context.ts";
 import type { Entry } from "./entry.ts";
 import { TranDBError } from "./errors.ts";
@@ -28,18 +28,21 @@ export class Election {
   }
 
   /** Waits until the caller is the leader, and publishes `value`. */
-  async campaign(value: Value, options: CampaignOptions = {}): Promise<Lock> {
+  async campaign(value: Value, options: CampaignOptions = {}, ...rest: never[]): Promise<Lock> {
+    checkNoMore(rest);
     return await Lock.acquire(this.#context, this.key, { ...checkFields(options, CAMPAIGN_FIELDS), value });
   }
 
   /** Like `campaign`, but returns `null` if there is a leader. */
-  async tryCampaign(value: Value, options: CampaignOptions = {}): Promise<Lock | null> {
+  async tryCampaign(value: Value, options: CampaignOptions = {}, ...rest: never[]): Promise<Lock | null> {
+    checkNoMore(rest);
     return await Lock.tryAcquire(this.#context, this.key, { ...checkFields(options, CAMPAIGN_FIELDS), value });
   }
 
   /** Returns the leader's value and fencing token, or `null` without a leader. */
-  leader(options?: CallOptions): Promise<Entry | null> {
-    return this.#context.client.get(this.key, options);
+  async leader(options?: CallOptions, ...rest: never[]): Promise<Entry | null> {
+    checkNoMore(rest);
+    return await this.#context.client.get(this.key, options);
   }
 
   /**

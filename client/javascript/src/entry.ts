@@ -23,7 +23,7 @@ export class KeyValue {
     throw new TranDBError(`The value of ${JSON.stringify(this.key)} is not an integer.`, { code: "not_an_integer" });
   }
 
-  /** Parses the value as JSON. */
+  /** Parses the value by `JSON.parse`, which rounds integers beyond 2⁵³. */
   json<T = unknown>(): T {
     return JSON.parse(this.text);
   }

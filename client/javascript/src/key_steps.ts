@@ -4,7 +4,7 @@
 import { isInteger64, VALUE_BYTES_MAX } from "./arguments.ts";
 import { concatenate, encodeUtf8, startsWith } from "./bytes.ts";
 import { parseInteger } from "./entry.ts";
-import { InvalidArgumentError, TranDBError, UnmetConditionError } from "./errors.ts";
+import { TranDBError, UnmetConditionError } from "./errors.ts";
 import type { Check, Write } from "./operations.ts";
 
 /** The checked options of a write. */
@@ -103,7 +103,6 @@ function merge(first: WriteStep, second: WriteStep): WriteStep | undefined {
   if (!changesValue(first) && !changesValue(second)) return second;
   if (!isUpdate(first) || !isUpdate(second) || first.op !== second.op) return undefined;
   const ttl = first.ttl ?? second.ttl;
-  if (ttl && second.session) return undefined;
   if (first.op === "append" && second.op === "append") {
     const value = concatenate([first.value, second.value]);
     return value.length <= VALUE_BYTES_MAX ? { ...second, ttl, value } : undefined;
@@ -150,7 +149,6 @@ function foldByValue(key: string, steps: readonly Step[], stored: Stored): Folde
     if (changesValue(step)) session = "session" in step ? step.session : undefined;
   }
   if (!value) return { checks, write: { op: "delete", key } };
-  if (expiry.ttl && session) throw inexpressibleError(key, "give it both a ttl and a session");
   // Older servers keep an expiry only in an update.
   const update = stored && expiry.isKept && !steps.some(keepsTtl) ? asUpdate(stored, value) : undefined;
   const write = update ?? { op: "put", value, keepTtl: expiry.isKept } as const;
@@ -220,10 +218,4 @@ export function unmetError(subject: string): UnmetConditionError {
 function sessionRequiredError(key: string): TranDBError {
   const message = `The put of ${JSON.stringify(key)} needs the key's session beside keepTtl. Nothing was written.`;
   return new TranDBError(message, { code: "conflict", reason: "session_required" });
-}
-
-function inexpressibleError(key: string, effect: string): InvalidArgumentError {
-  return new InvalidArgumentError(
-    `No single write of ${JSON.stringify(key)} can ${effect}. Nothing was written: get the key, and put its new value.`,
-  );
 }

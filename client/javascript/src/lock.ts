@@ -1,14 +1,4 @@
-import {
-  type CallOptions,
-  checkFields,
-  checkHasRun,
-  checkKey,
-  keyPath,
-  signalOf,
-  toBytes,
-  toTtl,
-  type Value,
-} from "./arguments.ts";
+import { type CallOptions, checkFields, checkKey, keyPath, signalOf, toBytes, toTtl, type Value } from "./arguments.ts";
 import type { Context } from "./context.ts";
 import { fencingToken } from "./entry.ts";
 import {
@@ -21,11 +11,13 @@ import {
   UnknownOutcomeError,
 } from "./errors.ts";
 import { Lease } from "./lease.ts";
+import { cleanUp } from "./lock_cleanup.ts";
 import { pauseInOutage, waitForLock } from "./lock_queue.ts";
 import { mayRepeat } from "./outcome_ages.ts";
 import { readNothing } from "./response.ts";
 import { leaseOf, type Session } from "./session.ts";
 import { type Moment, moment, onAbort } from "./time.ts";
+import { checkHasFinished, checkHasRun } from "./unfinished_work.ts";
 
 /** The options of a lock. Their `signal` ends only the wait for it. */
 export interface LockOptions extends CallOptions {
@@ -53,6 +45,8 @@ export class Lock {
   /** Under a session it has no time of its own, and ends with that session. */
   readonly #lease: Lease;
   #isReleased = false;
+  /** The repeats of a release that has failed. */
+  #cleaning: Promise<void> | undefined;
   /** Whether the holder itself has ended the lease, by `release`. */
   #isGivenUp = false;
 
@@ -83,6 +77,15 @@ export class Lock {
     } catch (error) {
       // A conflict with a reason concerns the session. A repeated response lacks that reason.
       if (error instanceof ConflictError && error.reason === undefined) return null;
+      if (session && (error instanceof UnknownOutcomeError || error instanceof ResultLostError)) {
+        const { id } = error;
+        void cleanUp(context, session, async () => {
+          if (!mayRepeat(sentAt) || await client.abort(id) === "not_committed") return;
+          // Only the repeat of the put tells its version.
+          const version = await client.put(key, value, { ifVersion: null, id, session });
+          await new Lock(context, key, version, ttl, session).release().catch(() => {});
+        });
+      }
       throw error;
     }
     const lock = new Lock(context, key, version, ttl, session);
@@ -105,7 +108,10 @@ export class Lock {
   static async hold<T>(lock: Lock, work: (lock: Lock) => T | Promise<T>): Promise<T> {
     let result: T;
     try {
-      result = checkHasRun(await work(lock));
+      result = await work(lock);
+      // A promise in an object is the usual way to let work outlast a lock.
+      if (Array.isArray(result)) await checkHasFinished(result);
+      else checkHasRun(result);
     } catch (error) {
       // An error of the release would hide what became of `work`.
       await lock.release().catch(() => {});
@@ -128,16 +134,18 @@ export class Lock {
     return this.#lease.signal;
   }
 
-  /** Renews the lock or its session now. Returns `false` if the lock is lost. */
+  /** Renews the lock or its session now. Returns `false` if the lock is lost, or its `signal` has aborted. */
   async renew(options?: CallOptions): Promise<boolean> {
     const signal = signalOf(options);
-    if (!this.#session) return await this.#renewKey(signal);
-    return await this.#session.renew({ signal }) && await this.#checkKey(signal);
+    if (this.signal.aborted) return false;
+    if (!this.#session) await this.#renewKey(signal);
+    else if (await this.#session.renew({ signal })) await this.#checkKey(signal);
+    return !this.signal.aborted;
   }
 
   /**
-   * Frees the lock. Returns `false` if it was not held any more. A later holder keeps its lock. After an error, call
-   * it again, or the key stays until it expires or its session ends.
+   * Frees the lock. Returns `false` if it was not held any more. A later holder keeps its lock. After an error the
+   * key expires by its `ttl`. Under a session the client repeats the release in the background.
    */
   async release(options?: CallOptions): Promise<boolean> {
     const signal = signalOf(options);
@@ -166,7 +174,10 @@ export class Lock {
     if (this.#isReleased) return false;
     this.#lease.end(how);
     const deletion = this.#context.client.delete(this.key, { ifVersion: this.version, signal });
-    const wasHeld = await deletion.then(() => true, onCode("conflict", false));
+    const wasHeld = await deletion.then(() => true, onCode("conflict", false)).catch((error) => {
+      if (this.#session) this.#cleaning ??= cleanUp(this.#context, this.#session, () => this.#delete(how));
+      throw error;
+    });
     this.#isReleased = true;
     return wasHeld;
   }
@@ -186,7 +197,7 @@ export class Lock {
   }
 
   /** It needs no id: a late copy only extends this very version. */
-  async #renewKey(signal: AbortSignal | undefined): Promise<boolean> {
+  async #renewKey(signal: AbortSignal | undefined): Promise<void> {
     const { sender } = this.#context;
     const headers = { ttl: String(this.#ttl), "if-match": `"${this.version}"` };
     const call = { method: "POST", path: `${keyPath(this.key)}/ttl`, headers, signal, read: readNothing };
@@ -196,14 +207,12 @@ export class Lock {
       .catch(onCode("key_not_found", false));
     if (isHeld) this.#lease.extend(sentAt);
     else this.#lease.end("has expired, or was deleted or replaced");
-    return isHeld;
   }
 
   /** Another client may delete the key while its session lives. */
-  async #checkKey(signal: AbortSignal | undefined): Promise<boolean> {
+  async #checkKey(signal: AbortSignal | undefined): Promise<void> {
     const isHeld = (await this.#context.client.get(this.key, { signal }))?.version === this.version;
     if (!isHeld) this.#lease.end("was deleted or replaced");
-    return isHeld;
   }
 }
 

@@ -1,6 +1,7 @@
 // The checks, reads and writes of a transaction, and their form in JSON.
 
 import {
+  checkDefined,
   checkFields,
   checkHandle,
   checkKey,
@@ -36,7 +37,7 @@ export type Check =
 /** A key, or a range. Without `limit` the whole range is read, which has at most 10,000 keys. */
 export type Read = string | Bounds & { readonly limit?: number; readonly reverse?: boolean };
 
-/** The end of a key that is written. The two options exclude each other. */
+/** The end of a key that is written. With both options, the earlier end counts. */
 export interface Lifetime {
   /** The seconds until the key expires. A put without it removes an expiry, and an update keeps one. */
   readonly ttl?: number;
@@ -123,7 +124,8 @@ const FIELDS: Readonly<Record<string, readonly [string, (value: unknown) => stri
 };
 
 const TARGET = ["key", "prefix", "start", "after", "end", "last"];
-const CHECK_FIELDS = [...TARGET, "version", "exists", "value", "atLeast", "atMost", "countAtMost", "session"];
+const CONDITIONS = ["version", "exists", "value", "atLeast", "atMost", "countAtMost", "session"];
+const CHECK_FIELDS = [...TARGET, ...CONDITIONS];
 const READ_FIELDS = [...TARGET, "limit", "reverse"];
 const WRITE_FIELDS = [...TARGET, "op", "value", "number", "ttl", "keepTtl", "session"];
 
@@ -145,6 +147,10 @@ export function encodeOperations(operations: Operations): EncodedOperations {
   }
   const members = `"checks":[${encodeRows(checks, CHECK_FIELDS)}],"reads":[${encodeRows(reads, READ_FIELDS)}],` +
     `"writes":[${encodeRows(writes, WRITE_FIELDS)}]`;
+  for (const check of checks) checkDefined(check, CONDITIONS);
+  for (const write of writes) {
+    if (write.key === undefined) checkDefined(write, TARGET);
+  }
   return { members, hasWrites: writes.length > 0, readCount: reads.length, home: homeOf(checks, reads, writes) };
 }
 

@@ -1,4 +1,4 @@
-import { checkFields, checkKey, checkPrefix } from "./arguments.ts";
+import { checkDefined, checkFields, checkKey, checkPrefix } from "./arguments.ts";
 import { type Entry, entryOfRow, type Row } from "./entry.ts";
 import { InvalidArgumentError } from "./errors.ts";
 
@@ -45,6 +45,7 @@ export interface PageRow {
 
 /** The most keys that a transaction reads from a range, or deletes in it. */
 export const RANGE_KEYS_MAX = 10_000;
+const RANGE_FIELDS = ["prefix", "start", "end"];
 
 export function pageOfRow({ values, next, range }: PageRow): Page {
   return { entries: values.flatMap((row) => entryOfRow(row) ?? []), next, range };
@@ -52,15 +53,19 @@ export function pageOfRow({ values, next, range }: PageRow): Page {
 
 export function toRange(selection: Selection): KeyRange {
   if (typeof selection === "string") return { prefix: checkPrefix(selection) };
-  checkFields(selection, ["prefix", "start", "end"]);
+  checkFields(selection, RANGE_FIELDS);
   const { prefix = "", start, end } = selection;
-  const bound = (key?: string) => key === undefined ? undefined : checkKey(key);
-  return { prefix: checkPrefix(prefix), start: bound(start), end: bound(end) };
+  return {
+    prefix: checkPrefix(prefix),
+    ...(start !== undefined && { start: checkKey(start) }),
+    ...(end !== undefined && { end: checkKey(end) }),
+  };
 }
 
 /** Returns the range of a deletion. An unset variable must not empty the database, so that needs `all`. */
 export function toDeletedRange(selection: Selection, all: boolean | undefined): KeyRange {
   const range = toRange(selection);
+  if (typeof selection !== "string") checkDefined(selection, RANGE_FIELDS);
   if (range.prefix || range.start || range.end) return range;
   if (all === true) return { prefix: "", start: "\0" };
   throw new InvalidArgumentError("This range has all keys. To delete them, pass { all: true }.");

@@ -1,6 +1,16 @@
-import { type CallOptions, checkCount, checkFields, checkKey, checkPrefix, keyPath, signalOf } from "./arguments.ts";
+import {
+  type CallOptions,
+  checkCount,
+  checkFields,
+  checkKey,
+  checkNoMore,
+  checkPrefix,
+  keyPath,
+  signalOf,
+} from "./arguments.ts";
 import { Entry, type KeyInfo } from "./entry.ts";
 import { InvalidArgumentError, onCode, UnavailableError } from "./errors.ts";
+import { fromJson } from "./json.ts";
 import { compareKeys, type Page, pageOfRow, type PageRow, RANGE_KEYS_MAX, type Selection, toRange } from "./range.ts";
 import { Failure, readJson, readVersion } from "./response.ts";
 import { type Sender, toQuery } from "./sender.ts";
@@ -56,24 +66,28 @@ export abstract class Reader {
   }
 
   /** Returns the entry of `key`, or `null` if it has no value. */
-  async get(key: string, options?: CallOptions): Promise<Entry | null> {
+  async get(key: string, options?: CallOptions, ...rest: never[]): Promise<Entry | null> {
+    checkNoMore(rest);
     const read = (response: HttpResponse) =>
       new Entry(key, new Uint8Array(response.body), readVersion(response), readTtl(response));
     return await this.#readKey("GET", key, signalOf(options), read);
   }
 
   /** Returns the bytes of `key`, or `null` if it has no value. */
-  async getValue(key: string, options?: CallOptions): Promise<Uint8Array | null> {
+  async getValue(key: string, options?: CallOptions, ...rest: never[]): Promise<Uint8Array | null> {
+    checkNoMore(rest);
     return (await this.get(key, options))?.value ?? null;
   }
 
-  /** Parses the value of `key` as JSON. Returns `null` if it has no value. */
-  async getJson<T = unknown>(key: string, options?: CallOptions): Promise<T | null> {
-    return (await this.get(key, options))?.json<T>() ?? null;
+  /** Parses the value of `key` as JSON, or returns `null`. An integer that would be rounded throws a `RangeError`. */
+  async getJson<T = unknown>(key: string, options?: CallOptions, ...rest: never[]): Promise<T | null> {
+    checkNoMore(rest);
+    return fromJson<T>(await this.get(key, options));
   }
 
   /** Like `get`, without the value. */
-  async stat(key: string, options?: CallOptions): Promise<KeyInfo | null> {
+  async stat(key: string, options?: CallOptions, ...rest: never[]): Promise<KeyInfo | null> {
+    checkNoMore(rest);
     const info = await this.#readKey("HEAD", key, signalOf(options), (response) => {
       const size = response.header("content-encoding") ? NaN : Number(response.header("content-length"));
       return { key, version: readVersion(response), size, ttl: readTtl(response) };
@@ -88,7 +102,12 @@ export abstract class Reader {
   abstract getMany(keys: Iterable<string>, options?: CallOptions): Promise<(Entry | null)[]>;
 
   /** Yields the keys of a range. Outside a snapshot, a key that is written meanwhile may be missing or present. */
-  keys(range: Selection = "", options: IterationOptions = {}): AsyncGenerator<KeyInfo, void, undefined> {
+  keys(
+    range: Selection = "",
+    options: IterationOptions = {},
+    ...rest: never[]
+  ): AsyncGenerator<KeyInfo, void, undefined> {
+    checkNoMore(rest);
     return iterate(options, async (page) => {
       const { keys, next } = await this.keyPage(range, page);
       return [keys, next];
@@ -96,7 +115,12 @@ export abstract class Reader {
   }
 
   /** Like `keys`, with the values. Outside a snapshot each page is a moment of its own. */
-  entries(range: Selection = "", options: IterationOptions = {}): AsyncGenerator<Entry, void, undefined> {
+  entries(
+    range: Selection = "",
+    options: IterationOptions = {},
+    ...rest: never[]
+  ): AsyncGenerator<Entry, void, undefined> {
+    checkNoMore(rest);
     return iterate(options, async (page) => {
       const { entries, next } = await this.page(range, page);
       return [entries, next];
@@ -104,7 +128,12 @@ export abstract class Reader {
   }
 
   /** Returns one page of keys: 100 by default, and up to 1,000. */
-  async keyPage(range: Selection = "", options: PageOptions & ConsistencyOptions = {}): Promise<KeyPage> {
+  async keyPage(
+    range: Selection = "",
+    options: PageOptions & ConsistencyOptions = {},
+    ...rest: never[]
+  ): Promise<KeyPage> {
+    checkNoMore(rest);
     checkFields(options, [...PAGE_FIELDS, "consistent"]);
     const { keys, next } = await this.#readRange<KeyPage>("/keys", range, options, LIST_LIMIT_MAX);
     return { keys, next };
@@ -118,7 +147,9 @@ export abstract class Reader {
     range: Selection,
     delimiter: string | readonly string[],
     options: PageOptions & ConsistencyOptions = {},
+    ...rest: never[]
   ): Promise<FolderPage> {
+    checkNoMore(rest);
     checkFields(options, [...PAGE_FIELDS, "consistent"]);
     const delimiters = [delimiter].flat().map((text) => checkPrefix(text, "A delimiter"));
     checkCount("The number of delimiters", delimiters.length, 1, DELIMITERS_MAX);
@@ -128,13 +159,15 @@ export abstract class Reader {
   }
 
   /** Returns one page of entries at one moment: 1,000 by default, and up to 10,000. A page may end sooner. */
-  async page(range: Selection = "", options: PageOptions = {}): Promise<Page> {
+  async page(range: Selection = "", options: PageOptions = {}, ...rest: never[]): Promise<Page> {
+    checkNoMore(rest);
     checkFields(options, PAGE_FIELDS);
     return pageOfRow(await this.#readRange<PageRow>("/values", range, options, RANGE_KEYS_MAX));
   }
 
   /** Counts the keys of a range. */
-  async count(range: Selection = "", options: ConsistencyOptions = {}): Promise<number> {
+  async count(range: Selection = "", options: ConsistencyOptions = {}, ...rest: never[]): Promise<number> {
+    checkNoMore(rest);
     checkFields(options, ["consistent", "signal"]);
     return (await this.#readRange<{ count: number }>("/count", range, options, 0)).count;
   }

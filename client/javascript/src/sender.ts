@@ -7,12 +7,14 @@ import { blameProxy, needsProbe, PROBE } from "./proxy.ts";
 import { Failure, readNothing } from "./response.ts";
 import { Semaphore } from "./semaphore.ts";
 import type { Settings } from "./settings.ts";
-import { backoffMs, type Moment, now, onAbort, sleep, startTimer } from "./time.ts";
+import { ageMs, backoffMs, type Moment, moment, now, onAbort, sleep, startTimer } from "./time.ts";
 import type { HttpRequest, HttpResponse, Transport } from "./transport.ts";
 
 const RETRY_DELAY_MS_MIN = 50;
 const RETRY_DELAY_MS_MAX = 2000;
 const RETRY_AFTER_MS_MAX = 5000;
+/** A proxy waits at least this long for a node before it sends the request to another one. */
+const PROXY_PATIENCE_MS = 1000;
 
 /** A request that is safe to repeat. */
 export interface Call<T> extends HttpRequest, Partial<Pick<Settings, "timeoutMs" | "attemptTimeoutMs" | "retries">> {
@@ -30,6 +32,8 @@ export type Result<T> =
   & {
     /** Whether any failed attempt may have taken effect, or may yet. */
     readonly isOpen: boolean;
+    /** Whether any attempt took so long that a proxy may have left a copy at another node. */
+    readonly wasSlow: boolean;
   }
   & (Success<T> | { readonly failure: Failure; readonly message: string });
 
@@ -101,16 +105,19 @@ export class Sender {
     const tried: string[] = [];
     let untried = settings.endpoints.length - 1;
     let isOpen = false;
+    let wasSlow = false;
     let lastProblem: Failure | undefined;
     for (let attempts = 1, retry = 0;; attempts++) {
       const endpoint = endpoints.choose(tried);
       const limitMs = Math.min(attemptTimeoutMs, deadline - now());
       const isUnprobed = needsProbe(call) && !this.#probed.has(endpoint);
+      const sentAt = moment();
       const outcome =
         await (isUnprobed ? this.#probeAndAttempt(call, endpoint, limitMs) : this.#attempt(call, endpoint, limitMs));
+      wasSlow ||= ageMs(sentAt) >= PROXY_PATIENCE_MS;
       if (!(outcome instanceof Failure)) {
         this.#recordResponse(endpoint);
-        return { value: outcome.value, response: outcome.response, isOpen };
+        return { value: outcome.value, response: outcome.response, isOpen, wasSlow };
       }
       const { isTransient, blamesEndpoint, problem, retryAfterMs = 0 } = outcome.details;
       isOpen ||= outcome.details.isOpen;
@@ -121,7 +128,7 @@ export class Sender {
       const message = (problem ? "" : `${endpoint}: `) + outcome.message +
         (lastProblem && !problem ? `; another attempt got ${lastProblem.message}` : "") +
         (attempts > 1 ? ` (after ${attempts} attempts)` : "");
-      const failed = { failure: outcome, message, isOpen };
+      const failed = { failure: outcome, message, isOpen, wasSlow };
       if (!isTransient || signal?.aborted) return failed;
       if (blamesEndpoint && tried.push(endpoint) === settings.endpoints.length) tried.shift();
       if (!blamesEndpoint || untried-- <= 0) {

@@ -14,6 +14,8 @@ export interface SessionOptions extends CallOptions {
 }
 
 const leases = new WeakMap<Session, Lease>();
+/** The sessions that the client is to keep alive, and that their holder has not given up. */
+const kept = new WeakSet<Session>();
 
 /** Returns the lease of a session, which is no part of its interface. */
 export function leaseOf(session: Session): Lease | undefined {
@@ -66,6 +68,7 @@ export class Session {
    */
   async close(options?: CallOptions): Promise<void> {
     const signal = signalOf(options);
+    if (!this.signal.aborted) kept.delete(this);
     this.#lease.end("was closed");
     const { sender } = this.#context;
     await sender.admit({ signal }, async () => {
@@ -83,8 +86,13 @@ export class Session {
     });
   }
 
-  [Symbol.asyncDispose](): Promise<void> {
-    return this.close();
+  /** Closes the session. It throws a `LeaseEndedError` if one with `keepAlive` was lost before, or may have been. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    // The response to a close does not tell whether the session was alive.
+    const wasLost = kept.has(this) && (this.signal.aborted || !await this.renew().catch(() => true));
+    if (!wasLost) return await this.close();
+    await this.close().catch(() => {});
+    throw this.signal.reason;
   }
 }
 
@@ -101,6 +109,7 @@ export async function openSession(context: Context, options: SessionOptions): Pr
   await lease.begin(sentAt, () => session.renew({ signal }));
   if (keepAlive) {
     context.closing.throwIfAborted();
+    kept.add(session);
     const cleanup = () => session.close();
     context.cleanups.add(cleanup);
     onAbort(lease.signal, () => context.cleanups.delete(cleanup));

@@ -5,7 +5,6 @@ import {
   type CallOptions,
   checkCount,
   checkFields,
-  checkHasRun,
   checkKey,
   checkNoMore,
   type Integer,
@@ -18,7 +17,7 @@ import {
 import { ignoreLostResult, type WriteOptions } from "./committer.ts";
 import type { KeyValue } from "./entry.ts";
 import { ConflictError, InvalidArgumentError, TranDBError, UnmetConditionError } from "./errors.ts";
-import { toJson } from "./json.ts";
+import { fromJson, toJson } from "./json.ts";
 import type { Condition, Step, StepLifetime } from "./key_steps.ts";
 import type { Lock } from "./lock.ts";
 import { type Committed, type Lifetime, type PutLifetime, sessionId, type SessionLike } from "./operations.ts";
@@ -26,6 +25,7 @@ import { type Selection, toDeletedRange, toRange } from "./range.ts";
 import { backoffMs, childController, nextTask, now, sleep } from "./time.ts";
 import { checkReads, commitState } from "./transaction_commit.ts";
 import { TransactionState } from "./transaction_state.ts";
+import { checkHasFinished } from "./unfinished_work.ts";
 import type { Writer } from "./writer.ts";
 
 /** The limits of the reruns of a transaction. */
@@ -106,9 +106,9 @@ export class Transaction {
     return (await this.get(key, ...rest))?.value ?? null;
   }
 
-  /** Parses the value of `key` as JSON. Returns `null` if it has no value. */
+  /** Like `client.getJson`. */
   async getJson<T = unknown>(key: string, ...rest: never[]): Promise<T | null> {
-    return (await this.get(key, ...rest))?.json<T>() ?? null;
+    return fromJson<T>(await this.get(key, ...rest));
   }
 
   /** Like `get` for each key. The keys that were not read before come from one moment. */
@@ -125,7 +125,8 @@ export class Transaction {
    * Returns the keys of a range with their values, at most 10,000 without `limit`. The commit conflicts if a key was
    * created, changed or deleted in the part that was read, so there are no phantoms. A commit has up to 16 ranges.
    */
-  async getRange(selection: Selection, options: RangeOptions = {}): Promise<KeyValue[]> {
+  async getRange(selection: Selection, options: RangeOptions = {}, ...rest: never[]): Promise<KeyValue[]> {
+    checkNoMore(rest);
     checkFields(options, ["limit", "reverse"]);
     const range = toRange(selection);
     const count = checkCount("limit", options.limit ?? Infinity, 0);
@@ -146,13 +147,15 @@ export class Transaction {
   }
 
   /** Sets the value of `key`. It removes the key's expiry, unless `keepTtl` is set. */
-  put(key: string, value: Value, options?: PutLifetime): void {
+  put(key: string, value: Value, options?: PutLifetime, ...rest: never[]): void {
+    checkNoMore(rest);
     const lifetime = toLifetime(options, ["ttl", "keepTtl", "session"]);
     this.#addStep(key, { op: "put", value: toOwnBytes(value), keepTtl: options?.keepTtl, ...lifetime });
   }
 
   /** Like `client.putJson`. */
-  putJson(key: string, value: unknown, options?: PutLifetime): void {
+  putJson(key: string, value: unknown, options?: PutLifetime, ...rest: never[]): void {
+    checkNoMore(rest);
     this.put(key, toJson(value), options);
   }
 
@@ -163,22 +166,26 @@ export class Transaction {
   }
 
   /** Deletes the keys that a range has at the commit, up to 10,000. */
-  deleteRange(range: Selection, options: { readonly all?: boolean } = {}): void {
+  deleteRange(range: Selection, options: { readonly all?: boolean } = {}, ...rest: never[]): void {
+    checkNoMore(rest);
     this.#state.deleteRange(toDeletedRange(range, checkFields(options, ["all"]).all));
   }
 
   /** Like `client.add`. It reads nothing, so it causes no conflict. */
-  add(key: string, amount: Integer = 1, options?: Lifetime): void {
+  add(key: string, amount: Integer = 1, options?: Lifetime, ...rest: never[]): void {
+    checkNoMore(rest);
     this.#addStep(key, { op: "add", number: toInteger(amount), ...toLifetime(options) });
   }
 
   /** Like `client.max`. */
-  max(key: string, least: Integer, options?: Lifetime): void {
+  max(key: string, least: Integer, options?: Lifetime, ...rest: never[]): void {
+    checkNoMore(rest);
     this.#addStep(key, { op: "max", number: toInteger(least), ...toLifetime(options) });
   }
 
   /** Like `client.append`. */
-  append(key: string, suffix: Value, options?: Lifetime): void {
+  append(key: string, suffix: Value, options?: Lifetime, ...rest: never[]): void {
+    checkNoMore(rest);
     this.#addStep(key, { op: "append", value: toOwnBytes(suffix), ...toLifetime(options) });
   }
 
@@ -252,7 +259,8 @@ export class Transaction {
   }
 
   /** Commits a transaction of `client.begin`. It throws a `ConflictError` if anything that it read has changed. */
-  async commit(options: WriteOptions = {}): Promise<Committed> {
+  async commit(options: WriteOptions = {}, ...rest: never[]): Promise<Committed> {
+    checkNoMore(rest);
     const { id, signal } = checkFields(options, ["id", "signal"]);
     const state = this.#state;
     const both = signal && childController(signal, this.#options.signal);
@@ -307,7 +315,8 @@ export class Transaction {
   async #runOnce<T>(work: (tx: Transaction) => T | Promise<T>): Promise<{ value: T } | ConflictError> {
     let value: T;
     try {
-      value = checkHasRun(await work(this));
+      value = await work(this);
+      if (typeof value === "object") await checkHasFinished(value);
     } catch (error) {
       const reads = this.#stateUntilEnd?.readChecks ?? [];
       this.rollback();
@@ -332,7 +341,6 @@ export class Transaction {
 function toLifetime(options: Lifetime | undefined, fields = ["ttl", "session"]): StepLifetime | undefined {
   if (options === undefined) return undefined;
   const { ttl, session } = checkFields(options, fields);
-  if (ttl !== undefined && session !== undefined) throw new InvalidArgumentError("A write takes a ttl or a session.");
   return {
     ttl: ttl === undefined ? undefined : toTtl(ttl),
     session: session === undefined ? undefined : sessionId(session),

@@ -1,8 +1,8 @@
 // The commit of a transaction's state, and the difference between a lost race and a failure of its own steps.
 
-import type { CallOptions } from "./arguments.ts";
-import type { WriteOptions } from "./committer.ts";
-import { ConflictError, type FailedCheck, UnmetConditionError } from "./errors.ts";
+import { type CallOptions, checkId } from "./arguments.ts";
+import { earlierCallError, type WriteOptions } from "./committer.ts";
+import { ConflictError, type FailedCheck, TranDBError, UnmetConditionError } from "./errors.ts";
 import type { Check, Committed } from "./operations.ts";
 import type { Plan, TransactionState } from "./transaction_state.ts";
 import type { Writer } from "./writer.ts";
@@ -10,7 +10,11 @@ import type { Writer } from "./writer.ts";
 /** Commits. A `ConflictError` that is no `UnmetConditionError` means that another run may succeed. */
 export async function commitState(client: Writer, state: TransactionState, options: WriteOptions): Promise<Committed> {
   const { id, signal } = options;
-  const { reads, conditions, writes } = await completePlan(client, state, { signal });
+  if (id !== undefined) checkId(id);
+  const { reads, conditions, writes } = await completePlan(client, state, { signal }).catch(async (error) => {
+    if (id === undefined || await isOwnFailure(client, id, error, { signal })) throw error;
+    throw earlierCallError("The commit has failed before it was sent", id, error);
+  });
   if (writes.length + conditions.length === 0 && reads.length <= 1 && id === undefined) {
     const empty = { entries: [], pages: [], deleted: [], resultsOmitted: false };
     return { id, versions: new Map(), results: new Map(), ...empty };
@@ -20,6 +24,9 @@ export async function commitState(client: Writer, state: TransactionState, optio
     state.completeResults(committed);
     return committed;
   } catch (error) {
+    if (id !== undefined && reads.length > 0 && error instanceof TranDBError && error.code === "id_reused") {
+      throw earlierCallError("The id was used with other writes, or before a key that was read changed", id, error);
+    }
     if (!(error instanceof ConflictError) || error.failed.length === 0) throw error;
     if (error.failed.some((failed) => isRead(failed, reads))) throw error;
     // The server may have stopped at the condition, which may derive from a stale read.
@@ -31,6 +38,12 @@ export async function commitState(client: Writer, state: TransactionState, optio
 /** Returns the error of a transaction that has only these checks, or `undefined`. */
 export async function checkReads(client: Writer, checks: readonly Check[], options: CallOptions): Promise<unknown> {
   if (checks.length > 0) return await client.commit({ checks }, options).then(() => undefined, (error) => error);
+}
+
+/** Returns whether the failure of a plan is the outcome of `id`. A repeat may fail on the effects of its first call. */
+async function isOwnFailure(client: Writer, id: string, error: unknown, options: CallOptions): Promise<boolean> {
+  if (error instanceof TranDBError && error.retryable) return false;
+  return await client.outcome(id, options).then((outcome) => !outcome || outcome === "not_committed", () => false);
 }
 
 /** Reads the values that the plan needs. The second plan needs no more. */

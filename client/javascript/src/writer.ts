@@ -2,6 +2,7 @@ import {
   type CallOptions,
   checkFields,
   checkKey,
+  checkNoMore,
   type Integer,
   kindOf,
   signalOf,
@@ -55,7 +56,8 @@ export abstract class Writer extends Reader {
   }
 
   /** Returns the entries of up to 1,024 keys in their order, at one moment. A key without a value yields `null`. */
-  async getMany(keys: Iterable<string>, options?: CallOptions): Promise<(Entry | null)[]> {
+  async getMany(keys: Iterable<string>, options?: CallOptions, ...rest: never[]): Promise<(Entry | null)[]> {
+    checkNoMore(rest);
     const signal = signalOf(options);
     const all = toKeys(keys);
     const reads = [...new Set(all)];
@@ -67,7 +69,8 @@ export abstract class Writer extends Reader {
   }
 
   /** Sets the value of `key`, and returns its new version. */
-  async put(key: string, value: Value, options: PutOptions & PutLifetime = {}): Promise<string> {
+  async put(key: string, value: Value, options: PutOptions & PutLifetime = {}, ...rest: never[]): Promise<string> {
+    checkNoMore(rest);
     const committed = await this.#write(
       { op: "put", key, value: toBytes(value), keepTtl: options?.keepTtl },
       options,
@@ -76,25 +79,33 @@ export abstract class Writer extends Reader {
     return required(committed, committed.versions.get(key));
   }
 
-  /** Like `put`, with `value` as JSON. It refuses values that JSON would change, such as `NaN` or a `Map`. */
-  async putJson(key: string, value: unknown, options?: PutOptions & PutLifetime): Promise<string> {
+  /** Like `put`, with `value` as JSON. It refuses values that JSON would change, such as `NaN` or a `Date`. */
+  async putJson(key: string, value: unknown, options?: PutOptions & PutLifetime, ...rest: never[]): Promise<string> {
+    checkNoMore(rest);
     return await this.put(key, toJson(value), options);
   }
 
   /** Sets up to 1,024 keys of up to 16 MiB in one transaction. Returns the new version of each key. */
-  async putMany(entries: KeyValues, options: WriteOptions & PutLifetime = {}): Promise<Map<string, string>> {
+  async putMany(
+    entries: KeyValues,
+    options: WriteOptions & PutLifetime = {},
+    ...rest: never[]
+  ): Promise<Map<string, string>> {
+    checkNoMore(rest);
     const { ttl, keepTtl, session, id, signal } = checkFields(options, ["ttl", "keepTtl", "session", "id", "signal"]);
     const writes = toPairs(entries).map(([key, value]) => ({ op: "put", key, value, ttl, keepTtl, session } as const));
     return writes.length === 0 ? new Map() : (await this.commit({ writes }, { id, signal })).versions;
   }
 
   /** Deletes `key`, which need not have a value. */
-  async delete(key: string, options: ConditionalOptions = {}): Promise<void> {
+  async delete(key: string, options: ConditionalOptions = {}, ...rest: never[]): Promise<void> {
+    checkNoMore(rest);
     await this.#write({ op: "delete", key }, options, CONDITIONAL_FIELDS).catch(ignoreLostResult);
   }
 
   /** Deletes `key`, and returns whether it had a value. A repeat under the same `id` returns the same. */
-  async deleteIfExists(key: string, options: WriteOptions = {}): Promise<boolean> {
+  async deleteIfExists(key: string, options: WriteOptions = {}, ...rest: never[]): Promise<boolean> {
+    checkNoMore(rest);
     const checks = [{ key: checkKey(key), exists: true }];
     try {
       await this.commit({ checks, writes: [{ op: "delete", key }] }, options).catch(ignoreLostResult);
@@ -107,30 +118,35 @@ export abstract class Writer extends Reader {
   }
 
   /** Adds to the integer under `key`, and returns the sum. A key without a value counts as 0. */
-  async add(key: string, amount: Integer = 1, options: PutOptions = {}): Promise<bigint> {
+  async add(key: string, amount: Integer = 1, options: PutOptions = {}, ...rest: never[]): Promise<bigint> {
+    checkNoMore(rest);
     const committed = await this.#write({ op: "add", key, number: amount }, options, UPDATE_FIELDS);
     return required(committed, committed.results.get(key)).integer;
   }
 
   /** Sets `key` to `least` unless it has a greater integer, and returns the greater one. */
-  async max(key: string, least: Integer, options: PutOptions = {}): Promise<bigint> {
+  async max(key: string, least: Integer, options: PutOptions = {}, ...rest: never[]): Promise<bigint> {
+    checkNoMore(rest);
     const committed = await this.#write({ op: "max", key, number: least }, options, UPDATE_FIELDS);
     return required(committed, committed.results.get(key)).integer;
   }
 
   /** Appends to the value of `key`, and returns its entry. After a retry that is `null` if it was not retained. */
-  async append(key: string, suffix: Value, options: PutOptions = {}): Promise<Entry | null> {
+  async append(key: string, suffix: Value, options: PutOptions = {}, ...rest: never[]): Promise<Entry | null> {
+    checkNoMore(rest);
     const write = this.#write({ op: "append", key, value: toBytes(suffix) }, options, UPDATE_FIELDS);
     return (await write.catch(ignoreLostResult))?.results.get(key) ?? null;
   }
 
   /** Lets `key` expire in `ttl` seconds, and keeps its value and version. Returns `false` if it has no value. */
-  async setTtl(key: string, ttl: number, options: ConditionalOptions = {}): Promise<boolean> {
+  async setTtl(key: string, ttl: number, options: ConditionalOptions = {}, ...rest: never[]): Promise<boolean> {
+    checkNoMore(rest);
     return await this.#changeExpiry({ op: "ttl", key, ttl: toTtl(ttl) }, options);
   }
 
   /** Like `setTtl`, but removes the expiry. */
-  async persist(key: string, options: ConditionalOptions = {}): Promise<boolean> {
+  async persist(key: string, options: ConditionalOptions = {}, ...rest: never[]): Promise<boolean> {
+    checkNoMore(rest);
     return await this.#changeExpiry({ op: "persist", key }, options);
   }
 
@@ -138,7 +154,8 @@ export abstract class Writer extends Reader {
    * Deletes the keys of a range, and returns their number. Up to 10,000 keys go at one moment. A larger range goes
    * page by page: an error then concerns only its page, and another call deletes the rest.
    */
-  async deleteRange(selection: Selection, options: DeleteRangeOptions = {}): Promise<number> {
+  async deleteRange(selection: Selection, options: DeleteRangeOptions = {}, ...rest: never[]): Promise<number> {
+    checkNoMore(rest);
     const { all, signal } = checkFields(options, ["all", "signal"]);
     const range = toDeletedRange(selection, all);
     const deletePart = async (part: Bounds) => {
@@ -152,7 +169,7 @@ export abstract class Writer extends Reader {
     let after: string | undefined;
     do {
       const last = (await this.keyPage(range, { after, limit: DELETED_PAGE_KEYS, signal })).next ?? undefined;
-      deleted += await deletePart({ after, last }).catch((error) => {
+      deleted += await deletePart({ ...(after && { after }), ...(last && { last }) }).catch((error) => {
         ignoreLostResult(error);
         lost = error;
         return 0;
@@ -164,13 +181,15 @@ export abstract class Writer extends Reader {
   }
 
   /** Commits checks, reads and writes in one request. A failed check throws a `ConflictError`. */
-  async commit(operations: Operations, options: WriteOptions = {}): Promise<Committed> {
+  async commit(operations: Operations, options: WriteOptions = {}, ...rest: never[]): Promise<Committed> {
+    checkNoMore(rest);
     checkFields(options, ["id", "signal"]);
     return await this.#committer.commit(operations, options);
   }
 
   /** Returns the outcome of the write `id`, or `null` if the server does not know it. It may then still arrive. */
-  async outcome(id: string, options?: CallOptions): Promise<Outcome | null> {
+  async outcome(id: string, options?: CallOptions, ...rest: never[]): Promise<Outcome | null> {
+    checkNoMore(rest);
     return await this.#committer.outcome(id, signalOf(options));
   }
 
@@ -178,7 +197,8 @@ export abstract class Writer extends Reader {
    * Aborts the write `id`, unless it has committed. After `not_committed` it never will. Call it within nine minutes
    * of the write: later the server may have forgotten a commit.
    */
-  async abort(id: string, options?: CallOptions): Promise<Outcome> {
+  async abort(id: string, options?: CallOptions, ...rest: never[]): Promise<Outcome> {
+    checkNoMore(rest);
     return await this.#committer.abort(id, signalOf(options));
   }
 

@@ -1,13 +1,22 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { ConflictError, newId } from "trandb";
-import { eventually, intercept, loseResponse, runModule, start } from "./support.mjs";
+import { eventually, intercept, loseResponse, runModule, start, times } from "./support.mjs";
 
 /** An eighth of 5 MiB keeps about 1,700 outcomes. */
 const SMALL = ["--memory-limit", "5MiB"];
 const WRITES = 2000;
 /** An acknowledged outcome stays for some seconds, which the retries wait out. Any other stays ten minutes. */
 const BRISK = { attemptTimeoutMs: 4000, retries: 60 };
+
+/** Stops both clocks, so that no response is slow by chance. Returns the function that advances them. */
+function stopClocks(t) {
+  let time = Math.ceil(performance.now());
+  const origin = Date.now() - time;
+  t.mock.method(performance, "now", () => time);
+  t.mock.method(Date, "now", () => origin + time);
+  return (ms) => time += ms;
+}
 
 describe("acknowledgements", { concurrency: true }, () => {
   const writes = {
@@ -32,14 +41,19 @@ describe("acknowledgements", { concurrency: true }, () => {
     const { url, client } = await start(t);
     const id = await runModule(`
       import { Client } from "trandb";
+      const time = Date.now();
+      performance.now = Date.now = () => time;
       const { id } = await new Client("${url}").commit({ writes: [{ op: "put", key: "k", value: "" }] });
       console.log(id);`);
     assert.notEqual(await client.get("k"), null);
     await eventually(async () => await client.outcome(id.trim()) === null);
   });
+});
 
+describe("the choice of acknowledgements", () => {
   test("a write with an unanswered copy is never acknowledged", async (t) => {
     const server = await start(t);
+    stopClocks(t);
     const [options, requests] = intercept((_, send) => requests.length === 1 ? loseResponse(send) : send());
     const client = server.connect(options);
     await client.put("lost", "");
@@ -50,8 +64,24 @@ describe("acknowledgements", { concurrency: true }, () => {
     assert.deepEqual(receipts.map((receipt) => receipt.endsWith(id.replaceAll("-", ""))), [true]);
   });
 
+  test("an attempt of a second prevents the acknowledgement, and the wait for a turn does not", async (t) => {
+    const server = await start(t);
+    const pass = stopClocks(t);
+    for (const [delays, expected, fault] of [[[999, 999, 999], 3], [[0, 1000, 0], 2], [[1000], 2, "503"]]) {
+      const [options, requests] = intercept(({ body, init }, send) => {
+        if (body.id) pass(delays.shift() ?? 0);
+        return send(fault && requests.length === 1 ? { headers: { ...init.headers, "trandb-test": fault } } : {});
+      });
+      const client = server.connect({ ...options, concurrency: 1 });
+      await times(3, () => client.add("n"));
+      await client.close();
+      assert.equal(new Set(requests.flatMap(({ body }) => body.receipts ?? [])).size, expected);
+    }
+  });
+
   test("a server that is rolled back to a release without receipts gets keys", async (t) => {
     const server = await start(t);
+    stopClocks(t);
     const [options, requests] = intercept(async ({ body }, send) => {
       if (requests.length === 1) return send();
       if (!body.receipts) return new Response((await send()).body);

@@ -49,6 +49,14 @@ test("an invalid argument sends nothing", async () => {
       () => client.deleteRange(undefined),
       () => client.deleteRange({ prefx: "a" }, { all: true }),
       () => client.commit({ writes: [{ op: "put", key: "k", value: "", tll: 5 }] }),
+      ...[{ prefix: undefined, end: "b" }, { prefix: "a", end: undefined }, { start: undefined, end: "b" }].flatMap((
+        range,
+      ) => [
+        () => client.deleteRange(range),
+        () => client.transaction((tx) => tx.deleteRange(range)),
+        () => client.commit({ writes: [{ op: "delete", ...range }] }),
+      ]),
+      () => client.commit({ checks: [{ key: "k", atLeast: undefined, atMost: 5 }] }),
       () => client.commit({}),
       () => client.commit({ reads: "abc" }),
       () => client.put("k", "", { ifVersion: NaN }),
@@ -96,6 +104,8 @@ test("no call ignores an option", async () => {
   for (const [object, names, ...args] of calls) {
     for (const name of names.split(" ")) {
       await assert.rejects(async () => await object[name](...args, { dryRun: true }), /"dryRun"|no options/, name);
+      if (object !== client && object !== tx) continue;
+      await assert.rejects(async () => await object[name](...args, {}, { ifVersion: null }), /too many/, name);
     }
   }
   assert.deepEqual(requests, []);
@@ -220,4 +230,22 @@ test("a put that keeps the expiry needs the session of its key", async (t) => {
   await client.put("k", "3", { keepTtl, session });
   await session.close();
   assert.equal(await client.count(), 0);
+});
+
+test("putJson refuses values that would come back as others", async (t) => {
+  const { client } = await start(t);
+  for (const value of [new Date(0), { a: new Date(NaN) }, [Buffer.from("a")]]) {
+    await assert.rejects(client.putJson("k", value), InvalidArgumentError);
+  }
+  await client.putJson("k", { toJSON: () => "own" });
+  assert.equal(await client.getJson("k"), "own");
+});
+
+test("getJson rounds no integer", async (t) => {
+  const { client } = await start(t);
+  const exact = ['"9007199254740993\\', "9007199254740993", 2 ** 60, 1e300, -0.1 - 0.2];
+  await client.putJson("k", exact);
+  assert.deepEqual(await client.getJson("k"), exact);
+  await client.put("k", '{"id":-9007199254740993}');
+  for (const reader of [client, client.begin()]) await assert.rejects(reader.getJson("k"), RangeError);
 });

@@ -211,3 +211,42 @@ test("waiters fail if no server has ever responded", async (t) => {
   const client = open(t, await refusingEndpoint(t), { retries: 0 });
   await times(3, () => assert.rejects(client.lock("lock"), UnavailableError));
 });
+
+for (const step of ["release", "acquisition"]) {
+  test(`a failed ${step} leaves no lock under a living session`, async (t) => {
+    const server = await start(t);
+    let [failuresLeft, hasWritten] = [0, false];
+    const [options] = intercept(({ body }, send) => {
+      if (failuresLeft-- > 0) throw new TypeError("the connection broke");
+      if (!body?.id || hasWritten) return send();
+      [failuresLeft, hasWritten] = [3, true];
+      return step === "release" ? send() : loseResponse(send);
+    });
+    const client = server.connect({ ...options, retries: 0 });
+    const session = await client.session(LONG);
+    await assert.rejects(client.tryLock("lock", { session }).then((lock) => lock.release()), { outcome: "unknown" });
+    await eventually(async () => await server.client.get("lock") === null);
+    assert.equal(await session.renew(), true);
+  });
+}
+
+test("a lock that may have expired is not renewed", async (t) => {
+  const { client } = await start(t);
+  const locks = [await client.lock("a", LONG), await client.lock("b", { session: await client.session(LONG) })];
+  suspender(t)(3600);
+  for (const lock of locks) assert.deepEqual([lock.signal.aborted, await lock.renew()], [true, false]);
+});
+
+test("a block fails if its session was lost, but not after its own close", async (t) => {
+  const { client } = await start(t);
+  const [lost, late, closed, alive] = await times(4, () => client.session(LONG));
+  const handedOn = await client.session({ ...LONG, keepAlive: false });
+  await client.sessionById(lost.id).close();
+  await assert.rejects(lost[Symbol.asyncDispose](), LeaseEndedError);
+  await closed.close();
+  await alive[Symbol.asyncDispose]();
+  suspender(t)(3600);
+  await assert.rejects(late[Symbol.asyncDispose](), /may have expired/);
+  for (const session of [closed, handedOn]) await session[Symbol.asyncDispose]();
+  for (const session of [late, alive, handedOn]) assert.equal(await session.renew(), false);
+});

@@ -248,3 +248,40 @@ test("an outage fails the waiting calls without sending each", async (t) => {
   await times(100, () => assert.rejects(client.get("k"), UnavailableError));
   assert.ok(requests.length <= 3, `${requests.length} requests`);
 });
+
+test("a repeat that fails does not deny the first call", async (t) => {
+  const server = await start(t, { client: { retries: 0 } });
+  const down = await refusingEndpoint(t);
+  const [options, requests] = intercept((_, send) =>
+    requests.length > 1 ? fetch(`http://${down}`) : loseResponse(send)
+  );
+  const client = server.connect(options);
+  const { id } = await client.add("n").catch((error) => error);
+  const unknown = { name: "UnknownOutcomeError", id };
+  await assert.rejects(client.add("n", 1, { id }), unknown);
+  await assert.rejects(client.add("n", 1, { id, signal: AbortSignal.abort() }), unknown);
+  await assert.rejects(open(t, down, { retries: 0 }).add("n", 1, { id }), unknown);
+  for (const [own, sum] of [[id, 1n], [newId(), 2n]]) {
+    server.inject("503");
+    await assert.rejects(server.client.add("n", 1, { id: own }), UnknownOutcomeError);
+    assert.equal(await server.connect({ attemptTimeoutMs: 30_000 }).add("n", 1, { id: own }), sum);
+  }
+});
+
+test("a repeat whose commit reads does not deny the first call", async (t) => {
+  const { client } = await start(t);
+  const commit = (client, id, most) => {
+    const tx = client.begin();
+    tx.add(id);
+    tx.setTtl(id, 3600);
+    tx.requireAtMost(id, most);
+    return tx.commit({ id });
+  };
+  for (const [repeater, most] of [[client, 9], [client, 1], [open(t, await refusingEndpoint(t), { retries: 0 }), 9]]) {
+    const id = newId();
+    await commit(client, id, most);
+    await assert.rejects(commit(repeater, id, most), { outcome: "unknown", id });
+    assert.deepEqual([await client.abort(id), await textOf(client, id)], ["committed", "1"]);
+  }
+  await assert.rejects(commit(client, newId(), 0), { name: "UnmetConditionError" });
+});

@@ -147,3 +147,17 @@ test("the last write decides the session of a key, and each write needs its own"
   assert.deepEqual(await collect(client.keys(), ({ key }) => key), ["left"]);
   await assert.rejects(client.transaction(leave), UnmetConditionError);
 });
+
+test("steps can give a key both a ttl and a session", async (t) => {
+  const { client } = await start(t);
+  const session = await client.session({ ttl: 3600 });
+  await client.transaction((tx) => {
+    tx.put("a", "1", { ttl: 900 });
+    tx.add("b", 1, { ttl: 900 });
+    for (const key of "ab") tx.add(key, 1, { session });
+    tx.put("c", "2", { ttl: 900, session });
+  });
+  assert.deepEqual(await collect(client.entries(), ({ text, ttl }) => ttl <= 900 && text), ["2", "2", "2"]);
+  await session.close();
+  assert.equal(await client.count(), 0);
+});

@@ -214,3 +214,25 @@ test("a commit obeys its id and its signal", async (t) => {
   await assert.rejects(pay({ signal: AbortSignal.abort() }), { name: "AbortError" });
   assert.equal(await textOf(client, "paid"), "1");
 });
+
+test("a result with unfinished work commits nothing", async (t) => {
+  const { client } = await start(t);
+  const pending = new Promise(() => {});
+  const lazy = { next: () => ({ done: true }), [Symbol.iterator]: () => lazy };
+  // Node 20 has no helpers of iterators.
+  const mapped = new Set("ab").values().map?.(String) ?? lazy;
+  const commit = (result) => client.transaction((tx) => (tx.add("n"), result));
+  for (const result of [lazy, mapped, { mapped }, [pending], { a: [new Set([pending])] }, new Map([[1, pending]])]) {
+    await assert.rejects(commit(result), InvalidArgumentError);
+  }
+  await assert.rejects(commit([Promise.reject(new RangeError())]), RangeError);
+  for (const result of [mapped, [pending]]) {
+    await assert.rejects(client.withLock("lock", () => result), InvalidArgumentError);
+  }
+  assert.equal(await client.count(), 0);
+  const circle = [null, Object.create(null)];
+  circle.push(circle);
+  for (const result of [null, circle, [Promise.resolve()], new Set().values()]) {
+    assert.equal(await commit(result), result);
+  }
+});
