@@ -355,3 +355,54 @@ fn slow_full_watches_hold_few_keys_of_sessions_and_get_all() {
         of_last.extend(server.next_keys(&mut watches[15]));
     }
 }
+
+#[test]
+fn slow_readers_of_errors_and_reports_hold_little() {
+    let server = Server::new(&["--memory-limit", "1GiB", "--shards", "1024"]);
+    let long = "é".repeat(MIB / 8);
+    for (request, status, readers, held_max) in [
+        (post("/transactions", &json!(long)), 400, 20, MIB),
+        (
+            post("/transactions", &json!({"writes": [{"op": long}]})),
+            400,
+            20,
+            MIB,
+        ),
+        (Request::get("/openapi.json"), 200, 20, MIB),
+        (Request::get("/metrics"), 200, 100, 33 * MIB),
+    ] {
+        server.send(&request, status);
+        let start = |_| {
+            server
+                .1
+                .block_on(async { server.0.start_request(&request).await })
+        };
+        let mut unread = Vec::new();
+        let heap = measure(|| unread.extend((0..readers).map(start)));
+        assert!(
+            held_bytes(&heap) < held_max as u64,
+            "{}: {heap:?}",
+            request.target
+        );
+        drop(unread);
+        server.send(&request, status);
+    }
+}
+
+#[test]
+fn snapshots_do_not_multiply_the_work_of_folders() {
+    assert_linear("folders and snapshots", |factor| {
+        let server = Server::new(&["--shards", "1"]);
+        let puts = || (0..30 * factor).map(|number| Request::put(format!("/keys/{number}:k"), "v"));
+        puts().for_each(|put| drop(server.send(&put, 200)));
+        let oldest = server.open_snapshot();
+        for put in puts() {
+            server.send(&put, 200);
+            server.open_snapshot();
+        }
+        (
+            server,
+            Request::get(format!("/keys?delimiter=:&limit=1000&snapshot={oldest}")),
+        )
+    });
+}

@@ -81,6 +81,7 @@ pub fn parse_body(
     bytes: &[u8],
 ) -> Result<(transactions::TransactionSpec, Acknowledged), Rejection> {
     let malformed = |error: String| {
+        let error = crate::rejection::excerpt(error);
         Rejection::new(
             ErrorCode::MalformedBody,
             format!("The body is not a valid transaction: {error}. This request changed nothing."),

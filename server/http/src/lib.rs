@@ -21,6 +21,7 @@ pub mod list_query;
 pub mod moment;
 pub mod query;
 pub mod rejection;
+pub mod reports;
 pub mod results;
 pub mod rival;
 mod service;

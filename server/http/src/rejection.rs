@@ -191,8 +191,20 @@ fn insert_receipt(headers: &mut HeaderMap, receipt: Receipt) {
     }
 }
 
+/// Returns the beginning and the end of a long message. The error of a parser may quote a whole body.
+pub(crate) fn excerpt(message: String) -> String {
+    const PART_BYTES: usize = 4 * 1024;
+    if message.len() <= 3 * PART_BYTES {
+        return message;
+    }
+    let beginning = &message[..message.floor_char_boundary(PART_BYTES)];
+    let end = &message[message.floor_char_boundary(message.len() - PART_BYTES)..];
+    format!("{beginning}…{end}")
+}
+
 impl From<Problem> for Rejection {
-    fn from(problem: Problem) -> Self {
+    fn from(mut problem: Problem) -> Self {
+        problem.detail = excerpt(problem.detail);
         Self {
             problem: Box::new(problem),
             allow: None,

@@ -52,6 +52,7 @@ use trandb_http::{
     in_flight::InFlightBytes,
     json, key_segment, rejected,
     rejection::Rejection,
+    reports::Reports,
     upload::{self, IncomingBody, ReceivedValue},
 };
 pub use trandb_http::{BoxError, Phase, RequestBody, ResponseBody, ResponseFuture};
@@ -90,6 +91,7 @@ pub struct App<S> {
 struct Inner<S> {
     database: Database<S>,
     in_flight: Arc<InFlightBytes>,
+    reports: Reports,
     metrics: Arc<Metrics>,
     activity: ActivityRecorder,
     process: OnceLock<ProcessInfo>,
@@ -126,6 +128,7 @@ impl<S: Shards> App<S> {
         let phase = AtomicU8::new(Phase::Serving as u8);
         let inner = Arc::new(Inner {
             database,
+            reports: Reports::default(),
             in_flight,
             metrics: Arc::default(),
             activity: ActivityRecorder::default(),
@@ -192,11 +195,15 @@ impl<S: Shards> App<S> {
             return rejected(refusal);
         }
         let has_body = head.method != Method::HEAD;
+        let reports = self.inner.reports.for_path(head.uri.path());
         head.extensions.insert(principal);
         let request = Request::from_parts(head, body);
         let response = tower_service::Service::call(&mut self.router.clone(), request);
         Box::pin(async move {
             let Ok(mut response) = response.await;
+            if let Some(reports) = reports {
+                response = Box::pin(reports.admit(response)).await?;
+            }
             if has_body {
                 // The connection adds it as the last header, as the fast path does.
                 response.headers_mut().remove(CONTENT_LENGTH);

@@ -10,9 +10,13 @@ use std::{
     sync::{Arc, LazyLock},
 };
 
-use axum::{Json, Router, extract::Request, response::Response, routing::MethodRouter};
-use http::{Method, Uri, request};
-use serde_json::Value;
+use axum::{
+    Router,
+    extract::Request,
+    response::{IntoResponse, Response},
+    routing::MethodRouter,
+};
+use http::{Method, Uri, header::CONTENT_TYPE, request};
 use trandb_common::ErrorCode;
 use trandb_database::Shards;
 use trandb_http::{Phase, key_segment, rejection::Rejection};
@@ -278,10 +282,11 @@ fn add_route<S: Clone + Send + Sync + 'static>(
     summary = "This description",
     responses((status = 200, description = "OpenAPI 3.1", body = Object)),
 )]
-async fn describe() -> Json<&'static Value> {
-    static DOCUMENT: LazyLock<Value> =
-        LazyLock::new(|| openapi::document(Operations::openapi(), error_codes, audience));
-    Json(&DOCUMENT)
+async fn describe() -> impl IntoResponse {
+    static DOCUMENT: LazyLock<String> = LazyLock::new(|| {
+        openapi::document(Operations::openapi(), error_codes, audience).to_string()
+    });
+    ([(CONTENT_TYPE, "application/json")], DOCUMENT.as_str())
 }
 
 /// The page is no route of the API: programs get a 404 at `/`.

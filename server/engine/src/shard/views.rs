@@ -8,13 +8,17 @@ use serde::{Deserialize, Serialize};
 use trandb_common::{
     Key, KeyRange, Ttl,
     limits::{LIST_LIMIT_MAX, SNAPSHOT_WATCH_GRACE, SNAPSHOTS_MAX, TRANSACTION_BYTES_MAX},
+    predicate::RangeRead,
 };
 
 use super::Shard;
 use crate::{
     AttemptId, ListedEntry, LogTime, OpenView, RangeRow, Refusal, Reply, Ticket, ViewCommand,
     ViewError, ViewRead, ViewReply, ViewStep, Withheld,
-    store::{entry::Entry, generations::Changes},
+    store::{
+        entry::Entry,
+        generations::{Changes, Seeker},
+    },
     transactions::range::share_of_view_page,
 };
 
@@ -289,6 +293,12 @@ impl Shard {
                 .undo_range(range, reverse, present)
                 .map(self.as_copy(changes, *opened)))
         };
+        let row = |entry: Entry<'_>| ListedEntry {
+            key: entry.to_key(),
+            version: self.version(entry.counter),
+            size: entry.value.len() as u64,
+            ttl: entry.deadline.map(|deadline| opened.time_left(deadline)),
+        };
         Ok(match read {
             ViewRead::Prefix => ViewReply::Prefix(prefix.clone()),
             ViewRead::Keys(keys) => {
@@ -307,12 +317,6 @@ impl Shard {
                 }
             }
             ViewRead::List(read) => {
-                let row = |entry: Entry<'_>| ListedEntry {
-                    key: entry.to_key(),
-                    version: self.version(entry.counter),
-                    size: entry.value.len() as u64,
-                    ttl: entry.deadline.map(|deadline| opened.time_left(deadline)),
-                };
                 let limit = read.limit.unwrap_or(usize::MAX).min(LIST_LIMIT_MAX);
                 ViewReply::List(
                     entries(&read.range, read.reverse)?
@@ -322,13 +326,18 @@ impl Shard {
                 )
             }
             ViewRead::Folders(listing, folders) => {
-                // The reads below have the same prefix, so only this check can fail.
-                changes(listing.prefix.starts_with(prefix))?;
+                let range = RangeRead::from(listing).range;
+                let changes = changes_in(&range)?;
+                let mut seeker = Seeker::new(changes, &range, listing.reverse);
+                let (as_copy, is_visible) =
+                    (self.as_copy(changes, *opened), self.visible_to(Some(id)));
                 ViewReply::List(folders.list(listing, |rest| {
-                    match self.read_view(id, &ViewRead::List(rest.into())) {
-                        Ok(ViewReply::List(mut rows)) => rows.pop(),
-                        _ => None,
-                    }
+                    let rest = RangeRead::from(rest).range;
+                    let present = self.entries.range(|key| rest.locate(key));
+                    seeker
+                        .first(&rest, present.filter(&is_visible))
+                        .map(&as_copy)
+                        .map(row)
                 }))
             }
             ViewRead::Count(range) => {

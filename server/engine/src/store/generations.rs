@@ -8,7 +8,7 @@
 
 use std::{
     borrow::Borrow,
-    collections::{BTreeMap, VecDeque, btree_map},
+    collections::{BTreeMap, BTreeSet, VecDeque, btree_map},
     iter,
     ops::Bound::{Included, Unbounded},
 };
@@ -284,6 +284,80 @@ impl<'a> Changes<'a> {
                 }
             }
         })
+    }
+}
+
+/// Finds the first entries of a view in ever shorter rests of one range.
+///
+/// It searches a generation again only once the range has passed that generation's next image. So many rows do not
+/// multiply the cost of many generations.
+pub(crate) struct Seeker<'a> {
+    of: &'a Generations,
+    reverse: bool,
+    /// The next changed key of each generation, with the index of that generation.
+    heads: BTreeSet<(&'a Key, usize)>,
+}
+
+impl<'a> Seeker<'a> {
+    pub(crate) fn new(changes: Changes<'a>, range: &KeyRange, reverse: bool) -> Self {
+        let mut seeker = Self {
+            of: changes.of,
+            reverse,
+            heads: BTreeSet::new(),
+        };
+        for index in changes.first..changes.of.all.len() {
+            seeker.find_head(index, range);
+        }
+        seeker
+    }
+
+    /// The first entry that `rest` had in the view. `now` has its present ones.
+    pub(crate) fn first(
+        &mut self,
+        rest: &KeyRange,
+        now: impl DoubleEndedIterator<Item = Entry<'a>>,
+    ) -> Option<Entry<'a>> {
+        let (mut now, reverse) = (in_order(now, self.reverse).peekable(), self.reverse);
+        let mut image = self.first_image(rest);
+        loop {
+            let changed = image.map(|(key, _)| key.as_bytes());
+            let unchanged =
+                now.next_if(|entry| changed.is_none_or(|key| precedes(entry.key, key, reverse)));
+            if unchanged.is_some() {
+                return unchanged;
+            }
+            let (key, entry) = image?;
+            if entry.is_some() {
+                return entry;
+            }
+            let _ = now.next_if(|entry| entry.key == key.as_bytes());
+            image = self.first_image(&rest.following(key.clone(), reverse));
+        }
+    }
+
+    fn first_image(&mut self, rest: &KeyRange) -> Option<Image<'a>> {
+        loop {
+            let (key, index) = *in_order(self.heads.iter(), self.reverse).next()?;
+            if rest.contains(key) {
+                let (_, oldest) = *self.heads.range((key, 0)..).next()?;
+                let image = self.of.all[oldest].images.get(key.as_bytes())?;
+                return Some((key, image.as_ref().map(Entry::from)));
+            }
+            self.heads.remove(&(key, index));
+            self.find_head(index, rest);
+        }
+    }
+
+    fn find_head(&mut self, index: usize, rest: &KeyRange) {
+        let (lower, upper) = outer_bounds(rest);
+        if *lower <= *upper {
+            let images = self.of.all[index]
+                .images
+                .range::<[u8], _>((Included(lower), Included(&upper[..])));
+            let mut keys = in_order(images, self.reverse).map(|(key, _)| &key.0);
+            self.heads
+                .extend(keys.find(|key| rest.contains(key)).map(|key| (key, index)));
+        }
     }
 }
 

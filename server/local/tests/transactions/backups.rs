@@ -172,6 +172,18 @@ async fn locks_of_a_dead_backup_end_within_three_seconds() {
             .0
             .put(key.clone(), value("new"), Condition::default())
     };
+    let written = timeout(Duration::from_millis(1), write()).await;
+    assert!(
+        written.is_ok(),
+        "a backup locks nothing until all shards have answered"
+    );
+
+    // The shard answers once, and is unavailable again.
+    let mut again = Box::pin(harness.local().hold_write_lock(ShardId(2)));
+    assert!(timeout(Duration::from_millis(1), &mut again).await.is_err());
+    drop(unavailable);
+    assert!(timeout(Duration::from_millis(1), &mut dead).await.is_err());
+    let unavailable = again.await;
     assert!(timeout(Duration::from_millis(1), write()).await.is_err());
 
     // The resolver moves the time of the shards, the first one first.

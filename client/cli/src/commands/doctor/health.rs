@@ -63,6 +63,10 @@ const MEMORY_FULL: Check = Check::problem(
     "memory_nearly_full",
     "Writes fail at the limit. Delete keys, or raise --memory-limit.",
 );
+const RESIDENT_HIGH: Check = Check::warning(
+    "resident_memory_high",
+    "If no budget is full, the memory is fragmented. A restart frees it, but needs a data directory or other replicas.",
+);
 const OUTCOMES_FULL: Check = Check::problem(
     "outcomes_nearly_full",
     "Writes with an id fail when it is full. Make clients acknowledge their outcomes, or raise --memory-limit.",
@@ -331,6 +335,12 @@ fn capacity(node: &Node, report: &mut Report) {
             HumanBytes(limit)
         );
         report.add_at(&node.name, MEMORY_FULL, detail);
+    }
+    let usual = limit.saturating_add(limit / 2 + (256 << 20));
+    if let Some(resident) = node.metrics.resident_bytes().filter(|bytes| *bytes > usual) {
+        let (resident, limit) = (HumanBytes(resident), HumanBytes(limit));
+        let detail = format!("the process takes {resident} under a memory limit of {limit}");
+        report.add_at(&node.name, RESIDENT_HIGH, detail);
     }
     for (check, what, used, limit) in [
         (

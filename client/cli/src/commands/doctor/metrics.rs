@@ -24,6 +24,15 @@ impl Metrics {
         })
     }
 
+    pub(super) fn resident_bytes(&self) -> Option<u64> {
+        let mut lines = self.0.lines();
+        lines.find_map(|line| {
+            line.strip_prefix("process_resident_memory_bytes ")?
+                .parse()
+                .ok()
+        })
+    }
+
     /// Returns the number of a metric without labels.
     pub(super) fn get(&self, name: &str) -> Option<u64> {
         self.samples(name).next().map(|(_, number)| number)

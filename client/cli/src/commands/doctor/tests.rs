@@ -397,3 +397,11 @@ fn node_without_a_replica_calls_for_more_shards() {
         });
     }
 }
+
+#[test]
+fn resident_memory_far_above_the_limit_is_reported() {
+    for (bytes, expected) in [(1_125, ""), (1_126, "resident_memory_high")] {
+        let sample = format!("process_resident_memory_bytes {}", bytes + (256 << 20));
+        finds(expected, |survey| survey.nodes[0].metrics.0 += &sample);
+    }
+}
