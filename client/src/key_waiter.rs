@@ -23,6 +23,9 @@ const WATCH_RETRY_DELAY: Duration = Duration::from_secs(10);
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
+/// One backoff in this many is left out. A waiter would otherwise lose each race to a rival without a backoff.
+const BACKOFFS_PER_SKIP: u32 = 16;
+
 /// Tells its caller when to read a key again. No change after the caller's last read is missed.
 pub(crate) struct KeyWaiter {
     client: Client,
@@ -89,7 +92,10 @@ impl KeyWaiter {
                 Err(_) => false,
             },
             Mode::Watching(events) => {
-                let backoff = || jitter(self.backoff, self.client.sender.jitter_seeds.next());
+                let backoff = || {
+                    jitter(self.backoff, self.client.sender.jitter_seeds.next())
+                        .saturating_sub(self.backoff / BACKOFFS_PER_SKIP)
+                };
                 match wait_for_event(events, self.is_awaited, backoff).await {
                     Some(has_changed) => return has_changed,
                     None => true,

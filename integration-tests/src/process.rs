@@ -116,7 +116,10 @@ impl ServerProcess {
 
     /// Waits until the process exits.
     pub async fn wait_for_exit(&mut self) -> ExitStatus {
-        wait_for_exit(&mut self.child).await
+        let status = wait_for_exit(&mut self.child).await;
+        // The thread that reads the log has the other reference.
+        crate::eventually("the log ends", async || Arc::strong_count(&self.log) == 1).await;
+        status
     }
 
     /// Resident memory in bytes.

@@ -73,3 +73,17 @@ fn decode<T: DeserializeOwned>(value: Option<Bytes>) -> Result<Option<T>, Error>
     let what = "the key's value is not JSON of the requested type";
     decoded.map_err(|error| Error::configuration(what, Some(error.into())))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_come_back_exactly() {
+        let prices: Vec<_> = (0..100)
+            .map(|cents| f64::from(cents) / 100.0 * 1.19)
+            .collect();
+        let stored = encode(&prices).unwrap().into();
+        assert_eq!(decode(Some(stored)).unwrap(), Some(prices));
+    }
+}

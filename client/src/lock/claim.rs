@@ -3,7 +3,7 @@
 use std::{pin::pin, sync::atomic::AtomicBool, time::Duration};
 
 use http::Method;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use trandb_common::path;
 
 use super::Lock;
@@ -45,6 +45,13 @@ impl<'a> Claim<'a> {
 
     /// Creates the key, unless it has a value.
     pub(crate) async fn try_acquire(&self) -> Result<Option<Lock>, Error> {
+        match self.try_create().await? {
+            Some(lock) if confirm(&lock).await? => Ok(Some(lock)),
+            _ => Ok(None),
+        }
+    }
+
+    async fn try_create(&self) -> Result<Option<Lock>, Error> {
         self.renew_session_if_due().await?;
         // Unlike a failed write, a read leaves no outcome at the server.
         if self.client.stat(&self.key).await?.is_some() {
@@ -55,19 +62,30 @@ impl<'a> Claim<'a> {
 
     /// Waits for the lock. Any error of the first try ends the wait, so a wrong endpoint does not look like a holder.
     pub(crate) async fn acquire(&self) -> Result<Lock, Error> {
-        if let Some(lock) = self.try_acquire().await? {
+        let queues = &self.client.sender.lock_queues;
+        self.pause_after_own_release().await;
+        if !queues.has_waiters(&self.key)
+            && let Some(lock) = self.try_acquire().await?
+        {
             return Ok(lock);
         }
-        let queue = self.client.sender.lock_queues.of(&self.key);
+        let queue = queues.of(&self.key);
         let _turn = self.renew_session_during(queue.lock()).await?;
         let mut waiter =
             KeyWaiter::new(self.client, &self.key, |change| change.op != ChangeOp::Put);
         loop {
             self.renew_session_during(waiter.wait_with_backoff())
                 .await?;
+            self.pause_after_own_release().await;
             if let Some(lock) = Box::pin(self.try_through_outage()).await? {
                 return Ok(lock);
             }
+        }
+    }
+
+    async fn pause_after_own_release(&self) {
+        if let Some(end) = self.client.sender.lock_queues.end_of_pause(&self.key) {
+            sleep_until(end).await;
         }
     }
 
@@ -76,9 +94,19 @@ impl<'a> Claim<'a> {
         loop {
             let tried = match unsettled {
                 Some(id) => self.settle(id).await,
-                None => self.try_acquire().await,
+                None => self.try_create().await,
             };
             match tried {
+                Ok(Some(lock)) => loop {
+                    match confirm(&lock).await {
+                        Err(error) if error.is_retryable() && self.session().is_some() => {
+                            sleep(OUTAGE_DELAY).await
+                        }
+                        // Without a session, an unconfirmed key expires.
+                        Err(_) if self.session().is_none() => return Ok(None),
+                        confirmed => return Ok(confirmed?.then_some(lock)),
+                    }
+                },
                 Ok(None) if unsettled.is_some() => unsettled = None,
                 Err(error) if error.may_be_sent_again() => {
                     // Such a key would last as long as this waiter renews its session. Any other key expires.
@@ -132,6 +160,7 @@ impl<'a> Claim<'a> {
             session: session.map(Session::share),
             is_lost: AtomicBool::new(false),
             seen_at: sent_at.into(),
+            acquired_at: Instant::now(),
         }))
     }
 
@@ -165,4 +194,9 @@ impl<'a> Claim<'a> {
             }
         }
     }
+}
+
+/// Returns whether a new lock lasts. After a late response its key may have another holder.
+async fn confirm(lock: &Lock) -> Result<bool, Error> {
+    Ok(lock.is_held() || Box::pin(lock.send_renewal()).await?)
 }

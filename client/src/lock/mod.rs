@@ -63,6 +63,7 @@ pub struct Lock {
     is_lost: AtomicBool,
     /// The last time at which the key was seen. The renewals of a session do not look at it.
     seen_at: Mutex<Moment>,
+    acquired_at: tokio::time::Instant,
 }
 
 impl Client {
@@ -81,6 +82,9 @@ impl Client {
     /// The waiters of one client form a queue. The first waiter [watches](Self::watch_key) the key, and also reads it
     /// after five quiet seconds. It polls if the server, the token or the transport allows no watch. Once the first try
     /// has found the lock held, the wait outlasts outages and restarts.
+    ///
+    /// Clients get their turns by chance. After its own release a client leaves the lock to others for a tenth of the
+    /// time that it has held it, and for at most 100 ms.
     pub async fn lock(
         &self,
         key: impl TryInto<Key, Error: Into<InvalidKey>>,
@@ -233,13 +237,11 @@ impl Lock {
 
     /// Frees the lock. Returns `false` if it had expired. A later holder keeps its lock.
     pub async fn release(self) -> Result<bool, Error> {
-        match self
-            .client
-            .delete(&self.key)
-            .if_version(self.version)
-            .idempotent()
-            .await
-        {
+        let delete = self.client.delete(&self.key).if_version(self.version);
+        let deleted = delete.idempotent().await;
+        let queues = &self.client.sender.lock_queues;
+        queues.record_release(&self.key, self.acquired_at.elapsed());
+        match deleted {
             Err(error) if error.is_conflict() => Ok(false),
             deleted => deleted.map(|()| true),
         }

@@ -295,3 +295,20 @@ async fn block_reports_its_own_error_before_a_lost_lock() {
         assert_eq!(error.is_lock_lost(), is_lost, "{error}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn lock_whose_response_outlasts_its_time_is_confirmed() {
+    for (renewal, is_held) in [
+        (done(), Some(true)),
+        (problem(ErrorCode::PreconditionFailed), None),
+    ] {
+        let ttl = Duration::from_secs(1);
+        let late = Step::DelayedResponse(2 * ttl, response(200, &["etag: \"e1-2\""], ""));
+        let script = Script::new([free(), late, renewal]);
+        let lock = client(&script)
+            .try_lock("lock", ttl)
+            .await
+            .expect("answered");
+        assert_eq!(lock.map(|lock| lock.is_held()), is_held);
+    }
+}

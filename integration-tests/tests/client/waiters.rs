@@ -52,3 +52,26 @@ async fn waiters_outlast_an_outage() -> Result<(), Error> {
     assert_eq!(released, (true, true, true));
     Ok(())
 }
+
+#[tokio::test(start_paused = true)]
+async fn workers_that_lock_in_a_loop_share_the_turns() -> Result<(), Error> {
+    for clients in [1, 3] {
+        let network = Network::start(&["--shards=1"]).with_latency();
+        let clients: Vec<_> = (0..clients)
+            .map(|seed| network.seeded_client(seed))
+            .collect();
+        let end = tokio::time::Instant::now() + Duration::from_mins(1);
+        let work = async |client: &Client| {
+            let mut turns = 0;
+            while tokio::time::Instant::now() < end {
+                let lock = client.lock("lock", Lock::DEFAULT_TTL).await?;
+                sleep(Duration::from_millis(200)).await;
+                turns += u32::from(lock.release().await?);
+            }
+            Ok::<_, Error>(turns)
+        };
+        let turns = try_join_all(clients.iter().cycle().take(3).map(work)).await?;
+        assert!(turns.iter().all(|turns| *turns >= 20), "{turns:?}");
+    }
+    Ok(())
+}

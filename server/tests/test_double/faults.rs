@@ -179,7 +179,7 @@ async fn every_kind_of_write_can_have_an_unknown_outcome() {
     server.set_faults("unknown=100%");
     for error in [
         client.delete("k").await.expect_err("a fault"),
-        client.add("k", 1).await.expect_err("a fault"),
+        client.add("k", 1).without_id().await.expect_err("a fault"),
         client
             .set_ttl("k", Duration::from_secs(1))
             .await

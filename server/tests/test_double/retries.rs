@@ -71,7 +71,7 @@ async fn retry_without_id_adds_twice() {
     let client = server.client();
     server.set_faults("unknown=5%");
     for _ in 0..JOBS {
-        while client.add("sum", 1).await.is_err() {}
+        while client.add("sum", 1).without_id().await.is_err() {}
     }
     let sum: u32 = text(&client, "sum")
         .await
