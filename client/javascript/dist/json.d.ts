@@ -2,5 +2,5 @@
 import type { KeyValue } from "./entry.js";
 /** Like `JSON.stringify`, but refuses values that it would turn into others, such as `NaN` or a `Map`. */
 export declare function toJson(value: unknown): string;
-/** Like `JSON.parse`, but refuses integers that `toJson` would write back with other digits. */
+/** Like `JSON.parse`, but refuses integers that a number would change. */
 export declare function fromJson<T>(found: KeyValue | null): T | null;

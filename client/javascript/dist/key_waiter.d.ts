@@ -9,7 +9,7 @@ export declare class KeyWaiter {
     waitForChange(signal: AbortSignal): Promise<void>;
     /**
      * Returns `true` once the watch has shown the key without a value for `vacantMs` in all. The time stands still while
-     * the key has a value. Returns `false` if only a read can tell.
+     * the key has a value. Some removals, at random, end the wait at once. Returns `false` if only a read can tell.
      */
     waitForVacancy(vacantMs: number, signal: AbortSignal): Promise<boolean>;
 }

@@ -5,11 +5,12 @@ import { fencingToken } from "./entry.js";
 import { ConflictError, InvalidArgumentError, LeaseEndedError, onCode, ResultLostError, TranDBError, UnknownOutcomeError } from "./errors.js";
 import { Lease } from "./lease.js";
 import { cleanUp } from "./lock_cleanup.js";
+import { beginPause } from "./lock_pauses.js";
 import { pauseInOutage, waitForLock } from "./lock_queue.js";
 import { mayRepeat } from "./outcome_ages.js";
 import { readNothing } from "./response.js";
 import { leaseOf } from "./session.js";
-import { moment, onAbort } from "./time.js";
+import { moment, now, onAbort } from "./time.js";
 import { checkHasFinished, checkHasRun } from "./unfinished_work.js";
 _computedKey = Symbol.asyncDispose;
 /**
@@ -25,6 +26,7 @@ export class Lock {
   #ttl;
   #session;
   /** Under a session it has no time of its own, and ends with that session. */ #lease;
+  #acquiredAt = now();
   #isReleased = false;
   /** The repeats of a release that has failed. */ #cleaning;
   /** Whether the holder itself has ended the lease, by `release`. */ #isGivenUp = false;
@@ -160,6 +162,9 @@ export class Lock {
   /** `how` completes the sentence of the signal's reason. */ async #delete(how, signal) {
     if (this.#isReleased) return false;
     this.#lease.end(how);
+    const heldMs = now() - this.#acquiredAt;
+    // A waiter of this client may see the release before its response arrives.
+    beginPause(this.#context, this.key, heldMs);
     const deletion = this.#context.client.delete(this.key, {
       ifVersion: this.version,
       signal
@@ -168,6 +173,7 @@ export class Lock {
       if (this.#session) this.#cleaning ??= cleanUp(this.#context, this.#session, ()=>this.#delete(how));
       throw error;
     });
+    beginPause(this.#context, this.key, heldMs);
     this.#isReleased = true;
     return wasHeld;
   }

@@ -5,6 +5,7 @@
 // each lost race a waiter leaves the free lock to the others for a longer random time, and follows them by its watch.
 import { UnavailableError } from "./errors.js";
 import { KeyWaiter } from "./key_waiter.js";
+import { waitOutPause } from "./lock_pauses.js";
 import { Semaphore } from "./semaphore.js";
 import { backoffMs, childController, now, sleep } from "./time.js";
 /** The factor by which the random time grows with each lost race. It begins with the duration of a try. */ const YIELD_GROWTH = 8;
@@ -22,6 +23,8 @@ const queuesByClient = new WeakMap();
   return sleep(backoffMs(failures, OUTAGE_DELAY_MS_MIN, OUTAGE_DELAY_MS_MAX), signal);
 }
 /** The waiters of one client for one key. */ class LockQueue {
+  #context;
+  #key;
   #ended;
   #waiter;
   #turn = new Semaphore(1);
@@ -29,6 +32,8 @@ const queuesByClient = new WeakMap();
   #hasReachedServer = false;
   constructor(context, key, onEnd){
     context.closing.throwIfAborted();
+    this.#context = context;
+    this.#key = key;
     this.#ended = childController(context.closing);
     this.#ended.signal.addEventListener("abort", onEnd);
     this.#waiter = new KeyWaiter(context, key, this.#ended.signal);
@@ -46,6 +51,7 @@ const queuesByClient = new WeakMap();
   }
   async #contend(tryOnce, signal) {
     for(let losses = 0, wasVacant = false;;){
+      await waitOutPause(this.#context, this.#key, signal);
       const start = now();
       const lock = await this.#tryThroughOutage(tryOnce, signal);
       if (lock) return lock;

@@ -279,9 +279,6 @@ function toPairs(entries) {
       checkKey(key),
       toBytes(value)
     ]));
-  if (pairs.size < rows.length) throw new InvalidArgumentError("Name each key once.", {
-    code: "duplicate_key"
-  });
   const bytes = [
     ...pairs
   ].reduce((sum, [key, value])=>sum + encodeUtf8Pooled(key).length + value.length, 0);

@@ -11,6 +11,8 @@ const POLL_DELAY_MS_MAX = 100;
 const WATCH_WAIT_MS_MAX = 5000;
 /** The time of polling after a failed watch. */
 const WATCH_RETRY_DELAY_MS = 10_000;
+/** Without it a waiter would starve behind a rival that always returns at once. */
+const SKIP_CHANCE = 1 / 16;
 
 /** Tells one caller at a time when to read a key again. No change after the caller's last read is missed. */
 export class KeyWaiter {
@@ -39,13 +41,13 @@ export class KeyWaiter {
 
   /**
    * Returns `true` once the watch has shown the key without a value for `vacantMs` in all. The time stands still while
-   * the key has a value. Returns `false` if only a read can tell.
+   * the key has a value. Some removals, at random, end the wait at once. Returns `false` if only a read can tell.
    */
   async waitForVacancy(vacantMs: number, signal: AbortSignal): Promise<boolean> {
     const limitMs = this.#beginWait();
     for (let hasChanged = true; hasChanged && this.#change !== "unknown";) {
       const isVacant = this.#change === "removal";
-      if (isVacant && vacantMs <= 0) break;
+      if (isVacant && (vacantMs <= 0 || Math.random() < SKIP_CHANCE)) break;
       const start = now();
       hasChanged = await this.#sleep(isVacant ? vacantMs : limitMs, signal);
       if (isVacant) vacantMs -= now() - start;

@@ -12,11 +12,12 @@ import {
 } from "./errors.ts";
 import { Lease } from "./lease.ts";
 import { cleanUp } from "./lock_cleanup.ts";
+import { beginPause } from "./lock_pauses.ts";
 import { pauseInOutage, waitForLock } from "./lock_queue.ts";
 import { mayRepeat } from "./outcome_ages.ts";
 import { readNothing } from "./response.ts";
 import { leaseOf, type Session } from "./session.ts";
-import { type Moment, moment, onAbort } from "./time.ts";
+import { type Moment, moment, now, onAbort } from "./time.ts";
 import { checkHasFinished, checkHasRun } from "./unfinished_work.ts";
 
 /** The options of a lock. Their `signal` ends only the wait for it. */
@@ -44,6 +45,7 @@ export class Lock {
   readonly #session: Session | undefined;
   /** Under a session it has no time of its own, and ends with that session. */
   readonly #lease: Lease;
+  readonly #acquiredAt = now();
   #isReleased = false;
   /** The repeats of a release that has failed. */
   #cleaning: Promise<void> | undefined;
@@ -173,11 +175,15 @@ export class Lock {
   async #delete(how: string, signal?: AbortSignal): Promise<boolean> {
     if (this.#isReleased) return false;
     this.#lease.end(how);
+    const heldMs = now() - this.#acquiredAt;
+    // A waiter of this client may see the release before its response arrives.
+    beginPause(this.#context, this.key, heldMs);
     const deletion = this.#context.client.delete(this.key, { ifVersion: this.version, signal });
     const wasHeld = await deletion.then(() => true, onCode("conflict", false)).catch((error) => {
       if (this.#session) this.#cleaning ??= cleanUp(this.#context, this.#session, () => this.#delete(how));
       throw error;
     });
+    beginPause(this.#context, this.key, heldMs);
     this.#isReleased = true;
     return wasHeld;
   }

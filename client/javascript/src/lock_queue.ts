@@ -6,6 +6,7 @@
 import type { Context } from "./context.ts";
 import { UnavailableError } from "./errors.ts";
 import { KeyWaiter } from "./key_waiter.ts";
+import { waitOutPause } from "./lock_pauses.ts";
 import { Semaphore } from "./semaphore.ts";
 import { backoffMs, childController, now, sleep } from "./time.ts";
 
@@ -40,6 +41,8 @@ export function pauseInOutage(failures: number, signal: AbortSignal): Promise<vo
 
 /** The waiters of one client for one key. */
 class LockQueue {
+  readonly #context: Context;
+  readonly #key: string;
   readonly #ended: AbortController;
   readonly #waiter: KeyWaiter;
   readonly #turn = new Semaphore(1);
@@ -48,6 +51,8 @@ class LockQueue {
 
   constructor(context: Context, key: string, onEnd: () => void) {
     context.closing.throwIfAborted();
+    this.#context = context;
+    this.#key = key;
     this.#ended = childController(context.closing);
     this.#ended.signal.addEventListener("abort", onEnd);
     this.#waiter = new KeyWaiter(context, key, this.#ended.signal);
@@ -67,6 +72,7 @@ class LockQueue {
 
   async #contend<T>(tryOnce: Try<T>, signal: AbortSignal): Promise<T> {
     for (let losses = 0, wasVacant = false;;) {
+      await waitOutPause(this.#context, this.#key, signal);
       const start = now();
       const lock = await this.#tryThroughOutage(tryOnce, signal);
       if (lock) return lock;

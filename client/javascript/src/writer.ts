@@ -232,7 +232,6 @@ function toPairs(entries: KeyValues): [string, Uint8Array][] {
     throw new InvalidArgumentError("Expected keys with their values: a Map, a list of pairs, or an object.");
   }
   const pairs = new Map(rows.map(([key, value]) => [checkKey(key), toBytes(value)]));
-  if (pairs.size < rows.length) throw new InvalidArgumentError("Name each key once.", { code: "duplicate_key" });
   const bytes = [...pairs].reduce((sum, [key, value]) => sum + encodeUtf8Pooled(key).length + value.length, 0);
   if (pairs.size > OPERATIONS_MAX || bytes > TRANSACTION_BYTES_MAX) {
     const message = `A transaction has at most ${OPERATIONS_MAX} keys and ${TRANSACTION_BYTES_MAX} bytes, ` +

@@ -66,7 +66,7 @@ test("an invalid argument sends nothing", async () => {
       () => client.getMany(Promise.resolve(["k"])),
       () => client.election("k").campaign("a", { value: "b" }),
       ...[undefined, [undefined], { a: NaN }, new Map(), 1n].map((value) => () => client.putJson("k", value)),
-      ...["ab", ["ab"], null, [["k", "1"], ["k", "2"]]].map((entries) => () => client.putMany(entries)),
+      ...["ab", ["ab"], null].map((entries) => () => client.putMany(entries)),
       () => client.putMany(Array.from({ length: 1025 }, (_, index) => [`${index}`, ""])),
       () => client.putMany([..."abcd"].map((key) => [key, new Uint8Array(4 * 1024 * 1024)])),
       () => client.getMany("abc"),
@@ -243,9 +243,18 @@ test("putJson refuses values that would come back as others", async (t) => {
 
 test("getJson rounds no integer", async (t) => {
   const { client } = await start(t);
-  const exact = ['"9007199254740993\\', "9007199254740993", 2 ** 60, 1e300, -0.1 - 0.2];
+  const exact = ['"9007199254740993\\', "9007199254740993", 2 ** 53, 1e18, 1e300, -0.1 - 0.2];
   await client.putJson("k", exact);
   assert.deepEqual(await client.getJson("k"), exact);
+  await client.put("k", "1152921504606847000");
+  await assert.rejects(client.getJson("k"), RangeError);
+  await assert.rejects(client.putJson("k", [-(2 ** 60)]), InvalidArgumentError);
   await client.put("k", '{"id":-9007199254740993}');
   for (const reader of [client, client.begin()]) await assert.rejects(reader.getJson("k"), RangeError);
+});
+
+test("putMany keeps the last value of a key", async (t) => {
+  const { client } = await start(t);
+  await client.putMany([["k", "1"], ["k", "2"]]);
+  assert.equal((await client.get("k")).text, "2");
 });

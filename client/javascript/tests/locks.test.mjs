@@ -250,3 +250,32 @@ test("a block fails if its session was lost, but not after its own close", async
   for (const session of [closed, handedOn]) await session[Symbol.asyncDispose]();
   for (const session of [late, alive, handedOn]) assert.equal(await session.renew(), false);
 });
+
+test("a client pauses after its release", async (t) => {
+  const { client } = await start(t);
+  let time = Math.ceil(performance.now());
+  t.mock.method(performance, "now", () => time);
+  const timers = t.mock.method(globalThis, "setTimeout").mock;
+  for (const [heldMs, pauseMs] of [[370, 37], [5000, 100]]) {
+    await client.withLock("lock", () => time += heldMs, LONG);
+    timers.resetCalls();
+    await client.withLock("lock", () => {}, LONG);
+    assert.equal(timers.calls[0].arguments[1], pauseMs);
+  }
+});
+
+test("a waiter skips its backoff by chance", async (t) => {
+  const server = await start(t);
+  const [time, chance] = [Math.ceil(performance.now()), 1 / 32];
+  t.mock.method(performance, "now", () => time);
+  t.mock.method(Math, "random", () => chance);
+  const timers = t.mock.method(globalThis, "setTimeout").mock;
+  let losses = 0;
+  const [options] = intercept(async ({ path }, send) => {
+    if (path !== "/keys/lock" || ++losses > 8) return send();
+    return await server.client.withLock("lock", () => send(), LONG);
+  });
+  await server.connect(options).lock("lock", LONG);
+  const backoffsMs = [7, 63, 511, 2000].map((limitMs) => chance * limitMs);
+  assert.deepEqual(timers.calls.map((call) => call.arguments[1]).filter((ms) => backoffsMs.includes(ms)), []);
+});

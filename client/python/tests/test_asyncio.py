@@ -135,3 +135,61 @@ async def test_a_forgotten_gather_is_refused(db, depth, is_managed):
     with pytest.raises(trandb.InvalidArgumentError, match="await"):
         await (db.transaction(transfer) if is_managed else transfer(db.begin()))
     assert await db.count() == 0
+
+
+@pytest.mark.parametrize("is_managed", [True, False])
+async def test_a_task_that_is_halfway_prevents_the_commit(db, is_managed):
+    resumed, tasks = asyncio.Event(), []
+
+    async def transfer(tx):
+        tx.add("a", -10)
+        await resumed.wait()
+        tx.add("b", 10)
+
+    async def forget(tx):
+        tasks.append(asyncio.create_task(transfer(tx)))
+        await asyncio.sleep(0)
+        return tx
+
+    with pytest.raises(trandb.InvalidArgumentError):
+        await (db.transaction(forget) if is_managed else (await forget(db.begin())).commit())
+    resumed.set()
+    with pytest.raises(trandb.ClosedError):
+        await tasks[0]
+    assert await db.count() == 0
+
+
+async def test_a_returned_future_must_be_done(db):
+    async def work(tx):
+        tx.add("n")
+        return {"results": [future]}
+
+    future = asyncio.Future()
+    with pytest.raises(TypeError):
+        await db.transaction(work)
+    future.set_result(None)
+    await db.transaction(work)
+    assert await db.get_value("n") == b"1"
+
+
+async def test_older_unrelated_and_committing_tasks_may_go_on(db):
+    jobs = asyncio.Queue()
+
+    async def serve():
+        while True:
+            (await jobs.get()).add("n")
+            jobs.task_done()
+
+    async def work(tx):
+        tasks.append(asyncio.create_task(asyncio.Event().wait()))
+        jobs.put_nowait(tx)
+        await asyncio.gather(jobs.join(), tx.get("other"))
+
+    async def finish(tx):
+        tx.add("n")
+        await asyncio.shield(tx.commit())
+
+    tasks = [asyncio.create_task(serve())]
+    await db.transaction(work)
+    await asyncio.create_task(finish(db.begin()))
+    assert all([task.cancel() for task in tasks]) and await db.get_value("n") == b"2"

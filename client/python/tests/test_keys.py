@@ -249,8 +249,8 @@ def test_a_put_that_keeps_the_expiry_needs_the_session_of_its_key(db):
 @pytest.mark.parametrize(
     "call",
     [
-        lambda db: db.put_json("k", [{1: "a", "1": "b"}]),
-        lambda db: db.begin().put_json("k", {None: "a", "null": "b"}),
+        lambda db: db.put_json("k", [{"in": ({1: "a"},)}]),
+        lambda db: db.begin().put_json("k", {None: "a"}),
         lambda db: db.delete_range("", all="false"),
         lambda db: db.put("k", "", if_absent="false"),
         lambda db: db.keys(reverse="false"),
@@ -260,5 +260,5 @@ def test_a_put_that_keeps_the_expiry_needs_the_session_of_its_key(db):
     ],
 )
 def test_an_argument_that_would_change_its_meaning_is_refused(db, call):
-    with pytest.raises((TypeError, trandb.InvalidArgumentError), match=r"must be|same text"):
+    with pytest.raises((TypeError, trandb.InvalidArgumentError), match=r"must be|only str"):
         call(db)

@@ -97,14 +97,17 @@ def to_json(value: object) -> bytes:
 
 
 def to_json_value(value: object) -> bytes:
-    """Like `to_json`, but refuses a `dict` whose keys become the same text, as `1` and `"1"` do."""
-    json.loads(data := to_json(value), object_pairs_hook=_check_names)
+    """Like `to_json`, but refuses a `dict` with keys that JSON would turn into text, such as `1`."""
+    # `to_json` refuses cycles.
+    data, parts = to_json(value), [value]
+    while parts:
+        if isinstance(part := parts.pop(), dict):
+            if not all(isinstance(name, str) for name in part):
+                raise InvalidArgumentError("JSON would turn a key of a dict into text: use only str as keys")
+            parts += part.values()
+        elif isinstance(part, (list, tuple)):
+            parts += part
     return data
-
-
-def _check_names(members: list[tuple[str, object]]) -> None:
-    if len(dict(members)) < len(members):
-        raise InvalidArgumentError("two keys of a dict are the same text in JSON: use only str as keys")
 
 
 def check_flags(**flags: object) -> None:

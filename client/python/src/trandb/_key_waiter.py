@@ -14,6 +14,7 @@ _POLLS = Retries(count=sys.maxsize, min_delay=0.1, max_delay=0.2)
 _WATCH_WAIT_MAX = 5.0
 _WATCH_RETRY_DELAY = 10.0
 _BACKOFF_MIN, _BACKOFF_MAX = 0.05, 1.0
+_SKIP_CHANCE = 1 / 16
 
 
 class KeyWaiter:
@@ -46,12 +47,14 @@ class KeyWaiter:
         """Returns when the key may have no value, or at the deadline.
 
         A release wakes the waiters of all clients. So a waiter that has lost a race backs off for a random time, and
-        sends nothing if it sees a rival take the key meanwhile.
+        sends nothing if it sees a rival take the key meanwhile. It sometimes skips the backoff, since it would
+        starve behind a rival that always returns sooner.
         """
         until = deadline
         with suppress(TimeoutError):
             while now() < deadline and (op := await self.next_change(until)):
-                until = deadline if op == "put" else min(deadline, now() + JITTER.uniform(0, self._backoff))
+                backoff = 0 if JITTER.random() < _SKIP_CHANCE else JITTER.uniform(0, self._backoff)
+                until = deadline if op == "put" else min(deadline, now() + backoff)
         if until < deadline:
             self._backoff = min(max(4 * self._backoff, _BACKOFF_MIN), _BACKOFF_MAX)
 

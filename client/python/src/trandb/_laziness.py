@@ -4,6 +4,7 @@ import asyncio
 import gc
 import inspect
 from collections.abc import AsyncIterator, Callable, Collection, Coroutine, Iterable, Iterator
+from concurrent.futures import Future
 from contextvars import ContextVar
 from dataclasses import is_dataclass
 from types import AsyncGeneratorType, CodeType, CoroutineType, FrameType, FunctionType, GeneratorType, ModuleType
@@ -19,8 +20,11 @@ _OPAQUE = (ModuleType, FrameType, Sender, asyncio.AbstractEventLoop)
 def check_finished(result: object, transaction: object) -> None:
     """Refuses a result that is work yet to run. An iterator over values that were already read is none."""
     is_generator = inspect.isasyncgen(result) or (inspect.isgenerator(result) and result.__name__ != "<genexpr>")
-    lazy = [part for part in _walk([result], _items) if isinstance(part, (Iterator, AsyncIterator, Coroutine))]
-    if is_generator or inspect.isawaitable(result) or any(part is transaction for part in _walk(lazy, _references)):
+    parts = list(_walk([result], _items))
+    lazy = [part for part in parts if isinstance(part, (Iterator, AsyncIterator, Coroutine))]
+    is_pending = any(isinstance(part, (asyncio.Future, Future)) and not part.done() for part in parts)
+    may_use_transaction = any(part is transaction for part in _walk(lazy, _references))
+    if is_generator or inspect.isawaitable(result) or is_pending or may_use_transaction:
         raise TypeError(
             f"the transaction function has returned a {type(result).__name__} with work yet to run, so nothing was "
             "written: await that work, or pass it to list(), before the function returns"

@@ -45,17 +45,20 @@ class Claim:
     session: AnySession | None = None
 
     async def acquire(self, wait: float) -> "AsyncLock":
-        deadline = now() + wait
-        lock = await self.try_acquire() or await self._queue_up(deadline)
+        lock = await (self._queue_up(now() + wait) if wait > 0 else self.try_acquire())
         if lock is None:
-            raise NotAcquiredError(f"{self.key!r} was held for the whole wait of {wait:g} s")
+            raise NotAcquiredError(f"{self.key!r} was not acquired within the wait of {wait:g} s")
         return lock
 
     async def _queue_up(self, deadline: float) -> "AsyncLock | None":
-        """Of the client's waiters for a key, only the first one sends requests."""
+        """Of the client's waiters for a key, only the first one tries."""
         state, ticket = self.client._sender.state, object()
         queue = state.lock_queues.setdefault(self.key, Slots(state.runtime, 1))
         try:
+            if await queue.take(ticket, 0):
+                return await self._try_after_pause(deadline) or await self._contend(deadline)
+            # A wrong endpoint must not look like a held lock.
+            await self.client.stat(self.key)
             while now() < deadline:
                 self._check_session()
                 if await queue.take(ticket, min(deadline - now(), _QUEUE_WAIT_MAX)):
@@ -71,7 +74,7 @@ class Claim:
                 await waiter.wait_until_free(deadline)
                 # The first attempt has reached the database, so this is an outage to wait out.
                 with suppress(UnavailableError, UnknownOutcomeError):
-                    lock = await self.try_acquire()
+                    lock = await self._try_after_pause(deadline)
             await waiter.close()
         except BaseException:
             if lock:
@@ -79,6 +82,11 @@ class Claim:
             await waiter.close()
             raise
         return lock
+
+    async def _try_after_pause(self, deadline: float) -> "AsyncLock | None":
+        state = self.client._sender.state
+        await state.lock_pauses.wait(self.key, state.runtime, deadline)
+        return await self.try_acquire()
 
     def _check_session(self) -> None:
         if self.session and self.session._lease.time_left <= 0:
@@ -171,6 +179,7 @@ class AsyncLock(AsyncHolding):
         super().__init__(lease, f"the lock {claim.key!r}")
         self._lease.extend(sent_at)
         self._claim, self._version = claim, version
+        self._acquired_at = now()
         self._own_session: AsyncSession | None = None
 
     @property
@@ -234,6 +243,9 @@ class AsyncLock(AsyncHolding):
         if self._lease.is_inherited:
             return False
         self._is_given_up = True
+        pauses, held = self._claim.client._sender.state.lock_pauses, now() - self._acquired_at
+        # A waiter of this client may see the release before its response arrives.
+        pauses.begin(self.key, held)
         await self._lease.close()
         try:
             return await self._claim.free(self._version)
@@ -241,6 +253,7 @@ class AsyncLock(AsyncHolding):
             self._claim.clean_up(lambda: self._claim.free(self._version))
             raise
         finally:
+            pauses.begin(self.key, held)
             if self._own_session:
                 await close_in_background(self._own_session, self._claim.client._sender)
 

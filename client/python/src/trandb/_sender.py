@@ -14,6 +14,7 @@ from ._attempts import COPY_AGE_MAX, RETRY_AGE_MAX, Attempts
 from ._clock import now
 from ._endpoints import Balancer, Endpoint
 from ._http import Effect, Failure, Request, Response, interpret
+from ._lock_pauses import LockPauses
 from ._proxies import SlashGuard
 from ._results import Outcome, parse_outcome
 from ._runtime import Runtime
@@ -43,6 +44,7 @@ class LocalState:
     dependents: WeakGroup[_Dependent] = field(default_factory=WeakGroup)
     """The streams and the renewed leases, which end with the client."""
     lock_queues: WeakValueDictionary[str, Slots] = field(default_factory=WeakValueDictionary)
+    lock_pauses: LockPauses = field(default_factory=LockPauses)
 
 
 class Sender:

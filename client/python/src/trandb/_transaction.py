@@ -16,6 +16,7 @@ from ._range import Range, to_range
 from ._reader import check_keys
 from ._results import Committed
 from ._settings import Retries
+from ._subtasks import Subtasks
 from ._workspace import Workspace
 from ._writer import AsyncWriter
 from .errors import (
@@ -138,6 +139,7 @@ def _tracked(
 
     @functools.wraps(read)
     def call(self: "AsyncTransaction", /, *arguments: P.args, **options: P.kwargs) -> Coroutine[Any, Any, T]:
+        self._subtasks.note_use()
         self._calls.append(coroutine := read(self, *arguments, **options))
         return coroutine
 
@@ -157,6 +159,12 @@ class AsyncTransaction(TransactionWrites):
         self._ending: Committed | UnknownOutcomeError | None = None
         """The result of a commit that has written, or may have."""
         self._calls: list[Coroutine[Any, Any, object]] = []
+        self._subtasks = Subtasks()
+
+    @property
+    def _state(self) -> Workspace:
+        self._subtasks.note_use()
+        return super()._state
 
     @_tracked
     async def get(self, key: str) -> bytes | None:
@@ -232,7 +240,7 @@ class AsyncTransaction(TransactionWrites):
         """Refuses the commit if a read or a task is still at work on the ended transaction."""
         is_reading = any(inspect.getcoroutinestate(call) != inspect.CORO_CLOSED for call in self._calls)
         await self._client._sender.runtime.let_tasks_begin()
-        if is_reading or self._was_used_late:
+        if is_reading or self._was_used_late or self._subtasks.are_unfinished():
             raise InvalidArgumentError("work on the transaction has not ended, so nothing was written: await it")
 
     async def _write_as(self, state: Workspace, id: UUID) -> Committed:

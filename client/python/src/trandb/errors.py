@@ -49,7 +49,7 @@ class UnavailableError(Error):
 
 
 class NotAcquiredError(Error):
-    """Another client has held the lock or the leadership for the whole wait."""
+    """The caller has not got the lock or the leadership within its wait."""
 
     retryable = True
 
