@@ -67,8 +67,12 @@ impl KeyWaiter {
     /// After each lost race it backs off for a longer random time. It waits on if it sees a rival win meanwhile.
     pub(crate) async fn wait_with_backoff(&mut self) {
         if self.wait().await {
-            self.backoff = (4 * self.backoff).clamp(BACKOFF_MIN, BACKOFF_MAX);
+            self.raise_backoff();
         }
+    }
+
+    pub(crate) fn raise_backoff(&mut self) {
+        self.backoff = (4 * self.backoff).clamp(BACKOFF_MIN, BACKOFF_MAX);
     }
 
     /// Ends when the key may have changed, and returns whether the watch has shown an awaited change.

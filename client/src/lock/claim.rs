@@ -63,6 +63,7 @@ impl<'a> Claim<'a> {
     /// Waits for the lock. Any error of the first try ends the wait, so a wrong endpoint does not look like a holder.
     pub(crate) async fn acquire(&self) -> Result<Lock, Error> {
         let queues = &self.client.sender.lock_queues;
+        let has_had_turn = queues.end_of_pause(&self.key).is_some();
         self.pause_after_own_release().await;
         if !queues.has_waiters(&self.key)
             && let Some(lock) = self.try_acquire().await?
@@ -73,6 +74,10 @@ impl<'a> Claim<'a> {
         let _turn = self.renew_session_during(queue.lock()).await?;
         let mut waiter =
             KeyWaiter::new(self.client, &self.key, |change| change.op != ChangeOp::Put);
+        // Two holders without a backoff would pass the lock back and forth.
+        if has_had_turn {
+            waiter.raise_backoff();
+        }
         loop {
             self.renew_session_during(waiter.wait_with_backoff())
                 .await?;

@@ -46,6 +46,8 @@ use crate::{
 pub struct Transaction {
     client: Client,
     state: Arc<Mutex<State>>,
+    /// Whether this handle belongs to the function of [`Client::transaction`], which commits by itself.
+    is_managed: bool,
 }
 
 #[derive(Debug, Default)]
@@ -61,6 +63,7 @@ impl Transaction {
         Self {
             client,
             state: Arc::default(),
+            is_managed: false,
         }
     }
 
@@ -151,9 +154,14 @@ impl Transaction {
     ///
     /// The error [is a conflict](Error::is_conflict) if a value that was read has changed, or a
     /// [condition is unmet](Error::is_unmet_condition). Nothing was written, unless the
-    /// [outcome](Error::outcome) is unknown. The commit is refused while a read of the transaction is in flight.
+    /// [outcome](Error::outcome) is unknown. The commit is refused while a read of the transaction is in flight,
+    /// and inside the function of [`Client::transaction`].
     pub async fn commit(self) -> Result<Committed, Error> {
         let state = self.state()?.end();
+        if self.is_managed {
+            let what = "nothing was written: `transaction` commits by itself, so remove the call of `commit`";
+            return Err(Error::configuration(what, None));
+        }
         if Arc::strong_count(&state.reading) > 1 {
             let what = "a read of the transaction has not ended, so nothing was written: await it";
             return Err(Error::configuration(what, None));

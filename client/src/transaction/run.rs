@@ -132,7 +132,11 @@ impl<F> RunTransaction<'_, F> {
         let mut delays = self.retries.delays(sender.jitter_seeds.next());
         loop {
             let transaction = self.client.begin();
-            let done = (self.run)(transaction.clone()).await;
+            let done = (self.run)(Transaction {
+                is_managed: true,
+                ..transaction.clone()
+            })
+            .await;
             let value = match done {
                 Ok(value) => value,
                 Err(error) => {

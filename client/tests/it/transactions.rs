@@ -584,3 +584,18 @@ async fn unknown_outcome_is_retryable_only_under_an_id_of_the_caller() {
         [false, false, true].map(|it| Some((Outcome::Unknown, it)))
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn commit_inside_the_function_of_a_transaction_sends_nothing() {
+    let script = Script::new([committed(TransactionId(0))]);
+    let client = script.client();
+    let run = client.transaction(|tx| async move {
+        tx.put("a", "1")?;
+        tx.commit().await
+    });
+    let error = run.await.expect_err("refused");
+    assert_eq!(
+        (error.outcome(), script.sent().len()),
+        (Outcome::NotCommitted, 0)
+    );
+}

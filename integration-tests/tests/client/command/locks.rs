@@ -189,6 +189,15 @@ fn signal_ends_a_step_that_has_its_own_process_group() {
 }
 
 #[test]
+fn script_that_exits_in_its_trap_leaves_no_worker() {
+    let shell = Shell::with(["a"]);
+    let script = "trap 'exit 1' TERM; (trap '' TERM; echo working; sleep 20; echo late) & wait";
+    let mut holder = Background::holding(&shell, script);
+    holder.signal(Signal::SIGTERM);
+    assert_eq!((holder.line(), holder.code()), (None, Some(1)));
+}
+
+#[test]
 fn next_candidate_follows_a_leader_that_resigns() {
     let shell = Shell::with(["a"]);
     assert_eq!(shell.code("elect e"), Some(1));

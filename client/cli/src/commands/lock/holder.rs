@@ -174,10 +174,12 @@ impl Holder<'_> {
         let work = async {
             let command = running.insert(start_launcher(variables)?);
             let (scope, result) = tokio::select! {
-                status = pass_signals(command, signals) => match status.signal() {
-                    // A shell that dies leaves its present step running.
-                    Some(_) => (Scope::Job, result_of(Ok(status))),
-                    None => return result_of(Ok(status)),
+                (status, was_asked_to_end) = pass_signals(command, signals) => {
+                    if status.signal().is_none() && !was_asked_to_end {
+                        return result_of(Ok(status));
+                    }
+                    // A shell that dies, or exits in a trap, leaves its present step running.
+                    (Scope::Job, result_of(Ok(status)))
                 },
                 () = expires_soon(session, grace) => (Scope::All, Err(lost())),
                 failure = self.orphaned() => (Scope::All, Err(failure)),
@@ -210,14 +212,16 @@ fn is_temporary(error: &Error) -> bool {
         || error.reason() == Some(Reason::SessionEnded)
 }
 
-/// Passes `signals` on until the command ends.
-async fn pass_signals(command: &mut ProcessTree, signals: &mut Signals) -> ExitStatus {
+/// Passes `signals` on until the command ends. Also returns whether one of them has asked it to end.
+async fn pass_signals(command: &mut ProcessTree, signals: &mut Signals) -> (ExitStatus, bool) {
+    let mut was_asked_to_end = false;
     loop {
         let signal = tokio::select! {
-            status = command.wait() => return status,
+            status = command.wait() => return (status, was_asked_to_end),
             received = signals.next() => received.signal,
         };
         if END_REQUESTS.contains(&signal) {
+            was_asked_to_end = true;
             command.signal(Scope::Job, signal);
         } else {
             command.signal_child(signal);
