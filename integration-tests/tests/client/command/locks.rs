@@ -19,7 +19,7 @@ use super::{
 };
 
 /// Works until it is ended, in a child of the shell. That child keeps the output open.
-const ENDLESS: &str = "echo working; sleep 300; echo late";
+const ENDLESS: &str = "echo working; sleep 300 && echo late";
 
 /// A command that runs beside the test.
 struct Background {
@@ -179,7 +179,7 @@ fn signal_reaches_the_command() {
 #[test]
 fn signal_ends_a_step_that_has_its_own_process_group() {
     let shell = Shell::with(["a"]);
-    let step = "sh -c 'echo working; sleep 20; echo late'";
+    let step = "sh -c 'echo working; sleep 20 && echo late'";
     let mut holder = Background::holding(
         &shell,
         &format!("perl -e 'setpgrp; exec @ARGV' {step}; true"),
@@ -191,7 +191,7 @@ fn signal_ends_a_step_that_has_its_own_process_group() {
 #[test]
 fn script_that_exits_in_its_trap_leaves_no_worker() {
     let shell = Shell::with(["a"]);
-    let script = "trap 'exit 1' TERM; (trap '' TERM; echo working; sleep 20; echo late) & wait";
+    let script = "trap 'exit 1' TERM; (trap '' TERM; echo working; sleep 20 && echo late) & wait";
     let mut holder = Background::holding(&shell, script);
     holder.signal(Signal::SIGTERM);
     assert_eq!((holder.line(), holder.code()), (None, Some(1)));
@@ -267,7 +267,7 @@ fn command_can_handle_each_signal_and_the_loss_of_its_lock() {
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "only Linux adopts orphans")]
 fn no_descendant_outlives_a_killed_process() {
-    let script = format!("trap '' TERM; (setsid sh -c '{ENDLESS}' &); sleep 300; echo late");
+    let script = format!("trap '' TERM; (setsid sh -c '{ENDLESS}' &); sleep 300 && echo late");
     let shell = Shell::with(["a"]);
     let mut front = Background::holding(&shell, &script);
     front.signal(Signal::SIGKILL);
@@ -277,7 +277,7 @@ fn no_descendant_outlives_a_killed_process() {
         let ran = locked(
             &shell,
             &[],
-            &format!("(sleep 30; echo late) & kill -9 {victim}; wait"),
+            &format!("(sleep 30 && echo late) & kill -9 {victim}; wait"),
         );
         assert_eq!((ran.code, ran.stdout.as_str()), (Some(code), ""));
     }
