@@ -105,7 +105,7 @@ impl<'a> Claim<'a> {
                 Ok(Some(lock)) => loop {
                     match confirm(&lock).await {
                         Err(error) if error.is_retryable() && self.session().is_some() => {
-                            sleep(OUTAGE_DELAY).await
+                            sleep(OUTAGE_DELAY).await;
                         }
                         // Without a session, an unconfirmed key expires.
                         Err(_) if self.session().is_none() => return Ok(None),
