@@ -118,3 +118,18 @@ except KeyboardInterrupt:
     assert db.get("lock")
     process.send_signal(signal.SIGINT)
     assert process.communicate(timeout=TIMEOUT) == ("None\n", "")
+
+
+def test_a_child_cannot_enter_its_parents_lock(server):
+    source = """
+lock = db.lock("lock", ttl=1000)
+if not os.fork():
+    try:
+        with lock:
+            sys.exit(1)
+    except RuntimeError as error:
+        sys.exit("fork" not in str(error))
+with lock:
+    print(os.wait()[1])
+"""
+    assert output(program(server, source)) == "0"

@@ -118,6 +118,7 @@ class _Rows(_Wrapper, Iterator[T]):
 
 class _Closing(_Wrapper):
     def __enter__(self: C) -> C:
+        run(self._inner._enter())
         return self
 
     def __exit__(

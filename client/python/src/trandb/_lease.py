@@ -3,6 +3,7 @@
 import asyncio
 import math
 import os
+import threading
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import replace
@@ -14,7 +15,7 @@ from ._http import Effect, Request
 from ._resource import Resource, log
 from ._sender import Sender
 from ._sharing import WeakGroup
-from .errors import Error, LostError
+from .errors import ClosedError, Error, LostError
 
 T = TypeVar("T")
 
@@ -48,6 +49,11 @@ class Lease:
         if self._ended.is_set() or self.is_inherited:
             return 0
         return self._parent.time_left if self._parent else self._renewed_at + _SAFE_SHARE * self.ttl - now()
+
+    @property
+    def is_lost(self) -> bool:
+        """Whether it is over for good. One that is not kept may have its renewals in another process."""
+        return self.time_left <= 0 if self.is_kept else self._ended.is_set()
 
     @property
     def time_to_renewal(self) -> float:
@@ -110,9 +116,12 @@ class Lease:
 class AsyncHolding(Resource):
     """A lock, a leadership or a session."""
 
+    _USAGE: str
+
     def __init__(self, lease: Lease, name: str) -> None:
         self._lease, self._name = lease, name
         self._is_given_up = False
+        self._entry = threading.Lock()
 
     @property
     def is_held(self) -> bool:
@@ -145,6 +154,18 @@ class AsyncHolding(Resource):
         with suppress(asyncio.CancelledError):
             task.result()
         raise self._lost()
+
+    async def _enter(self) -> None:
+        advice = f"get a new one for each block, as in {self._USAGE}"
+        if self._lease.is_inherited:
+            raise RuntimeError(f"{self._name} stays with the parent of a fork: {advice}")
+        if self._is_given_up:
+            raise ClosedError(f"{self._name} has ended: {advice}")
+        if not self._entry.acquire(blocking=False):
+            raise RuntimeError(f"{self._name} is in use by another block: {advice}")
+        if self._lease.is_lost:
+            await self._leave(has_failed=True)
+            raise LostError(f"{self._name} may have ended, so the block has not run: {advice}")
 
     def _lost(self) -> LostError:
         return LostError(f"{self._name} may have ended while it was in use")

@@ -173,6 +173,8 @@ class AsyncLock(AsyncHolding):
     The end of a `with` block releases the lock, and raises `LostError` if it may have ended before.
     """
 
+    _USAGE = "`with db.lock(key):` or `with election.campaign(value):`"
+
     def __init__(self, claim: Claim, version: str, sent_at: float) -> None:
         parent = claim.session._lease if claim.session else None
         lease = Lease(claim.client._sender, parent.ttl if parent else claim.ttl, parent)

@@ -19,11 +19,15 @@ class Resource(ABC):
     @abstractmethod
     async def close(self) -> None: ...
 
+    async def _enter(self) -> None:  # noqa: B027
+        """Begins a `with` block, or refuses it."""
+
     async def _leave(self, has_failed: bool) -> None:
         """Ends a `with` block. `has_failed` says whether an exception is on its way, which must not be hidden."""
         await self.close()
 
     async def __aenter__(self: R) -> R:
+        await self._enter()
         return self
 
     async def __aexit__(
@@ -42,6 +46,7 @@ class Opening(Coroutine[Any, Any, R], Generic[R]):
 
     def __init__(self, call: Coroutine[Any, Any, R]) -> None:
         self._call = call
+        self._is_entered = False
 
     def __await__(self) -> Generator[Any, None, R]:
         return self._call.__await__()
@@ -56,8 +61,11 @@ class Opening(Coroutine[Any, Any, R], Generic[R]):
         self._call.close()
 
     async def __aenter__(self) -> R:
+        if self._is_entered:
+            raise RuntimeError("a call serves one block: repeat it for each block, as in `async with db.lock(key):`")
+        self._is_entered = True
         self._resource = await self._call
-        return self._resource
+        return await self._resource.__aenter__()
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None

@@ -17,6 +17,8 @@ class AsyncSession(AsyncHolding):
     The end of a `with` block closes the session, and raises `LostError` if it was kept alive and may have ended before.
     """
 
+    _USAGE = "`with db.session() as session:`"
+
     def __init__(self, sender: Sender, id: str) -> None:
         # The last 32 bits of an id are its time to live.
         super().__init__(Lease(sender, int(id[-8:], 16)), f"the session {id}")

@@ -39,7 +39,7 @@ class AsyncStream(Resource, Generic[T]):
         self._sender, self._process = sender, os.getpid()
         self._readers = Slots(sender.runtime, 1)
         self._step: _Step | None = None
-        self._is_closed = False
+        self._is_closed = self._is_left = False
         sender.state.dependents.add(self)
 
     @abstractmethod
@@ -94,6 +94,15 @@ class AsyncStream(Resource, Generic[T]):
         if step := self._step:
             step.done.set()
         await self._release()
+
+    async def _enter(self) -> None:
+        # A mere `close` is no mistake: it may stop a reader that has yet to begin.
+        if self._is_left:
+            raise ClosedError("the stream has ended: open one for each block, as in `with db.watch() as watch:`")
+
+    async def _leave(self, has_failed: bool) -> None:
+        self._is_left = True
+        await self.close()
 
     def __aiter__(self) -> "AsyncStream[T]":
         return self

@@ -120,4 +120,4 @@ class InvalidArgumentError(Error, ValueError):
 
 
 class ClosedError(Error):
-    """The client, the watch or the transaction has already ended."""
+    """The client, the watch, the transaction, the lock or the session has already ended."""
