@@ -84,3 +84,17 @@ impl UnsettledWrites {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn further_unsettled_write_keeps_the_earlier_ones() {
+        let unsettled = UnsettledWrites::default();
+        for id in [1, 2, 1].map(TransactionId) {
+            unsettled.add(id, unsettled.age_of(id));
+        }
+        assert!(unsettled.writes().iter().map(|(id, _)| id.0).eq([2, 1]));
+    }
+}

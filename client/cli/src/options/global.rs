@@ -66,7 +66,16 @@ pub(crate) fn parse_endpoints(
         } else {
             "http://"
         };
-        format!("{scheme}{url}").parse().map_err(|error| {
+        // The client requires a slash at the end of a path.
+        let has_path = url
+            .split_once("://")
+            .is_some_and(|(_, rest)| rest.contains('/'));
+        let slash = if has_path && !url.ends_with('/') {
+            "/"
+        } else {
+            ""
+        };
+        format!("{scheme}{url}{slash}").parse().map_err(|error| {
             let message = format!("invalid value for '{flag} <URL>': {error}");
             clap::Error::raw(ErrorKind::ValueValidation, message)
         })

@@ -125,3 +125,10 @@ fn bash_completes_commands_and_flags() {
     assert_eq!(complete("trandb ele"), "elect\n");
     assert_eq!(complete("trandb put --if-a"), "--if-absent\n");
 }
+
+#[test]
+fn path_of_an_endpoint_needs_no_last_slash() {
+    let url = format!("{}/db", no_server());
+    let ran = trandb_at(&url, &["get", "a", "--retries=0"]);
+    assert!(ran.stderr.contains(&format!("{url}/: ")), "{ran:?}");
+}

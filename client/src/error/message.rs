@@ -1,0 +1,112 @@
+//! The texts of errors.
+
+use std::{borrow::Cow, fmt, time::Duration};
+
+use trandb_common::{Outcome, Problem};
+
+use super::{Error, Kind};
+use crate::effect::Effect;
+
+/// One sentence: what happened, the outcome of the write, and whether a retry is safe.
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.0.kind)?;
+        if let Some(problem) = &self.0.server_problem {
+            write!(f, "; another attempt got {}", describe(problem))?;
+        }
+        if self.0.attempts > 1 {
+            write!(f, " (after {} attempts)", self.0.attempts)?;
+        }
+        f.write_str(self.advice())
+    }
+}
+
+impl Error {
+    fn advice(&self) -> &'static str {
+        let success = matches!(self.0.kind, Kind::InvalidResponse { .. });
+        match (self.0.effect, self.outcome(), self.may_be_sent_again()) {
+            _ if self.0.attempts == 0 => "",
+            (Effect::Read, _, true) => "; the read may be retried",
+            (Effect::Read, _, false) => "",
+            (_, Outcome::NotCommitted, true) => "; the write did not happen and may be retried",
+            (_, Outcome::NotCommitted, false) => "; the write did not happen",
+            (_, Outcome::Unknown, true) => {
+                "; the outcome of the write is unknown, and it may be retried under its id"
+            }
+            (_, Outcome::Unknown, false) if success => {
+                "; if this response is from TranDB, the write happened: read the key before \
+                 retrying"
+            }
+            (_, Outcome::Unknown, false) => {
+                "; the outcome of the write is unknown: read the key before retrying"
+            }
+        }
+    }
+}
+
+impl fmt::Display for Kind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Configuration { reason: what, .. } => f.write_str(what),
+            Self::InvalidKey(error) => write!(f, "nothing was sent: {error}"),
+            Self::ValueTooLarge(error) => write!(f, "nothing was sent: {error}"),
+            Self::InvalidLimit { actual, most } => write!(
+                f,
+                "nothing was sent: a page of a listing has 1 to {most} keys, not {actual}"
+            ),
+            Self::InvalidTransaction(error) => write!(f, "nothing was sent: {error}"),
+            Self::Aborted(error) => {
+                write!(f, "{}; the transaction was then aborted", error.0.kind)
+            }
+            Self::OutcomeExpired => f.write_str(
+                "the outcome of the write is unknown, and the server may have dropped it by now: read the key before \
+                 retrying"),
+            Self::LockLost(key) => write!(f, "the lock {key:?} may have ended while it was in use; the work may have run in part or in full"),
+            Self::Transport { endpoint, error } => write!(f, "{endpoint}: {error}"),
+            Self::TimedOut { endpoint, after } => {
+                write!(f, "{endpoint}: no response within {:?}", rounded(*after))
+            }
+            Self::Problem(problem, _) => f.write_str(&describe(problem)),
+            Self::NotTrandb(status) => write!(
+                f,
+                "the response {status} is not from TranDB, but perhaps from a proxy"
+            ),
+            Self::InvalidResponse {
+                status,
+                reason: what,
+                ..
+            } => write!(f, "the response {status} {what}"),
+        }
+    }
+}
+
+fn describe(problem: &Problem) -> String {
+    format!(
+        "{} {}: {}",
+        problem.status,
+        printable(&problem.code),
+        // The sentence continues after the detail.
+        printable(&problem.detail).trim_end_matches('.')
+    )
+}
+
+/// Rounds to milliseconds, and from a second on to tenths of a second.
+fn rounded(time: Duration) -> Duration {
+    let step_ms = if time < Duration::from_secs(1) {
+        1
+    } else {
+        100
+    };
+    let step = Duration::from_millis(step_ms);
+    let steps = (time + step / 2).as_nanos() / step.as_nanos();
+    step * u32::try_from(steps).unwrap_or(u32::MAX)
+}
+
+/// Escapes control characters, so that a response cannot manipulate a terminal.
+fn printable(text: &str) -> Cow<'_, str> {
+    if text.chars().any(char::is_control) {
+        Cow::Owned(text.escape_debug().collect())
+    } else {
+        Cow::Borrowed(text)
+    }
+}
