@@ -362,13 +362,18 @@ impl<S: Shards> Database<S> {
     }
 
     /// Runs a transaction atomically.
-    pub fn transact(
+    pub async fn transact(
         &self,
-        spec: TransactionSpec,
-    ) -> impl Future<Output = Result<Committed, transactions::Error>> + Send {
+        mut spec: TransactionSpec,
+    ) -> Result<Committed, transactions::Error> {
+        if expiry::can_outrun_sweeps(&spec) {
+            // Boxed, so that other transactions reserve no space for this future.
+            Box::pin(self.await_sweeps(&mut spec)).await;
+        }
         self.transactions
             .run(spec, None)
             .in_span(Stage::Coordinator)
+            .await
     }
 
     /// Returns the outcome of an earlier copy of a transaction, without running it. That needs only its home.

@@ -2,6 +2,7 @@
 
 mod backups;
 mod budgets;
+mod expiry;
 mod harness;
 mod queues;
 mod ranges;
@@ -573,6 +574,21 @@ async fn home_answers_despite_unavailable_participants() {
         let aborted = harness.0.abort_transaction(ID).await;
         assert_eq!(aborted, Err(Error::ShardUnavailable), "{path}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_first_transaction_locks_beside_a_shard_that_is_down() {
+    let harness = Harness::new();
+    harness.faults().make_unavailable(ShardId(2));
+    let prepares_after_a_try = async || {
+        let spec = TransactionSpec {
+            id: None,
+            ..write_to_all_shards("new")
+        };
+        assert_eq!(harness.0.transact(spec).await, Err(Error::ShardUnavailable));
+        harness.faults().times(Step::Prepare).len()
+    };
+    assert_eq!(prepares_after_a_try().await, prepares_after_a_try().await);
 }
 
 /// Each shard queries the home once per round, not once per undecided attempt.
