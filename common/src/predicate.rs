@@ -59,6 +59,10 @@ pub enum ValueTest {
     SessionAlive(SessionId),
     /// The session has room for the key, whose new value will belong to it.
     JoinsSession(SessionId),
+    /// The transaction writes only those of its keys that still belong to the session. This always holds, and concerns
+    /// no single key. Only the server uses it, to delete the keys of a session that has ended.
+    #[doc(hidden)]
+    OnlyKeysOf(SessionId),
 }
 
 /// A check of a range.
@@ -118,6 +122,11 @@ impl KeyCondition {
         Self::new(at, session.key(), ValueTest::SessionAlive(session))
     }
 
+    /// The key that the shards lock and test for the condition, if it concerns one.
+    pub fn tested_key(&self) -> Option<&Key> {
+        (!matches!(self.test, ValueTest::OnlyKeysOf(_))).then_some(&self.key)
+    }
+
     /// Whether a write under a session has added the condition.
     pub fn is_implied(&self) -> bool {
         self.at >= FIRST_IMPLIED
@@ -143,6 +152,7 @@ impl ValueTest {
                 .map_or(Some(0), parse_integer)
                 .is_some_and(|number| (*least..=*most).contains(&number)),
             Self::SessionAlive(_) | Self::JoinsSession(_) => false,
+            Self::OnlyKeysOf(_) => true,
         }
     }
 
@@ -241,6 +251,15 @@ impl Predicates {
         })
     }
 
+    /// The session to whose keys the writes are limited.
+    #[doc(hidden)]
+    pub fn only_keys_of(&self) -> Option<SessionId> {
+        match self.conditions.first()?.test {
+            ValueTest::OnlyKeysOf(session) => Some(session),
+            _ => None,
+        }
+    }
+
     /// Whether a check or a write names a session.
     pub fn has_sessions(&self) -> bool {
         self.conditions
@@ -250,7 +269,7 @@ impl Predicates {
 
     /// The keys of the conditions.
     pub fn keys(&self) -> impl Iterator<Item = &Key> + Clone {
-        self.conditions.iter().map(|condition| &condition.key)
+        self.conditions.iter().filter_map(KeyCondition::tested_key)
     }
 
     /// The total size of the keys, values and bounds, in bytes.

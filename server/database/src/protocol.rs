@@ -19,12 +19,12 @@
 //! | 9 | the snapshots and sessions of clients |
 //! | 10 | commands that wait at a gate; a leader's reads see all that its followers have applied; a moving shard has its packed size; change logs filter their pages |
 //! | 11 | another number of replicas; full change logs; splits of shards |
-//! | 12 | held times to live; locks of snapshots that keep their age; queries for the skipped time, for due keys that a lock keeps, and for listings with the times of sessions; a budget for outcomes of each node; notes of outcomes; outlines of pages; snapshots that are extended; lists of snapshots and sessions; reports of obstacles; children on nodes that respond; puts that keep the expiry; listings with folders |
+//! | 12 | held times to live; locks of snapshots that keep their age; queries for the skipped time, for due keys that a lock keeps, and for listings with the times of sessions; a budget for outcomes of each node; notes of outcomes; outlines of pages; snapshots that are extended; lists of snapshots and sessions; reports of obstacles; children on nodes that respond; puts that keep the expiry; listings with folders; deletions of sessions without checks |
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use trandb_engine::{Mutation, TransactionOps, Ttl};
+use trandb_engine::{Extension, Mutation, TransactionOps, Ttl};
 
 /// A version of the protocol.
 #[derive(
@@ -122,6 +122,9 @@ pub const KEPT_KEYS: ProtocolVersion = ProtocolVersion(12);
 /// The first version in which the budget for outcomes belongs to a node, and an outcome keeps its failure and its home.
 pub const NODE_BUDGETS: ProtocolVersion = ProtocolVersion(12);
 
+/// The first version in which the deletion of a session skips the keys that have left it.
+pub const LIMITED_DELETIONS: ProtocolVersion = ProtocolVersion(12);
+
 /// The first version in which shards outline their pages.
 pub const OUTLINES: ProtocolVersion = ProtocolVersion(12);
 
@@ -161,4 +164,15 @@ pub fn operations_added_in(operations: &TransactionOps) -> Option<ProtocolVersio
         return Some(TRUE_TTLS);
     }
     operations.writes.iter().any(is_new).then_some(KEY_FEATURES)
+}
+
+/// The version of the protocol that the conditions and ranges of a command need.
+pub fn extension_added_in(extension: &Extension) -> ProtocolVersion {
+    if extension.predicates.only_keys_of().is_some() {
+        LIMITED_DELETIONS
+    } else if extension.predicates.has_sessions() {
+        SESSIONS
+    } else {
+        PREDICATES
+    }
 }

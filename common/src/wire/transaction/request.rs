@@ -152,7 +152,9 @@ impl From<&KeyCondition> for TransactionCheck {
             ValueTest::Between(least, most) => {
                 (row.at_least, row.at_most) = (Some(*least), Some(*most));
             }
-            ValueTest::SessionAlive(session) | ValueTest::JoinsSession(session) => {
+            ValueTest::SessionAlive(session)
+            | ValueTest::JoinsSession(session)
+            | ValueTest::OnlyKeysOf(session) => {
                 (row.key, row.session) = (None, Some(*session));
             }
         }

@@ -34,8 +34,8 @@ const SMALL_SESSION_KEYS: u64 = 16;
 /// Longest wait for a release before a shard is asked again.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The keys that one deletion may have in a cluster, in bytes. It names each key twice, and a larger transaction may
-/// never be replicated within its timeout.
+/// The keys that one deletion may have in a cluster, in bytes. It may name each key twice, and a larger transaction
+/// may never be replicated within its timeout.
 const DELETION_BYTES_MAX: usize = TRANSACTION_BYTES_MAX / 2;
 
 /// The size of a key in a deletion beside its own bytes.
@@ -135,9 +135,12 @@ impl<S: Shards> Database<S> {
                 self.next_deletion(session, layout, deadline)
             });
             let Deletion { keys, is_last } = deletion.await?;
-            let Some(body) = ValidTransaction::deleting(keys) else {
+            let Some(mut body) = ValidTransaction::deleting(keys) else {
                 break;
             };
+            if speaks(self.shards(), protocol::LIMITED_DELETIONS) {
+                body = body.limited_to(session);
+            }
             let timeout = deadline.saturating_duration_since(Instant::now());
             match self
                 .transact(TransactionSpec {
@@ -149,7 +152,7 @@ impl<S: Shards> Database<S> {
             {
                 Ok(_) if is_last => break,
                 Ok(_) => deadline = Instant::now() + TRANSACTION_TIMEOUT_DEFAULT,
-                // A key has left the session meanwhile.
+                // A key has left the session meanwhile, and the shards are too old to skip it.
                 Err(transactions::Error::Conflict(..)) if !timeout.is_zero() => {}
                 Err(_) => return Err(Error::Unknown),
             }

@@ -7,7 +7,7 @@
 //! 1. [`Expire`](SessionStep::Expire) or [`Close`](SessionStep::Close) waits until all transactions that have found
 //!    the session alive are decided. No key joins it afterwards.
 //! 2. [`Keys`](SessionQuery::Keys) collects its keys from all shards.
-//! 3. [One transaction](crate::ValidTransaction::deleting) deletes them, if they still have these versions. A
+//! 3. [One transaction](crate::ValidTransaction::deleting) deletes those that are still in the session. A
 //!    cluster repeats these two steps if the keys exceed the size of a transaction.
 //! 4. [`Remove`](SessionStep::Remove) forgets the session.
 

@@ -199,7 +199,7 @@ impl Shard {
             if let Err(refusal) = Self::check_range_limits(predicates, part, &sums, bytes) {
                 return refusal;
             }
-            extended = self.with_range_deletes(part, predicates);
+            extended = self.effective_part(part, predicates);
         }
         let part = extended.as_ref().unwrap_or(part);
         if let Some(Extension { predicates, .. }) = extension {

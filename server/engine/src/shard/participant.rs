@@ -99,7 +99,7 @@ impl Shard {
     /// Locks the keys and ranges of a yes vote, and takes the versions of its writes. The keys must be free and the
     /// checks must hold.
     fn hold(&mut self, prepare: &Prepare, predicates: Option<&Predicates>) {
-        let extended = predicates.and_then(|all| self.with_range_deletes(&prepare.part, all));
+        let extended = predicates.and_then(|all| self.effective_part(&prepare.part, all));
         let part = extended.as_ref().unwrap_or(&prepare.part);
         let keys = |keys: &mut dyn Iterator<Item = &Key>| keys.cloned().collect::<Vec<_>>();
         let conditions = predicates.into_iter().flat_map(Predicates::keys);

@@ -324,8 +324,23 @@ impl Shard {
         }
     }
 
+    /// The part with the writes that take effect, if `predicates` add or remove any.
+    pub(super) fn effective_part(
+        &self,
+        part: &TransactionOps,
+        predicates: &Predicates,
+    ) -> Option<TransactionOps> {
+        let Some(session) = predicates.only_keys_of() else {
+            return self.with_range_deletes(part, predicates);
+        };
+        let is_member = |write: &Mutation| self.session_of_key(write.key()) == Some(session);
+        let mut limited = part.clone();
+        limited.writes.retain(is_member);
+        Some(limited)
+    }
+
     /// The writes of `part`, followed by a delete for each other key in a deleted range.
-    pub(super) fn with_range_deletes(
+    fn with_range_deletes(
         &self,
         part: &TransactionOps,
         predicates: &Predicates,

@@ -144,14 +144,14 @@ impl Shard {
         counts
     }
 
-    fn session_of_key(&self, key: &Key) -> Option<SessionId> {
+    pub(super) fn session_of_key(&self, key: &Key) -> Option<SessionId> {
         self.members.session_of(self.entries.get(key)?.counter)
     }
 
     /// Refuses a put that is to keep the expiry, but would take its key out of a session.
     ///
-    /// The new value cannot inherit the session. A write under a session must check that it is alive: otherwise a steady
-    /// writer would restart the deletion of an ended session forever.
+    /// The new value cannot inherit the session. A write under a session must check that it is alive: no key may join a
+    /// session that has ended.
     pub(super) fn check_kept_sessions(
         &self,
         writes: &[Mutation],

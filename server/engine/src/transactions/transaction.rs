@@ -48,7 +48,8 @@ use std::{borrow::Cow, collections::BTreeMap, fmt, sync::Arc};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use trandb_common::{
-    InvalidTransaction, Key, Mutation, TransactionOps, Ttl, Update, Version, predicate::Predicates,
+    InvalidTransaction, Key, Mutation, SessionId, TransactionOps, Ttl, Update, Version,
+    predicate::{KeyCondition, Predicates, ValueTest},
 };
 
 use crate::{Check, Extension, Layout, ShardId, route};
@@ -132,6 +133,18 @@ impl ValidTransaction {
             notes_outcome: false,
             has_highest_home: false,
         })
+    }
+
+    /// Replaces the checks of a [deletion](Self::deleting): each shard skips the keys that have left `session`. The
+    /// deletion then cannot conflict. It needs shards of protocol version 12.
+    #[must_use]
+    pub fn limited_to(mut self, session: SessionId) -> Self {
+        let limit = KeyCondition::new(0, session.key(), ValueTest::OnlyKeysOf(session));
+        let mut predicates = Predicates::default();
+        predicates.conditions.push(limit);
+        Arc::make_mut(&mut self.operations).checks = Vec::new();
+        self.predicates = Some(Arc::new(predicates));
+        self
     }
 
     /// Makes the home retain the results with a retained outcome. It needs shards that know

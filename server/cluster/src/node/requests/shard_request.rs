@@ -257,15 +257,10 @@ impl ShardRequest {
             Self::Query(query) if matches!(**query, Query::View(..)) => Some(protocol::SNAPSHOTS),
             Self::Execute(Command::Session(_)) => Some(protocol::SESSIONS),
             Self::Query(query) if matches!(**query, Query::Sessions(_)) => Some(protocol::SESSIONS),
-            Self::Execute(Command::Extended(extension, _))
-                if extension.predicates.has_sessions() =>
-            {
-                Some(protocol::SESSIONS)
-            }
             Self::Query(query) if matches!(&**query, Query::PredicateBlocker(_, all) if all.has_sessions()) => {
                 Some(protocol::SESSIONS)
             }
-            Self::Execute(Command::Extended(..)) => Some(protocol::PREDICATES),
+            Self::Execute(Command::Extended(one, _)) => Some(protocol::extension_added_in(one)),
             Self::Query(query)
                 if matches!(
                     **query,

@@ -1,6 +1,6 @@
 //! Sessions and their keys across moves, restarts, recoveries, and full disks and memory.
 
-use std::time::Duration;
+use std::{cell::Cell, time::Duration};
 
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
@@ -335,4 +335,57 @@ async fn large_sessions_end_one_at_a_time_and_hold_up_no_small_one() {
         ends[..3].iter().filter(|end| **end > ends[3]).count() >= 2,
         "{ends:?}"
     );
+}
+
+/// Closes a session of 400 keys while they leave it one by one. Returns how many have left before its end.
+async fn close_while_keys_leave(protocol: u16, leaving: usize) -> usize {
+    let cluster = Cluster::new(3).with_shards(3, 3).with(|config| {
+        (config.memory_limit, config.cluster.protocol.0) = (1 << 30, protocol);
+    });
+    let cluster = cluster.run().await;
+    let database = &cluster.database(0).await;
+    let mut session = Session::open(database, LONG_TTL).await;
+    let keys: Vec<_> = (0..400).map(|number| key(&format!("k/{number}"))).collect();
+    Session::join(database, session.id, &keys).await;
+    let left = &Cell::new(0);
+    let leave = async |keys: &[Key]| {
+        for key in keys {
+            put_key(database, key.as_str(), "kept").await;
+            left.set(left.get() + 1);
+        }
+    };
+    let close = async {
+        assert_eq!(database.close_session(session.id).await, Ok(()));
+        left.get()
+    };
+    let writers = join_all(keys[..leaving].chunks(leaving / 4).map(leave));
+    let (left_before, _) = tokio::join!(biased; close, writers);
+    session.keys.extend(keys);
+    assert_eq!(session.count_keys(database).await, leaving);
+    left_before
+}
+
+#[tokio::test(start_paused = true)]
+async fn session_ends_while_its_keys_keep_leaving() {
+    let left = close_while_keys_leave(12, 360).await;
+    assert!((1..60).contains(&left), "{left}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn session_of_an_older_cluster_ends_after_its_keys_have_left() {
+    assert!(close_while_keys_leave(11, 40).await > 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn sessions_open_beside_a_shard_that_is_down() {
+    let mut cluster = Cluster::new(3).with_shards(3, 1).run().await;
+    let database = &cluster.database(0).await;
+    cluster.crash(&[2]);
+    within(10, "a shard is down", || {
+        (0..3).any(|shard| !database.has_leader(ShardId(shard)))
+    })
+    .await;
+    for _ in 0..20 {
+        try_open(database, LONG_TTL).await.expect("a session");
+    }
 }

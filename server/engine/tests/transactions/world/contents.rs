@@ -83,9 +83,23 @@ impl Contents {
             .extend(mutation.ttl().map(|_| mutation.key().clone()));
     }
 
+    fn deletion_of(&self, session: SessionId) -> api::Transaction {
+        let delete = |key: &String| {
+            let key = Key::new(key).expect("legal");
+            translation::write(&Mutation::Delete { key }, None)
+        };
+        api::Transaction {
+            writes: self.keys_of(session).iter().map(delete).collect(),
+            ..api::Transaction::default()
+        }
+    }
+
     /// What a transaction does. It must be able to commit in this state.
     fn effect_of(&self, body: &ValidTransaction, seen: &SeenPages, now: Now) -> Effect {
-        let transaction = translation::transaction(body, |check| seen.content_of(check));
+        let transaction = match predicates(body).only_keys_of() {
+            Some(session) => self.deletion_of(session),
+            None => translation::transaction(body, |check| seen.content_of(check)),
+        };
         self.store
             .execute(&transaction, now)
             .unwrap_or_else(|refusal| panic!("committed despite {refusal:?}: {transaction:?}"))

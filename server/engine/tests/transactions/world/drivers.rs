@@ -315,6 +315,12 @@ impl Ending {
         let Some(body) = ValidTransaction::deleting(checks) else {
             return self.remove(world);
         };
+        // A cluster in an upgrade keeps the checks.
+        let body = if world.clients.len() % 4 == 3 {
+            body
+        } else {
+            body.limited_to(self.session)
+        };
         let id = TransactionId(world.clients.len() as u128);
         Stage::Deleting(world.start(Transaction {
             id,
@@ -336,9 +342,11 @@ impl Ending {
     fn assert_deletion_is_whole(&self, world: &World, client: usize) {
         let Transaction { id, body, .. } = &*world.clients[client].transaction;
         if let Some(commit) = world.oracle.commits.get(id) {
-            let mut deleted: Vec<_> = body.operations().changed().map(Key::to_string).collect();
-            deleted.sort();
-            assert_eq!(deleted, commit.before.keys_of(self.session));
+            let named: Vec<_> = body.operations().changed().map(Key::to_string).collect();
+            let members = commit.before.keys_of(self.session);
+            assert!(members.iter().all(|key| named.contains(key)), "{members:?}");
+            let skips_others = body.operations().checks.is_empty();
+            assert!(skips_others || named.len() == members.len(), "{named:?}");
         }
     }
 }
