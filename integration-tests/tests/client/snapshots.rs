@@ -270,8 +270,10 @@ async fn initial_watch_of_a_key_has_only_that_key() -> Result<(), Error> {
 async fn every_reader_goes_on_after_a_short_page() -> Result<(), Error> {
     let (_server, client) = with_keys(&[]).await;
     let names: Vec<_> = (0..100).map(|number| format!("p/{number:02}")).collect();
-    for name in &names {
-        client.put(name, vec![0; 60_000]).await?;
+    for (index, name) in names.iter().enumerate() {
+        // After small values an initial watch asks for many keys at once.
+        let bytes = if index < 8 { 1 } else { 60_000 };
+        client.put(name, vec![0; bytes]).await?;
     }
     let backward: Vec<_> = names.iter().rev().cloned().collect();
     let snapshot = client.snapshot("p/", TTL).await?;

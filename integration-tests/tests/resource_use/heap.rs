@@ -191,7 +191,9 @@ fn account_covers_outcomes_old_values_and_change_logs() {
     assert_covered("deletes of absent keys", &|number| {
         let delete = |index| json!({"op": "delete", "key": format!("absent{index}")});
         let mut writes: Vec<_> = (0..40).map(delete).collect();
-        writes.push(json!({"op": "put", "key": format!("new{number}"), "text": ""}));
+        // A record with a single change has no list.
+        let put = |name| json!({"op": "put", "key": format!("{name}{number}"), "text": ""});
+        writes.extend(["new", "other"].map(put));
         (post("/transactions", &json!({"writes": writes})), 200)
     });
 }

@@ -264,6 +264,7 @@ async fn split_slows_down_writers_that_outrun_its_copy() {
     let (database, large) = (&cluster.database(0).await, &value(&"v".repeat(100_000)));
     let write = async |writer: usize| {
         for number in (0..u32::MAX).take_while(|_| cluster.shards(0) == 1) {
+            assert!(number < 400, "the split does not catch up");
             let key = if writer.is_multiple_of(2) {
                 key(&format!("k/{writer}/{}", number % 20))
             } else {
