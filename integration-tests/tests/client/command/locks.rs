@@ -349,3 +349,27 @@ fn waiter_under_nohup_outlasts_a_hangup_and_its_session() {
     terminal.enter("wait $!; echo code $?", "code 42");
     terminal.close();
 }
+
+#[test]
+fn script_that_exits_after_ctrl_c_leaves_no_worker() {
+    let shell = Shell::with(["a"]);
+    let mut terminal = bash(&shell);
+    let script = r#"trap "exit 1" INT; (echo $((6 * 7))?; sleep 10; $T put late 1) & wait"#;
+    // The reader of the pipe lives for as long as the worker.
+    let job = format!("$T lock l -- sh -c '{script}' | (trap '' INT; cat)\r");
+    terminal.press(&job, "42?");
+    terminal.press("\x03", "trandb> ");
+    terminal.close();
+    assert_eq!(shell.ok("list"), "a");
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "only Linux has `setsid`")]
+fn command_in_a_session_of_its_own_runs_under_the_lock() {
+    let shell = Shell::with(["a"]);
+    let script = "exec setsid sh -c 'echo working; sleep 20 && echo late'";
+    let mut holder = Background::holding(&shell, script);
+    assert_eq!(shell.code("lock l --wait=500ms -- true"), Some(3));
+    holder.signal(Signal::SIGTERM);
+    assert_eq!((holder.line(), holder.code()), (None, Some(128 + 15)));
+}

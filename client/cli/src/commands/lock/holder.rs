@@ -13,7 +13,7 @@ use trandb_client::{Error, Key, Leadership, Outcome, Reason, Session, Ttl};
 use super::{
     process_tree::{ProcessTree, Scope},
     roles::{front_killed, start_launcher},
-    signals::{END_REQUESTS, Signals},
+    signals::{END_REQUESTS, Signals, TYPED_NOTICE},
 };
 use crate::{
     commands::child::result_of,
@@ -25,6 +25,9 @@ use crate::{
 
 /// The delay before a waiter replaces its session.
 const REOPEN_DELAY: Duration = Duration::from_secs(1);
+
+/// The wait for the notice of a Ctrl-C that has ended a command, but not its children.
+const NOTICE_TIMEOUT: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Args)]
 pub(super) struct Terms {
@@ -215,18 +218,26 @@ fn is_temporary(error: &Error) -> bool {
 /// Passes `signals` on until the command ends. Also returns whether one of them has asked it to end.
 async fn pass_signals(command: &mut ProcessTree, signals: &mut Signals) -> (ExitStatus, bool) {
     let mut was_asked_to_end = false;
-    loop {
+    let status = loop {
         let signal = tokio::select! {
-            status = command.wait() => return (status, was_asked_to_end),
+            status = command.wait() => break status,
             received = signals.next() => received.signal,
         };
-        if END_REQUESTS.contains(&signal) {
+        if signal == TYPED_NOTICE {
+            was_asked_to_end = true;
+        } else if END_REQUESTS.contains(&signal) {
             was_asked_to_end = true;
             command.signal(Scope::Job, signal);
         } else {
             command.signal_child(signal);
         }
+    };
+    if !was_asked_to_end && status.signal().is_none() && command.has_orphans() {
+        let late = timeout(NOTICE_TIMEOUT, signals.next()).await;
+        was_asked_to_end = late
+            .is_ok_and(|late| late.signal == TYPED_NOTICE || END_REQUESTS.contains(&late.signal));
     }
+    (status, was_asked_to_end)
 }
 
 /// Returns `grace` before the session may expire, so that the command can end under its lock. The grace is at most a

@@ -6,8 +6,8 @@
 use std::{
     collections::{HashMap, HashSet},
     io,
-    os::unix::process::ExitStatusExt as _,
-    process::{Command, ExitStatus},
+    os::unix::process::{CommandExt as _, ExitStatusExt as _},
+    process::{Command, ExitStatus, Stdio},
     time::Duration,
 };
 
@@ -21,6 +21,8 @@ use tokio::{
     signal::unix::{self, SignalKind},
     time::{sleep, timeout},
 };
+
+use crate::commands::child::this_program;
 
 /// The time between two searches for processes that have yet to end.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -36,8 +38,17 @@ pub(super) enum Scope {
     All,
 }
 
+/// The process group in which a child begins.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Group {
+    Inherited,
+    New,
+}
+
 pub(super) struct ProcessTree {
     child: Pid,
+    /// The new group in which the child has begun, unless the child leads it.
+    group: Option<Pid>,
     /// The session in which the child has begun.
     session: Pid,
     status: Option<ExitStatus>,
@@ -48,7 +59,7 @@ pub(super) struct ProcessTree {
 
 impl ProcessTree {
     /// Starts the child. A process has at most one tree, since the tree reaps all of its children.
-    pub(super) fn start(command: &mut Command) -> io::Result<Self> {
+    pub(super) fn start(command: &mut Command, group: Group) -> io::Result<Self> {
         // Some emulators lack this call.
         #[cfg(target_os = "linux")]
         let _ = nix::sys::prctl::set_child_subreaper(true);
@@ -56,8 +67,13 @@ impl ProcessTree {
         let inherited = has_children.then(|| descendants(&HashSet::new()));
         let session = getsid(None)?;
         let exits = unix::signal(SignalKind::child())?;
+        let group = match group {
+            Group::Inherited => None,
+            Group::New => move_to_new_group(command)?,
+        };
         Ok(Self {
             child: Pid::from_raw(command.spawn()?.id().cast_signed()),
+            group,
             session,
             status: None,
             exits,
@@ -85,9 +101,16 @@ impl ProcessTree {
     /// Sends `signal` once to each process of `scope`.
     pub(super) fn signal(&mut self, scope: Scope, signal: Signal) {
         let mut others = self.members(scope);
-        others.retain(|pid| getpgid(Some(*pid)) != Ok(self.child));
-        // The child may lead no group, and any process may have ended meanwhile.
-        let _ = killpg(self.child, signal);
+        let is_in = |pid: &Pid, group| getpgid(Some(*pid)) == Ok(group);
+        // The id of a group without members may belong to a stranger by now.
+        let first = self
+            .group
+            .filter(|group| others.iter().any(|pid| is_in(pid, *group)));
+        for group in first.into_iter().chain([self.child]) {
+            others.retain(|pid| !is_in(pid, group));
+            // The child may lead no group, and any process may have ended meanwhile.
+            let _ = killpg(group, signal);
+        }
         for pid in others {
             let _ = kill(pid, signal);
         }
@@ -118,11 +141,17 @@ impl ProcessTree {
         self.wait().await;
     }
 
+    /// Whether the child has ended and left descendants behind.
+    pub(super) fn has_orphans(&self) -> bool {
+        self.status.is_some() && wait(WaitOptions::NOHANG).is_ok()
+    }
+
     fn members(&mut self, scope: Scope) -> HashSet<Pid> {
         self.reap();
         let mut members = descendants(&self.inherited);
         if scope == Scope::Job {
-            members.retain(|pid| getsid(Some(*pid)) == Ok(self.session));
+            let sessions = [Ok(self.session), Ok(self.child)];
+            members.retain(|pid| sessions.contains(&getsid(Some(*pid))));
         }
         members.extend(self.status.is_none().then_some(self.child));
         members
@@ -135,6 +164,26 @@ impl ProcessTree {
             }
         }
     }
+}
+
+/// Lets `command` begin in a new process group. Returns its id if another process leads it.
+///
+/// A leader cannot begin a session, so Linux's `setsid` would run its program in the background. The leader is thus a
+/// process that is killed at once. Its group lasts until it is reaped, and then for as long as it has members.
+fn move_to_new_group(command: &mut Command) -> io::Result<Option<Pid>> {
+    if !cfg!(target_os = "linux") {
+        command.process_group(0);
+        return Ok(None);
+    }
+    let mut leader = this_program()
+        .arg("--version")
+        .stdout(Stdio::null())
+        .process_group(0)
+        .spawn()?;
+    leader.kill()?;
+    let group = leader.id().cast_signed();
+    command.process_group(group);
+    Ok(Some(Pid::from_raw(group)))
 }
 
 /// Returns the living descendants of this process, without the subtrees of `excluded`.

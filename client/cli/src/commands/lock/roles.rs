@@ -22,7 +22,7 @@ use nix::unistd::{Pid, getsid, setsid};
 use tokio::time::sleep;
 
 use super::{
-    process_tree::{ProcessTree, Scope},
+    process_tree::{Group, ProcessTree, Scope},
     signals::{self, Signals},
 };
 use crate::{
@@ -60,13 +60,14 @@ impl Role {
 /// Runs the keeper, and returns its result.
 pub(super) async fn run_front() -> Result<(), Failure> {
     let mut signals = Signals::listen()?;
-    let mut keeper = start(&mut child_with(FRONT_PID))?;
+    let mut keeper = start(&mut child_with(FRONT_PID), Group::Inherited)?;
     let mut is_interrupted = false;
     let status = loop {
         tokio::select! {
             biased;
             received = signals.next() => if received.is_typed {
                 is_interrupted = true;
+                keeper.signal_child(signals::TYPED_NOTICE);
             } else {
                 keeper.signal_child(received.signal);
             },
@@ -97,10 +98,8 @@ pub(super) fn start_launcher(variables: [(&str, String); 2]) -> Result<ProcessTr
     let mut launcher = child_with(KEEPER_PID);
     // Only the job's group may read from its terminal. Elsewhere a separate group keeps a signal to the job from
     // reaching the command twice.
-    if File::open("/dev/tty").is_err() {
-        launcher.process_group(0);
-    }
-    let tree = start(launcher.envs(variables))?;
+    let group = File::open("/dev/tty").map_or(Group::New, |_| Group::Inherited);
+    let tree = start(launcher.envs(variables), group)?;
     setsid().map_err(|error| Failure::local("cannot leave the job", &error.into()))?;
     Ok(tree)
 }
@@ -138,6 +137,7 @@ fn child_with(role_variable: &str) -> Command {
     child
 }
 
-fn start(child: &mut Command) -> Result<ProcessTree, Failure> {
-    ProcessTree::start(child).map_err(|error| Failure::local("cannot start a process", &error))
+fn start(child: &mut Command, group: Group) -> Result<ProcessTree, Failure> {
+    ProcessTree::start(child, group)
+        .map_err(|error| Failure::local("cannot start a process", &error))
 }

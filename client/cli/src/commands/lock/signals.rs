@@ -21,6 +21,9 @@ pub(super) const END_REQUESTS: [Signal; 4] = [
 /// The signals whose meaning the command defines.
 const MESSAGES: [Signal; 3] = [Signal::SIGUSR1, Signal::SIGUSR2, Signal::SIGALRM];
 
+/// The signal by which the front tells the keeper of a typed one. The command has got that from the terminal.
+pub(super) const TYPED_NOTICE: Signal = Signal::SIGVTALRM;
+
 pub(super) struct Received {
     pub(super) signal: Signal,
     /// Whether a key such as Ctrl-C has caused the signal. The terminal has then sent it to the whole job.
@@ -82,7 +85,10 @@ fn passed_on() -> SigSet {
     let ignored = mask
         .and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok())
         .unwrap_or(0);
-    let all = END_REQUESTS.into_iter().chain(MESSAGES);
+    let all = END_REQUESTS
+        .into_iter()
+        .chain(MESSAGES)
+        .chain([TYPED_NOTICE]);
     all.filter(|signal| ignored & (1 << (*signal as i32 - 1)) == 0)
         .collect()
 }
