@@ -41,7 +41,7 @@ impl Default for ReplyEncoder {
 }
 
 impl ReplyEncoder {
-    /// Encodes the result of `operation`. Encodes an error instead if it is too large, or gets no room until `deadline`.
+    /// Encodes the result of `operation`. Encodes an error instead if it is too large, or gets no room in time.
     pub(super) async fn encode(
         &self,
         result: RouteResult,
@@ -55,6 +55,7 @@ impl ReplyEncoder {
         }
         let error = match u32::try_from(bytes) {
             Ok(room) if bytes + SMALL_BYTES <= PEER_BODY_BYTES_MAX => {
+                let deadline = operation.reply_deadline(deadline);
                 let room = timeout_at(deadline, Arc::clone(&self.0).acquire_many_owned(room));
                 if let Ok(Ok(room)) = Box::pin(room).await {
                     let bytes = encode(result);

@@ -201,6 +201,7 @@ impl LeaderClient {
             let bytes = request.body.len() as u64;
             return Err(RouteError::Failed(RequestError::TooLarge { bytes }));
         }
+        let until = operation.reply_deadline(until);
         match self.peers.call(to, request, until).await {
             Ok(response) if is_traced => {
                 let traced: TracedResult =

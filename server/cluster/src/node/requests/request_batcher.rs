@@ -19,11 +19,11 @@ use trandb_database::{
     protocol::{self, ProtocolVersion},
     task,
 };
-use trandb_engine::{Batch, Command, Mutation, Reply, Shard, ShardId, TransactionOps, Update};
+use trandb_engine::{Batch, Command, Reply, Shard, ShardId};
 
 use super::{
     leader_client::LeaderClient,
-    shard_request::{RequestError, ShardRequest, ShardResponse},
+    shard_request::{RequestError, ShardRequest, ShardResponse, is_append, returns_values},
 };
 use crate::{
     group::StateMachine as _,
@@ -109,9 +109,6 @@ impl RequestBatcher {
 
 /// Whether a request is a read of one key, or a small command with a small reply.
 pub(crate) fn may_share_batch(request: &ShardRequest) -> bool {
-    let is_append = |write: &Mutation| matches!(write, Mutation::Update { update, .. } if matches!(update, Update::Append(_)));
-    let returns_values =
-        |part: &TransactionOps| !part.reads.is_empty() || part.writes.iter().any(is_append);
     let ShardRequest::Execute(command) = request else {
         return matches!(request, ShardRequest::Read(_));
     };

@@ -3,12 +3,17 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use trandb_common::{Key, TransactionId, Value, limits::LIST_LIMIT_MAX, wire::ListedKey};
+use tokio::time::Instant;
+use trandb_common::{
+    Key, TransactionId, Value,
+    limits::{ATTEMPT_GRACE, LIST_LIMIT_MAX},
+    wire::ListedKey,
+};
 use trandb_database::protocol::{self, ProtocolVersion, operations_added_in};
 use trandb_engine::{
-    AttemptId, BackupPage, Command, ListQuery, ListedEntry, LogTime, Query, QueryReply, ReadReply,
-    Reply, SessionQuery, Shard, SplitCommand, TransactionStatus, Unresolved, Unsettled, ViewRead,
-    ViewStep,
+    AttemptId, BackupPage, Command, ListQuery, ListedEntry, LogTime, Mutation, Query, QueryReply,
+    ReadReply, Reply, SessionQuery, Shard, SplitCommand, TransactionOps, TransactionStatus,
+    Unresolved, Unsettled, Update, ViewRead, ViewStep,
 };
 
 use crate::{
@@ -304,9 +309,38 @@ impl ShardRequest {
         }
     }
 
+    /// The time until which the reply may travel, if the request must run before `deadline`.
+    ///
+    /// Only the reply to a `Commit` has all of its results, since an outcome keeps no large ones. So that reply has the
+    /// whole timeout of its transaction.
+    pub(crate) fn reply_deadline(&self, deadline: Instant) -> Instant {
+        let (Self::Execute(command) | Self::ExecuteGated { command, .. }) = self else {
+            return deadline;
+        };
+        let reads_ranges = command
+            .extension()
+            .is_some_and(|one| !one.predicates.range_reads.is_empty());
+        match command.unstamped() {
+            Command::Commit(commit) if reads_ranges || returns_values(&commit.part) => {
+                let lifetime = Duration::from_millis(commit.expires.0.saturating_sub(commit.now.0));
+                deadline.max(Instant::now() + lifetime.saturating_sub(ATTEMPT_GRACE))
+            }
+            _ => deadline,
+        }
+    }
+
     pub(crate) fn is_command(&self) -> bool {
         matches!(self, Self::Execute(_) | Self::ExecuteGated { .. })
     }
+}
+
+pub(super) fn is_append(write: &Mutation) -> bool {
+    matches!(write, Mutation::Update { update, .. } if matches!(update, Update::Append(_)))
+}
+
+/// Whether the results of `part` have values of any size.
+pub(super) fn returns_values(part: &TransactionOps) -> bool {
+    !part.reads.is_empty() || part.writes.iter().any(is_append)
 }
 
 impl ShardResponse {

@@ -19,6 +19,38 @@ use super::{
     databases::{NodeDatabase, put_key},
 };
 
+/// The replies take six seconds on their link.
+#[tokio::test(start_paused = true)]
+async fn large_results_of_commits_outlast_a_slow_link() {
+    let cluster = Cluster::new(2)
+        .with_shards(1, 1)
+        .with(|config| config.memory_limit = 1 << 30);
+    let cluster = cluster.run().await;
+    let leader = usize::from(cluster.router(1).is_leader_of(SHARD));
+    put_key(
+        &cluster.database(leader).await,
+        "large",
+        &"v".repeat(400_000),
+    )
+    .await;
+    let database = &cluster.database(1 - leader).await;
+    let take = |number: u128| {
+        let operations = TransactionOps {
+            reads: vec![key("large")],
+            writes: vec![Mutation::Delete { key: key("job") }],
+            ..TransactionOps::default()
+        };
+        database.transact(TransactionSpec {
+            id: Some(TransactionId(number)),
+            body: ValidTransaction::new(operations).expect("legal"),
+            timeout: Duration::from_secs(30),
+        })
+    };
+    for taken in futures_util::future::join_all((0..60).map(take)).await {
+        assert_eq!(taken.map(|taken| taken.reads.is_some()), Ok(true));
+    }
+}
+
 /// Adds 1 to the key `number`, under an id of its own.
 async fn add(database: &NodeDatabase, number: u128) -> Result<Committed, Error> {
     let add = Mutation::Update {
