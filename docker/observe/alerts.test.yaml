@@ -239,6 +239,26 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'trandb_open_snapshots_bytes{job="trandb",instance="n1"}', values: '91x30'}
+      - {series: 'trandb_open_snapshots_max_bytes{job="trandb",instance="n1"}', values: '100x30'}
+      - {series: 'trandb_shard_open_snapshots{job="trandb",instance="n2",shard="0"}', values: '922x30'}
+      - {series: 'trandb_shard_open_snapshots{job="trandb",instance="n3",shard="0"}', values: '921x30'}
+    alert_rule_test:
+      - {alertname: TranDBSnapshotsNearlyFull, eval_time: 0m, exp_alerts: []}
+      - alertname: TranDBSnapshotsNearlyFull
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: "trandb", instance: "n1"}
+            exp_annotations:
+              summary: "The open snapshots at n1 exceed 90 % of their limit."
+              description: "Exports and initial watches fail at the limit. Find unused ones with `trandb snapshot list`."
+          - exp_labels: {severity: warning, job: "trandb", instance: "n2"}
+            exp_annotations:
+              summary: "The open snapshots at n2 exceed 90 % of their limit."
+              description: "Exports and initial watches fail at the limit. Find unused ones with `trandb snapshot list`."
+
+  - interval: 1m
+    input_series:
       - {series: 'trandb_old_values_bytes{job="trandb",instance="n1"}', values: '91x30'}
       - {series: 'trandb_old_values_bytes{job="trandb",instance="n2"}', values: '90x30'}
       - {series: 'trandb_old_values_max_bytes{job="trandb",instance="n1"}', values: '100x30'}

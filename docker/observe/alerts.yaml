@@ -117,6 +117,16 @@ groups:
           summary: "The old values of snapshots at {{ $labels.instance }} exceed 90 % of their budget."
           description: "The oldest snapshot is lost when it is full. Find unused ones with `trandb snapshot list`."
 
+      - alert: TranDBSnapshotsNearlyFull
+        expr: >-
+          trandb_open_snapshots_bytes / trandb_open_snapshots_max_bytes > 0.9
+          or max without (shard) (trandb_shard_open_snapshots) / 1024 > 0.9
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The open snapshots at {{ $labels.instance }} exceed 90 % of their limit."
+          description: "Exports and initial watches fail at the limit. Find unused ones with `trandb snapshot list`."
+
       - alert: TranDBInFlightNearlyFull
         expr: trandb_in_flight_bytes / trandb_in_flight_max_bytes > 0.9
         for: 5m

@@ -99,9 +99,14 @@ impl MemoryReport {
         self.used.outcomes > 0 && self.used.outcomes >= self.outcomes_max()
     }
 
+    /// The pool for open snapshots.
+    pub fn views_max(&self) -> u64 {
+        self.old_values_max().max(VIEW_BYTES_MIN)
+    }
+
     /// Whether another snapshot fits.
     pub fn has_room_for_a_snapshot(&self) -> bool {
-        self.used.views < self.old_values_max().max(VIEW_BYTES_MIN)
+        self.used.views < self.views_max()
     }
 
     /// Whether the aborts by id stay below their budget with `bytes` more, in a database of `shards`.

@@ -131,6 +131,11 @@ fn register_capacity<S: Shards>(gauges: &Gauges<'_, S>, registry: &mut Registry)
         memory.used.views,
     );
     bytes(
+        "open_snapshots_max",
+        "Budget for open snapshots",
+        memory.views_max(),
+    );
+    bytes(
         "short_lived",
         "Stored bytes of the records that other transactions keep for seconds",
         memory.used.short_lived,

@@ -128,6 +128,8 @@ fn a_server_alone_is_no_cluster() {
     });
     let text = trandb_at(&fake.url(), &["cluster", "status"]).ok();
     assert_eq!(text, "The server runs alone: it belongs to no cluster.\n");
+    fake.set_not_ready();
+    trandb_at(&fake.url(), &["cluster", "status"]).fails_with(5);
 }
 
 #[test]

@@ -74,6 +74,10 @@ pub(crate) async fn status(context: &Context) -> Result<(), Failure> {
         let what = escape::message(&format!("{}: {}", problem.member, problem.detail));
         return Err(Failure::new(Exit::RetryLater, what));
     }
+    if !status.clustered && !context.client.is_ready().await? {
+        let what = "the server is not ready: `trandb doctor` names the cause";
+        return Err(Failure::new(Exit::RetryLater, what));
+    }
     if !status.ready {
         let what = "the responding node is not ready: it is not a voter yet, a group has no leader, or replicas differ";
         let has_no_leader = |group: &GroupStatus| group.leader.is_none();

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use indicatif::HumanBytes;
 use trandb_client::cluster::{GroupStatus, MemberState, ReplicaRole};
+use trandb_common::limits::SNAPSHOTS_MAX;
 
 use super::{
     finding::{Check, Report, counted, listed},
@@ -74,6 +75,10 @@ const OUTCOMES_FULL: Check = Check::problem(
 const OLD_VALUES_FULL: Check = Check::warning(
     "old_values_nearly_full",
     "The oldest snapshot is lost when it is full. Find unused ones with `trandb snapshot list`, and close them.",
+);
+const SNAPSHOTS_FULL: Check = Check::warning(
+    "snapshots_nearly_full",
+    "Snapshots, exports and initial watches fail at the limit. Find unused ones with `trandb snapshot list`, and close them.",
 );
 const IN_FLIGHT_FULL: Check = Check::warning(
     "in_flight_nearly_full",
@@ -371,6 +376,17 @@ fn capacity(node: &Node, report: &mut Report) {
             );
             report.add_at(&node.name, check, detail);
         }
+    }
+    let counts = node.metrics.samples("shard_open_snapshots");
+    let open = counts.map(|(_, count)| count).max().unwrap_or_default();
+    if is_full(open, SNAPSHOTS_MAX as u64)
+        || is_full(get("open_snapshots_bytes"), get("open_snapshots_max_bytes"))
+    {
+        report.add_at(
+            &node.name,
+            SNAPSHOTS_FULL,
+            format!("{open} snapshots are open"),
+        );
     }
     let (free, size) = (get("disk_free_bytes"), get("disk_size_bytes"));
     if get("disk_stalled") > 0 {

@@ -19,6 +19,7 @@ const METRICS: &str = "\
 trandb_stored_bytes 0
 trandb_stored_max_bytes 750
 trandb_in_flight_max_bytes 93
+trandb_open_snapshots_max_bytes 100
 trandb_disk_free_bytes 500
 trandb_disk_size_bytes 1000
 trandb_connections_max 100
@@ -107,6 +108,13 @@ fn gauges_are_reported_beyond_their_thresholds() {
     for (sample, expected) in [
         ("stored_bytes 675", ""),
         ("stored_bytes 676", "memory_nearly_full"),
+        ("shard_open_snapshots{shard=\"0\"} 921", ""),
+        (
+            "shard_open_snapshots{shard=\"0\"} 922",
+            "snapshots_nearly_full",
+        ),
+        ("open_snapshots_bytes 90", ""),
+        ("open_snapshots_bytes 91", "snapshots_nearly_full"),
         ("stored_max_bytes 807", ""),
         ("stored_max_bytes 808", "memory_limit_too_high"),
         ("disk_free_bytes 100", ""),
