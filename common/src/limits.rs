@@ -25,8 +25,8 @@ pub const ATTEMPT_GRACE: Duration = Duration::from_secs(5);
 /// acknowledges it earlier.
 pub const OUTCOME_KEPT: Duration = Duration::from_mins(10);
 
-/// Memory for outcomes per shard in a cluster before protocol version 12, in bytes (64 MiB). Later
-/// versions have one budget for each node.
+/// Memory for outcomes per shard in a cluster before protocol version 12, in bytes (64 MiB). Fewer
+/// than four shards share the memory of four. Later versions have one budget for each node.
 pub const OUTCOME_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
 /// Memory for short-lived outcomes beyond a full memory limit, in bytes: those of transactions without
@@ -129,8 +129,8 @@ pub const SESSION_TTL_DEFAULT: Duration = Duration::from_secs(30);
 /// Longest time to live of a session.
 pub const SESSION_TTL_MAX: Duration = Duration::from_hours(24);
 
-/// Most keys of one session in one shard. One transaction deletes them all.
-pub const SESSION_KEYS_MAX: usize = 1024;
+/// Most keys of one session in one shard. A cluster before protocol version 12 allows 1,024.
+pub const SESSION_KEYS_MAX: usize = 4096;
 
 /// The most shards of a cluster.
 pub const SHARDS_MAX: u16 = 1024;

@@ -103,11 +103,13 @@ async fn ended_session_refuses_everything_without_retries() -> Result<(), Error>
 async fn full_session_refuses_a_further_key() -> Result<(), Error> {
     let client = Network::start(&["--shards=1"]).client();
     let session = client.open_session(TTL).await?;
-    let tx = client.begin();
-    for number in 0..1_024 {
-        tx.put_in_session(number.to_string(), "", session.id())?;
+    for batch in 0..4 {
+        let tx = client.begin();
+        for number in 0..1_024 {
+            tx.put_in_session(format!("{batch}/{number}"), "", session.id())?;
+        }
+        tx.commit().await?;
     }
-    tx.commit().await?;
     let error = session.lock("lock").await.expect_err("full");
     assert_eq!(error.reason(), Some(Reason::SessionFull), "{error}");
     Ok(())

@@ -30,7 +30,9 @@ async fn write_under(
 ) {
     let put = |key: &str| json!({"op": "put", "key": key, "text": "", "session": session});
     let writes: Vec<_> = keys.into_iter().map(|key| put(key.as_ref())).collect();
-    json_of(server, transaction(&json!({ "writes": writes }))).await;
+    for writes in writes.chunks(1024) {
+        json_of(server, transaction(&json!({ "writes": writes }))).await;
+    }
 }
 
 async fn count(server: &InProcessServer) -> Json {
@@ -137,7 +139,7 @@ async fn full_session_refuses_a_key() {
     write_under(
         &server,
         &session,
-        (0..1024).map(|number| format!("k{number}")),
+        (0..4096).map(|number| format!("k{number}")),
     )
     .await;
     let put = Request::put("/keys/more", "").header("trandb-session", &session);
@@ -159,7 +161,7 @@ async fn keys_that_leave_a_full_session_make_room() {
     };
     // One of the two shards is the home of the transactions, and the other one prepares.
     for keys in [keys_in(0), keys_in(1)] {
-        let (session, (members, new)) = (open(&server, 10).await, keys.split_at(1024));
+        let (session, (members, new)) = (open(&server, 10).await, keys.split_at(4096));
         write_under(&server, &session, members).await;
         let join = |key: &str| json!({"op": "put", "key": key, "text": "", "session": session});
         let cases = [

@@ -125,8 +125,8 @@ pub enum AdminError {
     UnreachableShardCount(Vec<NonZeroU16>),
     /// A member would exceed its memory limit while shards split.
     #[error(
-        "the member {member} would need about {} MiB while shards split, and its limit is {} MiB: add nodes, raise \
-         --memory-limit, or delete keys",
+        "the member {member} would need about {} MiB while shards split, and its limit is {} MiB: add as many \
+         nodes as a shard has replicas, raise --memory-limit, or delete keys",
         needed.div_ceil(1 << 20),
         limit >> 20
     )]

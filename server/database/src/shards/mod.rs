@@ -58,9 +58,11 @@ impl From<DiskFull> for ShardError {
 }
 
 /// Returns a shard's own budget for outcomes, in bytes, if there are `count` shards. It applies to the commands of a
-/// cluster before [`NODE_BUDGETS`](crate::protocol::NODE_BUDGETS).
+/// cluster before [`NODE_BUDGETS`](crate::protocol::NODE_BUDGETS). The budget of the shard's change log follows from
+/// it in all versions. Fewer than four shards share the upper bounds of four.
 pub fn outcome_bytes(memory_limit: u64, count: NonZeroU16) -> u64 {
-    (memory_limit / OUTCOME_DIVISOR / u64::from(count.get())).min(OUTCOME_BYTES_MAX)
+    let count = u64::from(count.get());
+    (memory_limit / OUTCOME_DIVISOR).min(OUTCOME_BYTES_MAX * count.max(4)) / count
 }
 
 /// The time in which the first lock round of a snapshot or a backup must get all its locks. Writes wait meanwhile.
@@ -248,5 +250,24 @@ pub trait Shards: Send + Sync + 'static {
     /// Returns the administration of the cluster, or `None` for a single server.
     fn cluster_admin(&self) -> Option<&dyn ClusterAdmin> {
         None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn few_shards_have_the_budgets_of_four() {
+        for (limit_mib, shards, budget_mib) in [
+            (8192, 1, 256),
+            (8192, 2, 128),
+            (8192, 4, 64),
+            (8192, 8, 64),
+            (512, 2, 32),
+        ] {
+            let shards = NonZeroU16::new(shards).expect("not zero");
+            assert_eq!(outcome_bytes(limit_mib << 20, shards), budget_mib << 20);
+        }
     }
 }

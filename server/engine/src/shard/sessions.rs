@@ -21,6 +21,10 @@ use crate::{
     TransactionOps, store::entry::Entry,
 };
 
+/// The most keys of a session in a command that is not [accounted](crate::Command::Accounted). Replicas of earlier
+/// releases have this limit, and must decide alike.
+const LEGACY_SESSION_KEYS_MAX: usize = 1024;
+
 /// The number of sessions and keys after which a page of renewals ends.
 const RENEWALS_PAGE: usize = 2_048;
 
@@ -90,6 +94,10 @@ impl Shard {
         predicates: &Predicates,
         part: &TransactionOps,
     ) -> impl FnMut(&Key, SessionId) -> bool {
+        let keys_max = match self.outcomes.room {
+            Some(_) => SESSION_KEYS_MAX,
+            None => LEGACY_SESSION_KEYS_MAX,
+        };
         let mut added = BTreeMap::<SessionId, usize>::new();
         let mut leaving = None;
         move |key, session| {
@@ -98,7 +106,7 @@ impl Shard {
             }
             let added = added.entry(session).or_default();
             *added += 1;
-            let excess = (self.members.count(session) + *added).saturating_sub(SESSION_KEYS_MAX);
+            let excess = (self.members.count(session) + *added).saturating_sub(keys_max);
             excess == 0 || {
                 let leaving =
                     leaving.get_or_insert_with(|| self.count_leaving_keys(predicates, part));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use trandb_common::{SessionId, limits::SESSION_KEYS_MAX};
+use trandb_common::SessionId;
 use trandb_engine::{
     AttemptId, Backup, BackupStep, Command, Condition, Mutation, Query, QueryReply, Renewals,
     Reply, SessionQuery, SessionReply, SessionState, SessionStep, ShardId, TimedWrite,
@@ -101,17 +101,16 @@ fn key_stays_in_its_session_until_it_gets_another_value() {
     assert_eq!(key_count(&world, session), 1);
 }
 
+/// The commands are not accounted, so they have the limit of earlier releases.
 #[test]
 fn full_session_takes_only_its_own_keys() {
     let (mut world, session) = with_session();
-    let writes: Vec<_> = (1..SESSION_KEYS_MAX)
-        .map(|number| format!("k{number}@0=1"))
-        .collect();
+    let writes: Vec<_> = (1..1024).map(|number| format!("k{number}@0=1")).collect();
     assert!(commits(&mut world, session, &writes.join(" ")));
     assert!(!commits(&mut world, session, "x@0=1 y@0=1"));
     assert!(commits(&mut world, session, "x@0=1 k1@0=2"));
     assert!(!commits(&mut world, session, "y@0=1"));
-    assert_eq!(key_count(&world, session), SESSION_KEYS_MAX);
+    assert_eq!(key_count(&world, session), 1024);
 }
 
 #[test]
