@@ -191,6 +191,19 @@ fn assert_shows(pair: &Pair, whole: &Shard) {
             shard.query(&Query::Count(all.clone())),
             QueryReply::Count(expected.len() as u64)
         );
+        let (mut count, mut start) = shard.count_part(&all, 100);
+        while start.is_some() {
+            let (part, next) = shard.count_part(
+                &ListQuery {
+                    start,
+                    ..all.clone()
+                },
+                100,
+            );
+            assert!(part <= 100);
+            (count, start) = (count + part, next);
+        }
+        assert_eq!(count, expected.len() as u64);
         assert!(
             expected
                 .iter()

@@ -41,6 +41,21 @@ impl Shard {
         }
     }
 
+    /// Counts the keys among the first `entries_max` entries of `range`, of which some may be
+    /// [leftovers](Self::has_leftovers). Also returns the key at which the rest of the range starts.
+    pub fn count_part(&self, range: &ListQuery, entries_max: usize) -> (u64, Option<Key>) {
+        let now = self.to_steady_time(range.now);
+        let mut entries = self.entries.range(|key| range.locate(key));
+        let visible = entries
+            .by_ref()
+            .take(entries_max)
+            .filter(self.visible_to(None));
+        let count = visible
+            .filter(|entry| !self.has_expired(*entry, now))
+            .count();
+        (count as u64, entries.next().map(Entry::to_key))
+    }
+
     fn list_folders(&self, query: &FolderQuery) -> Vec<ListedEntry> {
         let list = if query.has_session_ttls {
             Self::list_copies

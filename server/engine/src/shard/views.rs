@@ -351,6 +351,35 @@ impl Shard {
         })
     }
 
+    /// Like [`count_part`](Self::count_part), in the view `id`. A part examines up to `entries_max` changed keys, and
+    /// as many entries if some are leftovers.
+    ///
+    /// # Errors
+    ///
+    /// The view cannot be read.
+    pub fn count_part_of_view(
+        &self,
+        id: AttemptId,
+        range: &KeyRange,
+        entries_max: usize,
+    ) -> Result<(u64, Option<Key>), ViewError> {
+        let changes = self.entries.generations().since(id);
+        let changed = changes.and_then(|changes| changes.images(range, false).nth(entries_max));
+        let filtered = self
+            .visible_share(Some(id))
+            .and_then(|_| self.entries.range(|key| range.locate(key)).nth(entries_max));
+        let ends = [
+            changed.map(|(key, _)| key.clone()),
+            filtered.map(Entry::to_key),
+        ];
+        let (next, mut part) = (ends.into_iter().flatten().min(), range.clone());
+        part.end = next.clone().or(part.end);
+        match self.read_view(id, &ViewRead::Count(part))? {
+            ViewReply::Count(count) => Ok((count, next)),
+            _ => unreachable!("a count has no other reply"),
+        }
+    }
+
     /// Returns a function that limits the life of an entry of a view to that of the session which it had at `opened`.
     fn as_copy<'a>(
         &'a self,

@@ -4,12 +4,15 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep, timeout_at};
 use trandb_database::{clock::Clock, protocol};
-use trandb_engine::{Command, Decisions, GateRequest, ListQuery, LogTime, Query, ShardId};
+use trandb_engine::{
+    Command, Decisions, GateRequest, ListQuery, LogTime, Query, ShardId, ViewRead,
+};
 use trandb_trace::{Instrument as _, Stage};
 
 use super::{
     admission::AdmissionControl,
     gate_queue::GateQueue,
+    long_counts,
     read_index::{self, Confirmation, ReadIndexSender},
     shard_request::{RequestError, RouteError, RouteResult, ShardRequest, ShardResponse},
 };
@@ -97,6 +100,29 @@ impl LocalReplicas {
         {
             return Box::pin(self.read_at_gate(shard, group, query, OBSERVE_WAIT_MAX, deadline))
                 .await;
+        }
+        if let ShardRequest::Query(query) = operation
+            && let Query::Count(range) = &**query
+            && group.read_with(|replica| replica.shard().has_leftovers())
+        {
+            return Box::pin(long_counts::count_beside_leftovers(
+                group,
+                range.clone(),
+                deadline,
+            ))
+            .await;
+        }
+        if let ShardRequest::Query(query) = operation
+            && let Query::View(view, read) = &**query
+            && let ViewRead::Count(range) = &**read
+        {
+            return Box::pin(long_counts::count_in_view(
+                group,
+                *view,
+                range.clone(),
+                deadline,
+            ))
+            .await;
         }
         let response = group.read_with(|replica| operation.read_from(replica.shard()));
         match (operation, response) {

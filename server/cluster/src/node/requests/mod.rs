@@ -7,6 +7,7 @@ pub(super) mod gate_queue;
 pub(super) mod gatekeeper;
 pub(super) mod leader_client;
 pub(super) mod local_replicas;
+mod long_counts;
 pub(super) mod read_index;
 pub(super) mod request_batcher;
 pub(super) mod router;

@@ -11,7 +11,10 @@ use trandb_database::{
     protocol::{ProtocolVersion, SPLITS},
     watch::Selection,
 };
-use trandb_engine::{Condition, ListQuery, Shard, ShardId, SplitStage};
+use trandb_engine::{
+    AttemptId, Condition, ListQuery, Query, QueryReply, Shard, ShardId, SplitStage, ViewRead,
+    ViewReply,
+};
 use trandb_storage::Fsync;
 
 use super::{
@@ -460,6 +463,52 @@ async fn resharding_is_refused_without_the_memory_for_half_a_shard() {
     sleep(Duration::from_secs(2)).await;
     assert_eq!(cluster.reshard(0, 2).await, Ok(()));
     cluster.await_shards(&[0, 1, 2], 2).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn long_counts_add_up_their_parts() {
+    let cluster = Cluster::new(1).with_shards(1, 1).run().await;
+    let database = &cluster.database(0).await;
+    let names: Vec<_> = (0..9_000).map(|number| format!("k/{number}")).collect();
+    let write = async |names: &[String]| {
+        for names in names.chunks(500) {
+            join_all(names.iter().map(|name| put_key(database, name, "v"))).await;
+        }
+    };
+    let ttl = Ttl::try_from(3_600).expect("legal");
+    let open = async || {
+        let opened = database.snapshots().open("k/".into(), ttl).await;
+        let snapshot = opened.expect("a snapshot");
+        let view = AttemptId(snapshot.id().into());
+        snapshot.keep();
+        Query::View(view, Box::new(ViewRead::Count(KeyRange::prefix("k/"))))
+    };
+    write(&names[..3_000]).await;
+    // This snapshot also keeps the leftovers of the split.
+    let with_changes = open().await;
+    write(&names).await;
+    assert_eq!(cluster.reshard(0, 2).await, Ok(()));
+    within(20, "the shard splits", || cluster.shards(0) == 2).await;
+    let layout = cluster.router(0).layout();
+    let kept = names
+        .iter()
+        .filter(|name| layout.route(&key(name)) == ShardId(0))
+        .count() as u64;
+    let in_view = |count| QueryReply::View(Ok(ViewReply::Count(count)));
+    for (query, count) in [
+        (with_changes, in_view(3_000)),
+        (open().await, in_view(kept)),
+        (
+            Query::Count(ListQuery::new("k/", 1)),
+            QueryReply::Count(kept),
+        ),
+    ] {
+        assert_eq!(
+            cluster.router(0).query(ShardId(0), &query, after(5)).await,
+            Ok(count)
+        );
+    }
+    assert_eq!(cluster.stage(0, 0), Some(SplitStage::Decided));
 }
 
 #[tokio::test(start_paused = true)]
