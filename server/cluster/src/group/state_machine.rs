@@ -102,6 +102,25 @@ pub trait StateMachine: Sized + Send + Sync + 'static {
         restorer: &mut Self::Restorer,
         chunk: &[u8],
     ) -> Result<Option<Self>, Self::InvalidSnapshot>;
+
+    /// Like [`restore_chunk`](Self::restore_chunk), for a snapshot that is to replace this state. The two states may
+    /// share memory.
+    ///
+    /// # Errors
+    ///
+    /// The bytes are not the next chunk.
+    fn restore_chunk_beside(
+        &self,
+        restorer: &mut Self::Restorer,
+        chunk: &[u8],
+    ) -> Result<Option<Self>, Self::InvalidSnapshot> {
+        Self::restore_chunk(restorer, chunk)
+    }
+
+    /// Whether this state takes so much memory that it should be deleted before `restorer` goes on.
+    fn leaves_no_room_for(&self, _restorer: &Self::Restorer) -> bool {
+        false
+    }
 }
 
 impl StateMachine for Shard {

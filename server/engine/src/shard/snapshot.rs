@@ -35,7 +35,7 @@ use crate::{
     commands::split::MovedOutcome,
     contention::{lock_queue::ReservedRange, locks::Lock},
     store::{
-        entry::{Entry, entry_bytes},
+        entry::{Entry, entry_bytes, is_packed},
         key_map::KeyMapBuilder,
         undo_log::SnapshotHandle,
     },
@@ -93,6 +93,8 @@ pub struct SnapshotRestorer {
     /// The checksum of the previous chunk.
     checksum: u64,
     is_skimming: bool,
+    /// The size of the values so far that an older shard has too.
+    shared_bytes: u64,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -313,9 +315,10 @@ impl Shard {
 }
 
 impl SnapshotRestorer {
-    /// An upper bound of the memory of the entries and outcomes so far, in bytes.
+    /// The memory of the entries and outcomes so far, in bytes. [Shared](Self::add_beside) values take none.
     pub fn bytes(&self) -> u64 {
-        let bytes = |shard: &Shard| shard.bytes + shard.outcomes.bytes();
+        let saved = self.entries.packing_savings() + self.shared_bytes;
+        let bytes = |shard: &Shard| (shard.bytes + shard.outcomes.bytes()).saturating_sub(saved);
         self.shard.as_ref().map_or(0, bytes)
     }
 
@@ -336,6 +339,19 @@ impl SnapshotRestorer {
     ///
     /// The data is not the next chunk. The snapshot cannot be restored any more.
     pub fn add(&mut self, chunk: &[u8]) -> Result<Option<Shard>, InvalidSnapshot> {
+        self.add_beside(chunk, None)
+    }
+
+    /// Like [`add`](Self::add). The new shard shares the unchanged values of `old`, unless their entries are packed.
+    ///
+    /// # Errors
+    ///
+    /// The data is not the next chunk.
+    pub fn add_beside(
+        &mut self,
+        chunk: &[u8],
+        old: Option<&Shard>,
+    ) -> Result<Option<Shard>, InvalidSnapshot> {
         let rest = chunk
             .strip_prefix(MAGIC)
             .ok_or(InvalidSnapshot::UnknownFormat)?;
@@ -347,8 +363,12 @@ impl SnapshotRestorer {
             return Err(InvalidSnapshot::Damaged);
         }
         while !items.is_empty() {
-            let (item, rest) = postcard::take_from_bytes(items).map_err(|_| malformed("bytes"))?;
+            let (mut item, rest) =
+                postcard::take_from_bytes(items).map_err(|_| malformed("bytes"))?;
             items = rest;
+            if let Some(old) = old.filter(|_| !self.is_skimming) {
+                self.share_value(&mut item, old);
+            }
             if let Some(shard) = self.apply_item(item)? {
                 let is_last = items.is_empty();
                 return is_last
@@ -357,6 +377,18 @@ impl SnapshotRestorer {
             }
         }
         Ok(None)
+    }
+
+    /// Replaces the value of an entry by that of `old`, if they are equal.
+    fn share_value(&mut self, item: &mut Item, old: &Shard) {
+        if let Item::Entry(key, value, _) | Item::ExpiringEntry(key, value, ..) = item
+            && !is_packed(key.as_bytes().len(), value.len())
+            && let Some(entry) = old.entries.get(key)
+            && entry.value == value.as_bytes()
+        {
+            *value = entry.to_value();
+            self.shared_bytes += value.len() as u64;
+        }
     }
 
     /// Applies an item. Refuses duplicates, and versions that the shard has not assigned yet: they

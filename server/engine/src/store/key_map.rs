@@ -357,6 +357,11 @@ impl KeyMapBuilder {
         }
     }
 
+    /// See [`KeyMap::packing_savings`].
+    pub(crate) fn packing_savings(&self) -> u64 {
+        self.slots.packing_savings()
+    }
+
     /// Returns the map. See [`KeyMap::new`] for the `seed`.
     pub(crate) fn build(self, seed: u64) -> KeyMap {
         KeyMap {

@@ -170,6 +170,7 @@ mod tests {
                 snapshot_permits: SnapshotPermits::default(),
                 snapshot_chunk_bytes: 1,
                 lease: Arc::new(Lease::new(&Settings::default(), false)),
+                follower_replacement: Arc::default(),
             }),
             id: follower,
             address: Address {

@@ -45,6 +45,7 @@ use self::{
     network::ReplicaClientFactory,
     proposal_batcher::ProposalBatcher,
     read_barrier::BarrierWaiter,
+    replacement::{FollowerRequest, OwnRequest},
     replica_client::LocalReplica,
     snapshot_receiver::{IncomingSnapshot, ReceiveFailure},
     state_machine_store::StateMachineStore,
@@ -65,6 +66,7 @@ mod pacemaker;
 mod proposal_batcher;
 mod proposals;
 mod read_barrier;
+mod replacement;
 mod replica_client;
 mod replica_state;
 mod rpc;
@@ -125,6 +127,8 @@ struct Inner<S: StateMachine> {
     proposed_bytes: AtomicUsize,
     incoming_snapshot: Mutex<Option<IncomingSnapshot<S>>>,
     receive_failure: ReceiveFailure,
+    own_replacement: OwnRequest,
+    follower_replacement: Arc<FollowerRequest>,
     /// Notified when a snapshot starts to arrive.
     snapshot_started: Notify,
     snapshot_permits: SnapshotPermits,
@@ -243,6 +247,7 @@ impl<S: StateMachine> RaftGroup<S> {
             log.attach(store);
         }
         let lease = Arc::new(Lease::new(settings, log.last_vote().is_some()));
+        let follower_replacement = Arc::default();
         let network = ReplicaClientFactory(Arc::new(LocalReplica {
             transport,
             group,
@@ -253,6 +258,7 @@ impl<S: StateMachine> RaftGroup<S> {
             snapshot_permits: permits.clone(),
             snapshot_chunk_bytes: settings.snapshot_chunk_bytes,
             lease: Arc::clone(&lease),
+            follower_replacement: Arc::clone(&follower_replacement),
         }));
         let initial_term = log.term();
         let raft = Raft::<S>::new(id, Arc::new(config), network, log.clone(), machine.clone());
@@ -272,6 +278,8 @@ impl<S: StateMachine> RaftGroup<S> {
             proposed_bytes: AtomicUsize::new(0),
             incoming_snapshot: Mutex::new(None),
             receive_failure: ReceiveFailure::default(),
+            own_replacement: OwnRequest::default(),
+            follower_replacement,
             snapshot_started: Notify::new(),
             snapshot_permits: permits,
             leader_contact: LeaderContact::default(),
@@ -339,6 +347,13 @@ impl<S: StateMachine> RaftGroup<S> {
     /// The reason why this replica has lately failed to receive a snapshot, if it has received none since.
     pub(crate) fn receive_failure(&self) -> Option<String> {
         self.inner.receive_failure.recent()
+    }
+
+    /// Returns a member that has asked this leader for its [replacement], once for each request.
+    pub(crate) fn take_member_to_replace(&self) -> Option<NodeId> {
+        let id = self.inner.follower_replacement.take()?;
+        let is_member = self.inner.replica_on(id.node) == Some(id);
+        (is_member && !self.status().membership.is_joint()).then_some(id.node)
     }
 
     /// Like [`read_with`](Group::read_with), unless the state is [hollow](StateMachine::skim_if_short_of_memory). A reader

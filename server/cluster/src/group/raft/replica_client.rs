@@ -21,6 +21,7 @@ use crate::{
 use super::{
     lease::Lease,
     log::Log,
+    replacement::FollowerRequest,
     rpc::{AppendResponseOf, RaftRequest},
     snapshot_permits::{SnapshotPermit, SnapshotPermits},
     state_machine_store::StateMachineStore,
@@ -39,6 +40,7 @@ pub(super) struct LocalReplica<S: StateMachine, T> {
     /// The size of a snapshot's chunk.
     pub(super) snapshot_chunk_bytes: usize,
     pub(super) lease: Arc<Lease>,
+    pub(super) follower_replacement: Arc<FollowerRequest>,
 }
 
 /// Sends requests to one replica.

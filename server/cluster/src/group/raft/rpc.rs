@@ -70,6 +70,8 @@ pub(super) enum ChunkResponse<S: StateMachine> {
     /// The chunk was out of order, or the node is receiving another snapshot. The sender must start
     /// again later.
     Rejected,
+    /// Like `Rejected`, and the replica asks for its [replacement](super::replacement).
+    LacksMemory,
 }
 
 pub(super) type AppendResponseOf<S> = AppendEntriesResponse<TypeConfig<S>>;

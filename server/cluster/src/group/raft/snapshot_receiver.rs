@@ -2,7 +2,8 @@
 //!
 //! With a data directory each chunk is written to a snapshot file as it arrives, so that the
 //! installation waits for a single sync. A node that lacks the memory for both states keeps only that file. It drops the
-//! old state at the installation, and then reads the new one.
+//! old state at the installation, and then reads the new one. Without a data directory such a replica asks for its
+//! [replacement](super::replacement).
 
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -22,7 +23,7 @@ use super::{
     disk::store::SnapshotFile,
     rpc::{ChunkHeader, ChunkResponse, shutting_down},
     snapshot_permits::SnapshotPermit,
-    state_machine_store::{ReceivedState, Snapshot},
+    state_machine_store::{ReceivedState, Snapshot, StateMachineStore},
     types::{SnapshotMeta, TypeConfig, VoteOf, position},
 };
 use crate::{
@@ -97,12 +98,18 @@ impl<S: StateMachine> IncomingSnapshot<S> {
     }
 
     /// Adds a chunk, and returns the state after the last one. Blocks for the disk.
-    fn add_chunk(&mut self, chunk: &[u8]) -> Result<Option<S>, String> {
+    fn add_chunk(&mut self, chunk: &[u8], old: &StateMachineStore<S>) -> Result<Option<S>, String> {
         if let Some(file) = &mut self.file {
             file.write_chunk(chunk).map_err(|error| error.to_string())?;
             self.is_skimming |= S::skim_if_short_of_memory(&mut self.restorer);
         }
-        S::restore_chunk(&mut self.restorer, chunk).map_err(|error| error.to_string())
+        old.with(|old| old.state.restore_chunk_beside(&mut self.restorer, chunk))
+            .map_err(|error| error.to_string())
+    }
+
+    /// Whether neither the memory nor a disk can hold the snapshot beside the `old` state.
+    fn lacks_room(&self, old: &StateMachineStore<S>) -> bool {
+        self.file.is_none() && old.with(|old| old.state.leaves_no_room_for(&self.restorer))
     }
 
     fn expects(&self, header: &ChunkHeader) -> bool {
@@ -121,6 +128,9 @@ pub(super) async fn receive_chunk<S: StateMachine>(
     if last.is_some_and(|last| last.term > header.vote.leader_id.term) {
         return Ok(ChunkResponse::Rejected);
     }
+    if inner.own_replacement.is_open() {
+        return Ok(ChunkResponse::LacksMemory);
+    }
     let mut incoming = inner.incoming_snapshot.lock().await;
     if header.number == 0 {
         // Releases the permit before it is acquired again.
@@ -134,13 +144,20 @@ pub(super) async fn receive_chunk<S: StateMachine>(
     let Some(mut receiving) = expected else {
         return Ok(ChunkResponse::Rejected);
     };
+    let old = inner.state_machine.clone();
     let (mut receiving, restored) = run_blocking(move || {
-        let restored = receiving.add_chunk(&chunk);
+        let restored = receiving.add_chunk(&chunk, &old);
         (receiving, restored)
     })
     .await;
     let state = match restored {
         Ok(Some(state)) => state,
+        Ok(None) if receiving.lacks_room(&inner.state_machine) && inner.own_replacement.begin() => {
+            tracing::info!(group = %inner.group, "a copy does not fit beside this replica, which asks to be replaced");
+            // Dropping millions of entries takes a while.
+            run_blocking(move || drop(receiving)).await;
+            return Ok(ChunkResponse::LacksMemory);
+        }
         Ok(None) => {
             receiving.next_chunk += 1;
             receiving.last_chunk_at = Instant::now();
@@ -162,6 +179,7 @@ pub(super) async fn receive_chunk<S: StateMachine>(
     };
     let response = install_snapshot(inner, header.vote, snapshot).await?;
     *inner.receive_failure.last() = None;
+    inner.own_replacement.reset();
     Ok(ChunkResponse::Finished(response))
 }
 
@@ -318,7 +336,7 @@ pub(super) mod tests {
         match decode::<ChunkResponse<Shard>>(&send_request(to, message, chunk).await) {
             Some(ChunkResponse::Continue) => "more",
             Some(ChunkResponse::Finished(_)) => "done",
-            Some(ChunkResponse::Rejected) => "refused",
+            Some(ChunkResponse::Rejected | ChunkResponse::LacksMemory) => "refused",
             None => "unreadable",
         }
     }

@@ -125,6 +125,10 @@ impl<S: StateMachine, T: Transport> ReplicaClient<S, T> {
             match decode(&response.map_err(rpc_error)?) {
                 Some(ChunkResponse::<S>::Continue) => {}
                 Some(ChunkResponse::Finished(installed)) => return Ok(installed),
+                Some(ChunkResponse::LacksMemory) => {
+                    self.local.follower_replacement.record(self.id);
+                    return Err(Unreachable::from_string("the replica lacks the memory").into());
+                }
                 Some(ChunkResponse::Rejected) | None => {
                     return Err(
                         Unreachable::from_string("the replica rejected the snapshot").into(),
@@ -304,6 +308,7 @@ mod tests {
             snapshot_permits: permits.clone(),
             snapshot_chunk_bytes: 1,
             lease: Arc::new(Lease::new(&Settings::default(), false)),
+            follower_replacement: Arc::default(),
         };
         let address = Address {
             node: NodeId(2),

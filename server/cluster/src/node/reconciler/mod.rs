@@ -105,6 +105,13 @@ impl Reconciler {
                 // It fails only if the replica has stopped.
                 let _ = replica.compact_log().await;
             }
+            if let Some(replica) = &replica
+                && let Some(node) = replica.take_member_to_replace()
+            {
+                // The next step adds the node again, with an empty replica.
+                self.take_step(group, replica, Step::Remove([node].into()))
+                    .await;
+            }
             let step = replica
                 .as_ref()
                 .and_then(|replica| self.next_step(group, replica));

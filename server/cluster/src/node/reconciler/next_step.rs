@@ -19,7 +19,7 @@ use crate::{
 pub(super) enum Step {
     /// Makes `new` a voter and removes `old` in the same change.
     Replace { old: BTreeSet<NodeId>, new: Address },
-    /// Removes members that are not desired. All desired voters vote already.
+    /// Removes members that are not desired, once all desired voters vote. Also removes a replica that asks for it.
     Remove(BTreeSet<NodeId>),
     /// Adds a member without a vote.
     AddLearner(Address),

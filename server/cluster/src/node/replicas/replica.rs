@@ -16,6 +16,10 @@ use crate::{
     node::health::memory::LocalMemory,
 };
 
+/// A replica of up to this fraction of the memory limit stays until its copy is complete, even beyond the limit. Its
+/// vote is worth more than its memory.
+const SMALL_REPLICA_DIVISOR: u64 = 4;
+
 /// The state machine of a shard's group.
 pub(crate) struct Replica {
     shard: Shard,
@@ -43,6 +47,28 @@ pub(crate) struct ReplicaRestorer {
     shard: SnapshotRestorer,
     /// `None` while a node starts.
     charge: Option<CatchUpCharge>,
+}
+
+impl ReplicaRestorer {
+    fn add(
+        &mut self,
+        chunk: &[u8],
+        old: Option<&Shard>,
+    ) -> Result<Option<Replica>, InvalidSnapshot> {
+        let shard = self.shard.add_beside(chunk, old)?;
+        if let Some(charge) = &mut self.charge {
+            charge.set(self.shard.bytes());
+        }
+        Ok(shard.map(|shard| Replica {
+            shard: shard.with_fingerprint(),
+            steady_clock: SteadyClock::new(),
+            context: None,
+        }))
+    }
+
+    fn is_short_of_memory(&self) -> bool {
+        self.charge.as_ref().is_some_and(|charge| !charge.fits())
+    }
 }
 
 impl StateLifecycle<Replica> for ClusterConfig {
@@ -261,10 +287,7 @@ impl StateMachine for Replica {
     }
 
     fn skim_if_short_of_memory(restorer: &mut ReplicaRestorer) -> bool {
-        let is_short = restorer
-            .charge
-            .as_ref()
-            .is_some_and(|charge| !charge.fits());
+        let is_short = restorer.is_short_of_memory();
         if is_short {
             restorer.shard.skim();
         }
@@ -275,15 +298,22 @@ impl StateMachine for Replica {
         restoring: &mut ReplicaRestorer,
         chunk: &[u8],
     ) -> Result<Option<Self>, InvalidSnapshot> {
-        let shard = restoring.shard.add(chunk)?;
-        if let Some(charge) = &mut restoring.charge {
-            charge.set(restoring.shard.bytes());
-        }
-        Ok(shard.map(|shard| Self {
-            shard: shard.with_fingerprint(),
-            steady_clock: SteadyClock::new(),
-            context: None,
-        }))
+        restoring.add(chunk, None)
+    }
+
+    fn restore_chunk_beside(
+        &self,
+        restoring: &mut ReplicaRestorer,
+        chunk: &[u8],
+    ) -> Result<Option<Self>, InvalidSnapshot> {
+        restoring.add(chunk, Some(&self.shard))
+    }
+
+    fn leaves_no_room_for(&self, restorer: &ReplicaRestorer) -> bool {
+        let is_large = |context: &ReplicaContext| {
+            self.data_bytes() > context.memory.budget.limit() / SMALL_REPLICA_DIVISOR
+        };
+        restorer.is_short_of_memory() && self.context.as_ref().is_some_and(is_large)
     }
 }
 

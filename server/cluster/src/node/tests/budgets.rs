@@ -18,6 +18,7 @@ use super::{
     cluster::{Cluster, SHARD, after, key, large_text, value, within},
     databases::{NodeDatabase, put_key},
 };
+use crate::node::AdminError;
 
 /// Adds 1 to the key `number`, under an id of its own.
 async fn add(database: &NodeDatabase, number: u128) -> Result<Committed, Error> {
@@ -146,6 +147,102 @@ async fn returning_follower_never_holds_two_states_beyond_its_limit() {
         let held = |at: usize| cluster.node(at).memory_report().used.stored;
         within(5, "the replicas are equal", || held(2) == held(0)).await;
         assert_eq!(cluster.read(2, "39").await.value, value(&new));
+    }
+}
+
+/// The memory limit of which 40 large values take 70 %.
+const TIGHT_LIMIT: u64 = 1_880_000;
+
+/// Starts three nodes without disks, with one shard that takes 70 % of their memory.
+async fn tight_cluster() -> Cluster {
+    let cluster = Cluster::new(3).with_short_logs().with(|config| {
+        (config.memory_limit, config.settings.snapshot_chunk_bytes) = (TIGHT_LIMIT, 10_000);
+    });
+    let cluster = cluster.run().await;
+    for number in 0..40 {
+        cluster.write(1, &number.to_string(), &large_text()).await;
+    }
+    sleep(Duration::from_secs(2)).await;
+    cluster
+}
+
+/// Cuts machine 2 off until it needs a copy. The first `changed` keys get new values meanwhile.
+async fn leave_behind(cluster: &Cluster, changed: usize) {
+    cluster.network.isolate(&[2]);
+    sleep(Duration::from_secs(3)).await;
+    let text = large_text().replace('v', "w");
+    for number in (0..changed).cycle().take(120) {
+        cluster.write(1, &number.to_string(), &text).await;
+    }
+    sleep(Duration::from_secs(2)).await;
+}
+
+/// Waits until machine 2 has the data of the leader. Returns the most memory that it has used on the way.
+async fn peak_of_catch_up(cluster: &Cluster) -> u64 {
+    let fingerprint = |at| {
+        cluster
+            .router(at)
+            .inspect_replica(SHARD, |shard, _| shard.fingerprint())
+    };
+    let (deadline, mut peak) = (after(30), 0);
+    cluster.network.heal();
+    while fingerprint(2) != fingerprint(1) {
+        assert!(tokio::time::Instant::now() < deadline, "no catch-up");
+        // Chunks follow each other without a pause.
+        for _ in 0..20 {
+            let memory = cluster.node(2).memory_report();
+            if memory.catch_up > 0 {
+                peak = peak.max(memory.used.stored + memory.catch_up);
+            }
+            yield_now().await;
+        }
+        sleep(Duration::from_millis(1)).await;
+    }
+    assert!(peak > 0, "the follower has needed no copy");
+    peak
+}
+
+#[tokio::test(start_paused = true)]
+async fn follower_without_a_disk_is_replaced_only_if_the_changed_values_do_not_fit() {
+    for (changed, is_replaced) in [(10, false), (40, true)] {
+        let cluster = tight_cluster().await;
+        let replica = || Some(cluster.node(2).groups()?.replica(SHARD)?.id());
+        let before = replica();
+        leave_behind(&cluster, changed).await;
+        let peak = peak_of_catch_up(&cluster).await;
+        assert!(peak < TIGHT_LIMIT + 100_000, "{peak}");
+        cluster.settle().await;
+        assert_eq!(replica() != before, is_replaced, "{changed} values");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn follower_that_the_majority_needs_holds_both_states() {
+    let mut cluster = tight_cluster().await;
+    leave_behind(&cluster, 40).await;
+    cluster.crash(&[0]);
+    peak_of_catch_up(&cluster).await;
+    cluster.write(1, "k", "v").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_nodes_take_the_first_child_of_nodes_without_room_for_it() {
+    let mut cluster = tight_cluster().await;
+    for _ in 0..3 {
+        let refused = cluster.reshard(0, 2).await;
+        assert!(
+            matches!(refused, Err(AdminError::LacksMemory { .. })),
+            "{refused:?}"
+        );
+        let new = cluster.add();
+        cluster.join(new).await;
+        cluster.settle().await;
+    }
+    assert_eq!(cluster.reshard(0, 2).await, Ok(()));
+    cluster.await_shards(&[0, 1, 2, 3, 4, 5], 2).await;
+    for at in 0..6 {
+        let stored = cluster.node(at).memory_report().used.stored;
+        assert!((1..TIGHT_LIMIT / 2).contains(&stored), "{stored}");
     }
 }
 

@@ -1,0 +1,60 @@
+//! The request of a replica to be replaced by an empty one.
+//!
+//! A replica without a disk may lack the memory for a snapshot beside its old state. It must not drop that state while
+//! it is a member. So it asks its leader to remove it. The replica that the leader then adds has a new id, and its
+//! creation deletes the old one.
+//!
+//! The leader may need the replica for its majority, or run a release that takes the request for a rejection. So the
+//! replica asks only for a while, and then holds both states.
+
+use std::{
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use tokio::time::Instant;
+
+use crate::group::ReplicaId;
+
+/// The time for which a replica asks, and for which a leader keeps its request.
+const REQUEST_LIFETIME: Duration = Duration::from_secs(5);
+
+/// Ignores poisoning: no code panics while it holds such a lock.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The time at which this replica has begun to ask, if it has installed no snapshot since.
+#[derive(Default)]
+pub(super) struct OwnRequest(Mutex<Option<Instant>>);
+
+impl OwnRequest {
+    /// Begins the request, unless it has begun. Returns whether it is open.
+    pub(super) fn begin(&self) -> bool {
+        lock(&self.0).get_or_insert_with(Instant::now);
+        self.is_open()
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        lock(&self.0).is_some_and(|since| since.elapsed() < REQUEST_LIFETIME)
+    }
+
+    pub(super) fn reset(&self) {
+        *lock(&self.0) = None;
+    }
+}
+
+/// The latest request that a leader has got. A follower repeats its request, so one place is enough.
+#[derive(Default)]
+pub(super) struct FollowerRequest(Mutex<Option<(ReplicaId, Instant)>>);
+
+impl FollowerRequest {
+    pub(super) fn record(&self, follower: ReplicaId) {
+        *lock(&self.0) = Some((follower, Instant::now()));
+    }
+
+    pub(super) fn take(&self) -> Option<ReplicaId> {
+        let (follower, at) = lock(&self.0).take()?;
+        (at.elapsed() < REQUEST_LIFETIME).then_some(follower)
+    }
+}
