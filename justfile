@@ -327,7 +327,7 @@ planted-sample: (planted "commit-waits-below-its-locks" "counter-not-raised-by-d
     "range-insert-passes-the-lock" "read-passes-a-prepared-write" "session-revived-by-a-renewal" "snapshot-of-two-moments" \
     "split-drops-a-delete" "tx-answered-before-the-commit" "watch-commit-passes-its-votes")
 
-# Measure against the goals that need nothing installed; `just bench transactions`, `transfers`, `checker`, `cluster`, `disk`, `access`, `keys`, `ranges`, `clients`
+# Measure against the goals that need nothing installed; `just bench transactions`, `transfers`, `checker`, `cluster`, `partitions`, `disk`, `access`, `keys`, `ranges`, `clients`
 bench *FLAGS:
     @if [ "${1-}" = clients ]; then just _bench-clients "${@:2}"; else just _bench-servers "$@"; fi
 

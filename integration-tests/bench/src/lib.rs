@@ -7,7 +7,7 @@
 //! - [`process`], [`servers`] and [`baseline`] start the measured servers.
 //! - [`compare`], [`stats`] and [`report`] turn measurements into ratios and verdicts.
 //! - [`goals`], [`transactions`], [`transfers`], [`cluster`], [`disk`], [`access`], [`keys`], [`ranges`],
-//!   [`shards`], [`instructions`] and [`checker`] are the benchmarks.
+//!   [`shards`], [`partitions`], [`instructions`] and [`checker`] are the benchmarks.
 
 #![expect(
     clippy::cast_precision_loss,
@@ -24,6 +24,7 @@ pub mod goals;
 pub mod instructions;
 pub mod keys;
 pub mod load;
+pub mod partitions;
 pub mod process;
 pub mod protocol;
 pub mod ranges;

@@ -14,7 +14,7 @@ use trandb_bench::{
     compare::Settings,
     disk, goals, keys,
     load::{self, Load, LoopMode},
-    process,
+    partitions, process,
     protocol::Protocol,
     ranges,
     report::{LoadReport, Report},
@@ -91,6 +91,11 @@ enum Command {
     ///
     /// The server's default number of shards is based on these measurements.
     Shards(MeasureArguments),
+    /// Compare the CPU time of three nodes with 4, 16 and 64 shards with that of one shard
+    ///
+    /// Each request stays within one tenant, whose keys are either scattered or a partition. --keys
+    /// does not apply.
+    Partitions(MeasureArguments),
     /// Compare transactions of 1 to 8 keys with PUTs of the same size, and measure contention
     ///
     /// Covers keys in one shard and in several, 0, 1 and 50 % hot transactions, JSON and CBOR, and
@@ -289,6 +294,7 @@ fn run(command: Command) -> anyhow::Result<bool> {
             ranges::measure(launcher, settings, export_keys)
         }),
         Command::Shards(arguments) => measure(arguments, shards::measure),
+        Command::Partitions(arguments) => measure(arguments, partitions::measure),
         Command::Transactions(arguments) => measure(arguments, transactions::measure),
         Command::Transfers {
             transfers,

@@ -52,7 +52,7 @@ pub fn failover(
     kills: usize,
 ) -> anyhow::Result<Report> {
     let mut report = Report::new(settings.clone());
-    let mut nodes = Nodes::start(launcher, &[])?;
+    let mut nodes = Nodes::start(launcher, &[super::FOUR_SHARDS])?;
     let shards = nodes.shards()?;
     let (keys, value_size) = (settings.keys, settings.value_size);
     run_counted(&nodes, settings, Mix::fill(keys))?;

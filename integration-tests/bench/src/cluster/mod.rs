@@ -38,6 +38,9 @@ pub use self::{
     resharding::resharding,
 };
 
+/// The flag of the clusters whose floors guard the requests across shards.
+pub(crate) const FOUR_SHARDS: &str = "--shards=4";
+
 /// Measured numbers of clients. Each has its own connection.
 const CLIENT_COUNTS: [usize; 2] = [64, 256];
 
@@ -59,7 +62,7 @@ pub fn measure(launcher: &ServerLauncher, settings: &Settings) -> anyhow::Result
         ..settings.clone()
     };
     let mut report = Report::new(settings.clone());
-    let nodes = Nodes::start(launcher, &[])?;
+    let nodes = Nodes::start(launcher, &[FOUR_SHARDS])?;
     let shards = nodes.shards()?;
     let mut cluster = nodes.into_server()?;
     measure_idle(&cluster, settings, &mut report)?;
@@ -81,14 +84,23 @@ pub fn measure(launcher: &ServerLauncher, settings: &Settings) -> anyhow::Result
     Ok(report)
 }
 
-/// Starts three nodes.
+/// Starts three nodes with four shards.
 pub(crate) fn start(launcher: &ServerLauncher) -> anyhow::Result<Server> {
-    Nodes::start(launcher, &[])?.into_server()
+    start_with(launcher, &[FOUR_SHARDS])
+}
+
+/// Starts three nodes with `flags`.
+pub(crate) fn start_with(launcher: &ServerLauncher, flags: &[&str]) -> anyhow::Result<Server> {
+    Nodes::start(launcher, flags)?.into_server()
 }
 
 /// Starts three nodes with data directories in `directory`.
-pub(crate) fn start_on_disk(launcher: &ServerLauncher, directory: &Path) -> anyhow::Result<Server> {
-    Nodes::start_on_disk(launcher, directory)?.into_server()
+pub(crate) fn start_on_disk(
+    launcher: &ServerLauncher,
+    directory: &Path,
+    flags: &[&str],
+) -> anyhow::Result<Server> {
+    Nodes::start_on_disk(launcher, directory, flags)?.into_server()
 }
 
 /// Starts three nodes of etcd that sync their data in `directory`. Clients are distributed over all nodes.
@@ -143,7 +155,7 @@ fn compare_with_etcd(
     };
     let etcd = start_filled_etcd(launcher, settings, &program)?;
     if !skips_leased {
-        let mut leased = Nodes::start(launcher, &["--read-lease"])?.into_server()?;
+        let mut leased = Nodes::start(launcher, &[FOUR_SHARDS, "--read-lease"])?.into_server()?;
         settings.fill(&leased)?;
         compare_operation(
             settings,
@@ -197,7 +209,7 @@ pub(crate) fn compare_on_disk(
         return Ok(());
     };
     let directory = Directory::new(parent)?;
-    let mut cluster = start_on_disk(launcher, directory.path())?;
+    let mut cluster = start_on_disk(launcher, directory.path(), &[FOUR_SHARDS])?;
     let etcd = etcd::EtcdCluster::new(directory.path())
         .with_syncs()
         .start(&program)?;

@@ -55,10 +55,14 @@ impl Nodes {
     pub(super) fn start_on_disk(
         launcher: &ServerLauncher,
         directory: &Path,
+        flags: &[&str],
     ) -> anyhow::Result<Self> {
         let directory = directory.to_str().context("the path is not UTF-8")?;
         Self::start_with(launcher, |name| {
-            vec!["--data-dir".to_owned(), format!("{directory}/{name}")]
+            let flags = flags.iter().map(ToString::to_string);
+            flags
+                .chain([format!("--data-dir={directory}/{name}")])
+                .collect()
         })
     }
 

@@ -56,7 +56,7 @@ pub fn replacement(
         value_bytes,
     } = data_size;
     let mut report = Report::new(settings.clone());
-    let mut nodes = Nodes::start(launcher, &[])?;
+    let mut nodes = Nodes::start(launcher, &[super::FOUR_SHARDS])?;
     let fill = Load {
         duration: load::DURATION_MAX,
         ..settings.load(Mix::fill((megabytes << 20) / u64::from(value_bytes)), 1)

@@ -106,7 +106,7 @@ pub fn resharding(
 }
 
 fn double(launcher: &ServerLauncher, settings: &Settings, keys: u64) -> anyhow::Result<Doubling> {
-    let nodes = Nodes::start(launcher, &[])?;
+    let nodes = Nodes::start(launcher, &[super::FOUR_SHARDS])?;
     let (addresses, codec) = (
         nodes.addresses(),
         Protocol::Trandb.codec(settings.value_size),

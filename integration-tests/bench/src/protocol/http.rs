@@ -17,8 +17,8 @@ const HEADERS_MAX: usize = 32;
 pub(crate) struct HttpResponse<'a> {
     /// Length of head and body in bytes.
     pub(crate) length: usize,
-    pub(super) status: u16,
-    pub(super) body: &'a [u8],
+    pub(crate) status: u16,
+    pub(crate) body: &'a [u8],
 }
 
 /// Parses the HTTP response at the front of `input`. Returns `None` if it is incomplete.

@@ -4,6 +4,8 @@
 //! nodes. A transfer reads two random accounts in one request, and writes them in a second one that
 //! checks their versions. Its latency includes all attempts. The total of the accounts is checked
 //! after every window.
+//!
+//! A default cluster has goals. A cluster with four shards has floors, which guard two-phase commit.
 
 mod generator;
 
@@ -33,7 +35,7 @@ pub struct Arguments {
     /// Compare with another binary of TranDB instead of etcd
     #[arg(long, value_name = "SERVER", conflicts_with = "alone")]
     against: Option<PathBuf>,
-    /// Give each write of TranDB an id and acknowledge its commit, like the Rust client
+    /// Give the writes to four shards an id too, and acknowledge their commits, like the Rust client
     #[arg(long)]
     ids: bool,
     /// Existing directory for the data, even one in memory [default: the directory of this program]
@@ -47,40 +49,58 @@ struct Case {
     method: Method,
     accounts: usize,
     clients: usize,
-    /// The goal for TranDB's commits per second, divided by etcd's.
-    ratio_min: f64,
+    /// TranDB's least commits per second, divided by etcd's: by default, and with four shards.
+    ratios_min: [f64; 2],
 }
 
 const CASES: [Case; 6] = [
-    Case::new(Method::ReadThenWrite, 1000, 1, 0.9),
-    Case::new(Method::ReadThenWrite, 1000, 32, 0.9),
-    Case::new(Method::ReadThenWrite, 10, 8, 0.55),
-    Case::new(Method::ReadThenWrite, 10, 32, 0.5),
-    Case::new(Method::ReadThenWrite, 2, 32, 2.0),
-    Case::new(Method::OneRequest, 10, 32, 2.8),
+    Case::new(Method::ReadThenWrite, 1000, 1, [2.2, 0.9]),
+    Case::new(Method::ReadThenWrite, 1000, 32, [4.0, 0.9]),
+    Case::new(Method::ReadThenWrite, 10, 8, [3.0, 0.55]),
+    Case::new(Method::ReadThenWrite, 10, 32, [3.0, 0.5]),
+    Case::new(Method::ReadThenWrite, 2, 32, [3.0, 2.0]),
+    Case::new(Method::OneRequest, 10, 32, [3.0, 2.8]),
 ];
 
-/// The limit of TranDB's 99th percentile of the latency, divided by etcd's.
-const P99_GOAL: Goal = Goal::AtMost(2.0);
+/// A measured cluster of TranDB.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Setup {
+    /// The default shards. Writes have ids.
+    Default,
+    FourShards,
+}
 
 impl Case {
-    const fn new(method: Method, accounts: usize, clients: usize, ratio_min: f64) -> Self {
+    const fn new(method: Method, accounts: usize, clients: usize, ratios_min: [f64; 2]) -> Self {
         Self {
             method,
             accounts,
             clients,
-            ratio_min,
+            ratios_min,
         }
     }
 
-    fn name(&self) -> String {
+    /// The goals for the commits per second and for the 99th percentile of the latency, each divided by etcd's.
+    fn goals(&self, setup: Setup) -> (Goal, Goal) {
+        let [default, four_shards] = self.ratios_min.map(Goal::AtLeast);
+        match setup {
+            Setup::Default => (default, Goal::AtMost(1.0)),
+            Setup::FourShards => (four_shards, Goal::AtMost(2.0)),
+        }
+    }
+
+    fn name(&self, setup: Setup) -> String {
         let (accounts, clients) = (self.accounts, self.clients);
         let plural = if clients == 1 { "" } else { "s" };
         let kind = match self.method {
             Method::ReadThenWrite => "transfers",
             Method::OneRequest => "transfers in one request",
         };
-        format!("{kind}, {accounts} accounts, {clients} client{plural}")
+        let setup = match setup {
+            Setup::Default => "default with ids",
+            Setup::FourShards => "4 shards",
+        };
+        format!("{setup}: {kind}, {accounts} accounts, {clients} client{plural}")
     }
 
     fn keys(&self) -> Arc<[String]> {
@@ -105,6 +125,23 @@ pub fn measure(
 ) -> anyhow::Result<Report> {
     let mut report = Report::new(settings.clone());
     report.workload = Some("A request is a whole transfer with all its attempts".to_owned());
+    for setup in [Setup::Default, Setup::FourShards] {
+        if !CASES.iter().all(|case| settings.skips(&case.name(setup))) {
+            measure_setup(setup, launcher, settings, arguments, &mut report)?;
+        }
+    }
+    Ok(report)
+}
+
+/// Measures all cases on new clusters.
+fn measure_setup(
+    setup: Setup,
+    launcher: &ServerLauncher,
+    settings: &Settings,
+    arguments: &Arguments,
+    report: &mut Report,
+) -> anyhow::Result<()> {
+    let flags = (setup == Setup::FourShards).then_some(cluster::FOUR_SHARDS);
     let parent = &match &arguments.dir {
         Some(directory) => directory.clone(),
         None => disk::default_directory()?,
@@ -112,8 +149,8 @@ pub fn measure(
     let start_trandb = |launcher: &ServerLauncher| {
         let directory = Directory::new(parent)?;
         anyhow::Ok(Cluster {
-            server: cluster::start_on_disk(launcher, directory.path())?,
-            api: if arguments.ids {
+            server: cluster::start_on_disk(launcher, directory.path(), flags.as_slice())?,
+            api: if arguments.ids || setup == Setup::Default {
                 Api::TrandbWithIds
             } else {
                 Api::Trandb
@@ -137,30 +174,31 @@ pub fn measure(
         None
     };
     for (seed, case) in (1..).zip(&CASES) {
-        let name = case.name();
+        let name = case.name(setup);
         if settings.skips(&name) {
             continue;
         }
         let rows = match &peer {
-            Some(peer) => compare(case, [&ours, peer], settings, seed),
-            None => measure_alone(case, &ours, settings, seed),
+            Some(peer) => compare(case, setup, [&ours, peer], settings, seed),
+            None => measure_alone(case, setup, &ours, settings, seed),
         };
         for row in rows.context(name)? {
             report.add(row);
         }
     }
-    Ok(report)
+    Ok(())
 }
 
 /// Returns the rows with the ratios of the commits per second and of the 99th percentile.
 fn compare(
     case: &Case,
+    setup: Setup,
     [ours, peer]: [&Cluster; 2],
     settings: &Settings,
     seed: u64,
 ) -> anyhow::Result<Vec<Row>> {
     let (goal, p99_goal) = match peer.api {
-        Api::Etcd => (Goal::AtLeast(case.ratio_min), P99_GOAL),
+        Api::Etcd => case.goals(setup),
         Api::Trandb | Api::TrandbWithIds => (Goal::None, Goal::None),
     };
     let mut sides = [
@@ -171,7 +209,7 @@ fn compare(
         sides[side].measure_window()?;
     }
     let [ours, peer] = sides;
-    let name = case.name();
+    let name = case.name(setup);
     let mut row = evaluate(&name, goal, Ratio::Throughput, &ours.windows, &peer.windows);
     (row.ours, row.peer) = (ours.summary(), peer.summary());
     let p99_ratio = Quartiles::exact(ours.latency_us(0.99) / peer.latency_us(0.99));
@@ -182,6 +220,7 @@ fn compare(
 /// Returns the row with the commits per second.
 fn measure_alone(
     case: &Case,
+    setup: Setup,
     cluster: &Cluster,
     settings: &Settings,
     seed: u64,
@@ -192,7 +231,7 @@ fn measure_alone(
     }
     let figure = Quartiles::from_samples(side.windows.iter().map(|window| window.per_second));
     let figure = figure.context("there are no windows")?;
-    let name = format!("{}: per second", case.name());
+    let name = format!("{}: per second", case.name(setup));
     let mut row = Row::new(&name, Goal::None, figure, None);
     row.ours = side.summary();
     Ok(vec![row])
