@@ -122,12 +122,12 @@ class Servers:
         node.wait_until_ready()
         return node
 
-    def cluster(self, *flags, on_disk=False):
+    def cluster(self, *flags, shards=4, on_disk=False):
         """Starts n1, n2 and n3 in three zones."""
         peers = [self.address() for _ in range(3)]
         nodes = []
         for name, zone, peer in zip(["n1", "n2", "n3"], "abc", peers):
-            own = ["--name", name, "--zone", f"zone-{zone}", "--peer-listen", peer]
+            own = ["--name", name, "--zone", f"zone-{zone}", "--peer-listen", peer, "--shards", str(shards)]
             own += ["--data-dir", self.folder / name] if on_disk else []
             nodes.append(self.start("--peers", ",".join(peers), "--bootstrap-expect", "3", *own, *flags))
         for node in nodes:

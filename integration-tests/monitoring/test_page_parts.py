@@ -125,7 +125,7 @@ def test_lag_includes_the_followers(servers, page):
 
 
 def test_shard_of_other_nodes_has_a_leader_and_no_size(servers, page):
-    n1, _, _ = servers.cluster("--replicas", "1", "--shards", "3")
+    n1, _, _ = servers.cluster("--replicas", "1", shards=3)
     page.goto(n1.url)
     remote = page.locator("#shards li").filter(has_text="on other nodes").first
     expect(remote).to_have_text(re.compile(r"^Shard \don other nodesn[23] leads0 reads/s$"))

@@ -84,18 +84,18 @@ impl Member {
 }
 
 impl ProcessCluster {
-    /// Starts `count` nodes and waits until they are ready.
+    /// Starts `count` nodes with four shards, so that transactions need two-phase commit. Waits until they are ready.
     pub async fn start(count: usize) -> Self {
-        Self::start_with(count, &[]).await
+        Self::start_with(count, &["--shards=4"]).await
     }
 
-    /// Like [`start`](Self::start), with additional flags.
+    /// Starts `count` nodes with `flags`, which should name the shards. Waits until they are ready.
     pub async fn start_with(count: usize, flags: &[&str]) -> Self {
         let flags: Vec<String> = flags.iter().map(|flag| (*flag).to_owned()).collect();
         Self::start_with_node_flags(count, |_| flags.clone()).await
     }
 
-    /// Like [`start`](Self::start), with additional flags for each node.
+    /// Like [`start_with`](Self::start_with), with other flags for each node.
     pub async fn start_with_node_flags(count: usize, flags: impl Fn(usize) -> Vec<String>) -> Self {
         let mut cluster = Self::new(count, flags);
         cluster.ensure_ready().await;
@@ -194,7 +194,7 @@ impl ProcessCluster {
         }
     }
 
-    /// Starts `count` nodes connected by proxies, which can block and delay messages.
+    /// Starts `count` nodes with four shards. They are connected by proxies, which can block and delay messages.
     pub async fn start_behind_proxies(count: usize) -> Self {
         let mut proxies = Vec::new();
         for _ in 0..count {
@@ -214,6 +214,7 @@ impl ProcessCluster {
         let member = |number: usize| {
             let mut member = Member::new(number, clients[number], peers[number], &peers_flag);
             let more = [
+                "--shards=4",
                 "--peer-advertise",
                 &all[number],
                 "--bootstrap-expect",

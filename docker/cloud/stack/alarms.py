@@ -11,6 +11,8 @@ from constructs import Construct
 from .settings import Settings
 
 METRIC_NAMESPACE = "TranDB"
+# The most shards of a stack that names no number: earlier releases have founded four.
+UNNAMED_SHARDS_MAX = 4
 
 # Metric, highest healthy value on any node, consecutive samples above it, and description.
 LIMITS = [
@@ -40,11 +42,13 @@ class Alarms(Construct):
 
         for name, limit, samples, description in LIMITS:
             self._when_above(name, limit, samples, description)
-        for group in ["members", *map(str, range(settings.shards))]:
+        for group in ["members", *map(str, range(settings.shards or UNNAMED_SHARDS_MAX))]:
             description = (
                 f"No node sees a leader of group {group}, which has lost its majority: see docs/operating/recovery.md."
             )
-            self._when_absent(f"NoMajority-{group}", self._metric("HasLeader", 1, Group=group), 2, description)
+            metric = self._metric("HasLeader", 1, Group=group)
+            is_optional = not settings.shards and group not in ("members", "0")
+            self._when_absent(f"NoMajority-{group}", metric, 2, description, is_optional)
         description = (
             "No backup for a day, or the database is empty: see `journalctl -u trandb-backup` on the hosts of n1 to n3."
         )
@@ -71,8 +75,11 @@ class Alarms(Construct):
         )
         self._notify(alarm)
 
-    def _when_absent(self, name: str, metric: cloudwatch.Metric, periods: int, description: str) -> None:
-        """Adds an alarm for a metric that is 0 or is not reported."""
+    def _when_absent(
+        self, name: str, metric: cloudwatch.Metric, periods: int, description: str, is_optional: bool = False
+    ) -> None:
+        """Adds an alarm for a metric that is 0. It also fires without reports, unless the metric is optional."""
+        missing = cloudwatch.TreatMissingData
         alarm = metric.create_alarm(
             self,
             name,
@@ -80,7 +87,7 @@ class Alarms(Construct):
             comparison_operator=cloudwatch.ComparisonOperator.LESS_THAN_THRESHOLD,
             threshold=1,
             evaluation_periods=periods,
-            treat_missing_data=cloudwatch.TreatMissingData.BREACHING,
+            treat_missing_data=missing.NOT_BREACHING if is_optional else missing.BREACHING,
         )
         self._notify(alarm)
 

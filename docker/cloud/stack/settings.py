@@ -29,7 +29,7 @@ URL_PORTS = {"http": 80, "https": 443}
 
 RANGES = {
     "nodes": (FOUNDERS, 15),
-    "shards": (1, 64),
+    "shards": (0, 64),
     "volume_gib": (12, 16384),
     "backup_every_hours": (1, 12),
     "backup_keep_days": (2, 3650),
@@ -61,7 +61,7 @@ class Settings:
     name: str = "trandb"
     nodes: int = 3
     replicas: int = 3
-    shards: int = 4
+    shards: int = 0
     cpus: int = 2
     memory_gib: int = 8
     architecture: str = "x86_64"

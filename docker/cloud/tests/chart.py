@@ -22,6 +22,7 @@ ALL_OPTIONS = (
         "ipv6": True,
         "tls": TLS | {"peerName": "peer.trandb.shop.internal"},
         "replicasPerShard": 5,
+        "shards": 4,
         "env": {"TRANDB_HOLD_VERSION": True},
         "imagePullSecrets": [{"name": "registry"}],
         "networkPolicy": {"clients": [{"podSelector": {"matchLabels": {"app": "shop"}}}]},

@@ -132,7 +132,17 @@ def test_removed_node_needs_new_volume():
 @pytest.mark.parametrize("shards", [2, 6, 12])
 def test_shards_can_only_be_doubled(shards):
     with pytest.raises(HelmError, match="shards began at 4"):
-        Release().upgrade(shards=shards)
+        Release(shards=4).upgrade(shards=shards)
+
+
+@pytest.mark.parametrize(("first", "shards"), [({}, "1"), ({"shards": 4}, "4")])
+def test_release_that_names_no_shards_keeps_them(first, shards):
+    release = Release(**first)
+    release.upgrade("--reset-values", "--timeout=1s")
+    installed = json.loads(release.kubectl("get", "statefulset/trandb", "--output", "json"))
+    annotations = installed["metadata"]["annotations"]
+    assert annotations["trandb/shards"] == annotations["trandb/foundingShards"] == shards
+    assert "TRANDB_SHARDS" not in json.dumps(installed["spec"])
 
 
 def test_hook_doubles_the_shards_until_it_has_succeeded():

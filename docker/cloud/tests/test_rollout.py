@@ -115,6 +115,14 @@ def test_only_shards_may_double(key, value, status):
     assert send("Update", "Fixed", {"Settings": {key: value}}, PhysicalResourceId=id)["Status"] == status
 
 
+@pytest.mark.parametrize(
+    ("first", "wanted", "status"), [("4", "0", "SUCCESS"), ("0", "2", "SUCCESS"), ("0", "3", "FAILED")]
+)
+def test_unnamed_shards_begin_at_one_and_keep_any_number(first, wanted, status):
+    id = send("Create", "Fixed", {"Settings": {"shards": first}})["PhysicalResourceId"]
+    assert send("Update", "Fixed", {"Settings": {"shards": wanted}}, PhysicalResourceId=id)["Status"] == status
+
+
 def test_shards_double_but_stay_in_a_rollback(monkeypatch):
     commands = []
     monkeypatch.setattr(steps, "find_instance", lambda _: INSTANCE)
@@ -125,6 +133,7 @@ def test_shards_double_but_stay_in_a_rollback(monkeypatch):
         send("Create", "Shards", eight),
         send("Update", "Shards", sixteen, OldResourceProperties=eight),
         send("Update", "Shards", eight, OldResourceProperties=sixteen),
+        send("Update", "Shards", four | {"Shards": "0"}, OldResourceProperties=four),
     ]
     assert {response["Status"] for response in responses} == {"SUCCESS"}
     assert commands == [f"cluster reshard {count} --{how}" for count in (8, 16) for how in ("detach", "wait 1m")]

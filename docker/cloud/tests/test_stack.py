@@ -48,6 +48,7 @@ def custom():
     settings = Settings(
         **SECURE,
         nodes=4,
+        shards=4,
         cpus=64,
         memory_gib=512,
         volume_gib=1536,

@@ -9,8 +9,9 @@ imagePullSecrets: []
 nodes: 3
 # 3, 5, 7 or 9, and at most as many as nodes.
 replicasPerShard: 3
-# It can only be doubled: 4, 8, 16 and so on. Upgrade with `--wait`, so that the pods are updated before the splits.
-shards: 4
+# With 0 a new cluster has one shard, and an existing one keeps its shards. More nodes than replicas need more shards.
+# They can only be doubled: 2, 4, 8 and so on. Upgrade with `--wait`, so that the pods are updated before the splits.
+shards: 0
 
 # always, everysec or never: see docs/operating/durability.md.
 fsync: always

@@ -123,9 +123,16 @@ async fn caller_decides_about_sampling() {
 #[tokio::test(flavor = "multi_thread")]
 async fn trace_follows_a_transaction_across_nodes() {
     let collector = start_collector(200).await;
-    let cluster =
-        ProcessCluster::start_on_disk(3, &["--otlp-endpoint", &collector.uri(), "--otlp-rate=0"])
-            .await;
+    let cluster = ProcessCluster::start_on_disk(
+        3,
+        &[
+            "--shards=4",
+            "--otlp-endpoint",
+            &collector.uri(),
+            "--otlp-rate=0",
+        ],
+    )
+    .await;
     let writes: Vec<_> = (0..16)
         .map(|key| json!({ "op": "put", "key": format!("private{key}"), "text": "" }))
         .collect();
@@ -216,7 +223,8 @@ async fn reads_under_lease(cluster: &ProcessCluster) -> bool {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leased_read_waits_for_no_consensus() {
-    let cluster = ProcessCluster::start_with(3, &["--read-lease", "--slow-log=0s"]).await;
+    let cluster =
+        ProcessCluster::start_with(3, &["--shards=4", "--read-lease", "--slow-log=0s"]).await;
     // A lease lapses if heartbeats are late.
     eventually("a read is served under a lease", async || {
         reads_under_lease(&cluster).await
@@ -227,7 +235,12 @@ async fn leased_read_waits_for_no_consensus() {
 /// Voters of an earlier release may break a lease when they restart.
 #[tokio::test(flavor = "multi_thread")]
 async fn held_version_prevents_leases() {
-    let flags = ["--read-lease", "--slow-log=0s", "--hold-version"];
+    let flags = [
+        "--shards=4",
+        "--read-lease",
+        "--slow-log=0s",
+        "--hold-version",
+    ];
     let cluster = ProcessCluster::start_with(3, &flags).await;
     for _ in 0..5 {
         assert!(!reads_under_lease(&cluster).await);

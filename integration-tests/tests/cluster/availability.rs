@@ -166,7 +166,8 @@ async fn planned_stop_exits_successfully() {
 /// The drain timeout exceeds the timeout of the test.
 #[tokio::test(flavor = "multi_thread")]
 async fn simultaneous_stops_do_not_block() {
-    let mut cluster = ProcessCluster::start_with(3, &["--drain-timeout", "10m"]).await;
+    let mut cluster =
+        ProcessCluster::start_with(3, &["--shards=4", "--drain-timeout", "10m"]).await;
     for number in 0..3 {
         cluster.signal(number, Signal::SIGTERM);
     }
@@ -181,6 +182,7 @@ async fn node_rejects_different_shard_count() {
     let mut cluster = ProcessCluster::start(3).await;
     cluster.kill(2);
     let mut flags = cluster.flags(2);
+    flags.retain(|flag| *flag != "--shards=4");
     flags.extend(["--shards", "3"]);
     let exited = run_to_exit(&flags, &[]).await;
     assert_eq!(exited.code, Some(1), "{}", exited.stderr);

@@ -49,7 +49,7 @@ fn entries(backup: &[u8]) -> Block {
 #[tokio::test(flavor = "multi_thread")]
 async fn backup_under_load_restores_to_any_size() {
     const KEYS: usize = 20;
-    let cluster = ProcessCluster::start_on_disk(3, &[]).await;
+    let cluster = ProcessCluster::start_on_disk(3, &["--shards=4"]).await;
     let address = cluster.address(0);
     eventually("the keys exist", async || {
         write_keys(address, KEYS, "first").await
@@ -170,7 +170,7 @@ async fn schedule_keeps_the_newest_backups() {
 async fn nodes_share_a_backup_directory_and_strangers_do_not() {
     let folder = tempfile::tempdir().expect("a folder");
     let directory = format!("--backup-dir={}", folder.path().display());
-    let flags = [&*directory, "--backup-every=1s"];
+    let flags = ["--shards=4", &*directory, "--backup-every=1s"];
     let cluster = ProcessCluster::start_with(3, &flags).await;
     eventually("the keys exist", async || {
         write_keys(cluster.address(0), 3, "value").await

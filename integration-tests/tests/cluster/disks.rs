@@ -24,7 +24,7 @@ fn follow_advice(message: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn crash_of_all_nodes_loses_nothing() {
-    let mut cluster = ProcessCluster::start_on_disk(3, &[]).await;
+    let mut cluster = ProcessCluster::start_on_disk(3, &["--shards=4"]).await;
     let before = cluster_status(&cluster, 2).await;
     let writers = BackgroundWriters::start(&cluster);
     for _ in 0..2 {

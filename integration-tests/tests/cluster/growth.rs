@@ -174,7 +174,7 @@ async fn cluster_shrinks_to_one_node() {
 /// Unresponsive nodes are replaced automatically after `--dead-after`.
 #[tokio::test(flavor = "multi_thread")]
 async fn dead_nodes_are_replaced_and_rejoin() {
-    let flags = ["--replicas", "3", "--dead-after", "2s"];
+    let flags = ["--shards=4", "--replicas", "3", "--dead-after", "2s"];
     let mut cluster = ProcessCluster::start_with(4, &flags).await;
     fill(&cluster).await;
     let held = |status: &Json| (member_counts(status, "holds"), member_states(status));
@@ -212,7 +212,7 @@ async fn dead_nodes_are_replaced_and_rejoin() {
 async fn cluster_survives_loss_of_a_zone() {
     const ZONES: [&str; 5] = ["a", "a", "b", "b", "c"];
     let flags = |number: usize| {
-        let flags = ["--replicas", "3", "--zone", ZONES[number]];
+        let flags = ["--shards=4", "--replicas", "3", "--zone", ZONES[number]];
         flags.map(str::to_owned).to_vec()
     };
     let mut cluster = ProcessCluster::start_with_node_flags(5, flags).await;

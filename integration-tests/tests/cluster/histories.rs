@@ -32,7 +32,7 @@ fn histories_with_link_faults_are_legal() {
 #[test]
 fn histories_of_five_nodes_are_legal() {
     let name = "cluster histories::histories_of_five_nodes_are_legal";
-    let flags = ["--replicas", "3"];
+    let flags = ["--replicas=3", "--shards=4"];
     assert_legal(
         name,
         &ClusterFixture::start(ProcessCluster::start_with(5, &flags)),
@@ -44,7 +44,16 @@ fn histories_of_nodes_on_disk_are_legal() {
     let name = "cluster histories::histories_of_nodes_on_disk_are_legal";
     assert_legal(
         name,
-        &ClusterFixture::start(ProcessCluster::start_on_disk(3, &[])),
+        &ClusterFixture::start(ProcessCluster::start_on_disk(3, &["--shards=4"])),
+    );
+}
+
+#[test]
+fn histories_of_one_shard_are_legal() {
+    let name = "cluster histories::histories_of_one_shard_are_legal";
+    assert_legal(
+        name,
+        &ClusterFixture::start(ProcessCluster::start_on_disk(3, &["--shards=1"])),
     );
 }
 

@@ -29,7 +29,7 @@ async fn wait_for_line(cluster: &ProcessCluster, number: usize, start: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn healthy_start_and_restart_do_not_warn() {
-    let mut cluster = ProcessCluster::on_disk(3, &[]);
+    let mut cluster = ProcessCluster::on_disk(3, &["--shards=4"]);
     cluster.start_node(0);
     send_request(cluster.address(0), &Request::get("/readyz"))
         .await
@@ -53,7 +53,7 @@ async fn healthy_start_and_restart_do_not_warn() {
 async fn lost_and_regained_majority_is_one_line_each() {
     const LOST: &str = "WARN no majority for members, shards 0-3: this node misses n2, n3.";
     const REGAINED: &str = "INFO the majority is back for members, shards 0-3";
-    let mut cluster = ProcessCluster::start_on_disk(3, &[]).await;
+    let mut cluster = ProcessCluster::start_on_disk(3, &["--shards=4"]).await;
     let count = |log: &str, part: &str| {
         let lines = messages(log);
         lines.iter().filter(|line| line.contains(part)).count()

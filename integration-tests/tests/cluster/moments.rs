@@ -43,7 +43,7 @@ async fn single_server_grows_into_a_cluster_of_five_replicas() {
     single.signal(Signal::SIGKILL);
     single.wait_for_exit().await;
 
-    // The other nodes expect four shards, and three founders.
+    // The other nodes expect one shard, and three founders.
     cluster.ensure_ready().await;
     let writers = BackgroundWriters::start(&cluster);
     cluster.add().await;

@@ -7,7 +7,7 @@ use trandb_integration_tests::{cluster::ProcessCluster, eventually, process::run
 use super::availability::{cluster_status, read, write};
 
 async fn cluster_with_data() -> ProcessCluster {
-    let cluster = ProcessCluster::start_on_disk(3, &[]).await;
+    let cluster = ProcessCluster::start_on_disk(3, &["--shards=4"]).await;
     write(&cluster, 0, "k", "kept").await;
     cluster
 }
@@ -93,7 +93,7 @@ async fn removed_node_stays_out_at_a_new_address() {
 
 /// Copies the directory of n3, which is down, for a node with other addresses and the same peers.
 fn copy_of_third_node(cluster: &ProcessCluster) -> ProcessCluster {
-    let mut copy = ProcessCluster::on_disk(3, &[]);
+    let mut copy = ProcessCluster::on_disk(3, &["--shards=4"]);
     copy_directory(&cluster.directory(2), &copy.directory(2));
     copy.set_flag(2, "--peers", cluster.flag(2, "--peers"));
     copy

@@ -35,7 +35,12 @@ async fn planned_stop_moves_no_shard() {
 #[tokio::test(flavor = "multi_thread")]
 async fn shard_stays_short_of_a_replica_before_memory_runs_out() {
     const VALUE_BYTES: usize = 128 * 1024;
-    let flags = ["--replicas=3", "--memory-limit=16MiB", "--dead-after=3s"];
+    let flags = [
+        "--shards=4",
+        "--replicas=3",
+        "--memory-limit=16MiB",
+        "--dead-after=3s",
+    ];
     let mut cluster = ProcessCluster::start_with(4, &flags).await;
     eventually("each node holds three shards", async || {
         let status = cluster_status(&cluster, 0).await;

@@ -215,7 +215,7 @@ async fn shard_starts_empty_only_after_its_own_confirmation() {
 /// The missing members have been replaced, which proves that they have ended.
 #[tokio::test(flavor = "multi_thread")]
 async fn shard_recovers_automatically_when_allowed() {
-    let flags = ["--replicas", "3", "--recovery", "auto"];
+    let flags = ["--shards=4", "--replicas", "3", "--recovery", "auto"];
     let mut cluster = ProcessCluster::start_with(5, &flags).await;
     fill(&cluster).await;
     wait_until_replicated(&cluster, 5).await;

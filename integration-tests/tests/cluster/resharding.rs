@@ -32,3 +32,33 @@ async fn shards_double_twice_while_a_node_dies() {
     );
     writers.stop_and_verify(&cluster).await;
 }
+
+pub(crate) async fn shard_count(cluster: &ProcessCluster, number: usize) -> usize {
+    let status = cluster_status(cluster, number).await;
+    // One group has the cluster map.
+    status["groups"].as_array().expect("groups").len() - 1
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn new_cluster_has_one_shard_until_it_is_doubled() {
+    let mut cluster = ProcessCluster::start_with(3, &[]).await;
+    let writers = BackgroundWriters::start(&cluster);
+    let added = cluster.add().await;
+    assert_eq!(shard_count(&cluster, added).await, 1);
+    assert!(cli(cluster.address(0), "cluster reshard 2", 0).contains("the cluster has 2 shards"));
+    writers.stop_and_verify(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nodes_without_the_flag_keep_the_shards_of_their_cluster() {
+    let mut cluster = ProcessCluster::start_on_disk(3, &["--shards=4"]).await;
+    for number in 0..3 {
+        cluster.kill(number);
+        cluster.remove_flag(number, "--shards=4");
+    }
+    cluster.ensure_ready().await;
+    let added = cluster.add().await;
+    for number in [0, added] {
+        assert_eq!(shard_count(&cluster, number).await, 4);
+    }
+}

@@ -12,6 +12,7 @@ use trandb_integration_tests::{
 
 use super::{
     availability::{cluster_status, send_until_available},
+    resharding::shard_count,
     writers::BackgroundWriters,
 };
 
@@ -84,7 +85,7 @@ async fn version_rises_after_the_last_hold() {
 #[ignore = "needs the binary of the previous release: just upgrade-test"]
 async fn previous_release_upgrades_and_comes_back() {
     let previous = PathBuf::from(env::var_os("TRANDB_PREVIOUS").expect("a binary"));
-    let mut cluster = ProcessCluster::on_disk(3, &[HOLD]);
+    let mut cluster = ProcessCluster::on_disk(3, &[HOLD, "--shards=4"]);
     cluster.set_binary(Some(previous.clone()));
     cluster.ensure_ready().await;
     let writers = BackgroundWriters::start(&cluster);
@@ -106,6 +107,7 @@ async fn previous_release_upgrades_from_its_newest_version() {
     let mut cluster = ProcessCluster::on_disk(3, &[]);
     cluster.set_binary(Some(previous));
     cluster.ensure_ready().await;
+    let shards = shard_count(&cluster, 0).await;
     let lock = Request::put("/keys/lock", "held").header("ttl", "3600");
     send_until_available(&cluster, 0, &lock)
         .await
@@ -121,6 +123,7 @@ async fn previous_release_upgrades_from_its_newest_version() {
     })
     .await;
     use_all_features(&cluster, 3).await;
+    assert_eq!(shard_count(&cluster, 0).await, shards);
     writers.stop_and_verify(&cluster).await;
 }
 

@@ -61,6 +61,30 @@ fn programs() {
     run_programs("seeds::programs", programs::scenario, None, &[]);
 }
 
+/// The other tests draw several shards. Here a doubling is the first one.
+#[test]
+fn one_shard() {
+    let draw = |seed: Seed| {
+        let scenario = if seed.0.is_multiple_of(2) {
+            Scenario::draw(seed)
+        } else {
+            programs::scenario(seed)
+        };
+        let mut scenario = adapt_scenario(scenario, ClusterPlan::from_seed(seed));
+        scenario.setup.shards = 1;
+        scenario
+    };
+    let seeds = Seeds::from_env(2 * SEEDS);
+    let counts = search_with_shrink_time(
+        SHRINK_TIME,
+        "seeds::one_shard",
+        &seeds,
+        draw,
+        run_on_simulated_cluster,
+    );
+    counts.unwrap_or_else(|found| panic!("{found}"));
+}
+
 /// At this version shards cannot name the prepared writes of a range.
 #[test]
 fn programs_during_an_upgrade() {

@@ -142,6 +142,7 @@ impl ContainerCluster {
             .with_exposed_port(PORT.tcp())
             .with_network(&self.clients)
             .with_env_var("TRANDB_NAME", node_name(number))
+            .with_env_var("TRANDB_SHARDS", "4")
             .with_env_var("TRANDB_PEERS", all.join(","))
             .with_env_var("TRANDB_BOOTSTRAP_EXPECT", self.members.len().to_string())
             .with_env_var("TRANDB_PEER_LISTEN", format!("0.0.0.0:{PEER_PORT}"))

@@ -1,4 +1,5 @@
-//! Runs against three real nodes on disk, which are killed, restarted and paused.
+//! Runs against three real nodes on disk, which are killed, restarted and paused. They have four shards, or one with an
+//! even seed.
 
 use std::time::Duration;
 
@@ -37,7 +38,12 @@ const SUCCESSES: u64 = 30;
 const RATE: u32 = 66;
 
 pub(crate) async fn assert_passes(client: Client) {
-    let mut cluster = ProcessCluster::start_on_disk(NODES, &[]).await;
+    let shards = if seed().is_multiple_of(2) {
+        "--shards=1"
+    } else {
+        "--shards=4"
+    };
+    let mut cluster = ProcessCluster::start_on_disk(NODES, &[shards]).await;
     let proof = Proof::start(client, "cluster", cluster.endpoints(), &TIMEOUTS, &[]).await;
     let (tally, mut injected) = (proof.tally(), Vec::new());
     let faults = disturb(&mut cluster, &tally, &mut injected);

@@ -23,7 +23,16 @@ fn store(address: SocketAddr) -> Trandb {
 
 #[tokio::test]
 async fn a_cluster_passes_despite_a_crash() {
-    let mut cluster = ProcessCluster::start_on_disk(3, &[]).await;
+    assert_passes_despite_a_crash("--shards=4").await;
+}
+
+#[tokio::test]
+async fn one_shard_passes_despite_a_crash() {
+    assert_passes_despite_a_crash("--shards=1").await;
+}
+
+async fn assert_passes_despite_a_crash(shards: &str) {
+    let mut cluster = ProcessCluster::start_on_disk(3, &[shards]).await;
     let store = store(cluster.address(0));
     let mut verify = Verify::start(&url(cluster.address(0)), &[]);
     verify.held().await;
@@ -131,7 +140,7 @@ async fn workloads_are_chosen_by_name() {
 
 #[tokio::test]
 async fn a_cluster_on_an_older_protocol_skips_workloads() {
-    let cluster = ProcessCluster::start_with(3, &["--hold-version"]).await;
+    let cluster = ProcessCluster::start_with(3, &["--shards=4", "--hold-version"]).await;
     let nodes = [Node::new(
         "a",
         store(cluster.address(0)),

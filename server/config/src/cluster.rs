@@ -1,6 +1,10 @@
 //! The cluster flags.
 
-use std::{net::SocketAddr, num::NonZeroU8, time::Duration};
+use std::{
+    net::SocketAddr,
+    num::{NonZeroU8, NonZeroU16},
+    time::Duration,
+};
 
 use clap::{
     Args,
@@ -122,6 +126,20 @@ impl ClusterFlags {
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
+
+    /// Returns the replicas of each shard of a new cluster.
+    fn founding_replicas(&self) -> NonZeroU8 {
+        let founders = self.bootstrap_expect.unwrap_or_default();
+        NonZeroU8::new(self.replicas.unwrap_or(founders.clamp(3, 5))).unwrap_or(NonZeroU8::MIN)
+    }
+
+    /// Returns the default of `--shards`: the least power of two that gives each founder a replica. Further shards
+    /// on the same nodes would only make transactions and ranges dearer.
+    pub(crate) fn default_shards(&self) -> NonZeroU16 {
+        let founders = self.bootstrap_expect.unwrap_or_default();
+        let shards = u16::from(founders.div_ceil(self.founding_replicas().get()));
+        NonZeroU16::new(shards.next_power_of_two()).unwrap_or(NonZeroU16::MIN)
+    }
 }
 
 /// The configuration of a cluster node.
@@ -187,8 +205,6 @@ impl ClusterFlags {
             );
         }
         let peer_listen = self.peer_listen.unwrap_or(PEER_LISTEN_DEFAULT.into());
-        let bootstrap_nodes = expect.unwrap_or_default();
-        let replicas = self.replicas.unwrap_or(bootstrap_nodes.clamp(3, 5));
         let info = NodeInfo {
             name,
             peer_addr: advertised_address(
@@ -207,7 +223,7 @@ impl ClusterFlags {
             info,
             peers,
             bootstrap_expect: expect,
-            replicas: NonZeroU8::new(replicas).unwrap_or(NonZeroU8::MIN),
+            replicas: self.founding_replicas(),
             peer_listen,
             dead_after: self.dead_after.unwrap_or(DEAD_AFTER_DEFAULT),
             recovery: self.recovery.unwrap_or_default(),

@@ -136,7 +136,7 @@ pub struct Config {
     )]
     pub listen: SocketAddr,
 
-    /// Number of shards of a new database; a cluster keeps its own, and doubles them by `trandb cluster reshard` [default: 16; in a cluster 4]
+    /// Number of shards of a new database; a cluster keeps its own, and doubles them by `trandb cluster reshard` [default: 16; in a cluster 1, or enough to give each founder a replica]
     #[arg(long, env = "TRANDB_SHARDS", value_name = "NUMBER")]
     pub shards: Option<NonZeroU16>,
 
@@ -247,17 +247,17 @@ pub struct Config {
 /// `docs/reference/performance.md`.
 pub const SHARDS_DEFAULT: NonZeroU16 = NonZeroU16::new(16).expect("not 0");
 
-/// The default number of shards in a cluster. Each shard has its own log, so fewer shards allow
-/// larger batches.
-pub const CLUSTER_SHARDS_DEFAULT: NonZeroU16 = NonZeroU16::new(4).expect("not 0");
+/// The logs for which a node without `--shards` reserves memory, at least. It may join a cluster that has more shards
+/// than it would found.
+const RESERVED_LOGS_MIN: NonZeroU16 = NonZeroU16::new(4).expect("not 0");
 
 impl Config {
-    /// Returns the number of shards.
+    /// Returns the number of shards of a new database.
     pub fn shards(&self) -> NonZeroU16 {
         let default = if self.cluster.is_empty() {
             SHARDS_DEFAULT
         } else {
-            CLUSTER_SHARDS_DEFAULT
+            self.cluster.default_shards()
         };
         self.shards.unwrap_or(default)
     }
@@ -379,7 +379,8 @@ impl Config {
     fn log_reserve(&self, total: u64) -> u64 {
         match self.memory_limit {
             MemoryLimit::Percent(_) if !self.cluster.is_empty() => {
-                let logs = u64::from(self.shards().get()) * LOG_COMPACT_AT_BYTES as u64;
+                let shards = self.shards.unwrap_or(self.shards().max(RESERVED_LOGS_MIN));
+                let logs = u64::from(shards.get()) * LOG_COMPACT_AT_BYTES as u64;
                 logs.min(self.memory_limit.bytes_of(total) / 4)
             }
             _ => 0,
@@ -492,6 +493,24 @@ mod tests {
             7 << 20
         );
         assert_eq!(sizes(&["--memory-limit", "5MiB"]).memory_limit, 5 << 20);
+    }
+
+    #[test]
+    fn new_cluster_has_the_fewest_shards_that_use_all_founders() {
+        for (flags, shards) in [
+            ("", 16),
+            ("--join=n1:8081", 1),
+            ("--bootstrap-expect=1", 1),
+            ("--bootstrap-expect=3", 1),
+            ("--bootstrap-expect=5", 1),
+            ("--bootstrap-expect=6", 2),
+            ("--bootstrap-expect=6 --replicas=3", 2),
+            ("--bootstrap-expect=7 --replicas=3", 4),
+            ("--bootstrap-expect=7 --shards=3", 3),
+        ] {
+            let config = parse(&flags.split_whitespace().collect::<Vec<_>>()).expect(flags);
+            assert_eq!(config.shards().get(), shards, "{flags}");
+        }
     }
 
     /// A percentage excludes the usual size of the logs. A limit in bytes does not.

@@ -118,7 +118,9 @@ def check_fixed(first: Json, settings: Json) -> None:
 
 
 def check_doubled(first: int, shards: int) -> None:
-    if shards % first or (shards // first).bit_count() != 1:
+    """The setting 0 founds one shard, and later keeps any number."""
+    first = first or 1
+    if shards and (shards % first or (shards // first).bit_count() != 1):
         raise ValueError(f"shards began at {first}, and can only be doubled: {2 * first}, {4 * first} and so on")
 
 

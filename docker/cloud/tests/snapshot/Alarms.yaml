@@ -128,7 +128,7 @@ AlarmsNoMajority1B118C2C7:
     Period: 60
     Statistic: Maximum
     Threshold: 1
-    TreatMissingData: breaching
+    TreatMissingData: notBreaching
   Type: AWS::CloudWatch::Alarm
 AlarmsNoMajority2777145A7:
   DependsOn: [Shards]
@@ -148,7 +148,7 @@ AlarmsNoMajority2777145A7:
     Period: 60
     Statistic: Maximum
     Threshold: 1
-    TreatMissingData: breaching
+    TreatMissingData: notBreaching
   Type: AWS::CloudWatch::Alarm
 AlarmsNoMajority3A483F0D1:
   DependsOn: [Shards]
@@ -168,7 +168,7 @@ AlarmsNoMajority3A483F0D1:
     Period: 60
     Statistic: Maximum
     Threshold: 1
-    TreatMissingData: breaching
+    TreatMissingData: notBreaching
   Type: AWS::CloudWatch::Alarm
 AlarmsNoMajoritymembers9AA3D99B:
   DependsOn: [Shards]

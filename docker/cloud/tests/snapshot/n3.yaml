@@ -343,7 +343,6 @@ n3Task264A22C0:
       - {Name: TRANDB_PEERS, Value: 'n1.trandb.internal:8081,n2.trandb.internal:8081,n3.trandb.internal:8081'}
       - {Name: TRANDB_BOOTSTRAP_EXPECT, Value: '3'}
       - {Name: TRANDB_REPLICAS, Value: '3'}
-      - {Name: TRANDB_SHARDS, Value: '4'}
       - {Name: TRANDB_DATA_DIR, Value: /data}
       - {Name: TRANDB_FSYNC, Value: always}
       - Name: AWS_REGION

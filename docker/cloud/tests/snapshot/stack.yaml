@@ -40,7 +40,7 @@ Resources:
       ServiceTimeout: '960'
       ServiceToken:
         Fn::GetAtt: [RolloutFunctionCFD0C0C1, Arn]
-      Settings: {architecture: '"x86_64"', cidr: '"10.80.0.0/20"', shards: '4', subnets: '[]', vpc: '""', zones: '[]'}
+      Settings: {architecture: '"x86_64"', cidr: '"10.80.0.0/20"', shards: '0', subnets: '[]', vpc: '""', zones: '[]'}
     Type: Custom::Fixed
     UpdateReplacePolicy: Delete
   Members:
@@ -171,7 +171,7 @@ Resources:
       ServiceTimeout: '960'
       ServiceToken:
         Fn::GetAtt: [RolloutFunctionCFD0C0C1, Arn]
-      Shards: '4'
+      Shards: '0'
     Type: Custom::Shards
     UpdateReplacePolicy: Delete
   SharedBackups04FD67D0:

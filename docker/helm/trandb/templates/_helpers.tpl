@@ -60,7 +60,12 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{/* The number of shards at the first installation. */}}
 {{- define "trandb.foundingShards" -}}
 {{- $installed := include "trandb.installed" . | fromYaml }}
-{{- get $installed "trandb/foundingShards" | default (get $installed "trandb/shards") | default .Values.shards }}
+{{- get $installed "trandb/foundingShards" | default (get $installed "trandb/shards") | default (include "trandb.shards" .) }}
+{{- end }}
+
+{{/* The number of shards after this installation or upgrade. */}}
+{{- define "trandb.shards" -}}
+{{- .Values.shards | default (get (include "trandb.installed" . | fromYaml) "trandb/shards") | default 1 }}
 {{- end }}
 
 {{/* Settings of all pods. Service links are off: they would add variables such as TRANDB_PORT. */}}

@@ -16,7 +16,7 @@
 {{- range list 1 2 4 8 16 32 64 128 256 512 1024 }}
 {{- $doubled = append $doubled (int (mul . $founding)) }}
 {{- end }}
-{{- if not (has (int $.Values.shards) $doubled) }}
+{{- if not (has (int (include "trandb.shards" $)) $doubled) }}
 {{- fail (printf "shards began at %d, and can only be doubled: %d, %d and so on" $founding (mul 2 $founding) (mul 4 $founding)) }}
 {{- end }}
 {{- if and (not $.Values.shrinkHook.enabled) (lt (int (get $installed "trandb/shards")) (int $.Values.shards)) }}

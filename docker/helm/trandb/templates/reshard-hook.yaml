@@ -1,6 +1,6 @@
 {{- $isInstalled := include "trandb.installed" . | fromYaml }}
 {{- $isFounding := eq (int (include "trandb.foundingShards" .)) (int .Values.shards) }}
-{{- if and .Values.shrinkHook.enabled (not (and $isInstalled $isFounding)) }}
+{{- if and .Values.shards .Values.shrinkHook.enabled (not (and $isInstalled $isFounding)) }}
 # Lets the cluster double its shards. They split after the job has ended.
 # Only `helm upgrade --wait` holds the job back until the pods are updated.
 apiVersion: batch/v1

@@ -9,7 +9,7 @@ metadata:
   annotations:
     trandb/nodes: {{ quote .Values.nodes }}
     trandb/replicasPerShard: {{ quote .Values.replicasPerShard }}
-    trandb/shards: {{ quote .Values.shards }}
+    trandb/shards: {{ include "trandb.shards" . | quote }}
     trandb/foundingShards: {{ include "trandb.foundingShards" . | quote }}
 spec:
   replicas: {{ .Values.nodes }}
@@ -77,8 +77,11 @@ spec:
               value: "3"
             - name: TRANDB_REPLICAS
               value: {{ quote .Values.replicasPerShard }}
+            {{- /* Without the variable a node accepts the shards of its volume, which the chart may not know. */}}
+            {{- with .Values.shards }}
             - name: TRANDB_SHARDS
-              value: {{ quote .Values.shards }}
+              value: {{ quote . }}
+            {{- end }}
             - name: TRANDB_DATA_DIR
               value: /data
             - name: TRANDB_FSYNC

@@ -104,6 +104,11 @@ const TOO_FEW_SHARDS: Check = Check::warning(
     "too_few_shards",
     "Double the shards with `trandb cluster reshard`, so that more nodes can share the data.",
 );
+const LARGE_SHARD: Check = Check::warning(
+    "too_few_shards",
+    "Raise --memory-limit. Or add as many nodes as a shard has replicas, and then double the shards with \
+     `trandb cluster reshard`.",
+);
 const REMOVED_VOTER_DOWN: Check = Check::problem(
     "removed_voter_down",
     "Start it again if a shard has no leader. If it is gone for good: `trandb cluster recover --help`.",
@@ -253,8 +258,9 @@ fn shards(survey: &Survey, report: &mut Report) {
     let used = shards * copies(&survey.cluster).max(3);
     if used < members {
         let detail = format!(
-            "{} can use only {used} of the {members} nodes",
-            counted(shards, "shard")
+            "{} can use only {used} of the {members} nodes, and {} would use all",
+            counted(shards, "shard"),
+            shards * members.div_ceil(used).next_power_of_two()
         );
         report.add(TOO_FEW_SHARDS, detail);
     }
@@ -267,7 +273,7 @@ fn shards(survey: &Survey, report: &mut Report) {
         {
             report.add_at(
                 &node.name,
-                TOO_FEW_SHARDS,
+                LARGE_SHARD,
                 "one shard takes more than half of the memory limit",
             );
         }

@@ -405,3 +405,17 @@ fn resident_memory_far_above_the_limit_is_reported() {
         finds(expected, |survey| survey.nodes[0].metrics.0 += &sample);
     }
 }
+
+#[test]
+fn advice_names_the_doubling_that_uses_all_nodes() {
+    for (members, shards) in [(4, 2), (6, 2), (7, 4)] {
+        let mut survey = healthy();
+        let member = survey.cluster.members[0].clone();
+        survey.cluster.members.resize(members, member);
+        let report = examine(&survey).to_string();
+        assert!(
+            report.contains(&format!("and {shards} would use all")),
+            "{report}"
+        );
+    }
+}
