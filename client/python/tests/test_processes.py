@@ -133,3 +133,24 @@ with lock:
     print(os.wait()[1])
 """
     assert output(program(server, source)) == "0"
+
+
+@pytest.mark.parametrize("use", ["tx.add('n')", "tx.get('a')", "tx.require(trandb.Check.absent('c'))", "pass"])
+def test_a_child_neither_uses_nor_commits_nor_reruns_its_parents_transaction(server, use):
+    source = f"""
+def work(tx):
+    tx.add("n")
+    if not any(tx.get_many(["a", "b"])):
+        db.put("a", "stale")
+        if os.fork():
+            os.wait()
+        else:
+            {use}
+
+try:
+    db.transaction(work)
+    print(db.get_json("n"))
+except RuntimeError as error:
+    print("fork" in str(error))
+"""
+    assert output(program(server, source)) == "True\n1"

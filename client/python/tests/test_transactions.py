@@ -297,3 +297,11 @@ def test_a_wider_read_does_not_hide_a_stale_one(db, rival):
     assert tx.get_range("p/") == {}
     with pytest.raises(trandb.ConflictError):
         tx.commit()
+
+
+def test_an_update_does_not_free_a_key_of_a_session_for_a_keeping_put(db):
+    with db.session() as session:
+        db.put("k", "1", session=session)
+        with pytest.raises(trandb.Error) as raised:
+            db.transaction(lambda tx: (tx.add("k"), tx.put("k", "5", keep_ttl=True)))
+        assert raised.value.reason == "session_required" and db.get_value("k") == b"1"

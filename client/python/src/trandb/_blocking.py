@@ -6,7 +6,7 @@ import inspect
 import ssl
 import time
 from collections.abc import Callable, Coroutine, Iterator, Sequence
-from contextlib import suppress
+from contextlib import AbstractContextManager, suppress
 from types import GenericAlias, TracebackType
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, TypeVar, get_args
 
@@ -111,9 +111,9 @@ class _Rows(_Wrapper, Iterator[T]):
     _inner: Scan[T]
 
     def __next__(self) -> T:
-        if not self._inner._rows and not run(self._inner._fill()):
+        if (row := self._inner._take() or run(self._inner._fetch_and_take())) is None:
             raise StopIteration
-        return self._inner._rows.popleft()
+        return row
 
 
 class _Closing(_Wrapper):
@@ -244,9 +244,8 @@ class Transaction(_Wrapper, TransactionWrites):
     get_range = _blocking(AsyncTransaction.get_range)
     commit = _blocking(AsyncTransaction.commit)
 
-    @property
-    def _state(self) -> Workspace:
-        return self._inner._state
+    def _state(self) -> AbstractContextManager[Workspace]:
+        return self._inner._state()
 
     def rollback(self) -> None:
         """Ends the transaction without a write. Dropping it has the same effect."""

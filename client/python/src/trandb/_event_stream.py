@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from ._clock import now
 from ._endpoints import Endpoint
 from ._http import RESPONSE_BYTES_MAX, Body, Failure, interpret, timed_out, too_large
+from ._signals import is_from_signal
 
 # Three heartbeats.
 _SILENCE_MAX = 15.0
@@ -59,8 +60,8 @@ class Messages:
         silent_at = self._heard_at + _SILENCE_MAX
         try:
             chunk = await self.body.read(min(deadline, silent_at))
-        except TimeoutError:
-            if deadline < silent_at:
+        except TimeoutError as error:
+            if deadline < silent_at or is_from_signal(error):
                 raise
             raise timed_out(self.endpoint, _SILENCE_MAX) from None
         if not chunk:

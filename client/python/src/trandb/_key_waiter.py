@@ -1,11 +1,11 @@
 """Waiting for changes of one key: by a watch where that is possible, and else by polling."""
 
 import sys
-from contextlib import suppress
 
 from ._clock import now
 from ._sender import Sender
 from ._settings import JITTER, Retries
+from ._signals import is_from_signal
 from ._watch import AsyncWatch
 from .errors import Error
 
@@ -35,8 +35,8 @@ class KeyWaiter:
         op = None
         try:
             op = await self._follow(min(deadline, poll_at))
-        except TimeoutError:
-            if deadline < poll_at:
+        except TimeoutError as error:
+            if deadline < poll_at or is_from_signal(error):
                 raise
         except Error:
             await self.close()
@@ -51,10 +51,13 @@ class KeyWaiter:
         starve behind a rival that always returns sooner.
         """
         until = deadline
-        with suppress(TimeoutError):
+        try:
             while now() < deadline and (op := await self.next_change(until)):
                 backoff = 0 if JITTER.random() < _SKIP_CHANCE else JITTER.uniform(0, self._backoff)
                 until = deadline if op == "put" else min(deadline, now() + backoff)
+        except TimeoutError as error:
+            if is_from_signal(error):
+                raise
         if until < deadline:
             self._backoff = min(max(4 * self._backoff, _BACKOFF_MIN), _BACKOFF_MAX)
 

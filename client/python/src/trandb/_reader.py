@@ -1,6 +1,8 @@
 """Reads of keys and ranges, from the present or from a snapshot."""
 
 import json
+import math
+import os
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from typing import Any, Generic, TypeVar
@@ -24,6 +26,7 @@ from ._results import (
     parse_page,
 )
 from ._sender import Sender
+from ._sharing import Slots
 from .errors import InvalidArgumentError
 
 T = TypeVar("T")
@@ -35,10 +38,14 @@ _QUERY_BYTES_MAX = 7 * 1024
 
 
 class Scan(Generic[T]):
-    """The rows of a range, for `async for`. It fetches one page at a time, and can go on after an error."""
+    """The rows of a range, for `async for`. It fetches one page at a time, and can go on after an error.
+
+    If several readers share it, each row goes to one of them.
+    """
 
     def __init__(
         self,
+        sender: Sender,
         fetch: Callable[[Range, int], Awaitable[tuple[Sequence[T], str | None]]],
         keys: Range | str,
         reverse: bool,
@@ -51,23 +58,39 @@ class Scan(Generic[T]):
         self._fetch, self._reverse, self._left, self._page_size = fetch, reverse, limit, page_size
         self._rest: Range | None = to_range(keys)
         self._rows: deque[T] = deque()
+        self._sender = sender
+        self._fetchers: dict[int, Slots] = {}
+        """By process, since a child must not wait for a thread of its parent."""
 
-    async def _fill(self) -> bool:
-        """Returns whether a row is ready."""
-        while not self._rows and self._rest is not None and self._left != 0:
-            rows, last = await self._fetch(self._rest, min(self._page_size, self._left or self._page_size))
-            self._rows.extend(rows)
-            self._rest = None if last is None else self._rest.following(last, reverse=self._reverse)
-            self._left = None if self._left is None else max(0, self._left - len(rows))
-        return bool(self._rows)
+    def _take(self) -> T | None:
+        """Returns a row that was already fetched."""
+        try:
+            return self._rows.popleft()
+        except IndexError:
+            return None
+
+    async def _fetch_and_take(self) -> T | None:
+        """Returns `None` at the end. One reader fetches at a time, and the next one takes over if it fails."""
+        fetchers, ticket = self._fetchers.setdefault(os.getpid(), Slots(self._sender.runtime, 1)), object()
+        try:
+            await fetchers.take(ticket, math.inf)
+            while (row := self._take()) is None and self._rest is not None and self._left != 0:
+                rows, last = await self._fetch(self._rest, min(self._page_size, self._left or self._page_size))
+                rest = None if last is None else self._rest.following(last, reverse=self._reverse)
+                left = None if self._left is None else max(0, self._left - len(rows))
+                # In one step, so that an interrupt neither repeats nor skips the page.
+                self._rows, self._rest, self._left = deque(rows), rest, left
+            return row
+        finally:
+            fetchers.leave(ticket)
 
     def __aiter__(self) -> "Scan[T]":
         return self
 
     async def __anext__(self) -> T:
-        if not await self._fill():
+        if (row := self._take() or await self._fetch_and_take()) is None:
             raise StopAsyncIteration
-        return self._rows.popleft()
+        return row
 
 
 class AsyncReader:
@@ -154,7 +177,7 @@ class AsyncReader:
             page = await self.key_page(rest, limit=size, reverse=reverse)
             return page.keys, page.next
 
-        return Scan(fetch, keys, reverse, limit, page_size)
+        return Scan(self._sender, fetch, keys, reverse, limit, page_size)
 
     def entries(
         self, keys: Range | str = "", *, reverse: bool = False, limit: int | None = None, page_size: int = _PAGE_SIZE
@@ -165,7 +188,7 @@ class AsyncReader:
             page = await self.page(rest, limit=size, reverse=reverse)
             return page.entries, page.next
 
-        return Scan(fetch, keys, reverse, limit, page_size)
+        return Scan(self._sender, fetch, keys, reverse, limit, page_size)
 
     async def key_page(
         self, keys: Range | str = "", *, limit: int = _PAGE_SIZE, reverse: bool = False, consistent: bool = False

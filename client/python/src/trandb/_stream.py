@@ -11,6 +11,7 @@ from ._resource import Resource
 from ._runtime import Flag, Work
 from ._sender import Sender
 from ._sharing import Slots
+from ._signals import is_from_signal
 from .errors import ClosedError, Error
 
 T = TypeVar("T")
@@ -75,10 +76,13 @@ class AsyncStream(Resource, Generic[T]):
             raise RuntimeError("a stream stays with the parent of a fork: open another one in the child")
         deadline, ticket = now() + to_limit(timeout), object()
         try:
-            with suppress(TimeoutError):
-                if await self._readers.take(ticket, deadline - now()):
-                    return await self._produce(deadline)
-            raise TimeoutError("nothing has arrived within the timeout")
+            if not await self._readers.take(ticket, deadline - now()):
+                raise TimeoutError
+            return await self._produce(deadline)
+        except TimeoutError as error:
+            if is_from_signal(error):
+                raise
+            raise TimeoutError("nothing has arrived within the timeout") from None
         except Error as error:
             if not error.retryable:
                 await self.close()

@@ -3,9 +3,13 @@
 import functools
 import inspect
 import json
-from collections.abc import Callable, Coroutine, Iterable
+import os
+import threading
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Coroutine, Iterable, Iterator
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import replace
-from typing import Any, Concatenate, ParamSpec, Protocol, TypeVar
+from typing import Any, Concatenate, NoReturn, ParamSpec, Protocol, TypeVar
 from uuid import UUID
 
 from ._arguments import HasId, Seconds, Value, check_flags, check_key, to_json_value, to_uuid
@@ -16,6 +20,7 @@ from ._range import Range, to_range
 from ._reader import check_keys
 from ._results import Committed
 from ._settings import Retries
+from ._signals import is_from_signal
 from ._subtasks import Subtasks
 from ._workspace import Workspace
 from ._writer import AsyncWriter
@@ -45,22 +50,22 @@ class Guard(Protocol):
     def guard(self) -> Check: ...
 
 
-class TransactionWrites:
+class TransactionWrites(ABC):
     """The part of a transaction that sends nothing: its conditions and writes take effect at the commit.
 
     Each condition and each write sees the writes before it.
     """
 
-    def __init__(self) -> None:
-        self._open_state: Workspace | None = Workspace()
-        self._was_used_late = False
+    def __reduce__(self) -> NoReturn:
+        raise TypeError("a transaction cannot be copied or pickled, since the copy's writes would be lost: pass values")
 
-    @property
-    def _state(self) -> Workspace:
-        if self._open_state is None:
-            self._was_used_late = True
-            raise ClosedError("the transaction has already ended by a commit or a rollback, so this call has no effect")
-        return self._open_state
+    @abstractmethod
+    def _state(self) -> AbstractContextManager[Workspace]:
+        """Lends the workspace to one thread at a time. The block must not await."""
+
+    def _buffer(self, write: Write) -> None:
+        with self._state() as state:
+            state.write(write)
 
     def require(self, *conditions: Check | Guard) -> None:
         """Commits only if each `Check` holds, and each lock is held. Otherwise it raises `UnmetConditionError`.
@@ -68,8 +73,10 @@ class TransactionWrites:
         A condition sees the earlier writes of the transaction. Other writers cause no conflict while it holds, unless
         the commit has to read a written key to decide it.
         """
-        for condition in conditions:
-            self._state.require(condition if isinstance(condition, Check) else condition.guard)
+        checks = [condition if isinstance(condition, Check) else condition.guard for condition in conditions]
+        with self._state() as state:
+            for check in checks:
+                state.require(check)
 
     def put(
         self,
@@ -81,7 +88,7 @@ class TransactionWrites:
         keep_ttl: bool = False,
     ) -> None:
         """Sets the key's value. It removes the key's expiry, unless `keep_ttl` is set."""
-        self._state.write(Write.put(key, value, ttl=ttl, session=session, keep_ttl=keep_ttl))
+        self._buffer(Write.put(key, value, ttl=ttl, session=session, keep_ttl=keep_ttl))
 
     def put_json(
         self,
@@ -97,39 +104,35 @@ class TransactionWrites:
 
     def delete(self, key: str) -> None:
         """Deletes the key. It need not have a value."""
-        self._state.write(Write.delete(key))
+        self._buffer(Write.delete(key))
 
     def delete_range(self, keys: Range | str) -> None:
         """Deletes the up to 10,000 keys that the range has at the commit."""
-        self._state.write(Write.delete_range(keys))
+        self._buffer(Write.delete_range(keys))
 
     def add(self, key: str, amount: int = 1, *, ttl: Seconds | None = None, session: HasId | str | None = None) -> None:
         """Adds to the key's integer. It reads nothing, so it causes no conflict."""
-        self._state.write(Write.add(key, amount, ttl=ttl, session=session))
+        self._buffer(Write.add(key, amount, ttl=ttl, session=session))
 
     def set_if_greater(
         self, key: str, number: int, *, ttl: Seconds | None = None, session: HasId | str | None = None
     ) -> None:
         """Keeps the greater of `number` and the key's integer."""
-        self._state.write(Write.set_if_greater(key, number, ttl=ttl, session=session))
+        self._buffer(Write.set_if_greater(key, number, ttl=ttl, session=session))
 
     def append(
         self, key: str, suffix: Value, *, ttl: Seconds | None = None, session: HasId | str | None = None
     ) -> None:
         """Appends to the key's value."""
-        self._state.write(Write.append(key, suffix, ttl=ttl, session=session))
+        self._buffer(Write.append(key, suffix, ttl=ttl, session=session))
 
     def set_ttl(self, key: str, ttl: Seconds) -> None:
         """Lets the key expire `ttl` after the commit. The commit fails if the key has no value."""
-        self._state.write(Write.set_ttl(key, ttl))
+        self._buffer(Write.set_ttl(key, ttl))
 
     def persist(self, key: str) -> None:
         """Removes the key's expiry. The commit fails if the key has no value."""
-        self._state.write(Write.persist(key))
-
-    def rollback(self) -> None:
-        """Ends the transaction without a write. Dropping it has the same effect."""
-        self._open_state = None
+        self._buffer(Write.persist(key))
 
 
 def _tracked(
@@ -154,25 +157,40 @@ class AsyncTransaction(TransactionWrites):
     """
 
     def __init__(self, client: AsyncWriter, *, is_managed: bool = False) -> None:
-        super().__init__()
+        self._open_state: Workspace | None = Workspace()
+        self._was_used_late = False
+        self._process, self._mutex = os.getpid(), threading.RLock()
         self._client, self._is_managed = client, is_managed
         self._ending: Committed | UnknownOutcomeError | None = None
         """The result of a commit that has written, or may have."""
         self._calls: list[Coroutine[Any, Any, object]] = []
         self._subtasks = Subtasks()
 
-    @property
-    def _state(self) -> Workspace:
-        self._subtasks.note_use()
-        return super()._state
+    @contextmanager
+    def _state(self) -> Iterator[Workspace]:
+        self._check_process()
+        with self._mutex:
+            self._subtasks.note_use()
+            if (state := self._open_state) is None:
+                self._was_used_late = True
+                message = "the transaction has already ended by a commit or a rollback, so this call has no effect"
+                raise ClosedError(message)
+            yield state
+
+    def _check_process(self) -> None:
+        if self._process != os.getpid():
+            raise RuntimeError("a transaction stays with the parent of a fork: begin another one in the child")
 
     @_tracked
     async def get(self, key: str) -> bytes | None:
         """Returns the key's value, or `None` if it has none."""
-        if not self._state.is_known(key := check_key(key)):
-            entry = await self._client.get(key)
-            self._state.record_entry(key, entry)
-        return self._state.value(key)
+        with self._state() as state:
+            if state.is_known(key := check_key(key)):
+                return state.value(key)
+        entry = await self._client.get(key)
+        with self._state() as state:
+            state.record_entry(key, entry)
+            return state.value(key)
 
     get_value = get
 
@@ -185,11 +203,14 @@ class AsyncTransaction(TransactionWrites):
     @_tracked
     async def get_many(self, keys: Iterable[str]) -> list[bytes | None]:
         """Returns the values in the order of the keys. Keys that were not read before are of one moment."""
-        wanted, state = check_keys(keys), self._state
-        unknown = [key for key in wanted if not state.is_known(key)]
-        for key, entry in zip(unknown, await self._client.get_many(unknown), strict=True):
-            self._state.record_entry(key, entry)
-        return [state.value(key) for key in wanted]
+        wanted = check_keys(keys)
+        with self._state() as state:
+            unknown = [key for key in wanted if not state.is_known(key)]
+        entries = await self._client.get_many(unknown)
+        with self._state() as state:
+            for key, entry in zip(unknown, entries, strict=True):
+                state.record_entry(key, entry)
+            return [state.value(key) for key in wanted]
 
     @_tracked
     async def get_range(
@@ -200,19 +221,25 @@ class AsyncTransaction(TransactionWrites):
         The commit conflicts if a key was created, changed or deleted in the part that was read.
         """
         check_flags(reverse=reverse)
-        rest, state = to_range(keys), self._state
+        rest = to_range(keys)
         if (limit or 0) < 0:
             raise InvalidArgumentError("a limit is not negative")
         found: list[tuple[str, bytes]] = []
         while limit is None or len(found) < limit:
-            size = None if limit is None else state.page_limit(rest, limit - len(found))
+            with self._state() as state:
+                size = None if limit is None else state.page_limit(rest, limit - len(found))
             page = (await self._client.commit(reads=[Read(rest, size, reverse)])).pages[0]
-            visible = self._state.record_page(page, rest)
+            with self._state() as state:
+                visible = state.record_page(page, rest)
             found += reversed(visible) if reverse else visible
             if page.next is None or page.next not in rest:
                 break
             rest = rest.following(page.next, reverse=reverse)
         return dict(found[:limit])
+
+    def rollback(self) -> None:
+        """Ends the transaction without a write. Dropping it has the same effect."""
+        self._open_state = None
 
     async def commit(self, *, id: UUID | str | None = None) -> Committed:
         """Writes at one moment, if all reads are still current. Otherwise it raises `ConflictError`."""
@@ -221,13 +248,15 @@ class AsyncTransaction(TransactionWrites):
         return await self._commit(None if id is None else to_uuid(id))
 
     async def _commit(self, id: UUID | None) -> Committed:
-        if isinstance(self._ending, Committed):
-            return self._ending
-        if self._ending:
-            raise self._ending
-        state = self._state
-        self.rollback()
-        self._ending = UnknownOutcomeError("an earlier commit of the transaction has not returned", id=id)
+        self._check_process()
+        with self._mutex:
+            if isinstance(self._ending, Committed):
+                return self._ending
+            if self._ending:
+                raise self._ending
+            with self._state() as state:
+                self.rollback()
+            self._ending = UnknownOutcomeError("an earlier commit of the transaction has not returned", id=id)
         try:
             await self._check_idle()
             self._ending = await (self._write_as(state, id) if id else self._write(state, None))
@@ -319,7 +348,11 @@ class AsyncTransaction(TransactionWrites):
         return True
 
     async def _may_have_mixed_moments(self) -> bool:
-        reads = self._open_state.read_checks() if self._open_state else []
+        # The child of a fork must not run its parent's function again.
+        if self._process != os.getpid():
+            return False
+        with self._mutex:
+            reads = state.read_checks() if (state := self._open_state) else []
         return len(reads) > 1 and await self._are_current(reads) is False
 
 
@@ -338,7 +371,7 @@ class Reruns:
 
     async def after_function(self, transaction: AsyncTransaction, error: Exception) -> float | None:
         """Returns the delay before the next run. An exception may stem from reads of two moments."""
-        if isinstance(error, Error) or not await transaction._may_have_mixed_moments():
+        if isinstance(error, Error) or is_from_signal(error) or not await transaction._may_have_mixed_moments():
             return None
         return self._next_delay()
 

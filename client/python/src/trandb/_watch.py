@@ -11,6 +11,7 @@ from ._event_stream import Message, Messages
 from ._http import Failure, Request, interpret, with_query
 from ._results import Json, parse_value
 from ._sender import Sender
+from ._signals import is_from_signal
 from ._stream import AsyncStream
 
 _RECONNECT_DELAY = 0.05
@@ -88,7 +89,7 @@ class AsyncWatch(AsyncStream[Event]):
                 raise Failure("the stream does not begin as a watch does", is_open=True, is_transient=False)
         except BaseException as error:
             await messages.body.close()
-            if isinstance(error, TimeoutError):
+            if isinstance(error, TimeoutError) and not is_from_signal(error):
                 message = f"{endpoint}: the watch has not begun in time, perhaps since a proxy buffers it"
                 raise Failure(message, is_open=True, is_transient=True) from None
             raise
@@ -117,11 +118,10 @@ class AsyncWatch(AsyncStream[Event]):
             self._sender.balancer.note_failure(messages.endpoint)
             await self._release()
             return None
-        except (TimeoutError, CancelledError):
-            raise
-        except BaseException:
+        except BaseException as error:
             # An interrupt can strike in the middle of an event. The watch then resumes at its cursor.
-            await self._release()
+            if not isinstance(error, (TimeoutError, CancelledError)) or is_from_signal(error):
+                await self._release()
             raise
 
     def _interpret(self, message: Message) -> Event | None:

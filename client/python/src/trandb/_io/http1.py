@@ -14,6 +14,7 @@ from .._clock import now
 from .._endpoints import Endpoint
 from .._http import RESPONSE_BYTES_MAX, Request, Response, is_event_stream, timed_out, too_large
 from .._settings import Settings
+from .._signals import is_from_signal
 from .failures import broken
 from .sockets import Socket
 
@@ -77,9 +78,9 @@ class _Body:
         try:
             while not (self._message.chunks or self._message.is_complete):
                 self._message.feed(await self._socket.receive(deadline))
-        except TimeoutError:
-            raise
         except _ERRORS as error:
+            if isinstance(error, TimeoutError) or is_from_signal(error):
+                raise
             raise broken(self._endpoint, error) from error
         return self._message.take_body()
 
@@ -107,6 +108,8 @@ class Pool:
             message = await _receive(socket, request, deadline)
         except BaseException as error:
             socket.close()
+            if is_from_signal(error):
+                raise
             if isinstance(error, TimeoutError):
                 raise timed_out(endpoint, deadline - began_at) from None
             if isinstance(error, _ERRORS):
@@ -146,6 +149,8 @@ class Pool:
                 socket.close()
                 raise TimeoutError
         except OSError as error:
+            if is_from_signal(error):
+                raise
             raise broken(endpoint, error, is_unsent=True) from error
         return socket
 

@@ -5,11 +5,12 @@ import select
 import socket
 import ssl
 import weakref
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from typing import Any, Protocol, cast
 
 from .._clock import now
 from .._endpoints import Endpoint
+from .._signals import is_from_signal
 from .tasks import wait_for_wake, wake
 
 _BUFFER_BYTES = 64 * 1024
@@ -42,7 +43,7 @@ class BlockingSocket:
 
     @staticmethod
     async def connect(endpoint: Endpoint, tls: ssl.SSLContext | None, timeout: float) -> Socket:
-        connected = socket.create_connection((endpoint.host, endpoint.port), max(timeout, _TIMEOUT_MIN))
+        connected = _connect(endpoint, max(timeout, _TIMEOUT_MIN))
         try:
             connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             return BlockingSocket(tls.wrap_socket(connected, server_hostname=endpoint.host) if tls else connected)
@@ -73,8 +74,11 @@ class BlockingSocket:
         try:
             self._socket.settimeout(0)
             self._socket.recv(1)
+        except (BlockingIOError, ssl.SSLWantReadError):
+            return True
         except OSError as error:
-            return isinstance(error, (BlockingIOError, ssl.SSLWantReadError))
+            if is_from_signal(error):
+                raise
         return False
 
     def close(self) -> None:
@@ -86,6 +90,23 @@ class BlockingSocket:
         # socket would take the receiver's session away.
         with suppress(OSError):
             socket.socket.shutdown(self._socket, socket.SHUT_RDWR)
+
+
+def _connect(endpoint: Endpoint, timeout: float) -> socket.socket:
+    """Like `socket.create_connection`, which would take a signal handler's exception for the failure of an address."""
+    addresses = socket.getaddrinfo(endpoint.host, endpoint.port, 0, socket.SOCK_STREAM)
+    for number, (family, kind, protocol, _, address) in enumerate(addresses, 1):
+        try:
+            with ExitStack() as cleanup:
+                connected = cleanup.enter_context(socket.socket(family, kind, protocol))
+                connected.settimeout(timeout)
+                connected.connect(address)
+                cleanup.pop_all()
+                return connected
+        except OSError as error:
+            if number == len(addresses) or is_from_signal(error):
+                raise
+    raise OSError("the name has no address")
 
 
 class AsyncSocket(asyncio.Protocol):
