@@ -178,6 +178,8 @@ impl InFlightBytes {
         // Boxed because it is rare: its future would enlarge that of every write.
         let _turn = Box::pin(async {
             let turn = self.turn.lock().await;
+            // Many large responses in a row would keep a node from its peers, until they close their connections.
+            tokio::task::yield_now().await;
             while self.used() > self.limit {
                 tokio::time::sleep(ROOM_POLL_INTERVAL).await;
             }
@@ -269,6 +271,14 @@ mod tests {
         assert!(respond(SMALL_RESPONSE_BYTES).await.is_some());
         let (waiting, ()) = tokio::join!(biased; respond(LARGE), async { drop(held.0) });
         assert!(waiting.is_some());
+    }
+
+    #[tokio::test]
+    async fn other_tasks_run_between_large_responses() {
+        let in_flight = InFlightBytes::new(1 << 30);
+        let other = tokio::spawn(async {});
+        assert!(!in_flight.in_turn(1, || other.is_finished()).await);
+        assert!(in_flight.in_turn(1 << 20, || other.is_finished()).await);
     }
 
     #[test]
