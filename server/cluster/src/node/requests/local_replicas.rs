@@ -105,24 +105,13 @@ impl LocalReplicas {
             && let Query::Count(range) = &**query
             && group.read_with(|replica| replica.shard().has_leftovers())
         {
-            return Box::pin(long_counts::count_beside_leftovers(
-                group,
-                range.clone(),
-                deadline,
-            ))
-            .await;
+            return Box::pin(long_counts::count_beside_leftovers(group, range.clone())).await;
         }
         if let ShardRequest::Query(query) = operation
             && let Query::View(view, read) = &**query
             && let ViewRead::Count(range) = &**read
         {
-            return Box::pin(long_counts::count_in_view(
-                group,
-                *view,
-                range.clone(),
-                deadline,
-            ))
-            .await;
+            return Box::pin(long_counts::count_in_view(group, *view, range.clone())).await;
         }
         let response = group.read_with(|replica| operation.read_from(replica.shard()));
         match (operation, response) {

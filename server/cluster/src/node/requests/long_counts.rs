@@ -1,10 +1,10 @@
 //! The counts that take linear time. They run in parts, between which the shard applies writes.
 
-use tokio::{task::yield_now, time::Instant};
+use tokio::task::yield_now;
 use trandb_common::KeyRange;
 use trandb_engine::{AttemptId, ListQuery, QueryReply, Shard, ViewReply};
 
-use super::shard_request::{RequestError, RouteError, RouteResult, ShardResponse};
+use super::shard_request::{RouteError, RouteResult, ShardResponse};
 use crate::{group::RaftGroup, node::replicas::replica::Replica};
 
 /// The entries that one part examines.
@@ -14,7 +14,6 @@ const PART_ENTRIES: usize = 4096;
 pub(super) async fn count_beside_leftovers(
     group: &RaftGroup<Replica>,
     mut rest: ListQuery,
-    deadline: Instant,
 ) -> RouteResult {
     let mut count = 0;
     let read_part = |shard: &Shard| {
@@ -22,7 +21,7 @@ pub(super) async fn count_beside_leftovers(
         (count, rest.start) = (count + keys, next);
         rest.start.is_none().then_some(QueryReply::Count(count))
     };
-    read_in_parts(group, deadline, read_part).await
+    read_in_parts(group, read_part).await
 }
 
 /// Counts the keys of a view, which examines each key that has changed since.
@@ -30,7 +29,6 @@ pub(super) async fn count_in_view(
     group: &RaftGroup<Replica>,
     view: AttemptId,
     mut rest: KeyRange,
-    deadline: Instant,
 ) -> RouteResult {
     let mut count = 0;
     let read_part = |shard: &Shard| match shard.count_part_of_view(view, &rest, PART_ENTRIES) {
@@ -42,22 +40,18 @@ pub(super) async fn count_in_view(
         }
         Err(error) => Some(QueryReply::View(Err(error))),
     };
-    read_in_parts(group, deadline, read_part).await
+    read_in_parts(group, read_part).await
 }
 
 /// Calls `read_part` until it returns the reply.
 async fn read_in_parts(
     group: &RaftGroup<Replica>,
-    deadline: Instant,
     mut read_part: impl FnMut(&Shard) -> Option<QueryReply>,
 ) -> RouteResult {
     loop {
         let part = group.read_if_whole(|replica| read_part(replica.shard()));
         if let Some(reply) = part.ok_or(RouteError::NotLeader(None))? {
             return Ok(ShardResponse::Query(reply));
-        }
-        if Instant::now() >= deadline {
-            return Err(RouteError::Failed(RequestError::Unavailable));
         }
         yield_now().await;
     }
